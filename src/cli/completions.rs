@@ -36,7 +36,7 @@ const OWN: &[(&str, &[&str])] = &[
     ),
 ];
 
-/// The help texts of all commands, sub-commands included, by the commands' names.
+/// The help texts of all commands, sub-commands included, by command name.
 pub(super) static HELP: LazyLock<Vec<(&str, &[&str])>> = LazyLock::new(|| {
     let mut all = [OWN, vltava_tools::HELP].concat();
     all.sort_unstable();

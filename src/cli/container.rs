@@ -41,7 +41,7 @@ pub(super) fn run(arguments: &[String]) -> i32 {
     }
 }
 
-/// The image that the command line names, if it names one.
+/// The Kafka image named by `--like`, if that option is given.
 fn named_image(parsed: &Parsed) -> Result<Option<Image>, Stop> {
     let Some(name) = parsed.value("like") else { return Ok(None) };
     let image = Image::from_name(name);
@@ -53,7 +53,7 @@ fn named_image(parsed: &Parsed) -> Result<Option<Image>, Stop> {
 /// Loggers with their levels.
 type Loggers = Vec<(String, String)>;
 
-/// A node that is ready to run, or none if only its file was to be written.
+/// Prepares the node and returns its configuration and log levels; none if only the file was to be written.
 fn prepare(image: Option<Image>, parsed: &Parsed) -> Result<Option<(Config, Loggers)>, Error> {
     let variables = server::variables()?;
     let image = image.unwrap_or_else(|| Image::of(&variables));
@@ -200,7 +200,7 @@ fn is_alone(config: &Config) -> bool {
     !own.is_empty() && (is_named() || is_here())
 }
 
-/// The log filter until the node serves: the level of Kafka's root logger.
+/// The log filter during startup: the level of Kafka's root logger.
 fn filter(loggers: &Loggers) -> String {
     let root = loggers.iter().find(|(name, _)| name == "root").map(|(_, level)| &**level);
     let level = match root {

@@ -1,6 +1,6 @@
 //! `vltava dev`: a combined node for a developer's machine.
 //!
-//! Formats the directory when it is new, runs broker and controller in one, and prints how to go on. `dev_cluster` runs
+//! Formats a new directory, runs broker and controller in one process, and prints the next steps. `dev_cluster` runs
 //! several nodes.
 
 use std::collections::BTreeMap;
@@ -247,7 +247,7 @@ async fn greet(address: &str, client: Option<&str>) -> Result<(), String> {
         .map_err(|error| error.to_string())
 }
 
-/// Commands to copy, with the settings of the file `client`. The first creates the topic, where `creates` says so.
+/// Example commands that use the client settings file `client`. If `creates`, the first creates the topic.
 fn next_steps(address: &str, status: &str, client: Option<&str>, creates: bool) -> String {
     let program = program();
     let settings = client.map(|file| format!(" --command-config {file}")).unwrap_or_default();
@@ -266,7 +266,7 @@ connect any Kafka client, or copy these to another terminal:
     )
 }
 
-/// How a shell calls this very program: by name where that is enough, else by its whole path.
+/// The command that runs this program from a shell: its name if `PATH` finds it, else its full path.
 pub(super) fn program() -> String {
     let Ok(path) = std::env::current_exe() else { return "vltava".to_owned() };
     let folders = std::env::var_os("PATH").unwrap_or_default();

@@ -30,9 +30,9 @@ use vltava_web::console::gate;
 pub(super) const NODES_MAX: u16 = 9;
 /// The most controllers: three survive the loss of one.
 const CONTROLLERS_MAX: u16 = 3;
-/// How long the nodes may take to serve.
+/// The timeout for the nodes to start serving.
 const START_MAX: Duration = Duration::from_secs(60);
-/// The pause between two checks of the processes.
+/// The interval between two checks of the node processes.
 const CHECK: Duration = Duration::from_millis(100);
 
 /// The variable that gives a node the process id of its `vltava dev`.
@@ -42,7 +42,6 @@ const COMMANDS: &str = "\
 commands: stop N, kill N, start N, pause N (it hangs), resume N, nodes; Ctrl-C stops all
 ";
 
-/// One node.
 struct Member {
     id: u16,
     dir: PathBuf,
@@ -92,7 +91,7 @@ fn ports(port: u16, nodes: u16) -> Result<(Vec<u16>, Vec<u16>), Error> {
     Ok((all, controllers))
 }
 
-/// The port of the first node's console or registry, also for 0. It must be known before that node has bound it.
+/// Resolves port 0 to a free port: the first node's console and registry ports must be known before it starts.
 fn known_port(port: u16) -> Result<u16, Error> {
     match port {
         0 => Ok(TcpListener::bind("127.0.0.1:0")?.local_addr()?.port()),
@@ -311,7 +310,7 @@ connect any Kafka client, or copy these to another terminal:
     )
 }
 
-/// The lines of standard input. Its end is no reason to stop.
+/// A channel of the lines of standard input. End of input does not stop the cluster.
 fn lines_of_input() -> mpsc::Receiver<String> {
     let (sender, lines) = mpsc::channel(1);
     std::thread::spawn(move || {
@@ -352,7 +351,7 @@ fn obey(members: &mut [Member], line: &str) -> String {
 
 async fn end_all(members: &mut [Member]) {
     for member in members.iter_mut().filter(|member| member.process.is_some()) {
-        // A frozen process heeds no other signal. One that has just ended needs none.
+        // A frozen process handles no signal until it is continued. Errors mean that it has exited already.
         let _ = member.signal(Signal::TERM).and_then(|()| member.signal(Signal::CONT));
     }
     while members.iter_mut().any(|member| member.ended().is_none() && member.process.is_some()) {

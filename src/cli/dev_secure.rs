@@ -73,7 +73,7 @@ pub(super) fn prepare(dir: &Path, port: u16, controller_port: u16) -> Result<Sec
     Ok(Secured { client, settings, user })
 }
 
-/// The lines that say how to log in to the console, by the client's settings.
+/// The instructions for logging in to the console, based on the client settings file.
 pub(super) fn console_login(client: &Path) -> String {
     let line =
         |password| format!("log in to the console as {USER}, with the password {password}\n\n");

@@ -1,24 +1,43 @@
 //! The names of modules in `RUST_LOG` and in the lines of the log. Pure.
 //!
-//! Users write `vltava::raft`, where the compiler writes `vltava_raft`. A module keeps its name when it moves in the
-//! source, because names stand in the settings and the searches of operators.
+//! Users write `vltava::raft`, where the compiler writes `vltava_raft`. A module keeps its log name when it moves in
+//! the source, because operators use these names in settings and searches.
 
 /// The crates whose modules are named without the crate: `vltava::partition` is `vltava_replicas::partition`.
 const UNNAMED_CRATES: [&str; 7] =
     ["protocol", "runtime", "network", "objects", "replicas", "requests", "web"];
 
-/// The modules whose name does not follow from their path: the name behind `vltava::`, and the path behind `vltava_`.
+/// Modules whose log name differs from their path: the name after `vltava::`, and the path after `vltava_`.
 const MOVED: &[(&str, &str)] = &[
+    ("api::dead_letters", "share::dead_letters"),
+    ("api::mirrors", "mirrors"),
+    ("api::schemas", "requests::registry"),
     ("cli", "tools"),
     ("container", "config::container"),
     ("coordinator", "replicas::coordinator_runtime"),
     ("encryption", "log::encryption"),
     ("group", "groups"),
+    ("node::healer_actor", "healer::actor"),
     ("quota", "quotas"),
     ("share_coordinator", "share::coordinator"),
     ("share_partition", "share::partition"),
     ("sim", "simulator"),
     ("transaction", "transactions"),
+];
+
+/// Names that `RUST_LOG` accepts and lines do not show, in the same form.
+const ALIASES: &[(&str, &str)] = &[
+    ("api::mirrors::copier", "mirrors::link_sync"),
+    ("api::mirrors::steward", "mirrors::link_coordinator"),
+    ("cli::clients::producer", "client::producer"),
+    ("console::actor", "web::access::actor"),
+    ("gateway::actor", "web::access::actor"),
+    ("gateway::logins", "web::access::logins"),
+    ("node::console", "node::wiring::console"),
+    ("node::tiering", "node::wiring::tiering"),
+    ("remote_read::mending", "replicas::remote_read::repairing"),
+    ("share_partition::giving_up", "share::partition::dead_lettering"),
+    ("tiering::sweeping", "tiering::diskless_deleting"),
 ];
 
 /// The rest of `path` if it is `module` or lies below it.
@@ -37,7 +56,7 @@ pub(super) fn shown(target: &str) -> Option<String> {
     Some(format!("vltava::{}", inner.unwrap_or(path)))
 }
 
-/// The directives of `RUST_LOG`, and the same for each target that their names stand for.
+/// The `RUST_LOG` directives, plus a copy of each for every tracing target that its name stands for.
 pub(super) fn for_targets(directives: &str) -> String {
     let mut named: Vec<(&str, &str)> = directives
         .split(',')
@@ -55,7 +74,7 @@ pub(super) fn for_targets(directives: &str) -> String {
 
 /// The paths that a name may stand for. Those that do not exist match nothing.
 fn paths_of(name: &str) -> impl Iterator<Item = String> {
-    let moved = MOVED.iter().filter_map(move |(known, path)| match below(name, known) {
+    let moved = MOVED.iter().chain(ALIASES).filter_map(move |(known, path)| match below(name, known) {
         Some(rest) => Some(format!("{path}{rest}")),
         None => known.starts_with(name).then(|| (*path).to_owned()),
     });
@@ -83,11 +102,12 @@ mod tests {
             assert!(directives.split(',').any(|one| one == format!("{target}=debug")), "{name}");
         }
         assert_eq!(shown("sled::pagecache"), None);
+        assert!(for_targets("vltava::api=debug").contains(",vltava_mirrors=debug"));
     }
 
     #[test]
     fn every_listed_module_exists() {
-        for path in MOVED.iter().map(|(_, path)| path).chain(&UNNAMED_CRATES) {
+        for path in MOVED.iter().chain(ALIASES).map(|(_, path)| path).chain(&UNNAMED_CRATES) {
             let place = Path::new("src").join(path.replace("::", "/"));
             assert!(place.is_dir() || place.with_extension("rs").is_file(), "{path}");
         }

@@ -11,7 +11,7 @@ use tracing_subscriber::{EnvFilter, fmt, reload};
 use super::log_names;
 use vltava_runtime::logging;
 
-/// Logs to standard error what `RUST_LOG` asks for, else what `log` does. `as_json` makes an object of each line.
+/// Starts logging to standard error, filtered by `RUST_LOG` or else by `log`. `as_json` selects JSON lines.
 pub(super) fn start_logging(log: &str, as_json: bool) {
     let asked = std::env::var("RUST_LOG").ok().filter(|text| EnvFilter::try_new(text).is_ok());
     let base = asked.unwrap_or_else(|| log.to_owned());
@@ -40,7 +40,7 @@ fn filter_of(directives: &str) -> EnvFilter {
 /// Makes the writer of each line.
 struct StandardError;
 
-/// Writes one line, with the module's name for users.
+/// Writes one log line, replacing the tracing target by the module's user-facing name.
 struct LineWriter {
     /// The target of the event, and the name that replaces it.
     renamed: Option<(String, String)>,

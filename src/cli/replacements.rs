@@ -8,7 +8,6 @@ type Replacement = (&'static str, &'static str);
 const CONNECT: &str =
     "Kafka Connect is a Java program of its own: run Apache Kafka's against this cluster.";
 
-/// Every such command.
 static REPLACEMENTS: &[Replacement] = &[
     ("connect-distributed", CONNECT),
     ("connect-mirror-maker", CONNECT),

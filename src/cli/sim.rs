@@ -43,7 +43,7 @@ struct Options {
 }
 
 impl Options {
-    /// The run with this number.
+    /// The plan (seed and options) of simulation run `number`.
     const fn plan(&self, number: u64) -> Plan {
         let seed = self.first.wrapping_add(number);
         Plan { seed, steps: self.steps, is_loud: self.is_loud, planted: self.planted }
@@ -109,7 +109,7 @@ fn plant_all(options: &Options) -> i32 {
     i32::from(missed > 0)
 }
 
-/// Takes one seed after the other. Returns the counts of its runs.
+/// A worker thread: simulates the next free seed until none is left. Returns the counts of its runs.
 fn work(options: &Options, next: &AtomicU64, findings: &AtomicUsize) -> Counts {
     let mut counts = Counts::default();
     loop {
@@ -152,8 +152,9 @@ fn parse(arguments: &[String]) -> Result<Options, String> {
             Some((name, value)) => (name, Some(value.to_owned())),
             None => (argument.as_str(), None),
         };
-        let mut value =
-            || given.clone().or(rest.next().cloned()).ok_or(format!("{name} needs a value"));
+        let mut value = || {
+            given.clone().or_else(|| rest.next().cloned()).ok_or(format!("{name} needs a value"))
+        };
         let mut number = || -> Result<u64, String> {
             let value = value()?;
             value.parse().map_err(|_| format!("{name} needs a number, not {value}"))

@@ -19,9 +19,9 @@ Shows each actor of a running node: its state, for how long it has run, its rest
   --json                the same for programs
 ";
 
-/// The setting that gives a node the endpoint.
+/// The setting that enables a node's monitoring endpoint.
 const KEY: &str = "metrics.prometheus.listener";
-/// The address that the sample configurations and `vltava dev` have.
+/// The monitoring port in the sample configurations and in `vltava dev`.
 pub(super) const DEFAULT_PORT: u16 = 9404;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The timeout for the status. A node with many partitions needs a while to answer.
@@ -69,7 +69,7 @@ fn parse(arguments: &[String]) -> Result<Options, String> {
             None => (argument.as_str(), None),
         };
         let mut value =
-            || given.clone().or(rest.next().cloned()).ok_or(format!("{name} needs a value"));
+            || given.clone().or_else(|| rest.next().cloned()).ok_or(format!("{name} needs a value"));
         match name {
             "--address" => options.address = Some(value()?),
             "--config" | "-c" => options.config = Some(value()?.into()),
@@ -80,7 +80,7 @@ fn parse(arguments: &[String]) -> Result<Options, String> {
     Ok(options)
 }
 
-/// The address to ask: as given, as the configuration has it, or the usual one.
+/// The endpoint's address: from the command line, else from the configuration, else the default.
 fn address(options: &Options) -> Result<String, String> {
     if let Some(address) = &options.address {
         return reachable(address);
@@ -147,6 +147,12 @@ fn exchange(address: &str, json: bool) -> Result<Response, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_value_behind_an_equals_sign_leaves_the_next_option_alone() {
+        let options = parse(&["--address=a:1".to_owned(), "--json".to_owned()]).expect("valid");
+        assert_eq!((options.address.as_deref(), options.json), (Some("a:1"), true));
+    }
 
     #[test]
     fn an_address_to_listen_on_becomes_one_to_connect_to() {

@@ -94,7 +94,7 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// The cluster behind `bootstrap`, a list of `host:port` with commas. Nothing is connected yet. Retries end after
+    /// A client of the cluster at `bootstrap`, a comma-separated `host:port` list. Connects lazily. Retries end after
     /// `deadline`.
     pub fn new(bootstrap: &str, settings: Settings, deadline: Duration) -> Self {
         let parts = list_items(bootstrap);
@@ -505,7 +505,7 @@ impl Cluster {
     }
 }
 
-/// Whether another attempt to connect would end in the same way, and might lock the user out.
+/// Whether a connection error must not be retried: it would recur, and might lock the user out.
 const fn is_final(error: &ClientError) -> bool {
     matches!(error, ClientError::Login(_) | ClientError::Tls(_))
 }

@@ -52,7 +52,7 @@ pub struct Settings {
     pub in_flight_max: usize,
     /// The sizes of the socket's buffers.
     pub buffers: Buffers,
-    /// The network, and the protection of the connection.
+    /// The transport, and the TLS and SASL settings.
     pub route: Route,
     /// The counters of requests and responses, if they are counted.
     pub traffic: Option<Arc<Traffic>>,
@@ -77,7 +77,7 @@ impl Default for Settings {
     }
 }
 
-/// The counters of one address, if it is counted.
+/// A node's address, with the traffic counters to update, if any.
 #[derive(Clone)]
 struct Counted {
     address: String,
@@ -157,7 +157,7 @@ impl Connection {
         let counted = Counted { address: address.to_owned(), traffic: settings.traffic.clone() };
         counted.tell(Traffic::opened);
         let waiting: Waiting = Arc::new(Mutex::new(Some(HashMap::new())));
-        // There is room for requests without a permit, too.
+        // The extra capacity is for requests that are sent without a permit.
         let (outgoing, frames) = mpsc::channel(settings.in_flight_max.max(1) * 2 + 8);
         let tasks = [
             tokio::spawn(write_frames(write, frames, Arc::clone(&waiting), counted.clone())),
@@ -218,7 +218,6 @@ impl Connection {
         self.is_late.load(Ordering::Relaxed)
     }
 
-    /// The number of callers that wait for a response.
     #[cfg(test)]
     pub(super) fn waiting(&self) -> usize {
         self.waiting.lock().as_ref().map_or(0, HashMap::len)

@@ -26,7 +26,7 @@ pub enum ClientError {
 }
 
 impl ClientError {
-    /// The error of a response's code and message.
+    /// An API error with a response's error code and message.
     pub fn api(code: i16, message: Option<String>) -> Self {
         let code = ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError);
         Self::Api(ApiError { code, message })

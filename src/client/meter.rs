@@ -16,7 +16,7 @@ struct Sample {
     max: f64,
 }
 
-/// See the module.
+/// The total of recorded values, with their recent rate, average and maximum.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Meter {
     count: u64,

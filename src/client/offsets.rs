@@ -192,7 +192,7 @@ pub(crate) fn offset_fetch(
     request
 }
 
-/// The sender of a commit: a member of the group, or a tool.
+/// The identity under which offsets are committed: a group member, or a tool.
 #[derive(Clone, Debug)]
 pub struct Committer {
     /// The member's id; empty for a tool.
@@ -232,7 +232,7 @@ pub(crate) async fn commit_positions(
     commit_with_metadata(cluster, group, committer, positions, &BTreeMap::new()).await
 }
 
-/// As [`commit`], with leader epochs, and with a text for some of the partitions.
+/// Like [`commit`], with leader epochs, and with commit metadata for some of the partitions.
 pub async fn commit_with_metadata(
     cluster: &mut Cluster,
     group: &str,

@@ -13,7 +13,7 @@ use vltava_protocol::wire::message::Request;
 
 type Slot = Arc<tokio::sync::Mutex<Option<Arc<Connection>>>>;
 
-/// See the module. Addresses are never removed, so it is meant for the few nodes of a cluster.
+/// One connection for each address. Addresses are never removed, so it is meant for the few nodes of a cluster.
 pub struct Pool {
     settings: Settings,
     /// The outer lock is held only to find a slot, the inner one while its connection opens.

@@ -18,7 +18,7 @@ use vltava_protocol::wire::messages::describe_log_dirs::{
 
 /// The suffix of [`does_not_answer`], by which tools recognise that kind of problem.
 const HANGS: &str = " does not answer";
-/// The time that one broker has to answer, and the time for all of them.
+/// The response timeout for one broker, and the total timeout for all brokers.
 const ANSWER_MAX: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(6)];
 
 /// Something that is wrong with a node.
@@ -47,17 +47,17 @@ pub enum Kind {
     Unanswered,
 }
 
-/// The sentence for a full directory.
+/// The problem description for a full log directory.
 pub fn no_room(path: &str) -> String {
     format!("the directory {path} has no room")
 }
 
-/// The sentence for a failed directory.
+/// The problem description for a failed log directory.
 pub fn has_failed(path: &str) -> String {
     format!("the directory {path} has failed")
 }
 
-/// The sentence for a directory whose disk hangs.
+/// The problem description for a log directory whose disk hangs.
 pub fn does_not_answer(path: &str) -> String {
     format!("the disk of the directory {path}{HANGS}")
 }

@@ -56,7 +56,7 @@ pub fn produce(topic: &str, partition: i32, records: Bytes) -> ProduceRequest {
     crate::produce::request((topic, Uuid::ZERO), [(partition, records)], 20_000)
 }
 
-/// The result for the only partition of a produce request.
+/// The result for the only partition of a produce response.
 pub fn produced(response: &ProduceResponse) -> &PartitionProduceResponse {
     &response.responses[0].partition_responses[0]
 }

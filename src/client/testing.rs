@@ -35,13 +35,13 @@ pub struct Asked {
 }
 
 impl Asked {
-    /// The request.
+    /// Decodes the request body.
     pub fn read<R: Request>(&self) -> R {
         assert_eq!(R::KEY, self.key);
         R::decode(&mut self.body.clone(), self.version).expect("a request")
     }
 
-    /// The bytes of a response to it.
+    /// Encodes `answer` as the response to this request.
     pub fn answer<R: Request>(&self, answer: &R::Response) -> Option<Bytes> {
         assert_eq!(R::KEY, self.key);
         let mut writer = Writer::new();
@@ -91,8 +91,8 @@ pub fn port(address: &str) -> i32 {
     address.rsplit(':').next().and_then(|text| text.parse().ok()).expect("a port")
 }
 
-/// The address of a node that supports these versions, and ends with the runtime. `answer` returns the response, none
-/// for no response, or empty bytes to close the connection.
+/// Starts a mock node that supports these API versions, and returns its address. `answer` returns the response, none
+/// for no response, or empty bytes to close the connection. The node ends with the runtime.
 pub async fn serve(
     versions: &[(ApiKey, i16)],
     answer: impl FnMut(&Asked) -> Option<Bytes> + Send + 'static,

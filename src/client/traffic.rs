@@ -20,7 +20,7 @@ pub struct Counts {
     pub(crate) closed: Meter,
 }
 
-/// See the module.
+/// The request, response and connection counters of a client, by address.
 #[derive(Debug, Default)]
 pub struct Traffic {
     /// The total, and the counters of each address.

@@ -418,8 +418,7 @@ impl Config {
     }
 }
 
-/// The reads behind the methods above. Each index was checked against the table while compiling, so the other arms are
-/// never taken.
+/// The typed getters that the accessors call. Indexes are checked at compile time, so the other arms are never taken.
 impl Config {
     fn boolean(&self, at: usize) -> bool {
         matches!(self.value_at(at), Some(Value::Boolean(true)))

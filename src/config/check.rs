@@ -32,12 +32,12 @@ pub(super) fn check(config: &Config) -> Checked {
     secured::check(config)
 }
 
-/// A check of Kafka's Scala code, whose messages have this prefix.
+/// Fails unless `holds`, with the message prefix of Scala's `require`, as in Kafka.
 fn require(holds: bool, otherwise: impl std::fmt::Display) -> Checked {
     demand(holds, format!("requirement failed: {otherwise}"))
 }
 
-/// A check of Kafka's Java code.
+/// Fails unless `holds`, with the plain message, as Kafka's Java checks do.
 fn demand(holds: bool, otherwise: impl Into<String>) -> Checked {
     if holds { Ok(()) } else { Err(otherwise.into()) }
 }

@@ -91,11 +91,11 @@ pub struct Entry {
     pub sensitive: bool,
     /// Whether it cannot be changed while the broker runs.
     pub read_only: bool,
-    /// All its values, the one in force first.
+    /// The setting's values at all levels, the effective one first.
     pub synonyms: Vec<Synonym>,
     /// Its type; none for an unknown key.
     pub kind: Option<Kind>,
-    /// Its meaning; none for an unknown key.
+    /// The setting's documentation; none for an unknown key.
     pub documentation: Option<&'static str>,
 }
 
@@ -269,7 +269,7 @@ fn default_text(key: &Key) -> Option<String> {
     }
 }
 
-/// The entry of a key of this resource. Its own value comes before the fallbacks.
+/// Describes one key of a resource. The resource's own value takes precedence over the fallbacks.
 fn own_entry(
     key: &'static Key,
     shown: Option<String>,

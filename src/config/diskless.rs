@@ -9,7 +9,7 @@ use crate::tiered::is_true;
 /// The topic setting that makes a topic diskless: its records are stored in shared objects.
 pub const DISKLESS_ENABLE: &str = "diskless.enable";
 
-/// The refusal of a topic that is both encrypted and diskless.
+/// The error message for a topic that is both encrypted and diskless.
 pub const DISKLESS_IN_CLEAR: &str = "A topic with diskless.enable=true can have neither encryption.key nor a store with \
      rsm.config.encryption.enabled=true: shared objects are not encrypted.";
 

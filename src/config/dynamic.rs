@@ -169,7 +169,7 @@ pub fn validate_broker(
     Ok(changed)
 }
 
-/// The refusal of a component that would have to apply a change.
+/// The error that Kafka returns when a reconfigurable component rejects a change.
 pub fn refused_by_component(why: &str) -> ApiError {
     invalid_request(format!("Invalid value {EXCEPTION}: {why} for configuration {WHAT}"))
 }
@@ -188,7 +188,7 @@ fn is_listeners_own(name: &str) -> bool {
 /// There are no plug-ins: Kafka fails to load one that it does not find.
 fn check_plugins(before: &Config, after: &Config) -> Result<(), String> {
     let reporters = |config: &Config| config.get("metric.reporters").unwrap_or_default();
-    // The start ignores the reporters in the file, with a warning.
+    // Reporters in the file are ignored at startup, with a warning.
     if reporters(before) == reporters(after) {
         return Ok(());
     }
@@ -506,7 +506,7 @@ pub fn is_list(owner: Owner, name: &str) -> bool {
     key.is_some_and(|key| key.kind == Kind::List)
 }
 
-/// The entries of a list that is not set.
+/// The default entries of a list setting.
 pub fn default_list(owner: Owner, name: &str) -> Option<&'static str> {
     let table = match owner {
         Owner::Topic => TOPIC,

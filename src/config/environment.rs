@@ -19,7 +19,6 @@ use crate::server::Remarks;
 
 /// The prefixes of variables, the later ones winning over the earlier.
 const PREFIXES: [&str; 3] = ["KAFKA_", "KAFKA_CFG_", OWN_PREFIX];
-/// The prefix that only this program knows.
 const OWN_PREFIX: &str = "VLTAVA_";
 
 /// The Java system property with the path of a JAAS file. It is also a setting, for containers that locate the file

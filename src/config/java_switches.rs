@@ -53,7 +53,7 @@ const READ: [&str; 14] = [
     "org.apache.kafka.sasl.oauthbearer.allowed.urls",
 ];
 
-/// The system properties with those prefixes whose usual purpose is met without them.
+/// The properties with those prefixes that are not needed, because Vltava behaves that way already.
 const MET: [&str; 4] = [
     // IPv4 comes first anyway.
     "java.net.preferIPv4Stack",

@@ -30,7 +30,6 @@
 //!   with a warning, and never keeps a node from starting.
 //! - The value of a password never leaves this folder in any text.
 
-// The variables and files of a container, as the settings of a node.
 mod accessors;
 mod check;
 pub mod container;

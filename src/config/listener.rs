@@ -26,7 +26,7 @@ pub enum SecurityProtocol {
 }
 
 impl SecurityProtocol {
-    /// Every protocol, by number.
+    /// All protocols, in the order of their ids.
     pub const ALL: [Self; 4] = [Self::Plaintext, Self::Ssl, Self::SaslPlaintext, Self::SaslSsl];
 
     /// Kafka's name.
@@ -59,7 +59,7 @@ impl SecurityProtocol {
         matches!(self, Self::SaslPlaintext | Self::SaslSsl)
     }
 
-    /// The protocol of a name in any case.
+    /// Parses a protocol name, ignoring case.
     pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|protocol| protocol.name().eq_ignore_ascii_case(name))
     }
@@ -207,7 +207,7 @@ fn server(text: &str) -> Option<(&str, u16)> {
     (!host.is_empty()).then_some((host, port))
 }
 
-/// Checks that the protocol before the address of an HTTP listener, if it has one, is the one that it speaks.
+/// Checks that the scheme of an HTTP listener's address, if given, matches the protocol that it serves.
 pub(super) fn check_http(
     key: &str,
     text: &str,

@@ -14,7 +14,7 @@ use crate::server::Config;
 use crate::tiered::RemoteConfig;
 use crate::value::{self, Value};
 
-/// The refusal of an encrypted topic by a broker that could not write to it.
+/// The error message for an encrypted topic on a broker without master keys.
 pub const NO_MASTER_KEYS: &str = "encryption.key names a master key, and this broker has none: encryption.keys.location is not set";
 
 /// The codec that a leader stores batches with.
@@ -46,11 +46,11 @@ pub enum TimestampType {
 /// The rule that gives the subject of a record's schema.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NameStrategy {
-    /// By the topic.
+    /// The subject is named after the topic.
     Topic,
-    /// By the name of the record.
+    /// The subject is named after the record type.
     Record,
-    /// By both.
+    /// The subject is named after the topic and the record type.
     TopicRecord,
 }
 
@@ -101,7 +101,7 @@ pub struct LogConfig {
     pub compression: Compression,
     /// Whether segments are preallocated.
     pub preallocate: bool,
-    /// The clock of timestamps.
+    /// Whether records carry the producer's timestamp or the leader's append time.
     pub message_timestamp_type: TimestampType,
     /// How far a timestamp may lie in the past.
     pub message_timestamp_before_max_ms: i64,
@@ -129,7 +129,10 @@ pub struct LogConfig {
 
 impl LogConfig {
     /// The settings of a topic with these overrides on this broker. The error is Kafka's text.
-    pub(crate) fn new(broker: &Config, overrides: &BTreeMap<String, String>) -> Result<Self, String> {
+    pub(crate) fn new(
+        broker: &Config,
+        overrides: &BTreeMap<String, String>,
+    ) -> Result<Self, String> {
         validate_topic_values(overrides)?;
         let config = Self::from_values(&resolve(broker, overrides))?;
         let (min, max) = (config.min_compaction_lag_ms, config.max_compaction_lag_ms);
@@ -222,7 +225,7 @@ impl LogConfig {
         })
     }
 
-    /// The greatest age of the active segment: compaction wants old records in closed segments.
+    /// The maximum age of the active segment. Compaction may lower it, since it only cleans closed segments.
     pub(crate) fn max_segment_ms(&self) -> i64 {
         if self.compact {
             self.segment_ms.min(self.max_compaction_lag_ms.max(1))

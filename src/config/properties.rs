@@ -32,8 +32,7 @@ fn read_as_latin1(bytes: &[u8]) -> String {
     bytes.iter().map(|&byte| char::from(byte)).collect()
 }
 
-/// The path that Java makes of `path` where a file has it in UTF-8, since Java reads the file as Latin-1; none where
-/// that is the same path.
+/// The path as Java misreads it from a UTF-8 file, which it decodes as Latin-1; none if the path is unaffected.
 pub fn path_in_java(path: &Path) -> Option<PathBuf> {
     let bytes = path.as_os_str().as_bytes();
     let misread = read_as_latin1(bytes);

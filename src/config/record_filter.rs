@@ -26,7 +26,7 @@ pub enum RecordFilter {
     Not(Box<Self>),
     /// The record has this header.
     Has(String),
-    /// The header compares like this with the value.
+    /// Compares the header's value with a literal.
     Compare(String, Comparison, Literal),
     /// The header has one of these values.
     In(String, Vec<Literal>),
@@ -146,7 +146,7 @@ enum Token {
     End,
 }
 
-/// The tokens with their places. The last one is the end.
+/// Splits a filter into tokens with their positions. The last token marks the end.
 fn tokens(text: &str) -> Result<Vec<(usize, Token)>, FilterSyntaxError> {
     let characters: Vec<char> = text.chars().collect();
     let (mut tokens, mut at) = (Vec::new(), 0);
@@ -178,7 +178,7 @@ fn tokens(text: &str) -> Result<Vec<(usize, Token)>, FilterSyntaxError> {
     Ok(tokens)
 }
 
-/// A text in quotes, and the characters that it takes up. A doubled quote stands for itself.
+/// Parses a quoted string, and returns it with its length in the source. A doubled quote is an escaped quote.
 fn quoted(characters: &[char], begin: usize) -> Result<(Token, usize), FilterSyntaxError> {
     let (quote, mut text, mut at) = (characters[begin], String::new(), begin + 1);
     while let Some(next) = characters.get(at).copied() {
@@ -212,7 +212,7 @@ struct Parser {
 }
 
 impl Parser {
-    /// Takes the next token. The end stays.
+    /// Consumes the next token. The end token is never consumed.
     fn next(&mut self) -> (usize, Token) {
         let token = self.tokens[self.at].clone();
         self.at = (self.at + 1).min(self.tokens.len() - 1);

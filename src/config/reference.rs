@@ -52,7 +52,7 @@ pub fn page() -> String {
     page
 }
 
-/// Writes the rows of `keys`. Those of a node say how they change, the others which key of the node they fall back to.
+/// Writes a table of `keys`. Node keys show their update mode, the others the node key that they fall back to.
 fn table(
     page: &mut String,
     keys: &[Key],

@@ -1,4 +1,4 @@
-//! The settings of `__remote_log_metadata`, behind `rlmm.config.`. Values only.
+//! The settings of `__remote_log_metadata`, which have the prefix `rlmm.config.`. Values only.
 
 use std::collections::BTreeMap;
 
@@ -28,7 +28,7 @@ pub struct MetadataSettings {
 }
 
 impl MetadataSettings {
-    /// Reads them. The error names the key.
+    /// Reads the settings from `config`. The error names the invalid key.
     pub fn of(config: &Config) -> Result<Self, String> {
         let prefix = config.remote_log_metadata_manager_impl_prefix();
         let mut keys = Keys { prefix, left: config.remote_metadata_settings() };

@@ -40,7 +40,7 @@ pub struct Overlay {
 }
 
 impl Overlay {
-    /// The settings of the cluster's metadata for all brokers and for this one.
+    /// Builds the overlay from the settings stored in cluster metadata, for all brokers and for this one.
     pub fn new(
         default: Option<&BTreeMap<String, String>>,
         broker: Option<&BTreeMap<String, String>>,
@@ -83,9 +83,9 @@ pub struct Config {
     protocols: BTreeMap<String, SecurityProtocol>,
     voters: Vec<Voter>,
     bootstrap_servers: Vec<(String, u16)>,
-    /// For the operator, at the start or at a change.
+    /// Warnings to log at startup or after a change.
     warnings: Vec<String>,
-    /// For the operator at the start, where nothing is wrong.
+    /// Informational lines to log at startup.
     notes: Vec<String>,
 }
 
@@ -298,7 +298,7 @@ impl Config {
         &self.warnings
     }
 
-    /// Facts for the log of a start: which settings come from the environment.
+    /// Informational lines to log at startup: which settings come from the environment.
     pub fn notes(&self) -> &[String] {
         &self.notes
     }
@@ -550,7 +550,7 @@ fn parse_key(key: &Key, settings: &BTreeMap<String, String>) -> Result<Option<Va
     }
 }
 
-/// The mistake of every key whose value is invalid or missing, beginning with the one that stops a start.
+/// An error for every invalid or missing value, beginning with the one that startup would report.
 pub(super) fn invalid_values(mut settings: BTreeMap<String, String>) -> Vec<String> {
     tie_node_id(&mut settings);
     let keys = keys::definition_order().iter().filter_map(|at| BROKER.get(*at)).chain(OWN);

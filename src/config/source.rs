@@ -16,7 +16,6 @@ use vltava_protocol::error::Error;
 /// The one table that every layer fills.
 const TABLE: &str = "settings";
 
-/// The settings of one source, with its name.
 #[derive(Clone, Debug)]
 struct Layer {
     origin: String,
@@ -39,7 +38,7 @@ impl Source for Layer {
     }
 }
 
-/// The input of a server's start.
+/// The sources of a node's settings: file, environment and overrides.
 #[derive(Clone, Debug, Default)]
 pub struct Sources<'a> {
     /// The `server.properties`; none when everything comes from the environment.
@@ -206,7 +205,7 @@ mod tests {
     fn the_samples_are_valid() {
         for (name, broker, controller, log_dir) in [
             ("server", true, true, "/var/lib/vltava"),
-            // These two may run on one machine.
+            // The sample broker and controller may run on the same machine.
             ("broker", true, false, "/var/lib/vltava/broker"),
             ("controller", false, true, "/var/lib/vltava/controller"),
         ] {

@@ -12,7 +12,7 @@ const AS_RETENTION: i64 = -2;
 /// No limit; for a lag, as much as the local retention.
 const UNLIMITED: i64 = -1;
 
-/// The refusal of a topic that is both encrypted and tiered.
+/// The error message for a topic that is both encrypted and tiered.
 pub const NOT_IN_CLEAR: &str = "A topic with encryption.key cannot have remote.storage.enable=true unless its remote segments are encrypted too \
      (rsm.config.encryption.enabled=true, on controllers as well): its records would be in the bucket in clear.";
 
@@ -49,7 +49,7 @@ impl Limits {
         if self.lag == UNLIMITED { self.local() } else { self.lag }
     }
 
-    /// `prefix` is that of a broker's keys, or empty for a topic's.
+    /// Checks the local retention against the total one. `prefix` is that of a broker's keys, or empty for a topic's.
     fn check_local(self, prefix: &str) -> Result<(), String> {
         let Self { unit, total, local, .. } = self;
         let why = match local {
@@ -158,7 +158,7 @@ impl LogConfig {
     }
 }
 
-/// Whether the text of a setting says true.
+/// Whether a setting's text means true.
 pub fn is_true(text: &str) -> bool {
     text.trim().eq_ignore_ascii_case("true")
 }

@@ -48,7 +48,7 @@ impl fmt::Display for Value {
 }
 
 impl Value {
-    /// The whole number in it, if it is one.
+    /// The value as an integer, if it is one.
     pub fn as_i64(&self) -> Option<i64> {
         match self {
             Self::Int(value) => Some(i64::from(*value)),
@@ -273,7 +273,7 @@ pub fn java_double(number: f64) -> String {
     format!("{mantissa}{point}E{exponent}")
 }
 
-/// Kafka's complaint about an entry that should be `a:b`: the message of the Java call that splits it.
+/// Kafka's error for an entry that is not `a:b`: the message of the Java call that splits it.
 pub(super) fn no_colon(entry: &str) -> String {
     format!("begin 0, end -1, length {}", entry.encode_utf16().count())
 }

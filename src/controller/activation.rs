@@ -16,7 +16,6 @@ use vltava_raft::events::VersionedRecord;
 
 /// Kafka's reason text for aborting the transaction of a previous controller.
 const FAILOVER: &str = "Controller failover";
-/// The name of the transaction that holds the first records.
 const BOOTSTRAP: &str = "Bootstrap records";
 
 /// The first records of an active controller, given the state `image`.

@@ -56,13 +56,13 @@ pub(crate) const MAILBOX: usize = 4_096;
 /// The actor's configuration and its links to other parts. Cheap to clone.
 #[derive(Clone)]
 pub struct ControllerSpec {
-    /// The machine's settings.
+    /// The settings of the controller's state machine.
     pub settings: Settings,
     /// The first records of an empty log.
     pub bootstrap: Vec<VersionedRecord>,
-    /// The quorum.
+    /// Appends records to the quorum's log.
     pub proposer: Arc<dyn Proposer>,
-    /// The clock.
+    /// The clock for sessions, deadlines and quotas.
     pub clock: Clock,
     /// The seed of the machine's random numbers. It must differ after each restart, or topic ids would repeat.
     pub seed: Arc<dyn Fn() -> u64 + Send + Sync>,
@@ -87,7 +87,7 @@ enum Role {
 /// The controller's actor.
 pub struct Controller {
     spec: ControllerSpec,
-    /// Becomes active with `Leading`, and stays so until the actor stops. Only a restart makes it a standby again.
+    /// Active or standby. `Leading` makes it active until the actor stops; only a restart makes it a standby again.
     role: Role,
     /// None until the quorum has sent a state.
     machine: Option<Machine>,

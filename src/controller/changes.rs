@@ -1,5 +1,5 @@
-//! Begins the change of a partition with the machine's state, and turns the result into a record. The caller determines
-//! the change, and [`elections`](crate::elections) its consequences.
+//! Starts a partition change from the controller's state, and turns the result into a record. The caller determines the
+//! change, and [`elections`](crate::elections) its consequences.
 
 use crate::elections::Change;
 use crate::machine::Machine;

@@ -46,7 +46,7 @@ const LEADER_CHECK: Duration = Duration::from_millis(25);
 /// How long to wait for a response from a replaced leader. A leader that resigned gracefully has already responded.
 const FORMER_LEADER_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// Enough for an envelope around a request and its principal: a header, an address and some lengths.
+/// The space reserved for an envelope's overhead besides request and principal: header, address and lengths.
 const ENVELOPE_BYTES: usize = 1_024;
 
 /// The quorum's leader, as this node knows it.
@@ -109,7 +109,7 @@ impl NodeRequest for IncrementalAlterConfigsRequest {
 /// The client whose request is forwarded.
 #[derive(Clone, Copy, Debug)]
 pub struct Origin<'a> {
-    /// The client.
+    /// The client's principal.
     pub principal: &'a Principal,
     /// The client's address.
     pub address: IpAddr,
@@ -124,9 +124,9 @@ pub struct Origin<'a> {
 /// Sends requests to the active controller, wherever it runs. Cheap to clone.
 #[derive(Clone)]
 pub struct ControllerClient {
-    /// This node.
+    /// This node's id.
     pub node_id: NodeId,
-    /// The quorum's leader.
+    /// Tells which node leads the quorum.
     pub quorum: Arc<dyn LeaderView>,
     /// The controller of this process. On a node without that role it never answers, and the node never leads.
     pub local: ControllerHandle,

@@ -28,7 +28,7 @@ use vltava_raft::events::VersionedRecord;
 /// The most partitions that one request may create.
 pub(crate) const PARTITIONS_PER_REQUEST_MAX: usize = 10_000;
 
-/// The replicas of a new partition, and those that are in sync.
+/// The replicas and the in-sync replicas of a new partition.
 pub(crate) struct NewPartition {
     /// The first one is the preferred leader.
     replicas: Vec<NodeId>,

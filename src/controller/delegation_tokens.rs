@@ -108,7 +108,7 @@ fn removed(token_id: &str) -> VersionedRecord {
     (MetadataRecord::RemoveDelegationToken(record), 0)
 }
 
-/// `wanted`, but at most `limit`. As in Kafka, 0 or less means `limit`.
+/// `wanted`, capped at `limit`. As in Kafka, 0 or less means `limit`.
 fn within(wanted: Millis, limit: Millis) -> Millis {
     if wanted > 0 { wanted.min(limit) } else { limit }
 }
@@ -259,7 +259,7 @@ impl Machine {
     }
 }
 
-/// The principal that a new token is for. Kafka's clients leave it empty for themselves.
+/// The owner of a new token. Kafka's clients leave the owner empty to mean the caller.
 pub fn owner(request: &CreateDelegationTokenRequest, caller: &Principal) -> Principal {
     let named = |text: &Option<String>| text.clone().filter(|text| !text.is_empty());
     match named(&request.owner_principal_name) {

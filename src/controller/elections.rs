@@ -13,7 +13,6 @@ use vltava_metadata::topics::{LeaderRecoveryState, PartitionRegistration};
 use vltava_protocol::types::{NONE, NodeId, TopicIdPartition, Uuid};
 use vltava_protocol::wire::stored::metadata::PartitionChangeRecord;
 
-/// No leader.
 pub(crate) const NO_LEADER: NodeId = NONE;
 /// The value in a change that keeps the recovery state.
 const RECOVERY_NO_CHANGE: i8 = -1;
@@ -316,7 +315,7 @@ impl<'a> Change<'a> {
     }
 }
 
-/// The record that changes nothing about a partition.
+/// An empty `PartitionChangeRecord`, which changes nothing.
 pub(crate) fn unchanged(id: TopicIdPartition) -> PartitionChangeRecord {
     PartitionChangeRecord {
         topic_id: id.topic_id,

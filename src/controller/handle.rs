@@ -34,7 +34,7 @@ impl Message for Ask {
     type Result = ();
 }
 
-/// The node will stop soon. The controller decides no more requests, and answers when all that it has written is
+/// Tells the controller that the node will stop. It accepts no more requests, and answers when all its writes are
 /// committed.
 pub struct Retire(pub(super) oneshot::Sender<()>);
 

@@ -76,7 +76,7 @@ pub(crate) struct Heartbeats {
     contacts: BTreeMap<(NodeId, i64), Millis>,
     /// The links to brokers.
     links: BTreeMap<NodeId, Link>,
-    /// Since when a broker without any connection is silent.
+    /// The time since which each broker has had no connection.
     lost_since: BTreeMap<NodeId, Millis>,
     /// The reconnection count of each broker incarnation at its last heartbeat: see [`Link::returns`].
     returns: BTreeMap<(NodeId, i64), u64>,

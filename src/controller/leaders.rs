@@ -88,7 +88,7 @@ impl Machine {
         }
     }
 
-    /// The record of one election, or the error: there is no need, or no suitable replica.
+    /// The record of one election, or an error if no election is needed or no replica is suitable.
     fn elect(
         &self,
         topic: &str,

@@ -15,17 +15,15 @@ use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::types::{NodeId, Offset, TopicId, TopicIdPartition, Uuid};
 
 impl Machine {
-    /// The topic called `name`.
     pub(crate) fn topic(&self, name: &str) -> Option<&Arc<TopicImage>> {
         self.image().topics.by_name(name)
     }
 
-    /// The topic with this id.
     pub(crate) fn topic_by_id(&self, id: TopicId) -> Option<&Arc<TopicImage>> {
         self.image().topics.by_id(id)
     }
 
-    /// The partition with its topic.
+    /// Looks up a partition, and returns it together with its topic.
     pub(crate) fn partition(
         &self,
         id: TopicIdPartition,
@@ -34,7 +32,7 @@ impl Machine {
         Some((topic, topic.partition(id.partition)?))
     }
 
-    /// A topic whose name equals `name` in metrics.
+    /// An existing topic whose name collides with `name` in metrics, where `.` and `_` are the same.
     pub(crate) fn collides_with(&self, name: &str) -> Option<&str> {
         self.unified.get(&names::unified(name)?)?.first().map(|existing| &**existing)
     }
@@ -49,12 +47,10 @@ impl Machine {
         }
     }
 
-    /// The broker, if it is registered.
     pub(crate) fn broker(&self, id: NodeId) -> Option<&Arc<BrokerRegistration>> {
         self.image().cluster.broker(id)
     }
 
-    /// Every registered broker.
     pub(crate) fn brokers(&self) -> impl Iterator<Item = &Arc<BrokerRegistration>> {
         self.image().cluster.brokers.values()
     }
@@ -81,8 +77,8 @@ impl Machine {
         Err(ApiError::new(ErrorCode::StaleBrokerEpoch, text))
     }
 
-    /// The brokers that may get new replicas: they have a log directory that accepts some. A broker that has stopped,
-    /// or is about to, counts too: it comes back. It leads nothing until then.
+    /// The brokers that may get new replicas: those with an uncordoned log directory. Stopped and stopping brokers
+    /// count too, since they will return, but lead nothing until then.
     pub(crate) fn usable_brokers(&self) -> Vec<UsableBroker> {
         let usable = |broker: &Arc<BrokerRegistration>| {
             let is_leaving =

@@ -59,7 +59,7 @@ pub struct Settings {
     pub delete_topic_enable: bool,
     /// The settings of delegation tokens.
     pub tokens: TokenSettings,
-    /// The level of `kraft.version`, which has no record in the metadata. The quorum tells it to the active controller.
+    /// The level of `kraft.version`. It has no metadata record: the active controller gets it from the quorum.
     pub kraft_version: i16,
     /// The quorum's reason why `kraft.version` cannot be raised, if there is one.
     pub kraft_refusal: Option<ApiError>,
@@ -113,13 +113,13 @@ pub struct Machine {
     /// The state from before the open transaction of the metadata log, if there is one. It is restored if the
     /// transaction of a failed controller is aborted.
     transaction: Option<Image>,
-    /// Topics by their name in metrics.
+    /// Topics by their normalized metrics name, for finding name collisions.
     pub(crate) unified: BTreeMap<String, BTreeSet<Arc<str>>>,
     /// The offset of each broker's registration.
     pub(crate) registrations: BTreeMap<NodeId, Offset>,
     /// Finds a delegation token by its secret.
     pub(crate) token_ids: TokenIds,
-    /// How far the wall clock is ahead of the time that is passed in. Soft state.
+    /// The offset in ms from the caller's monotonic time to the wall clock. Soft state.
     pub(crate) wall_ahead_ms: Millis,
 }
 

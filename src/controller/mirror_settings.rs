@@ -54,7 +54,7 @@ const OF_LOGIN: [&str; 28] = [
     "oauthbearer.token.endpoint.url",
 ];
 
-/// Checks the settings that differ from `before`. Those that an earlier release has stored may stay.
+/// Rejects changed TLS and SASL settings that have no effect. Values unchanged from `before` may stay.
 pub(super) fn check_effect(link: &Link, before: Option<&Link>) -> Result<(), String> {
     let protocol = SecurityProtocol::from_name(&link.protocol());
     let protocol = protocol.unwrap_or(SecurityProtocol::Plaintext);

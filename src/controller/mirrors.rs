@@ -119,7 +119,7 @@ fn excluded(topic: &str, key: &str) -> ApiError {
     ApiError::new(ErrorCode::InvalidConfig, text)
 }
 
-/// Passes the records of changed settings on, unless they contradict a mirror.
+/// Returns the records of a settings change unchanged, or an error if they conflict with a mirror.
 pub(super) fn check_settings(image: &Image, records: Vec<VersionedRecord>) -> Decided {
     for (record, _) in &records {
         // As a cluster-wide setting, such a key could change a link's owner, whose permissions the mirror's sync uses.

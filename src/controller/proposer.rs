@@ -14,9 +14,9 @@ use vltava_runtime::supervision::Port;
 /// The result of an append when it is committed, or the error.
 pub type Committed = oneshot::Receiver<Result<Offset, ErrorCode>>;
 
-/// The quorum, as far as the controller uses it.
+/// The controller's interface to the metadata quorum.
 pub trait Proposer: Send + Sync {
-    /// The links to other nodes.
+    /// The state of the connections to other nodes, by node id.
     fn links(&self) -> BTreeMap<NodeId, Link> {
         BTreeMap::new()
     }
@@ -28,11 +28,11 @@ pub trait Proposer: Send + Sync {
     /// The level of `kraft.version`.
     fn kraft_version(&self) -> i16;
 
-    /// Whether that level can rise to `level`.
+    /// Checks that `kraft.version` can be raised to `level`.
     fn check_upgrade(&self, level: i16) -> Result<(), ApiError>;
 
-    /// Writes the voters that have changed, or with `upgrade` those of the configuration, as `propose` writes batches.
-    /// They take up [`voters_len`](vltava_raft::control::voters_len) offsets.
+    /// Appends the changed voter set, or with `upgrade` the configured voters, under the same conditions as `propose`.
+    /// The records take up [`voters_len`](vltava_raft::control::voters_len) offsets.
     fn write_voters(&self, epoch: LeaderEpoch, first: Offset, upgrade: bool) -> Committed;
 
     /// Gives up the leadership of the quorum.

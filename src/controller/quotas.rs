@@ -53,7 +53,7 @@ fn entity_of(parts: &[EntityData]) -> QuotaEntity {
     parts.iter().map(|part| (part.entity_type.clone(), part.entity_name.clone())).collect()
 }
 
-/// The text of an entity in Kafka's errors.
+/// Formats a quota entity as in Kafka's error messages.
 fn shown(entity: &QuotaEntity) -> String {
     let parts =
         entity.iter().map(|(kind, name)| format!("{kind}={}", name.as_deref().unwrap_or("null")));

@@ -74,7 +74,7 @@ use vltava_raft::events::VersionedRecord;
 pub struct RequestContext {
     /// The version of the request. Some fields have a meaning only from a version on.
     pub version: i16,
-    /// The caller.
+    /// The caller's principal.
     pub principal: Principal,
     /// The time at which the caller stops waiting, by this process's monotonic clock; none for no limit.
     pub deadline: Option<Millis>,

@@ -12,7 +12,7 @@ use vltava_protocol::types::NodeId;
 use vltava_raft::machine::LeaderAndEpoch;
 use vltava_runtime::supervision::Handle;
 
-/// A quorum without a leader until [`Self::elect`] names one.
+/// A fake quorum, without a leader until [`Self::elect`] names one.
 #[derive(Default)]
 pub struct TestQuorum(Mutex<(LeaderAndEpoch, Option<(String, u16)>)>);
 

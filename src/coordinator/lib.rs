@@ -57,12 +57,12 @@ pub struct Decision<M: Machine> {
     /// The transaction of the records. The partition may refuse them: they are applied only after it has accepted them,
     /// and [`Machine::append_refused`] changes the replies otherwise.
     pub transaction: Option<Transaction>,
-    /// The machine needs no record before this offset any more: the partition may delete them, once the records that
-    /// were written before this decision are committed.
+    /// The partition may delete the records before this offset, which the machine does not need, once all records
+    /// written before this decision are committed.
     pub redundant_before: Option<Offset>,
 }
 
-/// The transaction of a producer.
+/// The producer transaction that a decision's records belong to.
 #[derive(Clone, Copy, Debug)]
 pub struct Transaction {
     /// The producer's id.

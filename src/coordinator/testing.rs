@@ -31,7 +31,7 @@ pub struct Shard<G: Ground> {
     pub log: Vec<(Millis, StoredRecord)>,
     /// The time at which each timer is due.
     pub timers: BTreeMap<<G::Machine as Machine>::Timer, Millis>,
-    /// The clock.
+    /// The current time of the manual clock.
     pub now: Millis,
     /// The records before this offset were deleted.
     pub start: usize,

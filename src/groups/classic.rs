@@ -22,7 +22,6 @@ use vltava_protocol::wire::messages::join_group::{
     JoinGroupRequestProtocol, JoinGroupResponseMember,
 };
 
-/// The protocol type of Kafka's consumers.
 pub(crate) const CONSUMER: &str = "consumer";
 
 /// The state of a classic group.
@@ -39,7 +38,6 @@ pub(crate) enum State {
 }
 
 impl State {
-    /// Kafka's name.
     pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::Empty => "Empty",
@@ -55,16 +53,15 @@ impl State {
 pub(super) struct InitialDelay {
     /// The length of the current wait.
     pub(super) delay_ms: Millis,
-    /// The time that may still follow it.
+    /// The total time left for further extensions of the wait.
     pub(super) remaining_ms: Millis,
 }
 
-/// A classic group.
 #[derive(Clone, Debug)]
 pub(crate) struct ClassicGroup {
     pub(crate) id: Arc<str>,
     pub(crate) state: State,
-    /// The state before; none for a group that was just created or loaded.
+    /// The previous state; none for a group that was just created or loaded.
     pub(super) previous: Option<State>,
     /// When the state began; none if an old record does not say.
     pub(crate) state_since: Option<Millis>,
@@ -99,7 +96,7 @@ pub(crate) struct ClassicGroup {
     pub(super) initial: Option<InitialDelay>,
 }
 
-/// Whether this transition exists: see the header of this file.
+/// Whether the state transition is allowed: see the header of this file.
 const fn may_follow(from: State, to: State) -> bool {
     match to {
         State::PreparingRebalance => {
@@ -404,7 +401,7 @@ impl ClassicGroup {
         Some(topics)
     }
 
-    /// The members in the leader's response.
+    /// The member list for the leader's JoinGroup response.
     pub(super) fn for_leader(&self) -> Vec<JoinGroupResponseMember> {
         let protocol = self.protocol.as_deref().unwrap_or_default();
         self.members.values().map(|member| member.for_leader(protocol)).collect()

@@ -64,13 +64,13 @@ impl GroupMachine {
                 self.check_modern_commit(group, by, request)
             }
             None if generation < 0 => Ok(()),
-            // Clients since KIP-848 know GROUP_ID_NOT_FOUND. Earlier ones rejoin after ILLEGAL_GENERATION.
+            // Clients since KIP-848 understand GROUP_ID_NOT_FOUND. Earlier ones rejoin after ILLEGAL_GENERATION.
             None if version >= 9 => Err(ErrorCode::GroupIdNotFound),
             None => Err(ErrorCode::IllegalGeneration),
         }
     }
 
-    /// Checks a commit to a group whose coordinator assigns. Share groups have no such offsets.
+    /// Checks an offset commit to a group with server-side assignment. Share groups have no committed offsets.
     pub(super) fn check_modern_commit(
         &self,
         group: &Group,
@@ -103,7 +103,7 @@ impl GroupMachine {
         write_offsets(&request.group_id, request, expire_timestamp, step)
     }
 
-    /// Checks a fetch. Returns whether the group can have offsets, or why this member may not fetch them.
+    /// Checks an OffsetFetch request. Returns whether the group can have offsets, or the member's error.
     fn check_fetch(&self, request: &OffsetFetchRequestGroup) -> Result<bool, ErrorCode> {
         let member_id = request.member_id.as_deref();
         match self.groups.get(request.group_id.as_str()) {

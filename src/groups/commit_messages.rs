@@ -54,7 +54,7 @@ pub trait CommitResponse: Sized {
     /// Adds the results of other partitions, topic by topic.
     fn merge(&mut self, other: Self);
 
-    /// The same partitions, all with this error.
+    /// Sets this error code on all partitions of the response.
     fn with_code(mut self, code: ErrorCode) -> Self {
         self.codes().for_each(|known| *known = code.code());
         self

@@ -38,11 +38,11 @@ pub(super) const PAUSE_MS: Millis = 5;
 
 /// The start of an offset's retention time.
 enum Since {
-    /// The given time, or that of a later commit.
+    /// Retention starts at the given time, or at a later commit.
     Moment(Millis),
-    /// The time of its commit.
+    /// Retention starts when the offset was committed.
     Commit,
-    /// Never: members are using it.
+    /// The offset does not expire, because members use its topic.
     Never,
 }
 

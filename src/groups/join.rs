@@ -130,7 +130,7 @@ impl GroupMachine {
         self.groups.insert(id, Group::Classic(Box::new(group)));
     }
 
-    /// `client-<random uuid>`, or `instance-<random uuid>`.
+    /// Generates a member id: `<client id>-<random uuid>`, or `<instance id>-<random uuid>`.
     fn name_member(&mut self, request: &JoinGroupRequest, context: &RequestContext) -> Arc<str> {
         if !request.member_id.is_empty() {
             return "".into();
@@ -155,7 +155,7 @@ fn is_writable(request: &JoinGroupRequest, context: &RequestContext) -> bool {
 }
 
 impl ClassicGroup {
-    /// A client joins, or joins again.
+    /// Handles the JoinGroup request of a new or rejoining member.
     pub(super) fn join(&mut self, joiner: Joiner, step: &mut Step) {
         let member_id = &joiner.request.member_id;
         if !self.accepts(member_id, step.settings.max_size) {
@@ -194,7 +194,7 @@ impl ClassicGroup {
         }
     }
 
-    /// A client with a member id.
+    /// Handles a JoinGroup request that has a member id.
     fn join_known(&mut self, joiner: Joiner, step: &mut Step) {
         let member_id = joiner.request.member_id.as_str();
         let instance_id = joiner.request.group_instance_id.as_deref();

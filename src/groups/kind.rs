@@ -1,6 +1,5 @@
 //! The protocols of groups.
 
-/// The group protocols.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum GroupKind {
     /// JoinGroup and SyncGroup.

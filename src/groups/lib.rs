@@ -47,53 +47,29 @@
 //! * Offsets change only by their records, in the order of the log, so that memory and log never differ.
 //! * Each member has exactly one `Session` timer, except while it waits for the others.
 
-// The membership and the states of a classic group.
 pub(crate) mod classic;
-// OffsetCommit, OffsetFetch and OffsetDelete.
 mod commit;
-// The common form of OffsetCommit and TxnOffsetCommit.
 pub mod commit_messages;
-// Consumer groups (KIP-848).
 pub mod consumer;
-// The number of members on this node.
-pub mod member_count;
-// ListGroups, DescribeGroups, DeleteGroups.
 pub mod describe;
-// Expiry of offsets and groups.
 mod expiry;
-// Heartbeats of classic members.
 mod heartbeat;
-// The protocols.
-pub(crate) mod kind;
-// JoinGroup.
 mod join;
-// One shard of the group coordinator.
+pub(crate) mod kind;
 pub mod machine;
-// One member of a classic group.
 mod member;
-// The common base of all protocols in which the coordinator assigns.
+pub mod member_count;
 pub(crate) mod modern;
-// Committed offsets, and those of open transactions.
 pub(crate) mod offsets;
-// Rebalances of classic groups.
 mod rebalance;
-// Keys and values of `__consumer_offsets`.
 mod records;
-// Loads records.
 mod replay;
-// Requests to a shard, and their replies.
 pub mod request;
-// The settings for groups.
 pub mod settings;
-// Share groups (KIP-932).
 pub mod share;
-// The results of one decision.
 mod step;
-// Streams groups (KIP-1071).
 pub mod streams;
-// SyncGroup, LeaveGroup, and the end of sessions.
 mod sync;
 #[cfg(test)]
 mod tests;
-// TxnOffsetCommit.
 mod transactional;

@@ -36,33 +36,33 @@ pub type Randomness = Box<dyn FnMut() -> [u8; 16] + Send>;
 pub enum Timer {
     /// The end of a member's session, unless it sends a heartbeat.
     Session {
-        /// The group.
+        /// The group id.
         group: Arc<str>,
         /// The member, or a client that has a member id and has not joined with it yet.
         member: Arc<str>,
     },
     /// The deadline for a member to revoke partitions.
     Revocation {
-        /// The group.
+        /// The group id.
         group: Arc<str>,
-        /// The member.
+        /// The member id.
         member: Arc<str>,
     },
     /// The deadline for a classic member of a consumer group to rejoin.
     ClassicJoin {
-        /// The group.
+        /// The group id.
         group: Arc<str>,
-        /// The member.
+        /// The member id.
         member: Arc<str>,
     },
     /// The deadline for a classic member of a consumer group to fetch its assignment.
     ClassicSync {
-        /// The group.
+        /// The group id.
         group: Arc<str>,
-        /// The member.
+        /// The member id.
         member: Arc<str>,
     },
-    /// The end of the wait of a streams group for its first members.
+    /// The end of a streams group's initial rebalance delay.
     StreamsDelay(Arc<str>),
     /// The end of the wait for members to join.
     Join(Arc<str>),
@@ -94,7 +94,7 @@ impl Group {
         }
     }
 
-    /// The group, if its coordinator assigns.
+    /// The group as a [`ModernGroup`]; none for a classic group.
     pub(super) fn modern(&self) -> Option<&dyn ModernGroup> {
         match self {
             Self::Consumer(group) => Some(group.as_ref()),
@@ -177,17 +177,17 @@ impl GroupMachine {
         }
     }
 
-    /// The same shard, with settings that can change.
+    /// Makes the shard re-read its settings, so that dynamic changes apply.
     pub fn with_live_settings(self, settings: SettingsNow<GroupSettings>) -> Self {
         Self { settings: settings(), settings_now: Some(settings), ..self }
     }
 
-    /// The same shard, with metrics.
+    /// Sets the metrics that the shard updates.
     pub fn with_metrics(self, metrics: Arc<GroupMetrics>) -> Self {
         Self { metrics, ..self }
     }
 
-    /// The same shard, counted together with the other shards of the node.
+    /// Connects the shard to the node-wide member count.
     pub fn with_member_count(self, member_count: MemberCount) -> Self {
         Self { member_count, ..self }
     }

@@ -15,10 +15,8 @@ use vltava_protocol::wire::messages::join_group::{
     JoinGroupRequest, JoinGroupRequestProtocol, JoinGroupResponseMember,
 };
 
-/// A member of a classic group.
 #[derive(Clone, Debug)]
 pub(crate) struct Member {
-    /// Its member id, given by the coordinator.
     pub(crate) id: Arc<str>,
     /// The `group.instance.id` of a static member (KIP-345).
     pub(crate) instance_id: Option<Arc<str>>,
@@ -26,7 +24,7 @@ pub(crate) struct Member {
     pub(crate) client_id: String,
     /// The address when it joined, with a leading slash.
     pub(crate) client_host: String,
-    /// The limit for rejoining.
+    /// The time within which the member must rejoin in a rebalance.
     pub(crate) rebalance_timeout_ms: i32,
     /// The longest time between two heartbeats.
     pub(crate) session_timeout_ms: i32,
@@ -72,7 +70,7 @@ impl Member {
         Millis::from(self.session_timeout_ms)
     }
 
-    /// The member in the leader's response.
+    /// The member's entry in the leader's JoinGroup response.
     pub(crate) fn for_leader(&self, protocol: &str) -> JoinGroupResponseMember {
         JoinGroupResponseMember {
             member_id: self.id.as_ref().into(),
@@ -82,7 +80,7 @@ impl Member {
         }
     }
 
-    /// The member in a description. There is metadata only if the group has chosen a protocol.
+    /// The member's entry in a DescribeGroups response. It has metadata only if the group has chosen a protocol.
     pub(crate) fn described(&self, protocol: Option<&str>) -> DescribedGroupMember {
         DescribedGroupMember {
             member_id: self.id.as_ref().into(),

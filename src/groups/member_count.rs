@@ -9,7 +9,7 @@ use vltava_protocol::types::Millis;
 /// The longest time between two counts, in milliseconds.
 const RECOUNT_MS: Millis = 1_000;
 
-/// One shard's share of the count.
+/// One shard's contribution to the node-wide member count.
 #[derive(Debug, Default)]
 pub struct MemberCount {
     all: Arc<AtomicUsize>,
@@ -18,7 +18,7 @@ pub struct MemberCount {
 }
 
 impl MemberCount {
-    /// The share of another shard on the same node, which has no members yet.
+    /// Creates the counter of another shard on the same node, starting with no members.
     pub fn for_another_shard(&self) -> Self {
         Self { all: self.all.clone(), ..Self::default() }
     }

@@ -13,7 +13,6 @@ use std::sync::Arc;
 
 use vltava_protocol::types::{LeaderEpoch, Millis, Offset, PartitionId, TopicId};
 
-/// The id of a transactional producer.
 pub(crate) type ProducerId = i64;
 
 /// The committed offset of one group for one partition.
@@ -74,7 +73,6 @@ pub(crate) struct Offsets {
 }
 
 impl Offsets {
-    /// The committed offsets of a group.
     pub(crate) fn of_group(&self, group: &str) -> Option<&Topics> {
         self.committed.get(group)
     }

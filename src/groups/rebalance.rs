@@ -77,7 +77,7 @@ impl ClassicGroup {
         }
     }
 
-    /// The time to rejoin is over.
+    /// Handles the expiry of the rebalance timeout.
     pub(super) fn join_timed_out(&mut self, step: &mut Step) {
         if self.state != State::PreparingRebalance {
             return;

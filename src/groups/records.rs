@@ -39,7 +39,7 @@ pub(super) fn is_writable(text: &str) -> bool {
     text.len() <= STRING_LEN_MAX
 }
 
-/// Whether a text fits into a record together with a random uuid.
+/// Whether a text still fits into a record after a random uuid is appended, as in a member id.
 pub(super) fn is_nameable(text: &str) -> bool {
     const SUFFIX_LEN: usize = "-00000000-0000-4000-8000-000000000000".len();
     text.len() + SUFFIX_LEN <= STRING_LEN_MAX
@@ -54,7 +54,7 @@ impl RecordType {
     const OFFSET_COMMIT: Self = Self(1);
     const GROUP_METADATA: Self = Self(2);
 
-    /// The protocol with such records. Types 9 and 18 were abandoned before Kafka 4.1.
+    /// The group protocol that uses this record type. Types 9 and 18 were abandoned before Kafka 4.1.
     const fn kind(self) -> Option<GroupKind> {
         match self.0 {
             3..=8 | 16 => Some(GroupKind::Consumer),
@@ -145,7 +145,7 @@ fn offset_value(value: &Bytes) -> Result<OffsetValue, DecodeError> {
     Ok(OffsetValue(OffsetCommitValue::decode(&mut reader, version)?))
 }
 
-/// A classic group from its snapshot: stable, or empty.
+/// Decodes a classic group from its snapshot record; the group is stable or empty.
 fn picture(group: &str, value: &Bytes) -> Result<ClassicGroup, DecodeError> {
     let mut reader = Reader::new(value.clone());
     let version = reader.i16()?;
@@ -231,7 +231,6 @@ pub(super) fn group(group: &ClassicGroup) -> StoredRecord {
     StoredRecord { key: group_key(&group.id), value: Some(writer.freeze()) }
 }
 
-/// The tombstone of a classic group.
 pub(super) fn group_tombstone(group_id: &str) -> StoredRecord {
     StoredRecord { key: group_key(group_id), value: None }
 }
@@ -267,7 +266,6 @@ pub(super) fn offset(
     StoredRecord { key: offset_key(group_id, topic, partition), value: Some(writer.freeze()) }
 }
 
-/// The tombstone of a committed offset.
 pub(super) fn offset_tombstone(
     group_id: &str,
     topic: &str,

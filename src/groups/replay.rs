@@ -1,6 +1,6 @@
-//! Loads records into memory, one by one. After loading, committed records of classic groups bring nothing new.
+//! Loads records into memory, one by one. After loading, committed records of classic groups change nothing.
 //!
-//! Decides nothing, replies to nobody and writes nothing: the result depends only on the log.
+//! Makes no decisions, replies or writes: the result depends only on the log.
 
 use std::sync::Arc;
 

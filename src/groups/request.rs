@@ -55,12 +55,12 @@ pub enum GroupRequest {
     Join {
         /// The request.
         request: JoinGroupRequest,
-        /// The client and the version.
+        /// The client's identity and the request version.
         context: RequestContext,
     },
     /// Fetch the assignment. The leader's request has the assignments of all members.
     Sync(SyncGroupRequest),
-    /// Stay a member.
+    /// A classic member's heartbeat.
     Heartbeat(HeartbeatRequest),
     /// Join a consumer group, stay a member, or leave.
     ConsumerHeartbeat(Box<ConsumerHeartbeat>),
@@ -69,7 +69,7 @@ pub enum GroupRequest {
         /// The groups, all of this shard.
         group_ids: Vec<String>,
     },
-    /// Anything about a share group.
+    /// Any request about a share group.
     Share(Box<ShareRequest>),
     /// Join a streams group, stay a member, or leave.
     StreamsHeartbeat(Box<StreamsHeartbeat>),
@@ -126,7 +126,7 @@ pub enum GroupRequest {
 /// The state of one group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Surveyed {
-    /// The group.
+    /// The group id.
     pub group_id: Arc<str>,
     /// Kafka's name of its state.
     pub state: &'static str,
@@ -307,7 +307,7 @@ fn delete_refused(group_ids: &[String], code: ErrorCode) -> GroupReply {
     GroupReply::Delete(group_ids.iter().map(result).collect())
 }
 
-/// The response to a leave request in which no member is known.
+/// The LeaveGroup response that reports every member as unknown.
 pub(super) fn nobody_left(request: &LeaveGroupRequest) -> LeaveGroupResponse {
     let unknown = |member: &MemberIdentity| MemberResponse {
         member_id: member.member_id.clone(),

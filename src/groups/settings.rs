@@ -79,7 +79,7 @@ impl ConsumerSettings {
         }
     }
 
-    /// These settings with the group's own values, within the broker's limits.
+    /// These settings with the group's overrides, within the broker's limits.
     pub(super) fn of_group(self, image: &Image, group_id: &str) -> Self {
         Self { common: self.common.of_group(GroupKind::Consumer, image, group_id), ..self }
     }
@@ -89,7 +89,6 @@ impl ConsumerSettings {
         self.assignors.iter().flatten().map(|assignor| assignor.name()).collect()
     }
 
-    /// The default assignor.
     pub(super) fn assignor(&self) -> Assignor {
         self.assignors[0].unwrap_or(Assignor::Uniform)
     }

@@ -20,17 +20,13 @@ use vltava_protocol::wire::messages::sync_group::SyncGroupResponse;
 /// The size of an empty batch.
 const BATCH_HEADER_BYTES: usize = 61;
 
-/// One decision that is being made.
+/// Collects the records, replies and timers of the decision in progress.
 pub(crate) struct Step {
-    /// The broker's settings.
     pub(super) settings: GroupSettings,
-    /// The current time.
     pub(super) now: Millis,
-    /// Metrics.
     pub(super) metrics: Arc<GroupMetrics>,
     /// The size of the records so far.
     bytes: usize,
-    /// The results.
     pub(super) out: Decision<GroupMachine>,
 }
 
@@ -91,7 +87,7 @@ impl Step {
         self.cancel(Timer::Session { group: group.clone(), member: member.clone() });
     }
 
-    /// Cancels all timers of a member whose coordinator assigns.
+    /// Cancels all timers of a member of a group with server-side assignment.
     pub(super) fn cancel_all(&mut self, group: &Arc<str>, member: &Arc<str>) {
         self.unwatch(group, member);
         self.cancel(Timer::Revocation { group: group.clone(), member: member.clone() });

@@ -210,7 +210,7 @@ impl ClassicGroup {
         })
     }
 
-    /// The time to fetch assignments is over. Members that have not done so are removed, and the others must rejoin.
+    /// Handles the SyncGroup timeout: members that have not synced are removed, and the others must rejoin.
     pub(super) fn sync_timed_out(&mut self, step: &mut Step) {
         if !matches!(self.state, State::CompletingRebalance | State::Stable)
             || self.pending_syncs.is_empty()

@@ -31,7 +31,7 @@ use vltava_runtime::blocking::spawn_blocking;
 const BUSY_MS: Millis = 2_000;
 /// A report is valid for three intervals plus this time, because it has to wait for a heartbeat.
 const REPORT_SLACK_MS: Millis = 10_000;
-/// The longest wait until the image shows the changes of a step, and the pause between two looks.
+/// The timeout for a step's changes to appear in the image, and the interval between checks.
 const SHOWN_MAX: Duration = Duration::from_secs(60);
 const SHOWN_PAUSE: Duration = Duration::from_millis(20);
 

@@ -35,7 +35,7 @@ impl Cause {
     }
 }
 
-/// One replica on its way to another broker.
+/// The move of one replica to another broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Move {
     pub(super) cause: Cause,

@@ -16,9 +16,9 @@ const REPLICAS_MAX: usize = 20_000;
 pub struct ReplicaLoad {
     /// Its size.
     pub bytes: u64,
-    /// The rate of producers.
+    /// The rate at which producers write to the partition.
     pub rate_in: u64,
-    /// The rate of consumers.
+    /// The rate at which consumers read from the replica.
     pub rate_out: u64,
     /// Whether it lies on the fullest disk.
     pub is_on_fullest: bool,

@@ -3,7 +3,7 @@
 use vltava_config::Config;
 use vltava_protocol::types::Millis;
 
-/// How far the healer goes.
+/// Whether the healer is off, only suggests moves, or makes them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Level {
     /// The healer is disabled.

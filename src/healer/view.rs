@@ -23,7 +23,7 @@ pub(super) struct Moving {
 /// A snapshot of the cluster for one step of the healer.
 #[derive(Clone, Debug, Default)]
 pub struct View {
-    /// A partition that moves has the replicas of its target here.
+    /// The placement of replicas. A moving partition has its target replicas here.
     pub layout: Layout,
     pub(super) moving: BTreeMap<TopicPartition, Moving>,
     pub(super) loads: BTreeMap<NodeId, Load>,
@@ -87,12 +87,11 @@ impl View {
         self.layout.partitions = partitions.into_iter().collect();
     }
 
-    /// The size of a partition.
     pub(super) fn bytes(&self, place: &TopicPartition) -> u64 {
         self.layout.partitions.get(place).map_or(0, |partition| partition.bytes)
     }
 
-    /// The bytes a second that a new replica of a partition must copy merely not to fall further behind.
+    /// The produce rate in bytes a second, which a new replica must exceed to catch up.
     pub(super) fn rate_in(&self, place: &TopicPartition) -> u64 {
         let staying = self.layout.partitions.get(place).into_iter().flat_map(|one| &one.replicas);
         let leaving = self.moving.get(place).into_iter().flat_map(|one| &one.removing);

@@ -115,7 +115,7 @@ impl Log {
         done.map(|()| summary)
     }
 
-    /// Refuses the appends that were not tried, if the topic's master key is missing. That is no error of the log.
+    /// Fails the untried appends if the topic's master key is missing. The log itself stays usable.
     fn without_refusal(
         &mut self,
         done: Result<(), Error>,

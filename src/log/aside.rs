@@ -34,7 +34,7 @@ pub(super) fn time_of(name: &str) -> Option<Millis> {
     name.strip_prefix(PREFIX)?.parse().ok()
 }
 
-/// Whole batches of one segment.
+/// A run of whole batches within one segment.
 struct Piece {
     segment: Arc<Segment>,
     first_offset: Offset,
@@ -44,7 +44,7 @@ struct Piece {
 }
 
 impl Piece {
-    /// The batches of `segment` with `offsets`. The segment ends at `next`.
+    /// The piece of `segment` that covers `offsets`. The segment ends at `next`.
     fn of(segment: &Arc<Segment>, next: Offset, offsets: &Range<Offset>) -> Result<Self, Error> {
         let (mut first_offset, size) = (segment.base_offset(), segment.size());
         let mut bytes = 0..size;

@@ -106,7 +106,7 @@ pub struct Cache {
     indexes: Mutex<Ring>,
     /// Write buffers that are not in use. The logs share them: a node has many logs, and few write at once.
     buffers: Mutex<Vec<WriteBuffer>>,
-    /// Room that is reserved for growing segments.
+    /// The disk space that is preallocated for growing segments.
     pub(super) reserves: Reserves,
     /// The bytes that followers have appended so far: see [`crate::eviction`].
     pub(super) followed_bytes: AtomicU64,

@@ -4,8 +4,8 @@
 //! There is one entry per log, not one per log and file: a node has many partitions, and this is all that it keeps in
 //! memory for an idle one.
 //!
-//! The files identify logs by name. They keep the offsets of a deleted log until they are written again, and a start
-//! would use these for a new log of the same name. So the new log is not created before that
+//! The files identify logs by name. They keep a deleted log's offsets until they are rewritten, and a restart would
+//! apply these to a new log of the same name. So the new log is only created after the rewrite
 //! ([`CheckpointedOffsets::has_trace`]).
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
@@ -36,7 +36,7 @@ const HIGH_WATERMARK: usize = 3;
 /// How this process has used a log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Use {
-    /// Not at all.
+    /// The log was never opened.
     #[default]
     None,
     /// It was opened and not closed, for whatever reason.
@@ -58,7 +58,7 @@ impl Default for Entry {
     }
 }
 
-/// The offsets of a log before it is opened.
+/// The checkpointed offsets of a log, for opening it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Known {
     pub(super) recovery_point: Offset,
@@ -68,7 +68,7 @@ pub(super) struct Known {
     pub(super) used: bool,
 }
 
-/// The logs of one log directory.
+/// The checkpointed offsets of all logs of one log directory.
 #[derive(Debug, Default)]
 pub(super) struct CheckpointedOffsets {
     logs: BTreeMap<TopicPartition, Entry>,
@@ -129,7 +129,6 @@ impl CheckpointedOffsets {
         }
     }
 
-    /// Marks a log as opened.
     pub(super) fn opened(&mut self, at: &TopicPartition) {
         self.logs.entry(at.clone()).or_default().used = Use::Unclosed;
     }
@@ -155,7 +154,6 @@ impl CheckpointedOffsets {
         file.is_some_and(|file| self.lowered[file].contains(at)) || self.lowering.contains(at)
     }
 
-    /// Marks a log as closed.
     pub(super) fn closed(&mut self, at: &TopicPartition) {
         if let Some(entry) = self.logs.get_mut(at).filter(|entry| entry.used == Use::Unclosed) {
             entry.used = Use::Closed;

@@ -15,7 +15,7 @@ use vltava_protocol::error::{Error, is_disk_full, is_shortage};
 use vltava_protocol::types::Millis;
 
 impl Log {
-    /// Writes the buffer, and only then lets anyone see it.
+    /// Writes the buffer, and only then publishes its batches to readers.
     pub(super) fn commit_buffer(&mut self, now: Millis) -> Result<(), Error> {
         if self.buffer.batches.is_empty() {
             return Ok(());
@@ -110,11 +110,11 @@ impl Log {
         Err(self.append_error(error))
     }
 
-    /// Reserves the rest of the active segment if the topic asks for it (`preallocate`), once for each segment.
+    /// Preallocates the rest of the active segment if the topic sets `preallocate`, once for each segment.
     ///
-    /// Without that setting nothing is reserved. It would not pay: on ext4, appends and syncs of 1 and 16 KiB take the
-    /// same time with and without reserved room, because the file system allocates when it writes back. And the room
-    /// would be missing elsewhere: a disk would be full with a third of it unused.
+    /// Without that setting nothing is preallocated. It gains nothing: on ext4, appends and syncs of 1 and 16 KiB take
+    /// the same time either way, because the file system allocates at writeback. And it wastes space: a disk would be
+    /// full with a third of it unused.
     fn reserve(&mut self, file: &dyn File) {
         if !self.settings.preallocate || self.active.reserve.is_some() {
             return;

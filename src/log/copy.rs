@@ -142,7 +142,7 @@ mod tests {
     use super::*;
     use vltava_protocol::wire::records::BatchBuilder;
 
-    /// Batches of two records at these offsets, and the size of one.
+    /// Builds two-record batches at these base offsets. Also returns the size of one batch.
     fn pairs(bases: &[Offset]) -> (Vec<u8>, usize) {
         let pair = |base: &Offset| {
             let mut batch = BatchBuilder::new().base_offset(*base);

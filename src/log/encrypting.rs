@@ -21,12 +21,12 @@ use vltava_protocol::error::{ApiError, Error, ErrorCode};
 /// How the batches of the active segment are encrypted.
 #[derive(Debug, Default)]
 pub(super) enum Encryption {
-    /// Not at all. Also a segment without batches.
+    /// Unencrypted, or without batches.
     #[default]
     Plain,
-    /// With this key.
+    /// Encrypted with this key.
     With(Arc<DataKey>),
-    /// With a key that cannot be unwrapped.
+    /// Encrypted with a key that cannot be unwrapped.
     Locked,
 }
 

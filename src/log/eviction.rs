@@ -18,7 +18,7 @@ const STEP_BYTES_MIN: u64 = 1 << 20;
 /// The upper limit for the growth of all follower logs together that is required between two evictions.
 const STEP_BYTES_MAX: u64 = 16 << 20;
 
-/// The front of a segment, whose pages are not needed any more.
+/// A leading part of a segment to evict from the page cache.
 #[derive(Debug)]
 pub struct Eviction {
     segment: Arc<Segment>,
@@ -85,7 +85,7 @@ mod tests {
 
     const MIB: u64 = 1 << 20;
 
-    /// The MiB that the first of so many equal logs keeps at each eviction, while all of them grow by 256 MiB.
+    /// The MiB that the first of `logs` equal logs keeps cached at each eviction, while all grow by 256 MiB.
     fn kept(logs: u64) -> Vec<u64> {
         let mut growth = Growth::default();
         let own =

@@ -1,7 +1,7 @@
 //! A log that ends in offsets without records: a power failure has left an empty segment behind lost records, or a
 //! compacted log was cut where it has none.
 //!
-//! No batch leads a reader over such a gap. Those that must reach the end of the log ask
+//! No batch advances a reader past such a gap. Readers that must reach the end of the log use
 //! [`PartitionView::behind_gap`](crate::view::PartitionView::behind_gap).
 
 use crate::Log;

@@ -36,9 +36,9 @@ use vltava_protocol::types::{Millis, Offset};
 #[derive(Debug, Default)]
 pub(super) struct Unsynced {
     changes: u64,
-    /// The names in the log's directory. Without them a power loss may remove a new segment whose records are synced.
+    /// The entries of the log's directory. Unless they are synced, a power loss may remove a new, synced segment.
     names: Option<u64>,
-    /// The directory's own name.
+    /// The directory's own entry in its parent.
     dir: Option<u64>,
     epochs: Option<u64>,
     /// The file of data keys.
@@ -59,7 +59,7 @@ impl Unsynced {
         self.names = self.change();
     }
 
-    /// The directory may be new.
+    /// Marks the directory's own entry as unsynced: the directory may be new.
     pub(super) fn dir_changed(&mut self) {
         self.dir = self.change();
     }
@@ -128,7 +128,7 @@ impl SyncFailures {
     }
 }
 
-/// The error of a sync that cannot count, because an earlier one has failed.
+/// The error for a sync that cannot be trusted, because an earlier one has failed.
 fn not_rewritten() -> Error {
     let text = "a sync has failed, and its files have not been rewritten yet";
     Error::Io(io::Error::new(io::ErrorKind::StorageFull, text))
@@ -334,7 +334,7 @@ impl Log {
         })
     }
 
-    /// Whether the directory has the name of a deleted one.
+    /// Whether the log's directory has been renamed for deletion.
     fn is_deleted(&self) -> bool {
         let dir = self.dir();
         let name = dir.file_name().unwrap_or_default().to_string_lossy();

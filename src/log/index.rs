@@ -31,7 +31,7 @@ const PENDING_MAX: usize = 512;
 const LOCK_WAIT_MAX: Duration = Duration::from_micros(100);
 
 /// One entry of an index.
-pub trait IndexEntry: Copy + std::fmt::Debug {
+pub(crate) trait IndexEntry: Copy + std::fmt::Debug {
     /// Its size in the file, in bytes.
     const SIZE: usize;
 
@@ -41,7 +41,7 @@ pub trait IndexEntry: Copy + std::fmt::Debug {
     /// Appends it to `out`.
     fn encode(self, out: &mut Vec<u8>);
 
-    /// Whether it can come after `previous`.
+    /// Whether this entry may come after `previous` in an index.
     fn follows(self, previous: Self) -> bool;
 }
 
@@ -56,10 +56,10 @@ pub struct OffsetEntry {
 
 /// The newest timestamp up to a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct TimeEntry {
+pub(crate) struct TimeEntry {
     /// The timestamp.
     pub timestamp: Millis,
-    /// An offset of the batch that has it, counted from the segment's first.
+    /// An offset in the batch with that timestamp, relative to the segment's base offset.
     pub offset: u32,
 }
 
@@ -121,7 +121,7 @@ struct State<E> {
 
 /// An index, with the entries that are in memory. The caller gives the path of the file with each call.
 #[derive(Debug)]
-pub struct Index<E>(RwLock<State<E>>);
+pub(crate) struct Index<E>(RwLock<State<E>>);
 
 impl<E: IndexEntry> Index<E> {
     /// The index of a new segment: no entries, and no file yet.
@@ -200,7 +200,12 @@ impl<E: IndexEntry> Index<E> {
 
     /// Appends an entry. It is written to the file later, and kept in memory while the disk is full. An entry that does
     /// not grow is ignored: the newest timestamp is added with each batch's entry, and has often not changed.
-    pub(crate) fn push(&self, files: &dyn Files, path: impl Fn() -> PathBuf, entry: E) -> io::Result<()> {
+    pub(crate) fn push(
+        &self,
+        files: &dyn Files,
+        path: impl Fn() -> PathBuf,
+        entry: E,
+    ) -> io::Result<()> {
         let mut state = self.0.write();
         if state.stored.is_none() {
             state.load(files, &path())?;

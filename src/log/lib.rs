@@ -69,173 +69,63 @@
 //!
 //! Message formats 0 and 1, which Kafka 4 does not write either, but converts when it reads them.
 
-// Encryption of stored records: master keys, data keys, batches.
-pub mod encryption;
-// The file system: the disk, or memory with injected faults.
-pub mod files;
-
-// The settings of one log, from its topic's configuration.
-pub mod settings;
-
-// Names of files and directories.
-pub mod names;
-
-// Files of `topic partition offset` lines, and how any small file is replaced as a whole.
-pub mod checkpoint;
-
-// One log directory: its lock, its properties, its last stop.
-pub mod log_dir;
-
-// The offsets of the checkpoint files, in memory.
-mod checkpointed_offsets;
-
-// `partition.metadata`: the id of the topic that a directory belongs to.
-pub mod partition_metadata;
-
-// `meta.properties`: the cluster, the node and the id of a log directory.
-pub mod meta_properties;
-
-// `.sync-failed`: a note for the next process.
-mod failed_sync;
-
-// `.directory-ids`: the ids of all directories of the node.
-mod directory_ids;
-
-// `leader-epoch-checkpoint`: the first offset of each leader epoch.
-pub mod epochs;
-
-// The indexes of a segment: offsets to positions, and timestamps to offsets.
-mod index;
-
-// The index of a segment's aborted transactions.
-pub mod txn_index;
-
-// Walks over the batches of a file.
-pub mod scan;
-
-// Keeps the records after a damaged batch, if there is no other replica.
-mod rescue;
-
-// Finds the valid batches of a damaged file.
-pub mod salvage;
-
-// One segment: its file of records and its indexes.
-pub mod segment;
-
-// Checks records when they are first read.
-mod verify;
-
-// Limits open files and loaded indexes, node-wide.
-pub mod cache;
-
-// Idempotence and transactions: the last batches of each producer.
-pub mod producers;
-
-// Long polls and others that wait for a partition to grow.
-pub mod waiters;
-
-// Tells a reader of many partitions which of them have changed.
-pub mod news;
-
-// The part of a log that readers share with the writer.
-pub mod view;
-
-// The writer of a log: its state, its epochs, its files.
-mod writer;
-
-// Opens a log.
-mod open;
-
-// Finds offsets by time.
-pub mod lookup;
-
-// Appends as a leader: the batches of many producers in one write.
 pub mod append;
-
-// Appends as a follower.
-mod follow;
-
-// Takes the older records of a follower out of the page cache.
-mod eviction;
-
-// The batches that one call writes.
-mod write_buffer;
-
-// Writes the buffer and publishes the new end.
-mod commit;
-
-// Preallocated space for growing segments.
-mod reserve;
-
-// Detects a full disk, and reserves space to recover from it.
-pub mod room;
-
-// Closes the active segment and begins the next one.
-mod roll;
-
-// Reads and checks a directory after a stop.
-mod epoch_recovery;
-mod recovery;
-
-// Rebuilds the state of the producers.
-mod rebuild;
-
-// Records that only old releases of Kafka write.
-pub mod old_format;
-
-// Creates the directory of a new log.
-mod making;
-
-// The data keys of a partition, and reading what they encrypt.
-pub mod data_keys;
-
-// The data key that a log writes with.
-mod encrypting;
-
-// Finishes or undoes interrupted work in a directory.
-mod tidy;
-
-// Makes a log durable.
-pub mod flush;
-
-// Writes files again after a failed sync.
-mod rewrite;
-
-// Truncates a log at its end.
-mod truncate;
-
-// Keeps the records that a mirror truncates, for one day.
 pub mod aside;
-
-// Checks the batches and the indexes of a remote segment.
-pub mod copy;
-
-// Offsets without records at the end of a log.
-mod final_gap;
-
-// Deletes from the front: by time, by size, by request.
-pub mod retention;
-
-// The log start and local start offsets of a tiered log.
-mod tiered;
-
-// A closed segment, checked and ready for upload to remote storage.
-pub mod original;
-
-// The stored form of a batch whose records are in a shared object.
-pub mod reference;
-
-// Compaction.
+pub mod cache;
+pub mod checkpoint;
+mod checkpointed_offsets;
 pub mod cleaner;
-
-// Puts compacted segments in the place of the old ones.
-mod replace;
-
-// Rewrites damaged segments with batches from the leader or from remote segments.
-mod repair;
-
-// All log directories of a node.
+mod commit;
+pub mod copy;
+pub mod data_keys;
+mod directory_ids;
+mod encrypting;
+pub mod encryption;
+mod epoch_recovery;
+pub mod epochs;
+mod eviction;
+mod failed_sync;
+pub mod files;
+mod final_gap;
+pub mod flush;
+mod follow;
+mod index;
+pub mod log_dir;
+pub mod lookup;
+mod making;
 pub mod manager;
+pub mod meta_properties;
+pub mod names;
+pub mod news;
+pub mod old_format;
+mod open;
+pub mod original;
+pub mod partition_metadata;
+pub mod producers;
+mod rebuild;
+mod recovery;
+pub mod reference;
+mod repair;
+mod replace;
+mod rescue;
+mod reserve;
+pub mod retention;
+mod rewrite;
+mod roll;
+pub mod room;
+pub mod salvage;
+pub mod scan;
+pub mod segment;
+pub mod settings;
+mod tidy;
+mod tiered;
+mod truncate;
+pub mod txn_index;
+mod verify;
+pub mod view;
+pub mod waiters;
+mod write_buffer;
+mod writer;
 
 pub use open::{OpenOptions, Owner};
 pub use writer::Log;

@@ -78,12 +78,12 @@ impl LogDir {
         self.failures.has_failed(self.at)
     }
 
-    /// The state of its disk's free space.
+    /// The free-space tracker of the directory's disk.
     pub fn room(&self) -> &Room {
         self.failures.room(self.at)
     }
 
-    /// Its disk.
+    /// The directory's disk, as watched for hanging calls.
     pub fn device(&self) -> &Arc<Device> {
         &self.failures.devices()[self.at]
     }

@@ -2,8 +2,8 @@
 //!
 //! Producers set the timestamps, which need not grow, so there is no binary search. Each segment knows its newest
 //! timestamp. The first segment that is new enough is searched batch by batch, from the last time index entry below the
-//! wanted time on. Only a batch that is new enough is unpacked. For a reference the answer is its first offset and its
-//! newest timestamp, and the caller searches the real batch.
+//! wanted time on. Only a batch that is new enough is decompressed. For a diskless reference the result is its first
+//! offset and newest timestamp, and the caller searches the real batch.
 
 use std::sync::Arc;
 
@@ -16,10 +16,10 @@ use vltava_protocol::error::Error;
 use vltava_protocol::types::{LeaderEpoch, Millis, Offset};
 use vltava_protocol::wire::records::{Batch, NO_TIMESTAMP, PartialRecord};
 
-/// The limit for an unpacked batch.
+/// The size limit for a decompressed batch.
 const UNPACKED_MAX: usize = i32::MAX as usize;
 
-/// A record, found by its time.
+/// The result of an offset lookup by timestamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TimedOffset {
     /// Its timestamp.
@@ -30,7 +30,7 @@ pub struct TimedOffset {
     pub leader_epoch: LeaderEpoch,
 }
 
-/// The reason why a search has given no answer.
+/// The failure of an offset lookup by timestamp.
 #[derive(Debug)]
 pub struct SearchError {
     /// The error.
@@ -46,7 +46,7 @@ impl From<Error> for SearchError {
     }
 }
 
-/// An error that stands for a damaged batch, unless the disk has failed.
+/// A search error that marks `segment` as damaged if `error` is `Corrupt`.
 fn damaged(segment: &Segment, error: Error) -> SearchError {
     let is_damage = matches!(error, Error::Corrupt(_));
     SearchError { error, damaged_at: is_damage.then_some(segment.base_offset()) }

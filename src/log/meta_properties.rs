@@ -36,7 +36,7 @@ pub struct MetaProperties {
 }
 
 impl MetaProperties {
-    /// Reads them from the log directory `dir`; none if the directory is not formatted.
+    /// Reads `meta.properties` from the log directory `dir`; none if the directory is not formatted.
     pub fn read(files: &dyn Files, dir: &Path) -> Result<Option<Self>, Error> {
         let path = dir.join(META_PROPERTIES);
         let bytes = match files.read(&path) {
@@ -50,7 +50,7 @@ impl MetaProperties {
             .map_err(|what| Error::Corrupt(format!("{}: {what}", path.display())))
     }
 
-    /// Writes them into the log directory `dir`, durably.
+    /// Writes `meta.properties` into the log directory `dir`, durably.
     pub fn write(&self, files: &dyn Files, dir: &Path) -> Result<(), Error> {
         let path = dir.join(META_PROPERTIES);
         replace(files, &path, self.encode().as_bytes(), Durability::All)

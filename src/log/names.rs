@@ -7,17 +7,17 @@ use std::fmt::Write;
 use vltava_protocol::encoding::hex;
 use vltava_protocol::types::{Offset, TopicPartition, Uuid};
 
-/// Records.
+/// The suffix of a segment's records file.
 pub const LOG: &str = ".log";
-/// Offsets to positions.
+/// The suffix of the offset index.
 pub(crate) const INDEX: &str = ".index";
-/// Timestamps to offsets.
+/// The suffix of the time index.
 pub(crate) const TIME_INDEX: &str = ".timeindex";
-/// Aborted transactions.
+/// The suffix of the index of aborted transactions.
 pub(crate) const TXN_INDEX: &str = ".txnindex";
-/// The producers' state at an offset.
+/// The suffix of a producer state snapshot.
 pub const SNAPSHOT: &str = ".snapshot";
-/// A file that is removed after a while.
+/// The suffix of a file that awaits removal.
 pub(crate) const DELETED: &str = ".deleted";
 /// Unfinished output of the cleaner.
 pub(crate) const CLEANED: &str = ".cleaned";

@@ -8,7 +8,7 @@ use crate::names;
 use crate::segment::Segment;
 use vltava_protocol::error::{ApiError, Error, ErrorCode};
 
-/// The error for a log with such records.
+/// The error for a log with records of format 0 or 1.
 pub(super) fn refusal(segment: &Segment) -> Error {
     let text = format!(
         "{}: records of format 0 or 1 are not supported, and are left untouched: rewrite them with Kafka before 4.0 \

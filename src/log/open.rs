@@ -1,5 +1,4 @@
-//! Opens a log: takes what is known about it from the caller, has `recovery` read its directory, and puts the writer
-//! together.
+//! Opens a log: takes the caller's `OpenOptions`, has `recovery` read its directory, and builds the writer.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -17,7 +16,7 @@ use crate::view::{End, PartitionView};
 use vltava_protocol::error::Error;
 use vltava_protocol::types::{LeaderEpoch, Millis, Offset, TopicId, TopicPartition, Uuid};
 
-/// Knowledge about a log before it is opened.
+/// The inputs for opening a log: checkpointed offsets, how it was last closed, and shared resources.
 #[derive(Clone, Debug, Default)]
 pub struct OpenOptions {
     /// Whether the log was closed cleanly. Then nothing is checked.
@@ -25,7 +24,7 @@ pub struct OpenOptions {
     /// Whether a sync may have failed: this process had the log open before, or an earlier one left a `.sync-failed`
     /// marker.
     pub reopened: bool,
-    /// All records below this are synced.
+    /// All records below this offset are synced.
     pub recovery_point: Offset,
     /// The log start offset. Unless the log is tiered, it is raised to the first segment's base offset.
     pub log_start_offset: Offset,
@@ -112,7 +111,7 @@ impl Log {
         }
     }
 
-    /// Whether the log is like a new one: it can be dropped, and opening it again gives the same.
+    /// Whether the log is as empty as a new one, so that dropping and reopening it changes nothing.
     pub fn is_blank(&self) -> bool {
         self.log_end_offset() == 0
             && self.size() == 0
@@ -133,8 +132,8 @@ impl Log {
     }
 }
 
-/// Ignores a shortage, if the data is not needed now and is written later: a log that could not be opened on a full
-/// disk could neither be read nor free any room.
+/// Ignores a resource shortage in a write that can be repeated later: a log that failed to open on a full disk could
+/// neither be read nor free any space.
 pub(super) fn or_later(written: Result<(), Error>) -> Result<(), Error> {
     match written {
         Err(error) if error.is_shortage() => {

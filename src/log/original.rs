@@ -50,7 +50,7 @@ pub struct Original {
     pub epochs: Vec<u8>,
 }
 
-/// The indexes of the batches so far.
+/// Builds the indexes of a segment for upload, batch by batch.
 #[derive(Default)]
 struct Indexing {
     size: u64,
@@ -198,8 +198,8 @@ pub struct References {
 }
 
 impl References {
-    /// The stored batches whose real form includes `range`, and the number of their real bytes before it. Waits for
-    /// the disk.
+    /// The stored batches that cover `range` of the expanded segment, and the number of their expanded bytes before
+    /// `range`. Waits for the disk.
     pub fn around(&self, range: Range<u64>) -> Result<(Vec<u8>, usize), Error> {
         let first = self.runs.partition_point(|(real, _)| *real <= range.start).saturating_sub(1);
         let behind = self.runs.partition_point(|(real, _)| *real < range.end).max(first);

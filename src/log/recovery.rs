@@ -46,7 +46,7 @@ use crate::txn_index::AbortedTxn;
 use vltava_protocol::error::Error;
 use vltava_protocol::types::{Millis, NONE, Offset, TopicId, TopicPartition};
 
-/// The content of a directory.
+/// The state of a log that recovery has read from its directory.
 pub(super) struct Loaded {
     /// The segments; at least one.
     pub(super) segments: Vec<Arc<Segment>>,

@@ -76,11 +76,11 @@ impl ObjectId {
 /// The location of a batch in a shared object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Reference {
-    /// The object.
+    /// The id of the shared object.
     pub object: ObjectId,
     /// The size of the whole object.
     pub object_size: u32,
-    /// The position of the batch in it.
+    /// The batch's byte position in the object.
     pub position: u32,
     /// The size of the batch.
     pub size: u32,
@@ -94,7 +94,7 @@ pub const fn is_reference(header: &BatchHeader) -> bool {
 }
 
 impl Reference {
-    /// The reference that a batch is; none for a batch with records. Error: `Corrupt`, also for an unknown version.
+    /// Parses `batch` as a reference; none for a batch with records. Error: `Corrupt`, also for an unknown version.
     pub fn of(batch: &Batch<'_>) -> Result<Option<Self>, Error> {
         if !is_reference(batch.header()) {
             return Ok(None);
@@ -122,12 +122,12 @@ impl Reference {
         (found.place().end <= u64::from(found.object_size)).then_some(found)
     }
 
-    /// The bytes of the batch in its object.
+    /// The batch's byte range in its object.
     pub fn place(&self) -> Range<u64> {
         u64::from(self.position)..u64::from(self.position) + u64::from(self.size)
     }
 
-    /// The batch that stands for the one with the header `real`.
+    /// Encodes the reference as the stored batch that replaces the one with the header `real`.
     pub fn to_batch(self, real: &BatchHeader) -> Bytes {
         let mut header = BatchHeader {
             batch_length: BatchHeader::default().batch_length + BODY_BYTES as i32,
@@ -172,8 +172,8 @@ impl Reference {
     }
 }
 
-/// The number of bytes by which the real batch is larger than the stored one, which has `header` and begins `bytes`; 0
-/// unless that is a reference.
+/// The number of bytes by which the real batch exceeds the stored one (`header`, at the start of `bytes`); 0 unless the
+/// stored one is a reference.
 pub(super) fn bytes_elsewhere(header: &BatchHeader, bytes: &[u8]) -> i64 {
     if !is_reference(header) {
         return 0;
@@ -211,7 +211,7 @@ impl Needs {
         other.newest().for_each(|object| self.note_newest(object));
     }
 
-    /// Whether the set has an object.
+    /// Whether the set contains `object`.
     pub fn has(&self, object: ObjectId) -> bool {
         self.folders.get(&object.first_in_folder()).is_some_and(|bits| *bits & object.bit() != 0)
     }

@@ -44,9 +44,9 @@ pub(super) struct Repairs {
     /// The base offsets of the segments whose repair has not begun.
     damaged: BTreeSet<Offset>,
     copying: Option<Box<Copying>>,
-    /// The offset that the leader was asked for last, and the count of errors before that.
+    /// The offset last requested from the leader, and the error count before that request.
     asked: (Option<Offset>, u32),
-    /// Alive while there is a [`SegmentRepair`].
+    /// A weak reference that stays alive as long as a [`SegmentRepair`] exists.
     repairing: Weak<()>,
 }
 
@@ -137,7 +137,7 @@ impl Wanted {
 }
 
 impl Copying {
-    /// Copies the leader's records. Gives the reason if they do not fit into this log.
+    /// Copies the leader's records. Returns the reason if they do not match this log.
     fn copy_theirs(
         &mut self,
         records: &Bytes,
@@ -171,7 +171,7 @@ impl Copying {
     /// Copies own records up to the next damaged batch, or as many as one step may.
     fn copy_own(&mut self, start: Offset, epochs: &Epochs) -> Result<(), Error> {
         let Self { old, wanted, output } = self;
-        // A damaged header may be in the way. The leader's records lead past it.
+        // A damaged header may block the search. The leader's records then bridge it.
         let Ok(Some(first)) = old.locate(wanted.next(start), old.size()) else { return Ok(()) };
         let (file, mut buffer) = (old.file()?, Vec::new());
         let mut scanner = Scanner::batches(&*file, first.position, old.size(), old.base_offset());
@@ -187,7 +187,6 @@ impl Copying {
         Ok(())
     }
 
-    /// Completes the new files.
     fn complete(&mut self) -> Result<(), Error> {
         for aborted in self.old.aborted()?.iter() {
             self.output.aborted(*aborted)?;

@@ -26,7 +26,7 @@ use vltava_protocol::error::Error;
 use vltava_protocol::types::Millis;
 
 impl Log {
-    /// The details of the log that the cleaner needs. Only one compaction may run for a log.
+    /// Takes the snapshot of the log that the cleaner works from. Only one compaction may run for a log.
     pub fn prepare_cleaning(&mut self) -> Result<Basis, Error> {
         self.check_usable()?;
         // A repair's files would have the same names as the cleaner's.

@@ -29,7 +29,7 @@ impl Reserve {
 }
 
 impl Drop for Reserve {
-    /// From now on the file may have another writer.
+    /// Gives up the reservation: from now on the file may have another writer.
     fn drop(&mut self) {
         *self.0.lock() = None;
     }

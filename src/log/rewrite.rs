@@ -27,7 +27,7 @@ impl Log {
         if !self.needs_rewriting() {
             return Ok(());
         }
-        // A sync that fails from now on asks for another rewriting.
+        // A sync that fails from now on requires another rewrite.
         let failures = self.place.sync_failures.count();
         match self.rewrite_records().and_then(|()| self.rewrite_small_files()) {
             Ok(()) => {
@@ -55,8 +55,8 @@ impl Log {
         Ok(())
     }
 
-    /// Indexes, snapshots and leader epochs. If the page cache has lost a part of one, that is noticed when the file is
-    /// read, and it is rebuilt from the records.
+    /// Rewrites indexes, snapshots and leader epochs. If the page cache has lost a part of one, that is noticed when
+    /// the file is read, and it is rebuilt from the records.
     fn rewrite_small_files(&mut self) -> Result<(), Error> {
         self.store_epochs()?;
         if self.place.data_keys.in_use() {

@@ -154,7 +154,7 @@ impl Room {
         }
     }
 
-    /// Takes the reserve. `tries_more`: makes sure first that the disk gives the room that it shows as free.
+    /// Allocates the reserve. With `tries_more`, first verifies that the space shown as free can be allocated.
     fn take(&self, reserve: &mut Reserve, tries_more: bool) -> io::Result<()> {
         let file = match &reserve.file {
             Some(file) => file.clone(),

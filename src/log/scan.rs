@@ -18,7 +18,7 @@ const HEADER_WINDOW: usize = 4 << 10;
 /// Bytes read at once when all are wanted.
 const BATCH_WINDOW: usize = 1 << 20;
 
-/// A batch that was found.
+/// A batch that a scan has found: its position and header.
 #[derive(Clone, Copy, Debug)]
 pub struct Found {
     /// The position of its first byte.
@@ -34,7 +34,7 @@ impl Found {
     }
 }
 
-/// The reason why there is no next batch before the end.
+/// The reason why a scan stopped before the end.
 #[derive(Debug)]
 pub enum Bad {
     /// The read failed.

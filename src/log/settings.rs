@@ -30,13 +30,13 @@ pub struct LogSettings {
     pub delete: bool,
     /// `cleanup.policy` has `compact`.
     pub compact: bool,
-    /// `delete.retention.ms`: how long tombstones and markers stay once the cleaner has met them.
+    /// `delete.retention.ms`: how long tombstones and markers stay after the cleaner first sees them.
     pub delete_retention_ms: Millis,
     /// `min.compaction.lag.ms`: how long a record is not compacted.
     pub min_compaction_lag_ms: Millis,
     /// `max.compaction.lag.ms`: when a record is compacted at the latest.
     pub max_compaction_lag_ms: Millis,
-    /// `min.cleanable.dirty.ratio`: how much of a log is not compacted before it is worth it, as a share of 1.
+    /// `min.cleanable.dirty.ratio`: the dirty share of a log, from 0 to 1, at which it is compacted.
     pub min_cleanable_dirty_ratio: f64,
     /// `file.delete.delay.ms`: how long a file is kept after its deletion, for readers that still use it.
     pub file_delete_delay_ms: Millis,

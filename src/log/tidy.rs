@@ -22,7 +22,7 @@ use crate::segment::Place;
 use vltava_protocol::error::Error;
 use vltava_protocol::types::Offset;
 
-/// The content of a tidied directory.
+/// The files found in a log's directory after crash cleanup.
 #[derive(Debug, Default)]
 pub(super) struct Found {
     /// The segments, by their first offsets.

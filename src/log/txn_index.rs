@@ -36,7 +36,7 @@ pub(super) const SIZE: usize = 34;
 /// A transaction that was aborted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AbortedTxn {
-    /// The producer.
+    /// The producer's id.
     pub producer_id: i64,
     /// Its first offset in this partition.
     pub first_offset: Offset,
@@ -78,13 +78,13 @@ impl AbortedTxn {
     }
 }
 
-/// The aborted transactions according to the first batches of a segment.
+/// The aborted transactions found by scanning a segment's batches from its start.
 #[derive(Debug, Default)]
 pub(super) struct Evidence {
     pub(super) entries: Vec<AbortedTxn>,
-    /// The offset after these batches.
+    /// The offset after the scanned batches.
     pub(super) until: Offset,
-    /// Whether these are all batches of the segment. Otherwise a damaged batch follows.
+    /// Whether the scan reached the segment's end. Otherwise it stopped at a damaged batch.
     pub(super) is_complete: bool,
     /// Whether the transactions that were open at the segment's start are known.
     pub(super) knows_beginning: bool,
@@ -109,7 +109,7 @@ struct State {
 }
 
 impl State {
-    /// Lets `new` follow the first `kept` entries. Those that are there already are not written again.
+    /// Replaces the entries after the first `kept` with `new`. Identical ones are not written again.
     fn splice(&mut self, kept: usize, new: &[AbortedTxn]) {
         let same = self.entries[kept..].iter().zip(new).take_while(|(old, new)| old == new).count();
         self.unchecked = self.unchecked.map(|unchecked| unchecked.min(kept));
@@ -210,8 +210,8 @@ impl TxnIndex {
         self.state.read().is_loaded
     }
 
-    /// Takes the content of the file, unless another thread was faster. Without a file nothing is compared, unless
-    /// somebody calls [`TxnIndex::suspect`].
+    /// Loads the file's content, unless another thread has. A missing file is not checked against the batches, unless
+    /// [`TxnIndex::suspect`] is called.
     pub(super) fn load(&self, bytes: Option<&[u8]>) {
         let mut state = self.state.write();
         if std::mem::replace(&mut state.is_loaded, true) {
@@ -260,7 +260,7 @@ impl TxnIndex {
         state.corrected(evidence) == *state.entries
     }
 
-    /// Corrects the entries by batches that were read after so many `truncations`, and replaces a wrong file. Does
+    /// Corrects the entries from batches scanned at the truncation count `truncations`, and replaces a wrong file. Does
     /// nothing after another truncation. Waits for the disk.
     pub(super) fn correct(
         &self,

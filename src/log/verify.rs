@@ -36,7 +36,7 @@ pub(super) struct Verified {
 }
 
 impl Verified {
-    /// A segment that was found with `cold_end` bytes.
+    /// The state of a segment found on disk, whose first `cold_end` bytes are unchecked.
     pub(super) fn cold(cold_end: u64) -> Self {
         Self {
             cold_end: AtomicU64::new(cold_end),
@@ -116,9 +116,9 @@ impl Verified {
 /// The end of the valid batches of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct ValidEnd {
-    /// The position after them.
+    /// The byte position after the valid batches.
     pub(super) end: u64,
-    /// The offset after them.
+    /// The offset after the valid batches.
     pub(super) next_offset: Offset,
 }
 

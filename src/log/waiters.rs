@@ -65,7 +65,7 @@ impl Wake {
     }
 }
 
-/// The waiters for one of the offsets, by the offset that they wait to be passed and their tickets.
+/// The waiters for one watched offset, keyed by the offset that must be passed and by ticket.
 type Parked = BTreeMap<(Offset, u64), Wake>;
 
 #[derive(Debug, Default)]

@@ -95,7 +95,7 @@ impl WriteBuffer {
         self.note(&stored, from);
     }
 
-    /// Enters the batch with this header, which begins at `from` in `copied`.
+    /// Records the header of the batch that begins at `from` in `copied`.
     fn note(&mut self, header: &BatchHeader, from: usize) {
         self.bytes += header.size_in_bytes() as u64;
         self.batches.push(*header);
@@ -112,12 +112,11 @@ impl WriteBuffer {
         self.encryption = Some((key, Nonces::random()));
     }
 
-    /// Whether the batches are encrypted.
     pub(super) const fn is_encrypted(&self) -> bool {
         self.encryption.is_some()
     }
 
-    /// The bytes that encryption adds to so many batches.
+    /// The number of bytes that encryption adds to `batches` batches.
     pub(super) const fn overhead(&self, batches: usize) -> u64 {
         if self.is_encrypted() { (batches * OVERHEAD) as u64 } else { 0 }
     }

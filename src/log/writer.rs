@@ -29,14 +29,13 @@ use crate::write_buffer::WriteBuffer;
 use vltava_protocol::error::{ApiError, Error, ErrorCode};
 use vltava_protocol::types::{LeaderEpoch, Millis, NONE, Offset, TopicId, TopicPartition};
 
-/// The details of the segment that is written to.
 #[derive(Debug)]
 pub(super) struct Active {
     pub(super) segment: Arc<Segment>,
     pub(super) newest: Newest,
     /// The newest timestamp of the first batch.
     pub(super) first_timestamp: Option<Millis>,
-    /// When it became the active one; after a start, the time of that start.
+    /// When the segment became active; after a restart, the time of that restart.
     pub(super) created: Millis,
     /// Bytes since the last index entry.
     pub(super) since_index: u64,
@@ -48,7 +47,6 @@ pub(super) struct Active {
     pub(super) encryption: Encryption,
 }
 
-/// Files to be removed at a certain time.
 #[derive(Debug)]
 pub(super) struct Deletion {
     pub(super) due: Millis,
@@ -108,7 +106,7 @@ pub struct Log {
 }
 
 impl Log {
-    /// Puts a log together from the content of its directory.
+    /// Builds a log from the state loaded from its directory.
     pub(super) fn assemble(
         view: Arc<PartitionView>,
         place: Arc<Place>,
@@ -176,7 +174,7 @@ impl Log {
         self.set_high_watermark(high_watermark);
     }
 
-    /// The part that readers share.
+    /// The view that the log shares with its readers.
     pub const fn view(&self) -> &Arc<PartitionView> {
         &self.view
     }
@@ -206,7 +204,7 @@ impl Log {
         self.view.size()
     }
 
-    /// All records below this are synced.
+    /// All records below this offset are synced.
     pub fn recovery_point(&self) -> Offset {
         self.view.recovery_point()
     }
@@ -216,7 +214,7 @@ impl Log {
         self.view.offsets()
     }
 
-    /// How often records were removed at the end.
+    /// The number of truncations so far.
     pub const fn truncations(&self) -> u64 {
         self.truncations
     }
@@ -328,7 +326,7 @@ impl Log {
         );
     }
 
-    /// Error: `KAFKA_STORAGE_ERROR` once the log has failed.
+    /// Fails with `KAFKA_STORAGE_ERROR` once the log has failed.
     pub(super) fn check_usable(&self) -> Result<(), Error> {
         if self.failed {
             let text = format!("the log of {} has failed", self.topic_partition);
@@ -451,7 +449,7 @@ impl Log {
         self.view.set_end(end);
     }
 
-    /// Completes the files of the active segment, as those of a closed one are.
+    /// Completes the active segment's files, as for a closed segment.
     pub(super) fn seal(&mut self) -> Result<(), Error> {
         let segment = &self.active.segment;
         if self.active.reserve.take().is_some() {

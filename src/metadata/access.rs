@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 
-pub use vltava_network::sasl::scram::{SCRAM_SHA_256, SCRAM_SHA_512, ScramCredential};
+use vltava_network::sasl::scram::ScramCredential;
 use vltava_protocol::types::Millis;
 use vltava_protocol::wire::stored::metadata::DelegationTokenRecord;
 
@@ -22,7 +22,7 @@ impl ScramImage {
         self.mechanisms.get(&mechanism)?.get(user)
     }
 
-    /// Whether there are none.
+    /// Whether there are no credentials.
     pub fn is_empty(&self) -> bool {
         self.mechanisms.is_empty()
     }
@@ -65,7 +65,7 @@ pub struct DelegationToken {
     pub issue_timestamp: Millis,
     /// The time beyond which it cannot be renewed.
     pub max_timestamp: Millis,
-    /// The time at which it ends unless it is renewed.
+    /// The time at which the token expires unless it is renewed.
     pub expiration_timestamp: Millis,
 }
 

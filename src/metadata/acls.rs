@@ -108,7 +108,7 @@ fn common_prefix<'a>(one: &'a str, other: &str) -> &'a str {
 /// All ACLs.
 #[derive(Clone, Debug, Default)]
 pub struct AclsImage {
-    /// The ACLs of the records.
+    /// All ACLs, by the ids in their records.
     by_id: OrdMap<Uuid, Arc<Acl>>,
     /// The same ACLs, indexed for searches. Two images are equal if `by_id` is equal.
     by_kind: OrdMap<i8, Patterns>,

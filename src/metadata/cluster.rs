@@ -98,7 +98,7 @@ impl BrokerRegistration {
         !self.fenced && !self.in_controlled_shutdown
     }
 
-    /// Whether `directory` is one of its working directories. A broker that registered none passes.
+    /// Whether `directory` is one of the broker's online directories. True if it registered none.
     pub fn has_online_dir(&self, directory: Uuid) -> bool {
         use crate::topics::{DIRECTORY_LOST, DIRECTORY_MIGRATING, DIRECTORY_UNASSIGNED};
         match directory {

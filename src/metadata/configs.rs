@@ -74,7 +74,7 @@ impl ConfigsImage {
         self.kinds.get(&kind)?.get(name)
     }
 
-    /// One setting.
+    /// The value of the setting `key` of one resource.
     pub fn value(&self, kind: ResourceType, name: &str, key: &str) -> Option<&str> {
         self.get(kind, name)?.get(key).map(String::as_str)
     }

@@ -9,7 +9,7 @@
 
 use std::sync::Arc;
 
-use crate::access::{DelegationToken, ScramCredential};
+use crate::access::DelegationToken;
 use crate::changes::Changes;
 use crate::cluster::{BrokerRegistration, ControllerRegistration, Endpoint, VersionRange};
 use crate::configs::{ConfigResource, ResourceType};
@@ -21,6 +21,7 @@ use crate::topics::{
     DIRECTORY_MIGRATING, DIRECTORY_UNASSIGNED, LeaderRecoveryState, PartitionRegistration,
     TopicImage,
 };
+use vltava_network::sasl::scram::ScramCredential;
 use vltava_protocol::acl::Acl;
 use vltava_protocol::error::Error;
 use vltava_protocol::types::{NodeId, PartitionId, TopicId, Uuid};

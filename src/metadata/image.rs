@@ -99,7 +99,7 @@ pub struct Image {
     pub scram: ScramImage,
     /// Delegation tokens.
     pub delegation_tokens: DelegationTokensImage,
-    /// The proof that topics were deleted.
+    /// The topics whose deletion was replayed, as proof that they were deleted.
     pub removals: Removals,
 }
 

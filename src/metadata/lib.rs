@@ -27,41 +27,23 @@
 //! * An image turned into records and replayed gives the same image, as far as its metadata version can express it.
 //! * Nothing here adds default values: an absent setting stays absent.
 
-// SCRAM credentials and delegation tokens, as data.
 pub mod access;
-// ACLs, as data.
 pub mod acls;
-// The first records of a new cluster.
 pub mod bootstrap;
-// The difference between two images.
 pub mod changes;
-// Registered brokers and controllers.
 pub mod cluster;
-// Dynamic configuration by resource.
 pub mod configs;
-// Applies records to an image.
 pub mod delta;
-// Metadata versions and features: the levels that Kafka defines, and those that this build supports.
 pub mod features;
-// The healer's moves in progress.
 pub mod healer_journal;
-// The metadata at one offset.
 pub mod image;
-// Builds images from committed records.
 pub mod loader;
-// Cluster mirrors: their links, and the states of their topics.
 pub mod mirrors;
-// Duplicates of the settings that Kafka would drop.
 pub mod own_settings;
-// Client quotas, as data.
 pub mod quotas;
-// Turns an image into records.
 pub mod records;
-// Snapshots in Kafka's format.
 pub mod snapshot;
-// A backup of the latest snapshot in sled.
 pub mod store;
-// Topics and their partitions.
 pub mod topics;
 
 pub use changes::Changes;

@@ -18,22 +18,22 @@ use vltava_protocol::mirrors::link::Link;
 use vltava_protocol::mirrors::state::{Mirror, Phase, Stored};
 use vltava_protocol::types::{Offset, PartitionId, TopicId};
 
-/// The name of a link's setting.
+/// The metadata key of a link's setting.
 pub fn link_key(link: &str, key: &str) -> String {
     format!("{MIRROR}link:{link}:{key}")
 }
 
-/// The name of a topic's state.
+/// The metadata key of a topic's mirror state.
 pub fn topic_key(id: TopicId) -> String {
     format!("{MIRROR}topic:{id}")
 }
 
-/// The name of a partition's state.
+/// The metadata key of a partition's mirror state.
 pub fn partition_key(id: TopicId, partition: PartitionId) -> String {
     format!("{MIRROR}partition:{id}:{partition}")
 }
 
-/// The name of a partition's [`cut`].
+/// The metadata key of a partition's [`cut`] offset.
 pub fn cut_key(id: TopicId, partition: PartitionId) -> String {
     format!("{}:cut", partition_key(id, partition))
 }

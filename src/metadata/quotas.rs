@@ -27,7 +27,7 @@ impl ClientQuotasImage {
         self.entities.get(entity)
     }
 
-    /// Whether there are none.
+    /// Whether there are no quotas.
     pub(crate) fn is_empty(&self) -> bool {
         self.entities.is_empty()
     }

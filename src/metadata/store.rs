@@ -1,8 +1,8 @@
 //! Keeps a backup of the latest snapshot in sled, beside the segment files: its ACLs one by one, and the rest in
 //! pieces.
 //!
-//! The metadata log and its `.checkpoint` files are the truth. A backup that is missing, old or damaged is replaced. No
-//! other module uses sled.
+//! The metadata log and its `.checkpoint` files are authoritative. A backup that is missing, old or damaged is
+//! replaced. No other module uses sled.
 //!
 //! ```text
 //! tree "image"   "id"                      format u8 | offset i64 | epoch i32 | pieces u32 | crc-32c u32, big endian
@@ -163,7 +163,6 @@ fn made_at(snapshot: &[u8]) -> Millis {
     BatchHeader::parse(snapshot).ok().flatten().map_or(0, |header| header.max_timestamp)
 }
 
-/// A snapshot as the database has it.
 struct Parts {
     id: SnapshotId,
     /// The snapshot without `acls`.
@@ -215,7 +214,7 @@ impl Parts {
 
     fn save(&self, db: &sled::Db) -> Result<(), sled::Error> {
         let tree = db.open_tree("image")?;
-        // First, so that the new pieces get the room of the old ones.
+        // Cleared first, so that the new pieces reuse the space of the old ones.
         tree.clear()?;
         let mut pieces = 0;
         for bytes in self.rest.chunks(PIECE_BYTES) {

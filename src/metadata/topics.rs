@@ -74,9 +74,9 @@ pub struct PartitionRegistration {
     pub leader: NodeId,
     /// Whether the leader is still recovering from an unclean election.
     pub leader_recovery_state: LeaderRecoveryState,
-    /// Rises with each election.
+    /// The leader epoch, which rises with each election.
     pub leader_epoch: LeaderEpoch,
-    /// Rises with each change.
+    /// The partition epoch, which rises with each change.
     pub partition_epoch: i32,
 }
 
@@ -184,7 +184,7 @@ impl Partitions {
         self.0.len()
     }
 
-    /// Whether there are none.
+    /// Whether there are no partitions.
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -258,7 +258,7 @@ impl TopicsImage {
         self.by_id.len()
     }
 
-    /// Whether there are none.
+    /// Whether there are no topics.
     pub fn is_empty(&self) -> bool {
         self.by_id.is_empty()
     }

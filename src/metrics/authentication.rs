@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::Family;
 use crate::counters::Counters;
 
-/// Kafka also counts by network thread. Here everything is reported under the first.
+/// The labels of the socket metrics. Kafka counts by network thread; here all is reported under the first.
 const SOCKET_LABELS: [&str; 2] = ["listener", "networkProcessor"];
 
 /// The counts of every listener.
@@ -45,22 +45,22 @@ impl Default for AuthenticationMetrics {
 }
 
 impl AuthenticationMetrics {
-    /// A peer has authenticated, by a login or by its certificate.
+    /// Counts a successful authentication, by SASL or by certificate.
     pub fn succeeded(&self, listener: &Arc<str>) {
         self.succeeded.add([listener, "0"], 1);
     }
 
-    /// A login has failed.
+    /// Counts a failed login.
     pub fn failed(&self, listener: &Arc<str>) {
         self.failed.add([listener, "0"], 1);
     }
 
-    /// A TLS handshake has succeeded.
+    /// Counts a successful TLS handshake.
     pub fn handshake(&self, listener: &Arc<str>) {
         self.handshakes.add([listener], 1);
     }
 
-    /// A TLS handshake has failed, which counts as a failed login too.
+    /// Counts a failed TLS handshake, also as a failed login.
     pub fn failed_handshake(&self, listener: &Arc<str>, cause: &'static str) {
         self.failed(listener);
         self.failed_handshakes.add([listener, cause], 1);

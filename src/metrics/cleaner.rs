@@ -32,19 +32,19 @@ struct State {
     uncleanable: Vec<(String, u64, u64)>,
 }
 
-/// The numbers of the cleaner.
+/// The log cleaner's metrics.
 #[derive(Debug, Default)]
 pub struct CleanerMetrics(Mutex<State>);
 
 impl CleanerMetrics {
-    /// The cleaner has looked at all logs: the dirtiest one's share, and the longest delay of an overdue compaction.
+    /// Records a scan of all logs: the highest dirty ratio, and the longest delay of an overdue compaction.
     pub fn looked(&self, now: Millis, max_dirty_ratio: f64, max_delay_ms: Millis) {
         let mut state = self.0.lock();
         (state.last_look, state.max_dirty_ratio) = (Some(now), max_dirty_ratio);
         state.max_delay_ms = max_delay_ms;
     }
 
-    /// A log was compacted.
+    /// Records a finished compaction.
     pub fn cleaned(&self, done: Cleaned) {
         let mut state = self.0.lock();
         state.last = done;
@@ -53,7 +53,7 @@ impl CleanerMetrics {
         state.written_bytes += done.written_bytes;
     }
 
-    /// The partitions that cannot be compacted for now: by log directory, their number and bytes.
+    /// Sets the number and bytes of the currently uncleanable partitions, by log directory.
     pub fn uncleanable(&self, by_dir: Vec<(String, u64, u64)>) {
         self.0.lock().uncleanable = by_dir;
     }

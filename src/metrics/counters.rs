@@ -18,7 +18,7 @@ pub(super) struct Counters<const N: usize> {
 }
 
 impl<const N: usize> Counters<N> {
-    /// Each series is there from its first event on.
+    /// Creates the counters. Each series appears with its first event.
     pub(super) fn new(name: &'static str, labels: [&'static str; N], help: &'static str) -> Self {
         let counts = IntCounterVec::new(Opts::new(name, help), &labels);
         Self { name, help, labels, counts: counts.expect("the names are constants") }

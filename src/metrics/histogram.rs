@@ -6,7 +6,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 /// Four buckets for each doubling of microseconds, up to over an hour.
 pub(super) const BUCKETS: usize = 128;
 
-/// Counts of durations.
 #[derive(Debug)]
 pub(super) struct Histogram {
     buckets: [AtomicU64; BUCKETS],
@@ -19,7 +18,6 @@ impl Default for Histogram {
     }
 }
 
-/// The current counts.
 pub(super) type Counts = [u64; BUCKETS];
 
 /// The bucket of `us`: its leading three bits.

@@ -85,9 +85,9 @@ impl Sample {
 pub struct Family {
     /// The name as it is exposed.
     pub name: String,
-    /// Its meaning in a sentence.
+    /// The one-sentence help text.
     pub help: &'static str,
-    /// Whether it only grows.
+    /// Whether the series is a counter, and not a gauge.
     pub is_counter: bool,
     /// The values.
     pub samples: Vec<Sample>,
@@ -123,7 +123,7 @@ impl Family {
     }
 }
 
-/// All that one collector knows at a scrape.
+/// The series that one collector returns for a scrape.
 #[derive(Clone, Debug, Default)]
 pub struct Page {
     /// Series with a few values each.
@@ -152,7 +152,7 @@ impl From<Vec<Family>> for Page {
 }
 
 type Collect = dyn Fn() -> Page + Send + Sync;
-/// The answers of actors, which become series on another thread.
+/// Data collected from actors, as a closure that turns it into series on another thread.
 pub type Found = Box<dyn FnOnce() -> Page + Send>;
 type Asked = Pin<Box<dyn Future<Output = Found>>>;
 type Ask = dyn Fn() -> Asked + Send + Sync;
@@ -203,7 +203,7 @@ impl fmt::Debug for Metrics {
 }
 
 impl Metrics {
-    /// Counts that begin at 0.
+    /// Creates the metrics with all counts at 0.
     pub fn new() -> Arc<Self> {
         Arc::new(Self::default())
     }
@@ -218,7 +218,7 @@ impl Metrics {
         self.askers.write().push(Arc::new(ask));
     }
 
-    /// The series of events.
+    /// The series of the event counters.
     fn counted(&self, now: Millis) -> Page {
         let Page { mut families, mut tables } = self.topics.page();
         tables.push(self.replication.lags());

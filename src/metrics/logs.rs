@@ -15,13 +15,13 @@ pub struct LogMetrics {
 }
 
 impl LogMetrics {
-    /// A log was synced, which took `took_ms`.
+    /// Records a log sync that took `took_ms`.
     pub fn flushed(&self, took_ms: Millis) {
         self.flushes.fetch_add(1, Ordering::Relaxed);
         self.flush_ms.fetch_add(u64::try_from(took_ms).unwrap_or(0), Ordering::Relaxed);
     }
 
-    /// Retention has deleted segments.
+    /// Counts segments deleted by retention.
     pub fn deleted(&self, segments: usize, bytes: u64) {
         if segments > 0 {
             self.deleted_segments.fetch_add(segments as u64, Ordering::Relaxed);

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::TopicCounts;
 
-/// The bytes of clients for one replica. All that is counted here also counts for its topic.
+/// The client traffic of one replica, in bytes. Everything counted here also counts for its topic.
 #[derive(Debug)]
 pub struct PartitionCounts {
     topic: Arc<TopicCounts>,
@@ -20,18 +20,18 @@ impl PartitionCounts {
         Self { topic, bytes_in: AtomicU64::new(0), bytes_out: AtomicU64::new(0) }
     }
 
-    /// The records of a produce request were written.
+    /// Counts the records that a produce request has written.
     pub fn records_in(&self, bytes: usize, records: i32) {
         self.bytes_in.fetch_add(bytes as u64, Ordering::Relaxed);
         self.topic.records_in(bytes, records);
     }
 
-    /// A mirror has fetched `bytes` of records, which its followers copy like those of producers.
+    /// Counts `bytes` that a mirror has fetched; followers replicate them like produced records.
     pub fn mirrored(&self, bytes: usize) {
         self.bytes_in.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
-    /// A fetch request has been answered with `bytes` of records.
+    /// Counts `bytes` of records in a fetch response.
     pub fn fetched(&self, bytes: usize) {
         if bytes > 0 {
             self.bytes_out.fetch_add(bytes as u64, Ordering::Relaxed);
@@ -39,7 +39,7 @@ impl PartitionCounts {
         self.topic.fetched(bytes);
     }
 
-    /// The bytes of producers, and those for consumers.
+    /// The bytes received from producers, and those sent to consumers.
     pub fn bytes_in_and_out(&self) -> (u64, u64) {
         (self.bytes_in.load(Ordering::Relaxed), self.bytes_out.load(Ordering::Relaxed))
     }

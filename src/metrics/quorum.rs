@@ -18,11 +18,11 @@ pub struct Leading {
     pub is_changing: bool,
 }
 
-/// The numbers of this node's part in the quorum.
+/// The metrics of this node's role in the metadata quorum.
 #[derive(Debug, Default)]
 pub struct QuorumMetrics {
     vote: Mutex<Option<NodeId>>,
-    /// When the proposals were made that are not committed yet, by their numbers.
+    /// The start times of uncommitted proposals, by proposal number.
     proposed: Mutex<BTreeMap<u64, Millis>>,
     commits: Mutex<Recent>,
     /// The start of the election in which this node is a candidate; none once there is a leader.
@@ -40,7 +40,7 @@ pub struct QuorumMetrics {
 }
 
 impl QuorumMetrics {
-    /// This node votes for `candidate` in the present epoch; −1 for nobody.
+    /// Records this node's vote in the current epoch; −1 for none.
     pub fn set_vote(&self, candidate: NodeId) {
         *self.vote.lock() = Some(candidate);
     }
@@ -50,12 +50,12 @@ impl QuorumMetrics {
         self.vote.lock().unwrap_or(NONE)
     }
 
-    /// A proposal begins to wait for its commit.
+    /// Records the start of a proposal, for the commit latency.
     pub fn proposed(&self, number: u64, now: Millis) {
         self.proposed.lock().insert(number, now);
     }
 
-    /// A proposal is no longer pending; `is_committed` if it was not refused.
+    /// Records the end of a proposal; `is_committed` unless it was refused.
     pub fn settled(&self, number: u64, is_committed: bool, now: Millis) {
         let since = self.proposed.lock().remove(&number);
         if let Some(since) = since.filter(|_| is_committed) {
@@ -68,12 +68,12 @@ impl QuorumMetrics {
         self.commits.lock().average_and_max(now)
     }
 
-    /// This node has become a candidate.
+    /// Records the start of an election in which this node is a candidate.
     pub fn stands(&self, now: Millis) {
         *self.election_since.lock() = Some(now);
     }
 
-    /// This node leads or follows a leader: an election is over.
+    /// Records the end of an election: this node leads, or follows a leader.
     pub fn elected(&self, now: Millis) {
         if let Some(since) = self.election_since.lock().take() {
             self.elections.lock().add(now, now - since);
@@ -85,7 +85,7 @@ impl QuorumMetrics {
         self.elections.lock().average_and_max(now)
     }
 
-    /// The quorum has another leader, or the same one in a new epoch.
+    /// Counts a new leader, or the same one in a new epoch.
     pub fn count_leader(&self) {
         self.leaders.fetch_add(1, Ordering::Relaxed);
     }
@@ -95,17 +95,17 @@ impl QuorumMetrics {
         self.leaders.load(Ordering::Relaxed)
     }
 
-    /// The figures of this node as the leader; none if it does not lead.
+    /// Sets the leader-only metrics; none if this node does not lead.
     pub fn set_leading(&self, leading: Option<Leading>) {
         *self.leading.lock() = leading;
     }
 
-    /// The figures of this node, if it leads.
+    /// The leader-only metrics, if this node leads.
     pub fn leading(&self) -> Option<Leading> {
         *self.leading.lock()
     }
 
-    /// This node has written a snapshot of the metadata.
+    /// Records that this node has written a metadata snapshot.
     pub fn snapshot_written(&self, bytes: usize, now: Millis) {
         *self.snapshot.lock() = (bytes, Some(now));
     }

@@ -5,7 +5,6 @@ use vltava_protocol::types::Millis;
 /// The shortest period of the average and the maximum, in ms. They reach back up to twice as far.
 const WINDOW_MS: Millis = 30_000;
 
-/// Some durations, in ms.
 #[derive(Clone, Copy, Debug, Default)]
 struct Times {
     sum: Millis,
@@ -32,7 +31,7 @@ impl Recent {
         self
     }
 
-    /// Something has just ended that took `took_ms`.
+    /// Records a duration of `took_ms` that ended at `now`.
     pub(super) fn add(&mut self, now: Millis, took_ms: Millis) {
         let times = &mut self.at(now).times;
         times.sum += took_ms;

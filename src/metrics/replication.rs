@@ -9,7 +9,7 @@ use parking_lot::{Mutex, RwLock};
 use crate::{Column, Family, Meter, Sample, Table};
 use vltava_protocol::types::{Millis, NodeId, Offset, PartitionId};
 
-/// The committed records of the leader that a follower lacks.
+/// A follower's lag: the number of the leader's committed records that it lacks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Lag {
     /// The topic's name.
@@ -25,7 +25,7 @@ pub struct Lag {
 pub struct FetcherCounts {
     requests: Meter,
     bytes: Meter,
-    /// Whether its actor runs.
+    /// Whether the fetcher's actor is running.
     is_up: AtomicBool,
     /// Partitions that get no records because of errors.
     failed: AtomicUsize,
@@ -33,23 +33,23 @@ pub struct FetcherCounts {
 }
 
 impl FetcherCounts {
-    /// The leader has answered a request.
+    /// Counts a response from the leader.
     pub fn answered(&self) {
         self.requests.add(1);
     }
 
-    /// Records were appended to followers.
+    /// Counts bytes appended to follower replicas.
     pub fn appended(&self, bytes: usize) {
         self.bytes.add(bytes as u64);
     }
 
-    /// The present state of the fetcher's partitions.
+    /// Sets the lags of the fetcher's partitions, and the number of failed ones.
     pub fn report(&self, lags: Vec<Lag>, failed: usize) {
         self.failed.store(failed, Ordering::Relaxed);
         *self.lags.lock() = lags;
     }
 
-    /// The fetcher has started or ended.
+    /// Records whether the fetcher is running.
     pub fn set_up(&self, is_up: bool) {
         self.is_up.store(is_up, Ordering::Relaxed);
         self.report(Vec::new(), 0);
@@ -59,7 +59,7 @@ impl FetcherCounts {
 /// The counts of all fetchers.
 #[derive(Debug, Default)]
 pub struct ReplicationMetrics {
-    /// By leader and number.
+    /// The counts of each fetcher, by leader id and fetcher number.
     fetchers: RwLock<BTreeMap<(NodeId, usize), Arc<FetcherCounts>>>,
     /// Bytes of records in all, including those of fetchers that are gone.
     bytes_in: AtomicU64,
@@ -86,7 +86,7 @@ impl ReplicationMetrics {
         }
     }
 
-    /// Followers were sent records.
+    /// Counts bytes of records sent to followers.
     pub fn sent(&self, bytes: usize) {
         self.bytes_out.fetch_add(bytes as u64, Ordering::Relaxed);
     }
@@ -146,7 +146,7 @@ impl ReplicationMetrics {
         let failed: usize = counts().map(|one| one.failed.load(Ordering::Relaxed)).sum();
         let bytes_in: u64 = counts().map(|one| one.bytes.count()).sum();
         let manager = |name: &str, help, value| {
-            // Dashboards ask for it by either name.
+            // Dashboards use both spellings of the label.
             let labels = ["clientId", "clientid"].map(|name| (name, "Replica".to_owned())).into();
             let name = format!("kafka_server_replicafetchermanager_{name}");
             Family { name, help, is_counter: false, samples: vec![Sample { labels, value }] }

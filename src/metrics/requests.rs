@@ -51,16 +51,15 @@ pub struct Took {
     pub waited_from_us: Option<u64>,
 }
 
-/// The counts of one API.
 #[derive(Debug, Default)]
 pub(super) struct ApiCounts {
     pub(super) name: &'static str,
     versions: [AtomicU64; VERSIONS],
     /// Requests that waited for nothing, neither before their start nor after it.
     at_once: Histogram,
-    /// The other requests, from when they could be started to their response.
+    /// For all other requests, the time from being ready to start until the response.
     total_time: Histogram,
-    /// The work of their handlers before the first wait.
+    /// The time that handlers work before their first wait.
     local_time: Histogram,
     /// Waits for partitions, coordinators or time.
     remote_time: Histogram,
@@ -114,14 +113,14 @@ pub(super) const STAGES: [(&str, Stage, &str); 6] = [
 ];
 
 impl ApiCounts {
-    /// `waited` with the requests that did not wait.
+    /// The histogram `waited`, merged with that of the requests that did not wait.
     fn with_at_once(&self, waited: &Histogram) -> (Counts, f64) {
         let (mut counts, at_once) = (waited.counts(), self.at_once.counts());
         counts.iter_mut().zip(at_once).for_each(|(count, more)| *count += more);
         (counts, waited.sum_ms() + self.at_once.sum_ms())
     }
 
-    /// `some` with a 0 for each other request.
+    /// The histogram `some`, padded with a duration of 0 for each request that it lacks.
     fn with_zeros(&self, some: &Histogram) -> (Counts, f64) {
         let mut counts = some.counts();
         counts[0] += self.answered().saturating_sub(histogram::count(&counts));
@@ -178,13 +177,13 @@ impl RequestMetrics {
         self.slots.iter().filter_map(|slot| slot.get().map(Box::as_ref))
     }
 
-    /// A request has been started.
+    /// Counts a started request.
     pub fn request(&self, slot: ApiSlot, version: i16) {
         let at = usize::try_from(version).unwrap_or(0).min(VERSIONS - 1);
         self.of(slot).versions[at].fetch_add(1, Ordering::Relaxed);
     }
 
-    /// The response to a request is ready.
+    /// Records the timings of a request whose response is ready.
     pub fn answered(&self, slot: ApiSlot, took: Took) {
         let (api, Took { queued_us, handled_us, waited_from_us }) = (self.of(slot), took);
         if queued_us == 0 && waited_from_us.is_none() {

@@ -14,7 +14,7 @@ const WINDOW_MS: Millis = 30_000;
 /// The most loads that are remembered.
 const LOADS_MAX: usize = 1_024;
 
-/// The state of a shard that was asked for.
+/// The state of a coordinator shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ShardState {
     /// Its partition is being read.
@@ -35,7 +35,7 @@ struct Load {
     took_ms: Millis,
 }
 
-/// The numbers of all shards of one coordinator.
+/// The metrics of all shards of one coordinator.
 #[derive(Debug, Default)]
 pub struct ShardMetrics {
     by_state: [AtomicUsize; 3],
@@ -83,7 +83,7 @@ impl ShardMetrics {
         self.count(|metrics| &metrics.queued)
     }
 
-    /// A shard was loaded.
+    /// Records a finished shard load.
     pub fn loaded(&self, ended: Millis, took_ms: Millis) {
         let mut loads = self.loads.lock();
         if loads.len() == LOADS_MAX {
@@ -92,7 +92,7 @@ impl ShardMetrics {
         loads.push_back(Load { ended, took_ms });
     }
 
-    /// The records of a partition before `offset` were redundant, and are deleted.
+    /// Records that a partition's redundant records before `offset` were deleted.
     pub fn pruned(&self, partition: &TopicPartition, offset: Offset) {
         self.pruned.lock().insert(partition.clone(), offset);
     }

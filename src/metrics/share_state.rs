@@ -16,7 +16,7 @@ pub struct ShareStateMetrics {
 }
 
 impl ShareStateMetrics {
-    /// A request to write was answered after `took_ms`.
+    /// Records a state write that was answered after `took_ms`.
     pub fn wrote(&self, now: Millis, took_ms: Millis) {
         self.latencies.lock().add(now, took_ms);
     }

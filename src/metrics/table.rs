@@ -1,14 +1,14 @@
-//! Values of many things of one kind, such as partitions, under several names.
+//! A table of metric values, with a row for each entity (such as a partition) and a column for each series name.
 //!
 //! The labels of a row are written once, as text, for all of its values. A [`Family`](crate::Family) for each name
 //! would write them again each time, which is most of the work where there are ten thousand partitions.
 
 use std::fmt::{Display, Write};
 
-/// One name with its meaning.
+/// A series name with its help text.
 pub type Column = (&'static str, &'static str);
 
-/// Values of many things: a row for each thing, a column for each name.
+/// Metric values with a row for each entity, and a column for each series name.
 #[derive(Clone, Debug)]
 pub struct Table {
     columns: &'static [Column],
@@ -65,7 +65,7 @@ impl Table {
         self.values.extend(values.map(|value| value.unwrap_or(f64::NAN)));
     }
 
-    /// The names with their meanings.
+    /// The series names with their help texts.
     pub const fn columns(&self) -> &'static [Column] {
         self.columns
     }

@@ -28,7 +28,7 @@ pub struct Exposition {
     at: (usize, usize),
 }
 
-/// A column under one name.
+/// A table column under one of its exposed names.
 #[derive(Debug)]
 struct Named {
     name: String,

@@ -10,20 +10,20 @@ use crate::recent::Recent;
 use crate::{Column, Family, Page, Table};
 use vltava_protocol::types::Millis;
 
-/// Something that is counted by topic.
+/// A tiered storage event that is counted by topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RemoteEvent {
     /// The upload of a segment starts.
     CopyRequest,
     /// An upload has failed.
     CopyError,
-    /// A byte was uploaded.
+    /// Bytes were uploaded.
     CopyBytes,
     /// A remote segment is read.
     FetchRequest,
     /// A remote read has failed.
     FetchError,
-    /// A byte was read.
+    /// Bytes were read from remote storage.
     FetchBytes,
     /// A remote segment is deleted.
     DeleteRequest,
@@ -93,18 +93,18 @@ impl TieringMetrics {
         self.counts.lock().1.retain(|topic, _| exists(topic));
     }
 
-    /// A remote read has ended.
+    /// Records the duration of a remote read.
     pub fn read_took(&self, took_ms: Millis, _now: Millis) {
         self.reads.fetch_add(1, Ordering::Relaxed);
         self.read_ms.fetch_add(u64::try_from(took_ms).unwrap_or(0), Ordering::Relaxed);
     }
 
-    /// The quota has throttled a remote read.
+    /// Records that the quota has throttled a remote read.
     pub fn fetch_throttled(&self, pause_ms: Millis, now: Millis) {
         self.fetch_throttle.lock().add(now, pause_ms);
     }
 
-    /// The quota has throttled an upload.
+    /// Records that the quota has throttled an upload.
     pub fn copy_throttled(&self, pause_ms: Millis, now: Millis) {
         self.copy_throttle.lock().add(now, pause_ms);
     }

@@ -29,7 +29,7 @@ fn add(counter: &AtomicU64, by: usize) {
 }
 
 impl TopicCounts {
-    /// The records of a produce request were written.
+    /// Counts the records that a produce request has written.
     pub fn records_in(&self, bytes: usize, records: i32) {
         add(&self.produce_requests, 1);
         add(&self.bytes_in, bytes);
@@ -41,21 +41,21 @@ impl TopicCounts {
         add(&self.converted, usize::try_from(records).unwrap_or(0));
     }
 
-    /// The records of a produce request were refused. `failed` if that counts as a failure: Kafka does not count errors
-    /// that a client corrects by itself.
+    /// Counts refused produce records. `failed` also counts a failure: Kafka does not do so for errors that a client
+    /// corrects by itself.
     pub fn records_refused(&self, bytes: usize, failed: bool) {
         add(&self.produce_requests, 1);
         add(&self.bytes_rejected, bytes);
         add(&self.failed_produce_requests, usize::from(failed));
     }
 
-    /// A fetch request has been answered with `bytes` of records.
+    /// Counts `bytes` of records in a fetch response.
     pub(crate) fn fetched(&self, bytes: usize) {
         add(&self.fetch_requests, 1);
         add(&self.bytes_out, bytes);
     }
 
-    /// A fetch request could not be answered.
+    /// Counts a failed fetch request.
     pub fn fetch_failed(&self) {
         add(&self.fetch_requests, 1);
         add(&self.failed_fetch_requests, 1);
@@ -141,7 +141,7 @@ impl TopicMetrics {
         }
     }
 
-    /// Records were refused for this fault. As in Kafka, it does not count by topic.
+    /// Counts records refused for this fault. As in Kafka, not by topic.
     pub fn refused(&self, fault: Fault) {
         let (counter, times) = match fault {
             Fault::NoKey(records) => (&self.keyless, records),

@@ -31,30 +31,30 @@ pub struct TransactionMetrics {
     markers: AtomicU64,
 }
 
-/// The waiting transactions of one delivery of markers, by reason.
+/// The number of transactions that one marker sender is waiting on, by reason.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Waiting {
-    /// Their markers are being written.
+    /// Transactions whose markers are being written.
     pub under_way: usize,
-    /// A marker was refused and is sent again.
+    /// Transactions with a refused marker that is being retried.
     pub retried: usize,
-    /// A partition has no leader.
+    /// Transactions with a partition that has no leader.
     pub without_leader: usize,
 }
 
 impl TransactionMetrics {
-    /// A coordinator has answered whether a partition belongs to a transaction, or has added it, after `took_us`.
+    /// Records a coordinator's response, after `took_us`, to verifying or adding a transaction's partition.
     pub fn verified(&self, took_us: u64, agreed: bool) {
         self.verifications.record(took_us);
         self.failures.fetch_add(u64::from(!agreed), Ordering::Relaxed);
     }
 
-    /// Markers were written to their partitions.
+    /// Counts markers written to their partitions.
     pub fn marked(&self, markers: usize) {
         self.markers.fetch_add(markers as u64, Ordering::Relaxed);
     }
 
-    /// The waiting transactions of a delivery have changed.
+    /// Updates the gauges when a marker sender's waiting counts change from `before` to `now`.
     pub fn wait_for(&self, before: Waiting, now: Waiting) {
         let change = |count: &AtomicUsize, before: usize, now: usize| {
             count.fetch_add(now, Ordering::Relaxed);

@@ -26,7 +26,7 @@ impl From<ClientError> for Halt {
     }
 }
 
-/// The problem that an error code of the source stands for.
+/// Converts an error code from the source cluster into a problem.
 pub(super) fn check(code: i16) -> Result<(), Halt> {
     match ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError) {
         ErrorCode::None => Ok(()),
@@ -45,7 +45,7 @@ fn target(job: &Job) -> Target<'_> {
     Target::from(&job.led.replica.name).in_epoch(job.source_epoch)
 }
 
-/// The offset for a `time` of ListOffsets.
+/// Asks the source for the offset at `time`, with ListOffsets.
 pub(super) async fn offset(
     connection: &Connection,
     job: &Job,
@@ -126,7 +126,7 @@ fn request<'a>(wanted: impl Iterator<Item = &'a Wanted<'a>>) -> FetchRequest {
     FetchRequest { max_wait_ms: WAIT_MS, min_bytes: 1, max_bytes, ..fetch::request(each) }
 }
 
-/// The first batch that ends at `offset` or later. An empty answer is never taken for a gap.
+/// Fetches the first batch that ends at `offset` or later. An empty response is never taken for a gap.
 pub(super) async fn batch(
     connection: &Connection,
     job: &Job,

@@ -33,7 +33,7 @@ const FORMER_LEADER_MS: Millis = 60_000;
 /// The longest gap between two responses of such a stale leader. After a longer gap, its timer restarts.
 const BREAK_MS: Millis = 10_000;
 
-/// The source's answer for the last batch of a log.
+/// The result of comparing a local log's last batch with the source's.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Last {
     /// The source has the same batch, or the local log has no records.
@@ -266,7 +266,7 @@ async fn first_difference(
     Ok(differs.then_some(shared.min(end)))
 }
 
-/// The report for a log whose last `offsets` the source has lost.
+/// Builds the controller report for a log whose last `offsets` the source has lost.
 pub(super) async fn lose_tail(
     context: &Context,
     connection: &Connection,
@@ -281,7 +281,7 @@ pub(super) async fn lose_tail(
     lose(context, connection, job, offsets.start, &why).await
 }
 
-/// The report for a log that agrees with the source only below `offset`.
+/// Builds the controller report for a log that agrees with the source only below `offset`.
 async fn lose(
     context: &Context,
     connection: &Connection,

@@ -21,9 +21,9 @@ const CHECK_INTERVALS_MS: [Millis; 2] = [1_000, 3_600_000];
 pub(super) struct Cut {
     /// The log's new start.
     pub(super) head: Offset,
-    /// Its new end.
+    /// The log's new end offset.
     pub(super) tail: Offset,
-    /// Its present end.
+    /// The log's end offset before the truncation.
     pub(super) end: Offset,
     pub(super) loss: Loss,
     /// The log's truncation count. It distinguishes this truncation from an earlier one of the same offsets.
@@ -129,7 +129,7 @@ mod tests {
     use vltava_protocol::types::TopicPartition;
     use vltava_protocol::wire::records::BatchBuilder;
 
-    /// The loss of a log with the offsets 0 to 9, two in each segment.
+    /// The records that a truncation removes from a log with the offsets 0 to 9, two in each segment.
     fn loss(
         compact: bool,
         offset: Offset,

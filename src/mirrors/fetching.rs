@@ -95,7 +95,7 @@ struct Slot {
 /// Records that may be appended.
 struct Received {
     led: Led,
-    /// The offset that they were fetched for, and the source's high watermark.
+    /// The fetch offset of the records, and the source's high watermark.
     offsets: (Offset, Offset),
     records: Bytes,
 }
@@ -105,7 +105,7 @@ struct Fetcher {
     slots: BTreeMap<TopicIdPartition, Slot>,
     /// The partitions whose next offset may differ from the one in the session.
     changed: BTreeSet<TopicIdPartition>,
-    /// The ids of the topics here, by their ids at the source and by their names.
+    /// The local topic ids, by source topic id and by topic name.
     by_id: BTreeMap<TopicId, TopicId>,
     by_name: BTreeMap<String, TopicId>,
     /// The time of the next sweep over all partitions.
@@ -310,7 +310,7 @@ impl Fetcher {
 
     async fn fetch(&mut self, connection: &Connection) -> Result<(), ClientError> {
         let mut request = self.request(connection)?;
-        // About a second's worth, so that a throttled link flows evenly.
+        // About one second of the throttle rate, so that a throttled link transfers evenly.
         request.max_bytes =
             i32::try_from(self.shared.rate).unwrap_or(i32::MAX).min(RESPONSE_BYTES_MAX);
         let sent_at = Instant::now();
@@ -489,7 +489,7 @@ fn obstacle(log: &Log) -> Option<&'static str> {
     (!is_committed).then_some("Waiting until enough replicas have the last records.")
 }
 
-/// `ids` and `former_ids` have the source's topic ids, of the partitions to fetch and of those to forget.
+/// Builds a Fetch request. `ids` and `former_ids` are the source's topic ids of the fetched and forgotten partitions.
 fn fetch_request(
     outline: Outline,
     ids: &BTreeMap<TopicIdPartition, TopicId>,

@@ -88,7 +88,7 @@ pub(super) fn led(
 }
 
 impl Led {
-    /// Whether work that was planned for `other` is still right.
+    /// Whether `other` has the same state, so that work planned for it is still valid.
     pub(super) fn is_same(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.replica, &other.replica)
             && Arc::ptr_eq(&self.progress, &other.progress)
@@ -203,7 +203,7 @@ impl Led {
         moving.await.err().unwrap_or_else(|| self.raise(0))
     }
 
-    /// Notes a problem, or adds a report to `reports`.
+    /// Records a halt: notes a problem in the partition's progress, or adds a controller report to `reports`.
     pub(super) fn note(&self, halt: Halt, reports: &mut Vec<AlterConfigsResource>) {
         match halt {
             Halt::Problem(why) => {

@@ -100,7 +100,7 @@ pub struct Mirrors {
 }
 
 impl Mirrors {
-    /// For a broker that reaches other clusters over `transport`.
+    /// Creates the mirror state of a broker that reaches other clusters over `transport`.
     pub fn new(transport: Transport) -> Self {
         Self { transport, progress: Mutex::default(), copied: Mutex::default() }
     }
@@ -112,7 +112,7 @@ impl Mirrors {
     }
 
     /// The number of failed sync rounds on this broker, by link and part.
-    pub fn copier_failures(&self) -> Vec<(String, &'static str, u64)> {
+    pub fn sync_failures(&self) -> Vec<(String, &'static str, u64)> {
         let all = self.copied.lock();
         all.iter().map(|((link, part), (_, count))| (link.clone(), part.name(), *count)).collect()
     }

@@ -86,17 +86,17 @@ fn topics(context: &Context, image: &Image, link: &Link) -> Vec<Topic> {
 }
 
 pub(super) async fn run(context: Arc<Context>, link: Link) {
-    let copier = LinkSync::new(&context, &link);
+    let link_sync = LinkSync::new(&context, &link);
     // Concurrent loops, so that a failover never waits for a source that is gone.
     tokio::join!(
-        finish_stops(&context, &link, &copier),
-        follow_source(&context, &link, &copier),
-        copier.run()
+        finish_stops(&context, &link, &link_sync),
+        follow_source(&context, &link, &link_sync),
+        link_sync.run()
     );
 }
 
-/// Makes the topics writable whose partitions are all sealed.
-async fn finish_stops(context: &Context, link: &Link, copier: &LinkSync<'_>) {
+/// Makes a topic writable once all its partitions are sealed.
+async fn finish_stops(context: &Context, link: &Link, link_sync: &LinkSync<'_>) {
     let mut shown = context.shown.subscribe();
     loop {
         let all = topics(context, &context.image(), link);
@@ -105,7 +105,7 @@ async fn finish_stops(context: &Context, link: &Link, copier: &LinkSync<'_>) {
         // sync round.
         let sudden = sealed.iter().filter(|topic| !topic.mirror.is_in_order);
         let sudden: Vec<_> = sudden.map(Topic::mirrored).collect();
-        if !copier.before_fail_over(&sudden).await {
+        if !link_sync.before_fail_over(&sudden).await {
             sealed.retain(|topic| topic.mirror.is_in_order);
         }
         let reports = sealed.iter().map(|topic| topic.report("finish", None)).collect();
@@ -115,7 +115,7 @@ async fn finish_stops(context: &Context, link: &Link, copier: &LinkSync<'_>) {
     }
 }
 
-async fn follow_source(context: &Context, link: &Link, copier: &LinkSync<'_>) {
+async fn follow_source(context: &Context, link: &Link, link_sync: &LinkSync<'_>) {
     let (mut shown, mut source) = (context.shown.subscribe(), None);
     let mut due_at = Instant::now();
     loop {
@@ -130,7 +130,7 @@ async fn follow_source(context: &Context, link: &Link, copier: &LinkSync<'_>) {
             due_at = Instant::now() + refresh_interval(link);
         }
         if let Some(cluster) = source.as_mut().filter(|_| !all.is_empty())
-            && let Err(why) = look(context, cluster, copier, &all).await
+            && let Err(why) = look(context, cluster, link_sync, &all).await
         {
             let why = plain_reason(&why);
             tracing::info!(link = %link.name, %why, "a request to a mirror's source failed");
@@ -145,7 +145,7 @@ async fn follow_source(context: &Context, link: &Link, copier: &LinkSync<'_>) {
 async fn look(
     context: &Context,
     source: &mut Cluster,
-    copier: &LinkSync<'_>,
+    link_sync: &LinkSync<'_>,
     topics: &[Topic],
 ) -> Result<(), String> {
     let names: Vec<_> = topics.iter().map(|topic| topic.image.name.to_string()).collect();
@@ -159,10 +159,10 @@ async fn look(
             Err(why) => outcome = Err(why),
         }
     }
-    send_steps(context, copier, topics, std::mem::take(&mut reports)).await;
+    send_steps(context, link_sync, topics, std::mem::take(&mut reports)).await;
     // The final sync round comes before the seal, while the stop can still be cancelled or turned into a failover.
     let mirrored: Vec<_> = level.iter().map(|topic| topic.mirrored()).collect();
-    if !level.is_empty() && !copier.before_seal(&mirrored).await {
+    if !level.is_empty() && !link_sync.before_seal(&mirrored).await {
         return Err("The offsets of the topic's groups are not synced yet.".to_owned());
     }
     // The source's end offsets may have moved during the round.
@@ -180,7 +180,7 @@ async fn look(
 /// Sends the reports about `topics`. The sync status shows the partitions that the controller refuses to add.
 async fn send_steps(
     context: &Context,
-    copier: &LinkSync<'_>,
+    link_sync: &LinkSync<'_>,
     topics: &[Topic],
     reports: Vec<AlterConfigsResource>,
 ) {
@@ -189,7 +189,7 @@ async fn send_steps(
     let mut refusals = BTreeMap::from_iter(leading::send_for_refusals(context, grows).await);
     let outcomes =
         topics.iter().map(|topic| (&*topic.image, refusals.remove(&topic.image.id.to_string())));
-    copier.note_growth(outcomes.collect());
+    link_sync.note_growth(outcomes.collect());
     leading::send(context, others).await;
 }
 

@@ -20,6 +20,7 @@ use vltava_protocol::mirrors::{
     ACTION, ASK_ALONE, SEND_ALONE, TOPICS_MAX, TRUNCATE, entry_of, resource_with,
 };
 use vltava_protocol::types::host_port;
+use vltava_protocol::wire::api_key::ListenerKind;
 use vltava_protocol::wire::messages::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult,
     DescribeConfigsResponse, DescribeConfigsResult,
@@ -28,7 +29,7 @@ use vltava_protocol::wire::messages::incremental_alter_configs::{
     AlterConfigsResource, AlterConfigsResourceResponse, IncrementalAlterConfigsRequest,
     IncrementalAlterConfigsResponse,
 };
-use vltava_requests::api::context::{Call, Context, ListenerKind};
+use vltava_requests::api::context::{Call, Context};
 use vltava_requests::api::{forward, permissions};
 
 pub(super) type Entries = Vec<(String, Option<String>)>;
@@ -142,7 +143,7 @@ async fn all_planned(
     Ok(all)
 }
 
-/// A request to start a mirror, extended by the facts that the controller needs.
+/// Extends a request to start a mirror with the planning results that the controller needs.
 fn planned(
     image: &Image,
     resource: &AlterConfigsResource,

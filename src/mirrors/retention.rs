@@ -13,7 +13,7 @@ const MS: &str = "retention.ms";
 const BYTES: &str = "retention.bytes";
 const TOMBSTONES_MS: &str = "delete.retention.ms";
 
-/// The effective values of one topic.
+/// The effective retention settings of one topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Retention {
     pub(super) deletes: bool,
@@ -41,12 +41,12 @@ impl Retention {
         }
     }
 
-    /// The request for the values of a topic.
+    /// The DescribeConfigs request for a topic's retention settings.
     pub(super) fn question(topic: &str) -> DescribeConfigsRequest {
         describe_request(TOPIC, [topic], Scope::Keys(&[POLICY, MS, BYTES, TOMBSTONES_MS]))
     }
 
-    /// None if the answer lacks a value.
+    /// Parses the retention settings from a DescribeConfigs response; none if it lacks one.
     pub(super) fn of_answer(response: DescribeConfigsResponse) -> Option<Self> {
         let configs = response.results.into_iter().find(|it| it.error_code == 0)?.configs;
         let text = |key: &str| configs.iter().find(|config| config.name == key)?.value.as_deref();
@@ -60,7 +60,7 @@ impl Retention {
         })
     }
 
-    /// The values after `link` has copied those of `theirs` that it does not exclude.
+    /// The retention settings after `link` has synced those of `theirs` that it does not exclude.
     pub(super) fn after_copy(self, theirs: Self, link: &Link) -> Self {
         let filter = link.filter("topic.properties");
         let of = |key| if filter.matches(key) { theirs } else { self };

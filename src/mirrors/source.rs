@@ -80,7 +80,7 @@ pub(super) async fn settings(
     })
 }
 
-/// The source as a client sees it. Nothing is connected yet.
+/// A client for the source cluster, not connected yet.
 pub(super) fn cluster(link: &Link, settings: vltava_client::Settings) -> Cluster {
     cluster_at(link.get(BOOTSTRAP).unwrap_or_default(), settings)
 }
@@ -90,7 +90,7 @@ fn cluster_at(bootstrap: &str, settings: vltava_client::Settings) -> Cluster {
     Cluster::new(bootstrap, settings, TIME_LIMIT)
 }
 
-/// The source, connected at the first of its addresses that answers. All are tried at once, and only once.
+/// Connects to the source at the first of its addresses that responds. All are tried at once, and only once.
 pub(super) async fn greeted(
     link: &Link,
     settings: vltava_client::Settings,
@@ -170,7 +170,7 @@ fn answered<'a>(
     topic.filter(|topic| topic.error_code == 0).ok_or_else(refusal)
 }
 
-/// The facts for the start of a mirror.
+/// The plan for starting a topic's mirror.
 pub(super) struct Plan {
     pub(super) mirror: Mirror,
     /// The number of the source's partitions.
@@ -217,7 +217,7 @@ impl Opened {
         Ok(Self { link, source, metadata, mirrored: None })
     }
 
-    /// Those of the topics that the source has mirrored too, and perhaps others. One request asks for all.
+    /// The topics that the source has itself mirrored, possibly more than those opened. One request fetches all.
     pub(super) async fn mirrored(&mut self) -> Result<&BTreeMap<String, Described>, ClientError> {
         if self.mirrored.is_none() {
             let topics = &self.metadata.topics;
@@ -232,7 +232,7 @@ impl Opened {
         Ok(self.mirrored.get_or_insert_default())
     }
 
-    /// The plan for the records of one of the topics. `starting` adds the rest.
+    /// Plans which records one topic keeps when its mirror starts. `starting` adds the rest of the plan.
     pub(super) async fn plan(
         &mut self,
         context: &Context,

@@ -90,7 +90,7 @@ mod tests {
         EpochEndOffset, OffsetForLeaderEpochResponse, OffsetForLeaderTopicResult,
     };
 
-    /// Broker 0 leads `t-0` in epoch 3.
+    /// A Metadata response in which broker 0 leads `t-0` in epoch 3.
     fn named(port: i32) -> MetadataResponse {
         let mut metadata = testing::metadata(&[(0, port)], "t", &[0]);
         metadata.topics[0].partitions[0].leader_epoch = 3;

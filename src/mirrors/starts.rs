@@ -68,7 +68,7 @@ impl Start {
         self.seen = start;
     }
 
-    /// Whether [`Start::adopt`] has work.
+    /// Whether [`Start::adopt`] has work: the source's log start has moved, or allowed deletions are committed now.
     pub(super) fn is_due(&self, led: &Led) -> bool {
         led.replica.open_view().is_some_and(|view| {
             let start = view.log_start_offset();

@@ -40,7 +40,7 @@ impl CaughtUp {
         self.at.get_or_insert(at);
     }
 
-    /// The value for a report.
+    /// Returns the caught-up time for a report to the controller, and remembers it as reported.
     pub(super) const fn report(&mut self) -> Option<Millis> {
         self.reported = self.at;
         self.at

@@ -36,7 +36,7 @@ pub struct Buffers {
     pub receive: Option<u32>,
 }
 
-/// The use of one address. If it is dropped before [`answered`](Self::answered), the address counts as silent.
+/// Tracks an attempt on one address. If dropped before [`answered`](Self::answered), the address counts as silent.
 #[derive(Debug, Default)]
 pub struct Attempt(Option<String>);
 
@@ -101,7 +101,7 @@ async fn connect_one(address: SocketAddr, buffers: Buffers) -> io::Result<TcpStr
     Ok(stream)
 }
 
-/// The error that says most about a host: a refusal shows that the host was reached.
+/// The most informative of a host's connection errors: a refusal shows that the host was reached.
 pub(crate) fn main_error(mut errors: Vec<(SocketAddr, io::Error)>) -> io::Error {
     errors.sort_by_key(|(_, error)| !is_refusal(error));
     let first = errors.into_iter().next();
@@ -171,7 +171,7 @@ mod tests {
 
     use super::*;
 
-    /// Each host does as its name says. The list of silent ones is shared, so no two tests have the same names.
+    /// A fake host that behaves as its name says. The list of silent hosts is global, so each test has its own names.
     fn host(name: &'static str) -> Exchange<'static, &'static str> {
         Box::pin(async move {
             match name.split(' ').next() {

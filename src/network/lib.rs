@@ -15,8 +15,6 @@ pub mod http;
 // Kerberos 5, for the mechanism GSSAPI: both sides, without a library of the system.
 pub mod kerberos;
 
-// The mechanisms by which clients log in.
 pub mod sasl;
 
-// The network of a node: TCP, or one in memory.
 pub mod transport;

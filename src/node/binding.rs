@@ -16,7 +16,7 @@ use socket2::{Domain, Protocol, Socket, Type};
 use vltava_config::{Config, Listener};
 use vltava_network::transport::{self, Transport};
 use vltava_protocol::error::Error;
-use vltava_requests::api::context::ListenerKind;
+use vltava_protocol::wire::api_key::ListenerKind;
 use vltava_requests::net::handshake::CurrentSecurity;
 use vltava_runtime::host_name::preferred;
 use vltava_security::listener::ListenerSecurity;
@@ -24,7 +24,6 @@ use vltava_security::listener::ListenerSecurity;
 /// How many connections may wait to be accepted.
 const BACKLOG: i32 = 4096;
 
-/// A bound listener.
 pub(super) struct Bound {
     pub(super) listener: Listener,
     pub(super) kind: ListenerKind,

@@ -23,9 +23,9 @@ use vltava_security::outbound::Outbound;
 /// How this node reaches others.
 #[derive(Clone, Debug)]
 pub(super) struct Routes {
-    /// To other brokers.
+    /// The route to other brokers.
     pub(super) brokers: Route,
-    /// To controllers.
+    /// The route to controllers.
     pub(super) controllers: Route,
 }
 
@@ -49,7 +49,7 @@ impl Routes {
 /// How long a broker may take to accept a connection of another, in ms.
 const PEER_CONNECT_MS: u64 = 2_000;
 
-/// The active controller for clients' requests.
+/// A controller client for forwarding clients' requests.
 pub(super) fn clients_controller(
     config: &Config,
     quorum: &Quorum,
@@ -67,7 +67,7 @@ pub(super) fn clients_controller(
     }
 }
 
-/// The active controller for one of this node's actors, over connections that no other actor uses.
+/// A controller client for one of this node's actors, over connections that no other actor uses.
 pub(super) fn controller_client(parts: &NodeParts) -> ControllerClient {
     let connections = pool(&parts.config, &parts.routes.controllers);
     ControllerClient { connections, ..parts.context.controller.clone() }

@@ -22,7 +22,7 @@ pub(super) fn failed(logs: &LogManager) -> Vec<Uuid> {
 /// The ids of the directories that take no new partitions; none if the cluster's metadata cannot store them.
 pub(super) fn cordoned(logs: &LogManager, config: &Config, image: &Image) -> Option<Vec<Uuid>> {
     let own = config.log_dirs();
-    // The metadata log may have a directory of its own, which takes none either.
+    // The metadata log may have a directory of its own, which takes no partitions either.
     let is_closed =
         |dir: &&LogDir| config.is_cordoned(dir.path()) || own.iter().all(|one| one != dir.path());
     let dirs = logs.dirs().iter().filter(is_closed);

@@ -78,12 +78,12 @@ impl Node {
         }
     }
 
-    /// The states of its actors.
+    /// The states of the node's actors.
     pub(crate) const fn status(&self) -> &StatusTree {
         &self.status
     }
 
-    /// Its replicas.
+    /// The node's replicas.
     pub fn replicas(&self) -> &PartitionTable {
         &self.parts.table
     }
@@ -109,17 +109,17 @@ impl Node {
         self.parts.logs.devices().iter().any(|device| device.health() != Health::Healthy)
     }
 
-    /// The metadata that it has published.
+    /// The metadata image that the node has published.
     pub fn image(&self) -> Arc<Image> {
         self.parts.image.load_full()
     }
 
-    /// The offset of the committed metadata that it has published.
+    /// The offset of the committed metadata that the node has published.
     pub fn shown(&self) -> Offset {
         *self.parts.context.shown.borrow()
     }
 
-    /// Its part of the metadata quorum.
+    /// The node's handle on the metadata quorum.
     pub fn quorum(&self) -> &Quorum {
         &self.parts.quorum
     }

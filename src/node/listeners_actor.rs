@@ -17,7 +17,7 @@ use crate::binding::bind_one;
 use crate::parts::NodeParts;
 use crate::wiring::listeners::child_of;
 use vltava_config::Config;
-use vltava_requests::api::context::ListenerKind;
+use vltava_protocol::wire::api_key::ListenerKind;
 use vltava_runtime::blocking::spawn_blocking;
 use vltava_runtime::supervision::{AddChild, DeathWatch, RemoveChild, Stop, Supervisor};
 use vltava_security::listener::ListenerSecurity;
@@ -29,14 +29,13 @@ const RELOAD_EVERY: Duration = Duration::from_secs(10);
 /// How long new security settings wait for the token issuers' keys to be fetched.
 const KEYS_MAX: Duration = Duration::from_secs(5);
 
-/// The brokers' listeners may have changed.
+/// Tells the actor that the broker's listeners may have changed.
 pub(super) struct Rebind;
 
 impl Message for Rebind {
     type Result = ();
 }
 
-/// The actor.
 pub(super) struct Listeners {
     parts: Arc<NodeParts>,
     /// The dynamic security settings that are in force.
@@ -53,7 +52,7 @@ impl Listeners {
         Self { parts, protection, rehearsal, watch }
     }
 
-    /// Makes one change after the other, because a port may move from one listener to the next.
+    /// Applies listener changes one at a time, because a port may move from one listener to another.
     fn rebind(&mut self, ctx: &mut Context<Self>) {
         let Some(supervisor) = self.watch.supervisor() else { return };
         let config = self.parts.current.load_full();
@@ -178,7 +177,7 @@ async fn reload_certificates(parts: Arc<NodeParts>, rehearsal: Arc<Rehearsal>) {
                 report(&name, reloaded);
             }
         }
-        // As in `reload_security`.
+        // Connections to other nodes are updated together with the listeners, as in `reload_security`.
         if !is_refused {
             report("brokers", parts.routes.brokers.security.reload());
             let controllers = || parts.routes.controllers.security.reload();

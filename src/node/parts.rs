@@ -26,9 +26,10 @@ use vltava_objects::object_store::Store;
 use vltava_protocol::clock::Clock;
 use vltava_protocol::error::Error;
 use vltava_protocol::types::Uuid;
+use vltava_protocol::wire::api_key::ListenerKind;
 use vltava_raft::Quorum;
 use vltava_replicas::partition::table::PartitionTable;
-use vltava_requests::api::context::{Context, ListenerKind};
+use vltava_requests::api::context::Context;
 use vltava_requests::broker::lifecycle::State;
 use vltava_runtime::supervision::{Handle, StatusTree};
 
@@ -36,7 +37,7 @@ use vltava_runtime::supervision::{Handle, StatusTree};
 pub struct Environment {
     /// The file system.
     pub files: Arc<dyn Files>,
-    /// The time.
+    /// The node's clock.
     pub clock: Clock,
     /// The network.
     pub transport: Transport,
@@ -83,7 +84,6 @@ pub(super) struct NodeParts {
     /// The context of the handlers of requests.
     pub(super) context: Arc<Context>,
     pub(super) features: Features,
-    /// The states of all actors.
     pub(super) status: StatusTree,
     _arbiters: Mutex<Vec<Arbiter>>,
 }

@@ -61,7 +61,7 @@ mod tests {
         MetadataRecord, PartitionRecord, RegisterBrokerRecord, TopicRecord,
     };
 
-    /// Two brokers of which the first stops, and a partition of both.
+    /// An image with two brokers, of which the first is stopping, and a partition replicated on both.
     fn image(is_other_fenced: bool, leader: NodeId) -> Image {
         let broker = |broker_id, fenced| {
             let record = RegisterBrokerRecord { broker_id, fenced, ..Default::default() };

@@ -1,4 +1,4 @@
-//! THE SUPERVISION TREE: every actor of a node, its supervisor, and what a death leads to.
+//! THE SUPERVISION TREE: every actor of a node, its supervisor, and the consequences of its failure.
 //!
 //! Children start in the order written here and stop in the reverse order, partitions in parallel. A child that keeps
 //! failing ends its parent, and the root ends the process, which systemd starts again; but a partition or a shard goes
@@ -33,18 +33,17 @@ struct Shape<'a> {
     listeners: Vec<String>,
 }
 
-/// One child of a supervisor.
 struct Entry {
     name: String,
     /// The restart policy, as text for the printed tree.
     restarts: &'static str,
-    /// The folder that it comes from, and its task.
+    /// The actor's source folder and its job, for the printed tree.
     task: &'static str,
     kind: Kind,
 }
 
 enum Kind {
-    /// Made from the node's parts, under the name of its entry.
+    /// An actor, built from the node's parts and the entry's name.
     Actor(fn(&Arc<NodeParts>, &str) -> Child),
     /// A supervisor with children of its own.
     Supervisor(Intensity, fn(&Shape<'_>) -> Vec<Entry>),

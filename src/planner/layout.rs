@@ -10,18 +10,18 @@ pub type Assignment = BTreeMap<TopicPartition, Vec<NodeId>>;
 /// A registered broker.
 #[derive(Clone, Debug, Default)]
 pub struct Broker {
-    /// The host and the port for clients.
+    /// The broker's address for clients.
     pub host: String,
     /// Its `broker.rack`.
     pub rack: Option<String>,
-    /// False for a fenced one.
+    /// Whether the broker is unfenced.
     pub serves: bool,
 }
 
 /// A partition.
 #[derive(Clone, Debug, Default)]
 pub struct Partition {
-    /// The preferred leader first.
+    /// The replicas, the preferred leader first.
     pub replicas: Vec<NodeId>,
     /// The replicas in sync.
     pub in_sync: Vec<NodeId>,
@@ -29,11 +29,11 @@ pub struct Partition {
     pub offline: Vec<NodeId>,
     /// The leader, if there is one.
     pub leader: Option<NodeId>,
-    /// The number of the latest election.
+    /// The leader epoch.
     pub epoch: i32,
     /// The replicas that must be in sync for writes with acks=all.
     pub min_in_sync: usize,
-    /// The size of one replica; 0 if nobody has asked for it.
+    /// The size of one replica; 0 if sizes were not requested.
     pub bytes: u64,
 }
 
@@ -101,7 +101,7 @@ impl Layout {
         others.filter(|other| self.serves(*other))
     }
 
-    /// The number of partitions that each serving broker prefers to lead.
+    /// The number of partitions for which each serving broker is the preferred leader.
     pub fn preferred(&self) -> BTreeMap<NodeId, usize> {
         let serving = self.brokers.iter().filter(|(_, broker)| broker.serves);
         let mut counts: BTreeMap<_, _> = serving.map(|(id, _)| (*id, 0)).collect();

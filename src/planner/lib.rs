@@ -31,7 +31,7 @@ use vltava_protocol::types::{NodeId, TopicPartition};
 /// The brokers to fill and to empty. Without any, the whole cluster is evened out.
 #[derive(Clone, Debug, Default)]
 pub struct Goal {
-    /// The brokers that get a share.
+    /// The brokers to fill with their share of replicas.
     pub onto: BTreeSet<NodeId>,
     /// The brokers that are emptied. They may be lost already.
     pub off: BTreeSet<NodeId>,
@@ -71,19 +71,19 @@ fn plan_led(layout: &Layout, goal: &Goal) -> Plan {
     let serving = serving.map(|(id, _)| *id);
     let open: BTreeSet<NodeId> = serving.filter(|id| !goal.off.contains(id)).collect();
     let is_general = goal.onto.is_empty() && goal.off.is_empty();
-    let mut board = Placement::new(layout, open.clone());
-    let stuck = board.leave(&goal.off, goal.ignores_racks);
+    let mut placement = Placement::new(layout, open.clone());
+    let stuck = placement.leave(&goal.off, goal.ignores_racks);
     if is_general {
-        board.spread_racks();
-        board.balance_counts(&open);
+        placement.spread_racks();
+        placement.balance_counts(&open);
         // An exchange may make room for a move that was not possible before.
-        while board.balance_bytes() {
-            board.balance_counts(&open);
+        while placement.balance_bytes() {
+            placement.balance_counts(&open);
         }
     } else {
-        board.balance_counts(&goal.onto);
+        placement.balance_counts(&goal.onto);
     }
-    let mut partitions = board.into_partitions();
+    let mut partitions = placement.into_partitions();
     let is_changed = |(index, before): (usize, Vec<NodeId>)| {
         let is_free = is_general || partitions[index].replicas != before || stuck.contains(&index);
         is_free.then_some(index)

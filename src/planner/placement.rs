@@ -9,7 +9,7 @@ use vltava_protocol::types::{NodeId, TopicPartition};
 
 /// Smaller differences of bytes between two brokers are not worth a move.
 const GAP_MIN: u64 = 64 << 20;
-/// Nor are differences below the average divided by this number.
+/// Differences below the average divided by this number are not worth a move either.
 const GAP_PART: u64 = 5;
 
 /// The racks to which no replica of a broker can go. Without this, each move would search all brokers of other racks.
@@ -29,10 +29,9 @@ pub(super) struct Placed<'a> {
     topic: usize,
 }
 
-/// The replicas of one broker.
 #[derive(Debug, Default)]
 struct Load {
-    /// The indices of their partitions.
+    /// The indexes of the replicas' partitions.
     held: BTreeSet<usize>,
     bytes: u64,
     /// The number of replicas, by topic index.
@@ -65,19 +64,19 @@ impl<'a> Placement<'a> {
             let (lagging, limit) = (partition.lagging(), racks.limit(&replicas));
             placed.push(Placed { name, replicas, lagging, limit, bytes, topic });
         }
-        let mut board = Self {
+        let mut placement = Self {
             partitions: placed,
             loads: open.iter().map(|id| (*id, Load::default())).collect(),
             open,
             racks,
             room: layout.room.clone(),
         };
-        for index in 0..board.partitions.len() {
-            for id in board.partitions[index].replicas.clone() {
-                board.hold(index, id);
+        for index in 0..placement.partitions.len() {
+            for id in placement.partitions[index].replicas.clone() {
+                placement.hold(index, id);
             }
         }
-        board
+        placement
     }
 
     pub(super) fn into_partitions(self) -> Vec<Placed<'a>> {
@@ -275,7 +274,7 @@ impl<'a> Placement<'a> {
             let on = |load: &Load| load.of_topic.get(&topic).copied().unwrap_or(0);
             let crowded = Reverse((on(source) + 1).saturating_sub(on(target)));
             let key = (uneven / (average / 20 + 1), crowded, bytes, index);
-            // The racks cost the most, so they are counted only for a better candidate.
+            // The rack check is the most expensive, so it runs only for a better candidate.
             let is_better = best.is_none_or(|best| key < best);
             if is_better && self.may_move(index, from, to) && admits(index) {
                 best = Some(key);

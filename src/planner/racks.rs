@@ -11,16 +11,16 @@ use vltava_protocol::types::NodeId;
 /// The index of a rack; none for the brokers without one.
 pub(super) type Rack = Option<usize>;
 
-/// One replica that goes to another broker.
+/// The move of one replica to another broker.
 #[derive(Clone, Copy, Debug)]
 pub struct Shift<'a> {
     /// The partition's replicas before the move.
     pub replicas: &'a [NodeId],
-    /// Those of them that are not in sync.
+    /// The partition's replicas that are not in sync.
     pub lagging: &'a [NodeId],
     /// The broker that loses the replica.
     pub from: NodeId,
-    /// The broker that gets it.
+    /// The broker that gets the replica.
     pub to: NodeId,
 }
 
@@ -94,7 +94,7 @@ impl Racks {
         self.of(from) == self.of(to) || self.beside_at_worst(replicas, from, to) <= left
     }
 
-    /// Only the replicas in sync have the latest records, so these must stay spread too.
+    /// Whether the in-sync replicas stay spread over the racks too: only they have the latest records.
     fn is_even_in_sync(&self, shift: Shift<'_>) -> bool {
         let Shift { replicas, lagging, from, to } = shift;
         if lagging.is_empty() || lagging.contains(&from) {
@@ -118,7 +118,7 @@ impl Racks {
             || (self.is_even(replicas, from, to) || is_within()) && self.is_even_in_sync(shift)
     }
 
-    /// Whether a move that is under way may end.
+    /// Whether the rack rules allow a move in progress to complete.
     pub fn allows(&self, shift: Shift<'_>) -> bool {
         match shift.lagging.contains(&shift.from) {
             true => self.keeps_limit(shift, self.limit(shift.replicas)),

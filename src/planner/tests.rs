@@ -1,4 +1,4 @@
-//! Random clusters, and what must hold for every plan.
+//! Tests the invariants of plans on random clusters.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -55,7 +55,6 @@ fn racks(layout: &Layout, replicas: &[NodeId]) -> usize {
     racks.collect::<BTreeSet<_>>().len()
 }
 
-/// The number of replicas of each broker.
 fn counts(layout: &Layout) -> BTreeMap<NodeId, usize> {
     layout.brokers.keys().map(|id| (*id, layout.hosted(*id).count())).collect()
 }
@@ -132,7 +131,7 @@ fn brokers_that_go_are_emptied_and_nothing_else_changes() {
         let gone = *random.one(&ids);
         let mut layout = before.clone();
         if random.below(2) == 0 {
-            // It is lost already.
+            // The broker to be emptied is already lost.
             layout.brokers.remove(&gone);
         }
         let goal = Goal { off: [gone].into(), ignores_racks: true, ..Goal::default() };

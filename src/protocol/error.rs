@@ -262,9 +262,9 @@ impl std::error::Error for ApiError {}
 pub enum Error {
     /// A system call failed.
     Io(io::Error),
-    /// The bytes are not valid: which bytes, and where.
+    /// Corrupt data; the text says which and where.
     Corrupt(String),
-    /// The operator must correct something: what, and how.
+    /// A configuration error; the text says what the operator must correct, and how.
     Config(String),
     /// An error of the protocol, from this node or from a peer.
     Api(ApiError),

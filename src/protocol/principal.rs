@@ -5,7 +5,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-/// See the module. Cheap to clone.
+/// A peer's identity: a type, nearly always `User`, and a name. Cheap to clone.
 #[derive(Clone)]
 pub struct Principal {
     /// `User:alice`, as ACLs have it.
@@ -25,7 +25,7 @@ impl Principal {
         Self { text: format!("{kind}:{name}").into(), kind_bytes: kind.len(), by_token: false }
     }
 
-    /// A user.
+    /// A principal of the type `User`.
     pub fn user(name: &str) -> Self {
         Self::new(Self::USER, name)
     }
@@ -76,7 +76,7 @@ impl Default for Principal {
 }
 
 impl PartialEq for Principal {
-    /// Ignores whether a delegation token was used.
+    /// Compares type and name, and ignores whether a delegation token was used.
     fn eq(&self, other: &Self) -> bool {
         self.text == other.text
     }

@@ -68,7 +68,7 @@ pub fn compile(expression: &str) -> Result<Pattern, &'static str> {
     Ok(Pattern { automaton, met })
 }
 
-/// RE2/J's words for an error that the crate finds in a translated expression.
+/// RE2/J's message for an error that the `regex` crate finds in a translated expression.
 fn describe(error: &regex::Error) -> &'static str {
     const KNOWN: [(&str, &str); 4] = [
         ("repetition operator missing expression", "missing argument to repetition operator"),

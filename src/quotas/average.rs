@@ -11,7 +11,7 @@ struct Window {
     count: u32,
 }
 
-/// Two windows of half a minute.
+/// The mean of recent values, kept in two windows of half a minute.
 #[derive(Debug, Default)]
 pub(super) struct Average {
     older: Window,

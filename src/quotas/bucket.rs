@@ -36,7 +36,7 @@ impl Fill {
     }
 }
 
-/// The tokens at the last use; none before the first, when the bucket is full.
+/// A token bucket: the time and the tokens of its last use; none before the first, when it is full.
 #[derive(Debug, Default)]
 pub(super) struct Bucket(Option<(Millis, f64)>);
 

@@ -99,7 +99,7 @@ pub struct Client<'a> {
 }
 
 impl<'a> Client<'a> {
-    /// The client `principal`.
+    /// The quota identity of `principal` with this client id.
     pub fn new(principal: &'a Principal, client_id: Option<&'a str>) -> Self {
         Self { user: principal.name(), client_id: client_id.unwrap_or_default() }
     }
@@ -125,7 +125,7 @@ impl Default for QuotaSettings {
 pub struct Quotas {
     /// The windows of rates, and the size of buckets.
     shape: Shape,
-    /// The same for created and deleted partitions.
+    /// The windows and bucket size for created and deleted partitions.
     controller: Shape,
     /// A bit for each kind that has a quota.
     enabled: AtomicU8,
@@ -138,7 +138,7 @@ pub struct Quotas {
 }
 
 impl Quotas {
-    /// Without any quota.
+    /// Creates the quota state, with no quota set.
     pub fn new(settings: QuotaSettings) -> Arc<Self> {
         Arc::new(Self {
             shape: Shape::new(settings.clients),

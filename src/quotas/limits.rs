@@ -117,7 +117,6 @@ impl OfKind {
     }
 }
 
-/// All quotas.
 #[derive(Debug, Default)]
 pub(super) struct Limits {
     kinds: [OfKind; 4],

@@ -33,7 +33,7 @@ impl Mutations {
         Self { sensor, fill, strict, shape, throttle_ms, throttled_at }
     }
 
-    /// Checks `count` partitions. A strict quota refuses everything while there is a debt. Without `strict` everything
+    /// Charges `count` partitions. A strict quota refuses everything while there is a debt. Without `strict` everything
     /// is allowed, and the client is throttled.
     ///
     /// # Errors
@@ -69,7 +69,7 @@ impl Mutations {
     }
 }
 
-/// The quota at one moment. Without a quota everything is allowed.
+/// A request's partition mutation quota at a fixed time. Without a quota everything is allowed.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Permits<'a> {
     mutations: Option<&'a Mutations>,
@@ -82,7 +82,7 @@ impl<'a> Permits<'a> {
         Self { mutations, now }
     }
 
-    /// Checks `count` partitions.
+    /// Charges `count` partitions to the quota.
     ///
     /// # Errors
     /// `THROTTLING_QUOTA_EXCEEDED`.

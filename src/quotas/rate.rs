@@ -12,7 +12,7 @@ pub(super) struct Shape {
 }
 
 impl Shape {
-    /// From the number of windows and their length in seconds.
+    /// The shape for a number of windows and their length in seconds.
     pub(super) fn new((num, seconds): (i32, i32)) -> Self {
         Self { num: i64::from(num.max(1)), window_ms: Millis::from(seconds.max(1)) * 1_000 }
     }

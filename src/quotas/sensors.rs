@@ -26,7 +26,6 @@ const SWEEP_MS: Millis = 60_000;
 /// The user name of the shared sensors. No principal has it.
 const OTHERS: &str = "\0";
 
-/// The usage of one client.
 #[derive(Debug, Default)]
 pub(super) struct Sensor {
     state: Mutex<State>,
@@ -44,7 +43,6 @@ struct State {
     throttle: Average,
 }
 
-/// The values of a sensor.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Reading {
     pub(super) rate: f64,
@@ -74,7 +72,7 @@ impl Sensor {
         if tokens < 0.0 { fill.time(-tokens).max(1) } else { 0 }
     }
 
-    /// Adds `value` if the bucket has at least `least` tokens. Returns the time until then otherwise, in ms.
+    /// Adds `value` if the bucket has at least `least` tokens. Otherwise returns the wait for them, in ms.
     pub(super) fn admit(
         &self,
         value: f64,
@@ -108,7 +106,6 @@ impl Sensor {
 struct Table {
     /// Two levels of maps, so that a look-up need not allocate a key.
     by_user: HashMap<Box<str>, HashMap<Box<str>, Arc<Sensor>>>,
-    /// The number of sensors.
     count: usize,
     /// The last search for unused sensors.
     swept: Millis,

@@ -79,7 +79,7 @@ fn four_clients(quotas: &Quotas, kind: Kind, ids: [&'static str; 4], size: f64) 
     let mut done = 0.0;
     for now in 0..end {
         for (client, id) in ids.iter().enumerate() {
-            // Each alone is no faster than 400 MB/s.
+            // Each client alone sends at most 400 MB/s.
             let mut room = 400_000.0_f64;
             while silent_until[client] <= now && room > 0.0 {
                 let owed =

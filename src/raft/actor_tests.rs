@@ -286,7 +286,7 @@ fn a_passing_shortage_of_space_or_files_only_delays_a_commit() {
         files.set_capacity(Some(files.used()));
         let waiting = quorum.propose(1, None, vec![vec![topic("a")]]);
         let behind = quorum.propose(1, None, vec![vec![no_op()]]);
-        // Another request meanwhile shows that the quorum is alive, and has committed nothing.
+        // A describe request meanwhile shows that the quorum is alive, and has committed nothing.
         assert!(quorum.describe().await.is_ok());
         assert_eq!(quorum.high_watermark(), 1);
         files.set_capacity(None);
@@ -435,7 +435,7 @@ fn a_snapshot_replaces_the_log_before_it() {
         assert_eq!(quorum.view().unwrap().log_start_offset(), 3);
         stop(&top, end).await;
 
-        // Even with the log gone the state is there.
+        // The state survives even if the log is deleted.
         for entry in files.list(dir).unwrap() {
             if !entry.name.ends_with(".checkpoint") && entry.name != "quorum-state" {
                 files.remove(&dir.join(entry.name)).unwrap();

@@ -15,12 +15,12 @@ use vltava_protocol::wire::codec::EncodeError;
 use vltava_protocol::wire::records::{Batch, BatchBuilder, split};
 use vltava_protocol::wire::stored::metadata::MetadataRecord;
 
-/// Records in the form of the log. Error: a record has a field that its version cannot hold.
+/// Encodes records in the log's format. Error: a record has a field that its version cannot hold.
 pub(crate) fn encode_records(records: &[VersionedRecord]) -> Result<Vec<Bytes>, EncodeError> {
     records.iter().map(|(record, version)| record.encode(*version)).collect()
 }
 
-/// Records as one batch, the first at `first`.
+/// Encodes records as one batch with the base offset `first`.
 pub(crate) fn encode(first: Offset, epoch: LeaderEpoch, now: Millis, records: &[Bytes]) -> Bytes {
     let mut batch = BatchBuilder::new().base_offset(first).partition_leader_epoch(epoch);
     for record in records {
@@ -29,12 +29,12 @@ pub(crate) fn encode(first: Offset, epoch: LeaderEpoch, now: Millis, records: &[
     batch.build()
 }
 
-/// A batch read back.
+/// A decoded batch of the metadata log.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Decoded {
-    /// The part for subscribers.
+    /// The batch's metadata records, for subscribers.
     pub batch: CommittedBatch,
-    /// The part for the quorum itself.
+    /// The batch's control records, for the quorum itself.
     pub control: Vec<Control>,
 }
 

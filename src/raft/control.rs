@@ -143,11 +143,11 @@ pub(crate) fn voters_batch(
 /// The first batch of an epoch.
 #[derive(Clone, Copy, Debug)]
 pub struct LeaderChange<'a> {
-    /// The epoch.
+    /// The new leader's epoch.
     pub epoch: LeaderEpoch,
     /// The batch's first offset.
     pub first: Offset,
-    /// The leader.
+    /// The new leader's id.
     pub leader_id: NodeId,
     /// The voters.
     pub voters: &'a VoterSet,
@@ -158,7 +158,7 @@ pub struct LeaderChange<'a> {
 }
 
 impl LeaderChange<'_> {
-    /// The batch, as written at `now`.
+    /// Encodes the leader change as a batch with the timestamp `now`.
     pub(crate) fn to_batch(self, now: Millis) -> Bytes {
         let voter = |id| LeaderChangeVoter { voter_id: id, ..Default::default() };
         let message = LeaderChangeMessage {

@@ -32,7 +32,7 @@ pub struct CommittedBatch {
 /// An event of the metadata log. Events arrive in log order.
 #[derive(Clone, Debug)]
 pub enum QuorumEvent {
-    /// Start over from this state.
+    /// The subscriber must start over from this image.
     Loaded {
         /// The state, with the offset that it reaches.
         image: Arc<Image>,

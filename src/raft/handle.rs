@@ -34,7 +34,7 @@ use vltava_protocol::types::{LeaderEpoch, Millis, NONE, NodeId, Offset};
 use vltava_runtime::supervision::{Handle, Port, Refused};
 
 /// How many messages may wait for the quorum's actor.
-pub(crate) const MAILBOX: usize = 4_096;
+pub const MAILBOX: usize = 4_096;
 
 /// The receiver of a proposal's answer: the offset of its last record once that is committed.
 pub type ProposalAnswer = oneshot::Receiver<Result<Offset, ErrorCode>>;
@@ -109,7 +109,7 @@ impl Default for Quorum {
     }
 }
 
-/// Append these batches, each atomic.
+/// A request to append batches, each of them atomic.
 pub(super) struct Propose {
     pub(super) epoch: LeaderEpoch,
     pub(super) first: Option<Offset>,
@@ -120,7 +120,7 @@ pub(super) struct Propose {
 /// The subscriptions have changed.
 pub(super) struct Subscribed;
 
-/// The node will stop soon.
+/// Tells the actor to give up leadership, because the node will stop soon.
 pub(super) struct Resign;
 
 /// The position of a replica's next fetch.
@@ -138,7 +138,7 @@ pub(super) struct LatestSnapshot(pub(super) oneshot::Sender<Option<OffsetAndEpoc
 /// An image of the committed metadata, to be written as a snapshot.
 pub(super) struct OfferImage(pub(super) Arc<Image>);
 
-/// A part of a snapshot.
+/// A request to read a part of a snapshot.
 pub(super) struct ReadSnapshot {
     pub(super) query: SnapshotQuery,
     pub(super) answer: oneshot::Sender<Result<SnapshotPart, ErrorCode>>,
@@ -176,9 +176,9 @@ messages!(
 pub struct Description {
     /// The leader, which is this node.
     pub leader: LeaderAndEpoch,
-    /// Everything before this is committed; −1 before anything of this epoch is.
+    /// The high watermark; −1 until a record of this epoch is committed.
     pub high_watermark: Offset,
-    /// The replicas.
+    /// The progress of voters and observers.
     pub replicas: Described,
     /// The voters and their addresses.
     pub voters: VoterSet,
@@ -207,9 +207,9 @@ pub struct LogQuery {
 pub struct LogAnswer {
     /// The error, or the contents.
     pub outcome: Result<FetchOutcome, ErrorCode>,
-    /// The leader.
+    /// The leader and epoch that the responding node knows.
     pub leader: LeaderAndEpoch,
-    /// Everything before this is committed; −1 if unknown.
+    /// The high watermark; −1 if unknown.
     pub high_watermark: Offset,
     /// The first offset of the log.
     pub log_start: Offset,
@@ -246,7 +246,7 @@ pub struct SnapshotQuery {
 pub struct SnapshotPart {
     /// The size of the whole snapshot, in bytes.
     pub size: u64,
-    /// The part.
+    /// The bytes of this part of the snapshot.
     pub bytes: Bytes,
 }
 
@@ -256,7 +256,7 @@ impl Quorum {
         &self.0.actor
     }
 
-    /// The leader, as this node knows.
+    /// The leader and epoch that this node knows.
     pub fn leader_and_epoch(&self) -> LeaderAndEpoch {
         **self.0.leader.load()
     }
@@ -266,7 +266,7 @@ impl Quorum {
         self.0.hears_leader.load(Ordering::Acquire)
     }
 
-    /// The voters and their addresses, as this node knows.
+    /// The voters that this node knows, with their addresses.
     pub fn voters(&self) -> Arc<VoterSet> {
         self.0.voters.load_full()
     }
@@ -341,7 +341,7 @@ impl Quorum {
         &self.0.metrics
     }
 
-    /// Everything before this is committed, as this node knows; −1 if it does not.
+    /// The high watermark that this node knows; −1 if unknown.
     pub fn high_watermark(&self) -> Offset {
         self.0.high_watermark.load(Ordering::Acquire)
     }

@@ -44,13 +44,12 @@
 //!
 //! # The life of a record
 //!
-//! The controller proposes it ([`Quorum::propose`]) in the epoch that it believes it leads, at the offset that it
-//! believes to be next: if either is wrong the whole decision rests on an outdated state, and is refused. The machine
-//! gives it its offset; the actor encodes it and gathers what else waits; one write wakes the followers' fetches, and
-//! one sync later the machine is told ([`machine::step::Event::Synced`]). When a majority has the record on its disks
-//! the high watermark passes it, and the proposal is answered. In the same order every subscriber is told of the
-//! committed batch: the controller itself, which applies it to its own state only now, and the broker's publisher,
-//! which makes images of it.
+//! The controller proposes a record ([`Quorum::propose`]) with the epoch and next offset that it expects: if either is
+//! wrong, the decision rests on outdated state and is refused. The machine assigns the offset; the actor encodes the
+//! record and batches it with other pending ones. The write wakes the followers' fetches, and after the sync the
+//! machine gets [`machine::step::Event::Synced`]. When a majority has the record on disk, the high watermark passes it
+//! and the proposal is answered. Every subscriber then receives the committed batch, in log order: the controller, and
+//! the broker's publisher, which builds images from it.
 //!
 //! # What must stay true
 //!
@@ -61,56 +60,29 @@
 //! * Nothing of an earlier epoch is committed before a record of the leader's own is (Raft, section 5.4.2): hence the
 //!   leader's change is the first record of each epoch.
 //! * The position of a voter's fetch is the end of the part of its log that is on its disk.
-//! * Subscribers see each committed record once, in order, without a gap, from the offset where the state that they
-//!   were given ends. After a start, that state has all that was committed when the leader first answered.
+//! * Subscribers see each committed record once, in order and without gaps, from the end of their loaded image. After a
+//!   start, that image has everything that was committed when the leader first answered.
 //! * A snapshot covers only records that were committed and synced before; the log is deleted only as far as a snapshot
 //!   covers it.
-//! * A leader that starts again leads in a *new* epoch: it may have lost records that it had not synced, and no epoch
-//!   and offset may name two records.
+//! * A restarted leader leads in a *new* epoch: it may have lost unsynced records, and no pair of epoch and offset may
+//!   name two records.
 
-// The voters.
-pub mod voters;
-
-// The election state: Kafka's `quorum-state` file.
-pub mod quorum_state;
-
-// Changes of the configured voters.
-mod configured;
-
-// The decisions.
-pub mod machine;
-
-// Events of the metadata log, for subscribers.
-pub mod events;
-
-// Leader changes and voters, as records.
-pub mod control;
-
-// Batches of the metadata log.
+pub mod actor;
 mod batch;
-
-// Repairs damaged files before they are opened.
+mod configured;
+pub mod control;
+pub mod events;
+pub mod handle;
 mod log_repair;
+pub mod machine;
+pub mod peers;
+pub mod presence;
+pub mod quorum_state;
 mod repair;
 mod snapshot_backup;
-
-// The nodes that are known to be gone.
-pub mod presence;
-
-// The files.
 pub mod store;
-
-// A subscriber of the committed log, served at its own pace.
 mod subscriber;
-
-// The actor.
-pub mod actor;
-
-// Connections to other nodes.
-pub mod peers;
-
-// The handle on the actor.
-pub mod handle;
+pub mod voters;
 
 pub use handle::{MAILBOX, Quorum};
 

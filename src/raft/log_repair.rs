@@ -64,9 +64,9 @@ type Segment = (Offset, PathBuf);
 struct Damage {
     /// The end of the intact batches before the damage.
     offset: Offset,
-    /// The segment that it is in, by its first offset.
+    /// The base offset of the damaged segment.
     segment: Offset,
-    /// Its place in the segment's file.
+    /// The byte position of the damage in the segment's file.
     position: u64,
 }
 
@@ -407,7 +407,7 @@ mod tests {
         }
     }
 
-    /// One of these voters. Its log ends at 5, and has lost committed records up to 10.
+    /// A machine for one of `voters`, whose log ends at 5 and has lost committed records up to 10.
     fn damaged_voter(voters: VoterSet) -> Machine {
         let mut shape = Shape::default();
         shape.append(1, 5);

@@ -1,4 +1,4 @@
-//! An observer of the quorum: its disk is full, its leader's is damaged, or no other node answers.
+//! Tests of a quorum observer: its disk is full, its leader's is damaged, or no other node answers.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -59,7 +59,7 @@ impl Presence {
         node.connections.push(Arc::downgrade(connection));
     }
 
-    /// Nothing listens at the node's address.
+    /// Records that the node has refused a connection.
     pub(crate) fn refused(&self, id: NodeId) {
         let mut nodes = self.0.lock();
         let node = nodes.entry(id).or_default();

@@ -98,7 +98,7 @@ impl Voters {
         leader().expect("elected")
     }
 
-    /// Has the leader commit a record; its offset.
+    /// Has the leader commit a record, and returns its offset.
     async fn commit(&self, leader: NodeId, name: &str) -> Offset {
         let quorum = &self.members[&leader].quorum;
         let epoch = quorum.leader_and_epoch().epoch;

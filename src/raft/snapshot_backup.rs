@@ -43,7 +43,7 @@ pub(super) fn repair(
     }
 }
 
-/// Backs up the snapshot `id` in `dir`, unless that is done. Takes as long as the disk does.
+/// Backs up the snapshot `id` in `dir`, unless that is done. Blocks on the disk.
 pub(super) fn refresh(files: &dyn Files, dir: &Path, id: SnapshotId, backup: &SnapshotBackup) {
     if backup.has(id) {
         return;

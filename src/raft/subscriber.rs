@@ -30,7 +30,7 @@ pub(super) trait Source {
     /// The leader, and the id of this node.
     fn leader(&self) -> (LeaderAndEpoch, NodeId);
     /// The number of the voter change that the active controller must write, and whether it must resign.
-    fn wishes(&self) -> (Option<u64>, bool);
+    fn requested(&self) -> (Option<u64>, bool);
     /// The committed state, and how many bytes of the log no snapshot covers.
     fn load(&mut self) -> Result<(Arc<Image>, u64), Error>;
     /// The first offset that can be read. Retention removes what a snapshot covers.
@@ -44,11 +44,10 @@ pub(super) trait Source {
 pub(super) enum DeliveryOutcome {
     /// The subscriber has received all events.
     All,
-    /// Its mailbox is full, or it is down: try again.
+    /// The subscriber's mailbox is full, or it is down: delivery must be retried.
     Again,
 }
 
-/// A subscriber of the committed log.
 #[derive(Debug)]
 pub(super) struct Subscriber {
     port: Port<QuorumEvent>,
@@ -61,7 +60,7 @@ pub(super) struct Subscriber {
     /// The leader that the subscriber last heard of.
     leader: Option<LeaderAndEpoch>,
     /// The quorum's requests that the subscriber has last received.
-    wishes: (Option<u64>, bool),
+    requested: (Option<u64>, bool),
 }
 
 impl Subscriber {
@@ -73,13 +72,13 @@ impl Subscriber {
             next: None,
             queue: VecDeque::new(),
             leader: None,
-            wishes: (None, false),
+            requested: (None, false),
         }
     }
 
     /// Starts over from a loaded image.
     pub(super) fn restart(&mut self) {
-        (self.next, self.leader, self.wishes) = (None, None, (None, false));
+        (self.next, self.leader, self.requested) = (None, None, (None, false));
         self.queue.clear();
     }
 
@@ -101,7 +100,7 @@ impl Subscriber {
 
     /// Delivers all outstanding events, as far as the subscriber's mailbox has room.
     ///
-    /// Errors: the source's.
+    /// Errors: those of `source`.
     pub(super) fn tell(&mut self, source: &mut dyn Source) -> Result<DeliveryOutcome, Error> {
         let (leader, me) = source.leader();
         if leader.leader_id != Some(me) && self.leader != Some(leader) {
@@ -148,27 +147,27 @@ impl Subscriber {
             if !self.send(QuorumEvent::Leading(leader.epoch, high_watermark)) {
                 return Ok(DeliveryOutcome::Again);
             }
-            (self.leader, self.wishes) = (Some(leader), (None, false));
+            (self.leader, self.requested) = (Some(leader), (None, false));
         }
         if leader.leader_id == Some(me) && self.leader == Some(leader) {
-            return Ok(self.wish(source.wishes()));
+            return Ok(self.request_delivery(source.requested()));
         }
         Ok(DeliveryOutcome::All)
     }
 
     /// Delivers each request of the quorum once.
-    fn wish(&mut self, (due, is_relieved): (Option<u64>, bool)) -> DeliveryOutcome {
-        if due.is_some() && self.wishes.0 != due {
+    fn request_delivery(&mut self, (due, is_relieved): (Option<u64>, bool)) -> DeliveryOutcome {
+        if due.is_some() && self.requested.0 != due {
             if !self.send(QuorumEvent::VotersDue) {
                 return DeliveryOutcome::Again;
             }
-            self.wishes.0 = due;
+            self.requested.0 = due;
         }
-        if is_relieved && !self.wishes.1 {
+        if is_relieved && !self.requested.1 {
             if !self.send(QuorumEvent::RemovedFromVoters) {
                 return DeliveryOutcome::Again;
             }
-            self.wishes.1 = true;
+            self.requested.1 = true;
         }
         DeliveryOutcome::All
     }
@@ -200,7 +199,7 @@ mod tests {
             (LeaderAndEpoch { leader_id: Some(1), epoch: 1 }, 1)
         }
 
-        fn wishes(&self) -> (Option<u64>, bool) {
+        fn requested(&self) -> (Option<u64>, bool) {
             (None, false)
         }
 

@@ -16,7 +16,6 @@ use vltava_protocol::random::Random;
 use vltava_protocol::types::{Millis, Uuid};
 use vltava_testing::{Outcome, scripts};
 
-/// One machine and its time.
 #[derive(Default)]
 struct Node {
     machine: Option<Machine>,

@@ -47,7 +47,7 @@ pub struct Endpoint {
     pub name: String,
     /// Host name or address.
     pub host: String,
-    /// Port.
+    /// The voter's node id and directory id.
     pub port: u16,
 }
 
@@ -114,12 +114,12 @@ impl VoterSet {
         self.0.get(&id)
     }
 
-    /// How many there are.
+    /// The number of voters.
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Whether there are none: the node has not found its cluster yet.
+    /// Whether there are no voters: the node has not found its cluster yet.
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

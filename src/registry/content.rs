@@ -11,7 +11,7 @@ use crate::json::{self, Object};
 use crate::names;
 use vltava_schemas::RecordNames;
 
-/// An MD5. That of a whole content is its guid.
+/// An MD5 hash. The hash of a schema's whole content is its guid.
 pub(super) type Hash = [u8; 16];
 
 /// The type of a schema that names none.
@@ -24,7 +24,7 @@ pub(super) const LATEST: i32 = -1;
 pub(super) struct Reference {
     pub(super) subject: String,
     pub(super) version: i32,
-    /// The name by which the text knows it.
+    /// The name by which the schema's text refers to the other schema.
     pub(super) name: String,
 }
 
@@ -37,7 +37,7 @@ impl Reference {
         }
     }
 
-    /// The subject that it means in a schema of `referrer`.
+    /// The referenced subject, resolved relative to the subject `referrer`.
     pub(super) fn subject_from(&self, referrer: &str) -> String {
         names::within(names::context_of(referrer), &self.subject)
     }
@@ -72,7 +72,7 @@ impl Content {
         })
     }
 
-    /// Adds its fields to an answer or a value. Old clients know no type for Avro.
+    /// Adds the schema's fields to a response or record value. Old clients expect no type for Avro.
     pub(super) fn write(&self, object: &mut Object, names_avro: bool) {
         if names_avro || self.kind != AVRO {
             json::put(object, "schemaType", json!(self.kind));
@@ -87,7 +87,7 @@ impl Content {
         self.metadata.as_ref()?.properties.get(name).map(String::as_str)
     }
 
-    /// The hash that Confluent's registry gives it.
+    /// The guid that Confluent's registry computes for this content.
     pub(super) fn guid(&self) -> Hash {
         let mut digest = Md5::new_with_prefix(&self.text);
         for reference in &self.references {
@@ -122,7 +122,7 @@ pub(super) struct Version {
     pub(super) subject: Arc<str>,
     pub(super) number: i32,
     pub(super) id: i32,
-    /// Whether it is deleted softly.
+    /// Whether the version is soft-deleted.
     pub(super) is_deleted: bool,
     /// The time of its record.
     pub(super) timestamp: i64,

@@ -11,7 +11,6 @@ use crate::json::{self, Object};
 /// The property that has the number of the version.
 pub(super) const VERSION_PROPERTY: &str = "confluent:version";
 
-/// The metadata of a schema.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Metadata {
     tags: BTreeMap<String, BTreeSet<String>>,

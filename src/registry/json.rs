@@ -6,14 +6,13 @@ use serde_json::{Map, Value};
 
 use crate::fault::Fault;
 
-/// An object of JSON.
 pub(super) type Object = Map<String, Value>;
 
 fn wrong(name: &str, kind: &str) -> Fault {
     Fault::malformed(format!("The field '{name}' must be {kind}"))
 }
 
-/// The object in `bytes`, which may begin with the mark that editors put before UTF-8.
+/// Parses the JSON object in `bytes`, which may begin with a UTF-8 byte-order mark.
 pub(super) fn parse(bytes: &[u8]) -> Result<Object, Fault> {
     if bytes.starts_with(b"\xff\xfe") || bytes.starts_with(b"\xfe\xff") {
         return Err(Fault::malformed("The body is UTF-16: send it as UTF-8"));

@@ -14,10 +14,10 @@
 //!
 //! - A state changes only by records. A request changes nothing: its answer counts when its records are committed.
 //! - Applying records parses no schema.
-//! - An id is never given twice in a context, not even after a hard deletion, a compaction and a restart.
+//! - An id is never assigned twice in a context, not even after a hard deletion, a compaction and a restart.
 //! - Compaction compares the bytes of keys. So a deletion writes a tombstone for each spelling of its key.
 //! - A permission is checked before an answer tells whether a subject exists.
-//! - An answer that is made of a schema needs the permission for all of its references, at every depth.
+//! - A response that contains a schema needs the permission for all of its references, at every depth.
 //! - A request checks its budget before each step of long work. One that is cut short writes no records.
 
 mod compatibility;

@@ -1,17 +1,17 @@
 //! The names of subjects. `:.staging:orders-value` is in the context `.staging`, and `orders-value` in the default one.
 //!
-//! `:.staging:` alone names the context, as the owner of a level or a mode. The empty name is the default context's.
+//! `:.staging:` alone names the context itself, in `/config` and `/mode`. The empty name is the default context.
 
 use crate::fault::Fault;
 
-/// The context of names without one.
+/// The context of subject names that have no context prefix.
 pub(super) const DEFAULT: &str = ".";
 /// Stands for all contexts in a prefix.
 pub(super) const ANY: &str = "*";
-/// The owner of the settings that hold for all contexts.
+/// The pseudo-subject that holds the global settings of all contexts.
 pub(super) const GLOBAL: &str = ":.__GLOBAL:";
 
-/// The context of a name, and the rest of it.
+/// Splits a subject name into its context and the unqualified name.
 pub(super) fn split(name: &str) -> (&str, &str) {
     match name.strip_prefix(':').filter(|rest| rest.starts_with('.') || rest.starts_with("*:")) {
         Some(rest) => rest.split_once(':').unwrap_or((rest, "")),
@@ -23,7 +23,7 @@ pub(super) fn context_of(name: &str) -> &str {
     split(name).0
 }
 
-/// The name of `bare` in `context`.
+/// Qualifies the subject name `bare` with `context`.
 pub(super) fn join(context: &str, bare: &str) -> String {
     if context == DEFAULT { bare.to_owned() } else { format!(":{context}:{bare}") }
 }
@@ -44,7 +44,7 @@ pub(super) fn within(context: &str, name: &str) -> String {
     }
 }
 
-/// The context that a part of a path names: `staging`, `.staging` or `:.staging:`.
+/// Parses a URL path segment as a context name: `staging`, `.staging` or `:.staging:`.
 pub(super) fn context_in_path(part: &str) -> Result<String, Fault> {
     let name = part.strip_prefix(':').unwrap_or(part);
     let name = name.strip_suffix(':').unwrap_or(name);
@@ -68,7 +68,7 @@ pub(super) fn covers(owner: &str, subject: &str) -> bool {
     }
 }
 
-/// Refuses a name that cannot have settings, or with `has_schemas` one that cannot have schemas.
+/// Validates a subject or context name for use in settings, or with `has_schemas` for registering schemas.
 pub(super) fn check(name: &str, has_schemas: bool) -> Result<(), Fault> {
     let (context, bare) = split(name);
     let is_reserved = matches!(bare, "__GLOBAL" | "__EMPTY")

@@ -17,14 +17,14 @@ const DEPTH_MAX: usize = 100;
 const REFERENCES_MAX: usize = 1_000;
 const REFERENCED_BYTES_MAX: usize = 16 * TEXT_BYTES_MAX;
 
-/// The search for the texts that a schema needs.
+/// The state of a walk that collects the texts of all schemas that a schema references.
 struct Search<'a> {
     scope: Scope<'a>,
     with_deleted: bool,
-    /// The versions on the way to the current one.
+    /// The chain of references that leads to the current version.
     chain: Vec<&'a Version>,
     names: BTreeSet<&'a str>,
-    /// Each text comes after those that it needs.
+    /// The schemas found so far, each after the schemas that it references.
     found: Vec<vltava_schemas::Reference<'a>>,
     bytes: usize,
 }
@@ -96,7 +96,7 @@ fn parse(
     Ok(Schema::parse(format, &content.text, &found, strictness)?)
 }
 
-/// The texts that a schema of `subject` needs, if the sender may read all of them.
+/// Collects the texts of all schemas that a schema of `subject` references. The sender must be allowed to read them.
 fn references<'a>(
     scope: Scope<'a>,
     subject: &str,
@@ -153,7 +153,7 @@ fn kept<T: Copy>(
 #[derive(Clone, Copy)]
 pub(super) struct ParseOptions {
     pub(super) strictness: Strictness,
-    /// Whether it may become a version, and is not only looked up.
+    /// Whether the schema is being registered, rather than only looked up.
     pub(super) is_new: bool,
     pub(super) normalizes: bool,
 }
@@ -198,7 +198,7 @@ impl Draft {
         Ok(Self { content, schema, former_text })
     }
 
-    /// Keeps the text of an import that is in the former spelling: records may name its guid.
+    /// Keeps an imported text as sent if it equals the former canonical text: records may refer to its guid.
     pub(super) fn keeping(mut self, sent: &str) -> Self {
         if let Some(former) = self.former_text.as_mut().filter(|former| *former == sent) {
             std::mem::swap(former, &mut self.content.text);
@@ -234,8 +234,8 @@ impl Draft {
         })
     }
 
-    /// The first of `versions` that differs from this schema only in its spelling, such as the order of keys. A
-    /// descriptor also finds a text with options that the registry does not keep of descriptors.
+    /// The first of `versions` that equals this schema after normalization (of key order, for example). A Protobuf
+    /// descriptor also matches a text with options that the registry drops from descriptors.
     pub(super) fn find_normalized<'a>(
         &self,
         scope: Scope<'_>,
@@ -261,7 +261,7 @@ impl Draft {
         alike().find(|version| descriptor_print(scope, version) == Some(print))
     }
 
-    /// Whether type, rules and metadata agree. One side may lack the property with the number of the version.
+    /// Whether schema type, rules and metadata equal those of `version`. One side may lack the version-number property.
     fn has_contract_of(&self, version: &Version) -> bool {
         let (sent, stored) = (&self.content, &*version.content);
         let unnumbered = |content: &Content| {

@@ -1,7 +1,7 @@
 //! The records of the registry's topic. Keys and values are JSON, as Confluent's registry writes them.
 //!
-//! Other registries and releases spell the same key in other ways: with `"subject":null`, in another order, with more
-//! fields. A [`Key`] is the meaning.
+//! Other registries and releases serialize the same key differently: with `"subject":null`, in another order, with more
+//! fields. A [`Key`] is the parsed form, equal for all of these.
 //!
 //! One record is this registry's own: the highest id of a context, after its schema was deleted for good. Its key has
 //! the type NOOP, so other registries skip it.
@@ -17,7 +17,7 @@ use crate::fault::Fault;
 use crate::json::{self, Object};
 use crate::names;
 
-/// The field of a NOOP key that names the context of a highest id.
+/// The field of a NOOP key that names the context whose highest schema id the record stores.
 const IDS_OF: &str = "highestIdOf";
 
 /// A record to write.
@@ -36,7 +36,7 @@ impl Record {
     }
 }
 
-/// A parsed key. The subject of the default context's level and mode is empty.
+/// A parsed record key. The subject is empty for the default context's compatibility level and mode.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Key {
     Schema(Arc<str>, i32),
@@ -48,7 +48,7 @@ pub(super) enum Key {
     /// The softly deleted versions of a subject or a context are forgotten.
     ClearSubject(String),
     HighestId(String),
-    /// A NOOP, or a kind that this registry leaves alone.
+    /// A NOOP, or a key type that this registry ignores.
     Other,
 }
 
@@ -68,7 +68,7 @@ impl Key {
         })
     }
 
-    /// The bytes that Confluent's registry has written for it since 6.2.
+    /// Serializes the key exactly as Confluent's registry does since 6.2.
     pub(super) fn spelled(&self) -> Vec<u8> {
         let of = |kind: &str, subject: &str| match subject {
             "" => json!({"keytype": kind, "magic": 0}),
@@ -115,7 +115,6 @@ pub(super) fn read_version(
     })
 }
 
-/// The value of a SCHEMA record.
 pub(super) fn version_value(version: &Version) -> Value {
     let mut value = Object::new();
     json::put(&mut value, "subject", json!(&*version.subject));

@@ -14,17 +14,17 @@ pub struct Request {
     pub target: String,
     /// JSON, or nothing.
     pub body: Vec<u8>,
-    /// Whether the answer may have the fields that old Java clients fail on.
+    /// Whether the response may include newer JSON fields, which old Java clients cannot parse.
     pub takes_new_fields: bool,
 }
 
 impl Request {
-    /// The request of a client that ignores the fields which it does not know.
+    /// Creates a request whose client tolerates unknown response fields.
     pub fn new(method: &str, target: &str, body: Vec<u8>) -> Self {
         Self { method: method.to_owned(), target: target.to_owned(), body, takes_new_fields: true }
     }
 
-    /// Whether it may lead to records, so that only the writer may answer it.
+    /// Whether the request may write records, so that only the registry's writer may handle it.
     pub fn is_change(&self) -> bool {
         match self.method.as_str() {
             "PUT" | "DELETE" => true,

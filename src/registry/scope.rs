@@ -1,4 +1,4 @@
-//! The state as one request may use it: the subjects that its sender may read, and the work that it may cause.
+//! A request's view of the registry state, limited by the sender's read permissions and a work budget.
 
 use std::cell::Cell;
 
@@ -6,19 +6,18 @@ use crate::fault::Fault;
 use crate::routes::{Need, Rights};
 use crate::state::State;
 
-/// The sender of a request.
 pub(super) struct Sender<'a> {
     pub(super) rights: &'a dyn Rights,
-    /// Whether the request has been refused further work. Its outcome then means nothing.
+    /// Whether the request has exhausted its work budget. Its result is then invalid.
     pub(super) is_cut_short: Cell<bool>,
 }
 
-/// See the module.
+/// A request's view of the registry state, limited by the sender's read permissions and a work budget.
 #[derive(Clone, Copy)]
 pub(super) struct Scope<'a> {
     pub(super) state: &'a State,
     sender: Option<&'a Sender<'a>>,
-    /// Whether the answer may show something of the schemas that are parsed.
+    /// Whether the response may reveal content of the parsed schemas.
     reveals: bool,
 }
 
@@ -61,7 +60,7 @@ impl<'a> Scope<'a> {
         )))
     }
 
-    /// Asks for the next step of work, which parses schemas that take so many bytes.
+    /// Charges the work budget for parsing schemas that take `bytes` of memory. Fails if it is exhausted.
     pub(super) fn spend(self, bytes: usize) -> Result<(), Fault> {
         let Some(sender) = self.sender else { return Ok(()) };
         sender.is_cut_short.set(sender.is_cut_short.get() || !sender.rights.may_spend(bytes));

@@ -1,4 +1,4 @@
-//! The settings of a subject or a context: its level of compatibility with the fields around it, and its mode.
+//! The settings of a subject or a context: its compatibility level, the other fields of `/config`, and its mode.
 
 use serde_json::{Value, json};
 
@@ -6,9 +6,9 @@ use crate::contract::{Metadata, Rules};
 use crate::fault::Fault;
 use crate::json::{self, Object};
 
-/// The field of the level in records and in the answers to GET.
+/// The JSON field of the compatibility level in stored records and GET responses.
 const LEVEL: &str = "compatibilityLevel";
-/// The field of the level in PUT requests and their responses.
+/// The JSON field of the compatibility level in PUT requests and their responses.
 const LEVEL_SENT: &str = "compatibility";
 
 /// Two names of one setting: Confluent's, and an earlier one.
@@ -97,7 +97,7 @@ impl Settings {
         &self.0
     }
 
-    /// The answer to a PUT.
+    /// The settings as the JSON response to a PUT.
     pub(super) fn as_sent(&self) -> Value {
         let sent = |name: &str| if name == LEVEL { LEVEL_SENT } else { name }.to_owned();
         Value::Object(self.0.iter().map(|(name, value)| (sent(name), value.clone())).collect())
@@ -120,7 +120,7 @@ impl Settings {
         self.text(LEVEL).unwrap_or("BACKWARD")
     }
 
-    /// Whether they add metadata or rules to new schemas.
+    /// Whether these settings have default or override metadata or rules for new schemas.
     pub(super) fn add_to_schemas(&self) -> bool {
         let names = ["defaultMetadata", "overrideMetadata", "defaultRuleSet", "overrideRuleSet"];
         names.iter().any(|name| self.0.contains_key(*name))
@@ -149,7 +149,7 @@ pub(super) enum Mode {
     ReadOnly,
     /// As the mode of the default context, it wins over the modes of all subjects.
     ReadOnlyOverride,
-    /// The caller chooses ids and numbers, and nothing is compared.
+    /// The caller chooses schema ids and version numbers, and compatibility is not checked.
     Import,
     /// As `Import`. Confluent's registry has it while another one is the source of its schemas.
     Forward,

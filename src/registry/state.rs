@@ -20,23 +20,23 @@ const REPAIRS_MAX: usize = 1_000;
 /// Versions by some key, each list in the order of subjects and numbers.
 type Index<K> = OrdMap<K, Arc<Vec<Arc<Version>>>>;
 
-/// See the module.
+/// The registry's in-memory state, built from the records of its topic. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct State {
     subjects: Index<Arc<str>>,
-    /// Each context counts its own ids, so a list may have several schemas.
+    /// The versions by schema id. Ids are per context, so one id may have several schemas.
     ids: Index<i32>,
     guids: Index<Hash>,
     settings: OrdMap<String, Arc<Settings>>,
     modes: OrdMap<String, Mode>,
     contexts: OrdSet<String>,
     highest_ids: OrdMap<String, i32>,
-    /// The byte spellings of each key whose last record in the topic is not a tombstone.
+    /// For each live key, its serialized forms in the topic whose last record is not a tombstone.
     spellings: OrdMap<Key, Vec<Arc<[u8]>>>,
     /// The keys that are deleted, but still have a live record in another spelling, which would come back after a
     /// compaction.
     leftovers: OrdSet<Key>,
-    /// The highest `seq` in the keys of Redpanda.
+    /// The highest `seq` field in the record keys that Redpanda has written.
     sequence: Option<i64>,
     /// The approximate memory of each key that can be deleted, and their sum.
     weights: OrdMap<Key, usize>,
@@ -215,8 +215,8 @@ impl State {
         remove_from(&mut self.guids, &version.guid, &version);
     }
 
-    /// The records that give `key` this value, or delete it. The tombstones of other spellings come first, because
-    /// readers go by the meaning of a key and take its last record.
+    /// The records that set `key` to this value, or delete it. Tombstones for its other serialized forms come first,
+    /// because readers compare parsed keys and take the last record.
     pub(super) fn records_for(&self, key: &Key, value: Option<Value>) -> Vec<Record> {
         let value = value.map(|value| Record {
             key: key.spelled(),
@@ -235,7 +235,7 @@ impl State {
         !self.leftovers.is_empty()
     }
 
-    /// Tombstones for the records that another registry has deleted with other bytes in their keys.
+    /// Tombstones for records that another registry has deleted under a differently serialized key.
     pub fn repairs(&self) -> Vec<Record> {
         let keys = self.leftovers.iter().take(REPAIRS_MAX);
         let (mut contexts, mut tombstones) = (BTreeSet::new(), Vec::new());
@@ -252,8 +252,8 @@ impl State {
         ids.chain(tombstones).collect()
     }
 
-    /// The record by which the highest id of a context outlives the record of its schema. It goes before each
-    /// tombstone of a schema: the record of a higher id may be gone already.
+    /// The record that preserves a context's highest id when its schema is deleted. It is written before each schema
+    /// tombstone: the record of a higher id may be gone already.
     pub(super) fn records_for_highest_id(&self, context: &str) -> Vec<Record> {
         let value = json!({"id": self.highest_id(context)});
         self.records_for(&Key::HighestId(context.to_owned()), Some(value))
@@ -339,7 +339,7 @@ impl State {
         self.highest_ids.get(context).copied().unwrap_or(0)
     }
 
-    /// The versions that refer to one of `subject`, each with the number of that one.
+    /// The versions that reference `subject`, each with the referenced version number.
     pub(super) fn referrers<'a>(&'a self, subject: &str) -> Vec<(&'a Arc<Version>, i32)> {
         let (_, bare) = names::split(subject);
         let mut found = Vec::new();

@@ -13,7 +13,7 @@ use crate::state::State;
 use vltava_schemas::framing::show_guid;
 use vltava_schemas::framing::{self, Frame, KEY_HEADER, SchemaId, VALUE_HEADER};
 
-/// How many accepted ids a validator remembers.
+/// How many accepted schema ids a validator caches.
 const ACCEPTED_MAX: usize = 16;
 
 /// The rule that gives the subject of a record.
@@ -47,7 +47,7 @@ impl Unparsed {
     }
 }
 
-/// The check of one side of one batch.
+/// Validates the schema ids in either the keys or the values of one batch.
 pub struct Validator<'a> {
     state: &'a State,
     topic: &'a str,
@@ -55,7 +55,7 @@ pub struct Validator<'a> {
     strategy: Strategy,
     /// The last id that was accepted regardless of the bytes after it. Most batches have only one.
     last: Option<[u8; 5]>,
-    /// The prefixes that were accepted.
+    /// The leading bytes (schema id, and any Protobuf indexes) of the data accepted so far.
     accepted: Vec<Vec<u8>>,
     /// Whether an id was refused that a newer state might know.
     pub has_missed: bool,
@@ -70,12 +70,12 @@ impl<'a> Validator<'a> {
         Self { state, topic, is_key, strategy, last: None, accepted, has_missed: false, unparsed }
     }
 
-    /// The name of the header that may have the id.
+    /// The name of the record header that may carry the schema id.
     pub const fn header(&self) -> &'static str {
         if self.is_key { KEY_HEADER } else { VALUE_HEADER }
     }
 
-    /// Checks a key or a value that is not null, with the value of its last such header.
+    /// Validates a non-null key or value. `header` is the value of the record's last schema id header.
     ///
     /// # Errors
     /// The message for the producer.
@@ -105,7 +105,7 @@ impl<'a> Validator<'a> {
         Ok(())
     }
 
-    /// Returns the bytes on which the acceptance depends.
+    /// Validates the frame's schema id. Returns the prefix bytes that decided the result, for caching.
     fn check_frame(&mut self, frame: &Frame<'_>, side: &str) -> Result<Vec<u8>, String> {
         let (state, topic) = (self.state, self.topic);
         let (holders, mut prefix) = match frame.id {

@@ -31,12 +31,12 @@ const SLOW_WRITE: Duration = Duration::from_millis(100);
 /// How long readers of old records are throttled after a slow write.
 const GIVE_WAY_FOR: Duration = Duration::from_secs(1);
 
-/// The kinds of calls.
+/// The kinds of file system calls.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Call {
-    /// Reads bytes or names.
+    /// Reads file contents or directory entries.
     Read,
-    /// Writes into the page cache, or changes a name.
+    /// Writes into the page cache, or changes a directory entry.
     Write,
     /// Syncs or frees any amount of data, and may take long on a healthy disk.
     Long,
@@ -76,13 +76,13 @@ pub enum Fault {
 
 #[derive(Debug, Default)]
 struct Calls {
-    /// Oldest first, with their tickets. At most one for each thread.
+    /// The running calls, oldest first, with their ticket numbers. At most one for each thread.
     running: Vec<(u64, Call, Instant)>,
     next_ticket: u64,
     last_slow_write: Option<Instant>,
 }
 
-/// See the module.
+/// The disk under one log directory: its running calls, its health, and the permits for using it.
 #[derive(Debug)]
 pub struct Device {
     calls: Mutex<Calls>,
@@ -143,7 +143,7 @@ impl Device {
         Running(self, ticket)
     }
 
-    /// The calls so far that could have held up a serving thread.
+    /// The number of calls so far that could have blocked a thread that serves sockets.
     pub fn serving_calls(&self) -> u64 {
         self.serving_calls.load(Ordering::Relaxed)
     }

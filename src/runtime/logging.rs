@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-/// The logger whose level holds where no other is set.
+/// The root logger, whose level applies where no other is set.
 pub(crate) const ROOT: &str = "root";
 
 /// The Kafka loggers that are supported, each with its modules, or with targets that have Kafka's name.
@@ -84,15 +84,15 @@ struct Log {
 
 static LOG: Mutex<Log> = Mutex::new(Log { levels: Levels::new(), apply: None });
 
-/// Notes that the log begins with the directives `base` (as `RUST_LOG` has them), and that `apply` puts others in
-/// their place.
+/// Registers the initial log directives `base` (in `RUST_LOG` syntax), and the function `apply` that replaces them at
+/// run time.
 pub fn start(base: &str, apply: impl Fn(&str) + Send + Sync + 'static) {
     let mut log = LOG.lock();
     log.levels = Levels { base: base.to_owned(), ..Levels::new() };
     log.apply = Some(Box::new(apply));
 }
 
-/// Every logger with the level that holds for it.
+/// Every logger with its effective level.
 pub fn levels() -> BTreeMap<String, String> {
     LOG.lock().levels.shown()
 }

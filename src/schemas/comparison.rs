@@ -22,7 +22,7 @@ pub(super) struct Pair {
     pub(super) is_swapped: bool,
 }
 
-/// A reason why a pair does not fit.
+/// A reason why a pair of types is incompatible.
 pub(super) struct Finding {
     pub(super) kind: &'static str,
     /// Empty, or steps that each begin with `/`.
@@ -32,7 +32,7 @@ pub(super) struct Finding {
 
 enum Reason {
     Own(Finding),
-    /// The pair with this number, at this path, does not fit.
+    /// The nested pair of types with this number, at this path, is incompatible.
     Inner(String, usize),
 }
 
@@ -57,7 +57,7 @@ pub(super) struct Comparison {
 }
 
 impl Comparison {
-    /// Judges the two roots and all pairs that `rule` asks about, and has `explain` word the findings.
+    /// Compares the two root types and all pairs that `rule` asks about. `explain` turns the findings into messages.
     pub(super) fn run(
         (reader, writer): (usize, usize),
         rule: impl Fn(Pair, &mut Self),
@@ -86,13 +86,13 @@ impl Comparison {
         this.findings().into_iter().map(explain).collect()
     }
 
-    /// Counts work. After `false` the verdict is fixed, and a rule should end its loops.
+    /// Charges the work budget. After `false` the verdict is fixed, and a rule should end its loops.
     pub(super) fn spend(&mut self, work: usize) -> bool {
         self.work = self.work.saturating_add(work);
         self.work <= WORK_MAX
     }
 
-    /// Counts the look-up of a name.
+    /// Charges the work budget for the look-up of a name.
     pub(super) fn spend_on(&mut self, name: &str) {
         self.spend(1 + name.len() / 32);
     }
@@ -106,7 +106,7 @@ impl Comparison {
         })
     }
 
-    /// The number of the pair, if it is known not to fit.
+    /// The number of the pair of types, if it is known to be incompatible.
     fn failure(&mut self, pair: Pair) -> Option<usize> {
         if !self.spend(1) {
             return None;
@@ -123,7 +123,7 @@ impl Comparison {
         self.failure(pair).is_none()
     }
 
-    /// The position of the first pair that fits. If the very first does not, all others are judged at once.
+    /// The position of the first compatible pair. If the very first is not, all others are compared at once.
     pub(super) fn first_fit(&mut self, pairs: impl Iterator<Item = Pair>) -> Option<usize> {
         let mut found = None;
         for (position, pair) in pairs.enumerate() {
@@ -134,7 +134,7 @@ impl Comparison {
         found
     }
 
-    /// The current pair fits only if this one does. Returns whether it does.
+    /// Makes the current pair's compatibility depend on `pair`. Returns whether `pair` is compatible.
     pub(super) fn require(&mut self, pair: Pair, path: impl FnOnce() -> String) -> bool {
         let Some(number) = self.failure(pair) else { return true };
         let path = path();
@@ -143,7 +143,7 @@ impl Comparison {
         false
     }
 
-    /// The current pair does not fit.
+    /// Marks the current pair of types as incompatible.
     pub(super) fn refuse(&mut self, kind: &'static str, path: &str, detail: &str) {
         let (path, detail) = (short(path).to_owned(), short(detail).to_owned());
         if self.spend(4 + (path.len() + detail.len()) / 8) {
@@ -151,7 +151,7 @@ impl Comparison {
         }
     }
 
-    /// The reasons that the roots lead to. A pair that is used in several places is explained at the first.
+    /// The incompatibilities reachable from the roots. A pair that is used in several places is explained at the first.
     fn findings(&self) -> Vec<Finding> {
         let (mut found, mut path, mut seen) = (Vec::new(), String::new(), HashSet::from([0]));
         let mut stack = vec![(self.states[0].reasons.iter(), 0)];

@@ -58,7 +58,7 @@ impl Decimal {
         digits.checked_mul(if self.is_negative { -power } else { power })
     }
 
-    /// For numbers of up to 20 digits, which is all that serde_json has.
+    /// Whether this is an exact multiple of `divisor`. For numbers of up to 20 digits, the most that serde_json has.
     pub(super) fn is_multiple_of(&self, divisor: &Self) -> bool {
         match (self.reduced(), divisor.reduced()) {
             (Some((0, _)), _) => true,

@@ -23,9 +23,9 @@ pub enum SchemaId {
 /// A key or a value with the id of its schema.
 #[derive(Clone, Copy, Debug)]
 pub struct Frame<'a> {
-    /// Its schema.
+    /// The id of the schema.
     pub id: SchemaId,
-    /// The bytes behind the id.
+    /// The bytes after the id.
     rest: &'a [u8],
     /// The whole key or value, if the id came from a header.
     bare: Option<&'a [u8]>,

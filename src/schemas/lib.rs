@@ -12,7 +12,6 @@
 //! * No schema and no payload costs more than `limits` allows, and none overflows a stack of 2 MiB.
 //! * A comparison that reaches a limit is an incompatibility, never a silent "compatible".
 
-// The client's side of a registry: schemas by id or by subject, with their references.
 mod avro;
 mod calendar;
 pub mod catalog;
@@ -89,7 +88,7 @@ pub enum Strictness {
     Lenient,
 }
 
-/// The registry's `compatibilityPolicy`. Only JSON Schema has two.
+/// The registry's `compatibilityPolicy`. It only affects JSON Schema.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Policy {
     /// An open object may hold any property that its schema does not name.
@@ -220,7 +219,7 @@ impl Schema {
         Ok(Self(parsed, text.len() + referred))
     }
 
-    /// Its language.
+    /// The schema's format.
     pub fn format(&self) -> Format {
         match &self.0 {
             Parsed::Avro(_) => Format::Avro,
@@ -254,7 +253,7 @@ impl Schema {
         schema.former_text(is_normalized)
     }
 
-    /// Whether it was given as a descriptor of Protobuf.
+    /// Whether the schema was given as a binary Protobuf descriptor.
     pub fn is_descriptor(&self) -> bool {
         matches!(&self.0, Parsed::Protobuf(schema) if schema.is_descriptor())
     }
@@ -274,7 +273,7 @@ impl Schema {
         }
     }
 
-    /// The name for the strategies that name a subject after its record. No indexes mean Protobuf's first message.
+    /// The record name for the subject naming strategies that use it. Empty `indexes` mean Protobuf's first message.
     pub(crate) fn record_name(&self, indexes: &[i32]) -> Option<String> {
         match &self.0 {
             Parsed::Avro(schema) => schema.record_name(),
@@ -292,7 +291,7 @@ impl Schema {
         RecordNames { format: self.format(), first: self.record_name(&[]), package }
     }
 
-    /// The most memory that it has taken since it was parsed. A short pattern can become a large automaton.
+    /// The schema's peak memory since it was parsed. A short pattern can become a large automaton.
     pub(crate) fn grown_bytes(&self) -> usize {
         match &self.0 {
             Parsed::Json(schema) => schema.grown_bytes(),
@@ -313,7 +312,7 @@ impl Schema {
         }
     }
 
-    /// The indexes of a message of Protobuf.
+    /// The index path of the Protobuf message with this full name.
     pub(crate) fn message_indexes(&self, full_name: &str) -> Option<Vec<i32>> {
         match &self.0 {
             Parsed::Protobuf(schema) => schema.message_indexes(full_name),

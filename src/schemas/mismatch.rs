@@ -50,7 +50,7 @@ impl From<Mismatch> for SchemaError {
     }
 }
 
-/// The start of a user's text, for a message.
+/// Truncates a user's text for use in an error message.
 pub(super) fn short(text: &str) -> &str {
     text.char_indices().nth(300).map_or(text, |(end, _)| &text[..end])
 }

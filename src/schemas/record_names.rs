@@ -2,19 +2,19 @@
 
 use crate::Format;
 
-/// A message of Protobuf, with those in it.
+/// A Protobuf message's name, with its nested messages.
 #[derive(Debug, PartialEq, Eq, Hash)]
 pub(super) struct Named {
     pub(super) name: String,
     pub(super) inner: Vec<Self>,
 }
 
-/// See the module.
+/// The record names of a schema, which take far less memory than the parsed schema.
 #[derive(Debug, PartialEq, Eq, Hash)]
 pub struct RecordNames {
     /// The format of the schema.
     pub format: Format,
-    /// The name of a record without indexes.
+    /// The record name that applies when a payload has no message indexes.
     pub(super) first: Option<String>,
     /// The package of Protobuf, with its messages.
     pub(super) package: Option<Named>,

@@ -136,7 +136,7 @@ mod tests {
     use super::*;
     use crate::{Format, Strictness};
 
-    /// The record after it was written and read.
+    /// Encodes a JSON record with the schema, and decodes it again.
     fn stored(format: Format, schema: &str, text: &str) -> Result<String, SchemaError> {
         let schema = Schema::parse(format, schema, &[], Strictness::Strict)?;
         let (value, mut bytes) = (serde_json::from_str::<Value>(text).unwrap(), Vec::new());

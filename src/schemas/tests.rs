@@ -13,12 +13,12 @@ fn parse(format: Format, text: &str) -> Result<Schema, SchemaError> {
     Schema::parse(format, text, &[], Strictness::Strict)
 }
 
-/// Half of the stack that threads have, so that callers have room too.
+/// Runs a test with half the usual thread stack, so that real callers have room too.
 fn on_a_small_stack(test: impl FnOnce() + Send + 'static) {
     std::thread::Builder::new().stack_size(1 << 20).spawn(test).unwrap().join().unwrap();
 }
 
-/// `level` has `@` where the next level goes, and `%` for its number.
+/// Nests `core` in `depth` copies of `level`, which has `@` where the next level goes, and `%` for its number.
 fn nested(level: &str, core: &str, depth: usize) -> String {
     let (before, after) = level.split_once('@').unwrap();
     let befores: String = (0..depth).map(|n| before.replace('%', &n.to_string())).collect();
@@ -194,7 +194,7 @@ impl Random {
         }
     }
 
-    /// Puts one part in the place of another, so that the result is still JSON.
+    /// Replaces one part of the value by another, so that the result is still JSON.
     fn damage_value(&mut self, value: &Value) -> Value {
         let mut value = value.clone();
         let odd = [

@@ -255,7 +255,7 @@ impl<'a> Search<'a> {
     }
 }
 
-/// The ACLs of `principal` and those of everybody, in order.
+/// The ACLs of `principal` and those of the wildcard principal, in order.
 fn both<'a>(rules: &'a Rules, principal: &str) -> impl Iterator<Item = &'a Acl> {
     let (own, all) = (rules.about(principal), rules.about(WILDCARD_PRINCIPAL));
     let (first, second) = match principal.cmp(WILDCARD_PRINCIPAL) {

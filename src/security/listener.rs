@@ -44,11 +44,11 @@ pub const FAILURE_DELAY_DEFAULT: Duration = Duration::from_millis(100);
 pub struct ListenerSecurity {
     /// The node's certificate; none on a listener without TLS.
     pub tls: Option<tls::Server>,
-    /// The logins; none on a listener without SASL.
+    /// The SASL configuration; none on a listener without SASL.
     pub logins: Option<Logins>,
 }
 
-/// The logins of a listener.
+/// The SASL configuration of a listener.
 pub struct Logins {
     /// The mechanisms.
     pub server: sasl::Server,

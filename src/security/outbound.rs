@@ -12,12 +12,12 @@ use vltava_config::Config;
 use vltava_network::sasl::{Login, Mechanism};
 use vltava_network::tls;
 
-/// The connections of a node, by the listeners that they lead to.
+/// The security settings of a node's outgoing connections, to brokers and to controllers.
 #[derive(Clone, Debug, Default)]
 pub struct Outbound {
-    /// To other brokers.
+    /// For connections to other brokers.
     pub brokers: Security,
-    /// To controllers.
+    /// For connections to controllers.
     pub controllers: Security,
 }
 
@@ -62,7 +62,7 @@ fn to(config: &Config, listener: &str, mechanism: &str) -> Result<Security, Stri
 pub struct Rehearsal(ArcSwapOption<tls::Server>);
 
 impl Rehearsal {
-    /// With the certificates of the present settings.
+    /// Creates the stand-in with the certificates of the current settings.
     pub fn new(config: &Config) -> Self {
         Self(ArcSwapOption::new(Self::listener(config).ok().flatten()))
     }

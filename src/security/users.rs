@@ -6,7 +6,7 @@ use vltava_metadata::Image;
 use vltava_network::sasl::{Mechanism, ScramCredential, Token, Users};
 use vltava_protocol::types::Millis;
 
-/// The users at one moment.
+/// The cluster's SCRAM users and delegation tokens at one moment.
 pub struct UsersOf {
     /// The cluster's metadata.
     pub image: Arc<Image>,

@@ -40,7 +40,7 @@ const ALLOWED: &str = "errors.deadletterqueue.group.enable";
 /// The group's setting that asks for keys and values.
 const COPIES: &str = "errors.deadletterqueue.copy.record.enable";
 
-/// How often a batch of letters is sent at most.
+/// The maximum number of attempts to send a batch of dead letters.
 const ATTEMPTS: u32 = 5;
 /// The backoff between two attempts.
 const BACKOFF: Backoff = Backoff::new(1_000, 8_000);

@@ -11,7 +11,7 @@ use vltava_network::transport::memory::Link;
 use vltava_protocol::types::{TopicIdPartition, TopicPartition};
 use vltava_protocol::wire::records::split;
 
-/// How long a moment may take to come, in milliseconds.
+/// How long a fault waits for the condition that it is aimed at, in milliseconds.
 const MOMENT_MAX_MS: usize = 5_000;
 /// How often [`World::gather`] looks whether all replicas are in sync, and the pause between two looks.
 const LOOKS_MAX: usize = 75;
@@ -45,7 +45,9 @@ impl World {
         self.pass(AWAY).await;
         self.slow_all();
         self.start(node);
-        if let Some((leader, controller)) = self.moment(|world| world.wish(node)).await {
+        if let Some((leader, controller)) =
+            self.moment(|world| world.leader_and_controller(node)).await
+        {
             let ips = [leader, controller, node].map(|node| self.homes[node].ip);
             self.event_log
                 .note(format!("{} proposes it as in sync, and cannot reach {}", ips[0], ips[1]));
@@ -197,7 +199,7 @@ impl World {
         }
     }
 
-    /// Waits until `find` finds something.
+    /// Waits until `find` returns a value, or gives up after a time limit.
     async fn moment<T>(&self, find: impl Fn(&Self) -> Option<T>) -> Option<T> {
         for _ in 0..MOMENT_MAX_MS {
             if let Some(found) = find(self) {
@@ -231,7 +233,7 @@ impl World {
 
     /// A leader that is proposing `node` for an in-sync set, and the active controller, if that is another node. The
     /// replica must have records that a power failure may lose.
-    fn wish(&self, node: usize) -> Option<(usize, usize)> {
+    fn leader_and_controller(&self, node: usize) -> Option<(usize, usize)> {
         let controller = self.leading().filter(|controller| *controller != node)?;
         let id = self.homes[node].id;
         let wants = |leader: &usize| {

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// Something that is counted.
+/// A kind of event that a simulation counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Event {
     PowerFailure,
@@ -133,7 +133,7 @@ const TEXTS: [(Event, &str); 46] = [
     (Event::KeptRecord, "records not meant to be deleted, read back at the end"),
 ];
 
-/// The lines of runs with two clusters.
+/// The events that runs with two clusters report, each with its label.
 const MIRROR_TEXTS: [(Event, &str); 28] = [
     (Event::PowerFailure, "power failures"),
     (Event::MirrorStart, "mirrors started"),

@@ -76,7 +76,7 @@ pub(super) enum Step {
 }
 
 impl Step {
-    /// For a long step: the number of steps that it counts as, and its event. It is not taken again after that.
+    /// For a long step: how many steps it counts as, and the event after which it is not taken again.
     const fn once(self) -> Option<(usize, Event)> {
         match self {
             Self::BackUpSlowly => Some((3, Event::SlowBackup)),
@@ -140,7 +140,7 @@ const WITH_OLD_DISKS_AND_TIERING: [(Step, usize); 1] = [(Step::RunOldCluster, 6)
 const WITH_RACKS: [(Step, usize); 3] =
     [(Step::TurnHealerOn, 4), (Step::AddBroker, 12), (Step::LoseBroker, 3)];
 
-/// Gives the next step, and knows what has happened so far. None ends the faults.
+/// Chooses the next step from the event counts so far. None ends the fault injection.
 pub(super) type Steps = Box<dyn FnMut(&Counts) -> Option<Step> + Send>;
 
 /// The scenario of one run: its features and its steps.
@@ -198,7 +198,7 @@ impl Features {
 impl Course {
     /// The course of a seed. The operator's work takes the place of some steps, so that all runs cost about the same.
     pub(super) fn draw(seed: u64, steps: usize) -> Self {
-        // The world draws from the seed itself.
+        // Use a different seed here, because `World` draws its numbers from the seed itself.
         let mut random = Random::new(!seed);
         Self::with(Features::draw(&mut random), random, steps)
     }

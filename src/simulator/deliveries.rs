@@ -19,7 +19,7 @@ pub(super) const LIMIT: i16 = 6;
 /// still on its way.
 const LATE: i64 = 2;
 
-/// A fetch at the time when it is sent.
+/// The state at the time when a share fetch is sent.
 pub(super) struct Fetch {
     pub(super) place: TopicPartition,
     pub(super) node: NodeId,
@@ -59,7 +59,6 @@ pub(super) struct Deliveries {
 }
 
 impl Deliveries {
-    /// Starts without any deliveries.
     pub(super) const fn new(event_log: EventLog) -> Self {
         Self { event_log, partitions: BTreeMap::new(), suspects: Vec::new() }
     }
@@ -68,18 +67,18 @@ impl Deliveries {
         self.partitions.entry(place.clone()).or_default()
     }
 
-    /// A member is about to fetch from `node`.
+    /// Records that a member is about to fetch from `node`.
     pub(super) fn begin(&mut self, place: &TopicPartition, node: NodeId) -> Fetch {
         let unanswered = self.partition(place).unanswered;
         Fetch { place: place.clone(), node, sent: Instant::now(), unanswered }
     }
 
-    /// A fetch has failed, perhaps after it has acquired records.
+    /// Records a failed fetch, which may have acquired records.
     pub(super) fn miss(&mut self, fetch: &Fetch) {
         self.partition(&fetch.place).unanswered += 1;
     }
 
-    /// A fetch has brought a record, with its delivery count.
+    /// Records that a fetch has delivered a record, with its delivery count.
     pub(super) fn deliver(&mut self, fetch: &Fetch, offset: Offset, count: i16) {
         let Fetch { place, node, sent, unanswered } = fetch;
         self.event_log.count(if count > 1 { Event::Redelivery } else { Event::Delivery }, 1);
@@ -109,7 +108,7 @@ impl Deliveries {
         }
     }
 
-    /// The node of a fetch has confirmed the acceptance of a record.
+    /// Records that the node of a fetch has confirmed the acceptance of a record.
     pub(super) fn confirm(&mut self, fetch: &Fetch, offset: Offset) {
         self.event_log.count(Event::Acceptance, 1);
         if let Some(record) = self.partition(&fetch.place).records.get_mut(&offset) {

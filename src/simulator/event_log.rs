@@ -22,7 +22,7 @@ struct Pages {
     notes: Vec<String>,
     findings: Vec<String>,
     counts: Counts,
-    /// How often the nodes were looked at.
+    /// How often the nodes were checked, which shows that simulated time advances.
     looks: u64,
     is_loud: bool,
 }
@@ -39,17 +39,17 @@ impl Pages {
 pub(super) struct EventLog(Arc<Mutex<Pages>>, &'static str);
 
 thread_local! {
-    /// The diary of the run in this thread. A panic is a finding there.
+    /// The event log of the run in this thread. A panic is recorded there as a finding.
     static HERE: RefCell<Option<EventLog>> = const { RefCell::new(None) };
 }
 
 impl EventLog {
-    /// A diary that prints each note at once if it `is_loud`.
+    /// An event log that prints each note at once if `is_loud` is set.
     pub(super) fn new(is_loud: bool) -> Self {
         Self(Arc::new(Mutex::new(Pages { is_loud, ..Pages::default() })), "")
     }
 
-    /// The same diary for one of several clusters, whose lines begin with `prefix`.
+    /// A handle to the same log for one of several clusters, whose lines begin with `prefix`.
     pub(super) fn with_prefix(&self, prefix: &'static str) -> Self {
         Self(self.0.clone(), prefix)
     }
@@ -105,12 +105,12 @@ impl EventLog {
         self.0.lock().counts.clone()
     }
 
-    /// Notes that simulated time has passed.
+    /// Counts a check of the nodes, which shows that simulated time advances.
     pub(super) fn look(&self) {
         self.0.lock().looks += 1;
     }
 
-    /// How often simulated time has passed.
+    /// How often the nodes were checked; it grows as long as simulated time advances.
     pub(super) fn looks(&self) -> u64 {
         self.0.lock().looks
     }

@@ -23,7 +23,7 @@ use vltava_node::embedded::Node;
 use vltava_protocol::types::NodeId;
 
 impl World {
-    /// One step.
+    /// Carries out one step of the run.
     pub(super) async fn step(&mut self, step: Step) {
         match step {
             Step::Wait => self.wait([100, 1_000, 3_000, 10_000]).await,
@@ -136,7 +136,7 @@ impl World {
         is_fair
     }
 
-    /// Now and then a node is back before the others have noticed much.
+    /// Sometimes restarts the node quickly, before the others have noticed its absence.
     async fn return_soon(&mut self, node: usize) {
         if self.random.below(3) == 0 {
             self.pause(1_000).await;

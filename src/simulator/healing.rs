@@ -9,7 +9,7 @@ use crate::world::World;
 const HEALING_MAX: Duration = Duration::from_secs(180);
 /// The interval between two checks.
 const LOOK: Duration = Duration::from_millis(500);
-/// The successes that each client needs.
+/// The number of successful operations that each client needs after the faults have ended.
 const SUCCESSES: u64 = 2;
 
 impl World {
@@ -24,7 +24,7 @@ impl World {
         let mut waited = Duration::ZERO;
         loop {
             for node in 0..self.homes.len() {
-                // Operators do this after a disk has failed.
+                // A restart, as operators do after a disk has failed.
                 if self.homes[node].has_offline_replicas() || self.homes[node].lacks_disk() {
                     self.stop_node(node).await;
                 }

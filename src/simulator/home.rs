@@ -55,11 +55,11 @@ pub(super) enum Voters {
     Replaced,
 }
 
-/// The things that the nodes of a cluster have in common.
+/// The configuration that all nodes of a simulated cluster share.
 #[derive(Clone, Debug)]
 pub(super) struct Site {
     pub(super) cluster_id: String,
-    /// The third byte of its addresses.
+    /// The third byte of the cluster's IP addresses.
     pub(super) subnet: u8,
     pub(super) voters: Voters,
     /// The voters in the log at the beginning.
@@ -71,7 +71,7 @@ pub(super) struct Site {
     pub(super) features: Features,
     /// The node with the only replica of [`PLUMS`]. It never gets a new disk.
     pub(super) sole_keeper: Option<NodeId>,
-    /// The settings of its nodes for retention.
+    /// The default retention settings of the cluster's nodes.
     pub(super) defaults: Vec<(&'static str, &'static str)>,
 }
 
@@ -256,7 +256,7 @@ impl Home {
         network.kill(self.ip);
     }
 
-    /// Gives the files to the next process, and has the present one fail at everything.
+    /// Keeps the files `left` for the next process, and makes all file operations of the current one fail.
     fn end(&mut self, left: MemoryFiles) {
         self.files.crash_at(self.files.changes());
         self.files = left;
@@ -283,12 +283,12 @@ impl Home {
         self.dead_disk.is_some() || self.node.as_ref().is_some_and(Node::has_offline_directory)
     }
 
-    /// Whether it has the only replica of a topic.
+    /// Whether this node has the only replica of a topic.
     pub(super) fn is_sole_keeper(&self) -> bool {
         self.site.sole_keeper == Some(self.id)
     }
 
-    /// Whether it is a controller too.
+    /// Whether this node is a controller as well as a broker.
     pub(super) const fn is_controller(&self) -> bool {
         self.id <= NODES
     }
@@ -357,7 +357,7 @@ impl Home {
         self.has_disk_fault.set(true);
     }
 
-    /// Lets all disks answer at once again.
+    /// Ends the hangs and delays of all disks.
     pub(super) fn wake_disks(&self) {
         self.node.iter().for_each(Node::end_disk_faults);
         self.has_disk_fault.set(false);
@@ -369,7 +369,7 @@ impl Home {
         self.has_disk_fault.get() || self.node.as_ref().is_some_and(Node::has_hung_disk)
     }
 
-    /// Lets files grow again.
+    /// Ends a full-disk fault, so that files can grow again.
     pub(super) fn make_room(&self) {
         self.files.fill_under(None);
     }
@@ -384,7 +384,7 @@ impl Home {
         self.set_store_faults(Faults::default());
     }
 
-    /// The disk, for faults.
+    /// The machine's file system, for injecting faults.
     pub(super) const fn files(&self) -> &MemoryFiles {
         &self.files
     }

@@ -28,12 +28,11 @@ pub(super) struct Known {
 }
 
 impl Known {
-    /// Starts without any known records.
     pub(super) const fn new(event_log: EventLog) -> Self {
         Self { event_log, partitions: BTreeMap::new(), decided: BTreeSet::new() }
     }
 
-    /// A client is about to commit a transaction with this value.
+    /// Records that a client is about to commit a transaction with this value.
     pub(super) fn decide(&mut self, value: &str) {
         self.decided.insert(value.to_owned());
     }
@@ -53,7 +52,7 @@ impl Known {
         self.learn(place, offset, value, how);
     }
 
-    /// A producer was told that the record is there, or a consumer has seen it.
+    /// Records a record that was acknowledged to a producer, or that a consumer has seen.
     pub(super) fn learn(&mut self, place: &TopicPartition, offset: Offset, value: &str, how: &str) {
         let records = self.partitions.entry(place.clone()).or_default();
         match records.by_offset.entry(offset) {
@@ -107,7 +106,7 @@ impl Known {
         }
     }
 
-    /// A client is about to ask that the records below `offset` be deleted.
+    /// Records that a client is about to request the deletion of the records below `offset`.
     pub(super) fn delete(&mut self, place: &TopicPartition, offset: Offset) {
         let records = self.partitions.entry(place.clone()).or_default();
         records.deleted = records.deleted.max(offset);
@@ -124,7 +123,7 @@ impl Known {
         records.flat_map(|all| all.by_offset.range(all.deleted..)).map(|(offset, _)| *offset)
     }
 
-    /// The store is about to lose the object with these records.
+    /// Allows these records to be missing, because the store is about to lose their object.
     pub(super) fn excuse(&mut self, place: &TopicPartition, offsets: Range<Offset>) {
         self.partitions.entry(place.clone()).or_default().excused = offsets;
     }

@@ -27,12 +27,11 @@ pub(super) struct Ledger {
 }
 
 impl Ledger {
-    /// Starts without any records.
     pub(super) const fn new(event_log: EventLog) -> Self {
         Self { event_log, entries: BTreeMap::new(), latest: BTreeMap::new(), committed: Vec::new() }
     }
 
-    /// A client is about to commit a transaction with these records. Returns its number.
+    /// Records that a client is about to commit a transaction with these records. Returns its number.
     pub(super) fn decide(&mut self, entries: Vec<Entry>) -> usize {
         let number = self.committed.len();
         self.committed.push(false);
@@ -47,12 +46,12 @@ impl Ledger {
         number
     }
 
-    /// The commit of a transaction was acknowledged.
+    /// Records that the commit of a transaction was acknowledged.
     pub(super) fn confirm(&mut self, number: usize) {
         self.committed[number] = true;
     }
 
-    /// `reader` has got a record. From now on its whole transaction counts as committed.
+    /// Checks a record that `reader` has received. From now on its whole transaction counts as committed.
     pub(super) fn see(&mut self, reader: &str, offset: Offset, value: &str) {
         match self.entries.get(&offset) {
             Some((entry, number)) if entry.value == value => self.committed[*number] = true,
@@ -62,7 +61,7 @@ impl Ledger {
         }
     }
 
-    /// `reader` has read the offsets `range`, and found these records.
+    /// Checks the records that `reader` has found in the offsets `range`.
     pub(super) fn check(&mut self, reader: &str, range: Range<Offset>, found: &[(Offset, String)]) {
         found.iter().for_each(|(offset, value)| self.see(reader, *offset, value));
         let is_replaced = |entry: &&Entry| self.latest[&entry.key] > entry.offset;

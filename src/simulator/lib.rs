@@ -47,68 +47,27 @@
 //! not, nor does the order in which tokio wakes the tasks that wait for one value. Where a run depends on them, a seed
 //! may need several attempts.
 
-// Faults at chosen moments.
 mod aimed;
-
-// The clients.
 mod clients;
-
-// Power failures during compaction, and checks of the compacted replicas.
 mod compaction;
-
-// How often things have happened.
 mod counts;
-
-// The features and the steps of a seed.
 mod course;
-
-// Invariants of the share group.
 mod deliveries;
-
-// The steps and findings of a run.
-mod event_log;
-
-// Moves between log directories, and dead disks.
 mod directories;
-
-// Faults, and which of them are fair.
+mod event_log;
 mod faults;
-
-// The end of all faults.
 mod healing;
-
-// One node's machine.
 mod home;
-
-// The records that clients know of.
 mod known;
-
-// Invariants of the compacted topic.
 mod ledger;
-
-// Invariants of the metadata.
 mod metadata;
-
-// Backups, old disks, the healer, and lost objects.
 mod operator;
-
-// Runs with two clusters that mirror a topic.
 mod regions;
-
-// Invariants of the replicas.
 mod replicas;
-
-// The thread of a run.
 mod run;
-
-// Disks that hang or are slow.
 mod slow_disks;
 mod tiering;
-
-// Everything that is read back at the end.
 mod verdict;
-
-// The state of a run.
 mod world;
 
 #[cfg(test)]

@@ -27,7 +27,6 @@ pub(super) struct Metadata {
 }
 
 impl Metadata {
-    /// Starts without any observations.
     pub(super) fn new(event_log: EventLog) -> Self {
         Self {
             event_log,

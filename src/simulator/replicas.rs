@@ -28,16 +28,15 @@ pub(super) struct Replicas {
     /// The log directory of each replica, by incarnation of its node.
     places: BTreeMap<(Uuid, TopicIdPartition), usize>,
     leaders: BTreeMap<(TopicIdPartition, LeaderEpoch), NodeId>,
-    /// The newest metadata that any node has published.
+    /// The offset of the newest metadata that any node has published.
     newest: Offset,
-    /// Whether all faults are over, and all replicas whole.
+    /// Whether all faults have ended, and all replicas are complete.
     is_over: bool,
     /// The topic whose committed records may be truncated now.
     ignored: Option<Uuid>,
 }
 
 impl Replicas {
-    /// Starts without any committed records.
     pub(super) fn new(event_log: EventLog) -> Self {
         Self {
             event_log,

@@ -18,7 +18,7 @@ const STANDSTILL_MAX: Duration = Duration::from_secs(300);
 /// The description of a run.
 #[derive(Clone, Copy, Debug)]
 pub struct Plan {
-    /// Everything that happens follows from it.
+    /// The seed that determines everything in the run.
     pub seed: u64,
     /// How many steps are taken before all faults end.
     pub steps: usize,
@@ -35,7 +35,7 @@ pub struct Finding {
     pub seed: u64,
     /// The violations, the first one first.
     pub findings: Vec<String>,
-    /// The steps that led to it.
+    /// The steps that led to the violations.
     pub steps: Vec<String>,
 }
 
@@ -65,7 +65,7 @@ pub fn find_planted(plan: Plan, mut seeds: impl Iterator<Item = u64>) -> Option<
     seeds.find_map(|seed| run(Plan { seed, ..plan }).err())
 }
 
-/// A run of one cluster with a given course.
+/// Runs one cluster through a given scenario.
 pub(super) fn follow(plan: Plan, course: Course) -> Result<Counts, Finding> {
     let Course { features, steps } = course;
     watch(plan, async move |event_log: EventLog| {
@@ -99,7 +99,7 @@ fn watch(
                 event_log.find("simulated time stands still: the cluster is in an endless loop");
                 break;
             }
-            // A panic of the thread is in the diary.
+            // A panic of the thread is already in the event log.
             Ok(()) | Err(RecvTimeoutError::Disconnected) => {
                 drop(thread.join());
                 break;

@@ -43,7 +43,7 @@ pub(super) struct World {
 }
 
 impl World {
-    /// New machines, which are switched off.
+    /// Creates a cluster whose machines are switched off.
     pub(super) fn new(seed: u64, features: Features, event_log: EventLog) -> Self {
         let mut random = Random::new(seed);
         let site = Site::new(&mut random, features, 0);
@@ -80,7 +80,7 @@ impl World {
         }
     }
 
-    /// The whole run, up to the first finding.
+    /// Carries out the whole run, up to the first finding.
     pub(super) async fn live(mut self, mut steps: Steps) {
         (0..self.homes.len()).for_each(|node| self.start(node));
         let set_up = timeout(START_MAX, topics::set_up(&self.shared, self.random.next_u64()));
@@ -120,7 +120,7 @@ impl World {
         }
     }
 
-    /// The operator's work after the verdict.
+    /// Runs the operator's tasks that follow the final check of the records.
     async fn end_operations(mut self) {
         let Features { backups, tiering, .. } = self.site.features;
         if backups && !self.event_log.has_findings() {

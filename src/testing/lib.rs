@@ -73,7 +73,7 @@ pub fn run_script(runner: &mut impl Runner, path: &str) {
     goldenscript::run(runner, path).expect("a script that can be read");
 }
 
-/// The next argument without a name.
+/// The next positional argument.
 pub fn word(args: &mut ArgumentConsumer<'_>) -> Outcome<String> {
     Ok(args.next_pos().ok_or("an argument is missing")?.value.clone())
 }
@@ -106,7 +106,7 @@ pub fn partition(text: &str) -> Outcome<(String, i32)> {
     Ok((topic.into(), partition.parse()?))
 }
 
-/// `00ff` → two bytes.
+/// Parses hexadecimal text into bytes: `00ff` gives two bytes.
 pub fn bytes(hex: &str) -> Bytes {
     let digit = |byte: u8| char::from(byte).to_digit(16).expect("a hex digit") as u8;
     hex.as_bytes().chunks(2).map(|pair| digit(pair[0]) << 4 | digit(pair[1])).collect()

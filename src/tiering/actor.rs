@@ -118,7 +118,7 @@ impl Uploader {
                 self.forget(&id);
             }
             if role.leads.is_some() {
-                tiering.board.add(id, &replica.name);
+                tiering.progress_table.add(id, &replica.name);
             }
             self.comparing.hurry(id, now);
         }
@@ -140,7 +140,7 @@ impl Uploader {
     }
 
     fn forget(&mut self, id: &TopicIdPartition) {
-        self.tiering.board.remove(id);
+        self.tiering.progress_table.remove(id);
         for schedule in [&mut self.comparing, &mut self.copying, &mut self.expiring] {
             schedule.forget(id);
         }
@@ -159,15 +159,15 @@ impl Uploader {
         self.search_at = Millis::MAX;
         let tiering = self.tiering.clone();
         let confirming = async move { tiering.confirm_deleted(missing).await };
-        ctx.spawn(wrap_future::<_, Self>(confirming).map(|confirmed, copier, _| {
-            let now = copier.tiering.passed();
-            copier.search_at = now + MISSING_EVERY_MS;
+        ctx.spawn(wrap_future::<_, Self>(confirming).map(|confirmed, uploader, _| {
+            let now = uploader.tiering.passed();
+            uploader.search_at = now + MISSING_EVERY_MS;
             match confirmed {
                 Ok(deleted) => {
-                    deleted.iter().for_each(|id| copier.expiring.hurry(*id, now));
-                    copier.deleted.extend(deleted);
+                    deleted.iter().for_each(|id| uploader.expiring.hurry(*id, now));
+                    uploader.deleted.extend(deleted);
                 }
-                Err(why) if copier.may_warn("missing") => {
+                Err(why) if uploader.may_warn("missing") => {
                     tracing::warn!(
                         why,
                         "cannot confirm that a missing topic is deleted; its remote segments are kept for now"
@@ -213,34 +213,34 @@ impl Uploader {
         let tiering = self.tiering.clone();
         let comparing = async move { (tiering.compare(&replica).await, replica) };
         ctx.spawn(wrap_future::<_, Self>(comparing).map(
-            move |(compared, replica), copier, ctx| {
-                let (now, stuck) = (copier.tiering.passed(), copier.stuck.remove(&id));
+            move |(compared, replica), uploader, ctx| {
+                let (now, stuck) = (uploader.tiering.passed(), uploader.stuck.remove(&id));
                 let pause_ms = match compared {
-                    Ok(None) => copier.tick_ms(),
+                    Ok(None) => uploader.tick_ms(),
                     Ok(Some(compared)) => {
                         if replica.leads() {
-                            copier.expiring.want(id, now);
+                            uploader.expiring.want(id, now);
                         }
                         match compared.next {
-                            Some(_) => copier.copying.want(id, now),
+                            Some(_) => uploader.copying.want(id, now),
                             None => drop(
-                                copier
+                                uploader
                                     .tiering
-                                    .board
+                                    .progress_table
                                     .change(&id, |progress| progress.copy_failure = None),
                             ),
                         }
-                        copier.interval_ms()
+                        uploader.interval_ms()
                     }
                     Err(why) if !replica.leads() => {
                         let why = format!("{}: {why}", replica.name);
-                        copier.stuck.insert(id, Failing::after(stuck, why, now));
-                        copier.interval_ms()
+                        uploader.stuck.insert(id, Failing::after(stuck, why, now));
+                        uploader.interval_ms()
                     }
-                    Err(why) => copier.copy_failed(&replica, Failure::Passing(why), now),
+                    Err(why) => uploader.copy_failed(&replica, Failure::Passing(why), now),
                 };
-                copier.comparing.end(id, Some(pause_ms), now);
-                copier.begin_turns(ctx);
+                uploader.comparing.end(id, Some(pause_ms), now);
+                uploader.begin_turns(ctx);
             },
         ));
     }
@@ -251,18 +251,21 @@ impl Uploader {
         };
         let tiering = self.tiering.clone();
         let copying = async move { (tiering.copy_next(&replica).await, replica) };
-        ctx.spawn(wrap_future::<_, Self>(copying).map(move |(copied, replica), copier, ctx| {
-            let now = copier.tiering.passed();
+        ctx.spawn(wrap_future::<_, Self>(copying).map(move |(copied, replica), uploader, ctx| {
+            let now = uploader.tiering.passed();
             let pause_ms = match copied {
                 Ok(false) => None,
                 Ok(true) => {
-                    copier.tiering.board.change(&id, |progress| progress.copy_failure = None);
+                    uploader
+                        .tiering
+                        .progress_table
+                        .change(&id, |progress| progress.copy_failure = None);
                     Some(0)
                 }
-                Err(failure) => Some(copier.copy_failed(&replica, failure, now)),
+                Err(failure) => Some(uploader.copy_failed(&replica, failure, now)),
             };
-            copier.copying.end(id, pause_ms, now);
-            copier.begin_turns(ctx);
+            uploader.copying.end(id, pause_ms, now);
+            uploader.begin_turns(ctx);
         }));
     }
 
@@ -280,7 +283,7 @@ impl Uploader {
         if self.may_warn("copy") {
             tracing::warn!(partition = %replica.name, why, "cannot upload a segment to remote storage");
         }
-        let failures = self.tiering.board.change(&replica.id, |progress| {
+        let failures = self.tiering.progress_table.change(&replica.id, |progress| {
             progress.copy_failure = Some(Failing::after(progress.copy_failure.take(), why, now));
             progress.failures()
         });
@@ -299,23 +302,23 @@ impl Uploader {
                 _ => Ok(()),
             }
         };
-        ctx.spawn(wrap_future::<_, Self>(expiring).map(move |expired, copier, ctx| {
-            let (now, failure) = (copier.tiering.passed(), expired.err());
+        ctx.spawn(wrap_future::<_, Self>(expiring).map(move |expired, uploader, ctx| {
+            let (now, failure) = (uploader.tiering.passed(), expired.err());
             if let Some(why) = &failure
-                && copier.may_warn("delete")
+                && uploader.may_warn("delete")
             {
                 tracing::warn!(topic_id = %id.topic_id, partition = id.partition, why, "cannot delete segments from remote storage");
             }
             if is_deleted && failure.is_none() {
-                copier.deleted.remove(&id);
+                uploader.deleted.remove(&id);
             }
-            copier.tiering.board.change(&id, |progress| {
+            uploader.tiering.progress_table.change(&id, |progress| {
                 let before = progress.delete_failure.take();
                 progress.delete_failure = failure.map(|why| Failing::after(before, why, now));
             });
-            let pause_ms = copier.deleted.contains(&id).then(|| copier.interval_ms());
-            copier.expiring.end(id, pause_ms, now);
-            copier.begin_turns(ctx);
+            let pause_ms = uploader.deleted.contains(&id).then(|| uploader.interval_ms());
+            uploader.expiring.end(id, pause_ms, now);
+            uploader.begin_turns(ctx);
         }));
     }
 
@@ -330,7 +333,7 @@ impl Uploader {
             self.roles.len()
         ));
         let limit_ms = self.interval_ms().saturating_mul(10).clamp(LAG_MS[0], LAG_MS[1]);
-        let [lagging, deleting] = self.tiering.board.problems(limit_ms, now);
+        let [lagging, deleting] = self.tiering.progress_table.problems(limit_ms, now);
         let roles = &self.roles;
         self.stuck.retain(|id, _| roles.get(id).is_some_and(|role| role.leads.is_none()));
         let stuck = self.stuck.values().find(|failing| now - failing.since >= limit_ms);
@@ -366,7 +369,7 @@ impl Actor for Uploader {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Self::Context) {
-        self.tiering.board.clear();
+        self.tiering.progress_table.clear();
         ctx.run_interval(duration(self.tick_ms()), Self::tick);
         let [sweeper, place, keys] = [(); 3].map(|()| self.tiering.clone());
         ctx.spawn(wrap_future::<_, Self>(async move { sweeper.keep_sweeping().await }));

@@ -83,7 +83,7 @@ impl Tiering {
         restored.await.map_err(|code| code.to_string())?
     }
 
-    /// Notes a leader's lag, and gives the next segment that is due.
+    /// Records a leader's upload lag, and returns the next segment that is due for upload.
     fn backlog(
         &self,
         replica: &Replica,
@@ -115,7 +115,7 @@ impl Tiering {
         let due = &closed[..backlog::due(&closed, limits, age_ms)];
         let (stable, committed) = (limits.last_stable_offset, view.high_watermark());
         let is_held = closed.first().is_some_and(|next| stable < next.end && next.end <= committed);
-        self.board.change(&replica.id, |progress| {
+        self.progress_table.change(&replica.id, |progress| {
             let held = progress.held.filter(|(offset, _)| *offset == stable);
             progress.held = is_held.then(|| held.unwrap_or((stable, self.passed())));
             progress.copy_lag = (closed.len() as u64, closed.iter().map(|one| one.size).sum());

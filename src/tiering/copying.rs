@@ -32,7 +32,7 @@ const REFERENCE_MS: Millis = 20;
 /// The reason why a segment was not uploaded.
 #[derive(Debug)]
 pub(super) enum Failure {
-    /// The next attempt may succeed.
+    /// A transient failure: the next attempt may succeed.
     Passing(String),
     /// The store refuses a request until an operator acts.
     Refused(String),
@@ -54,7 +54,8 @@ impl Tiering {
     /// Uploads the next segment that is due. Returns false if there is none.
     pub(super) async fn copy_next(&self, replica: &Arc<Replica>) -> Result<bool, Failure> {
         let now = self.passed();
-        let waits = self.board.change(&replica.id, |progress| progress.waits_for_store(now));
+        let waits =
+            self.progress_table.change(&replica.id, |progress| progress.waits_for_store(now));
         if waits != Some(false) {
             return Ok(false);
         }
@@ -62,7 +63,7 @@ impl Tiering {
             return Ok(false);
         };
         let Some((segment, end)) = compared.next else {
-            self.board.change(&replica.id, |progress| progress.copy_failure = None);
+            self.progress_table.change(&replica.id, |progress| progress.copy_failure = None);
             return Ok(false);
         };
         let bytes = replica.settings().log.counted_size(&segment);
@@ -124,7 +125,7 @@ impl Tiering {
         copy.txn_index_empty =
             original.transactions.is_empty() || faults::is_planted("copy-without-aborted");
         let names = RemoteSegments::new(&replica.name.topic, replica.id);
-        self.board.change(&replica.id, |progress| progress.attempted_at = self.passed());
+        self.progress_table.change(&replica.id, |progress| progress.attempted_at = self.passed());
         let master = match original.is_encrypted {
             true => segment.master_for_copy(&replica.settings().log),
             false => Ok(None),
@@ -136,7 +137,7 @@ impl Tiering {
             && replica.is_tiered()
             && copy.agrees_until(start, &view.epochs()) >= end;
         if (uploaded.is_err() && !faults::is_planted("failed-copy-finished")) || !is_valid {
-            self.board.change(&replica.id, |progress| progress.given_up.insert(copy.id));
+            self.progress_table.change(&replica.id, |progress| progress.given_up.insert(copy.id));
             if uploaded.is_ok() {
                 drop(self.tier().storage.delete(&[names.key(&copy)]).await);
             }
@@ -196,7 +197,8 @@ impl Tiering {
         master: Option<Arc<str>>,
     ) -> Result<(), Failure> {
         self.announce(names.partition(), copy).await.map_err(Failure::Passing)?;
-        let failures = self.board.change(&names.partition().1, |progress| progress.failures());
+        let failures =
+            self.progress_table.change(&names.partition().1, |progress| progress.failures());
         let stored = original.references.as_ref().and_then(|_| original.file.len().ok());
         let resolving_ms = (stored.unwrap_or(0) / reference::SIZE as u64) as Millis * REFERENCE_MS;
         let deadline = duration(deadline_ms(original.size, failures.unwrap_or(0)) + resolving_ms);

@@ -14,14 +14,12 @@ use crate::Tiering;
 use crate::machine::ids::is_of_cluster;
 use vltava_metrics::RemoteEvent;
 use vltava_objects::archive::Error as StoreError;
-use vltava_protocol::types::{METADATA_TOPIC, Millis, TopicIdPartition};
+use vltava_protocol::types::{METADATA_TOPIC, Millis, REMOTE_LOG_TOPIC, TopicIdPartition};
 use vltava_protocol::wire::messages::describe_quorum::{
     DescribeQuorumRequest, PartitionData, TopicData,
 };
 use vltava_replicas::partition::replica::Replica;
-use vltava_replicas::remote_log::{
-    Catalog, REMOTE_LOG_TOPIC, RemoteSegment, RemoteSegmentState, RemoteSegments,
-};
+use vltava_replicas::remote_log::{Catalog, RemoteSegment, RemoteSegmentState, RemoteSegments};
 
 /// The most remote segments in one batch of records, and in one request to the store.
 const AT_ONCE: usize = 300;
@@ -65,7 +63,7 @@ impl Tiering {
                 (some.len() - deleted.len()) as u64,
             );
             self.mark(partition, &deleted, RemoteSegmentState::Gone).await?;
-            self.board.change(&partition.1, |progress| progress.deleted(&deleted));
+            self.progress_table.change(&partition.1, |progress| progress.deleted(&deleted));
             let error = results.into_iter().find_map(Result::err);
             let is_away = deleted.is_empty() && matches!(error, Some(StoreError::Unavailable(_)));
             failure = error.or(failure);
@@ -90,7 +88,7 @@ impl Tiering {
             return Ok(());
         }
         let doomed: Vec<_> = copies.iter().cloned().collect();
-        self.board
+        self.progress_table
             .change(&replica.id, |progress| progress.delete_lag = crate::progress::count(&doomed));
         self.delete(&copies, &doomed).await
     }

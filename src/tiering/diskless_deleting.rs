@@ -95,7 +95,7 @@ impl Tiering {
         self.tier().set_node_problem(kind, text);
     }
 
-    /// One round. `before` is the result of the last one. Error: the reason why nothing more can be deleted.
+    /// Runs one sweep. `before` is the result of the last one. Error: the reason why nothing more can be deleted.
     async fn sweep_shared(&self, before: &Round, stamps: &mut Stamps) -> Result<Round, String> {
         let (diskless, storage) = (&self.tier().diskless, &self.tier().storage);
         // Take this before the logs are read: they then have all references to earlier objects of this run.
@@ -245,8 +245,8 @@ impl Tiering {
     }
 }
 
-/// The needs in those reports that have changed since they were last read. An unchanging report may be from a later
-/// state of these disks: after a snapshot of running nodes, the metadata has the incarnation that went on to write it.
+/// The objects needed by the reports that have changed since they were last read. An unchanged one may be from a later
+/// state of these disks: after a snapshot of running nodes, the metadata has the incarnation that later wrote it.
 fn needs_of_living(reports: &BTreeMap<NodeId, Report>, stamps: &mut Stamps) -> Needs {
     let mut needs = Needs::default();
     for (node, report) in reports {

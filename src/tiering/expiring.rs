@@ -12,7 +12,7 @@ use vltava_replicas::partition::replica::Replica;
 use vltava_replicas::remote_log::{RemoteSegment, RemoteSegmentState, RemoteSegments};
 
 impl Tiering {
-    /// One round of a leader.
+    /// Runs one round of remote retention for a partition that this node leads.
     pub(super) async fn expire(&self, replica: &Replica) -> Result<(), String> {
         let Some((view, copies)) = replica.open_view().zip(self.tier().copies(&replica.id)) else {
             return Ok(());
@@ -30,7 +30,7 @@ impl Tiering {
             }
         }
         let config = replica.settings().config.clone();
-        self.board.change(&replica.id, |progress| {
+        self.progress_table.change(&replica.id, |progress| {
             let stored = copies.iter().filter(|copy| copy.state != RemoteSegmentState::Started);
             progress.stored =
                 (copies.iter().len() as u64, stored.map(|copy| u64::from(copy.size)).sum());
@@ -79,7 +79,7 @@ impl Tiering {
         // Segments below the log start only wait for their removal.
         let first = segments.iter().rfind(|segment| segment.base_offset() <= log_start);
         let first = first.map_or(0, |first| first.base_offset());
-        let given_up = self.board.change(&replica.id, |progress| {
+        let given_up = self.progress_table.change(&replica.id, |progress| {
             progress.given_up.retain(|id| copies.get(*id).is_some());
             progress.given_up.clone()
         });
@@ -106,7 +106,7 @@ impl Tiering {
     async fn sweep(&self, replica: &Replica, copied: Offset) {
         let (every_ms, now) =
             (self.tier().config.load().remote_log_orphan_sweep_interval_ms(), self.passed());
-        let is_due = self.board.change(&replica.id, |progress| {
+        let is_due = self.progress_table.change(&replica.id, |progress| {
             // The first sweep is at a random time, so that partitions differ, and a node that often restarts sweeps
             // too.
             let due = progress

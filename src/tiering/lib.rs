@@ -16,7 +16,7 @@
 //!    needs of `strays`, and keeps the files of `notes`.
 //! 4. `progress` has each leader's progress, for metrics and warnings.
 //!
-//! # The life of a segment
+//! # The lifecycle of a segment
 //!
 //! ```text
 //! the leader uploads    closed ─▶ checked ─▶ "started" ─▶ objects written ─▶ "finished"
@@ -88,11 +88,11 @@ pub struct Dependencies {
     pub image: Arc<ArcSwap<Image>>,
     /// The file system, and the directory for snapshots of the remote log metadata.
     pub snapshots: (Arc<dyn Files>, PathBuf),
-    /// The broker's notes about its store.
+    /// The local files in which the broker records facts about its object store.
     pub notes: Arc<Notes>,
     /// Connections for reading the topic, where each request waits for records.
     pub readers: Peers,
-    /// Connections for writing to it.
+    /// Connections for writing to the topic.
     pub writers: Peers,
     /// Connections for requests that a broker forwards to the controller.
     pub forwarders: Peers,
@@ -101,7 +101,7 @@ pub struct Dependencies {
 /// The state that both actors and their tasks share. It outlives a restart of either.
 pub struct Tiering {
     node: Dependencies,
-    board: progress::ProgressTable,
+    progress_table: progress::ProgressTable,
     /// The quota of all uploads.
     pace: Mutex<machine::pace::Pace>,
     /// The partitions whose remote segments are all being deleted. None of these counts meanwhile.
@@ -115,14 +115,14 @@ impl Tiering {
     pub fn new(node: Dependencies) -> Arc<Self> {
         Arc::new(Self {
             node,
-            board: Default::default(),
+            progress_table: Default::default(),
             pace: Mutex::default(),
             purging: Mutex::default(),
             warned_at: Mutex::default(),
         })
     }
 
-    /// All series of tiered storage.
+    /// All metrics of tiered storage.
     pub fn page(&self) -> Page {
         let (config, now) = (self.tier().config.load(), self.passed());
         let tasks = config.remote_log_manager_copier_thread_pool_size()
@@ -131,7 +131,7 @@ impl Tiering {
         let image = self.node.image.load();
         metrics.keep_topics(|topic| image.topics.by_name(topic).is_some());
         let mut page = metrics.page(now, config.remote_log_reader_threads(), tasks);
-        page.extend(self.board.page(now));
+        page.extend(self.progress_table.page(now));
         page.families.extend(progress::of_node(self.tier()));
         page.families.extend(self.tier().diskless.families());
         page

@@ -100,7 +100,7 @@ impl Notes {
 }
 
 impl Tiering {
-    /// Changes the ledger, on a thread that may wait.
+    /// Changes the ledger, on the blocking pool.
     pub(super) async fn change_ledger<T: Send + 'static>(
         &self,
         change: impl FnOnce(&mut Ledger) -> T + Send + 'static,

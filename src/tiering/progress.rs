@@ -23,12 +23,12 @@ pub(super) fn count(copies: &[RemoteSegment]) -> Amount {
     (copies.len() as u64, copies.iter().map(|copy| u64::from(copy.size)).sum())
 }
 
-/// Failures in a row.
+/// A series of consecutive failures.
 #[derive(Clone, Debug)]
 pub(super) struct Failing {
     pub(super) times: u32,
     pub(super) since: Millis,
-    /// The reason of the last one.
+    /// The reason for the last failure.
     pub(super) why: String,
 }
 
@@ -178,7 +178,6 @@ impl ProgressTable {
         [copying, deleting]
     }
 
-    /// The gauges.
     pub(super) fn page(&self, now: Millis) -> Page {
         let (all, mut partitions) = (self.0.lock(), Table::new(OF_PARTITIONS));
         let (mut total, mut by_topic) = ([0; 8], BTreeMap::<&str, [u64; 8]>::new());
@@ -210,7 +209,7 @@ impl ProgressTable {
     }
 }
 
-/// The series of the store and its cache, and the number of problems.
+/// The metrics of the store and its cache, and the number of problems.
 #[rustfmt::skip]
 pub(super) fn of_node(tier: &Tier) -> Vec<Family> {
     let store = tier.storage.statistics();
@@ -247,12 +246,12 @@ mod tests {
 
     #[test]
     fn a_transaction_that_hangs_is_a_problem() {
-        let (board, id) =
+        let (progress_table, id) =
             (ProgressTable::default(), TopicIdPartition { topic_id: Uuid::ZERO, partition: 0 });
-        board.add(id, &TopicPartition::new("t", 0));
-        board.change(&id, |progress| progress.held = Some((7, 0)));
-        assert_eq!(board.problems(1, TRANSACTION_TIMEOUT_MAX_MS - 1), [None, None]);
-        let [copying, _] = board.problems(1, TRANSACTION_TIMEOUT_MAX_MS);
+        progress_table.add(id, &TopicPartition::new("t", 0));
+        progress_table.change(&id, |progress| progress.held = Some((7, 0)));
+        assert_eq!(progress_table.problems(1, TRANSACTION_TIMEOUT_MAX_MS - 1), [None, None]);
+        let [copying, _] = progress_table.problems(1, TRANSACTION_TIMEOUT_MAX_MS);
         assert!(copying.is_some_and(|text| text.ends_with("offset 7")));
     }
 }

@@ -17,14 +17,16 @@ use crate::{Tiering, snapshot};
 use vltava_metadata::Image;
 use vltava_metadata::topics::TopicImage;
 use vltava_protocol::error::ErrorCode;
-use vltava_protocol::types::{Millis, NodeId, Offset, PartitionId, TopicId, TopicIdPartition};
+use vltava_protocol::types::{
+    Millis, NodeId, Offset, PartitionId, REMOTE_LOG_TOPIC, TopicId, TopicIdPartition,
+};
 use vltava_protocol::wire::messages::create_topics::CreateTopicsRequest;
-use vltava_replicas::remote_log::{Catalog, REMOTE_LOG_TOPIC};
+use vltava_replicas::remote_log::Catalog;
 use vltava_runtime::supervision::{DeathWatch, Stop};
 
 /// How often the metadata is checked, and failed requests are retried.
 const TICK: Duration = Duration::from_millis(250);
-/// A request without news that took less than this is not repeated at once.
+/// A request that returned nothing new in less than this time is not repeated at once.
 const QUICK_MS: Millis = 100;
 /// How long a partition may be unread before that is a problem, and how often it is logged.
 const PROBLEM_MS: [Millis; 2] = [30_000, 60_000];
@@ -42,7 +44,7 @@ struct Followed {
     wanted_at: Millis,
     /// When its leader last answered.
     read_at: Millis,
-    /// The next offset in its file.
+    /// The next offset according to the catalog's snapshot file.
     stored_offset: Offset,
 }
 
@@ -60,7 +62,6 @@ pub struct MetadataReader {
     create_at: Millis,
     /// When the topic was last usable, or the actor began.
     usable_at: Millis,
-    /// The last error.
     error: String,
     logged_at: Option<Millis>,
     watch: DeathWatch,
@@ -136,7 +137,7 @@ impl MetadataReader {
         ));
     }
 
-    /// Begins and ends catalogs as the metadata asks for.
+    /// Creates and drops catalogs according to the cluster metadata.
     fn follow(&mut self, image: &Arc<Image>, topic: &TopicImage, now: Millis) {
         let (tiering, (wanted, known)) = (&self.tiering, &mut self.wanted);
         if self.topic_id.replace(topic.id) != Some(topic.id) {
@@ -168,7 +169,7 @@ impl MetadataReader {
         });
     }
 
-    /// Sends a request to each leader that has none.
+    /// Sends a request to each leader that has none in flight.
     fn ask_idle(&mut self, ctx: &mut Context<Self>) {
         let image = self.tiering.node.image.load();
         let Some(topic) = self.topic_id.and_then(|id| image.topics.by_id(id)) else { return };
@@ -216,7 +217,7 @@ impl MetadataReader {
         }
     }
 
-    /// Applies the news about a partition, and says whether its catalog has changed.
+    /// Applies a leader's response for a partition, and returns whether its catalog has changed.
     fn take(&mut self, number: PartitionId, news: News, now: Millis) -> bool {
         let (tier, Some(followed)) = (self.tiering.tier(), self.followed.get_mut(&number)) else {
             return false;
@@ -312,7 +313,7 @@ impl MetadataReader {
     }
 }
 
-/// Goes on after the partition has turned out to start at `start`, and to lack the next record.
+/// Recovers from an out-of-range fetch, after the partition has turned out to start at `start`.
 fn restart(number: PartitionId, catalog: &mut Catalog, start: Offset) {
     let offset = catalog.next_offset;
     if offset > 0 {

@@ -8,11 +8,10 @@ use vltava_client::internal_topic::{self, Read};
 use vltava_client::offsets::LATEST;
 use vltava_client::partition::Target;
 use vltava_protocol::error::ErrorCode;
-use vltava_protocol::types::{LeaderEpoch, NodeId, Offset, PartitionId, TopicId};
+use vltava_protocol::types::{LeaderEpoch, NodeId, Offset, PartitionId, REMOTE_LOG_TOPIC, TopicId};
 use vltava_protocol::wire::codec::DecodeError;
 use vltava_protocol::wire::stored::remote_log::RemoteLogRecord;
 use vltava_replicas::coordinator_runtime::peers::{Peer, Peers};
-use vltava_replicas::remote_log::REMOTE_LOG_TOPIC;
 
 /// How long a broker waits for records, in ms. A partition that is wanted meanwhile waits as long.
 const WAIT_MS: i32 = 500;
@@ -32,10 +31,10 @@ pub(super) struct ReadRequest {
     pub(super) needs_end: bool,
 }
 
-/// Something that was found out about a partition.
+/// A result from a leader about one partition of the metadata topic.
 #[derive(Debug)]
 pub(super) enum News {
-    /// Its committed records end here.
+    /// The end offset of the partition's committed records.
     End(Offset),
     /// Batches from this offset on; perhaps none.
     Records(Offset, Bytes),
@@ -77,7 +76,7 @@ pub(super) fn code(number: i16) -> ErrorCode {
     ErrorCode::from_code(number).unwrap_or(ErrorCode::UnknownServerError)
 }
 
-/// The content of some batches.
+/// The remote log metadata records decoded from some batches.
 #[derive(Debug)]
 pub(super) struct Decoded {
     pub(super) records: Vec<(Offset, RemoteLogRecord)>,

@@ -32,7 +32,7 @@ fn naming(copy: &RemoteSegment, masters: &[String]) -> RemoteSegment {
 }
 
 impl Tiering {
-    /// A leader's round. Segments without a master key get none, and those whose key is destroyed stay as they are.
+    /// One rewrap round on a leader. Unencrypted segments stay so, and those whose key is destroyed stay as they are.
     pub(super) async fn rekey(&self, replica: &Replica) -> Result<(), String> {
         let storage = &self.tier().storage;
         let (Some(master), Some(copies)) = (wanted(replica), self.tier().copies(&replica.id))

@@ -1,8 +1,8 @@
 //! The topic `__remote_log_metadata`, as the settings with the prefix `rlmm.config.` describe it. Values only.
 
-pub use vltava_config::MetadataSettings;
+use vltava_config::MetadataSettings;
+use vltava_protocol::types::REMOTE_LOG_TOPIC;
 use vltava_protocol::wire::messages::create_topics::{CreatableTopic, CreatableTopicConfig};
-use vltava_replicas::remote_log::REMOTE_LOG_TOPIC;
 
 pub(super) fn topic(settings: &MetadataSettings) -> CreatableTopic {
     let config = |(name, value): (&str, String)| CreatableTopicConfig {

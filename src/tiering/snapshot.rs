@@ -47,7 +47,7 @@ pub(super) fn write(
     replace(files, &path(dir, number), &bytes, Durability::Content)
 }
 
-/// Reads it; none if it is missing, damaged, or of an earlier topic of that name.
+/// Reads a catalog's snapshot; none if it is missing, damaged, or of an earlier topic of that name.
 pub(super) fn read(
     files: &dyn Files,
     dir: &Path,

@@ -14,13 +14,13 @@ use vltava_protocol::wire::records::split;
 /// A larger segment has no references: a segment with references is closed at half of this size.
 const SEGMENT_BYTES_MAX: u64 = 16 << 20;
 
-/// The needs of each stray directory that was read. These directories never change.
+/// The shared objects that each stray directory refers to, cached because these directories never change.
 #[derive(Default)]
 pub(super) struct Strays(BTreeMap<PathBuf, Needs>);
 
 impl Strays {
-    /// The needs of all stray logs in the log directories. Blocks on the disks. Also fails if a log is neither a
-    /// replica's nor set aside yet.
+    /// The shared objects that all stray logs in the log directories refer to. Blocks on the disks. Also fails if a log
+    /// is neither a replica's nor set aside yet.
     pub(super) fn needs(
         &mut self,
         (files, dirs): (&dyn Files, &[PathBuf]),

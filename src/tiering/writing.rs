@@ -11,11 +11,11 @@ use vltava_client::partition::Target;
 use vltava_client::produce;
 use vltava_protocol::backoff::Backoff;
 use vltava_protocol::error::ErrorCode;
-use vltava_protocol::types::{Offset, PartitionId, TopicIdPartition};
+use vltava_protocol::types::{Offset, PartitionId, REMOTE_LOG_TOPIC, TopicIdPartition};
 use vltava_protocol::wire::records::BatchBuilder;
 use vltava_protocol::wire::stored::remote_log::RemoteLogRecord;
 use vltava_replicas::coordinator_runtime::peers::Peer;
-use vltava_replicas::remote_log::{REMOTE_LOG_TOPIC, RemoteSegment, RemoteSegmentState};
+use vltava_replicas::remote_log::{RemoteSegment, RemoteSegmentState};
 
 /// How long the leader waits for its followers, in ms.
 const REPLICATION_MS: i32 = 10_000;
@@ -23,7 +23,7 @@ const REPLICATION_MS: i32 = 10_000;
 const BACKOFF: Backoff = Backoff::new(100, 5_000);
 
 impl Tiering {
-    /// Writes that an upload has started.
+    /// Writes the metadata record that marks an upload as started.
     pub(super) async fn announce(
         &self,
         partition: (&str, TopicIdPartition),

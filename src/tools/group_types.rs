@@ -13,7 +13,7 @@ use vltava_protocol::wire::messages::list_groups::ListedGroup;
 
 /// A type of groups.
 pub(super) struct GroupType {
-    /// Its name in a list of groups.
+    /// The name of the type in ListGroups.
     pub(super) name: &'static str,
     /// The name, capitalised for the beginning of a sentence.
     pub(super) title: &'static str,
@@ -119,7 +119,6 @@ impl Deletion {
         }
     }
 
-    /// Prints the outcome.
     pub(super) fn print(&self) {
         let name = self.name;
         let quoted: Vec<_> = self.deleted.iter().map(|group| format!("'{group}'")).collect();

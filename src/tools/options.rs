@@ -89,7 +89,7 @@ impl Exception {
 /// The reason why a tool exits before it does its work.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Stop {
-    /// Print this and the table on stderr, and fail.
+    /// Print this message and the table of options on stderr, and fail.
     Usage(String),
     /// Print the version.
     Version,

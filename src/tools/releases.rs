@@ -2,7 +2,7 @@
 
 use vltava_metadata::features::{FEATURES, FeatureLevel, METADATA_VERSION, MetadataVersion};
 
-/// The metadata version of a release up to `last`.
+/// The metadata version of the release named in `text`, which must not be newer than `last`.
 pub fn release(text: &str, last: MetadataVersion) -> Result<MetadataVersion, String> {
     MetadataVersion::from_name(text).filter(|version| *version <= last).ok_or_else(|| {
         let all: Vec<_> = MetadataVersion::all(last).map(MetadataVersion::name).collect();

@@ -15,12 +15,12 @@ use vltava_protocol::types::{Millis, TopicPartition};
 #[derive(Clone, Copy)]
 pub(super) struct Client {
     pub(super) producer: Producer,
-    /// Its transaction version.
+    /// The producer's transaction version.
     pub(super) version: i16,
 }
 
 impl TransactionMachine {
-    /// The transaction, if this producer may change it.
+    /// The transaction of this id, if this producer may change it.
     fn open_to(
         &self,
         transactional_id: &str,
@@ -97,7 +97,7 @@ impl TransactionMachine {
     }
 }
 
-/// The transaction including `added`.
+/// The next state of the transaction, with the partitions `added`.
 fn with(known: &Transaction, version: i16, added: &[TopicPartition], now: Millis) -> Transaction {
     let mut next = known.next(Status::Ongoing, now);
     if known.status != Status::Ongoing {

@@ -60,29 +60,17 @@
 //!
 //! Two-phase commit by external coordinators (KIP-939): its timeouts work, its requests are not served.
 
-// AddPartitionsToTxn and AddOffsetsToTxn, and the verification of partitions.
 mod add;
-// Finds the leaders for markers, and interprets their responses.
 mod addressing;
-// EndTxn, and aborts by the coordinator.
 mod end;
-// InitProducerId.
 mod init;
-// ListTransactions and DescribeTransactions.
 pub mod list;
-// One shard of the transaction coordinator.
 pub mod machine;
-// Sends transaction markers.
 pub mod marker_actor;
-// Transactions whose markers are being written.
 mod markers;
-// The keys and values of `__transaction_state`.
 mod records;
-// The requests and replies of the transaction coordinator.
 pub mod request;
-// The settings of the transaction coordinator.
 pub mod settings;
-// The state of one transactional id.
 pub mod state;
 #[cfg(test)]
 mod tests;

@@ -61,7 +61,7 @@ impl TransactionMachine {
         }
     }
 
-    /// The same shard, with settings that may change while it runs.
+    /// Makes the shard use settings that may change while it runs.
     pub fn with_live_settings(self, settings: SettingsNow<Settings>) -> Self {
         Self { settings: settings(), settings_now: Some(settings), ..self }
     }

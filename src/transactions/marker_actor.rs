@@ -298,7 +298,7 @@ struct Delivery {
     under_way: UnderWay,
     /// How many transactions of the shard are held up, and how many of these are in this delivery.
     held_up: (Arc<AtomicUsize>, usize),
-    /// The state that the metrics show.
+    /// The counts of waiting transactions, for the metrics.
     waiting: Waiting,
 }
 

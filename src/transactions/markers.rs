@@ -46,7 +46,7 @@ impl TransactionMachine {
         out.replies.push((ticket, work(found, needs_id)));
     }
 
-    /// Hands a newly decided end to the sender, if it waits.
+    /// Hands a newly decided commit or abort to the marker sender, if that is waiting for work.
     pub(super) fn offer(
         &mut self,
         transactional_id: &str,
@@ -59,7 +59,7 @@ impl TransactionMachine {
         out.replies.push((ticket, work(vec![markers(&id, prepared)], false)));
     }
 
-    /// Asks the sender for a producer id, if it waits.
+    /// Asks the marker sender for a producer id, if that is waiting for work.
     pub(super) fn ask_for_id(&mut self, out: &mut Decision<Self>) {
         if let Some(ticket) = self.sender.take() {
             out.replies.push((ticket, work(Vec::new(), true)));

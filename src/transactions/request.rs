@@ -19,7 +19,7 @@ pub enum TransactionRequest {
     /// Give a transactional id to a producer, or let the producer continue after an error. An open transaction is
     /// aborted first.
     Init {
-        /// The id.
+        /// The transactional id.
         transactional_id: String,
         /// The time limit of its transactions.
         timeout_ms: i32,
@@ -30,7 +30,7 @@ pub enum TransactionRequest {
     },
     /// Add partitions to the transaction, or check whether it contains them.
     AddPartitions {
-        /// The id.
+        /// The transactional id.
         transactional_id: String,
         /// The producer.
         producer_id: i64,
@@ -45,7 +45,7 @@ pub enum TransactionRequest {
     },
     /// End the transaction.
     End {
-        /// The id.
+        /// The transactional id.
         transactional_id: String,
         /// The producer.
         producer_id: i64,
@@ -60,7 +60,7 @@ pub enum TransactionRequest {
     },
     /// Describe one id.
     Describe {
-        /// The id.
+        /// The transactional id.
         transactional_id: String,
     },
     /// List the ids of this shard that pass the filters.
@@ -69,7 +69,7 @@ pub enum TransactionRequest {
     AwaitMarkers {
         /// Whether the sender is new, and knows of no earlier work of this shard.
         afresh: bool,
-        /// The most transactions that it takes at once.
+        /// The most transactions that the sender takes at once.
         max: usize,
     },
     /// All markers of these transactions are written.
@@ -83,7 +83,7 @@ pub enum TransactionRequest {
 /// A transaction that is ending, with the partitions that need a marker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Markers {
-    /// The id.
+    /// The transactional id.
     pub transactional_id: Arc<str>,
     /// The producer.
     pub producer_id: i64,
@@ -105,7 +105,7 @@ pub struct Markers {
 /// A transaction with all its markers written.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Written {
-    /// The id.
+    /// The transactional id.
     pub transactional_id: Arc<str>,
     /// The producer.
     pub producer_id: i64,
@@ -116,35 +116,34 @@ pub struct Written {
 /// The reply to one [`TransactionRequest`], by the same name.
 #[derive(Clone, Debug, PartialEq)]
 pub enum TransactionReply {
-    /// To [`TransactionRequest::Init`]: the producer's new identity.
+    /// Answers [`TransactionRequest::Init`] with the producer's new id and epoch.
     Init(Result<Producer, ErrorCode>),
-    /// To [`TransactionRequest::AddPartitions`], in the order of the request.
+    /// Answers [`TransactionRequest::AddPartitions`], in the order of the request.
     AddPartitions(Vec<(TopicPartition, ErrorCode)>),
-    /// To [`TransactionRequest::End`]: the producer's new identity; −1 twice for clients before version 2.
+    /// Answers [`TransactionRequest::End`] with the new id and epoch; both −1 for clients before version 2.
     End(Result<Producer, ErrorCode>),
-    /// To [`TransactionRequest::Init`] and [`TransactionRequest::End`]: send the request again with a new producer id.
+    /// Answers [`TransactionRequest::Init`] or [`TransactionRequest::End`]: resend it with a new producer id.
     NeedsProducerId,
-    /// To [`TransactionRequest::Describe`].
+    /// Answers [`TransactionRequest::Describe`].
     Describe(describe_transactions::TransactionState),
-    /// To [`TransactionRequest::List`].
+    /// Answers [`TransactionRequest::List`].
     List(Vec<TransactionState>),
-    /// To [`TransactionRequest::AwaitMarkers`].
+    /// Answers [`TransactionRequest::AwaitMarkers`].
     Markers {
         /// The transactions to end.
         markers: Vec<Markers>,
         /// Whether the shard needs a new producer id.
         needs_producer_id: bool,
     },
-    /// To [`TransactionRequest::MarkersWritten`] and [`TransactionRequest::ProducerId`], and to a
+    /// Answers [`TransactionRequest::MarkersWritten`], [`TransactionRequest::ProducerId`], and a
     /// [`TransactionRequest::AwaitMarkers`] that a later one replaces.
     Done,
-    /// To [`TransactionRequest::MarkersWritten`]: the final state of these transactions cannot be written. The others
-    /// are complete.
+    /// Answers [`TransactionRequest::MarkersWritten`]: the final state of these transactions cannot be written. The
+    /// others are complete.
     NotCompleted(Vec<Written>),
-    /// To [`TransactionRequest::Survey`]: the number of transactions in each state, in the order of the states'
-    /// numbers.
+    /// Answers [`TransactionRequest::Survey`] with the number of transactions in each state, by state number.
     Survey([usize; 6]),
-    /// To any request: the shard cannot handle it.
+    /// Answers any request that the shard cannot handle.
     Refused(ErrorCode),
 }
 

@@ -148,7 +148,7 @@ impl Transaction {
     }
 }
 
-/// Whether an id may change from one state to the other: see the diagram in `mod.rs`. The end of a transaction without
+/// Whether an id may change from one state to the other: see the diagram in `lib.rs`. The end of a transaction without
 /// partitions is one step.
 pub(super) const fn may_change_to(from: Status, to: Status) -> bool {
     match (from, to) {

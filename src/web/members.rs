@@ -13,7 +13,7 @@ fn missing() -> ClientError {
     ClientError::api(ErrorCode::GroupIdNotFound.code(), Some("There is no such group.".to_owned()))
 }
 
-/// A group as it is listed, and its coordinator.
+/// Finds a group's ListGroups entry and its coordinator.
 pub(crate) async fn find(
     cluster: &mut Cluster,
     group: &str,

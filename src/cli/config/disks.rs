@@ -13,7 +13,7 @@ use vltava_log::meta_properties::{META_PROPERTIES, MetaProperties};
 use vltava_node::format::misread;
 use vltava_protocol::types::Millis;
 
-/// A busy node fills less free space than this within hours.
+/// The free space below which the check warns: a busy node fills this much within hours.
 const FREE_BYTES_MIN: u64 = 1 << 30;
 /// The clock cannot be right before this: 2025-01-01.
 const EARLIEST: Millis = 1_735_689_600_000;
@@ -110,7 +110,7 @@ fn unformatted(
                  random-uuid` makes one)"
             ),
         };
-        // A new directory in the place of a disk that is not mounted would begin an empty cluster.
+        // Formatting an empty mount point whose disk is missing would start a new, empty cluster.
         let next = format!("mount its disk if it has one; if it is new: {format}");
         findings.error(format!("log.dirs: {} {what}", directory.display()), next);
     }

@@ -21,9 +21,7 @@ pub(super) enum FileSystem {
     Memory,
     /// The writable layer of a container: gone with the container.
     Container,
-    /// A network file system.
     Network,
-    /// Anything else.
     Disk,
 }
 
@@ -47,7 +45,6 @@ pub(super) trait Host {
     fn try_port(&self, address: SocketAddr) -> io::Result<()>;
     /// The most files that a process may open.
     fn open_files_max(&self) -> u64;
-    /// The wall clock.
     fn now(&self) -> Millis;
     /// Whether the system clock is synchronised; none if the system does not say.
     fn is_clock_set(&self) -> Option<bool>;

@@ -1,7 +1,7 @@
 //! `vltava config`: checks a node's configuration on its machine before the start, and prints the reference of all
 //! settings.
 //!
-//! `host` is all that is asked of the system. The other files judge: `network`, `disks`, `protection`.
+//! `host` has all queries to the operating system. The checks are in `network`, `disks` and `protection`.
 
 mod disks;
 mod host;
@@ -29,26 +29,24 @@ const CONFIG: Program = Program {
     ],
 };
 
-/// How much a finding matters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Level {
     /// The node does not start, or does not work.
     Error,
-    /// It works, but perhaps not as it should.
+    /// The node works, but perhaps not as intended.
     Warning,
 }
 
-/// Something that will go wrong.
+/// A problem that a check has found, and how to fix it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Finding {
     level: Level,
     /// The cause, which names the setting.
     cause: String,
-    /// The next step of the operator.
+    /// The action that the operator should take.
     next: String,
 }
 
-/// The findings so far.
 #[derive(Debug, Default)]
 struct Findings(Vec<Finding>);
 
@@ -125,7 +123,7 @@ fn check(parsed: &Parsed) -> i32 {
     i32::from(findings.count(Level::Error) > 0)
 }
 
-/// Looks at everything that a valid configuration needs of the machine.
+/// Runs all checks of a valid configuration against the machine.
 fn examine(config: &Config, file: &str, machine: &dyn Host, findings: &mut Findings) {
     for warning in config.warnings() {
         findings.warning(

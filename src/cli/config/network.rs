@@ -30,7 +30,7 @@ pub(super) fn ports(config: &Config, machine: &dyn Host, findings: &mut Findings
     }
 }
 
-/// Whether two listeners on these hosts cannot have the same port.
+/// Whether listeners on these two hosts would conflict if they used the same port.
 fn overlap(one: &str, other: &str) -> bool {
     one == other || [one, other].iter().any(|host| matches!(*host, "" | "0.0.0.0"))
 }
@@ -177,7 +177,7 @@ pub(super) fn quorum(config: &Config, machine: &dyn Host, findings: &mut Finding
     }
 }
 
-/// Checks the numbers of replicas against each other, and against a node that is alone.
+/// Checks that the replication settings are consistent, and that a single node can satisfy them.
 pub(super) fn replicas(config: &Config, findings: &mut Findings) {
     for (key, factor) in config
         .coordinator_factors()

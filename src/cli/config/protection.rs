@@ -12,7 +12,7 @@ const DAY_MS: Millis = 86_400_000;
 /// A certificate that expires within this many days is due for renewal.
 const SOON_DAYS: Millis = 30;
 
-/// Reads everything that protects the listeners, and looks at the certificates.
+/// Loads the security settings of all listeners, and checks their certificates.
 pub(super) fn check(config: &Config, machine: &dyn Host, findings: &mut Findings) {
     let mut is_whole = true;
     for listener in config.listeners() {

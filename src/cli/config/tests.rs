@@ -78,7 +78,7 @@ impl Host for Fake {
     }
 }
 
-/// A formatted node that has nothing wrong, with other settings.
+/// A formatted test node: valid by default, plus the settings that the test overrides.
 struct Node {
     dir: tempfile::TempDir,
     config: Config,
@@ -118,7 +118,7 @@ fn findings(config: &Config, machine: &Fake) -> Vec<(Level, String)> {
     all.filter(|(_, cause)| !cause.contains("is below /tmp")).collect()
 }
 
-/// Demands one finding, of this level, whose cause has these words.
+/// Asserts that there is exactly one finding, at `level`, and that its cause contains `words`.
 #[track_caller]
 fn only(config: &Config, machine: &Fake, level: Level, words: &str) {
     let found = findings(config, machine);
@@ -261,7 +261,7 @@ fn log_directories_of_others_are_found() {
     assert!(found[0].1.contains("belongs to the cluster"), "{found:?}");
 }
 
-/// A certificate for `localhost` that ends at the beginning of `year`, with its key, in one file.
+/// A certificate for `localhost` that expires at the start of `year`, with its key, in one file.
 fn certificate(dir: &Path, year: i32) -> String {
     let mut parameters = rcgen::CertificateParams::new(["localhost".to_owned()]).expect("a name");
     parameters.not_after = rcgen::date_time_ymd(year, 1, 1);

@@ -55,7 +55,7 @@ fn pages() -> Vec<Page> {
     [program(), settings::page()].into_iter().chain(commands).collect()
 }
 
-/// `vltava(1)`.
+/// Builds the manual page `vltava(1)`.
 fn program() -> Page {
     let mut page = Page::new("vltava", 1, "Kafka-compatible streaming platform");
     page.section("DESCRIPTION");
@@ -99,7 +99,7 @@ fn summary(help: &[&str]) -> String {
     found.find(|text| !text.is_empty()).unwrap_or_else(|| "a tool of Kafka".to_owned())
 }
 
-/// The first sentence of a text, without its end and without the words that all tools begin with.
+/// The first sentence of a help text, without its full stop or a prefix such as "This tool helps to".
 fn first_sentence(text: &str) -> String {
     let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
     let is_end = |(at, _): &(usize, &str)| {

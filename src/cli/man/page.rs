@@ -33,25 +33,24 @@ impl Page {
         &self.text
     }
 
-    /// Begins a section.
     pub(super) fn section(&mut self, title: &str) {
         self.line(&format!(".SH {title}"));
     }
 
-    /// Text that is filled into lines.
+    /// Adds a paragraph, which `man` wraps.
     pub(super) fn paragraph(&mut self, text: &str) {
         self.begin_paragraph();
         self.line(&escape(text));
     }
 
-    /// A term, and its description below.
+    /// Adds a term with its description below it.
     pub(super) fn entry(&mut self, term: &str, text: &str) {
         self.line(".TP");
         self.line(&format!("\\fB{}\\fR", escape(term)));
         self.line(&escape(text));
     }
 
-    /// Lines as they are.
+    /// Adds preformatted lines.
     pub(super) fn verbatim(&mut self, text: &str) {
         self.begin_paragraph();
         self.line(".nf");
@@ -74,7 +73,7 @@ impl Page {
     }
 }
 
-/// Tabs as spaces: `man` has other stops than a terminal.
+/// Expands tabs to spaces: the tab stops of `man` differ from a terminal's.
 fn expand(line: &str) -> String {
     let mut expanded = String::with_capacity(line.len());
     let mut column = 0;

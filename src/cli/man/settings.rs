@@ -9,7 +9,6 @@ const SYNTAX: &str = "The file that `vltava server` reads has a line for each se
 const SECRETS: &str = "A value may refer to a secret elsewhere: ${file:PATH:KEY} is a setting of another file, \
                        ${dir:DIRECTORY:FILE} the content of a file, and ${env:NAME} a variable of the environment.";
 
-/// The page.
 pub(super) fn page() -> Page {
     let mut page = Page::new("vltava.properties", 5, "settings of a Vltava node");
     page.section("DESCRIPTION");

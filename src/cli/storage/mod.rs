@@ -36,7 +36,7 @@ pub(crate) fn run(args: &[String]) -> i32 {
     run_with(args, &mut out, &mut io::stderr().lock())
 }
 
-/// As `run`, with other outputs.
+/// Like `run`, but writes to `out` and `err`.
 fn run_with(args: &[String], out: &mut dyn Write, err: &mut dyn Write) -> i32 {
     let outcome = match STORAGE.parse(args) {
         Ok(parsed) => execute(&parsed, out),

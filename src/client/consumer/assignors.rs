@@ -35,7 +35,6 @@ pub enum Assignor {
 }
 
 impl Assignor {
-    /// The name in the protocol.
     pub(super) fn name(self) -> &'static str {
         match self {
             Self::Range => "range",

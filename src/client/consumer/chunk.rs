@@ -37,7 +37,6 @@ impl Chunk {
         Self { aborted, ..self }
     }
 
-    /// The size in bytes.
     pub(super) fn size(&self) -> usize {
         self.bytes.len()
     }

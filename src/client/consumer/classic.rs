@@ -28,7 +28,7 @@ use vltava_protocol::wire::stored::consumer_protocol::{
 /// The time added to the rebalance timeout when waiting for a response that depends on the other members.
 const REBALANCE_MARGIN: Duration = Duration::from_secs(5);
 
-/// See the module.
+/// A consumer's membership in a classic group.
 pub(super) struct ClassicMember {
     group: String,
     topics: Vec<String>,
@@ -238,7 +238,7 @@ impl ClassicMember {
         if self.is_rebalancing || self.is_removed() { Change::Rejoin } else { Change::None }
     }
 
-    /// Only the leader watches the partitions: the others join again when it does.
+    /// Whether to rejoin after a metadata change: if the topics differ, or as the leader, which watches partitions.
     pub(super) fn rejoins_for(&self, topics: &[String]) -> bool {
         self.is_leader || self.topics != topics
     }

@@ -5,7 +5,7 @@ use std::fmt;
 use crate::ClientError;
 use vltava_protocol::types::TopicPartition;
 
-/// See the module.
+/// A consumer error that polling again does not fix.
 #[derive(Debug)]
 pub enum ConsumerError {
     /// A request has failed.
@@ -18,7 +18,7 @@ pub enum ConsumerError {
     NoOffset(TopicPartition),
     /// No topic can have this name.
     InvalidTopic(String),
-    /// The pattern of topics is wrong, or too slow.
+    /// The topic pattern is invalid, or too slow to match.
     Pattern(String),
 }
 

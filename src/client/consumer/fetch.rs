@@ -132,7 +132,7 @@ impl Consumer {
         Ok(())
     }
 
-    /// Goes back from `offset` to where the leader's log differs from the records that were read.
+    /// Moves the position back from `offset` to where the leader's log diverges from the records already read.
     fn follow_truncation(
         &mut self,
         place: TopicPartition,

@@ -31,8 +31,8 @@ pub fn is_asked(request: &FetchRequest) -> bool {
     request.unknown_tags.get(GAP).is_some()
 }
 
-/// The broker's answer: there is no record from the fetch offset up to `end`. It is the fetch offset itself if records
-/// are only held back.
+/// Adds the broker's answer: no records exist from the fetch offset to `end`. If records are only delayed, `end` is the
+/// fetch offset.
 pub fn attach(partition: &mut PartitionData, end: Offset) {
     partition.unknown_tags.push(GAP, &end.to_be_bytes());
 }
@@ -95,7 +95,7 @@ mod tests {
         DescribeConfigsResourceResult, DescribeConfigsResponse, DescribeConfigsResult,
     };
 
-    /// The next offset after an empty answer for 5..9, from a leader with this local start and value of [`DISKLESS`].
+    /// Runs `next_offset` on an empty response for 5..9, with a mock leader's local start and [`DISKLESS`] value.
     async fn next(
         told: Option<Offset>,
         offset: Offset,

@@ -12,10 +12,10 @@ use crate::offsets::{Committer, Positions};
 use crate::{ClientError, Cluster};
 use vltava_protocol::types::TopicPartition;
 
-/// The change that heartbeats have brought.
+/// An assignment change signalled by heartbeat responses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Change {
-    /// None.
+    /// The assignment is unchanged.
     None,
     /// The member must give all partitions back and join again.
     Rejoin,
@@ -23,7 +23,7 @@ pub(super) enum Change {
     Assigned(Vec<TopicPartition>),
 }
 
-/// See the module.
+/// A group member of either protocol: classic or consumer (KIP-848).
 pub(super) enum Member {
     Classic(ClassicMember),
     Modern(ModernMember),
@@ -64,7 +64,7 @@ impl Member {
         }
     }
 
-    /// The change that heartbeats have brought since the last call.
+    /// The assignment change that heartbeat responses have signalled since the last call.
     pub(super) async fn take_change(
         &mut self,
         cluster: &mut Cluster,
@@ -105,7 +105,7 @@ impl Member {
         }
     }
 
-    /// The member as the sender of a commit; none if the group has removed it.
+    /// The member id and generation for offset commits; none if the group has removed the member.
     pub(super) fn committer(&self) -> Option<&Committer> {
         let committer = match self {
             Self::Classic(member) => member.committer(),

@@ -49,13 +49,13 @@ pub const RETRY: Duration = Duration::from_millis(100);
 /// A change of the assignment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// The member has got these partitions.
+    /// These partitions were assigned to the member.
     Assigned(Vec<TopicPartition>),
-    /// The member has given these partitions back.
+    /// These partitions were revoked from the member.
     Revoked(Vec<TopicPartition>),
 }
 
-/// See the module.
+/// A Kafka consumer, with or without a group. One task drives it by polling.
 pub struct Consumer {
     settings: Settings,
     cluster: Cluster,
@@ -77,7 +77,7 @@ pub struct Consumer {
     /// The nodes with a fetch in flight, and its positions. Each node has at most one, since the next fetch starts
     /// where the response ends.
     fetching: BTreeMap<NodeId, Positions>,
-    /// The time when each partition last brought records.
+    /// The time at which each partition last returned records.
     served: BTreeMap<TopicPartition, Instant>,
     /// Fetched chunks that were not handed out yet, the oldest first.
     buffer: VecDeque<Chunk>,
@@ -143,7 +143,7 @@ impl Consumer {
         }
     }
 
-    /// Takes the chunks that have come already, the oldest first.
+    /// Takes all buffered chunks, the oldest first.
     pub fn take_buffered(&mut self) -> Vec<Chunk> {
         self.buffered_bytes = 0;
         self.buffer.drain(..).collect()
@@ -180,12 +180,12 @@ impl Consumer {
         })
     }
 
-    /// The topics that it reads, as far as it has found them.
+    /// The subscribed topics that have been found so far.
     pub fn topics(&self) -> &[String] {
         &self.found.topics
     }
 
-    /// The sender of commits in the name of this consumer; none if it has to join its group first.
+    /// The identity under which this consumer commits offsets; none if it has to join its group first.
     pub fn committer(&self) -> Option<Committer> {
         match self.settings.subject {
             Subject::Partitions(_) => Some(Committer::default()),
@@ -247,7 +247,6 @@ impl Consumer {
         }
     }
 
-    /// The time of the next commit or heartbeat.
     fn next_due(&self) -> Instant {
         let commit = self.last_commit + self.settings.commit_interval;
         self.member.as_ref().map_or(commit, |member| member.next_heartbeat().min(commit))
@@ -276,7 +275,7 @@ impl Consumer {
         tokio::time::sleep_until(end.map_or(pause, |end| end.min(pause))).await;
     }
 
-    /// Joins the group or finds the partitions where that is due, and looks for the offsets to begin at.
+    /// Refreshes metadata, joins the group and looks up start offsets, each only if needed.
     async fn prepare(&mut self) -> Result<(), ConsumerError> {
         if self.assigned {
             self.refresh_if_due().await?;
@@ -308,7 +307,7 @@ impl Consumer {
         }
     }
 
-    /// Gives all partitions back. The next round joins again.
+    /// Revokes all partitions. The next poll round rejoins the group.
     async fn revoke(&mut self) {
         self.commit_before_revoking().await;
         self.events.push_back(Event::Revoked(self.positions.keys().cloned().collect()));

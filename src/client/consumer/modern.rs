@@ -31,7 +31,7 @@ const STALE_MAX: u32 = 5;
 
 type Assignment = BTreeMap<Uuid, BTreeSet<PartitionId>>;
 
-/// See the module.
+/// A consumer's membership in a group with the consumer protocol (KIP-848).
 pub(super) struct ModernMember {
     group: String,
     topics: Vec<String>,

@@ -1,5 +1,5 @@
-//! The offsets at which a consumer begins in its partitions. Each is found on its own: a leader that does not answer
-//! delays no other partition, and is asked again.
+//! Finds the start offsets of a consumer's partitions. Each is looked up independently: an unresponsive leader delays
+//! no other partition, and is retried.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +18,7 @@ use vltava_protocol::types::{LeaderEpoch, Millis, NodeId, Offset, TopicPartition
 pub(super) enum Position {
     /// The group's committed offset, or `auto.offset.reset` without one.
     Committed,
-    /// The first record of this time or later. The leader knows its offset.
+    /// The first record at or after this timestamp. The offset is looked up at the leader.
     Time(Millis),
     /// An offset, and the leader epoch of the record before it, or −1.
     At(Offset, LeaderEpoch),
@@ -116,7 +116,7 @@ impl Consumer {
         Ok(())
     }
 
-    /// The time that `auto.offset.reset` stands for.
+    /// The ListOffsets timestamp for the `auto.offset.reset` policy.
     pub(super) fn reset_of(&self, place: &TopicPartition) -> Result<Millis, ConsumerError> {
         let time = self.settings.reset.map(|reset| reset.time(Clock::System.now()));
         time.ok_or_else(|| ConsumerError::NoOffset(place.clone()))

@@ -8,7 +8,7 @@ use super::{Consumer, Event};
 use vltava_protocol::types::TopicPartition;
 
 impl Consumer {
-    /// Gives back partitions that are not among `places`, and begins with new ones.
+    /// Revokes the partitions that are not in `places`, and starts reading the new ones.
     pub(super) async fn reconcile(&mut self, places: Vec<TopicPartition>) {
         let wanted: BTreeSet<_> = places.into_iter().collect();
         let gone = self.positions.keys().filter(|place| !wanted.contains(place)).cloned();

@@ -23,7 +23,7 @@ pub enum Subject {
     Whole(String, Start),
 }
 
-/// Where to begin.
+/// The position at which a consumer starts reading.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Start {
     /// At an offset.
@@ -44,7 +44,7 @@ pub enum Reset {
 }
 
 impl Reset {
-    /// The time to look the offset up by.
+    /// The timestamp to send in ListOffsets.
     pub(super) fn time(self, now: Millis) -> Millis {
         match self {
             Self::Earliest => EARLIEST,
@@ -64,7 +64,7 @@ pub enum Protocol {
     Consumer,
 }
 
-/// See the module.
+/// The settings of a consumer.
 #[derive(Clone, Debug)]
 pub struct Settings {
     /// The topics or partitions to read.
@@ -75,9 +75,9 @@ pub struct Settings {
     pub instance: Option<String>,
     /// `group.protocol`.
     pub protocol: Protocol,
-    /// The strategies of a classic group, the most wanted first.
+    /// The assignors of a classic group, in order of preference.
     pub assignors: Vec<Assignor>,
-    /// The coordinator's strategy.
+    /// The server-side assignor (`group.remote.assignor`).
     pub remote_assignor: Option<String>,
     /// `session.timeout.ms`.
     pub session_timeout_ms: i32,
@@ -95,7 +95,7 @@ pub struct Settings {
     pub commit_interval: Duration,
     /// The time limit of a commit that the caller asks for.
     pub commit_timeout: Duration,
-    /// The age at which metadata is asked for again although nothing was wrong with it.
+    /// The age at which metadata is refreshed even without an error.
     pub metadata_max_age: Duration,
     /// `allow.auto.create.topics`.
     pub allow_auto_create_topics: bool,

@@ -38,7 +38,7 @@ pub async fn start(
     send(cluster, resources.collect(), STARTS_MAX).await
 }
 
-/// [`super::preview`] for many topics. Each broker counts for the partitions that it leads.
+/// [`super::preview`] for many topics. Each broker reports the losses of the partitions that it leads.
 pub async fn preview(
     cluster: &mut Cluster,
     link: &str,
@@ -73,7 +73,7 @@ pub async fn preview(
     Ok(all.collect())
 }
 
-/// One result for each of `topics`, in their order.
+/// Requests a preview for each of `topics`, and returns the results in the same order.
 async fn previews_of(
     connection: &Connection,
     link: &str,

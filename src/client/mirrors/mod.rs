@@ -21,7 +21,7 @@ use vltava_protocol::wire::messages::incremental_alter_configs::AlterConfigsReso
 /// A change of a mirrored topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// Copies nothing for now.
+    /// Pauses mirroring.
     Pause,
     /// Resumes after a pause, or cancels a graceful stop.
     Resume,

@@ -113,7 +113,7 @@ impl<T> Batch<T> {
         }
     }
 
-    /// The same records as two batches.
+    /// Splits the batch into two.
     pub(super) fn split(mut self) -> [Self; 2] {
         let bytes = self.seal(self.sequence, false);
         let half = self.tags.len() / 2;
@@ -181,7 +181,6 @@ impl<T> Queue<T> {
         }
     }
 
-    /// Appends a record.
     pub(super) fn push(
         &mut self,
         record: &Record<'_>,
@@ -303,7 +302,6 @@ impl<T> Queue<T> {
         self.ready.front().map(|batch| batch.opened)
     }
 
-    /// Whether there are no batches.
     pub(super) fn is_idle(&self) -> bool {
         self.open.is_none()
             && self.ready.is_empty()
@@ -335,7 +333,7 @@ mod tests {
         queue
     }
 
-    /// Epoch, sequence and values of a batch, whose tags are its values.
+    /// The epoch, sequence and values of a sent batch. In these tests its tags equal its values.
     fn sent((batch, bytes): &(Batch<u8>, Bytes)) -> (i16, i32, Vec<u8>) {
         let parsed = records::Batch::parse(bytes).expect("sound").expect("whole");
         parsed.check_crc().expect("sound");

@@ -82,7 +82,7 @@ impl Meters {
         self.records.record(now, batch.tags.len() as f64);
     }
 
-    /// A request that was sent at `sent` was answered.
+    /// Records the response to a request that was sent at `sent`.
     pub(super) fn answered(&mut self, node: NodeId, sent: Instant, throttle_time_ms: i32) {
         let now = Instant::now();
         let latency_ms = now.duration_since(sent).as_secs_f64() * 1000.0;

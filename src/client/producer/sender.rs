@@ -17,7 +17,7 @@ use vltava_protocol::wire::messages::produce::{ProduceRequest, ProduceResponse};
 /// A request with its response or error.
 pub(super) struct Completed<T> {
     node: NodeId,
-    /// The time when it was sent.
+    /// The time when the request was sent.
     sent: Instant,
     batches: Vec<Batch<T>>,
     outcome: Result<Option<ProduceResponse>, ClientError>,
@@ -257,7 +257,7 @@ mod tests {
         PartitionProduceResponse, TopicProduceResponse,
     };
 
-    /// Node 1, and the metadata of the topic `t`.
+    /// A mock broker with id 1, and the metadata of the topic `t`.
     #[derive(Default)]
     struct Node {
         /// The leader of each partition. Node 2 refuses connections.

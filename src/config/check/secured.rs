@@ -37,7 +37,6 @@ fn check_inter_broker_login(config: &Config) -> Checked {
     )
 }
 
-/// The only authorizer.
 const STANDARD_AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
 
 fn check_authorizer(config: &Config) -> Checked {

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use crate::server::Config;
 
-/// A change per line (`-key` leaves it out, `_SP_` is a space), the answer on the next: `ok` or the refusal.
+/// Test cases: a line with a change (`-key` omits a key, `_SP_` is a space), then a line with `ok` or the error.
 const CASES: &str = include_str!("cases.txt");
 
 fn changed(changes: &str) -> Result<Config, String> {

@@ -3,11 +3,10 @@
 use super::{Checked, demand};
 use crate::server::Config;
 
-/// The only supported remote log metadata manager.
 const TOPIC_BASED: &str =
     "org.apache.kafka.server.log.remote.metadata.storage.TopicBasedRemoteLogMetadataManager";
 
-/// A controller only needs to know that tiered storage is on.
+/// Checks the tiered storage settings of a broker. A controller only needs to know that the feature is on.
 pub(super) fn check(config: &Config) -> Checked {
     if !config.remote_log_storage_system_enable() || !config.is_broker() {
         return Ok(());

@@ -18,7 +18,6 @@ const FOREIGN: [&str; 6] = [
 const MECHANISMS: [&str; 5] =
     ["gssapi.", "oauthbearer.", "plain.", "scram-sha-256.", "scram-sha-512."];
 
-/// A warning for each unknown key.
 pub(crate) fn unknown_keys(settings: &BTreeMap<String, String>) -> Vec<String> {
     let names = settings.keys().filter(|name| !FOREIGN.iter().any(|it| name.starts_with(it)));
     names.filter_map(|name| remark(name)).collect()
@@ -48,7 +47,7 @@ fn remark(name: &str) -> Option<String> {
     })
 }
 
-/// The prefix of a listener and a mechanism, and the key behind it.
+/// Splits a name into its listener and mechanism prefix, and the plain key.
 fn parts(name: &str) -> (&str, &str) {
     const LISTENER: &str = "listener.name.";
     let Some((listener, key)) = name.strip_prefix(LISTENER).and_then(|it| it.split_once('.'))
@@ -66,7 +65,7 @@ pub(crate) fn nearest(name: &str, letters_max: usize) -> Option<&'static str> {
     distances.min().filter(|(distance, _)| *distance <= letters_max.min(3)).map(|(_, name)| name)
 }
 
-/// The number of letters to add, drop or change to make one of the other (Levenshtein); 99 if it is surely large.
+/// The Levenshtein distance between two names; 99 if it is certain to be large.
 fn distance(left: &str, right: &str) -> usize {
     if left.len().abs_diff(right.len()) > 3 {
         return 99;

@@ -7,15 +7,14 @@ use super::{Map, Start};
 use crate::JAAS_FILE;
 use vltava_protocol::types::list_items;
 
-/// A user with a password.
 type User = (String, String);
 
-/// The connections of a node to brokers or to controllers.
+/// The variable and setting names for one kind of login between nodes: to brokers, or to controllers.
 struct Role {
-    /// The part of the variables' names.
+    /// The role's name within the names of its variables.
     name: &'static str,
     usual_user: &'static str,
-    /// The setting with the mechanism.
+    /// The setting that names the role's SASL mechanism.
     mechanism: &'static str,
 }
 
@@ -111,7 +110,7 @@ fn between_brokers(settings: &Map) -> String {
     named.unwrap_or("PLAINTEXT").to_uppercase()
 }
 
-/// Those of the users with their mechanisms that a new cluster must store, each once.
+/// The SCRAM users that a new cluster must store, without duplicates.
 fn scram_users(all: Vec<(&str, User)>) -> Vec<String> {
     let mut users = Vec::new();
     for (mechanism, (name, password)) in all {
@@ -123,7 +122,7 @@ fn scram_users(all: Vec<(&str, User)>) -> Vec<String> {
     users
 }
 
-/// The places that a node's own user may come from.
+/// The sources of the credentials with which the node itself logs in.
 struct Users<'a> {
     variables: &'a Map,
     settings: &'a Map,
@@ -204,7 +203,7 @@ fn clients(variables: &Map) -> Result<Vec<User>, String> {
     Ok(names.into_iter().zip(passwords).collect())
 }
 
-/// The login module of a mechanism: the own user, and for PLAIN all that may log in.
+/// The JAAS login module for a mechanism: the node's own user, and for PLAIN all accepted users.
 fn module(mechanism: &str, own: Option<&User>, users: &[User]) -> Option<String> {
     const PACKAGE: &str = "org.apache.kafka.common.security";
     let class = match mechanism {

@@ -38,7 +38,7 @@ pub enum Image {
 }
 
 impl Image {
-    /// The image of a name in the command line.
+    /// Parses an image name from the command line.
     pub fn from_name(name: &str) -> Option<Self> {
         Some(match name {
             "apache" => Self::Apache,
@@ -48,7 +48,7 @@ impl Image {
         })
     }
 
-    /// The image that these variables were written for, as far as they tell.
+    /// Guesses from the variables which image they were written for.
     pub fn of(variables: &Map) -> Self {
         let is_bitnamis = |name: &String| {
             name.starts_with("KAFKA_CFG_")
@@ -66,7 +66,7 @@ impl Image {
         }
     }
 
-    /// The folder of that file.
+    /// The image's configuration folder, which holds the generated properties file.
     pub const fn own_folder(self) -> &'static str {
         match self {
             Self::Apache => "/opt/kafka/config",
@@ -75,7 +75,7 @@ impl Image {
         }
     }
 
-    /// The folder for files of the user's own, which the image copies to its own folder.
+    /// The folder where users mount their files, which the image copies to its configuration folder.
     pub fn mounted_folder(self, variables: &Map) -> Option<&str> {
         match self {
             Self::Apache => Some("/mnt/shared/config"),
@@ -107,7 +107,7 @@ pub struct Start {
     pub tools: Option<Map>,
     /// The id that the cluster must have.
     pub cluster_id: Option<String>,
-    /// The id that a new cluster gets otherwise.
+    /// The id that a new cluster gets if `cluster_id` is not set.
     pub new_cluster_id: Option<String>,
     /// The first voters of a new dynamic quorum, as `storage format --initial-controllers` takes them.
     pub initial_controllers: Option<String>,
@@ -140,7 +140,7 @@ const PACKAGED: [(&str, &str); 5] = [
     ("transaction.state.log.replication.factor", "1"),
 ];
 
-/// Names that `bitnami/kafka` still takes, each with today's.
+/// Legacy variable names that `bitnami/kafka` still accepts, each with its current name.
 const OLD_NAMES: [(&str, &str); 6] = [
     ("KAFKA_BROKER_PASSWORD", "KAFKA_CLIENT_PASSWORDS"),
     ("KAFKA_BROKER_USER", "KAFKA_CLIENT_USERS"),
@@ -150,8 +150,8 @@ const OLD_NAMES: [(&str, &str); 6] = [
     ("KAFKA_SEGMENT_BYTES", "KAFKA_CFG_LOG_SEGMENT_BYTES"),
 ];
 
-/// The start of a node from the environment and the files of a container of this image. `secret` is random: a node that
-/// only logs in to itself has it as its password.
+/// Derives a node's startup settings from a container's environment and files. `secret` is random, and is the password
+/// of a node that only logs in to itself.
 ///
 /// # Errors
 /// They name the variables that are missing or wrong.
@@ -202,7 +202,7 @@ fn data(image: Image, read: Read<'_>) -> &'static str {
         .unwrap_or(image.data())
 }
 
-/// Adds the settings of Kafka's own file, and warns of them where they put a cluster's data on one node.
+/// Adds the [`PACKAGED`] settings, and warns if they put a cluster's data on one node.
 fn add_packaged(start: &mut Start) {
     let mut single = Vec::new();
     for (name, value) in PACKAGED {
@@ -241,7 +241,7 @@ fn find_jaas_file(variables: &Map, settings: &mut Map, read: Read<'_>) {
     }
 }
 
-/// The variables under the names by which the settings are looked for.
+/// Resolves `bitnami/kafka`'s `…_FILE` variables and legacy names to the names that settings are looked up by.
 fn prepared(image: Image, variables: &Map, read: Read<'_>) -> Result<Map, String> {
     let mut prepared = variables.clone();
     if image != Image::Bitnami {
@@ -375,7 +375,7 @@ pub fn properties(settings: &Map) -> String {
     for (name, value) in settings {
         let mut line = name.replace('\\', "\\\\").replace([' ', ':', '='], "_") + "=";
         let value = value.replace('\\', "\\\\").replace('\n', "\\n").replace('\r', "\\r");
-        // A space at the beginning would be taken for one behind the equals sign.
+        // A parser would strip a leading space as whitespace after the equals sign.
         if value.starts_with([' ', '\t']) {
             line.push('\\');
         }

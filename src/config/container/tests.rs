@@ -90,7 +90,7 @@ fn each_environment_gives_the_same_settings_as_in_its_image() {
                 (None, None) => panic!("{title}: a bad line: {line}"),
             }
         }
-        // A node takes them.
+        // The resulting settings must be a valid configuration.
         let config = Config::from_map(started.settings.clone());
         config.unwrap_or_else(|error| panic!("{title}: {error}"));
     }

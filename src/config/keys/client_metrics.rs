@@ -5,7 +5,7 @@
 use super::Validator::*;
 use super::{Key, keys};
 
-/// The settings of one client metrics subscription (KIP-714). By name.
+/// The settings of one client metrics subscription (KIP-714), sorted by name.
 pub static CLIENT_METRICS: &[Key] = keys! {
     "interval.ms": Int = "300000", Any, Medium, ClusterWide,
         "How often clients push metrics.";

@@ -300,7 +300,7 @@ mod tests {
         literals
     }
 
-    /// The table is the truth: a key is in effect if, and only if, something reads it.
+    /// Checks the effect table: a key is listed as in effect if and only if some code reads it.
     #[test]
     fn a_key_is_in_effect_if_the_program_reads_it() {
         let read = read_keys();

@@ -8,7 +8,7 @@
 use super::Validator::*;
 use super::{Key, keys};
 
-/// The settings of one group. By name.
+/// The settings of one group, sorted by name.
 pub static GROUP: &[Key] = keys! {
     "consumer.assignment.interval.ms": Int = "1000", AtLeast(0), Medium, ClusterWide,
         "Least time between two assignments of this consumer group.";

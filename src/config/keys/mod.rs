@@ -65,7 +65,7 @@ impl Kind {
         }
     }
 
-    /// Kafka's name, as it stands in error texts.
+    /// The type's name in Kafka's error messages.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Boolean => "BOOLEAN",
@@ -111,11 +111,11 @@ pub enum Validator {
     NonEmpty,
     /// A list without empty entries.
     List,
-    /// A list without empty entries that has at least one.
+    /// A non-empty list without empty entries.
     FullList,
     /// A list of these texts.
     ListOf(&'static [&'static str]),
-    /// A list of these texts that has at least one.
+    /// A non-empty list whose entries are among these texts.
     FullListOf(&'static [&'static str]),
     /// gzip's levels: 1 to 9, or -1 for the codec's own choice.
     GzipLevel,
@@ -180,13 +180,13 @@ pub struct Key {
     pub default: Fallback,
     /// The values it may have.
     pub validator: Validator,
-    /// How much it matters.
+    /// The setting's importance to an operator.
     pub importance: Importance,
-    /// How it may change.
+    /// Whether and how the setting can be changed at run time.
     pub mode: UpdateMode,
     /// Its properties for other features.
     pub marks: &'static [Mark],
-    /// Its meaning.
+    /// The description of the setting.
     pub documentation: &'static str,
 }
 
@@ -202,7 +202,7 @@ impl Key {
     }
 }
 
-/// Writes a table of [`Key`]s, a line and a documentation text each.
+/// Defines a table of [`Key`]s, each from one line of properties and a documentation text.
 macro_rules! keys {
     (@default required) => { $crate::keys::Fallback::Required };
     (@default null) => { $crate::keys::Fallback::Null };
@@ -294,7 +294,7 @@ pub(crate) fn broker_synonyms(name: &str, listeners_too: bool) -> Vec<String> {
 
 /// The plain key of `listener.name.<listener>.[<mechanism>.]<key>`; none without that prefix.
 pub fn listener_key(name: &str) -> Option<&str> {
-    /// The keys that may also carry a SASL mechanism before them.
+    /// The keys that may also have a SASL mechanism prefix.
     const PER_MECHANISM: &[&str] = &[
         "sasl.jaas.config",
         "sasl.login.callback.handler.class",

@@ -6,7 +6,7 @@
 use super::Validator::{Any, AtLeast, Between, Endpoint, List, OneOf};
 use super::{Key, keys};
 
-/// Vltava's own keys of `server.properties`. By name.
+/// Vltava's own keys of `server.properties`, sorted by name.
 pub static OWN: &[Key] = keys! {
     "audit.log.events": String = "denied", OneOf(&["denied", "all"]), Low, ReadOnly,
         "Which decisions the audit log records: only refused requests and logins, or all of them.";

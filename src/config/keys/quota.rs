@@ -5,7 +5,7 @@
 use super::Validator::AtLeast;
 use super::{Key, keys};
 
-/// The replication quotas of a broker, which no file may set. By name.
+/// The replication quotas of a broker, sorted by name. They cannot be set in a file.
 pub(crate) static QUOTA: &[Key] = keys! {
     "follower.replication.throttled.rate": Long = "9223372036854775807", AtLeast(0), Medium, ClusterWide,
         "The most bytes per second that this broker may fetch for throttled partitions it follows.";

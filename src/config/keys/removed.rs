@@ -11,7 +11,7 @@ pub(crate) fn zookeeper_setting<'a>(mut names: impl Iterator<Item = &'a str>) ->
 }
 
 /// The explanation for a key that Kafka has removed; none for other keys.
-pub(crate) fn removed(name: &str) -> Option<&'static str> {
+pub fn removed(name: &str) -> Option<&'static str> {
     if name.starts_with("zookeeper.") {
         return Some("ZooKeeper is gone: metadata lives in the controllers' quorum");
     }

@@ -19,7 +19,7 @@ const NAME_STRATEGIES: &[&str] = &[
     "io.confluent.kafka.serializers.subject.TopicRecordNameStrategy",
 ];
 
-/// The settings of one topic. By name.
+/// The settings of one topic, sorted by name.
 pub static TOPIC: &[Key] = keys! {
     "cleanup.policy": List = "delete", ListOf(&["compact", "delete"]), Medium, ClusterWide, [Mirrored],
         "What happens to old segments: delete, compact, both, or nothing at all.";
@@ -133,7 +133,7 @@ pub struct TopicSynonym {
 /// How a broker's value becomes a topic's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unit {
-    /// It is the same.
+    /// The value needs no conversion.
     Same,
     /// Minutes become milliseconds.
     Minutes,

@@ -249,7 +249,7 @@ fn voter_records_are_written_at_the_next_offset() {
     });
 }
 
-/// Has the controller write the change of a partition that does not exist.
+/// A test message that makes the controller write a change for a nonexistent partition.
 struct Contradict;
 
 impl Message for Contradict {
@@ -265,7 +265,7 @@ impl Handler<Contradict> for Controller {
     }
 }
 
-/// Otherwise the timer's work would stay due, and the thread would repeat it forever.
+/// If the machine survived, the timer's work would stay due, and the thread would repeat it forever.
 #[test]
 fn a_record_that_cannot_be_applied_ends_the_machine() {
     run(async {

@@ -4,7 +4,7 @@ use super::*;
 use vltava_protocol::types::Offset;
 use vltava_protocol::wire::stored::metadata::NoOpRecord;
 
-/// Whether the broker `id` is fenced after it has told that it has read the metadata up to `offset`.
+/// Sends a heartbeat of broker `id` with the metadata offset `offset`, and returns whether it is fenced.
 fn is_fenced(cluster: &mut Cluster, id: NodeId, offset: Offset) -> bool {
     let request =
         BrokerHeartbeatRequest { current_metadata_offset: offset, ..cluster.heartbeat(id) };
@@ -23,7 +23,7 @@ fn a_broker_that_never_reaches_the_end_of_the_log_serves_all_the_same() {
     assert!(!is_fenced(&mut cluster, 1, registered_at));
 }
 
-/// The new controller has never heard of the broker, and never will.
+/// The new controller never receives a heartbeat from this broker.
 #[test]
 fn a_broker_that_dies_together_with_the_controller_is_fenced_by_the_next_one() {
     let partition = PartitionRecord { isr: vec![1, 2], leader: 2, ..Default::default() };

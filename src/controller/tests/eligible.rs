@@ -24,7 +24,7 @@ fn partition(cluster: &Cluster) -> &PartitionRegistration {
     cluster.machine.topic("t").and_then(|topic| topic.partition(0)).expect("a partition")
 }
 
-/// The partition's leader when only the broker `id` is back.
+/// Brings back only broker `id`, and returns the partition's leader.
 fn leader_after(cluster: &mut Cluster, id: NodeId) -> NodeId {
     cluster.send(cluster.heartbeat(id), 2);
     partition(cluster).leader
@@ -48,7 +48,7 @@ fn a_leaderless_partition_keeps_its_eligible_replicas_when_min_isr_changes() {
     }
 }
 
-/// One request may change the minimum of a topic and that of all topics, each without regard to the other.
+/// One request may change `min.insync.replicas` for a topic and for the cluster; each is decided independently.
 #[test]
 fn no_replica_stays_eligible_when_the_leader_commits_alone() {
     let mut cluster = offline();

@@ -163,7 +163,6 @@ pub(super) fn set_min_insync_replicas(cluster: &mut Cluster, resource_name: Stri
         .send(set_config(kind, resource_name, "min.insync.replicas", Some(count.to_string())), 1);
 }
 
-/// Switches eligible leader replicas on or off.
 pub(super) fn set_elr(cluster: &mut Cluster, max_version_level: i16) {
     let upgrade_type = if max_version_level > 0 { 1 } else { 2 };
     cluster.send(update_feature(ELR_VERSION, max_version_level, upgrade_type), 2);

@@ -101,7 +101,7 @@ fn linked() -> Cluster {
     cluster
 }
 
-/// Starts `topic` by a plan for the topic [`ID`], from the cluster `source`.
+/// Starts mirroring `topic` from the cluster `source`, with a plan made for the topic id [`ID`].
 fn start(cluster: &mut Cluster, topic: &str, source: &str) -> ErrorCode {
     let (link, source_cluster) = ("east".to_owned(), source.to_owned());
     let (plan, id) =

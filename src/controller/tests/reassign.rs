@@ -18,7 +18,7 @@ fn a_partition_named_twice_in_one_request_is_refused() {
     );
 }
 
-/// Moves the partition to `target`. Then its leader finds `isr` in sync. Returns the replicas, and those in sync.
+/// Reassigns the partition to `target`, then has its leader propose `isr`. Returns the replicas and the ISR.
 fn moved(cluster: &mut Cluster, target: &[NodeId], isr: &[NodeId]) -> (Vec<NodeId>, Vec<NodeId>) {
     cluster.send(reassignment("t", &[Some(target.to_vec())]), 1);
     let topic = cluster.machine.topic("t").expect("the topic").clone();

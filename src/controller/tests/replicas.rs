@@ -26,18 +26,17 @@ const LAG_MAX_MS: Millis = 2_000;
 /// A record: the epoch of the leader that wrote it, and a unique number.
 type Record = (LeaderEpoch, u32);
 
-/// A broker with its replica.
 #[derive(Default)]
 struct Broker {
     /// Whether its process runs.
     is_up: bool,
     /// Whether the last process stopped cleanly.
     is_clean: bool,
-    /// Whether it wants to stop.
+    /// Whether the broker has requested a controlled shutdown.
     leaves: bool,
     incarnation: u8,
     epoch: i64,
-    /// The metadata that it knows; none before they include its registration.
+    /// The index of the latest image that the broker has seen; none before the one with its registration.
     seen: Option<usize>,
     /// The index of the first image that contains its registration.
     registered: usize,
@@ -73,7 +72,7 @@ fn end(log: &[Record]) -> Offset {
     Offset::try_from(log.len()).expect("short logs")
 }
 
-/// The limits by the metadata that a leader knows.
+/// The leader's ISR limits (minimum size, maximum lag) according to `image`.
 fn limits(image: &Image) -> Limits {
     let value = |kind, name| image.configs.value(kind, name, MIN_INSYNC_REPLICAS);
     let isr_min = value(ResourceType::TOPIC, TOPIC).or_else(|| value(ResourceType::BROKER, ""));

@@ -5,9 +5,9 @@ use crate::modern::assign::{Spec, Target};
 /// An assignor of the coordinator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Assignor {
-    /// Balanced and sticky.
+    /// The uniform assignor: balanced and sticky.
     Uniform,
-    /// A range of each topic.
+    /// The range assignor: each member gets a contiguous range of each topic.
     Range,
 }
 

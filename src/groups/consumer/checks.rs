@@ -9,7 +9,6 @@ use vltava_protocol::wire::messages::consumer_group_heartbeat::{
     ConsumerGroupHeartbeatRequest, TopicPartitions,
 };
 
-/// The sender of the request.
 pub(super) fn sender(request: &ConsumerGroupHeartbeatRequest) -> Sender<'_> {
     Sender {
         group_id: &request.group_id,
@@ -19,7 +18,6 @@ pub(super) fn sender(request: &ConsumerGroupHeartbeatRequest) -> Sender<'_> {
     }
 }
 
-/// Checks the fields of the request.
 pub(super) fn check(
     request: &ConsumerGroupHeartbeatRequest,
     version: i16,

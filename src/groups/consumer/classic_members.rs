@@ -31,7 +31,7 @@ use vltava_protocol::wire::messages::leave_group::{
 use vltava_protocol::wire::messages::sync_group::{SyncGroupRequest, SyncGroupResponse};
 
 impl GroupMachine {
-    /// A client joins a consumer group with the classic protocol.
+    /// Handles a classic JoinGroup request for a consumer group.
     pub(crate) fn join_consumer_group(
         &mut self,
         ticket: Ticket,
@@ -58,7 +58,7 @@ impl GroupMachine {
         }
     }
 
-    /// A classic member of a consumer group fetches its assignment.
+    /// Handles SyncGroup: a classic member of a consumer group fetches its assignment.
     pub(crate) fn sync_consumer_group(
         &mut self,
         ticket: Ticket,

@@ -11,7 +11,6 @@ use super::member::Member;
 use super::protocol::{Consumer, ConsumerGroup};
 
 impl GroupMachine {
-    /// Describes one group.
     pub(crate) fn describe_consumer(&self, group_id: &str) -> DescribedGroup {
         match self.group::<Consumer>(group_id) {
             Ok(group) => described(group, &self.image, self.settings.consumer.assignor().name()),

@@ -25,12 +25,12 @@ use vltava_protocol::wire::messages::consumer_group_heartbeat::{
     Assignment, ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, TopicPartitions,
 };
 
-/// A heartbeat with the client's data.
+/// A ConsumerGroupHeartbeat request with its client context.
 #[derive(Clone, Debug, Default)]
 pub struct ConsumerHeartbeat {
     /// The request.
     pub request: ConsumerGroupHeartbeatRequest,
-    /// The client and the version.
+    /// The client's identity and the request version.
     pub context: RequestContext,
 }
 
@@ -42,7 +42,6 @@ pub(super) struct Inputs<'a> {
 }
 
 impl GroupMachine {
-    /// Answers a heartbeat.
     pub(crate) fn consumer_heartbeat(
         &mut self,
         heartbeat: &ConsumerHeartbeat,
@@ -162,7 +161,7 @@ impl ConsumerGroup {
         })
     }
 
-    /// A static member replaces its earlier member id, and keeps the topics of its regular expression.
+    /// Moves a returning static member to its new member id, keeping its resolved regular expression.
     pub(super) fn replace_member(&mut self, old: &Arc<str>, new: &Arc<str>, step: &mut Step) {
         let resolved = self.own.resolved.clone();
         self.replace(old, new, step, |group, out| {

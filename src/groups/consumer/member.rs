@@ -12,9 +12,7 @@ use super::protocol::Consumer;
 use crate::modern::member;
 use vltava_protocol::types::{PartitionId, TopicId};
 
-/// A member of a consumer group.
 pub(crate) type Member = member::Member<Consumer>;
-/// The current assignment of a member.
 pub(crate) type Current = member::Current<Consumer>;
 /// Partitions of a member, each with the group epoch at which it was assigned.
 pub(crate) type Owned = BTreeMap<TopicId, BTreeMap<PartitionId, i32>>;
@@ -33,9 +31,7 @@ pub(crate) struct ClassicProtocol {
 pub(crate) struct Subscription {
     /// The `group.instance.id` of a static member.
     pub(crate) instance_id: Option<Arc<str>>,
-    /// Its rack.
     pub(crate) rack_id: Option<String>,
-    /// The client id.
     pub(crate) client_id: String,
     /// The client's address, with a leading slash.
     pub(crate) client_host: String,
@@ -47,7 +43,7 @@ pub(crate) struct Subscription {
     pub(crate) rebalance_timeout_ms: i32,
     /// Its preferred assignor.
     pub(crate) assignor: Option<String>,
-    /// Set if it uses the classic protocol.
+    /// The classic protocol's JoinGroup fields, if the member uses that protocol.
     pub(crate) classic: Option<ClassicProtocol>,
 }
 

@@ -56,37 +56,20 @@
 //! During a change members get a heartbeat interval of 50 to 500 ms. Regular expressions are resolved by the heartbeat
 //! that brings them, not on another thread.
 
-// The assignors by name.
 pub(crate) mod assign;
-// The checks of a heartbeat.
 mod checks;
-// Classic members of a consumer group.
 mod classic_members;
-// ConsumerGroupDescribe.
-mod describe;
-// The consumer protocol within the classic protocol.
 mod classic_protocol;
-// ConsumerGroupHeartbeat.
+mod describe;
 pub mod heartbeat;
-// One member.
 pub(crate) mod member;
-// Migration between the classic protocol and this one.
 mod migrate;
-// The state of one group.
 pub(crate) mod protocol;
-// The assignor `range`.
 mod range;
-// The steps of a member towards its target assignment.
 pub(crate) mod reconcile;
-// Keys and values of consumer groups.
 pub(crate) mod records;
-// Subscriptions by regular expression.
 pub mod regex;
-// The topics of members, and the group's epoch.
 mod subscription;
-// The target assignment.
 mod target;
-// The assignor `uniform` if all members subscribe to the same topics.
 mod uniform;
-// The assignor `uniform` if they do not.
 mod uniform_mixed;

@@ -23,7 +23,6 @@ use vltava_metadata::Image;
 use vltava_protocol::types::{Millis, PartitionId, TopicId};
 use vltava_protocol::wire::stored::group::{ConsumerGroupMetadataValue, GroupKey, GroupValue};
 
-/// A consumer group.
 pub(crate) type ConsumerGroup = GroupOf<Consumer>;
 
 /// The stored state that only consumer groups have.

@@ -14,15 +14,13 @@ use vltava_protocol::wire::messages::consumer_group_heartbeat::TopicPartitions;
 
 /// The inputs for the next step of one member.
 pub(crate) struct Reconciler<'a> {
-    /// Its current assignment.
     pub(crate) current: &'a Current,
     /// The epoch of the target assignment.
     pub(crate) target_epoch: i32,
-    /// Its target assignment.
     pub(crate) target: &'a Target,
     /// Whether its subscription has just changed.
     pub(crate) has_subscription_changed: bool,
-    /// Its current topics.
+    /// The topics that the member subscribes to now.
     pub(crate) subscribed: &'a BTreeSet<TopicId>,
     /// Whether any member owns a partition.
     pub(crate) is_owned: &'a dyn Fn(TopicId, PartitionId) -> bool,

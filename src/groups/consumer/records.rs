@@ -45,7 +45,6 @@ group_records! {
         ConsumerGroupRegularExpressionKey => ConsumerGroupRegularExpressionValue;
 }
 
-/// Writes a member's subscription.
 fn write_member(subscription: &Subscription) -> ConsumerGroupMemberMetadataValue {
     let classic = subscription.classic.as_ref().map(|classic| ClassicMemberMetadata {
         session_timeout_ms: classic.session_timeout_ms,
@@ -74,7 +73,6 @@ fn write_member(subscription: &Subscription) -> ConsumerGroupMemberMetadataValue
     }
 }
 
-/// Reads a member's subscription.
 fn read_member(value: ConsumerGroupMemberMetadataValue) -> Arc<Subscription> {
     Arc::new(Subscription {
         instance_id: value.instance_id.map(Into::into),
@@ -96,7 +94,6 @@ fn read_member(value: ConsumerGroupMemberMetadataValue) -> Arc<Subscription> {
     })
 }
 
-/// Writes a member's target assignment.
 fn write_target(target: &Target) -> ConsumerGroupTargetAssignmentMemberValue {
     let topics = target.iter().map(|(topic_id, partitions)| TopicPartition {
         topic_id: *topic_id,
@@ -109,13 +106,11 @@ fn write_target(target: &Target) -> ConsumerGroupTargetAssignmentMemberValue {
     }
 }
 
-/// Reads a member's target assignment.
 fn read_target(value: ConsumerGroupTargetAssignmentMemberValue) -> Target {
     let topics = value.topic_partitions.into_iter();
     topics.map(|topic| (topic.topic_id, topic.partitions.into_iter().collect())).collect()
 }
 
-/// Writes a member's current assignment.
 fn write_current(current: &Current) -> ConsumerGroupCurrentMemberAssignmentValue {
     ConsumerGroupCurrentMemberAssignmentValue {
         member_epoch: current.epoch,
@@ -127,7 +122,6 @@ fn write_current(current: &Current) -> ConsumerGroupCurrentMemberAssignmentValue
     }
 }
 
-/// Reads a member's current assignment.
 fn read_current(value: ConsumerGroupCurrentMemberAssignmentValue) -> Current {
     Current {
         epoch: value.member_epoch,
@@ -161,7 +155,6 @@ fn read_owned(topics: Vec<TopicPartitions>, epoch: i32) -> Owned {
     owned
 }
 
-/// Writes the topics of a regular expression.
 pub(super) fn write_regex(resolved: &Resolved) -> ConsumerGroupRegularExpressionValue {
     ConsumerGroupRegularExpressionValue {
         topics: resolved.topics.iter().cloned().collect(),
@@ -171,7 +164,6 @@ pub(super) fn write_regex(resolved: &Resolved) -> ConsumerGroupRegularExpression
     }
 }
 
-/// Reads the topics of a regular expression.
 pub(super) fn read_regex(value: ConsumerGroupRegularExpressionValue) -> Resolved {
     let topics = value.topics.into_iter().collect();
     Resolved { topics, version: value.version, timestamp: value.timestamp }

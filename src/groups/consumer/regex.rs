@@ -33,7 +33,7 @@ pub(crate) struct Resolved {
     pub(crate) topics: BTreeSet<String>,
     /// The metadata offset at which it was resolved.
     pub(crate) version: Offset,
-    /// When it was resolved.
+    /// The time at which the expression was resolved.
     pub(crate) timestamp: Millis,
 }
 

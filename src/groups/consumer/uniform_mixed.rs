@@ -110,7 +110,7 @@ impl Builder {
         let shared = |topic: &TopicId| self.subscribers.get(topic).is_some_and(|all| all.len() > 1);
         let topics: Vec<TopicId> = topics.into_iter().filter(shared).collect();
         let topics = self.sorted(topics);
-        // The first topic counts as moved, so that a round without any move is the last.
+        // The first topic starts as the last moved one, so that a round without any move ends the loop.
         let mut last_moved = None;
         for _ in 0..ROUNDS_MAX {
             for (at, topic) in topics.iter().enumerate() {

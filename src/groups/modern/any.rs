@@ -1,4 +1,4 @@
-//! A group of any protocol in which the coordinator assigns, as the machine sees it.
+//! A type-erased interface to groups with server-side assignment, used by the shard's state machine.
 
 use std::any::Any;
 use std::sync::Arc;
@@ -20,19 +20,17 @@ use vltava_protocol::wire::stored::group::{GroupKey, GroupValue};
 
 /// A [`GroupOf`] without the type of its protocol.
 pub(crate) trait ModernGroup: Any {
-    /// The protocol.
     fn kind(&self) -> GroupKind;
 
     /// Kafka's name of the group's state.
     fn state_name(&self) -> &'static str;
 
-    /// The number of members.
     fn member_count(&self) -> usize;
 
     /// Whether members subscribe to the topic.
     fn is_subscribed(&self, topic: &str) -> bool;
 
-    /// The member with this id.
+    /// The epoch and protocol of the member with this id, for checking its offset requests.
     fn reader(&self, member_id: &str) -> Option<Reader>;
 
     /// The epoch since which the member has read the partition; none if it no longer does.
@@ -57,8 +55,7 @@ pub(crate) trait ModernGroup: Any {
     /// Starts the timers of all members after loading.
     fn watch_all(&self, image: &Image, step: &mut Step);
 
-    /// Topics or racks have changed since the image `before`. The group looks at its next heartbeat whether it needs a
-    /// new assignment.
+    /// Notes that topics or racks changed since `before`. The next heartbeat checks whether to reassign.
     fn topics_changed(&mut self, before: &Image, image: &Image, step: &mut Step);
 }
 

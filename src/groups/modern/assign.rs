@@ -23,7 +23,6 @@ pub(crate) struct Spec<'a> {
 /// A member in the input of an assignor.
 #[derive(Debug)]
 pub(crate) struct SpecMember<'a> {
-    /// Its member id.
     pub(crate) id: &'a str,
     /// The `group.instance.id` of a static member.
     pub(crate) instance_id: Option<&'a str>,

@@ -15,12 +15,12 @@ use super::records::Change;
 use vltava_coordinator::StoredRecord;
 use vltava_protocol::types::Millis;
 
-/// The state of a group.
+/// The state of a group with server-side assignment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum State {
     /// No members.
     Empty,
-    /// Topics of a streams group are missing or do not fit.
+    /// A streams group's topics are missing or incorrectly partitioned.
     NotReady,
     /// The target assignment is older than the group's epoch.
     Assigning,
@@ -58,7 +58,7 @@ pub(crate) struct GroupOf<P: Protocol> {
     pub(crate) own: P,
 
     // The remaining fields are never written, and are reset when the shard is loaded.
-    /// Whether a heartbeat has looked at the group's topics, and they have not changed since.
+    /// Whether a heartbeat has checked the group's topics, and they have not changed since.
     pub(crate) is_fresh: bool,
     /// When the group's epoch was last raised.
     pub(crate) changed_at: Millis,
@@ -98,7 +98,6 @@ impl<P: Protocol> GroupOf<P> {
         }
     }
 
-    /// The group's state.
     pub(crate) fn state(&self) -> State {
         P::state(self)
     }

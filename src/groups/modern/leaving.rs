@@ -1,4 +1,4 @@
-//! Members that leave their group, or are removed because they were not heard of in time.
+//! Removes members that leave their group or time out.
 
 use std::slice;
 use std::sync::Arc;
@@ -60,7 +60,7 @@ impl GroupMachine {
         }
     }
 
-    /// The member's time to revoke partitions or tasks is over.
+    /// Handles a member's revocation timeout for partitions or tasks.
     pub(crate) fn revocation_timed_out(
         &mut self,
         group_id: &str,

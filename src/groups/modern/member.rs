@@ -24,7 +24,7 @@ pub(crate) enum MemberState {
 }
 
 impl MemberState {
-    /// Kafka's number. Streams groups count from 1, the others from 0.
+    /// The state's code in Kafka's records. Streams groups count from 1, the others from 0.
     pub(crate) fn code(self, kind: GroupKind) -> i8 {
         let first = i8::from(kind == GroupKind::Streams);
         match self {
@@ -35,7 +35,7 @@ impl MemberState {
         }
     }
 
-    /// The state with Kafka's number.
+    /// Parses a state code from Kafka's records.
     pub(crate) fn from_code(code: i8, kind: GroupKind) -> Self {
         let known = [Self::Stable, Self::Unrevoked, Self::Unreleased];
         known.into_iter().find(|state| state.code(kind) == code).unwrap_or(Self::Unknown)
@@ -49,7 +49,6 @@ pub(crate) struct Current<P: Protocol> {
     pub(crate) epoch: i32,
     /// The epoch before that one.
     pub(crate) previous_epoch: i32,
-    /// The member's state.
     pub(crate) state: MemberState,
     /// Its partitions or tasks.
     pub(crate) assigned: P::Assigned,
@@ -70,25 +69,21 @@ impl<P: Protocol> Default for Current<P> {
 }
 
 impl<P: Protocol> Current<P> {
-    /// The parts that no other member may have: those that this one has, or must still revoke.
+    /// The partitions or tasks that no other member may have: this one's, including those still to be revoked.
     pub(crate) fn exclusive(&self) -> impl Iterator<Item = P::Part> {
         P::exclusive(&self.assigned).chain(P::exclusive(&self.revoking))
     }
 }
 
-/// A member of a group.
 #[derive(Clone, Debug)]
 pub(crate) struct Member<P: Protocol> {
-    /// Its member id.
     pub(crate) id: Arc<str>,
-    /// Its description of itself.
+    /// The metadata that the member reports about itself, such as its subscription.
     pub(crate) profile: Arc<P::Profile>,
-    /// Its current assignment.
     pub(crate) current: Current<P>,
 }
 
 impl<P: Protocol> Member<P> {
-    /// A new member.
     pub(crate) fn new(id: Arc<str>) -> Self {
         Self { id, profile: Arc::default(), current: Current::default() }
     }

@@ -22,35 +22,19 @@
 //! 4. [`any`]: a group of any of these protocols, as the machine sees it. [`offsets`]: the checks of commits.
 //! 5. [`assign`]: the interface of assignors for topic partitions. [`java`]: the order in which they see their input.
 
-// A group of any protocol.
 pub(crate) mod any;
-// The interface of assignors.
 pub(crate) mod assign;
-// Checks of heartbeats.
 pub(crate) mod checks;
-// The epochs of a group.
 pub(crate) mod epochs;
-// The state of one group.
 pub(crate) mod group;
-// The hash that reveals changes of topics.
 pub(crate) mod hash;
-// The iteration order of Java's collections.
 pub(crate) mod java;
-// Members that leave or time out.
 mod leaving;
-// One member.
 pub(crate) mod member;
-// The checks of OffsetCommit and OffsetFetch.
 pub(crate) mod offsets;
-// The owners of partitions or tasks.
 mod owners;
-// The parts in which protocols differ.
 pub(crate) mod protocol;
-// The records that all protocols have.
 pub(crate) mod records;
-// The settings of all groups and of single ones.
 pub(crate) mod settings;
-// The common steps of a heartbeat.
 mod steps;
-// The number of subscribers of each topic.
 pub(crate) mod subscribers;

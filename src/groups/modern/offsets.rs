@@ -20,7 +20,7 @@ pub(crate) struct Committer<'a> {
 /// A partition, with the name and the id of its topic. The id is zero if it is not known.
 pub(crate) type Read<'a> = (&'a str, TopicId, PartitionId);
 
-/// A member that reads partitions.
+/// The details of a member that are needed to check its offset requests.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Reader {
     pub(crate) epoch: i32,

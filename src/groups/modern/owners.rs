@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The owners of all parts. Each part has at most one owner.
+/// The owner of each partition or task. Each has at most one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Owners<P>(BTreeMap<P, Arc<str>>);
 
@@ -14,19 +14,19 @@ impl<P> Default for Owners<P> {
 }
 
 impl<P: Ord> Owners<P> {
-    /// The owner of a part.
+    /// The member that owns a partition or task.
     pub(crate) fn owner(&self, part: &P) -> Option<&Arc<str>> {
         self.0.get(part)
     }
 
-    /// Gives parts to an owner, unless another one has them.
+    /// Assigns partitions or tasks to an owner, unless another one has them.
     pub(crate) fn claim(&mut self, parts: impl Iterator<Item = P>, owner: &Arc<str>) {
         for part in parts {
             self.0.entry(part).or_insert_with(|| owner.clone());
         }
     }
 
-    /// Frees the parts that this owner has.
+    /// Releases those of the partitions or tasks that this owner has.
     pub(crate) fn release(&mut self, parts: impl Iterator<Item = P>, owner: &str) {
         for part in parts {
             if self.0.get(&part).is_some_and(|known| known.as_ref() == owner) {

@@ -23,7 +23,7 @@ pub(crate) trait Protocol: Clone + Debug + Default + PartialEq + 'static {
     /// The previous epoch of a member that has had no assignment yet.
     const NO_PREVIOUS_EPOCH: i32 = -1;
 
-    /// A member's description of itself.
+    /// The metadata that a member reports about itself, such as its subscription.
     type Profile: Clone + Debug + Default + PartialEq;
     /// A member's part of the target assignment.
     type Target: Clone + Debug + Default + PartialEq;
@@ -44,7 +44,7 @@ pub(crate) trait Protocol: Clone + Debug + Default + PartialEq + 'static {
         None
     }
 
-    /// The member's time limit for revoking, if it ever must.
+    /// The member's timeout for revoking its assignment, if the protocol has revocation.
     fn rebalance_timeout_ms(_: &Self::Profile) -> i32 {
         -1
     }
@@ -67,7 +67,6 @@ pub(crate) trait Protocol: Clone + Debug + Default + PartialEq + 'static {
 
     // The group.
 
-    /// The group's state.
     fn state(group: &GroupOf<Self>) -> State {
         group.progress()
     }
@@ -94,7 +93,7 @@ pub(crate) trait Protocol: Clone + Debug + Default + PartialEq + 'static {
     /// The record of a change.
     fn record(group_id: &str, change: &Change<Self>) -> StoredRecord;
 
-    /// Writes the tombstones of the records that are no [`Change`].
+    /// Writes the tombstones of the protocol's own records, those that are not a [`Change`].
     fn tombstones(&self, group_id: &str, out: &mut Vec<StoredRecord>);
 
     /// Replays a record with the timestamp `written`. False if it deletes the group.

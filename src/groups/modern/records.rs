@@ -8,7 +8,7 @@ use vltava_protocol::types::Millis;
 
 /// A record that all protocols have, most with a member id. Without a value it is a tombstone.
 pub(crate) enum Change<P: Protocol> {
-    /// A member's description of itself. The tombstone removes the member.
+    /// A member's profile (its self-reported metadata). The tombstone removes the member.
     Profile(Arc<str>, Option<Arc<P::Profile>>),
     /// A member's target assignment.
     Target(Arc<str>, Option<P::Target>),

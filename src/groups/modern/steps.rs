@@ -14,8 +14,8 @@ use vltava_coordinator::StoredRecord;
 use vltava_protocol::types::Millis;
 
 impl<P: Protocol> GroupOf<P> {
-    /// A static member replaces its earlier member id. `restore` writes again the protocol's own records that went with
-    /// the old id.
+    /// Moves a returning static member to its new member id. `restore` rewrites the protocol's own records that were
+    /// removed with the old id.
     pub(crate) fn replace(
         &mut self,
         old: &Arc<str>,

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 /// The number of subscribers by name. Names without subscribers have no entry.
 pub(crate) type Subscribers = BTreeMap<String, usize>;
 
-/// Counts one subscriber more or less.
+/// Increments or decrements the subscriber count of `name`.
 pub(crate) fn recount(counts: &mut Subscribers, name: &str, is_more: bool) {
     match counts.get_mut(name) {
         Some(count) if is_more => *count += 1,

@@ -31,7 +31,7 @@ struct Begin {
 #[derive(Clone, Default)]
 pub(crate) struct Calls {
     begins: BTreeMap<(TopicId, PartitionId), Begin>,
-    /// When the deletion of a topic's state was asked for.
+    /// The time at which the deletion of each topic's state was requested.
     deletions: BTreeMap<TopicId, Millis>,
     /// When the last request was sent that was superseded before its answer. Only this group's epochs fence it, so the
     /// group must not be deleted while it may be open.
@@ -120,7 +120,7 @@ impl Calls {
         since.is_some_and(|since| may_be_open(since, now))
     }
 
-    /// Whether a request for one of these partitions has had this epoch, or an unknown one.
+    /// Whether a request for one of these partitions has used this epoch, a higher one, or an unknown one.
     pub(super) fn had_epoch(&self, partitions: &Partitions, epoch: i32) -> bool {
         let mut known = each(partitions).filter_map(|partition| self.begins.get(&partition));
         known.any(|begin| begin.epoch.is_none_or(|latest| latest >= epoch))
@@ -137,7 +137,7 @@ impl Calls {
         self.deletions.remove(&topic);
     }
 
-    /// Whether the share coordinator may still delete state. The group itself may be deleted then.
+    /// Whether a request to delete state may still be in flight. The group itself may be deleted meanwhile.
     pub(super) fn may_delete(&self, now: Millis) -> bool {
         self.deletions.values().any(|since| may_be_open(*since, now))
     }

@@ -12,7 +12,6 @@ use vltava_protocol::wire::messages::share_group_describe::{
 };
 
 impl GroupMachine {
-    /// Describes one group.
     pub(super) fn describe_share(&self, group_id: &str) -> DescribedGroup {
         match self.group::<Share>(group_id) {
             Ok(group) => described(group, &self.image),

@@ -57,7 +57,6 @@ fn check(request: &ShareGroupHeartbeatRequest) -> Result<(), ApiError> {
 }
 
 impl GroupMachine {
-    /// Answers a heartbeat.
     pub(super) fn share_heartbeat(
         &mut self,
         heartbeat: &ShareHeartbeat,
@@ -133,7 +132,7 @@ impl ShareGroup {
     ) -> Result<Answer, ApiError> {
         let request = &heartbeat.request;
         self.check_room(&request.member_id, None, inputs.settings.common.size_max)?;
-        // Members report no partitions.
+        // Share group members report no partitions, so the ownership check always passes.
         self.check_sender(sender(request), |_| true)?;
         let before = self.member_or_new(&request.member_id);
         let subscription = updated(&before.profile, heartbeat);

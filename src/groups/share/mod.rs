@@ -27,25 +27,14 @@
 //! * The share coordinator neither initializes nor deletes the state of a partition that a member has.
 //! * Replaying a group's records gives the same group, except for volatile state.
 
-// The assignor.
 pub(crate) mod assign;
-// Open requests to the share coordinator.
 pub(crate) mod calls;
-// ShareGroupDescribe.
 mod describe;
-// ShareGroupHeartbeat.
 mod heartbeat;
-// The state of partitions at the share coordinator.
 pub mod initialize;
-// Offsets, and the deletion of groups.
 mod offsets;
-// The state of one group.
 pub(crate) mod protocol;
-// Keys and values of share groups.
 mod records;
-// Requests, and their replies.
 pub mod request;
-// The settings of share groups.
 pub mod settings;
-// The partitions with state at the share coordinator.
 pub(crate) mod states;

@@ -22,19 +22,15 @@ use vltava_metadata::Image;
 use vltava_protocol::types::Millis;
 use vltava_protocol::wire::stored::group::{GroupKey, GroupValue, ShareGroupMetadataValue};
 
-/// A share group.
 pub(crate) type ShareGroup = GroupOf<Share>;
 /// A member of a share group. It is always stable: nobody must give up a partition before another member gets it.
 pub(crate) type Member = member::Member<Share>;
-/// The current assignment of a member.
 pub(crate) type Current = member::Current<Share>;
 
 /// The subscription and description of a member.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Subscription {
-    /// Its rack.
     pub(crate) rack_id: Option<String>,
-    /// The client id.
     pub(crate) client_id: String,
     /// The client's address, with a leading slash.
     pub(crate) client_host: String,
@@ -71,7 +67,7 @@ impl ShareGroup {
     pub(super) fn raise_epoch(&mut self, epoch: i32, step: &mut Step) {
         self.write_epoch(epoch, self.epochs.metadata_hash, &mut step.out.records);
         if self.members.is_empty() {
-            // Nobody waits for an assignment.
+            // No member is waiting for a new assignment.
             self.write_target_epoch(0, &mut step.out.records);
         }
     }
@@ -84,7 +80,7 @@ impl ShareGroup {
 
 impl Protocol for Share {
     const KIND: GroupKind = GroupKind::Share;
-    // In Kafka too, so the first member gets epoch 2.
+    // The same as in Kafka, so the first member gets epoch 2.
     const FIRST_EPOCH: i32 = 1;
 
     type Profile = Subscription;

@@ -40,7 +40,6 @@ group_records! {
     states(): ShareGroupStatePartitionMetadataKey => ShareGroupStatePartitionMetadataValue;
 }
 
-/// Writes a member's subscription.
 fn write_member(subscription: &Subscription) -> ShareGroupMemberMetadataValue {
     ShareGroupMemberMetadataValue {
         rack_id: subscription.rack_id.clone(),
@@ -51,7 +50,6 @@ fn write_member(subscription: &Subscription) -> ShareGroupMemberMetadataValue {
     }
 }
 
-/// Reads a member's subscription.
 fn read_member(value: ShareGroupMemberMetadataValue) -> Arc<Subscription> {
     Arc::new(Subscription {
         rack_id: value.rack_id,
@@ -61,7 +59,6 @@ fn read_member(value: ShareGroupMemberMetadataValue) -> Arc<Subscription> {
     })
 }
 
-/// Writes a member's target assignment.
 fn write_target(target: &Target) -> ShareGroupTargetAssignmentMemberValue {
     let topics = target.iter().map(|(topic_id, partitions)| TopicPartition {
         topic_id: *topic_id,
@@ -74,13 +71,11 @@ fn write_target(target: &Target) -> ShareGroupTargetAssignmentMemberValue {
     }
 }
 
-/// Reads a member's target assignment.
 fn read_target(value: ShareGroupTargetAssignmentMemberValue) -> Target {
     let topics = value.topic_partitions.into_iter();
     topics.map(|topic| (topic.topic_id, topic.partitions.into_iter().collect())).collect()
 }
 
-/// Writes a member's current assignment.
 fn write_current(current: &Current) -> ShareGroupCurrentMemberAssignmentValue {
     let topics = current.assigned.iter().map(|(topic_id, partitions)| ShareTopicPartitions {
         topic_id: *topic_id,
@@ -96,7 +91,6 @@ fn write_current(current: &Current) -> ShareGroupCurrentMemberAssignmentValue {
     }
 }
 
-/// Reads a member's current assignment.
 fn read_current(value: ShareGroupCurrentMemberAssignmentValue) -> Current {
     let topics = value.assigned_partitions.into_iter();
     let assigned = topics.map(|topic| (topic.topic_id, topic.partitions.into_iter().collect()));

@@ -24,12 +24,12 @@ use vltava_protocol::wire::messages::share_group_heartbeat::{
 use super::initialize::Outcome;
 use super::states::Partitions;
 
-/// A heartbeat with the client's data.
+/// A ShareGroupHeartbeat request with its client context.
 #[derive(Clone, Debug, Default)]
 pub struct ShareHeartbeat {
     /// The request.
     pub request: ShareGroupHeartbeatRequest,
-    /// The client.
+    /// The client's identity and the request version.
     pub context: RequestContext,
 }
 
@@ -40,19 +40,19 @@ pub enum ShareRequest {
     Heartbeat(Box<ShareHeartbeat>),
     /// Describe a group.
     Describe {
-        /// The group.
+        /// The group id.
         group_id: String,
     },
     /// The share coordinator has answered a request to initialize the state of partitions.
     Initialized {
-        /// The group.
+        /// The group id.
         group_id: String,
-        /// Its answer.
+        /// The share coordinator's result for the partitions.
         outcome: Outcome,
     },
     /// Find the partitions with state.
     Partitions {
-        /// The group.
+        /// The group id.
         group_id: String,
     },
     /// Set where the group begins to read. The topics exist.
@@ -61,16 +61,16 @@ pub enum ShareRequest {
     DeleteOffsets(DeleteShareGroupOffsetsRequest),
     /// The share coordinator was asked to delete the state of topics.
     OffsetsDeleted {
-        /// The group.
+        /// The group id.
         group_id: String,
-        /// The topics without state.
+        /// The topics whose state was deleted.
         deleted: Vec<TopicId>,
         /// The topics whose state may still be there.
         kept: Vec<TopicId>,
     },
     /// Find the state that must be deleted before the group can be deleted.
     PrepareDeletion {
-        /// The group.
+        /// The group id.
         group_id: String,
     },
 }

@@ -11,11 +11,11 @@ use vltava_protocol::types::Millis;
 /// Where a share group begins to read a partition (`share.auto.offset.reset`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OffsetReset {
-    /// With the first record.
+    /// Starts at the first record.
     Earliest,
-    /// With the next record that is written.
+    /// Starts at the next record that is written.
     Latest,
-    /// With the records that are at most this old, in milliseconds.
+    /// Starts at the first record that is at most this old, in milliseconds.
     Since(Millis),
 }
 

@@ -21,9 +21,7 @@ pub(crate) type Partitions = BTreeMap<TopicId, BTreeSet<PartitionId>>;
 /// The partitions of one topic.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct TopicState {
-    /// The topic's name.
     pub(crate) name: String,
-    /// The partitions.
     pub(crate) partitions: BTreeSet<PartitionId>,
 }
 
@@ -54,7 +52,7 @@ impl States {
         (!partitions.is_empty()).then_some(TopicState { name, partitions })
     }
 
-    /// Whether the group reads the topic, or the share coordinator was asked about it and has not answered.
+    /// Whether any partition of the topic is initialized or initializing.
     pub(crate) fn has_begun(&self, topic: TopicId) -> bool {
         self.initialized.contains_key(&topic) || self.initializing.contains_key(&topic)
     }

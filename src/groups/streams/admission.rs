@@ -12,17 +12,17 @@ use crate::modern::hash::hash_of;
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::wire::messages::streams_group_heartbeat::StreamsGroupHeartbeatRequest;
 
-/// A request that has passed its checks, with the values computed along the way.
+/// A validated heartbeat, with the values computed during validation.
 pub(super) struct Checked {
     /// The earlier member id of a static member that comes back.
     pub(super) replaced: Option<Arc<str>>,
     /// The group's topology, or the one that its first member brings.
     pub(super) topology: Arc<Topology>,
-    /// The topology, fitted to the current topics.
+    /// The topology, resolved against the current topics.
     pub(super) configured: Arc<ConfiguredTopology>,
     /// The hash of the topics.
     pub(super) metadata_hash: i64,
-    /// The member's reports about its state, if this request has any.
+    /// The task offsets that the member reports, if this request has any.
     pub(super) offsets: Option<TaskOffsets>,
 }
 
@@ -79,7 +79,7 @@ impl StreamsGroup {
         }
     }
 
-    /// The member's reports with those of this request; none if it has none.
+    /// The member's known task offsets, updated from this request; none if the request reports none.
     fn updated_offsets(
         &self,
         request: &StreamsGroupHeartbeatRequest,

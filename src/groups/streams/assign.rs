@@ -34,7 +34,7 @@ pub(crate) struct SpecMember<'a> {
     pub(crate) offsets: &'a BTreeMap<TaskId, i64>,
 }
 
-/// A share of tasks that no member exceeds while others have less.
+/// The number of tasks that no member exceeds while others have fewer.
 struct Quota {
     tasks: usize,
     members: usize,
@@ -46,7 +46,7 @@ impl Quota {
         Self { tasks, members, each: if members == 0 { 0 } else { tasks.div_ceil(members) } }
     }
 
-    /// A member now has `count` tasks. If that is its share, the others share the rest.
+    /// Notes that a member has `count` tasks. If that fills its quota, the quota is recomputed for the others.
     fn took(&mut self, count: usize) {
         if count == self.each {
             *self = Self::new(self.tasks.saturating_sub(count), self.members.saturating_sub(1));
@@ -57,7 +57,7 @@ impl Quota {
 /// A process with its members.
 #[derive(Default)]
 struct Process {
-    /// The number of tasks of each member, and the member.
+    /// The process's members as (task count, member index), the least loaded first.
     members: BTreeSet<(usize, usize)>,
     /// Its tasks in any role.
     tasks: HashSet<TaskId>,

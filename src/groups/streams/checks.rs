@@ -12,7 +12,6 @@ use vltava_protocol::wire::messages::streams_group_heartbeat::{
     StreamsGroupHeartbeatRequest, TaskIds, TaskOffset, Topology,
 };
 
-/// The sender of the request.
 pub(super) fn sender(request: &StreamsGroupHeartbeatRequest) -> Sender<'_> {
     Sender {
         group_id: &request.group_id,
@@ -22,7 +21,6 @@ pub(super) fn sender(request: &StreamsGroupHeartbeatRequest) -> Sender<'_> {
     }
 }
 
-/// Checks the fields of the request.
 pub(super) fn check(request: &StreamsGroupHeartbeatRequest) -> Result<(), ApiError> {
     let subtopologies = request.topology.iter().flat_map(|topology| &topology.subtopologies);
     if subtopologies.into_iter().any(|one| !one.source_topic_regex.is_empty()) {

@@ -14,10 +14,10 @@ use vltava_protocol::types::PartitionId;
 use vltava_protocol::wire::messages::create_topics::{CreatableTopic, CreatableTopicConfig};
 use vltava_protocol::wire::stored::group::TopicInfo;
 
-/// The state of a group as its members learn it.
+/// A status code that heartbeat responses report to members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Status {
-    /// Its topology is older than that of the group.
+    /// The member's topology is older than the group's.
     StaleTopology,
     /// A source topic does not exist.
     MissingSourceTopics,
@@ -34,7 +34,7 @@ pub enum Status {
 }
 
 impl Status {
-    /// Kafka's number.
+    /// The status code on the wire.
     pub const fn code(self) -> i8 {
         match self {
             Self::StaleTopology => 0,
@@ -91,7 +91,7 @@ pub(crate) struct Configured {
     pub(crate) inputs: BTreeSet<String>,
 }
 
-/// A topology that was fitted to the topics.
+/// A topology that was resolved against the existing topics.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct ConfiguredTopology {
     /// The subtopologies; none with a problem other than missing internal topics.
@@ -205,7 +205,7 @@ fn creatable(topic: &TopicInfo, num_partitions: PartitionId) -> CreatableTopic {
     }
 }
 
-/// The first names, and the number of the others.
+/// Lists the first three names, followed by the number of further ones.
 fn summary(names: &[&str]) -> String {
     const SHOWN_MAX: usize = 3;
     let shown = names[..names.len().min(SHOWN_MAX)].join(", ");

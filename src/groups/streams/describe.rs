@@ -16,7 +16,6 @@ use vltava_protocol::wire::messages::streams_group_describe::{
 use vltava_protocol::wire::stored::group::TopicInfo as StoredTopic;
 
 impl GroupMachine {
-    /// Describes one group.
     pub(crate) fn describe_streams(&self, group_id: &str) -> DescribedGroup {
         match self.group::<Streams>(group_id) {
             Ok(group) => described(group),

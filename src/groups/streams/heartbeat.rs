@@ -31,12 +31,12 @@ use vltava_protocol::wire::messages::streams_group_heartbeat::{
     TopicInfo,
 };
 
-/// A heartbeat with the client's data.
+/// A StreamsGroupHeartbeat request with its client context.
 #[derive(Clone, Debug, Default)]
 pub struct StreamsHeartbeat {
     /// The request.
     pub request: StreamsGroupHeartbeatRequest,
-    /// The client and the version.
+    /// The client's identity and the request version.
     pub context: RequestContext,
 }
 
@@ -50,7 +50,7 @@ pub struct StreamsAnswer {
 }
 
 impl StreamsHeartbeat {
-    /// The least size of the records that it writes.
+    /// A lower bound of the size of the records that the heartbeat writes.
     pub(crate) fn written_bytes(&self) -> usize {
         // The lengths of the name and the settings, the numbers of partitions and replicas, and tagged fields.
         const TOPIC_BYTES_MIN: usize = 9;
@@ -102,7 +102,6 @@ pub(super) struct Inputs<'a> {
 }
 
 impl GroupMachine {
-    /// Answers a heartbeat.
     pub(crate) fn streams_heartbeat(
         &mut self,
         heartbeat: &StreamsHeartbeat,
@@ -166,7 +165,7 @@ impl GroupMachine {
         Ok(StreamsAnswer { response, missing: Vec::new() })
     }
 
-    /// The group has waited long enough for its first members.
+    /// Handles the end of the group's initial rebalance delay.
     pub(crate) fn streams_delay_ended(&mut self, group_id: &str, step: &mut Step) {
         let image = self.image.clone();
         let settings = step.settings.streams.of_group(&image, group_id);

@@ -6,19 +6,15 @@ use std::sync::Arc;
 use super::protocol::Streams;
 use crate::modern::member;
 
-/// A member of a streams group.
 pub(crate) type Member = member::Member<Streams>;
-/// The current assignment of a member.
 pub(crate) type Current = member::Current<Streams>;
 
-/// A member's description of itself.
+/// The metadata that a streams member reports about itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Profile {
     /// The `group.instance.id` of a static member.
     pub(crate) instance_id: Option<Arc<str>>,
-    /// Its rack.
     pub(crate) rack_id: Option<String>,
-    /// The client id.
     pub(crate) client_id: String,
     /// The client's address, with a leading slash.
     pub(crate) client_host: String,

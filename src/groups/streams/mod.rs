@@ -35,35 +35,19 @@
 //! if the response was lost; Kafka answers `UNRELEASED_INSTANCE_ID`. A member that reports other tasks than it should
 //! have is told its tasks again. A group without members accepts another topology.
 
-// Checks of a heartbeat against its group.
 mod admission;
-// The response to a heartbeat.
 mod answer;
-// The assignor.
 pub(crate) mod assign;
-// The checks of a heartbeat alone.
 mod checks;
-// Fits a topology to the topics.
 pub mod configure;
-// StreamsGroupDescribe.
 mod describe;
-// StreamsGroupHeartbeat.
 pub mod heartbeat;
-// One member.
 pub(crate) mod member;
-// The numbers of partitions of internal topics.
 mod partitions;
-// The state of one group.
 pub(crate) mod protocol;
-// The steps of a member towards its target assignment.
 pub(crate) mod reconcile;
-// Keys and values of streams groups.
 mod records;
-// The settings of streams groups.
 pub(crate) mod settings;
-// The target assignment.
 mod target;
-// Tasks.
 pub(crate) mod tasks;
-// The topology of an application.
 pub(crate) mod topology;

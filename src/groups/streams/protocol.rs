@@ -27,7 +27,6 @@ use vltava_protocol::wire::stored::group::{
     GroupKey, GroupValue, LastAssignmentConfig, StreamsGroupMetadataValue,
 };
 
-/// A streams group.
 pub(crate) type StreamsGroup = GroupOf<Streams>;
 
 /// The stored state that only streams groups have.
@@ -39,7 +38,7 @@ pub(crate) struct Streams {
     pub(crate) topology: Option<Arc<Topology>>,
 }
 
-/// The basis of the group's epoch, besides its topics. A change of any of it raises the epoch.
+/// The inputs of the group's epoch besides its topics. A change of any of them raises the epoch.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Basis {
     /// The epoch of the topology if its topics fit, or -1.
@@ -54,7 +53,7 @@ impl Default for Basis {
     }
 }
 
-/// How far a member has restored the state of its tasks, and how far that state goes, as it reports.
+/// The current and end offsets of the state of a member's tasks, as the member reports them.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct TaskOffsets {
     pub(crate) offsets: BTreeMap<TaskId, i64>,
@@ -64,7 +63,7 @@ pub(crate) struct TaskOffsets {
 /// The in-memory state, never written, that only streams groups have.
 #[derive(Clone, Default)]
 pub(crate) struct Volatile {
-    /// The topology as it fits the topics.
+    /// The topology, resolved against the current topics.
     pub(crate) configured: Option<Arc<ConfiguredTopology>>,
     /// Whether a group that was empty waits for more members.
     pub(crate) is_delayed: bool,
@@ -72,12 +71,12 @@ pub(crate) struct Volatile {
     pub(crate) shutdown: Option<Arc<str>>,
     /// Raised whenever the application's endpoints or their partitions change.
     pub(crate) endpoint_epoch: i32,
-    /// The reports of members.
+    /// The task offsets that each member has reported.
     pub(crate) offsets: BTreeMap<Arc<str>, TaskOffsets>,
 }
 
 impl StreamsGroup {
-    /// The topology as it fits the topics; none until a heartbeat has looked at them.
+    /// The topology resolved against the topics; none until a heartbeat has checked them.
     pub(crate) fn configured(&self) -> Option<&Arc<ConfiguredTopology>> {
         self.volatile.configured.as_ref()
     }

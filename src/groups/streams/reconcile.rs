@@ -11,11 +11,9 @@ use vltava_protocol::error::{ApiError, ErrorCode};
 
 /// The inputs for the next step of one member.
 pub(crate) struct Reconciler<'a> {
-    /// Its current assignment.
     pub(crate) current: &'a Current,
     /// The epoch of the target assignment.
     pub(crate) target_epoch: i32,
-    /// Its target assignment.
     pub(crate) target: &'a Tasks,
     /// The tasks that it reports; none without a report.
     pub(crate) owned: Option<&'a Tasks>,
@@ -25,7 +23,7 @@ pub(crate) struct Reconciler<'a> {
     pub(crate) process: &'a [&'a Current],
 }
 
-/// The next assignment while it is being made: what stays, what goes, and what comes.
+/// The next assignment under construction: the tasks to keep, to revoke and to add.
 #[derive(Default)]
 struct Next {
     assigned: AssignedTasks,
@@ -190,13 +188,13 @@ impl Reconciler<'_> {
         })
     }
 
-    /// The same for the other members of the process.
+    /// Like `process_has`, but only for the other members of the process.
     fn other_has(&self, task: &TaskId, role: fn(&AssignedTasks) -> &TaskSet) -> bool {
         !role(&self.current.assigned).contains(task) && self.process_has(task, role)
     }
 }
 
-/// The tasks that stay, and those that go.
+/// Splits `tasks` into those to keep and those to revoke.
 fn split(tasks: &TaskSet, target: &TaskSet) -> (TaskSet, TaskSet) {
     tasks.iter().cloned().partition(|task| target.contains(task))
 }

@@ -38,7 +38,6 @@ group_records! {
     topology(): StreamsGroupTopologyKey => StreamsGroupTopologyValue;
 }
 
-/// Writes a member's profile.
 fn write_member(profile: &Profile) -> StreamsGroupMemberMetadataValue {
     let tag = |(key, value): (&String, &String)| KeyValue {
         key: key.clone(),
@@ -64,7 +63,6 @@ fn write_member(profile: &Profile) -> StreamsGroupMemberMetadataValue {
     }
 }
 
-/// Reads a member's profile.
 fn read_member(value: StreamsGroupMemberMetadataValue) -> Arc<Profile> {
     Arc::new(Profile {
         instance_id: value.instance_id.map(Into::into),
@@ -79,7 +77,6 @@ fn read_member(value: StreamsGroupMemberMetadataValue) -> Arc<Profile> {
     })
 }
 
-/// Writes a target assignment.
 fn write_target(target: &Tasks) -> StreamsGroupTargetAssignmentMemberValue {
     let write = |tasks: &TaskSet| -> Vec<TargetTaskIds> {
         let groups = grouped(tasks).into_iter();
@@ -98,7 +95,6 @@ fn write_target(target: &Tasks) -> StreamsGroupTargetAssignmentMemberValue {
     }
 }
 
-/// Reads a target assignment.
 fn read_target(value: StreamsGroupTargetAssignmentMemberValue) -> Tasks {
     let read = |tasks: &[TargetTaskIds]| -> TaskSet {
         tasks.iter().flat_map(|ids| of_subtopology(&ids.subtopology_id, &ids.partitions)).collect()
@@ -110,7 +106,6 @@ fn read_target(value: StreamsGroupTargetAssignmentMemberValue) -> Tasks {
     }
 }
 
-/// Writes a current assignment.
 fn write_current(current: &Current) -> StreamsGroupCurrentMemberAssignmentValue {
     StreamsGroupCurrentMemberAssignmentValue {
         member_epoch: current.epoch,
@@ -126,7 +121,6 @@ fn write_current(current: &Current) -> StreamsGroupCurrentMemberAssignmentValue 
     }
 }
 
-/// Reads a current assignment.
 fn read_current(value: StreamsGroupCurrentMemberAssignmentValue) -> Current {
     let epoch = value.member_epoch;
     Current {

@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use vltava_protocol::types::PartitionId;
 
-/// One task.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct TaskId {
     /// The id of its subtopology.
@@ -54,9 +53,7 @@ pub(crate) struct AssignedTasks {
     /// Its active tasks, each with the group epoch at which it was assigned. Commits of an earlier epoch of the member
     /// are accepted from there on.
     pub(crate) active: BTreeMap<TaskId, i32>,
-    /// Its standby tasks.
     pub(crate) standby: TaskSet,
-    /// Its warm-up tasks.
     pub(crate) warmup: TaskSet,
 }
 
@@ -79,7 +76,6 @@ impl AssignedTasks {
             || !self.warmup.is_disjoint(&tasks.warmup)
     }
 
-    /// Whether the member has the task as a standby.
     pub(crate) fn has_standby(&self, task: &TaskId) -> bool {
         self.standby.contains(task)
     }

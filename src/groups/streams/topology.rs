@@ -9,7 +9,6 @@ use vltava_protocol::wire::stored::group::{
     CopartitionGroup, StreamsGroupTopologyValue, Subtopology, TopicConfig, TopicInfo,
 };
 
-/// The topology of a group.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Topology {
     /// The version that the application gives it.
@@ -19,7 +18,7 @@ pub(crate) struct Topology {
 }
 
 impl Topology {
-    /// Reads a record.
+    /// Builds the topology from its record value.
     pub(crate) fn read(value: StreamsGroupTopologyValue) -> Self {
         let subtopologies = value.subtopologies.into_iter();
         Self {
@@ -30,7 +29,7 @@ impl Topology {
         }
     }
 
-    /// The record.
+    /// Converts the topology to its record value.
     pub(crate) fn write(&self) -> StreamsGroupTopologyValue {
         StreamsGroupTopologyValue {
             epoch: self.epoch,

@@ -160,7 +160,7 @@ fn leave(args: &mut ArgumentConsumer<'_>) -> Outcome<GroupRequest> {
     Ok(GroupRequest::Leave(LeaveGroupRequest { group_id, members, ..Default::default() }))
 }
 
-/// `t-0=7` for each offset.
+/// Parses an OffsetCommit request, with `t-0=7` for each offset.
 fn commit(args: &mut ArgumentConsumer<'_>) -> Outcome<GroupRequest> {
     let group_id = word(args)?;
     let mut request = OffsetCommitRequest {
@@ -194,7 +194,7 @@ fn commit(args: &mut ArgumentConsumer<'_>) -> Outcome<GroupRequest> {
     Ok(GroupRequest::CommitOffsets { request, version })
 }
 
-/// `t-0` for each partition; none for all.
+/// Parses an OffsetFetch request, with `t-0` for each partition, or none for all.
 fn fetch(args: &mut ArgumentConsumer<'_>) -> Outcome<GroupRequest> {
     let mut request = OffsetFetchRequestGroup { group_id: word(args)?, ..Default::default() };
     request.member_id = named(args, "member").map(|member| full_name(&member));

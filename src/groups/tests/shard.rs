@@ -33,7 +33,7 @@ impl DerefMut for Shard {
     }
 }
 
-/// The log that a new shard starts from.
+/// Creates the group machines of a test, with its settings and metadata image.
 #[derive(Default)]
 pub(crate) struct Groups {
     pub(super) settings: GroupSettings,

@@ -74,7 +74,7 @@ fn apply_records(machine: &mut GroupMachine, decision: &Decision<GroupMachine>, 
     }
 }
 
-/// The offset, or the error.
+/// Fetches the committed offset, or its error code.
 fn fetch(machine: &mut GroupMachine, require_stable: bool) -> Result<i64, ErrorCode> {
     let topic = OffsetFetchRequestTopics {
         name: "t".into(),

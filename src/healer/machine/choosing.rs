@@ -36,13 +36,13 @@ pub(super) struct Chooser<'a> {
     settings: &'a Settings,
     memory: &'a Memory,
     disks: Disks,
-    board: Placement<'a>,
-    /// The partitions, by their indices in the planner's placement.
+    placement: Placement<'a>,
+    /// The partitions, by their indexes in the planner's placement.
     partitions: Vec<(&'a TopicPartition, &'a Partition)>,
-    /// The brokers that take replicas.
+    /// The brokers that may receive replicas.
     open: BTreeSet<NodeId>,
     taken: BTreeSet<usize>,
-    /// The rate of producers for the replicas that are on their way to each broker.
+    /// The summed produce rate of the replicas that are moving to each broker.
     inflow: BTreeMap<NodeId, u64>,
     limit: usize,
     pub(super) choices: Vec<Choice>,
@@ -75,7 +75,7 @@ impl<'a> Chooser<'a> {
             settings,
             memory,
             disks,
-            board: Placement::new(layout, open.clone()),
+            placement: Placement::new(layout, open.clone()),
             partitions: layout.partitions.iter().collect(),
             open,
             taken: BTreeSet::new(),
@@ -114,8 +114,8 @@ impl<'a> Chooser<'a> {
         self.view.rate_in(self.partitions[index].0) >= self.settings.bytes_per_second
     }
 
-    /// Whether a move that begins now can complete. The moves to a broker share one throttle: their new records may use
-    /// only half of it, to leave the rest for old ones.
+    /// Whether a move that begins now can complete. The moves to a broker share one throttle: newly produced records
+    /// may use only half of it, to leave the rest for the backlog.
     fn catches_up(&self, index: usize, to: NodeId) -> bool {
         let (rate, budget) =
             (self.view.rate_in(self.partitions[index].0), self.settings.bytes_per_second);
@@ -135,7 +135,7 @@ impl<'a> Chooser<'a> {
         };
         let replicas = partition.replicas.iter().map(exchanged).collect();
         if !is_handover {
-            self.board.replace(index, from, to);
+            self.placement.replace(index, from, to);
             self.disks.add(self.view, place, from, to);
             *self.inflow.entry(to).or_default() += self.view.rate_in(place);
         }
@@ -149,10 +149,12 @@ impl<'a> Chooser<'a> {
     pub(super) fn replace_lost(&mut self, gone: &BTreeSet<NodeId>, failed: &BTreeSet<NodeId>) {
         let mut lost: Vec<(usize, NodeId, Cause)> = Vec::new();
         for id in gone {
-            lost.extend(self.board.indices(*id).into_iter().map(|index| (index, *id, Cause::Gone)));
+            lost.extend(
+                self.placement.indices(*id).into_iter().map(|index| (index, *id, Cause::Gone)),
+            );
         }
         for id in failed {
-            let indices = self.board.indices(*id).into_iter();
+            let indices = self.placement.indices(*id).into_iter();
             let offline = indices.filter(|index| self.partitions[*index].1.offline.contains(id));
             lost.extend(offline.map(|index| (index, *id, Cause::Failed)));
         }
@@ -196,10 +198,10 @@ impl<'a> Chooser<'a> {
             );
         }
         let fits = |to: NodeId| {
-            self.disks.has_room(to, partition.bytes) && self.board.may_replace(index, from, to)
+            self.disks.has_room(to, partition.bytes) && self.placement.may_replace(index, from, to)
         };
-        let best = self.board.destination(index, from, |to| fits(to) && self.admits(index, to));
-        let best = best.or_else(|| self.board.destination(index, from, fits));
+        let best = self.placement.destination(index, from, |to| fits(to) && self.admits(index, to));
+        let best = best.or_else(|| self.placement.destination(index, from, fits));
         let to =
             best.ok_or("no other broker has both room and a suitable rack for its replicas")?;
         let strangers = partition.replicas.iter().filter(|id| !self.is_registered(**id));
@@ -214,7 +216,7 @@ impl<'a> Chooser<'a> {
     /// Takes replicas off a broker's fullest disk, the largest first. Returns whether to continue in the next step.
     pub(super) fn relieve(&mut self, from: NodeId) -> bool {
         let Some(load) = self.view.loads.get(&from) else { return false };
-        let mut indices = self.board.indices(from);
+        let mut indices = self.placement.indices(from);
         indices.sort_by_key(|index| Reverse(self.partitions[*index].1.bytes));
         for index in indices {
             if !self.disks.needs_relief(from) || self.is_spent() {
@@ -230,8 +232,8 @@ impl<'a> Chooser<'a> {
             {
                 continue;
             }
-            let fits = |to| self.admits(index, to) && self.board.may_move(index, from, to);
-            if let Some(to) = self.board.destination(index, from, fits) {
+            let fits = |to| self.admits(index, to) && self.placement.may_move(index, from, to);
+            if let Some(to) = self.placement.destination(index, from, fits) {
                 if !self.catches_up(index, to) {
                     return true;
                 }
@@ -249,13 +251,14 @@ impl<'a> Chooser<'a> {
 
     /// Moves replicas to a broker from those with the most. Returns whether there are any to move, now or later.
     pub(super) fn fill(&mut self, to: NodeId) -> bool {
-        let all: usize = self.open.iter().map(|id| self.board.held(*id)).sum();
+        let all: usize = self.open.iter().map(|id| self.placement.held(*id)).sum();
         let (share, before) = (all / self.open.len().max(1), self.choices.len());
         // A broker that has nothing to give is not searched again.
         let mut givers = self.open.clone();
-        while self.open.contains(&to) && self.board.held(to) < share && !self.is_spent() {
-            let mut sources: Vec<_> = givers.iter().map(|id| (self.board.held(*id), *id)).collect();
-            sources.retain(|(count, _)| *count >= self.board.held(to) + 2);
+        while self.open.contains(&to) && self.placement.held(to) < share && !self.is_spent() {
+            let mut sources: Vec<_> =
+                givers.iter().map(|id| (self.placement.held(*id), *id)).collect();
+            sources.retain(|(count, _)| *count >= self.placement.held(to) + 2);
             sources.sort_unstable_by_key(|(count, id)| (Reverse(*count), *id));
             let found = sources.into_iter().find_map(|(_, from)| {
                 let fits = |index: usize| {
@@ -266,7 +269,7 @@ impl<'a> Chooser<'a> {
                         && self.admits(index, to)
                         && self.catches_up(index, to)
                 };
-                let index = self.board.choose(from, to, fits);
+                let index = self.placement.choose(from, to, fits);
                 if index.is_none() {
                     givers.remove(&from);
                 }
@@ -279,7 +282,7 @@ impl<'a> Chooser<'a> {
         let brokers = &self.view.layout.brokers;
         let lacks_rack = brokers.get(&to).is_some_and(|broker| broker.rack.is_none())
             && brokers.values().any(|broker| broker.rack.is_some());
-        if !goes_on && lacks_rack && self.board.held(to) < share {
+        if !goes_on && lacks_rack && self.placement.held(to) < share {
             let reason = format!(
                 "broker {to} cannot get its share of replicas: it has no rack, unlike other brokers"
             );
@@ -312,7 +315,7 @@ impl<'a> Chooser<'a> {
         quiet.sort_by_key(|id| traffic.brokers.get(id).copied());
         quiet.truncate(QUIET_MAX);
         let mut found: Vec<(bool, u64, usize, NodeId, u64)> = Vec::new();
-        for index in self.board.indices(from) {
+        for index in self.placement.indices(from) {
             let (place, partition) = self.partitions[index];
             let (count, leads) =
                 (partition.replicas.len(), partition.replicas.first() == Some(&from));
@@ -331,7 +334,7 @@ impl<'a> Chooser<'a> {
                 let gain = traffic.gain(from, to, rate);
                 let fits = || {
                     self.admits(index, to)
-                        && self.board.may_move(index, from, to)
+                        && self.placement.may_move(index, from, to)
                         && self.catches_up(index, to)
                 };
                 found.extend(gain.filter(|_| fits()).map(|gain| (false, gain, index, to, rate)));

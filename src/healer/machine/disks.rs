@@ -65,7 +65,7 @@ impl Disks {
         self.stays_above(id, self.limit.saturating_sub(MARGIN_PERCENT))
     }
 
-    /// Whether replicas are leaving the disk, so that its next reports may say more.
+    /// Whether replicas are moving off the disk, so that its reported usage may still change.
     pub(super) fn is_settling(&self, id: NodeId) -> bool {
         self.disks.get(&id).is_some_and(|disk| disk.leaving > 0)
     }

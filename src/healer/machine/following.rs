@@ -15,7 +15,7 @@ const STALLED_MS: Millis = 900_000;
 /// The state of a move.
 #[derive(Debug)]
 pub(super) struct Progress {
-    /// The fewest bytes that the new replica has lacked, and when.
+    /// The smallest lag of the new replica so far, in bytes, and when it was seen.
     least: (u64, Millis),
     pub(super) is_cancelled: bool,
 }
@@ -26,7 +26,7 @@ impl Progress {
     }
 }
 
-/// Whether the end of a move leaves its partition as safe as it is. Racks and in-sync replicas change meanwhile.
+/// Whether completing a move keeps its partition as safe as it is now. Racks and the ISR may have changed.
 fn is_safe(view: &View, one: &Move) -> bool {
     let Some(partition) = view.layout.partitions.get(&one.place) else { return true };
     let former = |id: &NodeId| if *id == one.to { one.from } else { *id };
@@ -58,7 +58,7 @@ impl Healer {
         let (now, lacking) = (self.now, view.lacking(&one.place, one.to));
         let partition = view.layout.partitions.get(&one.place);
         let progress = self.progress.entry(one.place.clone()).or_insert(Progress::new(now));
-        // Before the first report nothing seems to be lacking.
+        // Before the first load report the lag reads as 0.
         if lacking > 0 && lacking < progress.least.0 {
             progress.least = (lacking, now);
         }
@@ -100,7 +100,7 @@ impl Healer {
             && !partition.replicas.contains(&one.from);
         let progress = self.progress.remove(&one.place);
         if has_arrived {
-            // The journal may name it for more than one step.
+            // The journal may still list a finished move in later steps.
             if self.memory.of(&one.place).last().is_none_or(|past| past.reached != Some(one.to)) {
                 self.finish(one, "moved");
             }

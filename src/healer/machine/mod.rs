@@ -102,7 +102,7 @@ impl Healer {
         step
     }
 
-    /// The controller has refused to change a partition.
+    /// Records that the controller refused to reassign a partition.
     pub(crate) fn refused(&mut self, place: &TopicPartition, why: &str) {
         self.skipped(place);
         if !self.memory.is_resting(place) {
@@ -144,7 +144,7 @@ impl Healer {
         self.failed_since = offline.filter(|id| layout.serves(**id)).map(noticed).collect();
 
         let takes = |id: &NodeId| layout.serves(*id) && !layout.cordoned.contains(id);
-        // Only a new healer takes this from the journal: later it would re-add a broker that has already got its share.
+        // Only a new healer takes `filling` from the journal: later that would re-add a broker that is filled.
         if !std::mem::replace(&mut self.has_begun, true) {
             self.filling.extend(&view.journal.filling);
         }
@@ -193,7 +193,7 @@ impl Healer {
         lines
     }
 
-    /// The brokers whose log directories have failed long enough ago. For the others it says how long it waits.
+    /// The brokers whose failed log directories count as lost by now. Adds the remaining wait of the others to `lines`.
     fn failed(&self, settings: &Settings, lines: &mut Vec<Line>) -> BTreeSet<NodeId> {
         let mut failed = BTreeSet::new();
         for (id, since) in &self.failed_since {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use vltava_planner::layout::Layout;
 use vltava_protocol::types::NodeId;
 
-/// The counts of the last step.
+/// The brokers' replica counts at the last step.
 #[derive(Debug, Default)]
 pub(super) struct Shares {
     held: BTreeMap<NodeId, usize>,

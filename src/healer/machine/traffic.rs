@@ -13,7 +13,7 @@ const GAP_MIN: u64 = 1 << 20;
 /// The traffic of each partition and broker.
 #[derive(Debug)]
 pub(super) struct Traffic<'a> {
-    /// The rates of producers and of consumers.
+    /// The produce and consume rates of each partition.
     partitions: BTreeMap<&'a TopicPartition, (u64, u64)>,
     /// The bytes a second that each broker receives and sends, for those that serve and are not cordoned.
     pub(super) brokers: BTreeMap<NodeId, u64>,

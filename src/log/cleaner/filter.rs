@@ -23,15 +23,15 @@ pub(super) enum Kept {
     Nothing,
 }
 
-/// The decisions about a batch that do not depend on its records.
+/// The cleaner's decisions for a batch as a whole, before its records are read.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Verdict {
-    /// All its records are removed.
+    /// Whether all records of the batch are removed.
     pub(super) discard: bool,
     /// Its header stays even without records: for its producer's last sequence number, or as the end of the compacted
     /// part.
     pub(super) keep_head: bool,
-    /// It is the marker of a transaction without records: its delete horizon begins now.
+    /// Whether the batch is the marker of a transaction with no records left, so its delete horizon starts now.
     pub(super) idle_marker: bool,
 }
 

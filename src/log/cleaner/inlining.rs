@@ -49,7 +49,7 @@ impl Inlining {
         Ok(None)
     }
 
-    /// The offsets whose batches are still wanted; none when the segment is whole.
+    /// The offset range whose batches are still missing; none when the segment is complete.
     pub fn rest(&self) -> Option<(Offset, Offset)> {
         (self.rest.0 < self.rest.1).then_some(self.rest)
     }

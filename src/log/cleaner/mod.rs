@@ -59,12 +59,12 @@ use vltava_protocol::error::Error;
 /// there is a rate limit. Returning false stops the compaction.
 pub type Pace<'a> = &'a mut dyn FnMut(u64) -> bool;
 
-/// The error if `Pace` has ended the work.
+/// The error returned when the `Pace` callback stops the compaction.
 fn stopped() -> Error {
     Error::Io(io::ErrorKind::Interrupted.into())
 }
 
-/// Whether `Pace` has ended the work, and nothing has failed.
+/// Whether `error` only means that the `Pace` callback stopped the compaction.
 pub fn is_stopped(error: &Error) -> bool {
     matches!(error, Error::Io(error) if error.kind() == io::ErrorKind::Interrupted)
 }

@@ -18,7 +18,6 @@ const SLOT_BYTES: u64 = 24;
 pub(super) struct OffsetMap {
     /// The two halves of the digest, and the offset plus one: zero marks an empty slot.
     slots: Vec<[u64; 3]>,
-    /// The number of keys.
     len: usize,
     /// The number of keys at which the map is full. It is below the number of slots, or the search for an unknown key
     /// would not end.

@@ -148,7 +148,7 @@ impl Output {
         if self.buffer.len() >= BUFFER { self.write() } else { Ok(()) }
     }
 
-    /// Adds the newest timestamp so far. The index ignores it if it has not changed.
+    /// Adds the largest timestamp so far to the time index, which ignores an unchanged one.
     fn index_newest(&self) -> io::Result<()> {
         if self.newest.timestamp < 0 {
             return Ok(());
@@ -299,7 +299,7 @@ impl Replacement {
         }
     }
 
-    /// Makes the names durable. Waits for the disk.
+    /// Syncs the directory, to make the file names durable. Waits for the disk.
     pub fn sync_names(&self) -> Result<(), Error> {
         let dir = self.place.dir();
         self.place.files.fsync_dir(&dir).map_err(Error::io(dir.display()))

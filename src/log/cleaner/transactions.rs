@@ -17,7 +17,7 @@ struct Aborting {
     observed: bool,
 }
 
-/// The meaning of a control batch for the cleaner.
+/// The cleaner's decision for a control batch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Control {
     /// Whether the marker can be dropped, because no records of its transaction are left.

@@ -31,7 +31,7 @@ pub(in super::super) struct LastRecord {
     pub(in super::super) epoch: i16,
 }
 
-/// The details of the log that a compaction needs.
+/// The snapshot of a log's state that a compaction works from.
 #[derive(Debug)]
 pub struct Basis {
     pub(in super::super) place: Arc<Place>,

@@ -140,7 +140,7 @@ impl Table {
     }
 }
 
-/// The log's latest encryption, as the file records it.
+/// The log's most recent encryption state, according to the key file.
 #[derive(Debug)]
 pub(crate) struct LastKeys {
     /// The master key of the newest data key.
@@ -190,7 +190,7 @@ impl DataKeys {
         key.is_current(&self.masters)
     }
 
-    /// The text that binds a wrapped key to its place: copied to another partition, it cannot be unwrapped.
+    /// The associated data that binds a wrapped key to its partition, so that it cannot be unwrapped in another.
     fn context(&self, base_offset: Offset, id: u32) -> String {
         format!("{} {base_offset} {id:08x}", self.partition)
     }
@@ -408,7 +408,7 @@ impl Place {
 }
 
 impl Segment {
-    /// The id of the data key that its batches are encrypted with; none if they are plain, or if there are none.
+    /// The id of the data key of the segment's batches; none if they are unencrypted, or the segment is empty.
     pub(crate) fn data_key_id(self: &Arc<Self>) -> io::Result<Option<u32>> {
         let mut front = [0; BatchHeader::SIZE + 4];
         let read = self.file()?.read_at(&mut front, 0)?;
@@ -417,7 +417,7 @@ impl Segment {
         Ok(header.filter(is_encrypted).and_then(|_| key_id(front)))
     }
 
-    /// Whether it has a first batch with a correct crc. Only then is [`Segment::data_key_id`] certain.
+    /// Whether the segment's first batch has a correct crc. Only then is [`Segment::data_key_id`] reliable.
     pub(crate) fn has_valid_first_batch(self: &Arc<Self>) -> io::Result<bool> {
         let file = self.file()?;
         let mut scanner = Scanner::headers(&*file, 0, self.size(), self.base_offset());

@@ -26,8 +26,8 @@ pub struct KeysTask {
 }
 
 impl KeysTask {
-    /// The task for a log with these segments, whose files wait for their removal if they are among `waiting`. None if
-    /// there is nothing to do.
+    /// Prepares the task for a log with these segments; `waiting` are those whose files await removal. None if there is
+    /// nothing to do.
     pub(crate) fn prepare(
         place: &Arc<Place>,
         segments: Arc<Vec<Arc<Segment>>>,

@@ -30,8 +30,8 @@ const RECORDS_AT: usize = NONCE_AT + NONCE_LEN;
 /// The plain batch's attributes and crc.
 const OWN_BYTES: usize = 6;
 
-/// The bytes that the stored form has more than the plain batch.
-pub(crate) const OVERHEAD: usize = RECORDS_AT - BatchHeader::SIZE + OWN_BYTES + TAG_BYTES;
+/// The number of bytes that encryption adds to a batch.
+pub const OVERHEAD: usize = RECORDS_AT - BatchHeader::SIZE + OWN_BYTES + TAG_BYTES;
 
 /// Whether the batch with this header is encrypted.
 pub const fn is_encrypted(header: &BatchHeader) -> bool {
@@ -62,7 +62,7 @@ impl Nonces {
     }
 }
 
-/// The authenticated part of a stored batch: its readable bytes, without the crc of what is stored.
+/// The associated data of a stored batch: its unencrypted bytes, without the stored crc.
 fn authenticated(readable: &[u8]) -> Vec<u8> {
     let mut bytes = readable.to_vec();
     bytes[BatchHeader::CRC_AT..BatchHeader::ATTRIBUTES_AT].fill(0);
@@ -150,7 +150,7 @@ impl DataKey {
 }
 
 /// The plain form of an encrypted control batch, apart from its crc. This needs no key, and authenticates nothing.
-pub(crate) fn control_batch(stored: &Batch<'_>) -> Option<Vec<u8>> {
+pub fn control_batch(stored: &Batch<'_>) -> Option<Vec<u8>> {
     let (header, bytes) = (stored.header(), stored.bytes());
     let end = bytes.len().checked_sub(TAG_BYTES + OWN_BYTES)?;
     let records = bytes.get(RECORDS_AT..end).filter(|_| header.is_control())?;

@@ -44,7 +44,7 @@ impl DataKey {
         Ok((Self { id, master: master.clone(), changes, cipher: cipher(&key) }, wrapped))
     }
 
-    /// The key in `wrapped`.
+    /// Unwraps the data key in `wrapped`.
     pub fn open(
         keys: &MasterKeys,
         master: &Arc<str>,

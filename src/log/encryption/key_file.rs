@@ -87,7 +87,6 @@ impl KeyFile {
         }
     }
 
-    /// Replaces the keys.
     #[cfg(test)]
     pub(crate) fn replace(&self, text: &str) {
         *self.keys.write() = parse(text.as_bytes()).expect("keys");

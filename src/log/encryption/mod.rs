@@ -17,16 +17,9 @@
 //! * No key is in a log, an error or the output of `Debug`.
 //! * Everything in an encrypted batch is authenticated, its header too.
 
-// The stored form of a batch.
 mod batch;
-
-// Data keys, and how they are wrapped.
 mod data_key;
-
-// Master keys in a file.
 mod key_file;
-
-// The source of master keys.
 mod provider;
 
 pub(crate) use batch::key_id;

@@ -23,7 +23,7 @@ const SLICES_MAX: usize = 1_024;
 /// the blocks with its layout.
 const OVERHEAD: u64 = 64 << 10;
 
-/// The disk.
+/// The real file system.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Disk;
 
@@ -207,7 +207,7 @@ impl Files for Disk {
 
     fn volume(&self, dir: &Path) -> Option<Volume> {
         let volume = rustix::fs::statvfs(dir).ok().filter(|volume| volume.f_blocks > 0)?;
-        // File systems keep a part for the superuser.
+        // File systems reserve some space for the superuser.
         let is_root = rustix::process::geteuid().is_root();
         let free = if is_root { volume.f_bfree } else { volume.f_bavail };
         let bytes = |blocks: u64| blocks.saturating_mul(volume.f_frsize);

@@ -19,16 +19,9 @@ use std::sync::Arc;
 
 use vltava_protocol::types::Millis;
 
-// The disk.
 pub mod disk;
-
-// Memory with faults.
 pub mod memory;
-
-// Reads that must not wait, and the hints for the page cache.
 pub mod page_cache;
-
-// Reports broken devices and hanging calls.
 pub(crate) mod watched;
 
 /// An entry of a directory.
@@ -86,7 +79,7 @@ pub trait File: Send + Sync + fmt::Debug {
         Ok(self.len()? == 0)
     }
 
-    /// The file as the kernel knows it, for `sendfile`; none for a file in memory.
+    /// The underlying OS file, for `sendfile`; none for a file in memory.
     fn as_std(&self) -> Option<&std::fs::File> {
         None
     }
@@ -126,7 +119,7 @@ pub trait Files: Send + Sync + fmt::Debug {
     /// The size of a file in bytes.
     fn len(&self, path: &Path) -> io::Result<u64>;
 
-    /// Gives back the room that is reserved after the end of a file. Nobody may write to the file meanwhile.
+    /// Frees the space preallocated after the end of a file. The file must not be written meanwhile.
     fn release_reserve(&self, path: &Path) -> io::Result<()>;
 
     /// The time of a file's last change.
@@ -144,7 +137,7 @@ pub trait Files: Send + Sync + fmt::Debug {
         Ok(())
     }
 
-    /// Whether these are the system's files, which other programs see too.
+    /// Whether this is the real file system, and not the in-memory one.
     fn is_disk(&self) -> bool {
         false
     }

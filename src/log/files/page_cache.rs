@@ -1,4 +1,4 @@
-//! Tells the records in the page cache from those that need the disk, and loads the latter.
+//! Tells whether records are in the page cache or need a disk read, and loads the latter.
 //!
 //! A thread that serves sockets reads within [`cached_only`]. There every call that could wait fails instead, and the
 //! caller has another thread [`load`] the records.
@@ -21,7 +21,7 @@ const AHEAD_BYTES_MAX: u64 = 8 << 20;
 /// The bytes that stay cached behind a reader of old records: its response is still being sent, and another reader may
 /// be close.
 const BEHIND_BYTES: u64 = 32 << 20;
-/// The largest unit of the page cache. One that a hint covers only in part stays.
+/// The largest page cache folio. A folio that an eviction hint covers only in part stays cached.
 const FOLIO_BYTES: u64 = 2 << 20;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -60,7 +60,7 @@ pub(crate) fn has_missed() -> bool {
     MODE.get() == Mode::Missed
 }
 
-/// Called before something that may wait.
+/// Called before an operation that may block on the disk.
 ///
 /// # Errors
 /// `WouldBlock` within [`cached_only`].

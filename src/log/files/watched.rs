@@ -29,7 +29,7 @@ const RECENT_BYTES: u64 = 16 << 20;
 type Told = Box<dyn Fn() + Send + Sync>;
 
 /// The log directories, and whether each has failed. A failed one stays so until the next start.
-pub struct Failures {
+pub(crate) struct Failures {
     dirs: Vec<(PathBuf, AtomicBool)>,
     rooms: Vec<Room>,
     devices: Arc<[Arc<Device>]>,
@@ -91,7 +91,7 @@ impl Failures {
         Arc::new(Self { dirs, rooms, devices, files: files.clone(), told: OnceLock::new() })
     }
 
-    /// The room in the directory with the index `at`.
+    /// The free-space tracker of the directory with the index `at`.
     pub(crate) fn room(&self, at: usize) -> &Room {
         &self.rooms[at]
     }
@@ -155,7 +155,7 @@ impl Failures {
 
 /// [`Files`] that report broken devices to [`Failures`].
 #[derive(Debug)]
-pub struct WatchedFiles {
+pub(crate) struct WatchedFiles {
     files: Arc<dyn Files>,
     failures: Arc<Failures>,
 }

@@ -46,7 +46,7 @@ use vltava_protocol::error::{Error, is_shortage};
 use vltava_protocol::types::{METADATA_TOPIC, Millis, Offset, TopicId, TopicPartition, Uuid};
 use vltava_runtime::device::Device;
 
-/// A directory in a log directory.
+/// A subdirectory found in a log directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Discovered {
     /// The index of its log directory.

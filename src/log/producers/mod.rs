@@ -30,10 +30,8 @@ use vltava_protocol::wire::records::{Batch, BatchHeader, ControlType, EndTxnMark
 use vltava_runtime::faults;
 
 mod entry;
-mod verification;
-
-// The file format of the state.
 pub mod snapshot;
+mod verification;
 
 pub use entry::{AppendedBatch, ProducerEntry};
 pub use verification::{Beginning, Guard, VerificationGuard, Verifications};
@@ -59,7 +57,7 @@ pub enum Origin {
 /// A transaction that has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CompletedTxn {
-    /// The producer.
+    /// The producer's id.
     pub producer_id: i64,
     /// Its first offset.
     pub first_offset: Offset,
@@ -97,7 +95,7 @@ pub fn marker(batch: &Batch<'_>) -> Option<Marker> {
 /// The result of staging a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Staged {
-    /// It may be appended.
+    /// The batch is new, and may be appended.
     Fresh,
     /// It is a duplicate of this batch.
     Duplicate(AppendedBatch),

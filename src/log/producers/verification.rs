@@ -24,7 +24,7 @@ pub struct Guard(u64);
 /// The verification that allows a batch to begin a transaction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum VerificationGuard {
-    /// None: the batch may only continue a transaction.
+    /// No guard: the batch may only continue a transaction.
     #[default]
     None,
     /// The coordinator has confirmed the verification with this guard.
@@ -37,7 +37,7 @@ pub enum VerificationGuard {
 /// A batch that may begin a transaction.
 #[derive(Clone, Copy, Debug)]
 pub struct Beginning {
-    /// The producer.
+    /// The producer's id.
     pub producer_id: i64,
     /// The producer's epoch.
     pub producer_epoch: i16,

@@ -14,7 +14,7 @@ use vltava_protocol::error::Error;
 use vltava_protocol::types::Offset;
 
 impl Segment {
-    /// The transactions that were aborted in this segment, if they can be had without waiting.
+    /// The transactions aborted in this segment, if they are available without waiting.
     pub(crate) fn known_aborted(&self) -> Option<Arc<Vec<AbortedTxn>>> {
         self.aborted.known()
     }
@@ -61,12 +61,12 @@ impl Segment {
         self.aborted.uncheck();
     }
 
-    /// Whether a transaction that began below `offset` is open at the end, as far as the batches were scanned.
+    /// Whether a transaction that began below `offset` is still open at the segment's end, as far as scanned.
     pub(crate) fn leaves_open_below(&self, offset: Offset) -> bool {
         self.first_open.load(Ordering::Acquire) < offset
     }
 
-    /// Reads the file, unless that is done.
+    /// Reads the segment's index of aborted transactions, unless it is loaded.
     fn load_aborted(&self) -> io::Result<()> {
         if !self.aborted.is_loaded() {
             // The paths are taken in this order so that a rename in between is noticed.
@@ -76,7 +76,7 @@ impl Segment {
         Ok(())
     }
 
-    /// The content of a file beside the records at `log`. None if it does not exist, and was not just renamed with the
+    /// Reads `path`, a sibling of the records file `log`. None if it does not exist, and was not just renamed with the
     /// records or their directory.
     pub(crate) fn read_beside(&self, log: &Path, path: &Path) -> io::Result<Option<Vec<u8>>> {
         match self.place.files.read(path) {
@@ -156,7 +156,6 @@ impl Segment {
         self.aborted.doubt();
     }
 
-    /// Syncs the aborted transactions.
     pub(crate) fn sync_aborted(&self) -> io::Result<()> {
         self.aborted.sync(&*self.place.files, || self.path(names::TXN_INDEX))
     }

@@ -51,7 +51,7 @@ pub struct Place {
 }
 
 impl Place {
-    /// The directory `dir` of `files`.
+    /// The location of a log in the directory `dir` of `files`.
     pub(crate) fn new(
         files: Arc<dyn Files>,
         cache: Arc<Cache>,
@@ -88,7 +88,7 @@ impl Place {
 pub struct Newest {
     /// The timestamp; −1 if no record has one.
     pub timestamp: Millis,
-    /// The offset.
+    /// The last offset of the batch with that timestamp.
     pub offset: Offset,
 }
 
@@ -180,12 +180,11 @@ impl Segment {
         }
     }
 
-    /// The log's directory.
     pub(crate) const fn place(&self) -> &Arc<Place> {
         &self.place
     }
 
-    /// The offset in its name. No record has a lower one.
+    /// The segment's base offset, as in its file name. No record has a lower one.
     pub const fn base_offset(&self) -> Offset {
         self.base_offset
     }
@@ -203,7 +202,7 @@ impl Segment {
         }
     }
 
-    /// The parts of it that were verified as intact.
+    /// The parts of the segment that were verified as intact.
     pub(crate) const fn verified(&self) -> &Verified {
         &self.verified
     }
@@ -266,12 +265,11 @@ impl Segment {
         self.file.load().is_some()
     }
 
-    /// Whether there are records that were not synced.
     pub(crate) fn has_unsynced_records(&self) -> bool {
         self.unsynced.load(Ordering::Relaxed)
     }
 
-    /// Whether it was used since the last call.
+    /// Whether the segment was used since the last call. Clears the flag.
     pub(crate) fn take_used(&self) -> bool {
         self.used.swap(false, Ordering::Relaxed)
     }
@@ -296,7 +294,7 @@ impl Segment {
         Ok(answer)
     }
 
-    /// Calls `question` with the entries of the time index.
+    /// Calls the closure `question` with the entries of the time index.
     pub(crate) fn ask_times<R>(
         self: &Arc<Self>,
         question: impl FnOnce(&[TimeEntry]) -> R,
@@ -407,7 +405,7 @@ impl Segment {
         Ok(None)
     }
 
-    /// Whether it begins with a record of format 0 or 1. No replica can read that, but it is not damaged.
+    /// Whether the segment begins with a record of format 0 or 1, which is unreadable but not damaged.
     pub fn is_old(self: &Arc<Self>) -> bool {
         let file = self.file().ok();
         file.is_some_and(|file| old_format::is_record(&*file, 0, self.size()).unwrap_or(false))

@@ -12,15 +12,15 @@ use vltava_protocol::error::Error;
 /// The totals of a segment's batches up to a position.
 #[derive(Debug, Default)]
 pub(super) struct Referred {
-    /// The position after them.
+    /// The byte position after the batches counted so far.
     position: u64,
-    /// Their real size.
+    /// The size of those batches, with references counted at their real size.
     bytes: u64,
     needs: Needs,
 }
 
 impl Segment {
-    /// Its size if each reference were its real batch. Batches that cannot be read count as they are stored. May wait
+    /// The segment's size with each reference counted as its real batch. Unreadable batches count as stored. May wait
     /// for the disk.
     pub(crate) fn real_size(self: &Arc<Self>) -> u64 {
         let mut referred = self.referred.lock();
@@ -30,7 +30,7 @@ impl Segment {
         sum.bytes + self.size().saturating_sub(sum.position)
     }
 
-    /// Adds the shared objects that its batches are in. Waits for the disk. Errors: `Corrupt`, `Io`.
+    /// Adds the shared objects that the segment refers to. Waits for the disk. Errors: `Corrupt`, `Io`.
     pub fn add_needs(self: &Arc<Self>, needs: &mut Needs) -> Result<(), Error> {
         let mut referred = self.referred.lock();
         let sum = referred.get_or_insert_default();

@@ -17,7 +17,6 @@ use vltava_protocol::types::Offset;
 use vltava_protocol::wire::records::NO_TIMESTAMP;
 
 impl Segment {
-    /// Adds a batch to the indexes.
     pub(crate) fn index(
         &self,
         last_offset: Offset,
@@ -60,7 +59,6 @@ impl Segment {
         self.unsynced.store(true, Ordering::Relaxed);
     }
 
-    /// Syncs the records.
     pub(crate) fn sync_records(&self, file: &dyn File) -> io::Result<()> {
         // The flag is cleared before the sync, because records that are written meanwhile set it again.
         self.unsynced.store(false, Ordering::Relaxed);

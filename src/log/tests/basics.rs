@@ -496,7 +496,7 @@ fn the_epoch_of_a_leader_that_never_wrote_ends_where_the_next_begins() {
     assert_eq!(log.view().end_offset_for_epoch(EPOCH + 5), None);
 }
 
-/// A follower that bootstraps from remote storage asks in this way for the epoch of the last record.
+/// A follower that bootstraps from remote storage looks up the last record's epoch in this way.
 #[test]
 fn an_epoch_whose_batches_were_all_refused_is_not_that_of_the_last_record() {
     let mut log = open(&memory(), LogSettings::default());

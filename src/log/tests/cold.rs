@@ -5,7 +5,6 @@ use crate::names;
 
 const BATCHES: i64 = 12;
 
-/// Batches by their base offsets.
 type Batches = Vec<(Offset, Vec<u8>)>;
 
 /// A log with several segments that was closed cleanly: its files, and its batches by their base offsets.
@@ -57,7 +56,7 @@ fn batches_found_on_disk_are_checked_once_and_appended_ones_never() {
     assert!(!needs_disk(&log, 0) && !needs_disk(&log, BATCHES * 2 - 1));
     let at = append(&mut log, batch(2, 20, NOW)).unwrap().base_offset;
     assert!(!needs_disk(&log, at));
-    // Damage that comes after the check is not looked for again: memory has caused it, not the disk.
+    // Damage after the first check is not searched for again: it would come from memory, not from the disk.
     files.flip_bit(&dir().join(names::file(0, names::LOG)), 8 * 70).unwrap();
     assert_eq!(served(&log).expect("not checked again").len(), batches.len() + 1);
 }
@@ -105,7 +104,7 @@ fn a_read_that_begins_after_the_damage_is_served() {
     let from = log.view().read(2, usize::MAX, true, Offset::MAX).unwrap().to_vec().unwrap();
     let rest: Vec<u8> = batches[1..].iter().flat_map(|batch| batch.1.clone()).collect();
     assert_eq!(from, rest);
-    // This is the remedy in the error's text.
+    // This is the remedy that the error message suggests.
     log.delete_records(2).unwrap();
     assert_eq!(served(&log).expect("sound"), batches[1..]);
 }
@@ -131,7 +130,6 @@ fn damaged(files: &MemoryFiles, base_offset: Offset) -> Log {
     reopened(files)
 }
 
-/// The first offsets of the segments of a log.
 fn bases(log: &Log) -> Vec<Offset> {
     log.view().segments().iter().map(|segment| segment.base_offset()).collect()
 }

@@ -66,7 +66,7 @@ fn seen(batches: &[Read], log: &Log, stable: Offset) -> HashSet<Offset> {
     seen
 }
 
-/// Compares the two. A log that cannot be read completely is skipped.
+/// Compares a `read_committed` read with the expected batches. Skips a log that cannot be read completely.
 pub(super) fn check(log: &Log, what: &str) {
     let Some(batches) = read(log) else { return };
     let (counts, open) = truth(&batches);

@@ -73,7 +73,7 @@ fn check_damage(files: &MemoryFiles, ever: &Ever, random: &mut Random, what: &st
     committed::check(&process.log, &format!("{what}, damaged"));
 }
 
-/// A description for a script with this rate of errors.
+/// The label of a script with this error rate.
 const fn kind(every: usize) -> &'static str {
     if every == 0 { "calm" } else { "with errors" }
 }

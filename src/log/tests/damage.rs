@@ -74,7 +74,7 @@ fn a_log_survives_damage_to_any_file_but_its_records() {
             for (base, _) in written.iter().step_by(5) {
                 assert!(log.view().read(*base, 100, true, Offset::MAX).is_ok(), "{what}");
             }
-            // An answer or an error, but the search ends.
+            // The lookup may succeed or fail, but it must terminate.
             let _ = log.view().offset_for_timestamp(NOW + 3);
             let _ = log.view().offset_for_max_timestamp();
             seen += 1;

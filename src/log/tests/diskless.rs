@@ -14,7 +14,7 @@ fn parsed(bytes: &[u8]) -> Batch<'_> {
     Batch::parse(bytes).unwrap().unwrap()
 }
 
-/// The reference to a batch that has an object for itself.
+/// Builds a reference to a batch that is alone in its object.
 fn refer(real: &[u8], number: u64) -> (Reference, Bytes) {
     let (header, size) = (*parsed(real).header(), real.len() as u32);
     let place =

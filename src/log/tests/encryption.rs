@@ -40,7 +40,7 @@ fn secret(key: &[u8]) -> Bytes {
     builder.build()
 }
 
-/// Appends so many batches with the secret text.
+/// Appends `count` batches with the secret text.
 fn write(log: &mut Log, count: usize) {
     for _ in 0..count {
         append(log, secret(b"a")).unwrap();
@@ -371,7 +371,7 @@ fn damage_never_removes_a_data_key() {
     let (files, mut log) = new_log(settings(Some("one")));
     write(&mut log, 9);
     log.close(NOW).unwrap();
-    // A line that is no text any more, and a first batch that seems to be plain.
+    // Damages a key line into invalid text, and the first batch so that it looks unencrypted.
     let (keys, records) = (path(names::ENCRYPTION_KEYS), path(&names::file(0, names::LOG)));
     let mut before = files.read(&keys).unwrap();
     let last = before.len() - 10;

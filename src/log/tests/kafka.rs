@@ -25,7 +25,7 @@ fn number(value: &Value, key: &str) -> i64 {
     value[key].as_i64().unwrap_or_else(|| panic!("{key} of {value}"))
 }
 
-/// Checks that happen before a batch reaches the log are not tested here.
+/// Whether the step tests the log itself, and not a check that runs before a batch reaches it.
 fn is_the_logs(step: &Value) -> bool {
     let scenario = step["scenario"].as_str().unwrap();
     let kinds = ["idempotent", "transaction", "marker of"];

@@ -207,7 +207,7 @@ fn records_appended_after_a_truncation_do_not_count_as_compacted() {
     }
 }
 
-/// `is_full`: the checkpoints find no room at first.
+/// Tests the truncation of a compacted log. With `is_full`, the checkpoint writes first hit a full disk.
 fn truncate_compacted(is_full: bool) {
     let files = MemoryFiles::new();
     let first = manager(&files);

@@ -41,7 +41,6 @@ mod transactions;
 pub(super) const NOW: Millis = 1_700_000_000_000;
 pub(super) const EPOCH: i32 = 3;
 
-/// The directory of the log in these tests.
 pub(super) fn dir() -> &'static Path {
     Path::new("/logs/t-0")
 }
@@ -82,7 +81,7 @@ thread_local! {
         (Arc::new(KeyFile::in_memory(KEYS)), Cell::new(None));
 }
 
-/// Has the logs of this thread's test encrypted from now on, or not.
+/// Sets the master key for the logs of this thread's test; none turns encryption off.
 pub(super) fn encrypt(key: Option<&'static str>) {
     MASTER_KEYS.with(|(_, chosen)| chosen.set(key));
 }

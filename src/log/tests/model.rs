@@ -31,9 +31,9 @@ pub(super) struct Model {
     pub(super) synced: Offset,
     /// The log start offset in the checkpoint file.
     pub(super) start_synced: Offset,
-    /// The step truncates the log here.
+    /// The offset at which the current step truncates the log.
     cutting: Option<Offset>,
-    /// The step may move the log start offset up to here.
+    /// The highest offset to which the current step may move the log start.
     starting: Offset,
     epoch: i32,
     sequence: [i32; 3],
@@ -122,7 +122,7 @@ fn open_log(manager: &LogManager) -> Result<Log, Error> {
 const TRANSACTIONAL: i64 = 5;
 
 impl Model {
-    /// A batch of a transaction, or its marker.
+    /// Builds the next batch of a transaction, or its marker.
     fn next_of_transaction(&mut self, random: &mut Random) -> (Bytes, Origin) {
         let timestamp = NOW + self.unique as i64;
         let at = random.below(2);

@@ -6,7 +6,7 @@ use crate::scan::{Bad, Scanner};
 use vltava_protocol::error::Error;
 use vltava_protocol::wire::records::BatchHeader;
 
-/// A batch of a read.
+/// A batch within the result of a read: its header and location.
 #[derive(Clone, Copy, Debug)]
 pub struct PlacedBatch {
     /// Its header.

@@ -15,7 +15,7 @@ pub struct ReadRange {
     pub up_to: Offset,
     /// The limit in bytes.
     pub max_bytes: usize,
-    /// Whether a larger first batch is read all the same.
+    /// Whether the first batch is read even if it exceeds `max_bytes`.
     pub min_one: bool,
 }
 

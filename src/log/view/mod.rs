@@ -78,7 +78,7 @@ impl Ends {
 /// The offsets that the checkpoint files keep for the next start: see [`PartitionView::offsets`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogOffsets {
-    /// All records below this are synced.
+    /// All records below this offset are synced.
     pub recovery_point: Offset,
     /// The log start offset, unless it is 0. Kafka leaves it out if it is the first segment's offset; but a power loss
     /// may bring deleted segments back.
@@ -200,7 +200,7 @@ impl PartitionView {
         self.log_end_offset.load(Ordering::SeqCst)
     }
 
-    /// All records below this are synced.
+    /// All records below this offset are synced.
     pub fn recovery_point(&self) -> Offset {
         self.recovery_point.load(Ordering::SeqCst)
     }

@@ -34,11 +34,11 @@ pub struct RecordsSlice {
 /// The form of the batches of a slice. Its file stays open as long as the slice exists.
 #[derive(Clone, Debug)]
 pub(super) enum Form {
-    /// They are in the file as they are served.
+    /// The batches are in this file, ready to be served.
     Plain(Arc<dyn File>),
-    /// Some may be encrypted, with the data keys of this partition directory.
+    /// The batches are in this file, and some may be encrypted with this partition directory's data keys.
     Encrypted(Arc<dyn File>, Arc<Place>),
-    /// These are the plain batches: decrypted ones, or those of a remote segment.
+    /// Unencrypted batches in memory: decrypted ones, or those of a remote segment.
     InMemory(Bytes),
 }
 

@@ -59,7 +59,7 @@ fn generation(topics: &BTreeMap<&str, &Mirrored>, place: &TopicPartition) -> i64
     topics.get(place.topic.as_str()).map_or(-1, |topic| topic.1.generation)
 }
 
-/// The highest offsets that groups may have: the points of truncations and of failovers.
+/// The highest committed offsets that groups may have: the offsets at which logs were truncated or failed over.
 fn ceilings(image: &Image, topics: &[Mirrored]) -> BTreeMap<TopicPartition, Ceiling> {
     let mut ceilings = BTreeMap::new();
     for (topic, mirror) in topics {
@@ -175,7 +175,7 @@ async fn arrived(
     Ok(all)
 }
 
-/// The facts that all groups of a round share.
+/// The data that all groups share during one round of the offset sync.
 struct Scope<'a> {
     topics: BTreeMap<&'a str, &'a Mirrored>,
     arrived: BTreeMap<TopicPartition, Arrived>,

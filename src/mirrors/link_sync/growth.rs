@@ -9,7 +9,7 @@ use vltava_protocol::types::TopicId;
 pub(super) struct Refused(BTreeMap<TopicId, (usize, String)>);
 
 impl Refused {
-    /// Notes the latest refusal for a topic, or that there was none.
+    /// Records the controller's latest refusal to add partitions to a topic, or clears it.
     pub(super) fn note(&mut self, topic: TopicId, partitions: usize, why: Option<String>) {
         self.0.remove(&topic);
         self.0.extend(why.map(|why| (topic, (partitions, why))));

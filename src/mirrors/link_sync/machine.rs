@@ -13,7 +13,7 @@ use vltava_protocol::types::{LeaderEpoch, NONE, Offset, TopicPartition};
 /// cluster.
 const ACL_TYPES: [i8; 3] = [2, 3, 5];
 const PREFIXED: i8 = 4;
-/// The operation that stands for all, and those that others imply: Describe and DescribeConfigs.
+/// The ACL operation All, and the operations that others imply: Describe and DescribeConfigs.
 const ALL: i8 = 2;
 const IMPLIED: [i8; 2] = [8, 10];
 const WRITTEN_MAX: usize = 500_000;
@@ -46,7 +46,7 @@ pub(super) fn offset_to_commit(
     Some(Committed { offset, leader_epoch, metadata: theirs.metadata.clone() })
 }
 
-/// The offsets beyond which a log has other records than a group may have read.
+/// The limit for a group's committed offset: beyond it the log has other records than the group may have read.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Ceiling {
     pub(super) stop: Option<Offset>,

@@ -26,7 +26,7 @@ pub(crate) fn stamp(call: &Call, resource: &mut AlterConfigsResource) {
     resource.configs.push(AlterableConfig { name, value, ..Default::default() });
 }
 
-/// The link's owner, with the address from which the owner made the change.
+/// The identity of the link's owner, with the address from which the owner changed the link.
 pub(super) fn of(link: &Link) -> Caller {
     let known = link.get(OWNER).and_then(|text| {
         let (address, principal) = text.split_once(' ')?;

@@ -70,7 +70,7 @@ pub(super) fn widest(key: &str, one: &str, other: &str) -> String {
     if limit(other) > limit(one) { other } else { one }.to_owned()
 }
 
-/// Gives the settings of older releases of Kafka the form that they have here.
+/// Converts the topic settings of older Kafka releases to their current form.
 pub(super) fn modernize(theirs: &mut Theirs) {
     if let Some(both) = theirs.remove(TIMESTAMP_DIFFERENCE) {
         for key in TIMESTAMP_LIMITS {
@@ -89,7 +89,7 @@ fn refusal(key: &str, value: &str) -> Option<String> {
     validate_topic_values(&[(key.to_owned(), value.to_owned())].into()).err()
 }
 
-/// The rules for the topics of one link.
+/// The rules by which one link syncs topic settings.
 pub(crate) struct Rules {
     defaults: ConfigMap,
     filter: Filter,
@@ -167,7 +167,7 @@ mod tests {
 
     const MONTH: &str = "2592000000";
 
-    /// Settings that the source calls defaults.
+    /// Source settings that are all reported as defaults.
     fn theirs(all: &[(&str, &str)]) -> Theirs {
         let origin = ConfigSource::Default.code();
         let one = |(key, value): &(&str, &str)| {

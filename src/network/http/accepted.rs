@@ -20,7 +20,7 @@ const UNAUTHENTICATED_MIN: usize = 64;
 pub struct AcceptedConnection {
     /// The address of its client.
     pub address: IpAddr,
-    /// Whether somebody has logged in on it, or it must stay for another reason.
+    /// Whether a user has logged in on the connection, or it is exempt from eviction for another reason.
     pub has_user: Cell<bool>,
     certified: OnceCell<Rc<Certified>>,
     /// Tells the connection to end.
@@ -40,7 +40,7 @@ impl AcceptedConnection {
 
 /// The certificate of a client.
 pub struct Certified {
-    /// Its user.
+    /// The principal that the certificate identifies.
     pub principal: String,
     tls: Arc<tls::Server>,
     chain: tls::PeerChain,

@@ -25,7 +25,7 @@ const FREE_BYTES: usize = 32 << 10;
 /// How long one computation may take.
 const JOB_MAX: Duration = Duration::from_secs(20);
 
-/// See the module.
+/// The memory and threads that all HTTP requests of a node may use together.
 #[derive(Clone)]
 pub struct Budget(Arc<Pools>);
 
@@ -47,7 +47,7 @@ impl Budget {
         Self::new(*MEMORY)
     }
 
-    /// The budget of a process with so many bytes.
+    /// The budget of a process with `memory` bytes.
     pub fn new(memory: usize) -> Self {
         let scale = (memory / UNIT_BYTES).clamp(1, SCALE_MAX);
         let bytes = |share: usize| Pool::new(share * scale, 2).with_free(FREE_BYTES);
@@ -71,7 +71,7 @@ impl Budget {
         self.0.memory
     }
 
-    /// A size for a process of 512 MiB, grown with the memory of this one.
+    /// Scales `size`, given for a process of 512 MiB, to this process's memory.
     pub fn scaled(&self, size: usize) -> usize {
         size * self.0.scale
     }
@@ -87,7 +87,7 @@ impl Budget {
 pub struct Share {
     /// The node's whole budget.
     pub budget: Budget,
-    /// The name under which it is counted.
+    /// The name of the user that the share belongs to.
     pub user: Arc<str>,
 }
 

@@ -23,9 +23,9 @@ use vltava_protocol::types::host_port;
 
 /// The default timeout for connecting, and for the response.
 pub const TIMEOUT: Duration = Duration::from_secs(10);
-/// The beginning of the error for an answer beyond [`Message::answer_max`].
+/// The prefix of the error for a response larger than [`Message::answer_max`].
 pub const TOO_LONG: &str = "the answer is too long";
-/// The largest answer with a token or with keys.
+/// The size limit of a response with a token or keys.
 const ANSWER_MAX: usize = 1 << 20;
 /// The most room that is reserved for an answer before its bytes arrive. Pages that are never written cost nothing.
 const RESERVE_MAX: usize = 8 << 20;
@@ -43,7 +43,7 @@ type Outgoing = hyper::Request<Full<Bytes>>;
 
 /// A server, and how to connect to it.
 pub struct Endpoint {
-    /// The address.
+    /// The server's URL.
     pub url: Url,
     /// Trusted authorities. None for `http:`.
     tls: Option<tls::Client>,
@@ -59,17 +59,17 @@ pub struct Message<'a> {
     pub method: &'a str,
     /// The path with the query.
     pub path: &'a str,
-    /// Names and values.
+    /// The request headers, as names and values.
     pub headers: &'a [(&'a str, &'a str)],
     /// The body, if it has one.
     pub body: Option<Bytes>,
-    /// The largest body of the answer, in bytes.
+    /// The size limit of the response body, in bytes.
     pub answer_max: usize,
 }
 
 /// A GET, or a POST if it has a body.
 pub struct Request<'a> {
-    /// Names and values.
+    /// The request headers, as names and values.
     pub headers: &'a [(&'a str, &'a str)],
     /// The body of a POST.
     pub body: Option<&'a [u8]>,
@@ -80,7 +80,7 @@ pub struct Request<'a> {
 pub struct Response {
     /// The status code.
     pub status: u16,
-    /// The content.
+    /// The response body.
     pub body: Vec<u8>,
     headers: HeaderMap,
 }

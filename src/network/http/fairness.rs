@@ -14,7 +14,7 @@ use super::pool::PerKey;
 /// After a poll that takes at least this long, its user yields the thread to the others for the same time.
 const LONG_STEP: Duration = Duration::from_millis(1);
 
-/// See the module.
+/// Shares a listener's thread fairly between users.
 #[derive(Default)]
 pub struct FairScheduler {
     users: PerKey<Turn>,

@@ -7,7 +7,7 @@ use vltava_protocol::types::split_authority;
 pub struct Head {
     /// `GET`, `POST` and so on.
     pub method: String,
-    /// Without the query.
+    /// The request path, without the query.
     pub path: String,
     query: String,
     headers: Vec<(String, String)>,

@@ -1,5 +1,5 @@
-//! The one listener of HTTP: accepts connections within limits, makes the handshake of TLS, and keeps the certificates
-//! up to date. The console, the schema registry and the metrics endpoint each bring their limits and a handler.
+//! The common HTTP listener: accepts connections within limits, performs the TLS handshake, and reloads certificates.
+//! The console, the schema registry and the metrics endpoint each supply their limits and a handler.
 
 use std::io;
 use std::net::SocketAddr;
@@ -30,7 +30,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// as many in total.
 const LONG_HEADS_MAX: usize = 256;
 
-/// Answers the requests of a listener. It limits its own time.
+/// Handles the requests of a listener, and enforces its own timeouts.
 pub trait Service {
     /// The response to one request on the connection `visit`.
     fn answer<'a>(
@@ -41,10 +41,10 @@ pub trait Service {
     ) -> Pin<Box<dyn Future<Output = Reply> + 'a>>;
 }
 
-/// See the module.
+/// An HTTP listener: accepts connections within limits, and handles TLS.
 #[derive(Clone)]
 pub struct Listener {
-    /// Its name in the log.
+    /// The listener's name in log lines.
     pub name: &'static str,
     /// The bound socket, listening already.
     pub socket: Arc<std::net::TcpListener>,

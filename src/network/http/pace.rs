@@ -21,7 +21,7 @@ enum Phase {
     Idle(Instant),
     /// A request head is arriving: the times of its first and its latest bytes.
     Head(Instant, Instant),
-    /// The handler works, within limits of its own.
+    /// The handler is running, under its own timeouts.
     Handling,
     /// The response is being sent. `is_written` says that hyper has all of it.
     Sending { deadline: Instant, is_written: bool },
@@ -112,8 +112,8 @@ impl Peer {
         Self(Arc::new(Mutex::new(Socket { stream, ahead: None })))
     }
 
-    /// Ends when the peer closes its side of the connection. For a handler that has read the whole request: hyper does
-    /// not look at the connection then.
+    /// Completes when the peer closes its side of the connection. For a handler that has read the whole request, since
+    /// hyper does not watch the connection then.
     pub async fn gone(&self) {
         poll_fn(|cx| {
             let mut socket = self.0.lock();
@@ -190,7 +190,7 @@ impl AsyncWrite for Paced {
         self.note(sent)
     }
 
-    /// Otherwise hyper copies responses into a buffer that stays as large as the largest.
+    /// Always true, or hyper copies responses into a buffer that stays as large as the largest.
     fn is_write_vectored(&self) -> bool {
         true
     }

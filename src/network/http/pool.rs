@@ -36,7 +36,7 @@ impl<T> PerKey<T> {
     }
 }
 
-/// See the module.
+/// A resource (memory, request slots or threads) of which each user gets a share.
 pub struct Pool {
     all: Arc<Semaphore>,
     share: usize,
@@ -46,7 +46,7 @@ pub struct Pool {
 }
 
 impl Pool {
-    /// A pool of `shares` times `share`.
+    /// A pool with `shares` shares of the size `share`.
     pub fn new(share: usize, shares: usize) -> Self {
         let all = Arc::new(Semaphore::new(share * shares));
         Self { all, share, free: 0, users: PerKey::default() }

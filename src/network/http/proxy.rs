@@ -26,7 +26,6 @@ const VARIABLES: [&str; 6] =
 #[derive(Default)]
 pub(super) struct Proxies(BTreeMap<&'static str, String>);
 
-/// A proxy that speaks HTTP.
 pub(super) struct Proxy {
     pub(super) url: Url,
     /// The value of `Proxy-Authorization`.

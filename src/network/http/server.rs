@@ -35,16 +35,16 @@ pub struct Limits {
     pub piece_max: Duration,
 }
 
-/// Answers a request. It limits its own time.
+/// A request handler. It enforces its own timeouts.
 pub type Handler<'a> = dyn Fn(Head, Upload) -> Pin<Box<dyn Future<Output = Reply> + 'a>> + 'a;
 
 /// A response. Its body is omitted for a HEAD request.
 pub struct Reply {
     /// The status code.
     pub status: u16,
-    /// Names and values.
+    /// The response headers, as names and values.
     pub headers: Vec<(&'static str, String)>,
-    /// The content.
+    /// The response body.
     pub body: Body,
     /// The time by which the peer must have read the whole response.
     pub deadline: Instant,
@@ -63,7 +63,7 @@ pub struct Body {
 }
 
 impl Body {
-    /// A content of a known length.
+    /// A body of known length.
     pub fn whole(bytes: Vec<u8>) -> Self {
         let (length, mut at) = (bytes.len(), 0);
         let next = move |_: &mut Context<'_>| {
@@ -74,12 +74,12 @@ impl Body {
         Self { next: Box::new(next), left: Some(length) }
     }
 
-    /// A content that is made while it is sent. An empty piece is its end.
+    /// A body that is generated while it is sent. An empty piece ends it.
     pub fn in_pieces(mut next: impl FnMut() -> Vec<u8> + 'static) -> Self {
         Self { next: Box::new(move |_| Poll::Ready(next())), left: None }
     }
 
-    /// A content whose pieces are sent as they arrive. It ends when their sender is dropped.
+    /// A body whose pieces are sent as they arrive. It ends when their sender is dropped.
     pub fn streamed(mut pieces: mpsc::Receiver<Vec<u8>>) -> Self {
         let next = move |cx: &mut Context<'_>| pieces.poll_recv(cx).map(Option::unwrap_or_default);
         Self { next: Box::new(next), left: None }

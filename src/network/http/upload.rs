@@ -38,22 +38,22 @@ struct Gzip {
     /// The decompressor of the current gzip member; none between two members.
     member: Option<Decompress>,
     packed: Bytes,
-    /// Whether the last step may have left something in `member`.
+    /// Whether the last step filled the output buffer, so that `member` may hold more output.
     was_full: bool,
 }
 
 /// The reason why the body of a request was not read.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Unread {
-    /// It is longer than allowed.
+    /// The body exceeds the size limit.
     TooLong,
     /// The peer is too slow.
     TooSlow,
     /// The peer is gone, or has sent something else than HTTP.
     Broken,
-    /// There is no memory for it now.
+    /// There is no memory for the body now.
     Busy,
-    /// It is in an encoding that cannot be read, as this text says.
+    /// The body's encoding is not supported; the text explains why.
     Encoding(&'static str),
 }
 
@@ -98,7 +98,7 @@ impl Upload {
         gzip.unpack().map(Some)
     }
 
-    /// Reads a small body only to drop it. A client would miss its answer if its request were cut off.
+    /// Reads and discards a small body. A client would miss the response if its request were cut off.
     pub async fn discard(mut self, bytes_max: usize, time_max: Duration) {
         let is_small = self.incoming.size_hint().lower() <= bytes_max as u64;
         let reading = async {

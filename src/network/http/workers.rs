@@ -16,7 +16,7 @@ use vltava_runtime::blocking;
 
 type Task = Box<dyn FnOnce() + Send>;
 
-/// One computation. It asks between its steps whether it should end.
+/// One computation. It checks between its steps whether it should stop.
 pub struct Job {
     is_dropped: Arc<AtomicBool>,
     end: Instant,
@@ -34,7 +34,7 @@ impl Job {
     }
 }
 
-/// Tells a job that nobody waits for it.
+/// Signals the job, when dropped, that nobody waits for its result.
 struct Waiter(Arc<AtomicBool>);
 
 impl Drop for Waiter {
@@ -78,7 +78,7 @@ impl Workers {
     }
 }
 
-/// A thread that ends with its sender, or with a panic of a task.
+/// Starts a worker thread, which ends when its sender is dropped or a task panics.
 fn start() -> Option<mpsc::SyncSender<Task>> {
     let (sender, tasks) = mpsc::sync_channel::<Task>(1);
     let thread = std::thread::Builder::new().name("http-worker".to_owned());

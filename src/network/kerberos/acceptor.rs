@@ -95,18 +95,18 @@ pub struct AcceptorExchange {
 /// The answer to a client's message.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Step {
-    /// The exchange goes on after the client's answer to this.
+    /// A challenge for the client; the exchange continues with its reply.
     Challenge(Vec<u8>),
     /// The client is authenticated as this user.
     Done(String),
 }
 
-/// The reason why a client is refused. It is for the log alone.
+/// The reason why a client is refused. It is only logged, never sent.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Rejection {
     /// The cause.
     pub cause: String,
-    /// Whether the same client may get in at its next attempt.
+    /// Whether the same client may succeed at its next attempt.
     pub is_temporary: bool,
 }
 
@@ -131,7 +131,7 @@ enum State {
     Over,
 }
 
-/// A client with a valid ticket.
+/// The security context of a client with a valid ticket.
 struct Context {
     client: Principal,
     /// The key for wrapped messages, and whether this service made it.

@@ -10,7 +10,6 @@ use vltava_protocol::types::Millis;
 /// The size limit of a ticket cache.
 const FILE_BYTES_MAX: u64 = 64 << 20;
 
-/// A ticket with its key.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Credential {
     pub(super) client: Principal,
@@ -20,7 +19,7 @@ pub(super) struct Credential {
     pub(super) ticket: Vec<u8>,
     pub(super) starts_at_ms: Millis,
     pub(super) ends_at_ms: Millis,
-    /// The end of all renewals, if it can be renewed.
+    /// The time until which the ticket can be renewed, if it is renewable.
     pub(super) renewable_until_ms: Option<Millis>,
 }
 

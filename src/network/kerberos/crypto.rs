@@ -27,7 +27,7 @@ enum Purpose {
 }
 
 impl Encryption {
-    /// All of them, the preferred ones first.
+    /// All supported encryption types, the preferred ones first.
     pub(super) const ALL: [Self; 4] =
         [Self::Aes256Sha1, Self::Aes128Sha1, Self::Aes256Sha384, Self::Aes128Sha256];
 
@@ -195,7 +195,7 @@ impl Key {
         sealed
     }
 
-    /// Decrypts what [`Key::encrypt`] made. None: another key made it, or somebody changed it.
+    /// Decrypts the output of [`Key::encrypt`]. None if the key is wrong or the data was modified.
     pub(super) fn decrypt(&self, usage: u32, sealed: &[u8]) -> Option<Vec<u8>> {
         let length = sealed.len().checked_sub(self.encryption.checksum_length())?;
         let (sealed, checksum) = sealed.split_at(length);

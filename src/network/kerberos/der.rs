@@ -4,7 +4,6 @@
 //! Reading borrows from the message and allocates only strings. A [`Reader`] goes one level deep, so untrusted nested
 //! values cannot cause recursion.
 
-pub(super) use vltava_protocol::der::application;
 use vltava_protocol::der::{
     self, BIT_STRING, Element, GENERAL_STRING, GENERALIZED_TIME, INTEGER, OCTET_STRING, SEQUENCE,
 };

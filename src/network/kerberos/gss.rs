@@ -2,6 +2,7 @@
 
 use super::crypto::Key;
 use super::der::{self, Malformed, Reader};
+use vltava_protocol::der::application;
 
 /// 1.2.840.113554.1.2.2, the mechanism Kerberos 5.
 const KERBEROS: [u8; 9] = [0x2a, 0x86, 0x48, 0x86, 0xf7, 0x12, 0x01, 0x02, 0x02];
@@ -22,14 +23,14 @@ pub(super) enum Kind {
 pub(super) fn frame(kind: Kind, message: &[u8]) -> Vec<u8> {
     let mechanism = der::value(OBJECT_IDENTIFIER, &KERBEROS);
     der::value(
-        der::application(0),
+        application(0),
         &[&mechanism, &(kind as u16).to_be_bytes()[..], message].concat(),
     )
 }
 
 /// The kind of a framed message and the message.
 pub(super) fn open_frame(token: &[u8]) -> Result<(Kind, &[u8]), Malformed> {
-    let mut content = Reader::new(token).value(der::application(0))?;
+    let mut content = Reader::new(token).value(application(0))?;
     if content.value(OBJECT_IDENTIFIER)?.rest() != KERBEROS {
         return Err(Malformed);
     }

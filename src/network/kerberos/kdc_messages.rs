@@ -2,9 +2,10 @@
 
 use super::credential::Credential;
 use super::crypto::{Encryption, Key};
-use super::der::{self, Malformed, Reader, application};
+use super::der::{self, Malformed, Reader};
 use super::messages::{ApReq, Authenticator, RawKey, Sealed, VERSION, open, open_typed, seal};
 use super::principal::Principal;
+use vltava_protocol::der::application;
 use vltava_protocol::random;
 use vltava_protocol::types::Millis;
 
@@ -31,7 +32,7 @@ pub(super) struct Refusal {
 impl Refusal {
     /// The error code that demands pre-authentication.
     pub(super) const PROOF_REQUIRED: i64 = 25;
-    /// The response has no room in a datagram.
+    /// The error code for a response that does not fit into a datagram.
     pub(super) const TOO_LONG: i64 = 52;
 
     pub(super) fn read(bytes: &[u8]) -> Option<Self> {
@@ -194,7 +195,7 @@ pub(super) fn microseconds(now_ms: Millis) -> i64 {
 }
 
 impl Request {
-    /// The ticket of the reply, which one of `keys` opens.
+    /// Decrypts the KDC's reply with one of `keys`, and returns its ticket.
     pub(super) fn reply(&self, reply: &[u8], keys: &[Key]) -> Result<Credential, String> {
         let malformed = |_: Malformed| "the KDC's reply is malformed".to_owned();
         let (client, ticket, sealed) = self.outer(reply).map_err(malformed)?;

@@ -22,7 +22,7 @@ const FILE_BYTES_MAX: u64 = 16 << 20;
 pub(super) struct Entry {
     pub(super) principal: Principal,
     pub(super) version: u32,
-    /// The key, or what is wrong with it: old keytabs have keys of types that are not supported.
+    /// The key, or an error: old keytabs have keys of unsupported types.
     pub(super) key: Result<Key, String>,
 }
 
@@ -68,7 +68,7 @@ fn parse_entry(mut rest: Fields<'_>) -> Option<Entry> {
     Some(Entry { principal: Principal { parts, realm }, version, key })
 }
 
-/// Changes when the file does.
+/// A file's modification time and size, for detecting changes.
 type Stamp = (Option<SystemTime>, u64);
 
 /// A keytab, which is read again when a key is missing and the file has changed.

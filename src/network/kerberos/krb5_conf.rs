@@ -173,7 +173,7 @@ impl Krb5Conf {
         self.words(&["realms", realm, "kdc"])
     }
 
-    /// Whether the resolver is asked for the full names of hosts.
+    /// Whether host names are canonicalized through DNS.
     pub(super) fn completes_hosts(&self) -> bool {
         let value = self.first(&["libdefaults", "dns_canonicalize_hostname"]).unwrap_or_default();
         !["false", "no"].iter().any(|off| off.eq_ignore_ascii_case(value))

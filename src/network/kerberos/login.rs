@@ -48,7 +48,7 @@ pub struct Login {
     renew_window: f64,
     /// The backoff after a failed renewal, while the old ticket is still valid.
     pause_ms: Millis,
-    /// Locked while a KDC is asked.
+    /// The cached tickets. Locked during a request to a KDC.
     tickets: Arc<Mutex<Tickets>>,
     /// The latest ticket for the service on each host.
     latest: parking_lot::Mutex<HashMap<String, Credential>>,
@@ -57,7 +57,7 @@ pub struct Login {
 enum Source {
     Keytab(Principal, Keytab),
     Cache(Cache),
-    /// As in Java, the keytab serves whenever the cache has no valid ticket.
+    /// A ticket cache and a keytab. As in Java, the keytab is used whenever the cache has no valid ticket.
     Both(Cache, Principal, Keytab),
 }
 
@@ -65,7 +65,7 @@ enum Source {
 struct Cache {
     path: PathBuf,
     may_renew: bool,
-    /// The only user whose ticket will do, if the options name one.
+    /// The only user whose ticket is accepted, if the options name one.
     user: Option<Principal>,
 }
 
@@ -118,7 +118,7 @@ impl Login {
             }
             return Ok(InitiatorExchange::new(ticket, now_ms));
         }
-        // Others wait here for the same tickets.
+        // Concurrent callers wait here for the same tickets.
         let tickets = self.tickets.clone().lock_owned().await;
         let ticket = self.start(tickets, host, now_ms).await;
         let ticket = ticket.unwrap_or_else(|error| Err(error.to_string()))?;

@@ -1,8 +1,9 @@
 //! The messages of Kerberos (RFC 4120) that a service and its clients exchange. Those of a KDC are in `kdc_messages`.
 
 use super::crypto::{Encryption, Key};
-use super::der::{self, Malformed, Reader, Result, application};
+use super::der::{self, Malformed, Reader, Result};
 use super::principal::Principal;
+use vltava_protocol::der::application;
 use vltava_protocol::types::Millis;
 
 /// The version of the protocol, which most messages begin with.
@@ -48,7 +49,7 @@ impl<'a> Sealed<'a> {
         })
     }
 
-    /// The content, if `key` opens it.
+    /// Decrypts the content; none if `key` is wrong.
     pub(super) fn open(&self, key: &Key, usage: u32) -> Option<Vec<u8>> {
         if key.encryption().number() == self.encryption {
             key.decrypt(usage, self.bytes)
@@ -122,7 +123,7 @@ pub(super) struct TicketContent {
 }
 
 impl TicketContent {
-    /// The ticket is to be validated by the KDC first.
+    /// The flag of a ticket that the KDC must validate first.
     pub(super) const INVALID: u32 = 1 << (31 - 7);
 
     pub(super) fn read(bytes: &[u8]) -> Result<Self> {

@@ -183,7 +183,7 @@ mod tests {
 
     const NONE: &str = "No rules apply";
 
-    /// The answers are those of Kafka's class, with the default realm R.
+    /// The expected results come from Kafka's class, with the default realm R.
     #[test]
     fn rules_apply_as_in_kafka() {
         let principals = ["alice@R", "alice@OTHER", "kafka/host.a@R", "Bob@R"];

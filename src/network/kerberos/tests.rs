@@ -1,6 +1,5 @@
-//! Logins of real clients, which were recorded, and what must be refused.
+//! Tests with recorded logins of real clients, and with invalid logins that must be refused.
 
-// The client's side, with recorded replies of a real KDC.
 mod client;
 mod sites;
 
@@ -14,7 +13,6 @@ use vltava_protocol::types::Millis;
 
 const PRINCIPAL: &str = "kafka/localhost@TEST.VLTAVA";
 
-/// A recorded login.
 struct Login {
     name: String,
     keytab: Vec<u8>,

@@ -35,7 +35,7 @@ fn plain(modules: &[Module]) -> Option<&Module> {
     modules.iter().find(|module| module.class == PLAIN_MODULE)
 }
 
-/// Whether a node with the users of `server` lets in a node with the login of `client`.
+/// Whether a node with the users of `server` accepts a node with the login of `client`.
 fn admits(server: &Module, client: &Module) -> bool {
     let option = |name: &str| client.options.get(name);
     let user = option("username").map(|user| format!("user_{user}"));

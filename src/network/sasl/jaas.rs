@@ -11,16 +11,14 @@ use std::iter::Peekable;
 use std::str::Chars;
 
 use super::{
-    JAAS_FILE, KERBEROS_MODULE, LISTENER, Lookup, Mechanism, OAUTHBEARER_MODULE, PLAIN_MODULE,
-    SCRAM_MODULE,
+    KERBEROS_MODULE, LISTENER, Lookup, Mechanism, OAUTHBEARER_MODULE, PLAIN_MODULE, SCRAM_MODULE,
 };
-use vltava_config::java_switch;
+use vltava_config::{JAAS_FILE, java_switch};
 use vltava_protocol::encoding;
 
 /// The supported login modules.
 const MODULES: [&str; 4] = [PLAIN_MODULE, SCRAM_MODULE, OAUTHBEARER_MODULE, KERBEROS_MODULE];
 
-/// A login module with its options.
 pub(super) struct Module {
     /// The name of its Java class.
     pub(super) class: String,
@@ -91,7 +89,7 @@ pub(super) fn load(
     }
 }
 
-/// The only one of `modules`.
+/// The single login module in `modules`; an error unless there is exactly one.
 pub(super) fn only(modules: Vec<Module>) -> Result<Module, String> {
     <[Module; 1]>::try_from(modules).map(|[module]| module).map_err(|modules| {
         format!(

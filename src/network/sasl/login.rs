@@ -51,7 +51,7 @@ impl Login {
         }
     }
 
-    /// The proof of `user` by a password, for a mechanism that has passwords.
+    /// The password credentials of `user`, for a mechanism that uses passwords.
     pub const fn with_password(mechanism: Mechanism, user: String, password: String) -> Self {
         Self { mechanism, proof: Proof::Password { user, password, is_token: false } }
     }
@@ -97,7 +97,7 @@ impl Proof {
         })
     }
 
-    /// The first module that has an option counts.
+    /// Reads the user name and password from `modules`. The first module that has an option wins.
     fn password(mechanism: Mechanism, modules: &[Module]) -> Result<Self, String> {
         let option = |key: &str| {
             let has_passwords =
@@ -123,7 +123,7 @@ pub struct ClientExchange(State);
 enum State {
     Plain(Plain),
     Scram(scram::client::Exchange),
-    /// The first message.
+    /// OAUTHBEARER, with the client's first message.
     OAuth(Vec<u8>),
     Kerberos(Box<kerberos::InitiatorExchange>),
 }

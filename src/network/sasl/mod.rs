@@ -18,7 +18,6 @@ mod jaas;
 mod login;
 pub(crate) mod oauth;
 mod plain;
-// SCRAM, and the user keys that are stored in the metadata.
 pub mod scram;
 #[cfg(test)]
 mod tests;
@@ -31,7 +30,6 @@ pub use oauth::KeyWait;
 pub use scram::ScramCredential;
 
 use crate::kerberos;
-pub use vltava_config::JAAS_FILE;
 use vltava_protocol::types::Millis;
 
 const PLAIN_MODULE: &str = "org.apache.kafka.common.security.plain.PlainLoginModule";
@@ -63,7 +61,7 @@ pub enum Mechanism {
 }
 
 impl Mechanism {
-    /// All of them.
+    /// All mechanisms.
     pub const ALL: [Self; 5] =
         [Self::Plain, Self::ScramSha256, Self::ScramSha512, Self::OAuthBearer, Self::Gssapi];
 
@@ -170,7 +168,7 @@ pub struct Failure {
 /// The answer to a client's message.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Step {
-    /// The exchange goes on after the client's answer to this.
+    /// A challenge for the client; the exchange continues with its reply.
     Challenge(Vec<u8>),
     /// The client is authenticated, and gets this message.
     Done {

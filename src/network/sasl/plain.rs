@@ -33,7 +33,7 @@ impl Accounts {
         Self { key, digests }
     }
 
-    /// The answer to the only message: `[authorization id] NUL user NUL password`.
+    /// Verifies the only PLAIN message: `[authorization id] NUL user NUL password`.
     pub(super) fn check(&self, message: &[u8]) -> Result<Identity, Refusal> {
         let text = String::from_utf8_lossy(message);
         // Any number of parts above four is reported as four.

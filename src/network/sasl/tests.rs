@@ -1,13 +1,14 @@
-//! Both sides against each other, and exchanges with fixed bytes.
+//! Tests of the SASL client against the server, and of exchanges with fixed bytes.
 
 use std::collections::HashMap;
 use std::sync::LazyLock;
 
 use super::*;
+use vltava_config::JAAS_FILE;
 
 const NOW: Millis = 1_800_000_000_000;
 
-/// Alice has the password `wonder,land=`, and there is a token.
+/// The test's users: Alice with the password `wonder,land=`, and one delegation token.
 #[derive(Clone, Default)]
 pub(super) struct Known {
     scram: HashMap<(Mechanism, String), ScramCredential>,
@@ -266,7 +267,7 @@ fn first_messages_of_scram() {
     }
 }
 
-/// CVE-2024-56128: the last message must repeat both nonces. Here its proof is always right for what it says.
+/// CVE-2024-56128: the last message must repeat both nonces. The test always sends a proof that matches the message.
 #[test]
 fn the_last_message_of_scram_repeats_the_servers_nonce() {
     use base64::Engine;
@@ -300,8 +301,8 @@ fn the_last_message_of_scram_repeats_the_servers_nonce() {
     assert!(say(&|own, _| own.to_owned()));
 }
 
-/// CVE-2023-25194, CVE-2025-27818 and CVE-2025-27819: such login modules ask a server that the settings name, and load
-/// what it sends.
+/// CVE-2023-25194, CVE-2025-27818 and CVE-2025-27819: such login modules contact a server named in the settings, and
+/// load code from it.
 #[test]
 fn login_modules_that_ask_other_servers_do_not_exist() {
     let socket = std::net::TcpListener::bind("127.0.0.1:0").expect("there is a free port");

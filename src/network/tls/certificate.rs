@@ -46,12 +46,12 @@ pub(super) const IP: u8 = 0x87;
 /// A certificate, read in place. Nothing about it is checked.
 #[derive(Clone, Debug)]
 pub(super) struct Certificate<'a> {
-    /// 1 to 3. Only version 3 has extensions.
+    /// The X.509 version, 1 to 3. Only version 3 has extensions.
     pub(super) version: u32,
     pub(super) serial: &'a [u8],
     pub(super) issuer: Element<'a>,
     pub(super) subject: Element<'a>,
-    /// Seconds since 1970.
+    /// The start of the validity period, in seconds since 1970.
     pub(super) not_before: i64,
     pub(super) not_after: i64,
     /// The SubjectPublicKeyInfo.
@@ -167,7 +167,7 @@ impl<'a> Certificate<'a> {
         Some(limit.number().map_or(0, |limit| limit as usize))
     }
 
-    /// Whether an authority has made it for itself, as it does for a new key.
+    /// Whether the subject is also the issuer, as in an authority's key rollover.
     pub(super) fn is_self_issued(&self) -> bool {
         Name::of(&self.issuer) == Name::of(&self.subject)
     }
@@ -207,13 +207,11 @@ impl<'a> Certificate<'a> {
         list.into_iter().flat_map(|list| list.inside()).map(AlternativeName)
     }
 
-    /// The subject, for messages.
     pub(super) fn subject_text(&self) -> String {
         name::shown(&self.subject)
     }
 }
 
-/// A subject alternative name.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct AlternativeName<'a>(pub(super) Element<'a>);
 

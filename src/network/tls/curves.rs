@@ -37,7 +37,7 @@ impl Curve {
         }
     }
 
-    /// Whether the owner of `point` has signed a hash. The signature is two numbers of their full length.
+    /// Verifies a signature of `hash` by the public key `point`. The signature is two full-length numbers.
     fn has_signed(self, point: &[u8], hash: &[u8], signature: &[u8]) -> bool {
         // The crates refuse a hash that is much shorter than a number.
         let hash = padded(hash, self.bytes()).unwrap_or_else(|| hash.to_vec());
@@ -57,12 +57,12 @@ impl Curve {
     }
 }
 
-/// A number with zeros before it; none if it is longer than `length`.
+/// Left-pads a number with zeros; none if it is longer than `length`.
 pub(crate) fn padded(number: &[u8], length: usize) -> Option<Vec<u8>> {
     Some([&vec![0; length.checked_sub(number.len())?], number].concat())
 }
 
-/// Whether the owner of a point of P-521 has signed a message, in the form that signed tokens call ES512.
+/// Verifies an ES512 signature, as in signed tokens, of `message` by the P-521 public key `point`.
 pub(crate) fn is_es512_signature(point: &[u8], message: &[u8], signature: &[u8]) -> bool {
     Curve::P521.has_signed(point, digest::digest(&SHA512, message).as_ref(), signature)
 }

@@ -72,7 +72,7 @@ fn utf16(password: &str) -> Vec<u8> {
     password.encode_utf16().flat_map(u16::to_be_bytes).collect()
 }
 
-/// The key under a password; none if that is wrong. The key is mixed with a chain of hashes that begins at a salt.
+/// Decrypts a key; none if the password is wrong. The key is XORed with a chain of hashes that begins at a salt.
 fn unprotect(key: &[u8], password: &str) -> Option<Vec<u8>> {
     let mut parts = Reader::new(key).read(der::SEQUENCE)?.inside();
     let algorithm = parts.read(der::SEQUENCE)?.inside().read(der::OBJECT_ID)?;

@@ -157,7 +157,7 @@ pub(super) fn pbkdf2(
     Ok(key)
 }
 
-/// Decrypts blocks that are chained; none where the padding is wrong, as it is after a wrong password.
+/// Decrypts in CBC mode; none if the padding is wrong, as it is after a wrong password.
 fn cbc<C: BlockCipher + BlockDecryptMut>(
     cipher: Result<C, aes::cipher::InvalidLength>,
     vector: &[u8],

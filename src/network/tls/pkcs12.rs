@@ -164,13 +164,13 @@ impl Bags {
                 let certificate = CertificateDer::from(bytes.ok_or(DAMAGED)?.content.to_vec());
                 self.certificates.push((attributes, certificate));
             }
-            // Revocation lists and secrets.
+            // Revocation lists and secrets are ignored.
             _ => {}
         }
         Ok(())
     }
 
-    /// All certificates go to each key, which finds its own chain among them.
+    /// Builds the store. Each key gets all certificates, and finds its own chain among them.
     fn into_store(self) -> Store {
         let all: Vec<_> =
             self.certificates.iter().map(|(_, certificate)| certificate.clone()).collect();
@@ -195,7 +195,7 @@ impl Bags {
 #[derive(Default)]
 struct Attributes {
     alias: String,
-    /// Whether it has Java's mark.
+    /// Whether Java has marked the certificate as trusted.
     is_trusted: bool,
     /// Whether it belongs to a key of the store.
     has_key: bool,

@@ -8,7 +8,7 @@ use std::fmt;
 
 use vltava_protocol::java::Pattern;
 
-/// The rules of a listener.
+/// The principal mapping rules of a listener.
 pub(super) struct Rules(Vec<Rule>);
 
 enum Rule {

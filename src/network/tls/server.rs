@@ -233,7 +233,7 @@ impl Loaded {
         })
     }
 
-    /// Connects a node to this listener, in memory.
+    /// Runs an in-memory trial handshake between a node's client and this listener.
     fn try_with(&self, node: &Client) -> Result<(), String> {
         trial::handshake(&self.config, &node.config(), node.server_name("localhost")?)
             .map_err(|error| super::explain(&std::io::Error::other(error)))
@@ -273,7 +273,6 @@ pub(super) fn trust(
     Ok(trust)
 }
 
-/// The clock, adapted for rustls.
 #[derive(Debug)]
 pub(super) struct Time(pub(super) Clock);
 

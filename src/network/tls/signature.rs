@@ -43,7 +43,7 @@ pub(super) fn provider() -> CryptoProvider {
     ring::default_provider()
 }
 
-/// Whether the owner of a key (a SubjectPublicKeyInfo) has signed a message by this algorithm.
+/// Verifies a signature of `message` with this algorithm and a public key (a SubjectPublicKeyInfo).
 pub(super) fn is_valid(algorithm: Algorithm, key: &[u8], message: &[u8], signature: &[u8]) -> bool {
     let parts = Reader::new(key).read(der::SEQUENCE).and_then(|key| key.parts());
     let Some([kind, bits]) = parts.as_deref() else { return false };
@@ -58,7 +58,7 @@ pub(super) fn is_valid(algorithm: Algorithm, key: &[u8], message: &[u8], signatu
 }
 
 impl Signed<'_> {
-    /// Whether the owner of a key (a SubjectPublicKeyInfo) has signed this.
+    /// Whether the signature is valid for the public key `key` (a SubjectPublicKeyInfo).
     pub(super) fn is_by(&self, key: &[u8]) -> bool {
         let named = self.algorithm.content;
         // Authorities write the same parameters of PSS in several ways. Only the right hash fits the signature.

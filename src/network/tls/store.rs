@@ -8,7 +8,6 @@ use super::settings::{Files, Settings};
 use super::{jks, pem, pkcs12};
 use vltava_protocol::encoding::decode_lossy;
 
-/// The contents of a store.
 #[derive(Default)]
 pub(super) struct Store {
     pub(super) keys: Vec<KeyEntry>,
@@ -25,7 +24,7 @@ pub(super) struct KeyEntry {
 /// The handling of the keys in a store.
 #[derive(Clone, Copy)]
 pub(super) enum Keys<'a> {
-    /// They are decrypted by one of these passwords.
+    /// Keys are decrypted with one of these passwords.
     Read(&'a [&'a str]),
     /// The store is a trust store, where a key stands for its certificate.
     Skip,

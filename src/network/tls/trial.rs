@@ -1,4 +1,4 @@
-//! A handshake in memory, to see whether two configurations fit.
+//! An in-memory TLS handshake, to test whether a client and a server configuration are compatible.
 
 use std::sync::Arc;
 
@@ -6,7 +6,7 @@ use rustls::client::Resumption;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, ServerConfig, ServerConnection};
 
-/// More messages than any handshake has.
+/// The limit on handshake rounds, above what any handshake needs.
 const ROUNDS_MAX: usize = 20;
 
 /// Connects a client to a server. An error is that of the side which refused the other.
@@ -21,7 +21,7 @@ pub(super) fn handshake(
     connect(server, &Arc::new(client), host).map(drop)
 }
 
-/// The two ends after their handshake.
+/// Runs an in-memory handshake, and returns both connections.
 pub(super) fn connect(
     server: &Arc<ServerConfig>,
     client: &Arc<ClientConfig>,

@@ -53,7 +53,6 @@ impl Trust {
         self.revocations.check(keys)
     }
 
-    /// The certificates of the store.
     pub(super) fn certificates(&self) -> &[CertificateDer<'static>] {
         &self.certificates
     }
@@ -109,7 +108,7 @@ impl Trust {
         now: UnixTime,
     ) -> Option<Refusal> {
         let (own, others) = chain.split_first()?;
-        // The whole check decides: the client may have sent a revoked certificate that its path does not need.
+        // Run the full check: the client may have sent a revoked certificate that its path does not need.
         let is_listed = chain.iter().any(|one| self.revocations.mentions(one));
         is_listed.then(|| self.check(Peer::Client, own, others, now).err())?
     }

@@ -1,4 +1,4 @@
-//! Joins [`Trust`] to rustls, which asks it about each peer.
+//! Adapts [`Trust`] to the certificate verifier traits of rustls.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ use super::trust::Trust;
 /// present any certificate.
 const HINT_BYTES_MAX: usize = 60_000;
 
-/// Checks servers.
+/// Verifies the certificates of servers.
 #[derive(Debug)]
 pub(super) struct ServerCheck {
     pub(super) trust: Arc<Trust>,
@@ -27,7 +27,7 @@ pub(super) struct ServerCheck {
     pub(super) checks_names: bool,
 }
 
-/// Checks clients.
+/// Verifies the certificates of clients.
 #[derive(Debug)]
 pub(super) struct ClientCheck {
     trust: Arc<Trust>,

@@ -3,7 +3,6 @@
 //! Everything that connects to other nodes or accepts connections gets a [`Transport`]. It carries bytes, and knows
 //! nothing of frames. The tools of the command line use TCP.
 
-// A read-ahead buffer for the socket under TLS.
 mod buffered;
 pub mod memory;
 mod secure;
@@ -23,7 +22,7 @@ pub use crate::dial::Buffers;
 use crate::dial::{self, Attempt};
 pub use secure::TlsStream;
 
-/// See the module.
+/// A node's network: the system's TCP, or a simulated one.
 #[derive(Clone, Debug, Default)]
 pub enum Transport {
     /// The system's TCP.
@@ -125,7 +124,7 @@ impl Stream {
         }
     }
 
-    /// Takes it off this thread's runtime.
+    /// Deregisters the connection from this thread's runtime, to move it to another thread.
     pub fn detach(self) -> io::Result<Detached> {
         match self {
             Self::Tcp(stream) => stream.into_std().map(Detached::Tcp),
@@ -191,7 +190,7 @@ pub enum Detached {
 }
 
 impl Detached {
-    /// Gives it to this thread's runtime.
+    /// Registers the connection with this thread's runtime.
     pub fn attach(self) -> io::Result<Stream> {
         match self {
             Self::Tcp(stream) => TcpStream::from_std(stream).map(Stream::Tcp),
@@ -250,7 +249,7 @@ impl Listener {
     }
 }
 
-/// A listener that accepts.
+/// An open listener that accepts connections.
 #[derive(Debug)]
 pub enum Acceptor {
     /// A socket of the system.

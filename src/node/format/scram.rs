@@ -16,7 +16,7 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
     GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent),
 );
 
-/// The record for `argument`.
+/// Parses an `--add-scram` argument into a SCRAM credential record.
 pub(super) fn record(argument: &str) -> Result<MetadataRecord, Failure> {
     let Some((name, rest)) = argument.split_once('=') else {
         return Err(terse(format!("Failed to find equals sign in SCRAM argument '{argument}'")));

@@ -1,4 +1,4 @@
-//! Formatting in memory: what is written, what is refused.
+//! Tests of formatting on in-memory files: the files written, and the requests refused.
 
 use super::*;
 use vltava_log::files::memory::MemoryFiles;

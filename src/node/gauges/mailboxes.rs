@@ -1,7 +1,7 @@
 //! How long messages wait in the mailboxes of the node's single actors, measured by one message at each scrape.
 //!
-//! An actor that is stuck, or that has too much to do, delays everybody who needs it. The shards of coordinators count
-//! their waiting requests themselves (`event_queue_size`).
+//! An actor that is stuck or overloaded delays all its callers. The shards of coordinators count their waiting requests
+//! themselves (`event_queue_size`).
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ use vltava_runtime::supervision::Handle;
 /// The longest wait that a scrape measures.
 const WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// Answered as soon as it is handled.
+/// A probe message that an actor answers as soon as it handles it.
 struct Ping;
 
 impl Message for Ping {

@@ -25,7 +25,7 @@ const COUNTERS: &[Column] = &[
         "Offsets that the source deleted before they were copied.",
     ),
 ];
-const COPIER: &[Column] = &[(
+const SYNC_FAILURES: &[Column] = &[(
     "vltava_mirror_copier_failures_total",
     "Sync rounds of a mirror link in which a part has failed.",
 )];
@@ -50,13 +50,13 @@ pub(super) fn page(context: &Context) -> Page {
             }
         }
     }
-    let (failures, mut copier) =
-        (Mirrors::of(context).copier_failures(), Table::of_counters(COPIER));
+    let (failures, mut link_sync) =
+        (Mirrors::of(context).sync_failures(), Table::of_counters(SYNC_FAILURES));
     for (link, part, count) in &failures {
         let labels = labels(&[("mirror", link), ("part", part)]);
-        copier.add_text(&[&labels], [Some(*count as f64)]);
+        link_sync.add_text(&[&labels], [Some(*count as f64)]);
     }
-    let mut tables = if failures.is_empty() { Vec::new() } else { vec![copier] };
+    let mut tables = if failures.is_empty() { Vec::new() } else { vec![link_sync] };
     if states.is_empty() {
         return Page { families: Vec::new(), tables };
     }

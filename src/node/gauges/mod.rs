@@ -78,7 +78,7 @@ fn partitions(parts: &NodeParts, replica_list: &Mutex<replica_list::ReplicaList>
     replica_list.update(&parts.table, &image.topics);
     let here = replicas::Here::read(&replica_list, &parts.logs, &parts.clock);
     let timeout_ms = Millis::from(parts.config.transaction_max_timeout_ms());
-    // Dashboards count brokers by the nodes that have these series.
+    // Dashboards count brokers as the nodes that expose these series.
     let mut page = match parts.config.is_broker() {
         true => here.page(node_id, parts.clock.now() - timeout_ms - LATE_MS),
         false => Page::default(),

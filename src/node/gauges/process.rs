@@ -73,8 +73,7 @@ fn boot_seconds(stat: &str) -> f64 {
     })
 }
 
-/// Bytes that the process has had read from disks and written to them. What the page cache has answered is not among
-/// them.
+/// The bytes that the process has read from and written to disks. Reads served by the page cache do not count.
 fn disk_traffic() -> Vec<Family> {
     let text = std::fs::read_to_string("/proc/self/io").unwrap_or_default();
     let row = |(field, name, help): (&str, &str, &'static str)| {

@@ -22,7 +22,7 @@ pub(super) struct Known {
     id: TopicIdPartition,
     /// A weak reference, so that a deleted replica and its files are freed before the next scrape.
     pub(super) replica: Weak<Replica>,
-    /// Its topic and number as labels, which many series have.
+    /// The replica's topic and partition, formatted as labels, which many series share.
     pub(super) labels: String,
     /// The length of the label for the topic.
     topic_bytes: usize,
@@ -68,7 +68,7 @@ impl Known {
 pub(super) struct ReplicaList {
     /// The topics image from which the replicas were read.
     topics: TopicsImage,
-    /// How many replicas the node had then, with those that the metadata does not have.
+    /// The node's replica count at that time, including replicas that the metadata does not have.
     pub(super) count: usize,
     pub(super) known: Vec<Known>,
 }

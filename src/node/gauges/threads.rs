@@ -15,12 +15,11 @@ use vltava_protocol::types::Millis;
 
 #[derive(Default)]
 struct Thread {
-    /// The measurements of its runtime, once the thread has handed them over.
+    /// The metrics of the thread's runtime, once the thread has published them.
     runtime: OnceLock<RuntimeMetrics>,
     busy_ns: Rate,
 }
 
-/// The threads of a node.
 pub(super) struct Threads(Arc<[Thread]>);
 
 impl Threads {

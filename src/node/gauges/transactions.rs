@@ -3,7 +3,7 @@
 use vltava_metrics::{Family, Sample};
 use vltava_transactions::state::Status;
 
-/// `counts` has the numbers of each shard, in the order of the states' numbers.
+/// The series of transactions by state. `counts` has each shard's counts, indexed by state number.
 pub(super) fn families(counts: &[[usize; 6]]) -> Vec<Family> {
     let sample = |(at, status): (usize, Status)| {
         Sample::of(

@@ -23,7 +23,6 @@ const PAUSE_MIN: Duration = Duration::from_millis(10);
 /// units.
 const MORE_TIME: Duration = Duration::from_secs(180);
 
-/// The phase of a node's run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
     Starting,
@@ -68,7 +67,7 @@ impl Notifier {
         self.manager.is_some().then(|| pause.clamp(PAUSE_MIN, PAUSE_MAX))
     }
 
-    /// The node serves, from now on.
+    /// Notifies the service manager that the node is serving.
     pub(super) fn serving(&self, addresses: &[(String, std::net::SocketAddr)]) {
         self.phase.set(Phase::Serving);
         let addresses = addresses.iter().map(|(name, address)| format!("{name} on {address}"));
@@ -76,19 +75,19 @@ impl Notifier {
         self.send(&format!("READY=1\nSTATUS=Serves {addresses}"));
     }
 
-    /// The node has begun to stop.
+    /// Notifies the service manager that the node is stopping.
     pub(super) fn stopping(&self) {
         self.phase.set(Phase::Stopping);
         self.send("STOPPING=1\nSTATUS=Hands over its work and closes its logs");
     }
 
-    /// The node ends because of an error.
+    /// Notifies the service manager that the node is exiting with an error.
     pub(super) fn failed(&self, why: &str) {
         // A line break would begin another assignment.
         self.send(&format!("STATUS={}", why.replace('\n', " ")));
     }
 
-    /// The node is alive. `waits_for` describes a start that is not complete.
+    /// Sends a keep-alive. During startup, `waits_for` says what the node is waiting for.
     fn alive(&self, waits_for: &str) {
         let more = format!("EXTEND_TIMEOUT_USEC={}", MORE_TIME.as_micros());
         match self.phase.get() {

@@ -1,5 +1,5 @@
-//! Unused logs and shards stay closed: metrics and a stop do not open a log, and a group shard that has had no request
-//! still learns all that it must know.
+//! Unused logs and shards stay closed: neither metrics nor a stop opens a log, and a group shard without requests still
+//! catches up on metadata changes.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! Requests that are well formed and make no sense: each gets Kafka's error.
+//! Well-formed but invalid requests: each gets Kafka's error.
 
 use super::builders::list_offsets;
 use super::harness::{TWO_DISKS, with_node};
@@ -44,7 +44,7 @@ fn an_empty_group_id_is_refused() {
     });
 }
 
-/// The copy is made in a directory of its own, with a name that is 40 letters longer.
+/// A move copies the replica into a directory whose name is 40 characters longer.
 #[test]
 fn a_move_is_refused_if_the_topic_name_is_too_long() {
     with_node(&TWO_DISKS, async |node| {

@@ -26,7 +26,7 @@ async fn created(node: &Node, topic: &str, cordoned: usize) -> i16 {
     answer.topics[0].error_code
 }
 
-/// In which log directories the partitions of a topic are.
+/// The log directory indexes of a topic's partitions, sorted.
 fn places(node: &Node, topic: &str) -> Vec<usize> {
     let replica = |partition| node.parts.table.find(&TopicPartition::new(topic, partition));
     let mut places: Vec<_> = (0..4).filter_map(replica).map(|replica| replica.log_dir()).collect();

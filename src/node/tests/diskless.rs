@@ -1,9 +1,9 @@
-//! The places where a diskless topic cannot be created.
+//! Tests the cases in which creating a diskless topic is refused.
 
 use super::harness::{session, with_node};
 use super::requests::create;
 use vltava_protocol::error::ErrorCode;
-use vltava_requests::api::context::ListenerKind;
+use vltava_protocol::wire::api_key::ListenerKind;
 
 #[test]
 fn a_controller_and_a_broker_without_a_store_refuse_a_diskless_topic() {

@@ -10,6 +10,7 @@ use super::harness::{Node, session, with_node};
 use super::peer::Peer;
 use super::requests::{FETCH, PRODUCE, batch, fetch, fetched, produce, produced};
 use vltava_protocol::error::ErrorCode;
+use vltava_protocol::wire::api_key::ListenerKind;
 use vltava_protocol::wire::compression::Codec;
 use vltava_protocol::wire::messages::describe_topic_partitions::{
     DescribeTopicPartitionsRequest, TopicRequest,
@@ -17,7 +18,6 @@ use vltava_protocol::wire::messages::describe_topic_partitions::{
 use vltava_protocol::wire::messages::metadata::{MetadataRequest, MetadataRequestTopic};
 use vltava_protocol::wire::messages::produce::ProduceRequest;
 use vltava_protocol::wire::records::BatchBuilder;
-use vltava_requests::api::context::ListenerKind;
 
 const PARTITIONS: i32 = 40;
 

@@ -16,6 +16,7 @@ use vltava_metrics::Metrics;
 use vltava_protocol::clock::Clock;
 use vltava_protocol::principal::Principal;
 use vltava_protocol::types::{TopicIdPartition, Uuid};
+use vltava_protocol::wire::api_key::ListenerKind;
 use vltava_protocol::wire::exchange::{self, LENGTH_BYTES};
 use vltava_protocol::wire::message::Request;
 use vltava_protocol::wire::messages::initialize_share_group_state::{
@@ -23,7 +24,7 @@ use vltava_protocol::wire::messages::initialize_share_group_state::{
 };
 use vltava_requests::api::answer::{Answer, Outgoing, Part};
 use vltava_requests::api::authentication::Authentication;
-use vltava_requests::api::context::{ListenerKind, Session};
+use vltava_requests::api::context::Session;
 use vltava_runtime::supervision::Status;
 
 pub(super) use crate::embedded::Node;
@@ -170,7 +171,6 @@ impl Node {
         panic!("{path:?} does not become what it should:\n{}", self.status.snapshot());
     }
 
-    /// The current tree.
     pub(super) fn tree(&self) -> Status {
         self.status.snapshot()
     }

@@ -66,7 +66,7 @@ impl Cluster {
         Self { metrics: nodes.iter().map(Node::gauges).collect(), nodes }
     }
 
-    /// The position of the node that leads a partition.
+    /// The index in `nodes` of a partition's leader, once there is one.
     async fn leader(&self, topic: &str, partition: PartitionId) -> usize {
         let at = TopicPartition::new(topic, partition);
         let leads = |node: &Node| {
@@ -186,7 +186,7 @@ fn nodes_that_may_only_replicate_know_the_lag_too() {
         let cluster = Cluster::start("User:admin;User:ANONYMOUS").await;
         cluster.fill(3).await;
         cluster.expect("kafka_consumergroup_lag{", &LAGS).await;
-        // They may not fetch as consumers, and read their own replicas.
+        // The brokers may not fetch as consumers, so they read their own replicas.
         let are_old = |ages: &[f64]| ages.len() == 6 && ages[1] > 1e12;
         cluster.until_values("kafka_consumer_lag_millis{", are_old).await;
         cluster.stop().await;

@@ -2,8 +2,8 @@
 
 use super::harness::{session, with_node};
 use vltava_protocol::error::ErrorCode;
+use vltava_protocol::wire::api_key::ListenerKind;
 use vltava_protocol::wire::messages::api_versions::ApiVersionsRequest;
-use vltava_requests::api::context::ListenerKind;
 
 #[test]
 fn a_client_learns_that_it_has_reached_the_wrong_node() {

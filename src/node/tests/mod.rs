@@ -1,4 +1,4 @@
-//! Whole nodes in this process: what they survive, and what their tree looks like.
+//! Tests of whole nodes in this process: the failures that they survive, and their supervision tree.
 
 mod at_rest;
 mod bad_requests;

@@ -98,7 +98,7 @@ fn no_log_begins_empty_if_one_disk_of_a_move_dies_with_the_node() {
     actix_rt::System::new().block_on(async {
         let (node, files) = filled().await;
         let mut deaths = Vec::new();
-        // There and back, so that the old disk dies in one move, and the new disk in the other.
+        // Moves there and back, so that the old disk dies in one move, and the new disk in the other.
         for _ in 0..2 {
             let from = settled(&node, None).await;
             let is_in = |log_dir| {

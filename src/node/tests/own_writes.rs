@@ -31,7 +31,7 @@ fn metadata_shows_a_change_as_soon_as_it_is_answered() {
     });
 }
 
-/// Both topics have the same name, and the deletion of the first may not be finished.
+/// The deleted and the new topic have the same name, and the deletion may not be finished.
 #[test]
 fn a_topic_recreated_at_once_is_empty_and_works() {
     with_node(&[], async |node| {

@@ -133,7 +133,7 @@ fn followers_get_the_records_of_their_leaders() {
     });
 }
 
-/// A follower that still had the records would serve them again if it was elected.
+/// A follower that still had the deleted records would serve them again if it were elected.
 #[test]
 fn followers_have_deleted_records_before_the_client_gets_its_response() {
     with_brokers(async |nodes| {

@@ -10,6 +10,7 @@ use super::harness::{Node, session, with_node};
 use super::peer::Peer;
 use super::requests::{COMMIT, COMMITTED, CREATE, PRODUCE, commit, committed, create, produce};
 use vltava_protocol::error::ErrorCode;
+use vltava_protocol::wire::api_key::ListenerKind;
 use vltava_protocol::wire::codec::DecodeError;
 use vltava_protocol::wire::exchange;
 use vltava_protocol::wire::messages::create_acls::{AclCreation, CreateAclsRequest};
@@ -21,7 +22,6 @@ use vltava_protocol::wire::messages::metadata::{MetadataRequest, MetadataRequest
 use vltava_protocol::wire::messages::vote::VoteRequest;
 use vltava_protocol::wire::records::BatchBuilder;
 use vltava_requests::api::Refusal;
-use vltava_requests::api::context::ListenerKind;
 use vltava_security::vocabulary::{Operation, PatternType, PermissionType, ResourceType};
 
 /// The settings of a node with an authorizer. A resource without ACLs is open to everybody.

@@ -9,6 +9,7 @@ use actix_rt::Arbiter;
 
 use super::harness::{Node, config, environment, formatted, ticking_clock};
 use super::peer::{Peer, code_of, retry};
+use super::requests::{COMMITTED, committed};
 use crate::parts::Environment;
 use vltava_log::files::memory::MemoryFiles;
 use vltava_metadata::topics::TopicImage;
@@ -57,6 +58,13 @@ fn run<T: Future<Output = ()>>(test: impl FnOnce(Node, MemoryFiles) -> T) {
 /// Like `retry`, for an attempt without a result.
 async fn until_done(attempt: impl AsyncFn() -> i16) {
     retry(async || (code_of(attempt().await), ())).await;
+}
+
+/// The group's committed offset. Unlike [`Peer::committed_offset`], it accepts no error.
+async fn offset_now(node: &Node) -> i64 {
+    let group = node.answer(&committed("group", "topic"), COMMITTED).await.groups.remove(0);
+    assert_eq!(group.error_code, 0);
+    group.topics[0].partitions[0].committed_offset
 }
 
 /// The state of the transaction `id`, or nothing while its coordinator cannot say.
@@ -135,7 +143,7 @@ fn a_transaction_ends_though_its_group_had_no_room_for_minutes() {
             _ => ErrorCode::ConcurrentTransactions.code(),
         })
         .await;
-        assert_eq!(node.committed_offset().await, 8);
+        assert_eq!(offset_now(&node).await, 8);
         node.stop().await;
     });
 }
@@ -149,7 +157,7 @@ fn a_shard_that_kept_failing_is_tried_again() {
             assert_ne!(node.try_commit(8).await, ErrorCode::None);
         }
         node.commit_offset(9).await;
-        assert_eq!(node.committed_offset().await, 9);
+        assert_eq!(offset_now(&node).await, 9);
         node.stop().await;
     });
 }
@@ -164,7 +172,7 @@ fn shards_outlive_their_manager() {
         node.until(&["broker", "groups", "manager"], |manager| manager.restarts > 0).await;
         node.parts.features.groups.ask(ImageChanged(image)).await.expect("there is another");
         node.commit_offset(8).await;
-        assert_eq!(node.committed_offset().await, 8);
+        assert_eq!(offset_now(&node).await, 8);
         node.stop().await;
     });
 }

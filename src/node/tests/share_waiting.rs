@@ -37,7 +37,7 @@ fn acquired(response: &ShareFetchResponse) -> Vec<(Offset, Offset)> {
     ranges.map(|range| (range.first_offset, range.last_offset)).collect()
 }
 
-/// All wait for much longer than the test may take, so each must be woken for its record.
+/// The members' fetches wait far longer than the test may take, so each must be woken for its record.
 #[test]
 fn each_member_is_woken_for_a_record() {
     with_node(&[], async |node| {

@@ -16,13 +16,13 @@ use vltava_log::files::memory::MemoryFiles;
 use vltava_metadata::configs::ResourceType;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{METADATA_TOPIC, Uuid};
+use vltava_protocol::wire::api_key::ListenerKind;
 use vltava_protocol::wire::messages::alter_configs::{self, AlterConfigsRequest};
 use vltava_protocol::wire::messages::describe_cluster::DescribeClusterRequest;
 use vltava_protocol::wire::messages::describe_quorum::{
     DescribeQuorumRequest, PartitionData, TopicData,
 };
 use vltava_protocol::wire::messages::find_coordinator::FindCoordinatorRequest;
-use vltava_requests::api::context::ListenerKind;
 use vltava_security::vocabulary::{self, Operation};
 use vltava_testing::until;
 

@@ -11,9 +11,9 @@ use super::requests::{FETCH, PRODUCE, fetch, fetched, produce, produced};
 use super::rights::{ACLS, allow, entries, nodes_may_replicate};
 use crate::binding::bound_port;
 use vltava_protocol::error::ErrorCode;
+use vltava_protocol::wire::api_key::ListenerKind;
 use vltava_protocol::wire::compression::Codec;
 use vltava_protocol::wire::records::{BatchBuilder, BatchHeader, BatchMut};
-use vltava_requests::api::context::ListenerKind;
 use vltava_security::vocabulary::{Operation, ResourceType};
 use vltava_testing::{eventually, reserved_mib, until};
 

@@ -36,7 +36,7 @@ impl Gateway {
         Ok(Some(Self { endpoint: Endpoint { socket, tls: tls.map(Arc::new) }, users_of }))
     }
 
-    /// The listener with the users, and the certificate, of a registry at `address`.
+    /// The name of the broker listener whose users may log in, and the TLS settings, for a registry at `address`.
     pub(crate) fn protect(
         config: &Config,
         address: SocketAddr,

@@ -17,7 +17,7 @@ pub(super) const CHUNK_BYTES_MAX: u64 = 256 << 20;
 pub(super) const CHUNKS_MAX: u64 = 1 << 21;
 /// The most chunks in a piece, which bounds their overhead.
 const PIECE_CHUNKS_MAX: u64 = 4_096;
-/// The default of zstd, which the plug-in uses.
+/// The zstd compression level: its default, which Aiven's plug-in uses.
 const LEVEL: i32 = 3;
 
 /// The sizes of the chunks in the object.
@@ -32,7 +32,6 @@ enum Stored {
 /// The positions of a segment's bytes in its object.
 #[derive(Debug)]
 pub(super) struct Chunks {
-    /// The size of the segment.
     pub(super) size: u64,
     chunk_bytes: u64,
     /// A multiple of `chunk_bytes`.
@@ -41,7 +40,7 @@ pub(super) struct Chunks {
 }
 
 impl Chunks {
-    /// A segment whose object is its file.
+    /// The layout of a segment that is stored unchanged, without compression or encryption.
     pub(super) const fn plain(size: u64, piece_bytes: u64) -> Self {
         Self { size, chunk_bytes: piece_bytes, piece_bytes, stored: Stored::Longer(0) }
     }
@@ -93,7 +92,7 @@ impl Chunks {
         self.size.div_ceil(self.piece_bytes)
     }
 
-    /// The bytes of the segment that a piece has.
+    /// The byte range of the segment that piece `number` covers.
     pub(super) fn piece(&self, number: u64) -> Range<u64> {
         number * self.piece_bytes..self.size.min((number + 1) * self.piece_bytes)
     }
@@ -139,7 +138,7 @@ impl Chunks {
     }
 }
 
-/// A chunk as it is stored.
+/// Compresses and encrypts a chunk, as configured, into its stored form.
 pub(super) fn pack(chunk: &[u8], compresses: bool, key: Option<&DataKey>) -> Vec<u8> {
     let packed = if compresses { compressed(chunk) } else { chunk.to_vec() };
     match key {

@@ -90,7 +90,7 @@ impl Layout {
         matches!((self, place), (Self::Aiven(_), Some((Some(_), _))))
     }
 
-    /// The custom metadata with the wanted ones of [`FIELDS`].
+    /// Encodes the custom metadata with the enabled [`FIELDS`].
     pub(super) fn custom_metadata(
         &self,
         key: &SegmentKey,
@@ -141,7 +141,7 @@ pub fn with_masters(custom_metadata: Option<&Bytes>, masters: &[String]) -> Opti
     tagged(&fields)
 }
 
-/// A number that is not negative, in zigzag form.
+/// Encodes a non-negative number as a zigzag varlong.
 fn varlong(number: u64) -> Bytes {
     let mut bytes = Vec::new();
     write_varlong(&mut bytes, number as i64);

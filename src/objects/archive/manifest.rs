@@ -97,7 +97,7 @@ fn encryption(key: &Wrapped) -> Value {
     encryption
 }
 
-/// The key of a manifest, if it has one, with the pairs that may open it.
+/// The wrapped key of a manifest, if it has one, with the RSA key pairs that may unwrap it.
 fn key_in<'a>(
     manifest: &Value,
     keys: Option<&'a KeyRing>,

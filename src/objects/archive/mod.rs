@@ -51,7 +51,7 @@ use vltava_protocol::types::{LeaderEpoch, Millis, NodeId, Offset, PartitionId, T
 use worker::Worker;
 pub use writing::Feed;
 
-/// The name of one remote segment.
+/// The identity of one remote segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SegmentKey {
     /// The topic's name.
@@ -64,7 +64,7 @@ pub struct SegmentKey {
     pub start_offset: Offset,
     /// The id of the remote segment. Each attempt to upload a segment has a new one.
     pub id: Uuid,
-    /// The bytes that [`Archive::copy`] has returned. They may name another place than the settings do.
+    /// The custom metadata that [`Archive::copy`] returned. It may name another location than the settings do.
     pub custom_metadata: Option<Bytes>,
 }
 
@@ -105,7 +105,7 @@ pub struct SegmentUpload {
     pub leader_epochs: Vec<(LeaderEpoch, Offset)>,
     /// The batches, which are uploaded as they are.
     pub log: Arc<dyn File>,
-    /// Their size in bytes.
+    /// The size of the batches in bytes.
     pub size: u64,
     /// See [`IndexKind::Offset`].
     pub offset_index: Bytes,
@@ -131,7 +131,7 @@ pub struct Copied {
 /// A remote segment as the store shows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listed {
-    /// Its name.
+    /// The remote segment's key.
     pub key: SegmentKey,
     /// Whether it has all its objects.
     pub is_complete: bool,
@@ -224,7 +224,7 @@ impl Archive {
         })))
     }
 
-    /// Gives it the master keys, which the remote segments of encrypted topics need.
+    /// Sets the master keys, which the remote segments of encrypted topics need.
     pub fn set_master_keys(&self, masters: MasterKeys) {
         *self.0.masters.lock() = masters;
     }

@@ -54,7 +54,7 @@ impl Archive {
         }
     }
 
-    /// The first thing in a note that the store does not have.
+    /// A description of the first kind of data in `note` that the store does not have.
     async fn lacks(&self, note: &str) -> Result<Option<&'static str>, Error> {
         for (kind, name) in note.lines().filter_map(|line| line.split_once(' ')) {
             let key = match kind {

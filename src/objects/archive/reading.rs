@@ -127,7 +127,7 @@ fn piece_key(key: &SegmentKey, chunks: &Chunks, number: u64) -> Key {
 }
 
 impl Shared {
-    /// The download that `work` makes of the remote segment's objects, given their keys without the ending.
+    /// Builds a download that runs `work` with the common stem of the remote segment's object keys.
     fn download<F: Future<Output = Result<Value, Error>> + Send + 'static>(
         self: &Arc<Self>,
         key: &SegmentKey,

@@ -35,7 +35,7 @@ fn numbers(key: &[u8]) -> Option<Vec<&[u8]>> {
 }
 
 impl KeyPair {
-    /// The pair of two keys in DER.
+    /// Parses a key pair from its public and private keys in DER.
     pub(super) fn new(public: &[u8], private: &[u8]) -> Result<Self, String> {
         let (public, private) = (numbers(public), numbers(private));
         let Some(&[modulus, exponent]) = public.as_deref() else {
@@ -109,7 +109,7 @@ fn power<const LIMBS: usize>(base: &[u8], exponent: &[u8], modulus: &[u8]) -> Ve
     bytes[bytes.len() - modulus.len()..].to_vec()
 }
 
-/// Adds the mask that MGF1 makes of `seed`.
+/// XORs `target` with the MGF1 mask generated from `seed`.
 fn mask(target: &mut [u8], seed: &[u8]) {
     for (counter, part) in (0_u32..).zip(target.chunks_mut(HASH_BYTES)) {
         let hash =

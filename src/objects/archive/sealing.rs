@@ -18,10 +18,10 @@ use vltava_log::encryption::MasterKeys;
 use vltava_protocol::encoding;
 use vltava_protocol::random::entropy;
 
-/// The bytes by which sealing makes a chunk longer.
+/// The number of bytes that encryption adds to a chunk.
 pub(super) const SEAL_BYTES: usize = NONCE_LEN + 16;
 
-/// The end of a pair's id in a key that needs a master key too.
+/// The suffix of a key pair's id that marks a data key as also needing a master key.
 const SPLIT: &str = "+master";
 
 /// The files of the operator's keys.
@@ -33,7 +33,6 @@ pub(super) struct KeyFiles {
     pub(super) pairs: BTreeMap<String, [PathBuf; 2]>,
 }
 
-/// The operator's keys.
 pub(super) struct KeyRing {
     active: String,
     pairs: BTreeMap<String, KeyPair>,

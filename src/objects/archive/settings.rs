@@ -41,7 +41,7 @@ const IDLE: [&str; 11] = [
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Compression {
     Never,
-    /// Those whose first batch is not compressed.
+    /// Compresses only segments whose first batch is not compressed.
     Heuristic,
     Always,
 }
@@ -59,7 +59,7 @@ pub struct Settings {
     pub(super) part_bytes: usize,
     pub(super) compression: Compression,
     pub(super) key_pairs: Option<KeyFiles>,
-    /// The wanted ones of [`FIELDS`].
+    /// Which of [`FIELDS`] go into the custom metadata.
     pub(super) fields: [bool; 3],
     /// The upload rate limit, in bytes per second.
     pub(super) upload_rate: Option<u64>,
@@ -105,7 +105,7 @@ impl Unread<'_> {
         number.map(Some).ok_or_else(|| self.wrong(key, &why))
     }
 
-    /// A size or a time, where -1 is `unlimited`.
+    /// Reads a size or time setting, where -1 stands for `unlimited`.
     fn limit(&mut self, key: &str, unlimited: u64) -> Result<Option<u64>, String> {
         Ok(self.number(key, -1..=i64::MAX)?.map(|number| number.try_into().unwrap_or(unlimited)))
     }

@@ -10,9 +10,9 @@ use super::{Archive, Error};
 /// The names in a folder.
 #[derive(Debug, Default)]
 pub struct Names {
-    /// Those of objects.
+    /// The names of objects.
     pub objects: Vec<String>,
-    /// Those of folders, without a slash.
+    /// The names of subfolders, without a slash.
     pub folders: Vec<String>,
 }
 

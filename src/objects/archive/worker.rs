@@ -9,7 +9,7 @@ use tokio::task::JoinHandle;
 
 use super::Error;
 
-/// The most threads that it starts for files, checksums and compression.
+/// The most helper threads that the worker starts for files, checksums and compression.
 const HELPERS_MAX: usize = 32;
 
 /// Runs tasks. The thread ends with the last clone.

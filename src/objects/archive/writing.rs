@@ -22,7 +22,7 @@ use vltava_protocol::wire::records::BatchHeader;
 /// The timeout for removing the objects of a failed upload. The store is probably unavailable.
 const TIDYING_MAX: Duration = Duration::from_secs(5);
 
-/// Gives a range of a remote segment's batches, where no file has them.
+/// Supplies a byte range of a segment's batches when no file holds them.
 pub type Feed = Arc<dyn Fn(Range<u64>) -> Fed + Send + Sync>;
 type Fed = Pin<Box<dyn Future<Output = Result<Vec<u8>, Error>> + Send>>;
 
@@ -34,7 +34,7 @@ struct Packing {
 }
 
 impl SegmentUpload {
-    /// In the order of [`IndexKind`].
+    /// The segment's indexes, in the order of [`IndexKind`].
     fn indexes(&self) -> [Option<&Bytes>; 5] {
         let (offsets, times) = (Some(&self.offset_index), Some(&self.time_index));
         let (producers, epochs) = (Some(&self.producers), Some(&self.leader_epoch_checkpoint));
@@ -94,7 +94,7 @@ impl Archive {
 }
 
 impl Shared {
-    /// Returns the size of all objects.
+    /// Uploads all objects of a segment, and returns their total size.
     async fn write(
         self: &Arc<Self>,
         copy: &SegmentUpload,
@@ -158,7 +158,7 @@ impl Shared {
         Ok(stored + self.put(format!("{stem}{MANIFEST}"), manifest.into()).await?)
     }
 
-    /// Returns the size of the object, and those of its chunks if they are compressed.
+    /// Uploads the log. Returns the size of the object, and those of its chunks if they are compressed.
     async fn write_log(
         &self,
         copy: &SegmentUpload,
@@ -246,7 +246,7 @@ impl Packing {
     }
 }
 
-/// As in the plug-in, the heuristic leaves a segment alone whose first batch cannot be read.
+/// Whether to compress a segment. As in the plug-in, the heuristic says no if the first batch is unreadable.
 fn is_to_compress(compression: Compression, log: &dyn File) -> bool {
     if compression != Compression::Heuristic {
         return compression == Compression::Always;

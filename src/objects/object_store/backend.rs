@@ -29,7 +29,7 @@ impl From<Error> for Failure {
 /// The answer to a read.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Found {
-    /// The bytes. Those of a range are fewer than asked for at the end of the object.
+    /// The object's bytes. A range read returns fewer than requested at the end of the object.
     Object(Bytes),
     /// There is no such object.
     Missing,
@@ -39,7 +39,6 @@ pub enum Found {
     Archived(String),
 }
 
-/// An object in a list.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Object {
     pub(crate) key: String,
@@ -47,7 +46,7 @@ pub(crate) struct Object {
     pub(crate) modified: Millis,
 }
 
-/// A part of the content of a folder, which is a prefix of keys up to a slash.
+/// One page of a folder listing. A folder is a key prefix that ends with a slash.
 #[derive(Debug, Default)]
 pub(crate) struct Page {
     pub(crate) objects: Vec<Object>,
@@ -100,7 +99,7 @@ pub(super) trait Backend: Send + Sync {
 
     fn abort<'a>(&'a self, upload: &'a Begun) -> Attempt<'a, ()>;
 
-    /// The text that tells this store from others, with a slash at its end. It has no secret.
+    /// The address that identifies this store, with a slash at its end. It has no secret.
     fn address(&self) -> String;
 
     /// The most keys that [`delete`](Self::delete) takes.

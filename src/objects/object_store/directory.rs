@@ -40,7 +40,7 @@ impl Directory {
     }
 }
 
-/// Keys may come from stored records, and must not lead out of the directory.
+/// The file path of a key. Keys may come from stored records, and must not lead out of the directory.
 fn path_of(root: &Path, key: &str) -> Result<PathBuf, Error> {
     match key.starts_with('/') || key.split('/').any(|part| part == "..") {
         true => Err(Error::Refused("the key leads out of the store's directory".to_owned())),

@@ -17,7 +17,7 @@ use vltava_protocol::clock::Clock;
 use vltava_protocol::random::{Random, entropy};
 use vltava_protocol::types::Millis;
 
-/// Small, so that tests meet lists of several pages.
+/// The entries per listing page. Small, so that tests get listings of several pages.
 const PAGE_ENTRIES: usize = 20;
 
 /// The ways in which a store in memory fails.
@@ -65,7 +65,7 @@ impl Memory {
         Self { content: Arc::new(Mutex::new(content)), faults: Arc::default() }
     }
 
-    /// The same objects with faults of their own, as one node sees them.
+    /// A view of the same objects with its own faults, for one node.
     pub fn apart(&self) -> Self {
         Self { content: self.content.clone(), faults: Arc::default() }
     }

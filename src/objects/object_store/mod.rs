@@ -39,7 +39,7 @@ use vltava_runtime::blocking::spawn_blocking;
 pub enum Error {
     /// There is no such object.
     NotFound(String),
-    /// A conditional write has met another object.
+    /// A conditional write found an existing object.
     Exists(String),
     /// The store is busy or unreachable. The same request may succeed later.
     Unavailable(String),

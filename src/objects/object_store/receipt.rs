@@ -74,7 +74,7 @@ impl Receipt {
         Ok(match tag.trim_matches('"').eq_ignore_ascii_case(&md5) {
             true => Proof::Complete,
             false if self.is_encrypted => Proof::NeedsSize,
-            // Some stores make their tags in other ways, and so do web servers for their pages.
+            // Some stores compute ETags differently, and so do web servers for their pages.
             false => Proof::NeedsReading,
         })
     }
@@ -84,7 +84,7 @@ pub(super) fn sha256(body: &[u8]) -> Vec<u8> {
     digest(&SHA256, body).as_ref().to_vec()
 }
 
-/// Runs `work` on the bytes: on another thread if they are many.
+/// Runs `work` on the bytes, on another thread if they are large.
 pub(super) async fn hashing<T: Send + 'static>(
     body: &Bytes,
     work: impl FnOnce(&[u8]) -> T + Send + 'static,
@@ -118,7 +118,7 @@ pub(super) fn put<'a>(
     })
 }
 
-/// One attempt to see that an object has this size. A read of its end needs no other right than readers have.
+/// One attempt to verify an object's size. It reads the object's end, which needs only read permission.
 pub(super) fn check_size<'a>(backend: &'a dyn Backend, key: &'a str, size: u64) -> Attempt<'a, ()> {
     Box::pin(async move {
         if !is_demanded() {
@@ -133,7 +133,7 @@ pub(super) fn check_size<'a>(backend: &'a dyn Backend, key: &'a str, size: u64) 
     })
 }
 
-/// One attempt to see that a range of an object has this SHA-256.
+/// One attempt to verify the SHA-256 of a range of an object.
 pub(super) fn check_range<'a>(
     backend: &'a dyn Backend,
     key: &'a str,

@@ -22,7 +22,7 @@ pub struct RetryPolicy {
     pub total: Duration,
     /// The timeout for one attempt.
     pub attempt: Duration,
-    /// Whether both grow by the time that the request's bytes take on a slow line.
+    /// Whether both timeouts grow by the time that the request's bytes take on a slow link.
     pub grows_with_size: bool,
     /// The backoff between two attempts.
     pub backoff: Backoff,
@@ -60,7 +60,7 @@ pub(super) struct Retrying {
 }
 
 impl Retrying {
-    /// The outcome of the last attempt at a request that moves `bytes`.
+    /// Retries a request that transfers `bytes`, and returns the outcome of the last attempt.
     pub(super) async fn repeat<'a, T>(
         &self,
         key: &str,

@@ -60,12 +60,12 @@ impl Store {
         }
     }
 
-    /// The files below `root`, which is made when the first one is written.
+    /// A store in the directory `root`, which is created with the first write.
     pub fn directory(root: PathBuf, retry_policy: RetryPolicy) -> Self {
         Self::new(Directory::new(root), retry_policy)
     }
 
-    /// The objects below `BUCKET/PREFIX`, found as other tools of S3 find them. It reads files, and sends nothing.
+    /// A store at `BUCKET/PREFIX`, configured as other S3 tools are. It reads files, and sends nothing.
     pub fn bucket(
         place: &str,
         variables: Variables,
@@ -87,7 +87,7 @@ impl Store {
         (self.0.requests.load(Ordering::Relaxed), self.0.retries.load(Ordering::Relaxed))
     }
 
-    /// The text that tells this store from others.
+    /// The address that identifies this store.
     pub(crate) fn address(&self) -> String {
         self.0.backend.address()
     }
@@ -105,7 +105,7 @@ impl Store {
         if !matches!(outcome, Err(Error::Exists(_))) {
             return outcome;
         }
-        // After a lost answer the next attempt meets the object of the first.
+        // After a lost response, the retry finds the object that the first attempt wrote.
         match self.find(key, Some(0..body.len() as u64 + 1), body.len() + 1).await? {
             Found::Object(there) if there == body => Ok(()),
             _ => outcome,

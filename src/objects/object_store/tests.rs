@@ -1,4 +1,4 @@
-//! The guarantees of every store, and requests to a store with faults.
+//! Tests of the guarantees of every store, and of requests to a faulty store.
 
 use std::time::Duration;
 

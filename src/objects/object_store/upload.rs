@@ -65,7 +65,7 @@ impl Upload {
         Ok(())
     }
 
-    /// Makes the object, and returns its size.
+    /// Completes the upload, and returns the object's size.
     pub(crate) async fn finish(mut self) -> Result<u64, Error> {
         if self.begun.is_some() {
             self.send_part().await?;

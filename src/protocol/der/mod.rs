@@ -2,7 +2,6 @@
 //!
 //! A damaged element ends its reader. Nothing here recurses, or allocates on the basis of an unchecked length.
 
-// Times.
 pub mod time;
 
 /// The tag of ASN.1's `BOOLEAN`.
@@ -73,7 +72,7 @@ impl<'a> Element<'a> {
         reader.rest().is_empty().then_some(parts)
     }
 
-    /// A small number that is not negative.
+    /// The content as a small non-negative integer.
     pub fn number(&self) -> Option<u32> {
         let digits = significant(self.content);
         let is_negative = self.content.first().is_none_or(|first| *first >= 0x80);
@@ -89,7 +88,7 @@ impl<'a> Element<'a> {
     }
 }
 
-/// A number without leading zeros, to compare it.
+/// Strips a number's leading zeros, for comparisons.
 pub fn significant(number: &[u8]) -> &[u8] {
     let zeros = number.iter().take_while(|byte| **byte == 0).count();
     &number[zeros..]

@@ -30,7 +30,7 @@ pub fn write(seconds: i64) -> Vec<u8> {
     element(GENERALIZED_TIME, &[text.as_bytes()])
 }
 
-/// `2026-12-18 10:41:31 UTC`.
+/// Formats a time as `2026-12-18 10:41:31 UTC`.
 pub fn show(seconds: i64) -> String {
     calendar::iso(seconds).replace('T', " ") + " UTC"
 }

@@ -53,7 +53,7 @@ impl Pattern {
         let translated = translate(expression)?;
         let compile =
             |text: &str| RegexBuilder::new(text).backtrack_limit(BACKTRACKS_MAX).build().ok();
-        // By itself first: a lone bracket must not be closed by the group around the expression.
+        // Compile it alone first: a lone bracket must not be closed by the group around the expression.
         let part = compile(&translated)?;
         let whole = compile(&format!("^(?:{translated})$"))?;
         Some(Self { whole, part })
@@ -64,12 +64,12 @@ impl Pattern {
         self.part.captures_len() - 1
     }
 
-    /// Whether the whole text matches; none where that takes too long to tell.
+    /// Whether the whole text matches; none if the backtracking limit is exceeded.
     pub fn matches(&self, text: &str) -> Option<bool> {
         self.whole.is_match(text).ok()
     }
 
-    /// The places of all matches within a text; none where that takes too long to tell.
+    /// The ranges of all matches in a text; none if the backtracking limit is exceeded.
     pub fn find_all(&self, text: &str) -> Option<Vec<Range<usize>>> {
         self.part.find_iter(text).map(|found| found.ok().map(|found| found.range())).collect()
     }

@@ -8,7 +8,7 @@ use crate::types::{Address, list_items};
 
 /// The addresses of the source.
 pub const BOOTSTRAP: &str = "bootstrap.servers";
-/// The protection of connections to the source.
+/// The security protocol of connections to the source.
 pub const PROTOCOL: &str = "security.protocol";
 /// The bytes per second that each broker fetches over the link.
 pub const THROTTLE: &str = "mirror.throttle.bytes.per.second";
@@ -72,13 +72,13 @@ const WAY: [&str; 6] = [
     "ssl.truststore.",
 ];
 const SETTINGS_MAX: usize = 100;
-/// The size of all settings of a link. Every node keeps them in memory.
+/// The size limit of all settings of a link together. Every node keeps them in memory.
 const LINK_BYTES_MAX: usize = 256 << 10;
 const KEY_BYTES_MAX: usize = 200;
 /// The longest value that a metadata record can have.
 const VALUE_BYTES_MAX: usize = 32_767;
 
-/// See the module.
+/// A mirror link: how to connect to a source cluster, and what to mirror from it.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Link {
     /// Its name, by the rules for names of topics.
@@ -103,7 +103,7 @@ pub fn is_secret(key: &str) -> bool {
     is_of_security(key) && !OPEN_ENDS.iter().any(|end| key.ends_with(end))
 }
 
-/// The name for this kind of topic, if its settings put its records in object storage.
+/// The vendor's term for a topic whose settings put its records in object storage; none for other topics.
 pub fn remote_kind<'a>(setting: impl Fn(&str) -> Option<&'a str>) -> Option<&'static str> {
     let is_on = |key: &str| setting(key).is_some_and(|it| it.trim().eq_ignore_ascii_case("true"));
     REMOTE_SWITCHES.into_iter().find(|(key, _)| is_on(key)).map(|(_, kind)| kind)
@@ -149,7 +149,7 @@ fn expressions(list: &str) -> Vec<&str> {
     found.into_iter().chain([&list[from..]]).map(str::trim).filter(|it| !it.is_empty()).collect()
 }
 
-/// A choice of names by regular expressions.
+/// Selects names by include and exclude regular expressions.
 #[derive(Debug)]
 pub struct Filter {
     include: Vec<re2::Pattern>,
@@ -189,7 +189,7 @@ impl Link {
         self.get(key).is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
     }
 
-    /// One setting.
+    /// The value of the setting `key`.
     pub fn get(&self, key: &str) -> Option<&str> {
         self.settings.get(key).map(String::as_str)
     }

@@ -27,7 +27,7 @@ impl Part {
     pub const ALL: [Self; 6] =
         [Self::Groups, Self::Schemas, Self::Settings, Self::Acls, Self::Quotas, Self::Topics];
 
-    /// The name in texts and metrics.
+    /// The name used in responses and metrics.
     pub const fn name(self) -> &'static str {
         ["groups", "schemas", "settings", "acls", "quotas", "topics"][self as usize]
     }
@@ -49,7 +49,7 @@ pub struct Outcome {
 }
 
 impl Outcome {
-    /// The text in a response.
+    /// Encodes the outcome as text for a response.
     pub fn encode(&self) -> String {
         let problem = self.problem.as_deref().unwrap_or_default();
         format!("{} {} {} {} {problem}", self.at, self.seen, self.copied, self.skipped)

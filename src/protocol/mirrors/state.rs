@@ -22,7 +22,7 @@ fn put(text: &mut String, name: &str, value: Option<impl Display>) {
     }
 }
 
-/// A reason as one short line. It may quote the source, whose control characters must reach no terminal and no log.
+/// A failure reason as one short line. It may quote the source, so control characters are removed before printing.
 pub fn plain_reason(reason: &str) -> String {
     let each = reason.chars().take(REASON_CHARS_MAX);
     each.map(|one| if one.is_control() { ' ' } else { one }).collect()
@@ -54,7 +54,7 @@ impl Phase {
         (Self::Stopped, "stopped"),
     ];
 
-    /// The name in texts.
+    /// The phase's name in the encoded state.
     pub const fn name(self) -> &'static str {
         Self::NAMES[self as usize].1
     }
@@ -75,7 +75,7 @@ pub struct Mirror {
     pub generation: i64,
     /// Whether the partitions may remove the records outside of their [`Stored::keep`].
     pub may_cut: bool,
-    /// Whether the source has confirmed that all records have arrived.
+    /// Whether the stop is graceful: the source has confirmed that all records have arrived.
     pub is_in_order: bool,
 }
 
@@ -109,7 +109,7 @@ impl Mirror {
     }
 }
 
-/// The end of a part of a log.
+/// The end of a log prefix: an offset and a leader epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Point {
     /// The offset after its last record.
@@ -119,7 +119,7 @@ pub struct Point {
 }
 
 impl Point {
-    /// The end of a part without records.
+    /// The end of an empty log prefix.
     pub const NOTHING: Self = Self { offset: 0, epoch: -1 };
 
     fn read(text: &str, name: &str) -> Option<Self> {
@@ -146,7 +146,7 @@ pub struct Stop {
     pub aborted: Vec<(i64, Offset)>,
     /// The number of all these transactions.
     pub aborted_count: usize,
-    /// Whether the markers of the stop are committed.
+    /// Whether the control markers written by the stop are committed.
     pub is_sealed: bool,
 }
 
@@ -157,7 +157,7 @@ pub struct Aside {
     pub until: Millis,
     /// The broker that has them.
     pub broker: NodeId,
-    /// Their folder there.
+    /// The directory on that broker that holds the records.
     pub path: String,
 }
 
@@ -223,7 +223,7 @@ pub struct Stored {
     pub failure: Option<String>,
     /// The partition's stop position, set once it accepts no more mirrored records.
     pub stop: Option<Stop>,
-    /// The offsets at the source's start that retention had deleted here at a graceful stop.
+    /// The number of offsets at the source's start that local retention had deleted at a graceful stop.
     pub expired: Option<i64>,
     /// For a compacted topic: a wall-clock time up to which all records had arrived. It may not be the latest such
     /// time.
@@ -348,7 +348,7 @@ pub struct Status {
     pub source_end: Option<Offset>,
     /// The time since it last had all records of the source.
     pub lag_ms: Option<Millis>,
-    /// The time of the source's last good answer, by the wall clock.
+    /// The wall-clock time of the last successful response from the source.
     pub contact_at: Option<Millis>,
     /// The reason why the partition makes no progress. It retries by itself.
     pub problem: Option<String>,

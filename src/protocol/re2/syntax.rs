@@ -1,4 +1,4 @@
-//! RE2/J's syntax, translated to that of the `regex` crate. Whatever RE2/J refuses is refused here, in its words.
+//! Translates RE2/J's syntax to that of the `regex` crate. Anything that RE2/J refuses is refused with its message.
 //!
 //! Balanced parentheses and operators without an operand are left to the crate: both judge them alike.
 //!

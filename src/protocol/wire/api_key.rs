@@ -35,7 +35,6 @@ macro_rules! api_keys {
             $($name = $key,)*
         }
 
-        /// One row of the table.
         struct Row {
             key: ApiKey,
             name: &'static str,

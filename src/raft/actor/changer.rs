@@ -24,7 +24,7 @@ use vltava_runtime::supervision::Refused;
 /// The most leader addresses that are cached. Later responses supply a dropped one again.
 const ADDRESSES_MAX: usize = 64;
 
-/// Change the voters.
+/// A request to change the voter set.
 pub(crate) struct ChangeVoters {
     change: VoterChange,
     answer: oneshot::Sender<Result<(), ApiError>>,
@@ -142,7 +142,7 @@ impl QuorumActor {
         }));
     }
 
-    /// Tells the leader about this node. Whatever goes wrong, the machine tries again.
+    /// Sends this node's voter report to the leader. The machine retries after any failure.
     pub(crate) fn report(
         &mut self,
         to: NodeId,

@@ -49,9 +49,9 @@ pub(crate) struct Core {
     /// damaged local log, may be older than the metadata that this node and its partitions had before the restart.
     pub(crate) is_current: bool,
     proposal: Option<Proposal>,
-    /// The answers to proposals that wait for their commit, by ticket. Dropped with the core, which refuses them.
+    /// The reply channels of uncommitted proposals, by ticket. Dropped with the core, which refuses them.
     pub(crate) answers: BTreeMap<u64, oneshot::Sender<Result<Offset, ErrorCode>>>,
-    /// The answers to requests that change the voters.
+    /// The reply channels of requests that change the voters.
     pub(crate) changes: BTreeMap<u64, oneshot::Sender<Result<(), ApiError>>>,
     /// The election state that is on the disk.
     pub(crate) durable: ElectionState,
@@ -93,7 +93,7 @@ impl Core {
         self.answers.insert(ticket, answer);
     }
 
-    /// Whether so much waits to be written that nothing more may be proposed.
+    /// Whether the backlog of unwritten batches is so large that proposals are refused.
     pub(crate) fn is_congested(&self) -> bool {
         self.unwritten.len() > UNWRITTEN_BYTES_MAX
     }
@@ -215,7 +215,7 @@ impl Core {
         self.tail.clear();
     }
 
-    /// The log was replaced by a snapshot.
+    /// Resets the state in memory after the log was replaced by a snapshot.
     pub(crate) fn forget_log(&mut self) {
         self.tail.clear();
         self.loaded = None;
@@ -261,8 +261,8 @@ impl Source for Core {
         (leader, self.machine.me().id)
     }
 
-    fn wishes(&self) -> (Option<u64>, bool) {
-        self.machine.wishes()
+    fn requested(&self) -> (Option<u64>, bool) {
+        self.machine.requested()
     }
 
     fn load(&mut self) -> Result<(Arc<Image>, u64), Error> {
@@ -294,7 +294,7 @@ impl Source for Core {
     }
 }
 
-/// How many bytes of `batches` are in a log that ends at `end`.
+/// The number of bytes of `batches` that a log ending at `end` already has.
 fn written_of(batches: &[u8], end: Offset) -> usize {
     let there = |batch: &Batch<'_>| batch.header().base_offset < end;
     let written = split(batches).map_while(Result::ok).take_while(there);

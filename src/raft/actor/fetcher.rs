@@ -41,7 +41,7 @@ const COMPLAINTS_MAX: usize = 16;
 /// The event for an unusable response.
 const FAILED: Event = Event::FetchFailed { disconnected: false };
 
-/// The requests to the leader and their responses.
+/// The state of this node's fetches from the leader.
 #[derive(Default)]
 pub(crate) struct Following {
     /// The one request under way.
@@ -58,7 +58,6 @@ pub(crate) struct Following {
     complaints: BTreeSet<String>,
 }
 
-/// A snapshot that is being fetched.
 struct Part {
     id: SnapshotId,
     file: Arc<dyn File>,
@@ -246,7 +245,7 @@ impl QuorumActor {
         }
     }
 
-    /// Batches without room on the disk are fetched again: no subscriber has seen them. Any other error is fatal.
+    /// Handles a failed append. Batches that hit a full disk are fetched again; any other error is fatal.
     fn unwritten(&mut self, error: Error, ctx: &mut Context<Self>) -> Result<(), Error> {
         let Some(core) = self.core.as_ref().filter(|_| error.is_shortage()) else {
             return Err(error);
@@ -410,7 +409,7 @@ mod tests {
     use vltava_log::files::memory::MemoryFiles;
     use vltava_runtime::supervision::DeathWatch;
 
-    /// Answers the first request, and sends a second one in the same step.
+    /// A test message: answers the first request, and sends a second one in the same step.
     struct Replace(oneshot::Sender<()>, mpsc::Sender<u8>);
 
     impl Message for Replace {

@@ -49,7 +49,7 @@ impl Handler<Election> for QuorumActor {
     type Result = ();
 
     fn handle(&mut self, Election { request, answer }: Election, ctx: &mut Context<Self>) {
-        // Without an answer the handle says that this node is not available.
+        // If the reply is dropped, the handle reports this node as unavailable.
         if let Some(elected) = self.query(ctx, |machine, now| machine.elect(&request, now)) {
             tracing::debug!(
                 ?request,

@@ -92,7 +92,7 @@ pub struct QuorumSpec {
     pub backup: Option<SnapshotBackup>,
     /// The seed of election timeouts, another for each node.
     pub seed: u64,
-    /// The clock.
+    /// The clock for deadlines and record timestamps.
     pub clock: Clock,
 }
 

@@ -7,7 +7,7 @@ use actix::{AsyncContext, Context};
 use crate::actor::QuorumActor;
 use crate::subscriber::{DeliveryOutcome, Subscriber};
 
-/// How soon a subscriber whose mailbox was full is tried again.
+/// The retry delay for a subscriber whose mailbox was full.
 const TELL_AGAIN: Duration = Duration::from_millis(5);
 
 impl QuorumActor {

@@ -119,7 +119,7 @@ impl QuorumActor {
         }
     }
 
-    /// Syncs what is written, away from this thread.
+    /// Syncs the written records on the blocking pool.
     pub(crate) fn sync(&mut self, ctx: &mut Context<Self>) -> Result<(), Error> {
         let Some(core) = self.core.as_mut() else { return Ok(()) };
         let Some(task) = core.store.prepare_flush()? else {

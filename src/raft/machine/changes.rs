@@ -28,7 +28,7 @@ use vltava_protocol::types::{LeaderEpoch, Millis, Offset};
 /// The level of `kraft.version` at which the voters are in the log.
 const DYNAMIC: i16 = 1;
 
-/// How far a change has come.
+/// The stage of a voter change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Stage {
     /// The new voter is asked for the versions that it supports.
@@ -41,10 +41,8 @@ enum Stage {
     Written(Offset),
 }
 
-/// A change of the voters that is under way.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Change {
-    /// The number of this change.
     id: u64,
     /// The request, until it is answered.
     ticket: Option<u64>,
@@ -70,9 +68,9 @@ fn timed_out(why: impl Into<String>) -> ApiError {
     ApiError::new(ErrorCode::RequestTimedOut, why)
 }
 
-/// Beginning a change.
+/// Starting a voter change.
 impl Machine {
-    /// Changes the voters, or says why not.
+    /// Starts a change of the voters, or refuses it with an error.
     pub(crate) fn change_voters(
         &mut self,
         ticket: u64,
@@ -183,7 +181,7 @@ impl Machine {
         })
     }
 
-    /// The voters in effect must be committed.
+    /// Checks that the current voter set is committed.
     fn check_settled(&self, high_watermark: Offset) -> Result<(), ApiError> {
         match self.history.voters_at() {
             Some(at) if at < high_watermark => Ok(()),
@@ -217,7 +215,7 @@ fn unsupported(what: &str, level: i16) -> ApiError {
 
 /// Moving a change through its stages.
 impl Machine {
-    /// The new voter has said which levels of `kraft.version` it supports, or has not answered.
+    /// Handles the new voter's supported levels of `kraft.version`, or its failure to answer.
     pub(crate) fn versions_known(
         &mut self,
         ticket: u64,
@@ -256,7 +254,7 @@ impl Machine {
             .collect()
     }
 
-    /// Goes on with a new voter that has caught up.
+    /// Advances the change once the new voter has caught up.
     pub(crate) fn catch_up(&mut self, now: Millis) -> Vec<Effect> {
         let Role::Leader(leader) = &mut self.role else { return Vec::new() };
         let Some(Change { stage: Stage::CatchingUp(voter), .. }) = &leader.change else {
@@ -274,7 +272,7 @@ impl Machine {
 
     /// The leader's requests to the active controller: the number of the change to write, and whether this node should
     /// resign.
-    pub(crate) fn wishes(&self) -> (Option<u64>, bool) {
+    pub(crate) fn requested(&self) -> (Option<u64>, bool) {
         let Role::Leader(leader) = &self.role else { return (None, false) };
         let due = leader.change.as_ref().filter(|change| matches!(change.stage, Stage::Due(_)));
         (due.map(|change| change.id), leader.leaves_at.is_some())

@@ -34,7 +34,7 @@ const BACKOFF_DOUBLINGS_MAX: u32 = 20;
 /// elections.
 const EPOCHS: RangeInclusive<LeaderEpoch> = 0..=1 << 30;
 
-/// Requests of other nodes.
+/// Handling of other nodes' election requests.
 impl Machine {
     /// Answers a request of the election protocol. The answer may be sent only after the effects are carried out.
     pub(crate) fn elect(
@@ -156,7 +156,7 @@ impl Machine {
         effects
     }
 
-    /// Whether a log that ends at `end` can have the committed records that this one has lost.
+    /// Whether a candidate's log, which ends at `end`, can have the committed records that this log has lost.
     pub(crate) const fn may_lead_from(&self, end: OffsetAndEpoch) -> bool {
         end.offset >= self.lost.offset && end.epoch >= self.lost.epoch
     }
@@ -303,7 +303,7 @@ impl Machine {
         Effect::RequestVotes { epoch, last, pre_vote, to }
     }
 
-    /// Counts a vote. No answer is a refusal.
+    /// Counts a vote. A missing response counts as a refusal.
     pub(crate) fn voted(
         &mut self,
         voter: NodeId,
@@ -353,7 +353,7 @@ impl Machine {
         backoff_ms.min(self.settings.election_backoff_max_ms).max(self.settings.retry_backoff_ms)
     }
 
-    /// No majority would vote for this node: it goes back to the leader that it knows, or waits for one.
+    /// Abandons a lost pre-vote: the node returns to its known leader, or waits for one.
     pub(crate) fn give_up(&mut self, now: Millis) -> Vec<Effect> {
         let Role::Prospective(role) = &self.role else { return Vec::new() };
         let role = role.clone();
@@ -433,7 +433,6 @@ impl Machine {
         (first, true)
     }
 
-    /// Gives up leadership.
     pub(crate) fn resign(&mut self, now: Millis) -> Vec<Effect> {
         let election_at = Some(now + self.election_timeout());
         let Role::Leader(leader) = &self.role else { return Vec::new() };

@@ -1,4 +1,4 @@
-//! The machine while it does not lead: the fetches that it sends, and what it makes of the responses. Pure, as all of
+//! The machine while it does not lead: sends fetches, and handles their responses. Pure, as all of
 //! [`machine`](crate::machine).
 //!
 //! The position of a fetch tells the leader that everything before it is on this node's disk. So a controller, which
@@ -15,7 +15,7 @@ use vltava_protocol::types::{Millis, Offset};
 const SHORTAGE_RETRY_MS: Millis = 500;
 
 impl Machine {
-    /// The one request that a node of this role sends next.
+    /// The next fetch request for the node's role, if any.
     pub(crate) fn fetch_now(&mut self) -> Option<Effect> {
         self.retry_at = None;
         let (epoch, position) = (self.epoch(), self.shape.end());
@@ -186,7 +186,7 @@ impl Machine {
         vec![Effect::AppendFetched]
     }
 
-    /// Commits what the leader has committed and this node holds.
+    /// Advances the committed offset to the leader's high watermark, as far as this node has the records.
     pub(crate) fn follow_high_watermark(&mut self) -> Vec<Effect> {
         let Some(leader) = self.role.known_leader() else { return Vec::new() };
         let Some(high_watermark) = leader.high_watermark else { return Vec::new() };

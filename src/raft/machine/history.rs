@@ -80,7 +80,7 @@ impl History {
         }
     }
 
-    /// The log is cut at `end`.
+    /// Drops the voter sets from `end` on, after the log was truncated there.
     pub(crate) fn truncate(&mut self, end: Offset) {
         self.versions.retain(|(offset, _)| *offset < end);
         self.sets.retain(|(offset, _)| *offset < end);

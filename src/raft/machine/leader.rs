@@ -19,16 +19,16 @@ use vltava_protocol::types::{LeaderEpoch, Millis, NodeId, Offset};
 /// An observer that has not fetched for so long is forgotten.
 const OBSERVER_SESSION_MS: Millis = 300_000;
 
-/// How far a replica has come, as the leader sees it.
+/// A replica's replication progress, as the leader sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Progress {
-    /// The replica holds everything before this.
+    /// The replica's log end offset.
     pub end: Offset,
-    /// When it last fetched; −1 if never.
+    /// The time of the replica's last fetch; −1 if never.
     pub last_fetch_ms: Millis,
-    /// When it last held everything the leader did; −1 if never.
+    /// The time at which the replica was last caught up with the leader; −1 if never.
     pub last_caught_up_ms: Millis,
-    /// The leader's end when it last fetched.
+    /// The leader's log end offset at the replica's last fetch.
     leader_end: Offset,
 }
 
@@ -37,8 +37,8 @@ impl Progress {
         Self { end: -1, last_fetch_ms: -1, last_caught_up_ms: -1, leader_end: -1 };
 
     fn fetched(&mut self, end: Offset, leader_end: Offset, now: Millis) {
-        // Kafka's rule (`ReplicaState.updateFollowerState`): caught up now if it has all there is, or at the time of
-        // its fetch before if it has all there was then.
+        // Kafka's rule (`ReplicaState.updateFollowerState`): a replica is caught up now if it has reached the leader's
+        // end, or as of its previous fetch if it has reached the leader's end of that time.
         if end >= leader_end {
             self.last_caught_up_ms = now;
         } else if end >= self.leader_end && self.leader_end >= 0 {
@@ -57,7 +57,7 @@ impl Progress {
     }
 }
 
-/// The replicas and how far they have come, for DescribeQuorum.
+/// The replicas and their progress, for DescribeQuorum.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Described {
     /// The voters.
@@ -91,7 +91,7 @@ pub struct Leader {
     pub epoch: LeaderEpoch,
     /// The offset of its first record: nothing is committed before that one is.
     pub epoch_start: Offset,
-    /// Everything before this is committed; none until a record of this epoch is.
+    /// The high watermark; none until a record of this epoch is committed.
     pub high_watermark: Option<Offset>,
     /// Proposals in the order of the log.
     pub waiting: VecDeque<Waiting>,
@@ -130,7 +130,7 @@ impl Leader {
         }
     }
 
-    /// There are other voters: a majority must fetch in time.
+    /// Starts the check-quorum timer: with other voters, a majority must fetch in time.
     pub(crate) fn expect_followers(&mut self, now: Millis, settings: &Settings) {
         self.heard.clear();
         // As in Kafka: 1.5 times a follower's fetch timeout, to allow for requests in flight.
@@ -161,7 +161,7 @@ impl Leader {
         self.check_quorum_at.is_some_and(|at| at <= now)
     }
 
-    /// Whether `replica` has all that there is, or had it a moment ago.
+    /// Whether `replica` is caught up with the leader, or was a moment ago.
     pub(crate) fn is_caught_up(
         &self,
         replica: ReplicaKey,
@@ -230,7 +230,7 @@ impl Leader {
         ends.into_iter().map(|(_, id)| id).collect()
     }
 
-    /// Leads no longer; takes part in elections again at `election_at`.
+    /// The resigned role that follows this leadership; the node takes part in elections again at `election_at`.
     pub(crate) const fn to_resigned(&self, election_at: Option<Millis>) -> Resigned {
         Resigned { epoch: self.epoch, election_at }
     }
@@ -264,8 +264,14 @@ impl Leader {
         );
     }
 
-    /// `replica` holds everything before `end`, while the leader's log ends at `leader_end`.
-    pub(crate) fn fetched(&mut self, replica: ReplicaKey, end: Offset, leader_end: Offset, now: Millis) {
+    /// Records that `replica` has fetched at `end`, while the leader's log ends at `leader_end`.
+    pub(crate) fn fetched(
+        &mut self,
+        replica: ReplicaKey,
+        end: Offset,
+        leader_end: Offset,
+        now: Millis,
+    ) {
         self.replicas.entry(replica).or_insert(Progress::UNKNOWN).fetched(end, leader_end, now);
     }
 
@@ -280,9 +286,14 @@ impl Leader {
             .unwrap_or(Progress::UNKNOWN)
     }
 
-    /// Moves the high watermark to what a majority of `voters` holds; the new one if it moved. `me` has synced up to
-    /// `synced`.
-    pub(crate) fn advance(&mut self, voters: &VoterSet, me: ReplicaKey, synced: Offset) -> Option<Offset> {
+    /// Moves the high watermark to the offset that a majority of `voters` holds, and returns it if it moved. `me` has
+    /// synced up to `synced`.
+    pub(crate) fn advance(
+        &mut self,
+        voters: &VoterSet,
+        me: ReplicaKey,
+        synced: Offset,
+    ) -> Option<Offset> {
         let mut ends: Vec<Offset> = voters
             .iter()
             .map(

@@ -18,7 +18,7 @@ impl Settings {
         !self.endpoints.is_empty()
     }
 
-    /// This node as a voter.
+    /// This node's own entry for a voter set.
     pub(crate) fn voter(&self) -> Voter {
         let endpoints = self.endpoints.clone();
         Voter { key: self.me, endpoints, kraft_versions: KRAFT_VERSIONS }
@@ -99,7 +99,7 @@ impl Machine {
         }
     }
 
-    /// When the node reports to its leader.
+    /// The time of the node's next report to its leader.
     pub(crate) fn report_at(&self) -> Option<Millis> {
         self.report().and_then(|_| self.role.known_leader()).map(|leader| leader.report_at)
     }
@@ -113,7 +113,7 @@ impl Machine {
         Some(Effect::Report { to: leader.id, epoch, report })
     }
 
-    /// The leader has taken note of this node.
+    /// Records that the leader has accepted this node's report.
     pub(crate) fn reported(&mut self) {
         if let Some(leader) = self.role.known_leader_mut() {
             leader.knows_me = true;

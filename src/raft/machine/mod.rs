@@ -41,7 +41,7 @@ use vltava_protocol::types::{LeaderEpoch, Millis, NodeId, Offset};
 pub struct LeaderAndEpoch {
     /// The leader, if known.
     pub leader_id: Option<NodeId>,
-    /// The epoch.
+    /// The leader epoch.
     pub epoch: LeaderEpoch,
 }
 
@@ -85,7 +85,7 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// A node that remembers `state` and has a log of this `shape`, which names the voters of `history`.
+    /// A machine with the stored election `state`, a log of this `shape`, and the voters in `history`.
     pub(crate) fn new(
         settings: Settings,
         history: History,
@@ -151,7 +151,7 @@ impl Machine {
         &self.history
     }
 
-    /// At level 0 of `kraft.version`, and if this node leads: the voters with the directories that they have told.
+    /// At level 0 of `kraft.version`, if this node leads: the voters with their reported directories.
     pub(crate) fn known_voters(&self) -> Option<&Arc<VoterSet>> {
         match &self.role {
             Role::Leader(leader) => leader.known_voters.as_ref(),
@@ -196,7 +196,7 @@ impl Machine {
         ElectionState { epoch: self.epoch(), leader_id, voted }
     }
 
-    /// Everything before this is committed, as far as the node knows.
+    /// The high watermark that this node knows.
     pub(crate) const fn high_watermark(&self) -> Option<Offset> {
         self.committed
     }
@@ -222,7 +222,7 @@ impl Machine {
         deadline.into_iter().chain(self.retry_at).chain(self.report_at()).min()
     }
 
-    /// Takes in one event.
+    /// Handles one event, and returns its effects.
     ///
     /// # Panics
     /// When an invariant of the quorum is broken: then this node must not go on.
@@ -408,8 +408,8 @@ impl Machine {
         vec![Effect::Append { ticket, epoch, first }]
     }
 
-    /// More of the log is on the disk. A leader may commit it; a follower may too, and only now asks for more, so that
-    /// it never runs ahead of its own disk.
+    /// Handles a completed sync. A leader or follower may commit more; a follower fetches again only now, so that it
+    /// never runs ahead of its own disk.
     fn synced(&mut self, end: Offset, now: Millis) -> Vec<Effect> {
         self.shape.synced = self.shape.synced.max(end.min(self.shape.end));
         if let Role::Leader(_) = self.role {
@@ -422,7 +422,7 @@ impl Machine {
         effects
     }
 
-    /// Commits what a majority holds, and answers the proposals that waited for it.
+    /// Commits the records that a majority holds, and answers the proposals that waited for them.
     fn advance(&mut self, now: Millis) -> Vec<Effect> {
         let Role::Leader(leader) = &mut self.role else { return Vec::new() };
         let Some(high_watermark) =
@@ -442,7 +442,7 @@ impl Machine {
         effects
     }
 
-    /// Compares the log of a replica that fetches with this one, and counts what the replica holds.
+    /// Compares a fetching replica's log with this one, and records the replica's progress.
     pub(crate) fn fetch(
         &mut self,
         replica: Option<ReplicaKey>,
@@ -501,7 +501,6 @@ impl Machine {
         Ballot::new(self.voters(), self.settings.me.id)
     }
 
-    /// The other voters, by id.
     pub(super) fn other_voters(&self) -> Vec<NodeId> {
         let ids = self.voters().iter().map(|voter| voter.key.id);
         ids.filter(|id| *id != self.settings.me.id).collect()
@@ -513,7 +512,6 @@ impl Machine {
         timeout_ms + self.below(timeout_ms)
     }
 
-    /// A random number below `bound`.
     pub(super) fn below(&mut self, bound: Millis) -> Millis {
         let bound = usize::try_from(bound).unwrap_or(1).max(1);
         Millis::try_from(self.random.below(bound)).unwrap_or(0)

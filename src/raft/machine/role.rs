@@ -64,7 +64,7 @@ impl Ballot {
 /// The leader that a node fetches from, as it knows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KnownLeader {
-    /// The leader.
+    /// The leader's node id.
     pub id: NodeId,
     /// The leader's high watermark, as told with the last fetch.
     pub high_watermark: Option<Offset>,
@@ -74,11 +74,11 @@ pub struct KnownLeader {
     pub deadline: Millis,
     /// The snapshot being fetched.
     pub snapshot: Option<OffsetAndEpoch>,
-    /// Whether a fetch from it has succeeded, and it has not resigned since: then no election is needed.
+    /// Whether a fetch from the leader has succeeded, and it has not resigned since: then no election is needed.
     pub is_live: bool,
     /// When this node next sends its report to the leader.
     pub report_at: Millis,
-    /// Whether it knows this node's directory and endpoints.
+    /// Whether the leader knows this node's directory and endpoints.
     pub knows_me: bool,
 }
 
@@ -118,11 +118,11 @@ pub struct Prospective {
     pub leader_id: Option<NodeId>,
     /// The vote in this epoch.
     pub voted: Option<ReplicaKey>,
-    /// The answers.
+    /// The pre-votes received so far.
     pub ballot: Ballot,
     /// How many elections in a row were tried.
     pub retries: u32,
-    /// When the node gives up.
+    /// The time at which the pre-vote round times out.
     pub election_at: Millis,
 }
 
@@ -135,7 +135,7 @@ pub struct Candidate {
     pub ballot: Ballot,
     /// How many elections in a row were tried.
     pub retries: u32,
-    /// When it tries again.
+    /// The time at which the candidate starts its next election.
     pub election_at: Millis,
     /// Whether the election is lost already, and `election_at` is the end of the backoff.
     pub is_backing_off: bool,
@@ -187,11 +187,11 @@ pub enum Role {
     Candidate(Candidate),
     /// Fetches from the leader.
     Follower(Follower),
-    /// Leads.
+    /// Leads the quorum.
     Leader(Leader),
     /// Has resigned as leader, or is stopping.
     Resigned(Resigned),
-    /// Has no vote.
+    /// Fetches the log without being a voter.
     Observer(Observer),
 }
 
@@ -231,7 +231,7 @@ impl Prospective {
 }
 
 impl Candidate {
-    /// The only voter: it needs no other vote.
+    /// The candidate role of a sole voter, which needs no other vote.
     pub(crate) fn unopposed(epoch: LeaderEpoch, ballot: Ballot) -> Self {
         Self { epoch, ballot, retries: 0, election_at: 0, is_backing_off: false }
     }
@@ -260,8 +260,8 @@ impl Candidate {
 }
 
 impl Resigned {
-    /// Waits for a leader of the next epoch until `election_at`. The own epoch is over for good: others may still name
-    /// this node as its leader.
+    /// Waits for a leader of the next epoch until `election_at`. The node never returns to its own epoch, since others
+    /// may still name it as that epoch's leader.
     pub(crate) const fn to_unattached(&self, election_at: Millis) -> Unattached {
         Unattached { epoch: self.epoch + 1, voted: None, election_at }
     }

@@ -41,11 +41,11 @@ pub enum Compared {
 /// The outline of one log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Shape {
-    /// The first offset.
+    /// The log start offset.
     pub start: Offset,
-    /// The next offset.
+    /// The log end offset.
     pub end: Offset,
-    /// Everything before this is on disk.
+    /// All records before this offset are synced.
     pub synced: Offset,
     /// Each epoch with its first offset, ascending.
     pub epochs: Vec<(LeaderEpoch, Offset)>,
@@ -92,7 +92,7 @@ impl Shape {
         OffsetAndEpoch::new(self.end, self.last_epoch())
     }
 
-    /// `count` records of `epoch` are appended; the offset of the first.
+    /// Appends `count` records of `epoch`, and returns the offset of the first.
     pub(crate) fn append(&mut self, epoch: LeaderEpoch, count: Offset) -> Offset {
         debug_assert!(count > 0, "an append must have at least one record");
         debug_assert!(
@@ -108,14 +108,14 @@ impl Shape {
         first
     }
 
-    /// Everything from `offset` on is gone.
+    /// Removes the records from `offset` on.
     pub(crate) fn truncate(&mut self, offset: Offset) {
         self.epochs.retain(|&(_, start)| start < offset);
         self.end = self.end.min(offset);
         self.synced = self.synced.min(offset);
     }
 
-    /// Everything before `offset` is gone.
+    /// Removes the records before `offset`.
     pub(crate) fn advance_start(&mut self, offset: Offset) {
         self.start = self.start.max(offset);
         let keep = self.epochs.iter().rposition(|&(_, start)| start <= offset).unwrap_or(0);

@@ -27,7 +27,7 @@ pub struct Fetched {
     pub snapshot: Option<OffsetAndEpoch>,
     /// The epoch, first and last offset of each batch that came along, in order.
     pub batches: Vec<(LeaderEpoch, Offset, Offset)>,
-    /// The quorum's own records among them, by offset.
+    /// The control records in those batches, by offset.
     pub control: Vec<(Offset, Control)>,
 }
 
@@ -47,25 +47,25 @@ pub enum ElectionRequest {
     Vote {
         /// The candidate.
         candidate: ReplicaKey,
-        /// The epoch that it wants to lead, or for a pre-vote the epoch that it is in.
+        /// The epoch that the candidate wants to lead, or for a pre-vote its current epoch.
         epoch: LeaderEpoch,
-        /// The end of its log.
+        /// The end of the candidate's log.
         last: OffsetAndEpoch,
-        /// The voter; an id of −1 is anyone.
+        /// The voter that the request is addressed to; an id of −1 matches any.
         voter: ReplicaKey,
-        /// Whether it only asks if it would get the vote (KIP-996).
+        /// Whether this is only a pre-vote (KIP-996).
         pre_vote: bool,
     },
-    /// A node leads.
+    /// A leader announces its epoch (BeginQuorumEpoch).
     BeginEpoch {
         /// The leader.
         leader_id: NodeId,
-        /// Its epoch.
+        /// The leader's epoch.
         epoch: LeaderEpoch,
-        /// The voter; an id of −1 is anyone.
+        /// The voter that the request is addressed to; an id of −1 matches any.
         voter: ReplicaKey,
     },
-    /// A node leads no longer.
+    /// A leader resigns (EndQuorumEpoch).
     EndEpoch {
         /// The former leader.
         leader_id: NodeId,
@@ -90,16 +90,16 @@ pub struct ElectionAnswer {
 pub enum VoterChange {
     /// A new voter. Its versions are not known yet.
     Add {
-        /// The voter.
+        /// The voter to add.
         voter: Voter,
         /// Whether the answer waits for the commit (KIP-1186).
         ack_when_committed: bool,
     },
     /// Removes a voter.
     Remove(ReplicaKey),
-    /// A voter tells its endpoints and versions.
+    /// A voter reports its endpoints and versions.
     Update {
-        /// The voter.
+        /// The voter with its new endpoints and versions.
         voter: Voter,
         /// The epoch of the leader that the request is addressed to.
         epoch: LeaderEpoch,
@@ -117,7 +117,7 @@ pub enum Report {
     Replace(ReplicaKey),
 }
 
-/// An event that concerns a node.
+/// An input to the quorum's state machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
     /// The log and the election state are loaded. Always the first event, and sent once.
@@ -132,12 +132,12 @@ pub enum Event {
         epoch: LeaderEpoch,
         /// The offset at which the proposer believes the log to end; none for any.
         first: Option<Offset>,
-        /// How many records.
+        /// The number of records.
         count: Offset,
     },
     /// Everything before `end` is on disk.
     Synced {
-        /// The next offset.
+        /// The offset after the last synced record.
         end: Offset,
     },
     /// The response to this node's fetch.
@@ -152,7 +152,7 @@ pub enum Event {
         /// The log's end.
         end: Offset,
     },
-    /// Another part of the snapshot is here.
+    /// Another part of the snapshot has arrived.
     SnapshotProgress,
     /// The snapshot is complete, with these control records; the log restarts at its end.
     SnapshotFetched(OffsetAndEpoch, Vec<Control>),
@@ -169,7 +169,7 @@ pub enum Event {
     Voted {
         /// The voter.
         voter: NodeId,
-        /// The epoch of the request.
+        /// The epoch of the vote request.
         epoch: LeaderEpoch,
         /// Whether it was a pre-vote.
         pre_vote: bool,
@@ -178,16 +178,16 @@ pub enum Event {
     },
     /// Another node has named the leader in a response.
     LeaderNamed(LeaderAndEpoch),
-    /// Change the voters.
+    /// A request to change the voters.
     ChangeVoters {
         /// Names the request in the effects.
         ticket: u64,
-        /// The change.
+        /// The requested voter change.
         change: VoterChange,
     },
     /// The future voter of `ticket` has said which levels of `kraft.version` it supports.
     VersionsOf {
-        /// The request to add it.
+        /// The ticket of the request to add the voter.
         ticket: u64,
         /// The lowest and the highest level, or the reason why they are not known.
         versions: Result<(i16, i16), ErrorCode>,
@@ -203,7 +203,7 @@ pub enum Event {
         /// Whether the voters of the configuration move into the log, with level 1 of `kraft.version`.
         upgrade: bool,
     },
-    /// The leader has taken note of a report.
+    /// The leader has accepted this node's report.
     Reported,
     /// The node will stop soon, and still answers: another voter should lead.
     Resign,
@@ -251,30 +251,30 @@ pub enum Effect {
     RemovedFromVoters,
     /// Ask a future voter which levels of `kraft.version` it supports.
     AskVersions {
-        /// The request to add it.
+        /// The ticket of the request to add the voter.
         ticket: u64,
-        /// The voter.
+        /// The future voter to ask.
         voter: Voter,
     },
     /// Answer a request to change the voters.
     Changed {
-        /// The request.
+        /// The ticket of the request.
         ticket: u64,
         /// The reason if nothing was changed.
         outcome: Result<(), ApiError>,
     },
     /// Tell the leader about this node.
     Report {
-        /// The leader.
+        /// The leader to report to.
         to: NodeId,
-        /// Its epoch.
+        /// The leader's epoch.
         epoch: LeaderEpoch,
         /// The report to send.
         report: Report,
     },
     /// Append the proposal of `ticket`.
     Append {
-        /// The proposal.
+        /// The ticket of the proposal.
         ticket: u64,
         /// The epoch of its records.
         epoch: LeaderEpoch,
@@ -283,19 +283,19 @@ pub enum Effect {
     },
     /// The proposal of `ticket` is committed up to its last record.
     Committed {
-        /// The proposal.
+        /// The ticket of the proposal.
         ticket: u64,
         /// The last record's offset.
         last: Offset,
     },
     /// The proposal of `ticket` is not committed, and may never be.
     Refuse {
-        /// The proposal.
+        /// The ticket of the proposal.
         ticket: u64,
-        /// The reason.
+        /// The error code for the proposer.
         code: ErrorCode,
     },
-    /// Everything before this offset is committed.
+    /// Advance the high watermark to this offset.
     Advance(Offset),
     /// Tell the process which node leads.
     Publish(LeaderAndEpoch),
@@ -305,43 +305,43 @@ pub enum Effect {
         from: FetchTarget,
         /// The epoch of this node.
         epoch: LeaderEpoch,
-        /// The end of its log.
+        /// The end of this node's log.
         position: OffsetAndEpoch,
     },
     /// Fetch a snapshot from the leader.
     FetchSnapshot {
-        /// The leader.
+        /// The leader to fetch from.
         from: NodeId,
-        /// Its epoch.
+        /// The leader's epoch.
         epoch: LeaderEpoch,
-        /// The snapshot.
+        /// The id of the snapshot to fetch.
         snapshot: OffsetAndEpoch,
     },
     /// Append and sync the batches of the fetch.
     AppendFetched,
-    /// Cut the log.
+    /// Truncate the log at this offset.
     Truncate(Offset),
     /// Ask voters for their votes.
     RequestVotes {
         /// The epoch of this node.
         epoch: LeaderEpoch,
-        /// The end of its log.
+        /// The end of this node's log.
         last: OffsetAndEpoch,
         /// Whether this is only a pre-vote.
         pre_vote: bool,
-        /// The voters.
+        /// The voters to ask.
         to: Vec<NodeId>,
     },
     /// Tell voters that this node leads.
     BeginEpoch {
-        /// Its epoch.
+        /// The epoch that this node leads.
         epoch: LeaderEpoch,
-        /// The voters.
+        /// The voters to notify.
         to: Vec<NodeId>,
     },
     /// Tell voters that this node leads no longer.
     EndEpoch {
-        /// The epoch that it led.
+        /// The epoch that this node has led.
         epoch: LeaderEpoch,
         /// The voters, those with the longest logs first: the preferred successors.
         to: Vec<NodeId>,

@@ -13,7 +13,6 @@ use crate::voters::{ReplicaKey, VoterSet};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{LeaderEpoch, Millis, NodeId, Offset, Uuid};
 
-/// A record.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Entry {
     /// The epoch that wrote it.
@@ -28,7 +27,7 @@ pub(super) struct Entry {
 #[derive(Default)]
 pub(super) struct Node {
     pub(super) machine: Option<Machine>,
-    /// Which disk it is.
+    /// The number of the node's current disk.
     pub(super) directory: u8,
     /// The voters in the bootstrap snapshot; none if the configuration names them, or for a node that joins later.
     pub(super) formatted: Option<VoterSet>,
@@ -158,7 +157,7 @@ impl Checker {
         assert!(log.starts_with(&self.committed), "leader {leader} lacks committed records");
     }
 
-    /// A node knows that everything before `end` is committed.
+    /// Records that a node considers everything before `end` committed, and checks that.
     pub(super) fn commit(&mut self, nodes: &BTreeMap<NodeId, Node>, id: NodeId, end: Offset) {
         let node = &nodes[&id];
         let known = self.committed.len().min(at(end));

@@ -91,8 +91,8 @@ impl World {
             known(&voters) && known(node.history().voters())
         };
         let agrees = |node: &Node| {
-            let wishes = node.machine.as_ref().map(Machine::wishes);
-            **node.history().voters() == voters && wishes.is_none_or(|(due, _)| due.is_none())
+            let requested = node.machine.as_ref().map(Machine::requested);
+            **node.history().voters() == voters && requested.is_none_or(|(due, _)| due.is_none())
         };
         if !self.nodes.values().all(agrees)
             || !self.nodes.iter().all(|(id, node)| is_whole(*id, node))

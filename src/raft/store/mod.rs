@@ -70,7 +70,6 @@ pub struct Store {
     dir: PathBuf,
     log: Log,
     settings: StoreSettings,
-    /// The snapshots, oldest first.
     snapshots: Vec<SnapshotId>,
 }
 

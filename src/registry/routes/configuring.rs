@@ -1,4 +1,4 @@
-//! The routes `/config` and `/mode`. Their owner is a subject or a context; an alias does not redirect them.
+//! The routes `/config` and `/mode`, for a subject or a context (the "owner"). They do not follow aliases.
 
 use serde_json::{Value, json};
 
@@ -34,7 +34,7 @@ pub(super) fn route(call: &mut Call<'_>, kind: &str, name: &str) -> Result<Value
     }
 }
 
-/// The owner's own settings, with the level in effect.
+/// The settings stored for this subject or context itself, plus the effective compatibility level.
 fn own_settings(call: &Call<'_>, owner: &str) -> Option<Value> {
     let own = call.state.own_settings(owner).cloned();
     let own = own.or_else(|| matches!(owner, "" | GLOBAL).then(Settings::default))?;

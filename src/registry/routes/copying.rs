@@ -38,7 +38,7 @@ fn lacks(state: &State, version: &Version) -> Result<bool, String> {
     }
 }
 
-/// The request that makes `name` an alias of `subject` in `state`, unless it is one.
+/// The request that makes `name` an alias of `subject`; none if `state` has that alias already.
 fn copy_alias(state: &State, name: &str, subject: &str) -> Result<Option<Request>, String> {
     let meant = state.unaliased(name.to_owned());
     if meant == subject {
@@ -59,9 +59,8 @@ fn copy_alias(state: &State, name: &str, subject: &str) -> Result<Option<Request
 }
 
 impl State {
-    /// The subject of each version, with the request that stores it in `other` unless it is there, or with the reason
-    /// why it cannot be. Older ids come first, since newer schemas refer to them. Aliases into another context
-    /// come last.
+    /// Plans the sync to `other`: each version's subject, with the request that stores the version if it is missing, or
+    /// the conflict. Older ids come first, since newer schemas refer to them. Aliases into another context come last.
     pub fn copies_for<'a>(
         &'a self,
         other: &'a Self,

@@ -17,7 +17,7 @@ const SCHEMAS_BYTES_MAX: usize = 32 << 20;
 /// No limit: lists of names and numbers are always complete.
 const ALL: usize = usize::MAX;
 
-/// Whether `deleted` and `deletedOnly` ask for something that is deleted, or is not.
+/// Whether an item with this deletion state passes the query parameters `deleted` and `deletedOnly`.
 fn is_wanted(call: &Call<'_>, is_deleted: bool) -> bool {
     match call.target.flag("deletedOnly") {
         true => is_deleted,
@@ -129,7 +129,7 @@ pub(super) fn referrers(call: &Call<'_>, name: &str, number: &str) -> Result<Val
     Ok(call.target.page(ids.into_iter(), ALL)?.collect())
 }
 
-/// The default context, and those that the sender may read, as a whole or in one subject.
+/// Lists the default context, and each context in which the sender may read at least a subject or the whole context.
 pub(super) fn contexts(call: &Call<'_>) -> Result<Value, Fault> {
     let prefix = call.target.value("contextPrefix").unwrap_or_default();
     let mut visible = BTreeSet::from([names::DEFAULT]);

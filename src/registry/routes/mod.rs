@@ -36,14 +36,13 @@ pub enum Need {
     Write,
     /// To delete.
     Delete,
-    /// To change levels and modes.
+    /// To change compatibility levels and modes.
     Configure,
 }
 
 /// The permissions of a request's sender, and the work that it may cause.
 pub trait Rights {
-    /// Whether the sender has the permission for a subject, or with none for the whole registry. This decides the
-    /// request.
+    /// Whether the sender has the permission on `subject` (none: on the whole registry). A denial fails the request.
     fn may(&self, need: Need, subject: Option<&str>) -> bool;
     /// Whether a list may show the subject.
     fn sees(&self, subject: &str) -> bool;
@@ -59,12 +58,12 @@ pub trait Rights {
     }
 }
 
-/// The facts that are not in the topic.
+/// The registry's parameters that come from the broker, not from the schemas topic.
 #[derive(Clone, Copy, Debug)]
 pub struct Setup<'a> {
     /// The id of the Kafka cluster.
     pub cluster_id: &'a str,
-    /// The level of compatibility where nobody has set one.
+    /// The default compatibility level.
     pub level: &'a str,
     /// The memory limit of the state, beyond which nothing more is stored. Every broker keeps the whole state.
     pub bytes_max: usize,
@@ -77,7 +76,7 @@ pub struct Outcome {
     pub answer: Answer,
     /// The records to write, in one batch.
     pub records: Vec<Record>,
-    /// Whether the request has failed for lack of something that a newer state may have.
+    /// Whether the request failed because something was not found that a newer state may have.
     pub is_miss: bool,
     /// Whether the request failed because its work budget ran out.
     pub is_cut_short: bool,
@@ -168,7 +167,7 @@ fn route(call: &mut Call<'_>) -> Result<Answer, Fault> {
     Ok(bare(value.to_string()))
 }
 
-/// Whether some method has this path.
+/// Whether a route exists for this path, with any HTTP method.
 fn is_route(parts: &[&str]) -> bool {
     matches!(
         parts,
@@ -211,7 +210,7 @@ impl Call<'_> {
         Err(Fault::denied(need, &of))
     }
 
-    /// The subject that a path means, if the sender has the permission for it.
+    /// Resolves a subject name from the URL path, and checks the sender's permission on it.
     fn subject(&self, name: &str, need: Need) -> Result<String, Fault> {
         let asked = self.target.name(name);
         let subject = self.state.unaliased(asked.clone());
@@ -221,7 +220,7 @@ impl Call<'_> {
         Ok(subject)
     }
 
-    /// The subject, and after it the visible ones of that name in other contexts, unless it names a context.
+    /// `subject`, followed (unless it names a context) by the visible subjects of the same name in other contexts.
     fn in_all_contexts(&self, subject: &str) -> Vec<String> {
         let is_open = names::context_of(subject) == names::DEFAULT;
         let others = self.state.contexts().skip(1).filter(|_| is_open);
@@ -330,7 +329,7 @@ impl Call<'_> {
     }
 }
 
-/// The owner of a mode, at the start of a sentence.
+/// Names a subject, a context or the whole registry, for the start of an error message.
 fn named(owner: &str) -> String {
     match names::split(owner) {
         (names::DEFAULT, "") => "The registry".to_owned(),

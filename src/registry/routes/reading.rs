@@ -10,7 +10,7 @@ use crate::fault::Fault;
 use crate::{json, names};
 use vltava_schemas::framing::read_guid;
 
-/// The first of `holders` that the sender may read. All of them have the same schema.
+/// The first of `holders`, which are versions with the same schema, that the sender may read.
 fn readable<'a>(
     call: &Call<'_>,
     mut holders: impl Iterator<Item = &'a Arc<Version>> + Clone,
@@ -24,7 +24,7 @@ fn readable<'a>(
     Ok(version)
 }
 
-/// The subject that the parameter `subject` means.
+/// The canonical subject name from the query parameter `subject`.
 fn asked_subject(call: &Call<'_>) -> String {
     call.state.unaliased(call.target.name(call.target.value("subject").unwrap_or_default()))
 }
@@ -40,8 +40,8 @@ fn of_subject<'a>(holders: &'a [Arc<Version>], subject: &str) -> Option<&'a Arc<
     })
 }
 
-/// `own`, followed by the holders that certainly have the same schema. Across contexts that requires a schema without
-/// references, which resolve by context.
+/// `own`, followed by the versions in `holders` that certainly have the same schema. Across contexts that requires a
+/// schema without references, which resolve by context.
 fn with_equals<'a>(
     own: &'a Arc<Version>,
     holders: &'a [Arc<Version>],

@@ -18,10 +18,10 @@ use vltava_schemas::Strictness;
 /// The highest id to which an import may raise a context's id counter. New schemas need the ids above it.
 pub(super) const IMPORTED_ID_MAX: i32 = 2_000_000_000;
 
-/// The body of these requests.
+/// The parsed body of a request to register, look up or check a schema.
 struct Sent {
     content: Content,
-    /// Only an import has one.
+    /// The schema id, which only an import specifies.
     id: Option<i32>,
     /// The number that the new version must get; 0 for the next, and [`LATEST`] for the next unless the latest version
     /// is this schema.
@@ -51,20 +51,20 @@ impl Sent {
     }
 }
 
-/// The terms for a schema that is only looked for.
+/// The parse options for a schema that is only looked up.
 fn lenient(call: &Call<'_>, settings: &Settings) -> ParseOptions {
     let normalizes = call.target.flag("normalize") || settings.flag("normalize") == Some(true);
     ParseOptions { strictness: Strictness::Lenient, is_new: false, normalizes }
 }
 
-/// The terms for a schema that may become a version.
+/// The parse options for a schema that may be registered.
 fn strict(call: &Call<'_>, settings: &Settings) -> ParseOptions {
     let strictness =
         if settings.validate_new_schemas() { Strictness::Strict } else { Strictness::Lenient };
     ParseOptions { strictness, is_new: true, ..lenient(call, settings) }
 }
 
-/// Merges the metadata and rules of a content: first the defaults, then its own or else the latest version's, then the
+/// Merges a schema's metadata and rules: first the defaults, then its own (or else the latest version's), then the
 /// overrides.
 fn complete(
     content: &mut Content,
@@ -156,7 +156,7 @@ pub(super) fn register(call: &mut Call<'_>, name: &str) -> Result<Value, Fault> 
     let newest =
         state.live(&subject).rev().take(if sent.number == LATEST { 1 } else { usize::MAX });
     let known: Vec<_> = newest.filter(|version| sent.accepts(version)).collect();
-    // A known schema is answered in every mode, even if it would not pass today's checks.
+    // An already registered schema is returned in every mode, even if it would fail the current checks.
     if !known.is_empty() && !settings.add_to_schemas() && !sent.content.text.trim().is_empty() {
         let draft =
             Draft::new(call.scope, &subject, sent.content.clone(), lenient(call, &settings))?;
@@ -248,7 +248,7 @@ fn check_compatible(
     ))
 }
 
-/// The id of an import, else the one that the schema has in its context, else a new one.
+/// Chooses the schema id: the imported one, else the schema's existing id in its context, else a new one.
 fn choose_id(call: &Call<'_>, subject: &str, sent: &Sent, draft: &Draft) -> Result<i32, Fault> {
     let (state, context) = (call.state, names::context_of(subject));
     if let Some(id) = sent.id {
@@ -302,7 +302,7 @@ fn add(call: &mut Call<'_>, version: &Version) -> Result<(), Fault> {
     Ok(())
 }
 
-/// Old clients know only the id. Those that use metadata or rules need the rest too.
+/// Builds the registration response: only the id for old clients, and all fields for those that use metadata or rules.
 fn show(call: &Call<'_>, version: &Version) -> Result<Value, Fault> {
     let content = &version.content;
     match call.request.takes_new_fields || content.metadata.is_some() || content.rules.is_some() {

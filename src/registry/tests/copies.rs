@@ -1,4 +1,4 @@
-//! Versions that one registry takes from another.
+//! Tests of the schema sync from one registry to another.
 
 use serde_json::json;
 

@@ -40,7 +40,7 @@ fn a_schema_that_is_nested_a_thousand_deep_is_refused() {
     }
 }
 
-/// Only another registry can have stored such references.
+/// Adds a schema directly to the topic: only another registry can have stored such references.
 fn stored(registry: &mut Registry, id: i32, name: &str, used: &str) {
     let key = json!({"keytype": "SCHEMA", "subject": name, "version": 1, "magic": 1});
     registry.foreign(&key.to_string(), &and(referring(name, used), "id", json!(id)).to_string());

@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 
 use crate::{Need, Record, Request, Rights, Setup, State, answer};
 
-/// Rights on all subjects that begin with a prefix. The empty one has those on the registry too.
+/// Grants all rights on the subjects with this prefix. An empty prefix also grants those on the whole registry.
 struct Owns(&'static str);
 
 impl Rights for Owns {
@@ -90,7 +90,7 @@ impl Registry {
     }
 }
 
-/// The body for an Avro record whose fields are numbers without defaults.
+/// A request body with an Avro record schema whose fields are ints without defaults.
 fn record(name: &str, fields: &[&str]) -> Value {
     let fields: Vec<_> = fields.iter().map(|name| json!({"name": name, "type": "int"})).collect();
     json!({"schema": json!({"type": "record", "name": name, "fields": fields}).to_string()})

@@ -61,7 +61,7 @@ fn a_look_up_confirms_no_guess_of_a_denied_schema() {
     assert_eq!(registry.with("POST /subjects/MyEvent", &guess)["error_code"], 40403);
 }
 
-/// All rights, with so many steps of work and so much memory.
+/// Grants all rights, with a limit on work steps and a limit on memory.
 struct Limited(Cell<usize>, usize);
 
 impl Rights for Limited {

@@ -20,9 +20,10 @@ use tokio::sync::oneshot::error::RecvError;
 
 use super::timers::Timers;
 use super::transactional::EndTransaction;
-use crate::partition::append::{Acks, Append, AppendResult, Appended};
+use crate::partition::append::{Acks, Append, AppendResult};
 use crate::partition::replica::Replica;
 use vltava_coordinator::{Decision, Machine, MakeMachine, StoredRecord, Ticket};
+use vltava_log::append::Appended;
 use vltava_metadata::Image;
 use vltava_metrics::{Counted, ShardMetrics};
 use vltava_protocol::clock::Clock;
@@ -35,7 +36,6 @@ use vltava_runtime::supervision::{DeathWatch, Stop};
 /// minute.
 const STORAGE_PAUSE: Duration = Duration::from_secs(7);
 
-/// The capacity of a shard's mailbox.
 pub(super) const MAILBOX: usize = 4096;
 
 /// A request for the machine of a shard.
@@ -97,11 +97,10 @@ impl<M: Machine> ShardSpec<M> {
 
 /// Replies and deletions that wait for the records on which they rely.
 pub(super) enum Deferred<M: Machine> {
-    /// Replies to requests.
     Replies(Vec<(Ticket, M::Reply)>),
     /// The reply to the request to write a marker.
     End(oneshot::Sender<Result<(), ErrorCode>>, Result<(), ErrorCode>),
-    /// The deletion of all records before this offset. Later ones have taken their place.
+    /// A pending deletion of all records before this offset, which later records supersede.
     Prune(Offset),
 }
 
@@ -113,7 +112,6 @@ struct Parked<M: Machine> {
 
 /// A unit of work for the shard.
 pub(super) enum Work<M: Machine> {
-    /// Handle a request.
     Ask(Ask<M>),
     /// Write a transaction marker.
     End(EndTransaction),
@@ -152,7 +150,6 @@ pub struct Shard<M: Machine> {
     waiting: HashMap<Ticket, oneshot::Sender<M::Reply>>,
     /// The next ticket number of this incarnation; no ticket is used twice.
     next_ticket: u64,
-    /// The timers of the machine.
     timers: Timers<M::Timer>,
     /// The runtime's one timer, set for the earliest of them.
     alarm: Option<(Millis, SpawnHandle)>,
@@ -160,7 +157,7 @@ pub struct Shard<M: Machine> {
 }
 
 impl<M: Machine> Shard<M> {
-    /// An idle shard.
+    /// The single actix timer, set for the machine's earliest timer.
     pub fn new(spec: ShardSpec<M>, watch: DeathWatch) -> Self {
         Self {
             phase: ShardPhase::AtRest(spec.image.load_full()),

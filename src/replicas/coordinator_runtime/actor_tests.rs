@@ -8,7 +8,7 @@ use vltava_coordinator::Transaction;
 use vltava_log::append::pending;
 use vltava_log::producers::Origin;
 
-/// A machine that wants to write again after each write.
+/// A test machine that produces another write after each write.
 struct Restless(Arc<AtomicUsize>);
 
 impl Machine for Restless {
@@ -74,7 +74,7 @@ impl Machine for Hasty {
     type Timer = ();
 
     fn decide(&mut self, ticket: Ticket, (): (), now: Millis) -> Decision<Self> {
-        let verification_guard = crate::partition::append::VerificationGuard::Waived;
+        let verification_guard = vltava_log::producers::VerificationGuard::Waived;
         Decision {
             records: vec![StoredRecord { key: "key".into(), value: None }],
             replies: vec![(ticket, Ok(()))],
@@ -149,7 +149,7 @@ enum Request {
     /// A write in the transaction of this producer.
     WriteIn(i64),
     Join,
-    /// The last record takes the place of all others.
+    /// A request to delete all records but the last, which supersedes them.
     Prune,
 }
 
@@ -176,7 +176,7 @@ impl Machine for Counter {
             },
             Request::Write => self.write(ticket),
             Request::WriteIn(producer_id) => {
-                let verification_guard = crate::partition::append::VerificationGuard::Waived;
+                let verification_guard = vltava_log::producers::VerificationGuard::Waived;
                 let transaction =
                     Transaction { producer_id, producer_epoch: 0, verification_guard };
                 Decision { transaction: Some(transaction), ..self.write(ticket) }
@@ -210,7 +210,7 @@ impl Machine for Counter {
     }
 }
 
-/// A shard that counts, for one leader epoch.
+/// A test shard that runs the `Counter` machine for one leader epoch.
 struct Counting(actix::Addr<Shard<Counter>>);
 
 impl Counting {

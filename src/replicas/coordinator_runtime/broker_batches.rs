@@ -44,7 +44,7 @@ struct Waiting<T: BatchItem> {
 
 struct Queue<T: BatchItem> {
     waiting: VecDeque<Waiting<T>>,
-    /// Whether a task sends the items of this queue.
+    /// Whether a task is running that sends this queue's items.
     is_served: bool,
 }
 

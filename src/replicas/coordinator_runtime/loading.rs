@@ -42,7 +42,7 @@ impl<M: Machine> Shard<M> {
     pub(super) fn load(&mut self, first: Work<M>, since: Arc<Image>, ctx: &mut Context<Self>) {
         let limit = ctx.run_later(LOAD_WAIT, |shard, _| shard.end_load_wait());
         self.phase = ShardPhase::Loading { waiting: vec![first], limit: Some(limit) };
-        // After a failure it counts as failed until a load succeeds.
+        // After a failed load the shard stays counted as failed in the metrics until a load succeeds.
         self.standing.get_or_insert_with(|| self.spec.metrics.count_shard(ShardState::Loading));
         let spec = self.spec.clone();
         let began = spec.clock.monotonic();
@@ -137,7 +137,7 @@ async fn replay<M: Machine>(spec: &ShardSpec<M>, machine: &mut M) -> Result<Offs
         check(spec)?;
         let chunk = replica.read_bytes(next, CHUNK_BYTES).await?;
         if chunk.is_empty() {
-            // The log ends in offsets without records.
+            // The remaining offsets of the log have no records.
             break;
         }
         for batch in records::split(&chunk) {

@@ -97,7 +97,6 @@ impl<M: Machine> Led<M> {
 /// The actor that starts and stops the shards of one coordinator.
 pub struct ShardManager<M: Machine> {
     spec: ManagerSpec<M>,
-    /// The running shards.
     led: BTreeMap<PartitionId, Led<M>>,
     /// Shards that are stopping. A new shard of the same partition must wait for that.
     leaving: BTreeSet<PartitionId>,

@@ -11,7 +11,6 @@ pub(super) struct Timers<K> {
 }
 
 impl<K: Ord + Clone> Timers<K> {
-    /// No timers.
     pub(super) const fn new() -> Self {
         Self { by_time: BTreeSet::new(), by_key: BTreeMap::new() }
     }
@@ -32,7 +31,6 @@ impl<K: Ord + Clone> Timers<K> {
         );
     }
 
-    /// The time of the earliest timer.
     pub(super) fn earliest(&self) -> Option<Millis> {
         self.by_time.first().map(|(at, _)| *at)
     }
@@ -45,7 +43,6 @@ impl<K: Ord + Clone> Timers<K> {
         Some(key)
     }
 
-    /// Cancels all timers.
     pub(super) fn clear(&mut self) {
         self.by_time.clear();
         self.by_key.clear();

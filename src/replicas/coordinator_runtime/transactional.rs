@@ -14,10 +14,12 @@ use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::RecvError;
 
 use super::actor::{Deferred, Shard, Work};
-use crate::partition::append::{Append, AppendResult, Appended, VerificationGuard};
+use crate::partition::append::{Append, AppendResult};
 use crate::partition::replica::Replica;
 use vltava_config::TimestampType;
 use vltava_coordinator::{Machine, StoredRecord, Ticket, Transaction};
+use vltava_log::append::Appended;
+use vltava_log::producers::VerificationGuard;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{Millis, Offset};
 use vltava_protocol::wire::records::{BatchBuilder, ControlType, EndTxnMarker, NO_SEQUENCE};

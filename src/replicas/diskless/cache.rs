@@ -21,7 +21,7 @@ const FAILED: Duration = Duration::from_secs(1);
 /// The memory of an entry besides its bytes, roughly.
 const ENTRY_COST: usize = 256;
 
-/// The state of an object for a reader.
+/// The result of looking up an object in the cache.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Looked {
     Here(Bytes),
@@ -32,7 +32,6 @@ pub(super) enum Looked {
     Failed(Error),
 }
 
-/// The cache of shared objects, and their downloads.
 #[derive(Debug, Default)]
 pub(super) struct Cache {
     capacity: usize,

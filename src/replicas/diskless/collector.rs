@@ -32,7 +32,7 @@ pub(crate) type IsLanding = Box<dyn FnMut() -> bool + Send>;
 
 /// A batch whose producer waits for a response, and the means to append it to its log.
 pub(crate) trait PendingBatch: Send {
-    /// Its partition, with the leader epoch in which this node took over the leadership from another node.
+    /// The batch's partition, with the leader epoch in which this node took over the leadership from another node.
     fn partition(&self) -> (TopicIdPartition, LeaderEpoch);
     /// The bytes for the log: first the batch, then its reference.
     fn records(&mut self) -> &mut Bytes;
@@ -56,19 +56,18 @@ struct Load {
     cost: usize,
 }
 
-/// The state of the collector.
 #[derive(Default)]
 pub(super) struct Collected {
-    /// The object that takes new batches, and its number.
+    /// The object that is being filled with new batches, and its number.
     open: Load,
     number: u64,
     /// The objects whose uploads have ended, and whether the store has them.
     ended: BTreeMap<u64, (Load, bool)>,
-    /// The number of the next object to hand its batches over.
+    /// The number of the next object whose batches go to their logs.
     next_out: u64,
     /// For each reference that its log has neither written nor refused yet, the number of its object.
     landing: Vec<(u64, IsLanding)>,
-    /// The memory of all batches that are not handed over.
+    /// The memory of all batches that have not gone to their logs yet.
     cost: usize,
     gaps: Gaps,
     /// When and why the last upload has failed, if it has. Only the first of consecutive failures is logged.
@@ -150,7 +149,7 @@ impl Diskless {
         Ok(())
     }
 
-    /// The first object of this run of which a reference may still be appended to a leader's log.
+    /// The first object of this broker run whose references may still be appended to a leader's log.
     pub fn first_unsettled(&self) -> ObjectId {
         let mut state = self.collected.lock();
         state.forget_landed();
@@ -208,7 +207,7 @@ impl Diskless {
     }
 }
 
-/// The bytes of an object. Each batch is replaced by its reference. Those of a partition lie together, in their order.
+/// Builds an object from the batches, grouped by partition in order, and replaces each batch by its reference.
 ///
 /// Sizes fit 32 bits: an object has less than `diskless.object.bytes` and one batch.
 fn pack(object: ObjectId, batches: &mut [Waiting]) -> Bytes {

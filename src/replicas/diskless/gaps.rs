@@ -22,7 +22,6 @@ const GAP_MAX: Duration = Duration::from_secs(30);
 pub(super) type Led = (TopicIdPartition, LeaderEpoch);
 type Key = (Led, i64, i16);
 
-/// The sequence gaps of producers that have lost a batch.
 #[derive(Debug, Default)]
 pub(super) struct Gaps {
     /// The first lost sequence number of each producer, when it was last lost, and its place in `order`.

@@ -34,15 +34,13 @@ use tokio::time::Instant;
 pub(crate) use collector::{IsLanding, PendingBatch};
 pub use resolving::Resolved;
 
-pub use vltava_objects::archive::Error as StoreError;
-
 use vltava_config::Config;
 use vltava_log::reference::ObjectId;
 use vltava_metrics::Family;
 use vltava_objects::archive::Archive;
 use vltava_protocol::types::{NodeId, Uuid};
 
-/// The shared objects of a broker.
+/// A broker's state for diskless topics: writes and reads the objects that partitions share.
 pub struct Diskless {
     storage: Archive,
     cluster_id: String,
@@ -51,7 +49,7 @@ pub struct Diskless {
     limits: Limits,
     collected: Mutex<collector::Collected>,
     cache: Mutex<cache::Cache>,
-    /// Changes at the end of each download for the cache.
+    /// Signals each time a download into the cache ends.
     downloaded: watch::Sender<()>,
     counts: Counts,
     /// When a read has last found an object missing, and its path.

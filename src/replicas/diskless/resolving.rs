@@ -36,7 +36,7 @@ const STORED_BYTES_MAX: usize = 256 << 10;
 const WHY_MISSING: &str = "If these disks are an old copy, the cluster has deleted the object since: a disk copy is not a backup of \
      diskless topics. Otherwise the store, or a lifecycle rule, has removed it";
 
-/// The first batches of a read.
+/// The leading batches of a read, with their references resolved to real batches.
 #[derive(Debug, Default)]
 pub struct Resolved {
     /// The real batches.
@@ -76,13 +76,13 @@ fn from_position(bytes: &[u8], position: u64) -> &[u8] {
 }
 
 impl Diskless {
-    /// Changes when a download for the cache ends. A reader takes it before it looks, so that it misses none.
+    /// A receiver that signals when a download into the cache ends. Take it before the lookup, so that none is missed.
     pub fn downloads(&self) -> watch::Receiver<()> {
         self.downloaded.subscribe()
     }
 
-    /// The first of the `stored` batches whose objects are in the cache, at most `max_bytes` of them; with `min_one`
-    /// the first one whatever its size. Starts the downloads for the others. An error only if it concerns the first.
+    /// Resolves the leading `stored` batches whose objects are cached, up to `max_bytes` (with `min_one`, at least one
+    /// batch). Starts the downloads for the others. Returns an error only if it concerns the first batch.
     pub fn resolve_cached(
         self: &Arc<Self>,
         stored: &[u8],
@@ -114,7 +114,7 @@ impl Diskless {
         Ok(resolved)
     }
 
-    /// Adds a batch to `out`, unless its object or an earlier one is `awaited`.
+    /// Appends the real batch to `out`, unless its object or that of an earlier batch is still `awaited`.
     fn add_cached(
         self: &Arc<Self>,
         (batch, reference): Stored<'_>,
@@ -188,7 +188,7 @@ impl Diskless {
         Some(format!("records of diskless topics cannot be read: {path} is missing. {WHY_MISSING}"))
     }
 
-    /// The real form of all `batches`. Neighbours in an object need one request together.
+    /// Resolves all `batches` to real batches. Adjacent batches in an object are fetched with one request.
     async fn resolve(&self, batches: &[Stored<'_>]) -> Result<Vec<u8>, archive::Error> {
         let runs: Vec<&[Stored<'_>]> = batches.chunk_by(are_neighbours).collect();
         let mut out = Vec::new();
@@ -204,7 +204,7 @@ impl Diskless {
         Ok(out)
     }
 
-    /// Like `resolve`, for neighbours in one object, or for one batch that is not a reference.
+    /// Like `resolve`, for adjacent batches in one object, or for one batch that is not a reference.
     async fn resolve_run(&self, run: &[Stored<'_>]) -> Result<Vec<u8>, archive::Error> {
         let (first, last) = match (run.first(), run.last()) {
             (Some((_, Some(first))), Some((_, Some(last)))) => (*first, *last),

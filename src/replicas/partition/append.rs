@@ -10,8 +10,8 @@ use std::pin::Pin;
 use bytes::Bytes;
 use tokio::sync::oneshot;
 
-pub use vltava_log::append::Appended;
-pub use vltava_log::producers::{Beginning, Origin, VerificationGuard};
+use vltava_log::append::Appended;
+use vltava_log::producers::{Beginning, Origin, VerificationGuard};
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::types::{LeaderEpoch, NONE, Offset};
 use vltava_protocol::wire::records::split;
@@ -60,13 +60,13 @@ pub type AppendResult = Result<Appended, ApiError>;
 /// The future answer of a transaction coordinator.
 pub type Verified = Pin<Box<dyn Future<Output = Result<(), ApiError>>>>;
 
-/// Asks the coordinator whether the transaction includes this partition. It is told the epoch of the coordinator that
-/// has ended the producer's last transaction here.
+/// Asks the coordinator whether the transaction includes this partition. The argument is the epoch of the coordinator
+/// that ended the producer's last transaction here.
 pub type Verify = Box<dyn FnOnce(LeaderEpoch) -> Verified + Send>;
 
 /// A batch of a transaction.
 pub struct Transactional {
-    /// The transaction that may begin with it.
+    /// The transaction that the batch may begin.
     pub beginning: Beginning,
     /// Asks the coordinator. Only called if the transaction does begin.
     pub verify: Verify,
@@ -99,8 +99,8 @@ impl Append {
         Self { origin: Origin::Coordinator, ..Self::from_client(records, reply) }
     }
 
-    /// Answers for a mirrored partition, whose log runs from `log_start_offset` to `end`. A marker counts as written:
-    /// the source decides about the transactions in this log, and a coordinator would retry it for ever.
+    /// Rejects an append to a mirrored partition, whose log runs from `log_start_offset` to `end`. A marker is reported
+    /// as written: the source decides this log's transactions, and a coordinator would retry it for ever.
     pub(super) fn turn_away(self, end: Offset, log_start_offset: Offset) {
         let first = split(&self.records).next().and_then(Result::ok);
         if !first.is_some_and(|batch| batch.header().is_control()) {

@@ -17,7 +17,6 @@ const BURST_MS: f64 = 300.0;
 /// A partition that could not be compacted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Uncleanable {
-    /// The log directory.
     pub(super) log_dir: usize,
     /// The bytes that should have been compacted.
     pub(super) bytes: u64,
@@ -98,7 +97,7 @@ pub(super) fn in_order<T>(mut found: Vec<(T, Candidate)>) -> Vec<(T, Candidate)>
 /// Limits all threads of the cleaner together to `log.cleaner.io.max.bytes.per.second`.
 #[derive(Debug, Default)]
 pub(super) struct Throttle {
-    /// The time in ms at which all bytes so far are within the allowed rate.
+    /// The time in ms at which the bytes processed so far no longer exceed the allowed rate.
     paid_at: f64,
 }
 

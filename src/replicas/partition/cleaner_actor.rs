@@ -168,7 +168,7 @@ impl Drop for Taken {
     }
 }
 
-/// An examination of all logs.
+/// One scan of all logs for compaction candidates.
 struct Look {
     spec: CleanerSpec,
     rested: HashSet<TopicIdPartition>,

@@ -25,7 +25,6 @@ const NAP_MAX_MS: Millis = 300;
 /// The bytes of real batches that are read from shared objects at once.
 const INLINING_BYTES: usize = 8 << 20;
 
-/// The compaction of one log.
 pub(super) struct Compaction {
     pub(super) spec: CleanerSpec,
     pub(super) replica: Arc<Replica>,
@@ -37,7 +36,7 @@ pub(super) struct Compaction {
 
 /// The reason why a compaction ended early.
 enum Early {
-    /// It is not wanted any more, or the partition is gone.
+    /// The compaction was cancelled, or the partition is gone.
     Moot(ErrorCode),
     Failed(Error),
 }
@@ -253,7 +252,7 @@ async fn discard(replacement: Arc<Replacement>) {
     let _ = vltava_runtime::blocking::spawn_blocking(move || replacement.discard()).await;
 }
 
-/// Limits the rate of a thread, and ends its work if that is not wanted any more.
+/// Throttles a compaction thread, and aborts its work when the compaction is cancelled.
 struct Pacer {
     spec: CleanerSpec,
     id: TopicIdPartition,

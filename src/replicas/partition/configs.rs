@@ -11,7 +11,6 @@ use vltava_metadata::healer_journal;
 use vltava_metadata::{Image, mirrors, own_settings};
 
 impl PartitionManager {
-    /// The settings of the topic `topic`.
     pub(super) fn settings_of(&mut self, image: &Image, topic: &str) -> ReplicaSettings {
         let overrides = image.configs.topic(topic).map(|overrides| &**overrides);
         let settings = self.settings.of(&self.spec.config.load(), overrides);

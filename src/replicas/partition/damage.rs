@@ -60,7 +60,7 @@ pub(super) struct Damage {
     epoch: LeaderEpoch,
     /// When this replica has resigned because of it.
     resigned_at: Option<Instant>,
-    /// The leader epoch in which a repair has failed, and when. Another leader may help.
+    /// The leader epoch and the time of the last failed repair. It may succeed with another leader.
     unrepaired: Option<(LeaderEpoch, Instant)>,
 }
 
@@ -77,7 +77,7 @@ impl Damage {
 }
 
 impl Replica {
-    /// Takes over the in-sync set from newer metadata.
+    /// Updates the replica's in-sync state from newer metadata.
     pub(super) fn update_isr(&self, me: NodeId, partition: &PartitionRegistration) {
         // Kafka caps the setting at the number of replicas.
         let isr_min = self.settings().replication.isr_min.min(partition.replicas.len());
@@ -100,7 +100,7 @@ impl Replica {
         self.may_recopy.load(Ordering::Acquire)
     }
 
-    /// The cure for damage, if enough others are in sync for one.
+    /// The repair method for this damage; none if too few other replicas are in sync.
     fn cure(&self, damage: &Damage) -> Option<Cure> {
         let is_repairable = !self.settings().log.compact
             && damage.unrepaired.is_none_or(|(epoch, _)| epoch != self.leader_epoch())

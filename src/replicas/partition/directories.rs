@@ -58,8 +58,8 @@ pub(super) fn set_aside(logs: &LogManager, log_dir: usize, name: &TopicPartition
     }
 }
 
-/// Moves the folders of a partition's directory into a stray one, before the replica leaves that disk. They have
-/// records that a mirror or a recovery has truncated, and no other replica has them.
+/// Moves the subfolders of a partition's directory into a stray directory before the replica leaves that disk. They
+/// hold records that a mirror or a recovery has truncated, and no other replica has them.
 pub(super) fn spare_folders(
     logs: &LogManager,
     log_dir: usize,
@@ -101,14 +101,14 @@ pub(super) fn start_late(
     })
 }
 
-/// The fate of the records of a replica that is removed.
+/// Says whether the records of a removed replica are deleted or kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fate {
-    /// They are deleted after `file.delete.delay.ms`.
+    /// The records are deleted after `file.delete.delay.ms`.
     Deleted,
-    /// They are deleted too, but the topic continues on other nodes: see [`spare_folders`].
+    /// The records are deleted too, but the topic continues on other nodes: see [`spare_folders`].
     Moved,
-    /// They are [set aside](set_aside).
+    /// The records are kept in a [renamed directory](set_aside).
     Kept,
 }
 

@@ -107,7 +107,7 @@ impl Move {
         self.cancellation.notify_one();
     }
 
-    /// Waits until it is cancelled. Only its task calls this.
+    /// Waits until the move is cancelled. Only the move's task calls this.
     pub(super) async fn until_cancelled(&self) {
         self.cancellation.notified().await;
     }
@@ -130,7 +130,6 @@ impl Move {
         self.was_announced.load(Ordering::Acquire)
     }
 
-    /// The path of the copy.
     pub(super) fn path(&self, logs: &LogManager) -> Option<PathBuf> {
         logs.dirs().get(self.to).map(|dir| dir.path().join(&self.name))
     }
@@ -149,7 +148,7 @@ pub(super) struct FutureLog {
 }
 
 impl FutureLog {
-    /// Takes over the replica's present settings: its encryption may have changed since the copy was opened.
+    /// Applies the replica's current settings: its encryption may have changed since the copy was opened.
     fn update_settings(&mut self) {
         let settings = self.replica.settings().log.clone();
         if !Arc::ptr_eq(&settings, self.log.settings()) {
@@ -164,7 +163,7 @@ pub(super) enum Swapped {
     Done,
     /// There were too many new records: copying continues.
     NotYet(Box<FutureLog>),
-    /// It has failed, and the log is unchanged.
+    /// The swap has failed, and the log is unchanged.
     Failed(Error),
 }
 
@@ -243,7 +242,7 @@ pub(super) fn copy(
     source: &PartitionView,
     now: Millis,
 ) -> Result<usize, Error> {
-    // In this order, no record is copied with older settings than it was written with.
+    // Read first, so that no record is copied with older settings than it was written with.
     let committed = source.high_watermark();
     future.update_settings();
     let copied = append(&mut future.log, source, CHUNK, committed, now)?;

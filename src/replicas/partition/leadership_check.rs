@@ -52,7 +52,7 @@ impl Replica {
             if begun.elapsed() >= CHECK_MAX {
                 return false;
             }
-            // Each time, because a fetch may have begun to wait in the meantime.
+            // Wake on every iteration, because a fetch may have begun to wait in the meantime.
             self.shared_view().waiters().wake_tasks(Watch::LogEnd);
             sleep(backoff.next_delay()).await;
         }

@@ -15,7 +15,7 @@ use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{LeaderEpoch, Millis, NodeId, Offset};
 
 impl Replica {
-    /// Takes over the state of the partition in newer metadata. `now` is monotonic, as all times here.
+    /// Applies the partition's state from newer metadata. `now` is monotonic, as are all times here.
     pub(super) fn update(&self, me: NodeId, now: Millis, partition: &PartitionRegistration) {
         // Before the leadership: the machine must know the epoch in which this node begins to lead.
         self.machine.lock().update(me, now, partition);
@@ -101,7 +101,7 @@ impl Replica {
         self.machine.lock().proposal()
     }
 
-    /// Takes over the controller's answer to a proposal. True if the proposal must be sent again.
+    /// Applies the controller's response to an ISR proposal. True if the proposal must be sent again.
     pub fn altered(&self, sent: &Proposal, answer: Result<Altered, ErrorCode>) -> bool {
         let again = self.machine.lock().altered(sent, answer);
         self.shared_view().waiters().changed();
@@ -170,7 +170,7 @@ impl Replica {
         Some((machine.commit(written, now, limits)?, machine.has_enough(limits.isr_min)))
     }
 
-    /// Whether the log, which was opened again and ended at `end_before`, lacks records that others count on.
+    /// Whether the reopened log, which ended at `end_before` earlier, has lost records that other nodes rely on.
     pub(super) fn has_lost(&self, log: &Log, end_before: Offset) -> bool {
         let ((leads, epoch), end) = (log.view().leadership(), log.log_end_offset());
         let machine = self.machine.lock();

@@ -31,17 +31,17 @@ const UNKNOWN: Offset = -1;
 pub struct Progress {
     /// The follower.
     pub follower: NodeId,
-    /// The epoch of its registration; −1 if its request has none.
+    /// The follower's broker epoch; −1 if its request has none.
     pub broker_epoch: i64,
-    /// The offset that it asks for, which is the end of its log.
+    /// The fetch offset, which is the follower's log end offset.
     pub log_end: Offset,
-    /// The beginning of its log; −1 if its request has none.
+    /// The follower's log start offset; −1 if its request has none.
     pub log_start: Offset,
     /// The leader epoch in which the fetch was read.
     pub leader_epoch: LeaderEpoch,
     /// The end of this leader's log when the fetch was read.
     pub leader_end: Offset,
-    /// Whether the metadata allows it to be in sync: it is registered with this epoch, unfenced, and not shutting down.
+    /// Whether the metadata lets the follower be in sync: registered with this epoch, unfenced, not shutting down.
     pub is_eligible: bool,
     /// The fetch session of the request.
     pub session: SessionPlace,
@@ -64,7 +64,7 @@ struct Follower {
     log_start: Offset,
     log_end: Offset,
     is_eligible: bool,
-    /// The last time at which it had everything that the leader had.
+    /// The last time at which the follower had all of the leader's records.
     caught_up: Millis,
     /// The time of its last fetch, and the end of the leader's log then.
     last_fetch: (Millis, Offset),
@@ -157,12 +157,12 @@ pub struct Machine {
     /// The in-sync set that the controller has not answered yet. With the broker epochs of the time at which it was
     /// proposed: a follower that has restarted since may have lost records.
     proposed: Option<Vec<(NodeId, i64)>>,
-    /// None until the log's owner has told where the epoch begins.
+    /// The log's state at the start of this leader epoch; none until the partition's actor has reported it.
     begun: Option<Begun>,
 }
 
 impl Machine {
-    /// Takes over newer metadata. After a change of the leader, the followers are unknown until they fetch.
+    /// Applies newer metadata. After a change of the leader, the followers' progress is unknown until they fetch.
     pub fn update(&mut self, me: NodeId, now: Millis, partition: &PartitionRegistration) {
         let leads = partition.leader == me;
         let is_same_incarnation =
@@ -226,7 +226,7 @@ impl Machine {
         self.begun.is_none() && self.leader_epoch == leader_epoch && self.leads()
     }
 
-    /// Tells where the log stands as this node begins to lead. From here on, only the leader writes to the log.
+    /// Records the log's offsets when this node becomes the leader. From here on, only the leader writes to the log.
     pub fn begin(&mut self, high_watermark: Offset, epoch_start: Offset) {
         self.begun = Some(Begun { high_watermark, epoch_start });
     }
@@ -301,7 +301,7 @@ impl Machine {
         Some(Proposal { leader_epoch, partition_epoch, isr })
     }
 
-    /// Takes over the controller's answer to a proposal. True if the proposal must be sent again.
+    /// Applies the controller's response to an ISR proposal. True if the proposal must be sent again.
     pub fn altered(&mut self, sent: &Proposal, answer: Result<Altered, ErrorCode>) -> bool {
         let is_current =
             sent.leader_epoch == self.leader_epoch && sent.partition_epoch == self.partition_epoch;
@@ -445,7 +445,7 @@ impl Machine {
         self.isr.len() > 1
     }
 
-    /// The end of the log when this node began to lead in `epoch`.
+    /// The log end offset when this node became the leader in `epoch`.
     pub(super) fn epoch_start(&self, epoch: LeaderEpoch) -> Option<Offset> {
         self.begun.filter(|_| self.leader_epoch == epoch).map(|begun| begun.epoch_start)
     }

@@ -46,53 +46,36 @@
 //! * A log changes its log directory only after the controller has stored the new one.
 //! * No code here waits for the disk on a thread that serves requests.
 
-// A replica, as the rest of the node sees it.
-pub mod replica;
-pub(crate) mod settings;
-pub mod table;
-
-// The actor that owns and writes the log.
 mod actor;
 pub mod append;
+mod cleaner;
+pub mod cleaner_actor;
 mod collecting;
-pub mod writers;
-
-// Disks that do not respond.
-pub mod disk_health;
-
-// A replica's dealings with the other replicas of its partition.
+mod compaction;
+mod configs;
 pub(crate) mod damage;
 mod deletion;
+mod directories;
+pub mod disk_health;
+pub mod future_log;
+mod home;
 mod leadership_check;
 mod leading;
 pub mod machine;
-
-// Applying the metadata.
-mod configs;
-mod directories;
-mod home;
 pub mod manager_actor;
+pub mod mover_actor;
 mod name_queue;
 mod opening;
 mod places;
+pub mod replica;
 pub mod reports;
+pub(crate) mod settings;
 mod starting;
-
-// Compaction.
-mod cleaner;
-pub mod cleaner_actor;
-mod compaction;
-
-// Moves to other log directories, and the throttle for all replica copying.
-pub mod future_log;
-pub mod mover_actor;
-pub(crate) mod throttle;
-
-// Retention, syncs and checkpoints.
-mod upkeep;
-pub mod upkeep_actor;
-
-// Replicas in memory, for tests.
+pub mod table;
 pub mod testing;
 #[cfg(test)]
 mod tests;
+pub(crate) mod throttle;
+mod upkeep;
+pub mod upkeep_actor;
+pub mod writers;

@@ -19,7 +19,7 @@ use vltava_protocol::types::TopicPartition;
 #[derive(Debug, Default)]
 pub struct NameQueue(HashMap<TopicPartition, oneshot::Receiver<()>>);
 
-/// A place in the queue of one name. The next ticket's turn comes when this one is dropped.
+/// A position in the queue of one partition name. Dropping it lets the next ticket proceed.
 #[derive(Debug)]
 pub(super) struct Ticket {
     before: Option<oneshot::Receiver<()>>,
@@ -27,13 +27,13 @@ pub(super) struct Ticket {
 }
 
 impl NameQueue {
-    /// A ticket behind all others of the name.
+    /// Takes a ticket at the end of this name's queue.
     pub(super) fn join(&mut self, name: &TopicPartition) -> Ticket {
         let (done, last) = oneshot::channel();
         Ticket { before: self.0.insert(name.clone(), last), _done: done }
     }
 
-    /// A ticket as [`NameQueue::join`] gives it, or none where the name is free.
+    /// Like [`NameQueue::join`], but returns none if the name has no queue.
     pub(super) fn join_if_taken(&mut self, name: &TopicPartition) -> Option<Ticket> {
         let last = self.0.get_mut(name)?;
         matches!(last.try_recv(), Err(TryRecvError::Empty)).then(|| self.join(name))

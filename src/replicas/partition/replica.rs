@@ -61,7 +61,7 @@ pub struct Replica {
     pub(super) machine: Mutex<Machine>,
     /// Whether the partition has no other replica.
     pub(super) is_alone: AtomicBool,
-    /// Whether the actor has a message that makes it move the high watermark. Shared with that message.
+    /// Whether a message to advance the high watermark is pending for the actor. Shared with that message.
     pub(super) commit_due: Arc<AtomicBool>,
     /// Whether the published metadata has the partition.
     is_published: AtomicBool,
@@ -191,8 +191,8 @@ impl Replica {
         self.view.set_offline(true);
     }
 
-    /// Gives the log up for good. When others have all records, the manager replaces this replica by a new one, which
-    /// copies them.
+    /// Marks the log as permanently unusable. When others have all records, the manager replaces this replica by a new
+    /// one, which copies them.
     pub(super) fn set_log_unusable(&self) {
         self.is_log_unusable.store(true, Ordering::Release);
     }

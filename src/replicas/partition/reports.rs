@@ -29,7 +29,7 @@ impl Message for Placed {
     type Result = ();
 }
 
-/// A report whose sender waits for the controller.
+/// A report of a replica's log directory, whose sender waits until the controller has committed it.
 #[derive(Debug)]
 pub struct Announce {
     /// The report.
@@ -56,7 +56,7 @@ pub(super) fn directory_to_report(
 }
 
 impl PartitionManager {
-    /// Reports all replicas that the metadata has wrong.
+    /// Reports each replica whose log directory differs from the one in the metadata.
     pub(super) fn report_directories(&mut self, image: &Image) {
         let table = &self.spec.table;
         // Only these two can make a replica differ from metadata that it has agreed with.

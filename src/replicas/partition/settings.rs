@@ -7,11 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Once};
 
 use super::machine::Limits;
-use crate::remote_log::{REMOTE_LOG_TOPIC, SYSTEM_IS_OFF};
+use crate::remote_log::SYSTEM_IS_OFF;
 use vltava_config::{Compression, Config, LogConfig, TimestampType};
 use vltava_log::settings::{LogSettings, TierSettings};
 use vltava_metadata::own_settings::NO_MASTER_KEY;
-use vltava_protocol::types::{Millis, Offset, PartitionId, is_internal_topic};
+use vltava_protocol::types::{Millis, Offset, PartitionId, REMOTE_LOG_TOPIC, is_internal_topic};
 use vltava_protocol::wire::compression::{self, Codec};
 use vltava_protocol::wire::records;
 
@@ -24,7 +24,7 @@ pub struct ReplicaSettings {
     pub log: Arc<LogSettings>,
     /// The limits for replication.
     pub replication: Limits,
-    /// Whether its records come from another cluster, so that it refuses all others.
+    /// Whether the topic is mirrored from another cluster, so that it rejects all other writes.
     pub is_mirrored: bool,
     /// After the stop of a mirror: the offsets at which the partitions' own records begin.
     pub mirrored_ends: Option<Arc<BTreeMap<PartitionId, Offset>>>,
@@ -99,7 +99,7 @@ impl ReplicaSettings {
 /// Resolves the settings of topics.
 #[derive(Debug, Default)]
 pub struct TopicSettings {
-    /// The settings of all topics without own ones, which are most, and the broker configuration that they come from.
+    /// The shared settings of topics without overrides (most topics), and the broker configuration they come from.
     plain: Option<(Arc<Config>, ReplicaSettings)>,
     /// The tiered topics that were reported on a node without tiered storage.
     without_tier: BTreeSet<String>,

@@ -57,7 +57,7 @@ type Names = GenericHashMap<TopicPartition, Arc<Replica>, RandomState, DefaultSh
 #[derive(Clone, Debug, Default)]
 pub(super) struct Replicas {
     by_id: Ids,
-    /// The same replicas. If a topic was deleted and created again, the new one counts.
+    /// The same replicas by topic name. If a topic was deleted and created again, this has the new one.
     by_name: Names,
 }
 
@@ -180,7 +180,7 @@ impl PartitionTable {
         let _ = self.applied_offset.subscribe().wait_for(|applied| *applied >= offset).await;
     }
 
-    /// Notes metadata from a snapshot, before the replicas get it.
+    /// Records the offset of metadata loaded from a snapshot, before the replicas apply it.
     pub fn set_loaded_offset(&self, offset: Offset) {
         self.loaded_offset.fetch_max(offset, Ordering::SeqCst);
     }

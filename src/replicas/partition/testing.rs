@@ -66,7 +66,7 @@ pub(super) fn log_manager(files: MemoryFiles) -> LogManager {
     logs
 }
 
-/// The parts of an actor for a partition whose log is in the first log directory.
+/// The dependencies of a partition actor whose log is in the first log directory.
 pub(super) fn spec(
     logs: &Arc<LogManager>,
     replica: &Arc<Replica>,
@@ -138,7 +138,7 @@ pub fn lead_with_follower(replica: &Replica, leader_epoch: LeaderEpoch) {
     );
 }
 
-/// The follower has all records below `log_end`.
+/// Simulates a fetch that shows the follower has all records below `log_end`.
 #[cfg(test)]
 pub(crate) fn follower_has(replica: &Replica, log_end: vltava_protocol::types::Offset) {
     let progress = Progress {

@@ -363,7 +363,7 @@ fn found_after(left: MemoryFiles, named: usize) -> Offset {
     fixture.open().log_end_offset()
 }
 
-/// Lets one call fail while a copy replaces its log, and continues with the result. False if the call never happened.
+/// Injects one failing file call while a copy replaces its log, then continues. False if the call never happened.
 fn outlives_a_failure(call: Call, passes: usize) -> bool {
     let files = MemoryFiles::new();
     let (fixture, mut log) = Fixture::with_records(files.clone(), 10);
@@ -453,7 +453,7 @@ fn a_moving_log_is_not_compacted() {
         until(|| is_compacted(other)).await;
         overwrite(other, 3).await;
         until(|| is_compacted(other)).await;
-        // The dirtier one would have been compacted first.
+        // The moved log is dirtier, so it would have been compacted first.
         assert!(!is_compacted(moved));
         table.end_move(&moving);
         until(|| is_compacted(moved)).await;

@@ -65,7 +65,6 @@ impl Task {
         }
     }
 
-    /// The interval in ms.
     fn interval_ms(self, config: &Config) -> Millis {
         let interval_ms = match self {
             Self::Retention => config.log_retention_check_interval_ms(),
@@ -98,12 +97,12 @@ impl Task {
 /// The next time of each kind of work.
 #[derive(Debug)]
 pub(super) struct Schedule {
-    /// The next time by kind.
+    /// The next due time of each task.
     due: BTreeMap<Task, Millis>,
 }
 
 impl Schedule {
-    /// Begins at `now`.
+    /// A schedule that starts at `now`.
     pub(super) fn new(config: &Config, now: Millis) -> Self {
         let first = |task: Task| (task, now.saturating_add(task.first_ms(config)));
         Self { due: Task::ALL.into_iter().map(first).collect() }

@@ -229,7 +229,7 @@ struct Round {
     removals: RefCell<Vec<(TopicIdPartition, Millis)>>,
 }
 
-/// The results of a partition's actor, and the work that is left for other threads.
+/// The result of one partition's upkeep in its actor, and the work that is left for other threads.
 struct Turn {
     retained: Result<Retained, Error>,
     remove: Vec<PathBuf>,
@@ -405,7 +405,7 @@ async fn measure_segments(replica: &Replica) -> Result<(), ErrorCode> {
     measuring.await.map_err(|_| ErrorCode::UnknownServerError)
 }
 
-/// The part of the work that a partition's actor does.
+/// Runs the upkeep tasks on one log, inside the partition's actor.
 fn take_turn(log: &mut Log, tasks: &BTreeSet<Task>, needs_room: bool, now: Millis) -> Turn {
     if needs_room && log.log_start_offset() == log.log_end_offset() {
         // All records are deleted, but the active segment is only removed when another one follows. After an error the

@@ -32,13 +32,13 @@ pub(super) fn metadata_partition(id: &TopicIdPartition, partitions: u32) -> Part
 pub struct Catalog {
     /// The offset of the next record.
     pub next_offset: Offset,
-    /// The offset up to which it must be read before it is used; none until the leader has reported it.
+    /// The offset that the catalog must reach before it is used; none until the leader has reported it.
     pub needed_offset: Option<Offset>,
     partitions: BTreeMap<TopicIdPartition, Arc<RemoteSegments>>,
 }
 
 impl Catalog {
-    /// Whether it has everything that was written before reading began.
+    /// Whether the catalog has applied all records that were written before reading began.
     pub fn is_complete(&self) -> bool {
         self.needed_offset.is_some_and(|needed| self.next_offset >= needed)
     }

@@ -44,7 +44,7 @@ impl RemoteSegments {
         self.all.get(self.position(id)?)
     }
 
-    /// Searches from both ends, where nearly all changes are.
+    /// The index of the remote segment with this id. Searches from both ends, where nearly all changes are.
     fn position(&self, id: Uuid) -> Option<usize> {
         let len = self.all.len();
         (0..len.div_ceil(2)).flat_map(|at| [len - 1 - at, at]).find(|at| self.all[*at].id == id)
@@ -166,8 +166,8 @@ impl RemoteSegments {
             .map(|(_, copy)| copy)
     }
 
-    /// The remote segments that have the records of a log from `from` on, in order, each with the offsets that it
-    /// stands for. Offsets that no remote segment has are left out.
+    /// The remote segments that hold a log's records from `from` on, in order, each with the offset range that it
+    /// covers. Offsets that no remote segment has are left out.
     pub fn chain<'a>(
         &'a self,
         from: Offset,
@@ -182,7 +182,7 @@ impl RemoteSegments {
         })
     }
 
-    /// The first offset from `from` on whose record a remote segment has.
+    /// The first offset at or after `from` that a remote segment covers.
     fn first_copied(&self, from: Offset, epochs: &Epochs) -> Option<Offset> {
         let mut first: Option<Offset> = None;
         for copy in self.reaching(from) {

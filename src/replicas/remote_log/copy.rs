@@ -61,7 +61,7 @@ pub struct RemoteSegment {
     pub id: Uuid,
     /// The offset in the segment's name.
     pub start_offset: Offset,
-    /// The offset before that of the next segment.
+    /// The last offset that the segment covers: one before the next segment's base offset.
     pub end_offset: Offset,
     /// The newest timestamp.
     pub max_timestamp: Millis,
@@ -152,7 +152,7 @@ impl RemoteSegment {
         runs.filter(|(_, offsets)| !offsets.is_empty())
     }
 
-    /// The runs of offsets at which it has the records of a log with these epochs.
+    /// The offset ranges in which this segment matches a log with these leader epochs.
     pub(super) fn agreeing(&self, epochs: &Epochs) -> impl Iterator<Item = Range<Offset>> {
         let shared = self.runs().filter_map(move |(epoch, own)| {
             let other = offsets_of(epochs, epoch)?;
@@ -161,12 +161,12 @@ impl RemoteSegment {
         shared.filter(|offsets| !offsets.is_empty())
     }
 
-    /// The first offset from `offset` on at which it lacks the record of a log with these epochs.
+    /// The first offset at or after `offset` at which this segment stops matching a log with these leader epochs.
     pub fn agrees_until(&self, offset: Offset, epochs: &Epochs) -> Offset {
         self.agreeing(epochs).fold(offset, |at, run| if run.contains(&at) { run.end } else { at })
     }
 
-    /// Whether it has any record, from `offset` on, of a log with these epochs.
+    /// Whether this segment matches a log with these leader epochs at any offset from `offset` on.
     pub fn agrees_behind(&self, offset: Offset, epochs: &Epochs) -> bool {
         self.agreeing(epochs).any(|run| run.end > offset)
     }
@@ -181,7 +181,7 @@ impl RemoteSegment {
         RemoteLogSegmentIdEntry { topic_id_partition, id: self.id, ..Default::default() }
     }
 
-    /// The metadata record that describes it fully. Only that of a started segment may be written to the topic.
+    /// The metadata record that fully describes this segment. Only that of a started one may be written to the topic.
     pub fn record(
         &self,
         (topic, id): (&str, TopicIdPartition),
@@ -208,7 +208,7 @@ impl RemoteSegment {
         }
     }
 
-    /// The metadata record that moves it to a later state.
+    /// The metadata record that moves this segment to a later state.
     pub fn update(
         &self,
         (topic, id): (&str, TopicIdPartition),

@@ -32,8 +32,6 @@ pub use copies::RemoteSegments;
 pub use copy::{RemoteSegment, RemoteSegmentState};
 pub use tier::Tier;
 
-pub use vltava_protocol::types::REMOTE_LOG_TOPIC;
-
 /// The warning of a broker that has tiered topics, and no tiered storage.
 pub const SYSTEM_IS_OFF: &str = "remote.log.storage.system.enable is off here, so tiered topics are not uploaded, their remote segments are not \
      read, and their local segments stay (turn it on again; remote.log.copy.disable=true makes a topic's remote \

@@ -15,7 +15,7 @@ use vltava_protocol::error::Error;
 use vltava_protocol::types::Offset;
 use vltava_protocol::wire::records::split;
 
-/// The offsets of batches with transactions.
+/// The offset range of the transactional batches whose aborted transactions are looked up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Wanted {
     from: Offset,

@@ -52,13 +52,13 @@ pub struct Remote {
     view: Arc<PartitionView>,
 }
 
-/// A remote segment, as far as it has the log's records.
+/// The part of a remote segment that matches the local log's history.
 #[derive(Clone, Debug)]
 struct Piece {
     key: SegmentKey,
     /// All offsets of the remote segment.
     offsets: Range<Offset>,
-    /// From this offset on it may differ from the log.
+    /// The offset from which the segment may diverge from the local log.
     until: Offset,
     /// The size of its batches in bytes.
     size: u64,

@@ -35,7 +35,7 @@ const FULL_MS: Millis = 20;
 /// The result of a read; none while it runs.
 type Outcome = Option<Result<Records, ErrorCode>>;
 
-/// Reads with the same key give the same records.
+/// Identifies a remote read: reads with the same key return the same records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Key {
     id: TopicIdPartition,
@@ -44,7 +44,7 @@ struct Key {
     read_committed: bool,
 }
 
-/// The records that a request wants of one partition.
+/// The parameters of a remote read from one partition.
 #[derive(Clone, Copy, Debug)]
 pub struct Order {
     /// The first offset.
@@ -92,7 +92,7 @@ impl Default for Readers {
     }
 }
 
-/// A read, as a request sees it.
+/// A request's handle to a remote read.
 #[derive(Debug)]
 pub struct RemoteRead {
     readers: Arc<Readers>,
@@ -256,7 +256,7 @@ impl Task {
     ) {
         let asked_at = Instant::now();
         let read = admitted.run(async {
-            // The table has one receiver. Without another, the consumer has probably gone.
+            // The table of reads holds one receiver. If there is no other, the consumer has probably gone.
             let is_wanted = asked_at.elapsed() < KEPT || sender.receiver_count() > 1;
             if is_wanted { Some(self.read(&remote, order).await) } else { None }
         });

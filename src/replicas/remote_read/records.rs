@@ -41,7 +41,7 @@ struct Place {
 }
 
 impl Place {
-    /// The batch that follows `before` in a remote segment that begins at `start`.
+    /// The position of the batch that follows `before` in a remote segment that begins at `start`.
     fn behind(before: Option<Self>, start: Offset, position: u64, header: BatchHeader) -> Self {
         Self {
             position,
@@ -287,7 +287,7 @@ mod tests {
     use super::*;
     use vltava_protocol::wire::records::BatchBuilder;
 
-    /// Whether a reader gets past batches of one record at these offsets, to the end of a remote segment from 0 to 9.
+    /// Whether a reader passes single-record batches at these offsets, to the end of a remote segment from 0 to 9.
     fn is_passed(bases: &[Offset]) -> bool {
         let (mut bytes, mut before) = (Vec::new(), None);
         for base in bases {

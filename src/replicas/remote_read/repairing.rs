@@ -22,7 +22,7 @@ const PAUSE_MS: Millis = 30_000;
 /// The most segments that a node repairs at once.
 const RUNNING_MAX: usize = 2;
 
-/// For each partition under repair, none; for each whose repair has failed, the time of the failure.
+/// The repair state by partition: none while a repair runs, or the time at which it failed.
 pub(super) type Repairs = BTreeMap<TopicIdPartition, Option<Millis>>;
 
 /// Records the end of a repair, however it ends.

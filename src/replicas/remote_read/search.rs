@@ -65,7 +65,7 @@ impl Remote {
         next: &mut Offset,
     ) -> Result<Option<TimedOffset>, Error> {
         let local_start = self.view.local_start_offset();
-        // Until then the log may lack the epochs of old remote segments, and a search would pass over them.
+        // Until the highest remote offset is known, old epochs may be missing, and a search would skip their segments.
         if self.view.highest_remote_offset().is_none() && self.piece(*next).is_err() {
             return Err(not_ready());
         }

@@ -9,8 +9,8 @@ use vltava_log::Log;
 /// Limits the concurrent evictions. One that gets no permit is skipped: the next one of its log covers its bytes.
 static RUNNING: Semaphore = Semaphore::const_new(16);
 
-/// The newest bytes of all followers together that stay in the page cache; none if all stay, as they do for consumers
-/// that read from followers.
+/// How many of the newest bytes stay in the page cache, for all followers together; none if all stay, as they do when
+/// consumers read from followers.
 pub(super) fn kept_bytes(config: &Config) -> Option<u64> {
     let kept = u64::try_from(config.replica_page_cache_bytes()).ok();
     kept.filter(|_| !config.has_rack_aware_selector())

@@ -58,7 +58,7 @@ const RECOUNT_MS: Millis = 100;
 pub struct FetcherSpec {
     /// The leader and the number of the fetcher.
     pub id: FetcherId,
-    /// Its current work.
+    /// The fetcher's current assignment: the leader's address and the partitions.
     pub target: Arc<watch::Sender<Target>>,
     /// The node's replicas.
     pub table: Arc<PartitionTable>,
@@ -132,7 +132,6 @@ enum Done {
     Resumed(Moved, Result<Task, ErrorCode>),
 }
 
-/// The state of a fetcher.
 struct Fetching {
     spec: Rc<FetcherSpec>,
     counts: Arc<FetcherCounts>,
@@ -140,7 +139,7 @@ struct Fetching {
     link: Link,
     working: JoinSet<Done>,
     reported: Millis,
-    /// The number of log failures when the machine was last told.
+    /// The node's count of log failures when the state machine was last notified.
     log_failures: u64,
 }
 
@@ -320,7 +319,7 @@ impl Fetching {
     }
 }
 
-/// Does a job in the actor of its partition.
+/// Runs a job of the state machine in the actor of its partition.
 async fn work(spec: Rc<FetcherSpec>, counts: Arc<FetcherCounts>, job: Job) -> Done {
     let Job { id, leader_epoch: epoch, task, errors } = job;
     let Some(replica) = spec.table.get(&id) else {
@@ -383,7 +382,7 @@ fn waits_for_disk(task: &Task, settings: &LogSettings) -> bool {
     task.truncates() || writes && settings.syncs_records()
 }
 
-/// Does a task in the partition's actor. `errors` is the number of errors before it.
+/// Runs a task on the log in the partition's actor. `errors` counts the partition's errors so far.
 async fn change_log(
     spec: &FetcherSpec,
     replica: &Arc<Replica>,

@@ -336,7 +336,7 @@ mod tests {
         Log::open(files, Path::new("/t-0"), name, Arc::new(settings), &options).unwrap()
     }
 
-    /// A log of three segments, after a power loss has taken the second.
+    /// A log of three segments whose second was lost in a power failure.
     fn doubtful(files: &MemoryFiles) -> Log {
         let mut log = open(files);
         for offset in 0..3 {

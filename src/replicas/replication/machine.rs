@@ -54,21 +54,21 @@ const URGENT_ERRORS_MAX: u32 = 5;
 /// After this many errors in a row, about half a minute, a change of leader cannot explain them any more.
 const LASTING_ERRORS: u32 = 35;
 
-/// The number of requests that had left when a partition became busy.
+/// The number of requests that had been sent when a partition became busy.
 type Round = u64;
 
 /// The state of a partition, as in the module's picture.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
-    /// Its log, or the leader, is being queried about it.
+    /// A job on the partition's log, or a query to the leader about it, is running.
     Busy(Round),
-    /// Busy too: records are on their way to its log.
+    /// Like `Busy`, while fetched records are being appended to the partition's log.
     Writing(Round),
-    /// The leader and remote storage are being asked where it continues. No request waits for that.
+    /// The leader and remote storage are being asked where the partition continues. No fetch waits for that.
     Moved,
-    /// It is part of the next request.
+    /// The partition is included in the next fetch request.
     Ready,
-    /// It is tried again at this time.
+    /// The partition is retried at this time.
     Delayed(Millis),
     /// The leader has a newer epoch than the metadata here.
     Outdated,
@@ -83,7 +83,7 @@ struct Partition {
     lag: Option<Offset>,
     /// Errors since the last success.
     errors: u32,
-    /// Whether it was assigned after the last request, which therefore does not wait for its records.
+    /// Whether the partition was assigned after the last request, which therefore does not wait for its records.
     is_new: bool,
     /// Its position in the fetch order: partitions that have just received records come last.
     turn: u64,
@@ -270,7 +270,7 @@ impl Machine {
         self.delayed.first().map(|(until, _)| *until)
     }
 
-    /// The time from which on the next request does not wait for busy partitions.
+    /// The time from which the next request no longer waits for busy partitions.
     pub(crate) fn grace_end(&self) -> Option<Millis> {
         let waits = self.awaited > 0 && self.ready > 0;
         (waits && !self.is_full()).then_some(self.busy_since + GRACE_MS)
@@ -327,7 +327,7 @@ impl Machine {
         self.ready > 0 && !self.is_full() && grace_end.is_none_or(|end| end <= now)
     }
 
-    /// The next request.
+    /// Builds the session part of the next fetch request.
     pub(crate) fn request(&mut self) -> Outline {
         if std::mem::take(&mut self.awaited) > 0 {
             self.late_since = self.busy_since;
@@ -351,16 +351,20 @@ impl Machine {
         }))
     }
 
-    /// The leader did not answer the last request.
+    /// Handles a fetch request that the leader did not answer.
     pub(crate) fn unanswered(&mut self) {
         self.session.failed(None);
     }
 
-    /// The leader's answer to the last request.
+    /// Handles the leader's response to the last request.
     ///
     /// # Errors
     /// The error of the whole request.
-    pub(crate) fn answered(&mut self, response: FetchResponse, now: Millis) -> Result<(), ErrorCode> {
+    pub(crate) fn answered(
+        &mut self,
+        response: FetchResponse,
+        now: Millis,
+    ) -> Result<(), ErrorCode> {
         if let Some(code) = error_of(response.error_code) {
             self.session.failed(Some(code));
             return Err(code);
@@ -378,7 +382,7 @@ impl Machine {
         Ok(())
     }
 
-    /// Partitions by their numbers in a response. Before version 13 it has the topic's name instead of its id.
+    /// Maps a response topic's partition indexes to ids. Before version 13 it has the topic's name instead of its id.
     fn ids_of(
         &self,
         topic: &FetchableTopicResponse,
@@ -433,7 +437,7 @@ impl Machine {
         self.hand_out(id, Task::Append { after, records, leader }, now);
     }
 
-    /// A job is done. A partition that still lags then pauses for `pause_ms`, to keep to a quota.
+    /// Handles a finished job. A partition that still lags then pauses for `pause_ms`, to keep to a quota.
     pub(crate) fn done(
         &mut self,
         id: TopicIdPartition,
@@ -485,7 +489,7 @@ impl Machine {
         self.go_on(id, range.map(Task::Realign), now);
     }
 
-    /// Handles the task with which a partition continues whose next records are in remote storage.
+    /// Resumes, with `task`, a partition whose next records are in remote storage.
     pub(crate) fn resume(&mut self, moved: &Moved, task: Result<Task, ErrorCode>, now: Millis) {
         let is_waiting =
             |one: &Partition| one.phase == Phase::Moved && one.followed == moved.followed;

@@ -39,7 +39,7 @@ pub struct Follower {
 }
 
 impl Follower {
-    /// The follower of this configuration.
+    /// Reads the follower's identity and fetch limits from the configuration.
     pub(crate) fn of(config: &Config) -> Self {
         Self {
             node_id: config.node_id(),
@@ -77,7 +77,7 @@ impl Follower {
                 partition_max_bytes: self.partition_max_bytes,
                 ..Default::default()
             };
-            // The order matters, so only neighbours share a topic.
+            // The order matters, so only adjacent partitions share a topic entry.
             match topics.last_mut().filter(|last| last.topic_id == id.topic_id) {
                 Some(topic) => topic.partitions.push(partition),
                 None => topics.push(FetchTopic {

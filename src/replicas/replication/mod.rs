@@ -31,22 +31,17 @@
 
 mod damage;
 mod evicting;
+mod fetcher_actor;
 mod follower_log;
 mod link;
+mod machine;
+pub mod manager_actor;
 mod messages;
 mod position;
 pub mod quota;
 pub mod session;
 mod targets;
 mod tiered;
-
-mod machine;
-
-// Fetches partitions from one leader.
-mod fetcher_actor;
-
-// Gives the fetchers their work.
-pub mod manager_actor;
 
 #[cfg(test)]
 mod history_tests;

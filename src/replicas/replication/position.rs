@@ -92,16 +92,16 @@ pub struct Moved {
     pub errors: u32,
 }
 
-/// The state of a log at the end of a remote segment in remote storage.
+/// The state with which a follower's log restarts at the end of a remote segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Beginning {
     /// The leader's log start offset.
     pub log_start: Offset,
     /// The offset after the remote segment.
     pub offset: Offset,
-    /// The leader epochs of the records before it.
+    /// The leader epochs of the records before `offset`.
     pub epochs: Epochs,
-    /// The producers' snapshot at it.
+    /// The producer state snapshot at `offset`.
     pub producers: Bytes,
 }
 
@@ -125,7 +125,7 @@ pub enum Task {
     Realign(LeaderRange),
     /// Empties the log, and continues it after a remote segment.
     Begin {
-        /// The position that the leader has answered for. At any other, nothing is done.
+        /// The log position that the leader's response was for. At any other position the task does nothing.
         after: Position,
         /// The state after the remote segment.
         beginning: Box<Beginning>,
@@ -161,6 +161,6 @@ pub struct Job {
 pub enum Failure {
     /// The replica has this leader epoch by now, or leads itself.
     Outdated(LeaderEpoch),
-    /// The log has refused it.
+    /// The log has rejected the task with this error.
     Refused(ErrorCode),
 }

@@ -91,7 +91,7 @@ impl Session {
         outline
     }
 
-    /// The leader has answered the request.
+    /// Handles the leader's successful response to the last request.
     pub fn answered(&mut self, session_id: i32) {
         // Without a session the leader remembers nothing, and each request is a full one.
         self.id = session_id;

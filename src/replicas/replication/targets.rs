@@ -57,8 +57,8 @@ impl Plan {
         &self.targets
     }
 
-    /// Takes over a new image: the broker follows the partitions that another broker leads which is alive and has the
-    /// listener `listener`.
+    /// Applies a new image: the broker follows the partitions whose leader is another live broker with the listener
+    /// `listener`.
     pub(crate) fn update(&mut self, image: &Arc<Image>, listener: &str, fetchers: usize) {
         let before = std::mem::replace(&mut self.image, image.clone());
         let addresses = self.addresses_in(image, listener);

@@ -94,7 +94,7 @@ pub(super) async fn ask_targets(
     targets.into_iter().map(|(target, one)| (one, target)).collect()
 }
 
-/// Asks where the epochs end that are `back` before those of the targets.
+/// Builds the request for the end offsets of the leader epochs that lie `back` before the targets' epochs.
 fn epoch_ends(
     follower: Follower,
     targets: &[(Result<Target, ErrorCode>, Moved)],
@@ -121,7 +121,7 @@ fn epoch_ends(
     OffsetForLeaderEpochRequest { replica_id: follower.node_id, topics, ..Default::default() }
 }
 
-/// Corrects the epoch before a target that is the first offset of its own epoch.
+/// Corrects `epoch_before` of a target whose offset is the first of its leader epoch.
 fn with_epoch_before(
     target: Target,
     moved: &Moved,

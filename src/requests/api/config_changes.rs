@@ -14,7 +14,7 @@
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
-use super::context::{Call, Context, ListenerKind};
+use super::context::{Call, Context};
 use super::permissions::Permission;
 use crate::broker::settings;
 use vltava_config::Config;
@@ -23,6 +23,7 @@ use vltava_metadata::Image;
 use vltava_metadata::configs::ResourceType;
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::types::NodeId;
+use vltava_protocol::wire::api_key::ListenerKind;
 use vltava_runtime::logging;
 use vltava_security::changes;
 
@@ -45,7 +46,6 @@ type Id<'a> = (i8, &'a str);
 /// A resource's identity in normalized form: `01` and `1` both name broker 1.
 type NormalizedId<'a> = (i8, Result<NodeId, &'a str>);
 
-/// Normalizes a resource's identity.
 pub(super) fn meant((kind, name): Id<'_>) -> NormalizedId<'_> {
     let is_node = [ResourceType::BROKER, ResourceType::BROKER_LOGGER].contains(&ResourceType(kind));
     (kind, name.parse().ok().filter(|_| is_node).ok_or(name))

@@ -8,9 +8,8 @@
 use std::any::Any;
 use std::net::SocketAddr;
 use std::pin::Pin;
-use std::sync::Arc;
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -66,7 +65,7 @@ use vltava_share::coordinator::service::ShareCoordinator;
 use vltava_share::partition::registry::SharePartitions;
 use vltava_transactions::machine::TransactionMachine;
 
-pub use vltava_protocol::wire::api_key::ListenerKind;
+use vltava_protocol::wire::api_key::ListenerKind;
 
 /// One connection.
 #[derive(Debug)]
@@ -166,7 +165,7 @@ impl Session {
         format!("/{}", self.host)
     }
 
-    /// The client id in memory that is shared by the connection's requests.
+    /// Returns the client id as a string that the connection's requests share.
     ///
     /// # Errors
     /// The id is too long to be stored with a group member.
@@ -187,7 +186,7 @@ impl Session {
 
 /// One request.
 pub struct Call {
-    /// The node's parts.
+    /// The node's shared state.
     pub context: Arc<Context>,
     /// The connection.
     pub session: Arc<Session>,
@@ -283,7 +282,7 @@ pub trait MirrorService: Any + Send + Sync {
     ) -> Answering<'a, IncrementalAlterConfigsResponse>;
 }
 
-/// The parts of the node that handlers reach.
+/// The node's shared state and services, as request handlers access them.
 pub struct Context {
     /// This node's id.
     pub node_id: NodeId,
@@ -337,7 +336,7 @@ pub struct Context {
     pub metrics: Arc<Metrics>,
     /// Decides about permissions; none if everything is allowed.
     pub authorizer: Option<Authorizer>,
-    /// The audit log's topic; none if there is none.
+    /// The writer of the audit topic; none if there is no audit topic.
     pub audit: Option<Arc<Audit>>,
     /// Quotas of clients.
     pub quotas: Arc<Quotas>,

@@ -24,8 +24,7 @@ struct Alarms {
     waiting: BTreeMap<(Instant, u64), Waker>,
     /// The next ticket number. Never reused, so that a dropped alarm cannot remove another.
     next_ticket: u64,
-    /// The sleeping task and its wake-up time: never later than the first deadline, earlier if an earlier one was
-    /// dropped.
+    /// The timer task and its wake-up time: never later than the first deadline, earlier if an earlier one was dropped.
     sleeper: Option<(Instant, JoinHandle<()>)>,
 }
 
@@ -60,9 +59,8 @@ impl Alarms {
 
 /// One deadline. Dropping it removes it.
 struct Alarm {
-    /// The deadline.
     at: Instant,
-    /// Its ticket; none before the first poll.
+    /// The deadline's ticket number in the thread's queue; none before the first poll.
     ticket: Option<u64>,
 }
 

@@ -8,12 +8,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::context::{Call, ListenerKind};
+use super::context::Call;
 use vltava_controller::client::Origin;
 use vltava_controller::handle::ControllerHandle;
 use vltava_controller::requests::{Exchange, RequestContext};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::Millis;
+use vltava_protocol::wire::api_key::ListenerKind;
 use vltava_protocol::wire::message::Request;
 use vltava_quotas::Mutations;
 

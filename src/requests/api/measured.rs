@@ -32,9 +32,8 @@ impl From<Instant> for Moment {
     }
 }
 
-/// An answer that may not be ready yet, and the time it takes.
+/// A pending response, with the measurements of its request's latency.
 pub struct Measured {
-    /// The handler's future.
     answer: Pending,
     /// The API for the metrics.
     slot: ApiSlot,
@@ -70,7 +69,7 @@ impl Measured {
         }
     }
 
-    /// Sends a span when the request is answered.
+    /// Attaches trace data, so that a span is sent when the request is answered.
     #[cfg(feature = "otel")]
     pub(super) fn traced(self, asked: Option<Box<crate::traces::Asked>>) -> Self {
         Self { asked, ..self }

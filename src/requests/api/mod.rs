@@ -85,11 +85,11 @@ use bytes::{Bytes, BytesMut};
 use tokio::time::Instant;
 
 use answer::{Answer, Outgoing};
-use context::{Call, Context, Head, ListenerKind, Session};
+use context::{Call, Context, Head, Session};
 use measured::Measured;
 use throttle::Meter;
 use vltava_metrics::ApiSlot;
-use vltava_protocol::wire::api_key::ApiKey;
+use vltava_protocol::wire::api_key::{ApiKey, ListenerKind};
 use vltava_protocol::wire::codec::{DecodeError, EncodeError, Reader, Writer};
 use vltava_protocol::wire::header::{RequestHeader, ResponseHeader};
 use vltava_protocol::wire::message::{Message, Request};
@@ -107,7 +107,7 @@ pub enum Refusal {
     },
     /// The bytes cannot be decoded as this request.
     Malformed(DecodeError),
-    /// The values make no sense. The text is Kafka's.
+    /// The request decodes, but its values are invalid. The text is Kafka's.
     Nonsense(&'static str),
 }
 

@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-use super::context::{Call, ListenerKind};
+use super::context::Call;
 use vltava_client::identity;
 use vltava_config::{DISKLESS_ENABLE, is_true};
 use vltava_protocol::error::ErrorCode;
+use vltava_protocol::wire::api_key::ListenerKind;
 use vltava_protocol::wire::messages::create_topics::{
     CreatableTopic, CreatableTopicResult, CreateTopicsRequest,
 };

@@ -5,8 +5,9 @@
 //! the client asks another broker. Vltava's own tools stay connected, because they must be able to report the disk.
 
 use super::answer::{Answer, Pending};
-use super::context::{Call, ListenerKind};
+use super::context::Call;
 use vltava_client::identity;
+use vltava_protocol::wire::api_key::ListenerKind;
 use vltava_runtime::device::Health;
 
 /// An answer that closes the connection, if a client with this `software` must ask another broker.

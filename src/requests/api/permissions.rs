@@ -27,7 +27,6 @@ pub(crate) enum AuditLevel {
 pub struct Permission {
     /// The API, for the audit log.
     pub(crate) api: ApiKey,
-    /// The operation.
     pub(crate) operation: Operation,
     /// The type of the resource. Its name comes from the request.
     pub(crate) resource_type: ResourceType,
@@ -219,8 +218,8 @@ pub(crate) const OPEN: &[ApiKey] = &[
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::context::ListenerKind;
     use crate::api::table;
+    use vltava_protocol::wire::api_key::ListenerKind;
 
     #[test]
     fn every_served_api_requires_a_permission() {

@@ -13,7 +13,7 @@ use vltava_protocol::wire::messages::allocate_producer_ids::AllocateProducerIdsR
 /// The time limit for the controller.
 const ALLOCATE_TIMEOUT_MS: i64 = 30_000;
 
-/// The current block.
+/// The unused producer ids of this node's current block.
 #[derive(Debug, Default)]
 pub struct ProducerIds(Mutex<std::ops::Range<i64>>);
 

@@ -5,12 +5,13 @@
 //! of the partition (FENCED_LEADER_EPOCH, INVALID_REQUEST, NOT_LEADER_OR_FOLLOWER). The latter always come with the
 //! current leader and epoch, so that a node with old information finds its leader.
 
-use super::context::{Call, Context, ListenerKind};
+use super::context::{Call, Context};
 use super::forward;
 use super::permissions::Permission;
 use vltava_controller::handle::ControllerHandle;
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::types::{METADATA_TOPIC, NONE, NodeId};
+use vltava_protocol::wire::api_key::ListenerKind;
 use vltava_protocol::wire::message::Request;
 use vltava_raft::machine::LeaderAndEpoch;
 use vltava_raft::machine::step::{ElectionAnswer, ElectionRequest, VoterChange};

@@ -21,7 +21,7 @@ pub(super) const COPY_BYTES_MAX: usize = 16 * 1024;
 /// and keep all the copies in memory.
 pub(super) const COPIED_BYTES_MAX: usize = 1 << 20;
 
-/// The pieces of a frame. The last is still being written.
+/// A response frame under construction, as a list of pieces. The last piece is still being written.
 pub(super) struct Rope {
     /// The finished pieces.
     pieces: Vec<Part>,

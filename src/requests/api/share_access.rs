@@ -35,7 +35,6 @@ pub(super) fn member(
     Ok(Member { group, id })
 }
 
-/// The present settings of the member's group.
 pub(super) fn settings(call: &Call, member: &Member) -> ShareSettings {
     let (config, image) = (call.context.config.load(), call.context.image.load());
     ShareSettings::of(&config).of_group(&image, &member.group)
@@ -49,12 +48,12 @@ enum Access {
     Granted,
 }
 
-/// The topics of a request. Checked once for each topic, however long the request waits.
+/// The caller's access to each topic of a request. Checked once per topic, however long the request waits.
 #[derive(Debug, Default)]
 pub(super) struct Topics(HashMap<TopicId, Access>);
 
 impl Topics {
-    /// The topics of the given partitions.
+    /// Checks the caller's access to the topics of the given partitions.
     pub(super) fn of(
         call: &Call,
         permission: &Permission,

@@ -6,12 +6,12 @@
 use std::future::Future;
 
 use super::answer::Pending;
-use super::context::{Call, ListenerKind};
+use super::context::Call;
 use super::handlers::*;
 use super::throttle::TimeCharge;
 use super::{Refusal, frame};
 use vltava_protocol::error::{ApiError, ErrorCode};
-use vltava_protocol::wire::api_key::ApiKey;
+use vltava_protocol::wire::api_key::{ApiKey, ListenerKind};
 use vltava_protocol::wire::codec::Reader;
 use vltava_protocol::wire::message::Request;
 use vltava_protocol::wire::messages::delete_share_group_state::DeleteShareGroupStateRequest;

@@ -22,8 +22,9 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::context::{Call, Context, ListenerKind, Session};
+use super::context::{Call, Context, Session};
 use vltava_protocol::types::Millis;
+use vltava_protocol::wire::api_key::ListenerKind;
 use vltava_protocol::wire::message::{Message, Request};
 use vltava_quotas::{Client, Kind, Mutations};
 
@@ -44,12 +45,12 @@ impl Default for Meter {
 }
 
 impl Meter {
-    /// A thread starts to work on the request.
+    /// Starts measuring: a thread begins to work on the request.
     pub(super) fn enter(&self) {
         *self.entered.lock() = Some(Instant::now());
     }
 
-    /// The thread stops, or the request waits.
+    /// Stops measuring: the thread is done, or the request waits.
     pub(super) fn leave(&self) {
         if let Some(entered) = self.entered.lock().take() {
             self.add(entered.elapsed());
@@ -70,7 +71,7 @@ impl Meter {
 }
 
 impl Call {
-    /// The client, for its quotas.
+    /// The client's identity for quota look-ups.
     pub(crate) fn quota_client(&self) -> Client<'_> {
         Client::new(self.session.principal(), self.client_id.as_deref())
     }
@@ -130,7 +131,7 @@ pub(super) struct TimeCharge {
 }
 
 impl TimeCharge {
-    /// None if there is no quota on thread time, and for requests between nodes.
+    /// Creates the charge for a request; none without a quota on thread time, and for requests between nodes.
     pub(super) fn of<R: Request>(call: &Call) -> Option<Self> {
         let meter = call.meter.clone()?;
         // As in Kafka, nodes have no quotas between each other: throttling would stop the metadata quorum.

@@ -34,7 +34,7 @@ impl TimeSlice {
         }
     }
 
-    /// Ends the slice now: a piece waits for something else, and the later ones must not overtake it.
+    /// Ends the slice now: one piece of work has to wait, and the later ones must not overtake it.
     pub(super) const fn cut(&mut self) {
         self.is_over = true;
     }

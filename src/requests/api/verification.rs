@@ -41,10 +41,10 @@ use vltava_protocol::wire::messages::add_partitions_to_txn::{
 use vltava_replicas::coordinator_runtime::broker_batches::BatchItem;
 use vltava_transactions::request::{Producer, TransactionReply, TransactionRequest};
 
-/// The features of the client, by the version of its request.
+/// The transaction features that a client supports, by the version of its request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Supports {
-    /// Only the old errors.
+    /// The client understands only the error codes from before KIP-890.
     OldErrors,
     /// The client also understands TRANSACTION_ABORTABLE.
     Abortable,

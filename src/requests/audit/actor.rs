@@ -29,10 +29,10 @@ const TIME_LIMIT: Duration = Duration::from_secs(10);
 /// How long the leader waits for its followers, in ms.
 const REPLICATION_MS: i32 = 20_000;
 
-/// The parts of the actor.
+/// The dependencies of the audit writer.
 #[derive(Clone)]
 pub struct AuditSpec {
-    /// The events.
+    /// The queue of audit events.
     pub audit: Arc<Audit>,
     /// The node's configuration, which names the listener.
     pub config: Arc<ArcSwap<Config>>,
@@ -42,7 +42,7 @@ pub struct AuditSpec {
     pub route: Route,
 }
 
-/// The actor.
+/// The actor that writes audit events to the topic.
 pub struct AuditWriter {
     spec: AuditSpec,
     /// Whether the last attempt has failed: only the first failure is logged.

@@ -26,7 +26,7 @@ const TAKEN_BYTES_MAX: usize = 1_000_000;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Event {
-    /// When, in ms since 1970.
+    /// The time of the event, in ms since 1970.
     pub timestamp: Millis,
     /// The node that has decided.
     pub node: i32,
@@ -69,7 +69,7 @@ impl Event {
     }
 }
 
-/// The events that are not written yet.
+/// The audit log's queue of events that are not written yet.
 #[derive(Debug)]
 pub struct Audit {
     topic: String,

@@ -118,7 +118,7 @@ fn confirm(stored: oneshot::Sender<()>) {
     let _ = stored.send(());
 }
 
-/// The actor.
+/// The actor that reports the log directories of replicas to the controller.
 pub struct Assignments {
     spec: AssignmentsSpec,
     pending: Pending,

@@ -13,7 +13,6 @@ use vltava_protocol::wire::codec::UnknownTags;
 /// The longest report that is kept.
 const REPORT_BYTES_MAX: usize = 8 << 20;
 
-/// The latest report of a broker.
 #[derive(Debug)]
 struct Report {
     arrived: Millis,
@@ -33,7 +32,7 @@ pub struct HealerReports {
 }
 
 impl HealerReports {
-    /// Takes the report of this broker: for its next heartbeat, and for a healer in the same node.
+    /// Stores this broker's load report for its next heartbeat, and for a healer in the same node.
     pub fn offer_report(&self, broker: NodeId, report: &str, now: Millis) {
         let report: Arc<str> = report.into();
         self.reports

@@ -57,7 +57,7 @@ pub struct InSyncSpec {
     pub clock: Clock,
 }
 
-/// The actor.
+/// The actor that sends in-sync set proposals to the controller.
 pub struct InSync {
     spec: InSyncSpec,
     /// The leaders with a proposal.

@@ -6,7 +6,7 @@ use vltava_metadata::changes::Changes;
 use vltava_metadata::topics::PartitionRegistration;
 use vltava_protocol::types::NodeId;
 
-/// The changes of partitions.
+/// The counts of in-sync set changes and elections between two images.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Counts {
     /// In-sync sets of this node's partitions that have lost a replica.

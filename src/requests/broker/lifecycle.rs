@@ -145,7 +145,7 @@ impl Settings {
     }
 }
 
-/// The state machine.
+/// The state machine of the broker's lifecycle.
 #[derive(Clone, Debug)]
 pub struct Lifecycle {
     settings: Settings,

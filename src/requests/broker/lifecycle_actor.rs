@@ -73,7 +73,7 @@ impl Message for BeginShutdown {
     type Result = ();
 }
 
-/// The actor.
+/// The actor that runs the broker's lifecycle.
 pub struct LifecycleActor {
     spec: LifecycleSpec,
     machine: Lifecycle,

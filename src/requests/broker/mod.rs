@@ -39,41 +39,18 @@
 //! * All subscribers see images in order. A slow subscriber gets one image for all that it missed, and never the same
 //!   one twice.
 
-// Reports the log directories of replicas to the controller.
 pub mod assignments_actor;
-
-// The reports of brokers for the healer, and its status.
 pub(crate) mod healer_reports;
-
-// Proposes in-sync sets to the controller.
 pub mod in_sync_actor;
-
-// Decides when the broker registers, sends heartbeats and may stop.
-pub mod lifecycle;
-
-// Runs the lifecycle.
-pub mod lifecycle_actor;
-
-// Publishes new images to the node.
-pub mod publisher_actor;
-
-// Decides when a controller registers.
-mod registrar;
-
-// Runs the registrar.
-pub mod registrar_actor;
-
-// Decides when a snapshot of the metadata is due.
-mod snapshots;
-
-// Counts in-sync sets that shrink and grow.
 mod in_sync_changes;
-
-// Logs the changes that administrators make.
+pub mod lifecycle;
+pub mod lifecycle_actor;
+pub mod publisher_actor;
+mod registrar;
+pub mod registrar_actor;
 mod report;
-
-// Dynamic settings of brokers.
 pub mod settings;
+mod snapshots;
 
 #[cfg(test)]
 mod tests;

@@ -100,7 +100,7 @@ type Change = (Arc<Image>, Arc<Changes>);
 /// A receiver of images.
 struct Subscriber {
     port: Port<Published>,
-    /// The last image that it received.
+    /// The last image that the subscriber received.
     told: Option<Arc<Image>>,
     behind: bool,
 }
@@ -145,7 +145,7 @@ fn is_unclean_election(record: &MetadataRecord) -> bool {
     matches!(record, MetadataRecord::PartitionChange(change) if change.leader_recovery_state == recovering)
 }
 
-/// The actor.
+/// The actor that builds metadata images and publishes them to the node.
 pub struct Publisher {
     spec: PublisherSpec,
     /// The latest image, which may not be published yet.

@@ -40,7 +40,7 @@ pub enum Effect {
     WakeAt(Millis),
 }
 
-/// The state machine.
+/// The state machine that decides when a controller registers.
 #[derive(Clone, Debug, Default)]
 pub struct Registrar {
     wanted: bool,

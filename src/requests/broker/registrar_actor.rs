@@ -33,7 +33,7 @@ impl std::fmt::Debug for RegistrarSpec {
     }
 }
 
-/// The actor.
+/// The actor that sends a controller's registration.
 pub struct RegistrarActor {
     spec: RegistrarSpec,
     registrar: Registrar,

@@ -24,7 +24,7 @@ pub(super) fn tell(image: &Image, changes: &Changes) {
     }
 }
 
-/// The count, and the first few names.
+/// Formats the number of names, and the first few of them, for a log line.
 fn named(all: impl Iterator<Item = impl AsRef<str>>) -> (usize, String) {
     let (mut count, mut names) = (0, String::new());
     for one in all {

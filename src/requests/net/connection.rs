@@ -107,9 +107,8 @@ struct InFlight {
     barrier: bool,
     /// Whether the next request must wait until this one has passed all its batches on ([`Session::is_long`]).
     is_starting: bool,
-    /// The answer, if it was ready before its turn.
+    /// The response, if it was ready before those of earlier requests.
     early: Option<Box<Answer>>,
-    /// The size of the request.
     bytes: usize,
     /// The part of `bytes` that counts towards the request memory limit.
     charged: usize,
@@ -448,7 +447,7 @@ impl Connection {
         Ok(())
     }
 
-    /// Reads once. True if there was anything.
+    /// Reads once from the socket. True if any bytes arrived.
     fn poll_read(&mut self, moment: &mut Moment, cx: &mut Context<'_>) -> Result<bool, Closed> {
         if self.input.is_empty() {
             // Frees the buffer before waiting for the next frame.

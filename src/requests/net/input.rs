@@ -41,7 +41,6 @@ pub(super) struct Input {
 }
 
 impl Input {
-    /// The number of received bytes.
     pub(super) fn len(&self) -> usize {
         self.large.as_ref().map_or(self.small.len(), |large| large.filled)
     }

@@ -54,8 +54,9 @@ pub struct ListenerBounds {
 }
 
 impl ListenerBounds {
-    /// No limits.
-    pub(crate) const NONE: Self = Self { max: usize::MAX, creation_rate: usize::MAX, is_for_nodes: false };
+    /// Limits that allow everything.
+    pub(crate) const NONE: Self =
+        Self { max: usize::MAX, creation_rate: usize::MAX, is_for_nodes: false };
 }
 
 /// The counters that all listeners of a node share.

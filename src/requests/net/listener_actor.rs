@@ -8,9 +8,8 @@
 //! KIP-612), the connection is held unread and closed later, so that the client does not reconnect at once.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use actix::fut::{ActorFutureExt, wrap_future};
@@ -22,12 +21,12 @@ use tokio::sync::{mpsc, watch};
 use super::connection::{Closed, Connection, ConnectionSettings};
 use super::handshake::{CurrentSecurity, greet};
 use super::limits::{ConnectionLimits, Counted};
-use crate::api::authorize;
-use crate::api::context::{Context as ApiContext, ListenerKind, Mute, Session};
-use crate::api::share_end;
+use crate::api::context::{Context as ApiContext, Mute, Session};
+use crate::api::{authorize, share_end};
 use vltava_network::tls::PeerChain;
 use vltava_network::transport::{Admission, Detached, Listener, Stream};
 use vltava_protocol::types::Millis;
+use vltava_protocol::wire::api_key::ListenerKind;
 use vltava_runtime::supervision::{DeathWatch, Stop};
 
 /// The backoff before accepting again if there is no free file descriptor.
@@ -36,12 +35,12 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// The largest number of held connections.
 const HELD_MAX: usize = 1_024;
 
-/// The parts of a listener.
+/// The dependencies of a listener's actor.
 #[derive(Clone)]
 pub struct ListenerSpec {
     /// The listener's name, in capitals.
     pub name: Arc<str>,
-    /// The kind of its peers.
+    /// The kind of the listener: for brokers or for controllers.
     pub kind: ListenerKind,
     /// The bound socket.
     pub socket: Listener,
@@ -49,7 +48,7 @@ pub struct ListenerSpec {
     pub security: CurrentSecurity,
     /// The parts of the node for request handlers.
     pub context: Arc<ApiContext>,
-    /// The threads that serve its connections, in turn.
+    /// The threads that serve the listener's connections, assigned round-robin.
     pub threads: Arc<[ArbiterHandle]>,
     /// Shared by all listeners of the node.
     pub limits: Arc<ConnectionLimits>,
@@ -170,7 +169,7 @@ async fn accept(
     }
 }
 
-/// Waits until connections may be treated as `wanted`. False if the listener stops before.
+/// Waits until the listener's admission level reaches `wanted`. False if the listener stops first.
 async fn may(spec: &ListenerSpec, wanted: Admission, stopping: &mut watch::Receiver<bool>) -> bool {
     let mut admission = spec.admission.clone();
     tokio::select! {

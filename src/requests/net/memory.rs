@@ -30,7 +30,7 @@ const BUFFER_STEP: usize = 128 << 10;
 /// The largest size of all recycled buffers.
 const SPARE_MAX: usize = 8 << 20;
 
-/// The state that all connections share.
+/// The request memory that all connections share.
 #[derive(Debug)]
 pub(crate) struct RequestMemory {
     /// The limit for all connections together, in bytes.
@@ -48,7 +48,7 @@ pub(crate) struct RequestMemory {
 /// Buffers for the next large requests.
 #[derive(Debug, Default)]
 struct Spare {
-    /// The last one was used most recently.
+    /// The buffers, the most recently used one last.
     buffers: Vec<Vec<u8>>,
     /// The number of open connections that have used a buffer. The last of them frees all buffers.
     users: usize,
@@ -103,9 +103,9 @@ pub(crate) struct Share {
     memory: Arc<RequestMemory>,
     /// This connection's part of the memory in use, in bytes.
     held: usize,
-    /// Whether it is the connection that may exceed the limit.
+    /// Whether this is the one connection that may exceed the limit.
     overdrawn: bool,
-    /// Whether it has used a buffer.
+    /// Whether this connection has used a recycled buffer.
     uses_buffers: bool,
 }
 
@@ -114,7 +114,7 @@ impl Share {
         Self { memory, held: 0, overdrawn: false, uses_buffers: false }
     }
 
-    /// Whether it uses more than the free size.
+    /// Whether this connection uses more than its free allowance.
     pub(crate) const fn is_held(&self) -> bool {
         self.held > 0 || self.overdrawn
     }

@@ -51,12 +51,12 @@ const SCRAPERS_HERE_MAX: usize = 100;
 const SERIES_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 const TEXT_TYPE: &str = "text/plain; charset=utf-8";
 
-/// The parts of the endpoint.
+/// The dependencies of the metrics endpoint.
 #[derive(Clone)]
 pub struct MetricsSpec {
     /// The bound socket, listening already.
     pub socket: Arc<std::net::TcpListener>,
-    /// The series.
+    /// The node's metrics.
     pub metrics: Arc<Metrics>,
     /// The states of the node's actors.
     pub status: StatusTree,
@@ -64,13 +64,13 @@ pub struct MetricsSpec {
     pub checks: Checks,
     /// The host names that browsers may use, besides IP addresses.
     pub host_names: Vec<String>,
-    /// The time.
+    /// The clock.
     pub clock: Clock,
 }
 
-/// Sentences that say what is wrong; none if nothing is.
+/// The future result of a health check: one message for each problem, empty if the node is healthy.
 type Causes = Pin<Box<dyn Future<Output = Vec<String>>>>;
-/// Finds out whether something is wrong.
+/// A health check, which returns the problems that it finds.
 pub type Check = Arc<dyn Fn() -> Causes + Send + Sync>;
 
 /// The health checks, for supervisors that restart nodes and load balancers that send clients to them.
@@ -213,7 +213,7 @@ impl Answer {
         Self::whole(status, true, text.to_owned())
     }
 
-    /// Text for people, or JSON for programs.
+    /// A response with a complete body: plain text if `is_text`, otherwise JSON.
     fn whole(status: u16, is_text: bool, content: String) -> Self {
         let content_type = if is_text { TEXT_TYPE } else { "application/json" };
         Self { status, content_type, body: Body::whole(content.into_bytes()) }
@@ -241,7 +241,7 @@ async fn respond(head: &Head, spec: &MetricsSpec) -> Answer {
     }
 }
 
-/// The series may be too many to be in memory as text, so they are written while they are sent.
+/// The response to `GET /metrics`. It is rendered while it is sent, because the text may not fit in memory.
 async fn series(spec: &MetricsSpec) -> Answer {
     let mut series = spec.metrics.scrape(spec.clock.now()).await;
     let body = Body::in_pieces(move || {

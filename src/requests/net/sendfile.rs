@@ -33,7 +33,7 @@ const READ_BYTES_MAX: usize = 64 << 10;
 /// How long records are assumed to stay in the page cache after a fetch has found them there.
 const RESIDENT_FOR: Duration = Duration::from_secs(1);
 
-/// The system call, or what a test puts in its place: sends up to so many bytes of a file from a position.
+/// The `sendfile` system call, or a test's replacement: sends a number of bytes of a file from a position.
 pub(super) type SendFile = fn(&TcpStream, &File, u64, usize) -> io::Result<usize>;
 
 /// The device numbers of file systems that have refused `sendfile`.
@@ -41,7 +41,7 @@ static WITHOUT_SENDFILE: Mutex<BTreeSet<u64>> = Mutex::new(BTreeSet::new());
 /// Whether any file system has refused `sendfile`. If none has, the look-up is skipped.
 static IS_EVER_REFUSED: AtomicBool = AtomicBool::new(false);
 
-/// The outcome of one step.
+/// The outcome of one attempt to send a piece of a file.
 pub(super) enum Sent {
     /// This many bytes were sent.
     Bytes(usize),
@@ -119,7 +119,7 @@ pub(super) fn poll_send(
     }
 }
 
-/// The system call.
+/// Calls the `sendfile` system call.
 pub(super) fn system(
     stream: &TcpStream,
     file: &File,

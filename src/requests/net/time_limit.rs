@@ -8,7 +8,7 @@ use tokio::time::Instant;
 /// unread.
 pub(super) const STALL_MAX: Duration = Duration::from_secs(30);
 
-/// A request that has not come completely.
+/// A partly received request.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Unfinished {
     /// When its first byte arrived, if it did not come together with an earlier request.
@@ -27,8 +27,8 @@ pub(super) struct Unfinished {
 }
 
 impl Unfinished {
-    /// When the connection ends, unless the client sends more: after a silence, and where it matters, also if it sends
-    /// less than a megabyte per second. None where only `connections.max.idle.ms` counts.
+    /// The time at which the connection is closed unless the client sends more: after a silence, and where it matters,
+    /// also below a megabyte per second. None where only `connections.max.idle.ms` applies.
     pub(super) fn stalls_at(&self) -> Option<Instant> {
         if !self.is_large && !self.is_unauthenticated {
             return None;

@@ -36,7 +36,7 @@ impl Unsent {
         Self { metrics, responses: SmallVec::new(), bytes: 0, first_since: None, counted: 0 }
     }
 
-    /// A response of `bytes` bytes is queued.
+    /// Records that a response of `bytes` bytes was queued.
     pub(super) fn push(&mut self, slot: ApiSlot, bytes: usize, ready: Instant) {
         self.bytes += bytes as u64;
         self.responses.push(Response { slot, ready, end: self.bytes });

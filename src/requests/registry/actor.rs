@@ -64,7 +64,7 @@ pub async fn run(context: Arc<Context>, mut admission: watch::Receiver<Admission
     tokio::join!(reading, repairing, changes.clone().take_jobs());
 }
 
-/// The parts that all changes share.
+/// The state that all pending registry changes share.
 struct Changes {
     context: Arc<Context>,
     writer: Mutex<Writer>,
@@ -105,7 +105,7 @@ impl Changes {
             let failure = match attempt.unwrap_or_else(|_| late()) {
                 Ok((answer, end)) => {
                     let topic = Place::of(&self.context).map(|place| place.id.topic_id);
-                    // The change is committed, also if this broker is slow.
+                    // The change is committed, even if this broker is too slow to read it back.
                     let _ = timeout(CATCH_UP_MAX, store.reach(topic, end)).await;
                     return Ok((answer, end));
                 }

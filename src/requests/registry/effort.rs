@@ -1,5 +1,4 @@
-//! Limits the work of registry requests: which user's share of the node it takes, how much one request may do, and its
-//! quota.
+//! Limits the work of registry requests: each user's share of the node, the work per request, and its quota.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,10 +21,10 @@ pub(super) const LIGHT_TIME_MAX: Duration = Duration::from_millis(250);
 /// The client id of the quotas for this work.
 const CLIENT_ID: &str = "registry";
 
-/// The work that one decision may do.
+/// The work budget for evaluating one registry request.
 #[derive(Clone, Copy)]
 pub(super) struct Effort<'a> {
-    /// None for a request that is quick.
+    /// The worker job that runs the request; none for a quick request.
     pub(super) job: Option<&'a Job>,
     /// The limit on the memory of all schemas that the decision may parse.
     pub(super) weight_max: usize,
@@ -67,7 +66,7 @@ impl Caller {
 }
 
 impl Asked {
-    /// Decides the request against this state, within the caller's share.
+    /// Evaluates the request against this state, within the caller's share of the resources.
     pub(super) async fn work_out(
         self: &Arc<Self>,
         context: &Arc<Context>,

@@ -72,7 +72,7 @@ async fn back_off(context: &Context, place: Option<Place>, backoff: &mut Backoff
     }
 }
 
-/// Reads once.
+/// Reads once from the schemas topic, and applies the records to the state.
 async fn step(context: &Arc<Context>, pool: &Pool, place: Place) -> Result<(), ApiError> {
     let (store, topic) = (&context.schemas, Some(place.id.topic_id));
     let before = store.loaded();

@@ -34,7 +34,7 @@ pub(super) enum Step {
 /// The writer of the schemas topic. Its futures may be dropped at any point.
 #[derive(Default)]
 pub(super) struct Writer {
-    /// The leadership in which all appends of this writer have succeeded.
+    /// The partition leadership (leader and epoch) during which all appends of this writer have succeeded.
     settled: Option<Place>,
 }
 

@@ -16,7 +16,7 @@ pub(super) struct Instance {
     pub(super) subscription: Subscription,
     /// Whether it has sent its last push.
     pub(super) terminating: bool,
-    /// Whether its last push was refused because it needs another subscription, and so asks for it at once.
+    /// Whether the client's last push was refused for an outdated subscription, so that it may ask again at once.
     pub(super) must_ask: bool,
     version: u64,
     /// The time of its last request for subscriptions.
@@ -44,7 +44,7 @@ impl Instance {
         Millis::from(self.subscription.interval_ms)
     }
 
-    /// Whether it may request its subscription: once in an interval, and at any time if it must.
+    /// Whether the client may request its subscription: once per interval, or at any time if `must_ask` is set.
     pub(super) fn may_ask(&mut self, now: Millis) -> bool {
         let last = self.asked.max(self.pushed);
         let must = std::mem::take(&mut self.must_ask);
@@ -55,7 +55,7 @@ impl Instance {
         may
     }
 
-    /// Whether it may push: once in an interval, and at any time after it has requested its subscription.
+    /// Whether the client may push: once per interval, and at any time after it has requested its subscription.
     pub(super) fn may_push(&mut self, now: Millis) -> bool {
         let asked_since = self.asked > self.pushed;
         let may = asked_since || self.pushed.is_none_or(|last| now - last >= self.interval_ms());

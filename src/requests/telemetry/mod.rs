@@ -45,7 +45,7 @@ pub struct Subscription {
     pub interval_ms: i32,
 }
 
-/// One push.
+/// The content of one PushTelemetry request.
 #[derive(Clone, Debug)]
 pub struct Push {
     /// The client's id.
@@ -169,7 +169,7 @@ impl State {
     }
 }
 
-/// Kafka's checks, in its order. Returns the compression of the metrics.
+/// Validates a push with Kafka's checks, in Kafka's order. Returns the compression of the metrics.
 fn judge(
     instance: &mut Instance,
     push: &Push,

@@ -20,7 +20,7 @@ const ALL: &str = "*";
 /// The properties of a client that subscriptions can match.
 #[derive(Clone, Copy, Debug)]
 pub struct Client<'a> {
-    /// The id that it was given.
+    /// The client instance id that the broker has assigned.
     pub instance: Uuid,
     /// The client id.
     pub client_id: &'a str,
@@ -99,7 +99,7 @@ impl Subscriptions {
         self.version += 1;
     }
 
-    /// The number of changes so far.
+    /// The number of changes to the subscriptions so far.
     pub(super) fn version(&self) -> u64 {
         self.version
     }

@@ -14,10 +14,10 @@ use vltava_protocol::types::Millis;
 /// OTLP's span kinds: server, and internal for the stages of a request.
 const SERVER: u8 = 2;
 const INTERNAL: u8 = 1;
-/// OTLP's number for a failure.
+/// OTLP's span status code for an error.
 const FAILED: u8 = 2;
 
-/// The same moment on both clocks.
+/// One moment as both monotonic time and wall-clock time.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Now {
     pub(super) instant: Instant,
@@ -33,7 +33,7 @@ impl Now {
     }
 }
 
-/// The body of an export.
+/// Encodes spans as the JSON body of an OTLP export request.
 pub(super) fn encode(
     spans: &[Span],
     resource: &[(String, String)],

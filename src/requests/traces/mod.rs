@@ -33,7 +33,6 @@ pub(crate) struct Asked {
     pub(crate) api: &'static str,
     /// The version of the request.
     pub(crate) version: i16,
-    /// The client id.
     pub(crate) client_id: Option<Arc<str>>,
     /// The identity of the peer.
     pub(crate) principal: Principal,
@@ -62,7 +61,7 @@ pub fn start(variables: &BTreeMap<String, String>) -> Result<Option<String>, Str
     Ok(Some(address))
 }
 
-/// Notes a request, if it is one that is traced.
+/// Starts tracing a request; none if it is not sampled.
 pub(crate) fn begin(asked: impl FnOnce() -> Asked) -> Option<Box<Asked>> {
     EXPORTER.get()?.samples().then(|| Box::new(asked()))
 }

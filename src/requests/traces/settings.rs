@@ -27,12 +27,12 @@ pub(super) struct Settings {
     pub(super) queue_max: usize,
     /// The share of the requests that are traced, from 0 to 1.
     pub(super) share: f64,
-    /// Describes this process.
+    /// The OpenTelemetry resource attributes that describe this process.
     pub(super) resource: Vec<(String, String)>,
 }
 
 impl Settings {
-    /// None if nobody asks for traces.
+    /// Reads the settings from the environment variables; none if tracing is not configured.
     pub(super) fn read(variables: &Map) -> Result<Option<Self>, String> {
         let value =
             |name: &str| variables.get(name).map(|it| it.trim()).filter(|it| !it.is_empty());
@@ -68,7 +68,7 @@ impl Settings {
         };
         let url = Url::parse(&address);
         let url = url.ok_or_else(|| match address.contains('@') {
-            // It may have a password, which the log must not show.
+            // The URL may contain a password, which the log must not show.
             true => "OTEL_EXPORTER_OTLP_ENDPOINT cannot have a user: credentials go into \
                      OTEL_EXPORTER_OTLP_HEADERS"
                 .to_owned(),
@@ -99,7 +99,7 @@ impl Settings {
     }
 }
 
-/// A longer queue would only delay the loss of spans.
+/// The limit for the span queue. A longer queue would only delay the loss of spans.
 const QUEUE_MAX: usize = 1 << 16;
 
 fn number<T: FromStr>(text: Option<&str>, name: &str, default: T) -> Result<T, String> {

@@ -56,7 +56,7 @@ pub(crate) const PLANTED: [&str; 0] = [];
 
 #[cfg(any(debug_assertions, feature = "faults"))]
 thread_local! {
-    /// Simulations run in threads of their own, so that no other test of the process meets the mistake.
+    /// The mistake planted in this thread. Simulations have their own threads, so no other test is affected.
     static HERE: Cell<Option<&'static str>> = const { Cell::new(None) };
 }
 

@@ -47,16 +47,16 @@ impl Message for Stop {
     type Result = ();
 }
 
-/// The place where a child runs.
+/// The thread on which a child runs, and the disk that it uses.
 #[derive(Clone, Debug, Default)]
 pub struct Host {
     /// Its thread; none for the supervisor's own.
     pub thread: Option<ArbiterHandle>,
-    /// The disk that it may wait for there.
+    /// The disk that the child may wait for on that thread.
     pub device: Option<Arc<Device>>,
 }
 
-/// A running child, without its type.
+/// A type-erased handle to a running child.
 pub(super) struct Incarnation {
     /// The address for asking it to stop.
     pub(super) stop: Recipient<Stop>,
@@ -65,11 +65,11 @@ pub(super) struct Incarnation {
 pub(super) type Start = dyn Fn(DeathWatch) -> Incarnation + Send + Sync;
 pub(super) type OnGiveUp = dyn Fn(&str) + Send + Sync;
 
-/// How to run one child: its name, its factory, and what to do when it dies.
+/// The specification of one child: its name, its factory, and its restart policy.
 #[derive(Clone)]
 pub struct Child {
     pub(super) name: Arc<str>,
-    /// The reaction to its death.
+    /// The restart policy.
     pub(super) restart: Restart,
     /// Its own restart limit; none if its restarts count together with its siblings'.
     pub(super) intensity: Option<Intensity>,
@@ -158,7 +158,7 @@ impl Child {
         self
     }
 
-    /// Sets when it is started again.
+    /// Sets the child's restart policy.
     pub(crate) fn restart(mut self, restart: Restart) -> Self {
         self.restart = restart;
         self
@@ -182,7 +182,7 @@ impl Child {
         self
     }
 
-    /// Lets it stop at the same time as neighbours that have this set too: none of them needs another.
+    /// Lets the child stop concurrently with adjacent children that have this set too: none of them needs another.
     pub fn together(mut self) -> Self {
         self.together = true;
         self

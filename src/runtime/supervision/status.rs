@@ -27,7 +27,7 @@ pub enum State {
 }
 
 impl State {
-    /// The word for it in every output.
+    /// The name of the state in all output.
     pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::Running => "running",
@@ -49,7 +49,7 @@ pub struct Status {
     pub restarts: u64,
     /// How long its current incarnation has run; none for an actor that is down.
     pub uptime_ms: Option<Millis>,
-    /// The actor's own line about itself.
+    /// A status line that the actor has set itself.
     pub detail: String,
     /// The children, in start order.
     pub children: Vec<Self>,
@@ -94,7 +94,7 @@ impl Status {
 }
 
 impl fmt::Display for Status {
-    /// For people: a line for each actor.
+    /// Formats the tree as text, with one line for each actor.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut rows = Vec::new();
         self.rows("", "", &mut rows);
@@ -104,7 +104,7 @@ impl fmt::Display for Status {
     }
 }
 
-/// `45 s`, `12 min`, `3 h 5 min` or `2 d 4 h`.
+/// Formats a duration as `45 s`, `12 min`, `3 h 5 min` or `2 d 4 h`.
 fn duration(ms: Millis) -> String {
     let seconds = ms / 1_000;
     let (minutes, hours, days) = (seconds / 60, seconds / 3_600, seconds / 86_400);
@@ -133,7 +133,7 @@ struct Now {
     /// supervises nobody.
     child_restarts: Option<u64>,
     detail: String,
-    /// In start order, by their supervisor's numbers.
+    /// The children by the number that their supervisor gave them, which is their start order.
     children: BTreeMap<u64, StatusTree>,
 }
 

@@ -78,7 +78,6 @@ impl Message for ChildDown {
 }
 
 struct Slot {
-    /// The description of the child.
     spec: Child,
     state: State,
     /// The incarnation number: notices about earlier incarnations are ignored.
@@ -100,9 +99,9 @@ pub struct Supervisor {
     name: Arc<str>,
     intensity: Intensity,
     clock: Clock,
-    /// By a number that is never used twice, since a death notice may come for a removed child. In start order.
+    /// The children in start order, by a number that is never reused: a death notice may come for a removed child.
     slots: BTreeMap<u64, Slot>,
-    /// An index, since there may be tens of thousands of children.
+    /// The children's numbers by name, since there may be tens of thousands of children.
     by_name: HashMap<Arc<str>, u64>,
     next_id: u64,
     /// The times of the recent restarts of children without an intensity of their own.
@@ -141,7 +140,7 @@ impl Supervisor {
         }
     }
 
-    /// Makes it a child of another supervisor.
+    /// Makes this supervisor a child of another one.
     pub fn under(mut self, watch: DeathWatch) -> Self {
         let status = watch.status.clone();
         self.watch = Some(watch);
@@ -161,7 +160,7 @@ impl Supervisor {
         self
     }
 
-    /// A child to start with.
+    /// Adds a child that is started with the supervisor.
     ///
     /// # Panics
     /// If there is a child of that name already.
@@ -273,7 +272,7 @@ impl Supervisor {
         }
     }
 
-    /// A child that was asked to stop is gone, or overdue and given up.
+    /// Handles a child that was asked to stop and has ended, or has missed its deadline.
     fn gone(&mut self, id: u64, ctx: &mut Context<Self>) {
         let Some(slot) = self.slots.get_mut(&id) else { return };
         slot.state = State::Stopped;
@@ -315,7 +314,7 @@ impl Supervisor {
         }
     }
 
-    /// A child died without being asked to stop.
+    /// Handles a child that died without being asked to stop.
     fn died(&mut self, id: u64, failed: bool, ctx: &mut Context<Self>) {
         let Some(slot) = self.slots.get_mut(&id) else { return };
         let (name, restart) = (Arc::clone(&slot.spec.name), slot.spec.restart);

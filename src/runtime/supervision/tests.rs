@@ -14,7 +14,7 @@ use super::*;
 use vltava_protocol::clock::Clock;
 use vltava_testing::until;
 
-/// Counts what it is told; dies on demand.
+/// A test actor that counts messages, and dies on demand.
 struct Counter {
     name: &'static str,
     count: usize,
@@ -382,7 +382,7 @@ fn a_full_mailbox_refuses() {
     });
 }
 
-/// Stops only once all its peers have been asked to stop too.
+/// A test actor that stops only once all its peers have been asked to stop too.
 struct Sociable {
     all: Arc<Barrier>,
     event_log: EventLog,

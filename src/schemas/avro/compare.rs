@@ -86,7 +86,7 @@ impl Rules<'_> {
             let detail =
                 format!("reader union lacking writer type: {}", writer.keyword().to_uppercase());
             run.refuse("MISSING_UNION_BRANCH", &path, &detail);
-            // Java stops here. But if the branch is there, the user needs to know why it does not fit.
+            // Java stops here. But if a branch of that name exists, the user needs to know why it is incompatible.
             let is_alike = |branch: &&Id| self.readers[**branch].keyword() == writer.keyword();
             if let Some(branch) = candidates.into_iter().find(is_alike) {
                 run.require(pair(*branch, *id), || path);

@@ -151,7 +151,7 @@ impl<'a> Decoder<'a> {
         choice.ok_or_else(|| Mismatch::new(format!("no {noun} has the index {index}")))
     }
 
-    /// Each byte becomes the character with its number.
+    /// Decodes `length` bytes: in their logical type's readable form, or as a string with one character per byte.
     fn bytes(&mut self, length: usize, logical: Option<Logical>) -> Result<Value, Mismatch> {
         let bytes = self.take(length)?;
         self.budget.spend(length)?;

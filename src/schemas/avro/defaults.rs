@@ -42,7 +42,7 @@ struct Checker<'a> {
 }
 
 impl Checker<'_> {
-    /// `None` if a limit is reached.
+    /// Whether the default `value` matches the type `id`; `None` if a work or depth limit is reached.
     fn fits(&mut self, id: Id, value: &Json, depth: usize) -> Option<bool> {
         self.steps += 1;
         if self.steps > STEPS_MAX || depth > VALUE_DEPTH_MAX {

@@ -30,12 +30,12 @@ pub(super) enum Logical {
         is_local: bool,
     },
     Uuid,
-    /// Valid, and shown as it is stored.
+    /// A valid logical type without a readable form: its values are shown as stored.
     Other,
 }
 
 impl Logical {
-    /// Avro ignores a logical type that is unknown or does not go with the stored type.
+    /// Parses the logical type. As in Avro, one that is unknown or does not match the stored type is ignored.
     pub(super) fn of(json: &Json, kind: &Kind) -> Option<Self> {
         use Primitive::{Bytes, Int, Long, String};
         let name = json.get("logicalType")?.as_str()?;

@@ -78,7 +78,7 @@ enum Primitive {
 struct Name {
     full: String,
     doc: Option<String>,
-    /// Full names.
+    /// The aliases, as fully qualified names.
     aliases: Vec<String>,
 }
 
@@ -95,7 +95,7 @@ struct Field {
     id: Id,
     doc: Option<String>,
     default: Option<Json>,
-    /// `None` is ascending.
+    /// The field's sort order; `None` is ascending.
     order: Option<&'static str>,
     aliases: Vec<String>,
     properties: Properties,
@@ -109,7 +109,7 @@ struct Enum {
 }
 
 impl Primitive {
-    /// In the order of the variants. A primitive without attributes has its position here as its `Id`.
+    /// The primitives and their names, in variant order. One without attributes has its position here as its `Id`.
     const ALL: [(Self, &str); 8] = [
         (Self::Null, "null"),
         (Self::Boolean, "boolean"),
@@ -194,7 +194,7 @@ impl AvroSchema {
         print::print(self, Style::Normalized).expect("it is as deep as the canonical text")
     }
 
-    /// The text with the references written in.
+    /// The schema text with the referenced types inlined.
     pub(super) fn resolved(&self) -> String {
         print::print(self, Style::Resolved).expect("the parser has printed it once")
     }

@@ -206,7 +206,7 @@ impl Parser {
         )))
     }
 
-    /// The type that a name means: in the namespace around it, or else in none.
+    /// Resolves a type name: first in the enclosing namespace, then in the null namespace.
     fn find(&mut self, name: &str, space: &str) -> Parsed<Id> {
         if let Some(primitive) = Primitive::from_name(name) {
             return Ok(primitive as Id);

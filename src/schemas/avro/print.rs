@@ -25,7 +25,7 @@ pub(super) fn print(schema: &AvroSchema, style: Style) -> Result<String, SchemaE
 
 struct Printer<'a> {
     types: &'a [Type],
-    /// The types that need no definition any more.
+    /// The types that are already defined, and so are printed only by name.
     known: HashSet<Id>,
     is_normalized: bool,
 }
@@ -47,7 +47,7 @@ fn relative<'a>(full: &'a str, around: &str) -> &'a str {
 }
 
 impl Printer<'_> {
-    /// `None` if it is nested too deeply.
+    /// Prints the type `id` within the namespace `around`; `None` if it is nested too deeply.
     fn schema(&mut self, id: Id, around: &str, depth: usize) -> Option<Json> {
         let types = self.types;
         let this = &types[id];

@@ -1,4 +1,4 @@
-//! Schemas for people: their texts, the lines in which two differ, and the reasons why two are incompatible.
+//! Displays schemas: their formatted texts, line diffs, and the reasons why two are incompatible.
 
 use serde_json::Value;
 
@@ -6,7 +6,7 @@ use crate::indented;
 
 /// Longer texts are not indented, which could make them a hundred times as long.
 const INDENTED_BYTES_MAX: usize = 256 << 10;
-/// The largest table of a comparison. Beyond it, all lines between the first and the last difference count as changed.
+/// The maximum size of the diff table. Beyond it, all lines between the first and the last difference count as changed.
 const CELLS_MAX: usize = 4 << 20;
 
 /// The status of a line in a diff.
@@ -98,7 +98,7 @@ fn with_extras(described: &Value) -> String {
     text
 }
 
-/// Keeps the longest common subsequence.
+/// Diffs two lists of lines by their longest common subsequence.
 fn compare(old: &[&str], new: &[&str]) -> Vec<(Change, String)> {
     let width = new.len() + 1;
     let cells = (old.len() + 1).saturating_mul(width);

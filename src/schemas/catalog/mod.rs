@@ -71,7 +71,7 @@ pub struct Refusal {
 }
 
 impl Refusal {
-    /// A schema or a record is wrong.
+    /// An error for an invalid schema or record.
     pub fn invalid(message: impl Into<String>) -> Self {
         Self { status: 422, message: message.into() }
     }
@@ -120,7 +120,7 @@ pub fn escaped(name: &str) -> String {
     utf8_percent_encode(name, ESCAPED).to_string()
 }
 
-/// The subject that a reference of `referrer` means: a name without a context belongs to the referrer's.
+/// Resolves the subject of a reference: a name without a context is in the context of `referrer`.
 pub fn referred_subject(referrer: &str, subject: &str) -> String {
     let context = referrer.strip_prefix(":.").and_then(|rest| rest.split_once(':'));
     match context {
@@ -187,7 +187,7 @@ impl Texts {
 #[derive(Clone, Default)]
 pub struct Cache(Arc<Mutex<HashMap<Texts, Weighed>>>);
 
-/// A schema and its weight.
+/// A parsed schema and its approximate memory size.
 type Weighed = (Arc<Schema>, usize);
 
 impl Cache {
@@ -210,7 +210,7 @@ impl Cache {
     }
 }
 
-/// The schemas that one user sees.
+/// One user's view of a schema registry.
 pub struct Catalog<S> {
     /// The connection to the registry.
     pub source: S,
@@ -224,7 +224,7 @@ enum Step {
 }
 
 impl<S: Source> Catalog<S> {
-    /// The schemas of `source`.
+    /// Creates a catalog that fetches its schemas from `source`.
     pub const fn new(source: S, cache: Cache) -> Self {
         Self { source, cache }
     }
@@ -323,7 +323,7 @@ fn text_of(described: &Value) -> Result<String, Refusal> {
     text.ok_or_else(|| Refusal::invalid("the text of the schema is missing"))
 }
 
-/// The steps for the references of a schema, the first one last.
+/// The walk steps that fetch a schema's references, in reverse order.
 fn fetches(described: &Value, referrer: &str) -> Vec<Step> {
     let references = described["references"].as_array().map(Vec::as_slice).unwrap_or_default();
     let step = |reference: &Value| Step::Fetch {

@@ -25,7 +25,7 @@ pub enum Style {
 pub struct Decoded {
     /// The id of its schema.
     pub id: SchemaId,
-    /// A subject of the schema, if the id counts in another context than the default one.
+    /// A subject of the schema, if its id belongs to a context other than the default one.
     pub qualified_subject: Option<Arc<str>>,
     /// The format of its schema.
     pub format: Format,
@@ -41,7 +41,7 @@ struct Reader {
 
 type OfTopic = HashMap<(Part, SchemaId), Result<Reader, Refusal>>;
 
-/// The schemas of some ids by topic, or the reasons why they are missing.
+/// The fetched schemas for decoding, by topic and id, or the reasons why they are missing.
 #[derive(Clone, Default)]
 pub struct Readers(HashMap<String, OfTopic>);
 

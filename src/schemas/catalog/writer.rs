@@ -8,10 +8,10 @@ use super::{Catalog, Part, Refusal, Source, escaped, referred_subject};
 use crate::framing::{SchemaId, write_prefix};
 use crate::{Format, Schema, TEXT_BYTES_MAX};
 
-/// The subject of a schema.
+/// The strategy that gives the subject name of a schema.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Naming {
-    /// This one.
+    /// An explicitly given subject.
     Subject(String),
     /// `TOPIC-key` or `TOPIC-value`.
     Topic,
@@ -24,11 +24,11 @@ pub enum Naming {
 /// The way in which a writer chooses its schema.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Choice {
-    /// By its id. The subject must have it.
+    /// The schema with this id, which must be registered under the subject.
     Id(i32),
     /// A version of the subject; −1 is the latest.
     Version(i64),
-    /// By its content.
+    /// A schema given by its content.
     Given {
         /// `schema`, and perhaps `schemaType` and `references`, as in the registry's interface.
         described: Value,
@@ -49,7 +49,7 @@ pub struct Writer {
     /// Its version in the subject.
     pub version: Option<i64>,
     schema: Arc<Schema>,
-    /// The place of the Protobuf message in its file.
+    /// The index path of the Protobuf message in its file.
     indexes: Vec<i32>,
 }
 
@@ -185,7 +185,7 @@ impl<S: Source> Catalog<S> {
     }
 }
 
-/// The place of the Protobuf message with this full name; empty without a name.
+/// The index path of the Protobuf message with this full name; empty without a name.
 fn indexes_in(schema: &Schema, message: Option<&str>) -> Result<Vec<i32>, Refusal> {
     let Some(name) = message else { return Ok(Vec::new()) };
     let missing = || Refusal::invalid(format!("the schema has no message {name}"));

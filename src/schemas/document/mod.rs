@@ -20,7 +20,7 @@ pub(super) enum Json {
     Number(String),
     String(String),
     Array(Vec<Self>),
-    /// In the order of the text, each key once.
+    /// An object's entries in the order of the text, each key once.
     Object(Vec<(String, Self)>),
 }
 
@@ -31,7 +31,7 @@ pub(super) enum Fractions {
     Double,
     /// As Java's `BigDecimal`: `1.50` stays.
     Exact,
-    /// Every number as it was spelled.
+    /// Every number exactly as it was written in the source text.
     Spelled,
 }
 

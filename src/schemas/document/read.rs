@@ -131,7 +131,7 @@ impl Reader<'_> {
         Ok(Json::Object(keep_last(entries)))
     }
 
-    /// Takes the closing bracket, or the comma before the next element.
+    /// Consumes the closing bracket and returns true, or consumes the comma before the next element.
     fn is_closed(&mut self, bracket: &str, is_first: bool) -> Result<bool, SchemaError> {
         if self.take_after_space(bracket)? {
             Ok(true)
@@ -203,7 +203,7 @@ impl Reader<'_> {
     }
 }
 
-/// A repeated key keeps its first place and gets its last value.
+/// Removes duplicate keys: a repeated key keeps its first position and gets its last value.
 fn keep_last(entries: Vec<(String, Json)>) -> Vec<(String, Json)> {
     let mut first = HashMap::with_capacity(entries.len());
     let mut place_of = |key| {

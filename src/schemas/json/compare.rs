@@ -27,7 +27,7 @@ pub(super) fn compare(
     Comparison::run((reader.follow(reader.root), writer.follow(writer.root)), judge, explain)
 }
 
-/// Judges one pair of nodes.
+/// The compatibility check of one reader node against one writer node.
 pub(super) struct Judge<'a> {
     pub(super) reader: &'a JsonSchema,
     pub(super) writer: &'a JsonSchema,
@@ -122,7 +122,7 @@ impl Judge<'_> {
         }
     }
 
-    /// Returns whether the two are about the same type of values.
+    /// Compares the type-specific keywords of two nodes. Returns whether both are for the same JSON type.
     fn typed(&mut self, reader: &Typed, writer: &Typed) -> bool {
         match (&reader.rules, &writer.rules) {
             (Rules::Null, Rules::Null) | (Rules::Boolean, Rules::Boolean) => {}
@@ -195,7 +195,7 @@ impl Judge<'_> {
         }
     }
 
-    /// The largest number of the writer's branches that can each have a branch of the reader for itself.
+    /// The size of a maximum matching of the writer's branches to distinct compatible branches of the reader.
     fn pair_off(&mut self, readers: &[Branch], writers: &[Branch]) -> usize {
         let by_digest: HashMap<_, _> =
             readers.iter().zip(0..).map(|(r, at)| (r.digest, at)).collect();

@@ -65,7 +65,7 @@ impl Judge<'_> {
         }
     }
 
-    /// The model for one name. As in Confluent's registry, an object with patterns is closed to names that match none.
+    /// The content model for a property name. As in Confluent's registry, an object with patterns is closed to others.
     fn model_for(&mut self, schema: &JsonSchema, object: &Object, name: &str) -> Model {
         for (pattern, id) in &object.patterns {
             match schema.patterns.finds(*pattern, name, |work| self.run.spend(work)) {
@@ -107,7 +107,7 @@ impl Judge<'_> {
         self.rests(reader.rest, writer.rest, &OF_OBJECTS);
     }
 
-    /// Only the reader has a schema for this property.
+    /// Checks a property that only the reader has a schema for.
     fn property_added(&mut self, name: &str, id: Id, is_required: bool, writer: &Object) {
         let path = format!("/properties/{}", short(name));
         let has_default = self.reader.nodes[id].has_default;
@@ -136,7 +136,7 @@ impl Judge<'_> {
         }
     }
 
-    /// Only the writer has a schema for this property.
+    /// Checks a property that only the writer has a schema for.
     fn property_removed(&mut self, name: &str, written: Id, reader: &Object) {
         let path = format!("/properties/{}", short(name));
         let kind = match self.model_for(self.reader, reader, name) {

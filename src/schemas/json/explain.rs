@@ -4,7 +4,7 @@ use super::compare_contents::LENIENTLY_ALLOWED;
 use crate::comparison::Finding;
 use crate::{ADVICE, Incompatibility, READER, WRITER};
 
-/// The advice for a new schema that reads, and for one that writes.
+/// How to fix an incompatibility: the advice if the new schema is the reader, and if it is the writer.
 type Advice = [&'static str; 2];
 
 const KEEP: Advice = ["Remove it, or keep it as it was", "Keep it as it was"];

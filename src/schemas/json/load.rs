@@ -102,7 +102,7 @@ impl<'a> Loader<'a> {
         if self.is_strict { Err(SchemaError::invalid(message)) } else { Ok(()) }
     }
 
-    /// The value of a keyword, if it is there and `read` takes it.
+    /// The value of a keyword, if it is present and `read` can parse it.
     fn get<T>(
         &self,
         json: &'a Json,
@@ -122,7 +122,7 @@ impl<'a> Loader<'a> {
         self.nodes.len() - 1
     }
 
-    /// A part of an object of the text. `keyword` tells it from the other parts.
+    /// Adds a node for one keyword group of a schema object. `keyword` distinguishes it from the other groups.
     fn part(&mut self, keyword: &str, kind: Kind) -> Branch {
         Branch { id: self.add(kind), digest: hash(keyword) }
     }
@@ -166,7 +166,7 @@ impl<'a> Loader<'a> {
         Ok(self.get(json, key, "an object", Json::as_object)?.unwrap_or_default())
     }
 
-    /// Makes one node of the parts of an object.
+    /// Combines the nodes for the keyword groups of a schema object into one node.
     fn join(&mut self, json: &'a Json, parts: Vec<Branch>) -> Loaded<Id> {
         for key in ["title", "description"] {
             self.get(json, key, "a string", Json::as_str)?;
@@ -263,7 +263,7 @@ impl<'a> Loader<'a> {
         Ok(())
     }
 
-    /// The types that `type` demands, and then those that only their keywords stand for.
+    /// Adds a part for each type that `type` names, then for each type that is only implied by its keywords.
     fn types(&mut self, json: &'a Json, parts: &mut Vec<Branch>) -> Loaded<()> {
         let read = |value: &'a Json| {
             let names = value.as_str().map(|name| vec![name]).or_else(|| value.as_strings())?;
@@ -424,7 +424,7 @@ impl<'a> Loader<'a> {
         Ok(Rules::Object(object))
     }
 
-    /// The keywords of an object that have a single value.
+    /// Loads the single-valued keywords of an object schema, such as `required`.
     fn object_head(&mut self, json: &'a Json) -> Loaded<Box<Object>> {
         let additional = self.additional(json, "additionalProperties")?;
         let required = self.get(json, "required", "an array of strings", Json::as_strings)?;

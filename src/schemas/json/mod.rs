@@ -37,7 +37,7 @@ pub(super) struct JsonSchema {
     patterns: Patterns,
     canonical: String,
     title: Option<String>,
-    /// The keys of `properties` at the top.
+    /// The names of the top-level `properties`.
     fields: Vec<String>,
 }
 

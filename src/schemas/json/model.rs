@@ -41,7 +41,7 @@ pub(super) enum Kind {
     Any,
     Never,
     Typed(Typed),
-    /// The keys of the values: see `key_of`.
+    /// The allowed values, each in the comparable form that `key_of` gives.
     Enum(HashSet<String>),
     Const(String),
     Combined(Criterion, Vec<Branch>),
@@ -69,7 +69,7 @@ pub(super) enum Criterion {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Branch {
     pub(super) id: Id,
-    /// The hash of its text. Equal branches count once, and are paired first in a comparison.
+    /// The hash of the branch's text. Equal branches count once, and are paired first in a comparison.
     pub(super) digest: u64,
 }
 
@@ -148,7 +148,7 @@ pub(super) struct Bound {
 }
 
 impl Bound {
-    /// How a value beyond the limit compares with it.
+    /// The ordering of a violating value relative to the limit: `Greater` for a maximum, `Less` for a minimum.
     pub(super) fn beyond(&self) -> Ordering {
         if self.tightened.ends_with("DECREASED") { Ordering::Greater } else { Ordering::Less }
     }

@@ -29,9 +29,9 @@ pub(super) struct Patterns {
 #[derive(Debug)]
 struct Compiled {
     regex: Regex,
-    /// The work for a match, and for 64 bytes of text.
+    /// The work charged for each match, and for every 64 bytes of text.
     work: (usize, usize),
-    /// Its states. At worst an automaton visits all of them for each byte, and 64 such visits count as 1.
+    /// The number of automaton states. At worst all are visited for each byte, and 64 such visits count as 1.
     states: usize,
     /// Whether it may rescan the text from each position.
     rereads: bool,
@@ -58,7 +58,7 @@ impl Patterns {
         &self.all[id].0
     }
 
-    /// The most memory that its patterns may take.
+    /// The memory limit for the compiled patterns of this schema.
     pub(super) fn budget(&self) -> usize {
         if self.all.is_empty() { 0 } else { ALL_SIZES_MAX }
     }
@@ -138,7 +138,7 @@ fn states(root: &Expr) -> usize {
     count
 }
 
-/// Whether an expression looks around only right behind its `^`, as in `^(?=.*a)(?!b).+`. Each piece then runs once.
+/// Whether all look-arounds of an expression directly follow its `^`, as in `^(?=.*a)(?!b).+`, so each runs only once.
 fn looks_once(root: &Expr) -> bool {
     let Expr::Concat(parts) = root else { return false };
     let [Expr::Assertion(Assertion::StartText), rest @ ..] = parts.as_slice() else { return false };

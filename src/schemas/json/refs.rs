@@ -15,9 +15,9 @@ pub(super) const REF_KEYWORDS: [&str; 3] = ["$ref", "$dynamicRef", "$recursiveRe
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Draft {
     Four,
-    /// Draft 6 too, which only lacks `if`.
+    /// Draft 7, and draft 6, which only lacks `if`.
     Seven,
-    /// 2019-09 and 2020-12.
+    /// Drafts 2019-09 and 2020-12.
     Modern,
 }
 
@@ -38,10 +38,10 @@ pub(super) fn meta_schema(uri: &str) -> Option<&str> {
     uri.strip_prefix("http://json-schema.org/").or(uri.strip_prefix("https://json-schema.org/"))
 }
 
-/// A part of a text, with the draft that it is written in.
+/// A JSON value within a schema document, with the draft that it is written in.
 pub(super) type Place<'a> = (&'a Json, Draft);
 
-/// Identifies a part of a text.
+/// The memory address of a JSON value, which identifies it within its document.
 pub(super) fn address(json: &Json) -> usize {
     std::ptr::from_ref(json).addr()
 }
@@ -143,7 +143,7 @@ impl<'a> Index<'a> {
         Some((found, draft))
     }
 
-    /// A hash of a part of a text. The order of keys does not count.
+    /// A hash of a JSON value that ignores the order of keys.
     pub(super) fn digest(&mut self, json: &Json) -> u64 {
         let mut digest = match (self.digests.get(&address(json)), json) {
             (Some(known), _) => return *known,
@@ -179,7 +179,7 @@ impl<'a> Index<'a> {
     }
 }
 
-/// A URI without a fragment, seen from `base`. The base may be relative too, as the names of references often are.
+/// Resolves a URI without a fragment against `base`. The base may be relative too, as names of references often are.
 fn join(base: &str, uri: &str) -> String {
     if uri.split('/').next().is_some_and(|first| first.contains(':')) {
         return uri.to_owned();

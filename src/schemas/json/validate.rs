@@ -171,7 +171,7 @@ impl Validator<'_> {
                 Ok(()) if criterion == Criterion::Any && self.watchers == 0 => return Ok(()),
                 Ok(()) => matches += 1,
                 Err(error) if criterion == Criterion::All || error.is_fatal() => return Err(error),
-                // The branch that came furthest was most likely meant.
+                // Report the branch whose error is deepest: it was most likely the intended one.
                 Err(error) if error.depth() > deepest.as_ref().map_or(0, Mismatch::depth) => {
                     deepest = Some(error);
                 }
@@ -313,7 +313,7 @@ impl Validator<'_> {
         self.names(object, values)
     }
 
-    /// The keywords that are about the presence and the names of properties.
+    /// Checks the keywords about the presence and the names of properties, such as `required`.
     fn names(&mut self, object: &Object, values: &Map<String, Value>) -> Checked {
         let needed = values.keys().filter_map(|name| object.dependent_names.get(name)).flatten();
         for name in object.required.iter().chain(needed) {

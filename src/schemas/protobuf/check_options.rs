@@ -110,7 +110,7 @@ fn options<'a>(
                         "the option '{first:.100}' is unknown here: put a custom option in parentheses"
                     ));
                 }
-                // The value is that of a field of the option.
+                // The option sets a subfield, so the value belongs to that field.
                 Some(column) if first != name && matches!(column.kind, Kind::Message(_)) => {
                     continue;
                 }

@@ -11,7 +11,7 @@ use super::names::{Id, Kind, Scope, Shape};
 use super::tree::{Field, File, Label, Message, Scalar, Type};
 use crate::{Incompatibility, READER, WRITER};
 
-/// The work of a comparison. A field costs [`FIELD_WORK`], and a finding the bytes of its message.
+/// The work limit of a comparison. A field costs [`FIELD_WORK`], and a finding the bytes of its message.
 const WORK_MAX: usize = 64 << 20;
 const FIELD_WORK: usize = 64;
 const REPORTED_MAX: usize = 100;
@@ -66,9 +66,9 @@ impl<T> Pair<T> {
 }
 
 struct Finding {
-    /// The pair in which it was found.
+    /// The index of the message pair in which the incompatibility was found.
     pair: usize,
-    /// If there is one, the finding holds only if that pair is incompatible.
+    /// If set, the finding applies only if the message pair with this index is incompatible.
     depends_on: Option<usize>,
     incompatibility: Incompatibility,
 }
@@ -290,7 +290,7 @@ impl<'a> Comparer<'a> {
         }
     }
 
-    /// The place of two messages in the list. None if they are the same, or are compared where they are declared.
+    /// The index of two messages in `pairs`. None if they are the same, or are compared where they are declared.
     fn pair_to_compare(&mut self, types: Pair<Scope<'a>>, has_group: bool) -> Option<usize> {
         let is_in =
             |scope: Scope<'_>, file| scope.file().is_some_and(|own| std::ptr::eq(own, file));
@@ -327,7 +327,7 @@ fn type_text(shape: Shape<'_>) -> String {
     }
 }
 
-/// One type for all that read each other's values. None for a message.
+/// Maps all wire-compatible types to one representative scalar. None for a message.
 fn family(kind: Kind) -> Option<Scalar> {
     Some(match kind {
         Kind::Message(_) | Kind::Unknown => return None,

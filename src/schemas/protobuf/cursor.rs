@@ -195,7 +195,7 @@ impl<'a> Cursor<'a> {
         Some(letter)
     }
 
-    /// `name = value`.
+    /// Parses an option of the form `name = value`.
     pub(super) fn setting(&mut self) -> Result<Setting> {
         let is_extension = self.eat(b'(')?;
         let name = self.word()?.to_owned();

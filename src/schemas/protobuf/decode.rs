@@ -31,7 +31,7 @@ struct Decoder {
 }
 
 impl Decoder {
-    /// A message that occurs several times is read as one.
+    /// Decodes a message. `parts` are its occurrences in the payload, which are merged into one.
     fn message(&mut self, scope: Scope<'_>, parts: &[Raw<'_>], depth: usize) -> Result<Value> {
         if depth >= VALUE_DEPTH_MAX {
             return invalid(format!("it is nested more than {VALUE_DEPTH_MAX} deep"));
@@ -55,7 +55,7 @@ impl Decoder {
         }
     }
 
-    /// The values of each column that JSON shows.
+    /// Groups the wire values in `parts` by field, for the fields that the JSON output shows.
     fn sort_out<'a>(
         &mut self,
         table: &Table,
@@ -161,7 +161,7 @@ impl Decoder {
         Ok(value)
     }
 
-    /// A message whose type the schema does not have stays base64.
+    /// Decodes a `google.protobuf.Any`. Its value stays base64 if the schema does not have its type.
     fn any(
         &mut self,
         scope: Scope<'_>,
@@ -192,7 +192,7 @@ impl Decoder {
     }
 }
 
-/// A value with another wire type than its field is an unknown field.
+/// Whether a value has the wire type of its field. Otherwise it counts as an unknown field.
 fn fits(column: &Column, raw: Raw<'_>) -> bool {
     match raw {
         Raw::Bytes(_) if column.is_repeated => true,
@@ -221,7 +221,7 @@ fn scalar(scalar: Scalar, raw: Raw<'_>) -> Result<Value> {
     })
 }
 
-/// A time that is out of range keeps its two fields, so that the rest of the record can still be read.
+/// The JSON form of a well-known type. An out-of-range time keeps its two fields, so that the record stays readable.
 fn special_form(special: Special, mut fields: Map<String, Value>) -> Value {
     let moment = || {
         let seconds = fields.get("seconds")?.as_str()?.parse().ok()?;

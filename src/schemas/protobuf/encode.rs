@@ -188,7 +188,7 @@ fn field(
     Ok(())
 }
 
-/// One value. `buffer` holds its bytes, unless the JSON has them as they are.
+/// Encodes a single value. `buffer` holds its bytes, unless they can be borrowed from the JSON.
 fn single<'a>(
     scope: Scope<'_>,
     kind: Kind,

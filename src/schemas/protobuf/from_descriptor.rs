@@ -89,7 +89,7 @@ fn name(fields: &Fields<'_>, number: i32) -> Result<String> {
     Ok(name)
 }
 
-/// `scope` is the full name of the message's parent, with a dot before it.
+/// Converts a message descriptor. `scope` is the full name of the message's parent, with a leading dot.
 fn message(
     fields: &Fields<'_>,
     (is_proto3, reading): (bool, Reading),
@@ -193,7 +193,7 @@ fn field(fields: &Fields<'_>, is_proto3: bool) -> Result<Field> {
     })
 }
 
-/// `beyond` is 1 in messages, where the end of a range is exclusive, and 0 in enums.
+/// Reads a number range. `beyond` is 1 in messages, where the end is exclusive, and 0 in enums.
 fn range(fields: &Fields<'_>, beyond: i32) -> Result<Range> {
     let (Some(first), Some(end)) = (fields.int(1), fields.int(2)) else {
         return invalid("a range lacks its start or its end");
@@ -201,7 +201,7 @@ fn range(fields: &Fields<'_>, beyond: i32) -> Result<Range> {
     Ok(Range::new(first, end.saturating_sub(beyond)))
 }
 
-/// The list of reserved names follows that of the ranges, in messages and in enums.
+/// Reads the reserved ranges from field `list`, and the reserved names from the next field.
 fn reserved(fields: &Fields<'_>, list: i32, beyond: i32) -> Result<Vec<Vec<Reserved>>> {
     let mut statements =
         each(fields, list, |own| Ok(vec![Reserved::Numbers(range(own, beyond)?)]))?;

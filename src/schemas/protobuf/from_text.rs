@@ -65,7 +65,7 @@ fn step(path: &[i32], field: i32, index: usize) -> Vec<i32> {
 
 struct Builder {
     outline: Outline,
-    /// Sorted by path.
+    /// The source locations of the elements, sorted by path.
     locations: Vec<Location>,
     reading: Reading,
     is_proto3: bool,
@@ -73,9 +73,9 @@ struct Builder {
 
 /// The messages in a message or a file. The library has put the bodies of groups and the entries of maps among them.
 struct Nested<'a> {
-    /// By their statement. The field of a group takes its body out.
+    /// The declared messages by the index of their statement. A group field removes its body from here.
     declared: BTreeMap<usize, Arc<Message>>,
-    /// In the order of their fields.
+    /// The generated map entry messages, in the order of their fields.
     map_entries: std::vec::IntoIter<&'a DescriptorProto>,
 }
 
@@ -203,7 +203,7 @@ impl Builder {
         Range { first, last: text.is_some_and(|text| text.contains("to")).then_some(last) }
     }
 
-    /// The list of reserved names follows that of the ranges, in messages and in enums.
+    /// Builds the `reserved` statements. The descriptor has their ranges in field `list`, and names in the next one.
     fn reserved(
         &mut self,
         path: &[i32],

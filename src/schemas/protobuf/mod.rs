@@ -140,7 +140,7 @@ impl ProtobufSchema {
         Some(print::normalized(&self.normal_form(&Arc::new(file.ok()?))?))
     }
 
-    /// The normal form of another spelling of this schema's file.
+    /// Normalizes `file`, which is this schema's file or another parse of its text.
     fn normal_form(&self, file: &Arc<File>) -> Option<File> {
         if Arc::ptr_eq(file, &self.file) {
             return Some(normalize::file(file, self.package()));

@@ -24,7 +24,7 @@ struct Node {
     full_name_bytes: usize,
     parent: usize,
     children: HashMap<String, usize>,
-    /// None for a package.
+    /// The declaration and its file; none for a package.
     definition: Option<(Definition, Arc<File>)>,
     extension: Option<Box<Field>>,
     table: OnceLock<Box<Table>>,
@@ -32,7 +32,7 @@ struct Node {
 
 #[derive(Debug)]
 enum Definition {
-    /// With the type of the key, if the message is the entry of a map.
+    /// A message, with the key type if it is the entry message of a map.
     Message(Arc<Message>, Option<Scalar>),
     Enum(Arc<Enum>),
 }
@@ -116,7 +116,7 @@ impl Names {
     }
 }
 
-/// A scope, without the borrow of its schema.
+/// Identifies a scope without borrowing its schema.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Id {
     pub(super) is_bundled: bool,
@@ -129,14 +129,14 @@ pub(super) enum Kind {
     Scalar(Scalar),
     Enum(Id),
     Message(Id),
-    /// Only a stored schema can name a type that nothing declares.
+    /// An undeclared type, which only a stored schema can name.
     Unknown,
 }
 
 /// The type of a field, the same for both spellings of a map.
 #[derive(Clone, Copy)]
 pub(super) struct Shape<'a> {
-    /// The key, if the field is a map.
+    /// The key type, if the field is a map.
     pub(super) key: Option<Scalar>,
     /// The type of the values as it was written.
     pub(super) written: &'a Type,
@@ -235,7 +235,7 @@ impl<'a> Scope<'a> {
         self.resolve(name, |node| node.extension.is_some())
     }
 
-    /// Looks from this scope outwards, and then in the same way among the bundled files.
+    /// Resolves a name from this scope outwards, and then in the same way among the bundled files.
     fn resolve(self, name: &str, fits: fn(&Node) -> bool) -> Option<Self> {
         let (innermost, name) = match name.strip_prefix('.') {
             Some(name) => (self.at(Id { node: ROOT, ..self.id }), name),

@@ -30,7 +30,7 @@ pub(super) enum Owner {
 }
 
 impl Owner {
-    /// The message for its options, and the name of Confluent's extension of it.
+    /// The options message for this kind of declaration, and the name of Confluent's extension of it.
     pub(super) fn declarations(self) -> (Scope<'static>, Option<&'static str>) {
         let (message, meta) = match self {
             Self::File => ("FileOptions", Some("confluent.file_meta")),
@@ -69,7 +69,7 @@ pub(super) fn read(owner: Owner, bytes: &[u8]) -> Result<Vec<Setting>> {
     Ok(options)
 }
 
-/// None of these messages contains itself, so the recursion ends.
+/// Decodes the fields of an options message. No such message contains itself, so the recursion ends.
 fn read_entries(message: Scope<'_>, bytes: &[u8]) -> Result<Vec<(String, Literal)>> {
     let (fields, mut entries) = (Fields::read(bytes)?, Vec::new());
     for column in &message.table().columns {

@@ -21,9 +21,8 @@ const RANGES_WITH_OPTIONS_MAX: usize = 16;
 pub(super) struct Outline {
     /// The declarations in one line. Every token is at the same offset as in the text.
     pub(super) skeleton: String,
-    /// In the order of the text.
+    /// The statements, in the order of the text.
     pub(super) statements: Vec<Statement>,
-    /// The options of the file.
     pub(super) options: Vec<Setting>,
 }
 
@@ -35,7 +34,7 @@ pub(super) struct Statement {
     pub(super) parent: Option<usize>,
     /// The options in brackets.
     pub(super) options: Vec<Setting>,
-    /// The statements `option` in its braces.
+    /// The `option` statements in its braces.
     pub(super) inner_options: Vec<Setting>,
     pub(super) strings: Vec<String>,
     is_oneof: bool,

@@ -23,7 +23,7 @@ enum Spelling {
     Valid,
     /// Like `Valid`, and each enum begins with its constant 0.
     ZeroFirst,
-    /// Exactly Confluent's.
+    /// Exactly the text that Confluent's registry prints.
     Former,
 }
 
@@ -40,7 +40,7 @@ pub(super) fn normalized(file: &File) -> String {
     )
 }
 
-/// The text without the differences from Confluent's.
+/// Prints the file exactly as Confluent's registry does, even where `protoc` would refuse the text.
 pub(super) fn former(file: &File) -> String {
     spelled(file, Extensions::Keep, Spelling::Former)
 }
@@ -104,7 +104,7 @@ impl Printer {
         }
     }
 
-    /// Prints the items on lines of their own, with commas, between two signs.
+    /// Prints the items on lines of their own, with commas, between an opening and a closing bracket.
     fn lines<T>(&mut self, signs: [&str; 2], items: &[T], print: impl Fn(&mut Self, &T)) {
         self.put(signs[0]);
         self.put("\n");

@@ -14,7 +14,7 @@ pub(super) struct Table {
     pub(super) always_shown: Vec<usize>,
     pub(super) required: Vec<usize>,
     pub(super) special: Option<Special>,
-    /// The place of a field or a constant. Of two aliases the first counts.
+    /// The index of a field or an enum constant by number. Of two aliases the first counts.
     pub(super) by_number: HashMap<i32, usize>,
     /// The index of a field or a constant by name. A field is also listed under its JSON name.
     pub(super) by_name: HashMap<String, usize>,
@@ -26,10 +26,10 @@ pub(super) struct Column {
     pub(super) json_name: String,
     pub(super) number: i32,
     pub(super) oneof: Option<usize>,
-    /// The key, if the field is a map.
+    /// The key type, if the field is a map.
     pub(super) key: Option<Scalar>,
     pub(super) kind: Kind,
-    /// True for maps too.
+    /// Whether the field is repeated; true for maps too.
     pub(super) is_repeated: bool,
     /// Whether an absent value differs from a zero.
     pub(super) has_presence: bool,

@@ -4,9 +4,9 @@ use std::ops::RangeInclusive;
 
 use crate::calendar::{self, DAY_SECONDS, show_clock, show_date};
 
-/// The years 1 to 9999.
+/// The valid range of a `Timestamp` in seconds: the years 1 to 9999.
 const TIMESTAMP_SECONDS: RangeInclusive<i64> = -62_135_596_800..=253_402_300_799;
-/// 10,000 years in each direction.
+/// The valid range of a `Duration` in seconds: 10,000 years in each direction.
 const DURATION_SECONDS: RangeInclusive<i64> = -315_576_000_000..=315_576_000_000;
 const NANOS_MAX: i64 = 999_999_999;
 
@@ -26,7 +26,7 @@ pub(super) fn print_duration((seconds, nanos): (i64, i64)) -> Option<String> {
     is_valid.then(|| format!("{sign}{}{}s", seconds.abs(), fraction(nanos.abs())))
 }
 
-/// 0, 3, 6 or 9 digits.
+/// Formats nanoseconds as a decimal fraction of 0, 3, 6 or 9 digits.
 fn fraction(nanos: i64) -> String {
     let digits = format!(".{nanos:09}");
     digits.trim_end_matches("000").trim_end_matches('.').to_owned()

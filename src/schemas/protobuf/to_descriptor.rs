@@ -12,7 +12,7 @@ use super::tree::{
 use super::wire::Raw;
 use super::{ProtobufSchema, normalize, print};
 
-/// A registry does not know the name of a file. Confluent's gives this one.
+/// The file name in descriptors. A registry does not know the real one, and Confluent's uses this.
 const FILE_NAME: &str = "default";
 const TYPE_GROUP: i32 = 10;
 const TYPE_MESSAGE: i32 = 11;
@@ -232,7 +232,7 @@ impl Writer {
     }
 }
 
-/// `beyond` is 1 in messages, where the end of a range is exclusive, and 0 in enums.
+/// Encodes a number range. `beyond` is 1 in messages, where the end is exclusive, and 0 in enums.
 fn range(numbers: Range, beyond: i32) -> Out {
     let mut out = Out::default();
     out.int(1, numbers.first);
@@ -240,7 +240,7 @@ fn range(numbers: Range, beyond: i32) -> Out {
     out
 }
 
-/// The list of reserved names follows that of the ranges, in messages and in enums.
+/// Writes the reserved ranges as field `list`, and the reserved names as the next field.
 fn reserved(statements: &[Vec<Reserved>], list: i32, beyond: i32, out: &mut Out) {
     for entry in statements.iter().flatten() {
         match entry {

@@ -8,7 +8,7 @@ pub(super) const NUMBER_MAX: i32 = (1 << 29) - 1;
 #[derive(Debug, Default)]
 pub(super) struct File {
     pub(super) syntax: Option<Syntax>,
-    /// Empty if there is none.
+    /// The package name; empty if there is none.
     pub(super) package: String,
     pub(super) imports: Vec<String>,
     pub(super) public_imports: Vec<String>,
@@ -44,7 +44,7 @@ impl Syntax {
 pub(super) struct Message {
     pub(super) name: String,
     pub(super) options: Vec<Setting>,
-    /// One list for each statement.
+    /// The reserved numbers and names, one list for each `reserved` statement.
     pub(super) reserved: Vec<Vec<Reserved>>,
     /// The fields, including those of the oneofs.
     pub(super) fields: Vec<Field>,
@@ -91,7 +91,7 @@ pub(super) struct Field {
     pub(super) number: i32,
     /// An index into the oneofs of the message.
     pub(super) oneof: Option<usize>,
-    /// `default` and `json_name` come last.
+    /// The field's options; `default` and `json_name` come last.
     pub(super) options: Vec<Setting>,
 }
 
@@ -121,7 +121,7 @@ pub(super) enum Label {
 }
 
 impl Label {
-    /// The label for a number of a descriptor. The single fields of proto3 have one only if they ask for presence.
+    /// Converts a descriptor's label number. Singular proto3 fields have a label only if they are `optional`.
     pub(super) fn of(number: Option<i32>, is_proto3: bool, is_optional: bool) -> Option<Self> {
         match number {
             Some(3) => Some(Self::Repeated),
@@ -238,7 +238,7 @@ pub(super) enum Reserved {
     Name(String),
 }
 
-/// A statement `extensions`.
+/// An `extensions` statement.
 #[derive(Debug)]
 pub(super) struct ExtensionRanges {
     pub(super) ranges: Vec<Range>,
@@ -293,7 +293,7 @@ pub(super) struct Setting {
     pub(super) name: String,
     /// Whether the name stands in parentheses.
     pub(super) is_extension: bool,
-    /// The names behind the first, each with its parentheses if it has any.
+    /// The parts of the option name after the first, each with its parentheses if it has any.
     pub(super) path: Vec<String>,
     pub(super) value: Literal,
 }

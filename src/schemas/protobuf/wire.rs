@@ -14,7 +14,7 @@ pub(super) enum Raw<'a> {
     Varint(u64),
     Fixed64(u64),
     Bytes(&'a [u8]),
-    /// The bytes between the two tags.
+    /// The bytes between a group's start and end tags.
     Group(&'a [u8]),
     Fixed32(u32),
 }
@@ -169,7 +169,7 @@ impl<'a> Input<'a> {
     }
 }
 
-/// All fields of a message, for those few that descriptors are made of.
+/// All fields of a message, read at once. Used only for the messages that make up descriptors.
 pub(super) struct Fields<'a>(Vec<(i32, Raw<'a>)>);
 
 impl<'a> Fields<'a> {
@@ -197,7 +197,7 @@ impl<'a> Fields<'a> {
         self.all(number).last().map(text).transpose()
     }
 
-    /// The bytes of a message that is not repeated. All its occurrences count.
+    /// The bytes of a singular message field, with all its occurrences concatenated, which merges them.
     pub(super) fn merged(&self, number: i32) -> Vec<u8> {
         self.all(number).flat_map(Raw::bytes).copied().collect()
     }

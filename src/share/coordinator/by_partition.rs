@@ -16,7 +16,7 @@ pub type Topics<T> = Vec<(TopicId, Vec<T>)>;
 
 /// A request about the state of share partitions.
 pub trait ByPartition: Request + Send + Sync + 'static {
-    /// Its result for one partition.
+    /// The request's data for one partition.
     type Partition: Clone + Send + Sync + 'static;
     /// The result of one partition.
     type Result: Clone + Send + Sync + 'static;

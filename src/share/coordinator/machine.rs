@@ -56,12 +56,12 @@ impl ShareMachine {
         }
     }
 
-    /// The same shard, with settings that may change while it runs.
+    /// Makes the shard use settings that may change while it runs.
     pub fn with_live_settings(self, settings: SettingsNow<ShareStateSettings>) -> Self {
         Self { settings: settings(), settings_now: Some(settings), ..self }
     }
 
-    /// The same shard, which counts its writes in `metrics`.
+    /// Makes the shard count its writes in `metrics`.
     pub fn with_metrics(self, metrics: Arc<ShareStateMetrics>) -> Self {
         Self { metrics, ..self }
     }

@@ -37,7 +37,7 @@ impl Topics {
         Self { settings, image: Arc::default() }
     }
 
-    /// The metadata with one topic more.
+    /// A copy of the metadata with one more topic.
     fn with(&self, id: TopicId, partitions: PartitionId) -> Arc<Image> {
         let mut topic = TopicImage::new(id.to_string(), id);
         for partition in 0..partitions {
@@ -49,7 +49,6 @@ impl Topics {
     }
 }
 
-/// Creates a topic.
 pub(super) fn create(shard: &mut Shard<Topics>, id: TopicId, partitions: PartitionId) {
     let image = shard.ground.with(id, partitions);
     change(shard, image);

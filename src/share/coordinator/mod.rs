@@ -22,32 +22,19 @@
 //! * Writing the same change twice is the same as writing it once, so a leader may always try again.
 //! * The start offset of a partition goes back only when its state is initialized again.
 
-// Ranges of records, and how they are combined.
 mod batches;
-// The common shape of the requests.
 pub mod by_partition;
-// One shard of the share coordinator.
 pub mod machine;
-// A coordinator for tests.
 #[cfg(test)]
 mod memory;
-// Requests to the coordinators of the cluster.
 pub mod network;
-// The requests and their replies.
 mod operations;
-// Finds the coordinator of each share partition, and asks it.
 pub mod persister;
-// The keys and values of `__share_group_state`.
 mod records;
-// The requests and replies of a shard.
 mod request;
-// Requests to the shards of this node.
 pub mod service;
-// The settings of the share coordinator.
 pub mod settings;
-// The state of one share partition.
 pub mod state;
 #[cfg(test)]
 mod tests;
-// Keeps the topic small.
 mod upkeep;

@@ -56,7 +56,7 @@ pub struct Network {
     summing_up: Arc<BrokerBatches<Part<ReadShareGroupStateSummaryRequest>>>,
 }
 
-/// Where requests of one kind wait for other brokers.
+/// Selects the queue in which requests of one kind wait for other brokers.
 pub(super) trait Lanes<R: ByPartition> {
     /// The queue for a group's requests.
     fn lane(&self, group_id: &str) -> &Arc<BrokerBatches<Part<R>>>;

@@ -22,7 +22,7 @@ const NEGATIVE_STATE_EPOCH: Refusal = Refusal::invalid("a state epoch is negativ
 const UNKNOWN: Refusal =
     Refusal::invalid("the share partition has no state: it must be initialized first");
 
-/// The change of a request.
+/// The state change that a write request carries.
 struct Change {
     leader_epoch: LeaderEpoch,
     start_offset: Offset,

@@ -56,7 +56,10 @@ impl Persister {
     }
 
     /// Reads the state of share partitions, and fences their earlier leaders.
-    pub(crate) async fn read(&self, request: ReadShareGroupStateRequest) -> ReadShareGroupStateResponse {
+    pub(crate) async fn read(
+        &self,
+        request: ReadShareGroupStateRequest,
+    ) -> ReadShareGroupStateResponse {
         self.ask(request).await
     }
 

@@ -17,7 +17,7 @@ pub struct ShareRequest {
     pub operation: Operation,
 }
 
-/// The operation of a request. The numbers of the partitions in it are not used.
+/// The operation of a request. The partition numbers inside it are ignored.
 #[derive(Clone, Debug)]
 pub enum Operation {
     /// Initializes the state, or replaces it.
@@ -35,17 +35,17 @@ pub enum Operation {
 /// The reply of a shard.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ShareReply {
-    /// To [`Operation::Initialize`].
+    /// The reply to [`Operation::Initialize`].
     Initialize(initialize::PartitionResult),
-    /// To [`Operation::Read`].
+    /// The reply to [`Operation::Read`].
     Read(read::PartitionResult),
-    /// To [`Operation::Write`].
+    /// The reply to [`Operation::Write`].
     Write(write::PartitionResult),
-    /// To [`Operation::Delete`].
+    /// The reply to [`Operation::Delete`].
     Delete(delete::PartitionResult),
-    /// To [`Operation::Summary`].
+    /// The reply to [`Operation::Summary`].
     Summary(summary::PartitionResult),
-    /// To any operation that fails.
+    /// The reply to any operation that fails.
     Refused(Refusal),
 }
 

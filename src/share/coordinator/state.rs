@@ -43,7 +43,7 @@ impl FromStr for SharePartition {
     }
 }
 
-/// The content of a snapshot.
+/// A snapshot record: the complete state of a share partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Snapshot {
     /// Counts the snapshots.
@@ -52,7 +52,7 @@ pub struct Snapshot {
     pub state_epoch: i32,
     /// The leader epoch of the partition's leader that has read the state last.
     pub leader_epoch: LeaderEpoch,
-    /// All records before it are done; −1 until the leader has chosen it.
+    /// The start offset, before which all records are done; −1 until the leader has chosen it.
     pub start_offset: Offset,
     /// How many records from the start offset on are done; −1 if that is unknown.
     pub complete_count: i32,
@@ -64,10 +64,10 @@ pub struct Snapshot {
     pub written_ms: Millis,
 }
 
-/// The content of an update, which belongs to the snapshot before it.
+/// An update record: an incremental change on top of a share partition's latest snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Update {
-    /// The epoch of that snapshot.
+    /// The epoch of the snapshot that the update applies to.
     pub snapshot_epoch: i32,
     /// The leader epoch; −1 if it is the same.
     pub leader_epoch: LeaderEpoch,
@@ -75,7 +75,7 @@ pub struct Update {
     pub start_offset: Offset,
     /// How many records from the start offset on are done; −1 if that is unknown.
     pub complete_count: i32,
-    /// The change.
+    /// The record ranges whose delivery state has changed.
     pub batches: Vec<Batch>,
 }
 

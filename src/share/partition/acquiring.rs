@@ -68,7 +68,7 @@ impl Machine {
         acquisition.answer()
     }
 
-    /// How many records may be acquired, and up to which one. None if none may.
+    /// How many records may be acquired, and up to which offset. None if no record may be.
     fn room(
         &self,
         order: &AcquireOrder,
@@ -215,7 +215,7 @@ impl<'a> Acquisition<'a> {
         }
     }
 
-    /// Begins with the records of another batch.
+    /// Starts acquiring from the next batch.
     fn enter(&mut self, batch: Span, was_delivered_often: bool) {
         let had_often = self.portion.max.is_some() && self.portion.taken > 0;
         self.portion = Portion { batch, taken: 0, max: None };
@@ -254,7 +254,7 @@ impl<'a> Acquisition<'a> {
         Some(taken)
     }
 
-    /// Adds the records to the answer, to the last range if that is of the same batch.
+    /// Adds the records to the result, extending the last range if that is from the same batch.
     fn note(&mut self, taken: Span, run: &Run) {
         let deliveries = run.deliveries.saturating_add(1);
         match self.ranges.last_mut() {

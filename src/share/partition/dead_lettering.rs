@@ -11,7 +11,7 @@ use super::partition::{SharePartition, SharedState};
 use super::writes::Write;
 
 impl SharePartition {
-    /// Writes dead letters soon.
+    /// Queues dead letters, which a task writes soon.
     pub(super) fn give_up(self: &Arc<Self>, state: &mut SharedState, mut letters: Vec<DeadLetter>) {
         state.letters.append(&mut letters);
         if !state.letters.is_empty() && !std::mem::replace(&mut state.has_writer_of_letters, true) {

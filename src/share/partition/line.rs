@@ -71,7 +71,7 @@ impl WaitingRequests {
         }
     }
 
-    /// Makes each growth of the log an event. `watch` is the end that the group sees.
+    /// Makes each growth of the log wake waiting requests. `watch` is the log offset up to which the group may read.
     pub(super) fn follow(&self, view: &PartitionView, watch: Watch) {
         let mut log = self.log.lock();
         // The watch must be renewed after a leader change, which wakes and removes all watches.

@@ -231,7 +231,7 @@ impl Machine {
 }
 
 impl Outcome {
-    /// The state of a record with this outcome.
+    /// The state that a record has after this outcome.
     pub(super) const fn state(self) -> State {
         match self {
             Self::Available => State::Available,

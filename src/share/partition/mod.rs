@@ -19,13 +19,6 @@
 //! * An event wakes one waiting request, not all.
 //! * The cost of a request follows the number of ranges in different states, not the number of records.
 
-// One share partition, as the handlers of requests see it.
-pub mod partition;
-// All share partitions of this broker.
-pub mod registry;
-// Which records a group gets beyond Kafka's rules, and when.
-pub mod selection;
-
 mod acknowledging;
 mod acquiring;
 mod choice;
@@ -36,10 +29,13 @@ mod letters;
 mod line;
 mod machine;
 mod opening;
+pub mod partition;
+pub mod registry;
 mod request;
 mod rule;
 mod runs;
 mod selecting;
+pub mod selection;
 mod settings;
 #[cfg(test)]
 mod tests;

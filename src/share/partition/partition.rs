@@ -45,10 +45,10 @@ pub struct SharePartition {
     pub(super) line: WaitingRequests,
     /// Wakes the task that expires locks, when a new lock expires earlier than all others.
     pub(super) sooner: Notify,
-    /// The leader epoch in which it delivers records. The sign bit is set while it delivers none, because its state may
-    /// be stale.
+    /// The leader epoch in which the share partition delivers records. The sign bit is set while it delivers none,
+    /// because its state may be stale.
     pub(super) valid_in: AtomicI32,
-    /// Whether another leader, or another state, has taken its place.
+    /// Whether the share partition was replaced, by another leader or by a newly initialized state.
     pub(super) has_ended: AtomicBool,
     /// The number of records whose locks have expired.
     pub(super) lock_timeouts: AtomicU64,
@@ -58,7 +58,7 @@ pub struct SharePartition {
 pub(super) struct SharedState {
     pub(super) machine: Machine,
     pub(super) writes: Writes,
-    /// The facts about the records in flight, if the group has a selection.
+    /// The keys, priorities and due times of the records in flight, if the group has a selection.
     facts: Facts,
     /// The time until which the task that expires locks and delays sleeps; none without such a task.
     pub(super) timed: Option<Millis>,
@@ -279,7 +279,7 @@ impl SharePartition {
         !self.has_ended() && self.replica.check_reader(NONE, false).is_ok()
     }
 
-    /// Whether it delivers no records: another leader, or another state, may have replaced it.
+    /// Whether the share partition has stopped delivering: another leader or a new state may have replaced it.
     pub(crate) fn is_over(&self) -> bool {
         let valid_in = self.valid_in.load(Ordering::Acquire);
         self.has_ended() || self.replica.check_reader(NONE, false) != Ok(valid_in)

@@ -19,13 +19,13 @@ pub(super) fn pause_end(due: Millis) -> Millis {
 /// The decision about neighbouring records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// The member gets them.
+    /// The member gets the records.
     Deliver,
-    /// Nobody ever gets them.
+    /// The records are never delivered.
     Archive,
-    /// Nobody gets them before this monotonic time.
+    /// The records are not delivered before this monotonic time.
     Later(Millis),
-    /// Nobody gets them at present. They stay available.
+    /// The records are not delivered now, but stay available.
     Wait,
 }
 

@@ -25,7 +25,7 @@ impl Span {
         self.last - self.first + 1
     }
 
-    /// The part that both have; empty (`last` before `first`) if there is none.
+    /// The intersection of two spans; empty (`last` before `first`) if they do not overlap.
     pub(super) fn and(self, other: Self) -> Self {
         Self { first: self.first.max(other.first), last: self.last.min(other.last) }
     }
@@ -39,7 +39,7 @@ impl Span {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Lock {
     pub(super) member: Arc<str>,
-    /// The monotonic time at which it expires.
+    /// The monotonic time at which the lock expires.
     pub(super) until: Millis,
 }
 
@@ -164,7 +164,6 @@ impl Runs {
         self.runs.values().filter(is_new).count() as u64
     }
 
-    /// The first run.
     pub(super) fn first(&self) -> Option<(Span, &Run)> {
         self.runs.first_key_value().map(with_span)
     }

@@ -15,7 +15,7 @@ use vltava_protocol::clock::Clock;
 use vltava_protocol::types::{Millis, Offset};
 use vltava_protocol::wire::records::{Batch, Record, RecordsError};
 
-/// The settings of a group that need a look at its records.
+/// The settings of a share group that require inspecting its records: delay, key order, priority and filter.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Selection {
     /// `share.delivery.delay.ms`: how long after its timestamp a record is delivered for the first time.
@@ -28,7 +28,7 @@ pub struct Selection {
     filter: Option<RecordFilter>,
 }
 
-/// The facts about a record that decide when a group gets it.
+/// The properties of a record that decide whether and when a group gets it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Fact {
     pub(super) offset: Offset,
@@ -116,7 +116,7 @@ impl Selection {
 /// The facts about the records in flight.
 #[derive(Debug, Default)]
 pub(super) struct Facts {
-    /// By the first offset of each batch.
+    /// The facts of each batch, by its first offset.
     batches: BTreeMap<Offset, BatchFacts>,
 }
 

@@ -15,7 +15,7 @@ use vltava_protocol::backoff::Backoff;
 use vltava_protocol::types::Millis;
 
 /// The setting of a group that names the topic of its dead letters.
-pub(crate) const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
+pub const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
 /// The level of `share.version` that has dead-letter queues.
 const WITH_DEAD_LETTERS: i16 = 2;
 
@@ -54,7 +54,7 @@ impl DeliverySettings {
             .delay_ms()
     }
 
-    /// The settings with those that only the group itself can have.
+    /// Applies the retry backoff settings from the group's own configuration, the only place that has them.
     fn with(self, own: &ConfigMap) -> Self {
         let ms = |name: &str, or| own.get(name).and_then(|ms| ms.trim().parse().ok()).unwrap_or(or);
         let retry_ms = ms("share.retry.backoff.ms", self.retry_ms);

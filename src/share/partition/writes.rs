@@ -62,12 +62,12 @@ pub(super) struct Stored {
 }
 
 impl Writes {
-    /// No changes wait, and the share coordinator has these values.
+    /// Creates an empty write queue; `stored` is the state that the share coordinator has.
     pub(super) fn new(stored: Stored) -> Self {
         Self { stored, ..Self::default() }
     }
 
-    /// Whether the share coordinator does not know everything yet.
+    /// Whether some changes have not reached the share coordinator yet.
     pub(super) const fn is_busy(&self) -> bool {
         self.is_served || !self.missed.is_empty()
     }

@@ -19,7 +19,7 @@ const KEPT_MAX: usize = 6;
 const PAUSE_MS: usize = 4_000;
 /// The time that the controller has for a change, in milliseconds.
 const CHANGE_MS: i32 = 5_000;
-/// How long [`insist`] waits for its answer, in milliseconds.
+/// How long [`insist`] waits for its response, in milliseconds.
 const INSISTENCE_MS: u64 = 15_000;
 
 /// Changes the cluster until the run is over.
@@ -56,7 +56,7 @@ async fn keep_one(client: &mut Client) -> Result<(), ClientError> {
     Ok(())
 }
 
-/// Asks one node for a topic, and waits until it answers or gives up. If it says that the topic is there, it must stay.
+/// Asks one node to create a topic, and waits for the outcome. If it reports success, the topic must stay.
 pub(crate) async fn insist(shared: Shared, node: NodeId, topic: String) {
     let Ok(connection) = shared.connect(node, INSISTENCE_MS).await else { return };
     let mut request = requests::create(&topic, 1, &[]);

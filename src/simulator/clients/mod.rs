@@ -2,46 +2,19 @@
 //!
 //! A client records each success in [`Shared::progress`]: after all faults have ended, every client must have some.
 
-// Creates and deletes topics, and moves replicas.
 pub(super) mod administrator;
-
-// Writes to the compacted topic in transactions.
 mod bookkeeper;
-
-// Commits a group's offsets.
 mod committer;
-
-// Consumes, transforms and produces in transactions.
 mod copier;
-
-// A member of a classic group.
 mod member;
-
-// Moves replicas between log directories.
 pub(super) mod mover;
-
-// Produces with idempotence.
 mod producer;
-
-// Consumes what others produce.
 mod reader;
-
-// Records of a fetch, without those of aborted transactions.
 pub(super) mod records;
-
-// The topics and their settings.
 pub(super) mod topics;
-
-// The requests of transactions.
 mod transactions;
-
-// Changes settings.
 mod tuner;
-
-// A member of the share group.
 pub(super) mod worker;
-
-// The producers of a mirrored topic.
 pub(super) mod writers;
 
 use std::cell::{Cell, RefCell};
@@ -144,7 +117,6 @@ impl Shared {
     }
 }
 
-/// One client.
 pub(super) struct Client {
     name: &'static str,
     pub(super) cluster: Cluster,
@@ -181,7 +153,7 @@ impl Client {
         self.shared.is_over.get()
     }
 
-    /// Notes a success.
+    /// Counts a successful operation of this client.
     fn succeeded(&self) {
         *self.shared.progress.borrow_mut().entry(self.name).or_default() += 1;
     }

@@ -15,7 +15,7 @@ use vltava_protocol::types::NodeId;
 const PAUSE_MS: usize = 5_000;
 const MONTH_MS: &str = "2592000000";
 
-/// A key, and its values.
+/// The name of a setting, and the values to choose from.
 type Choice = (&'static str, &'static [&'static str]);
 
 const OF_TOPICS: &[Choice] = &[
@@ -43,11 +43,11 @@ const OF_BROKERS: &[Choice] = &[
 #[derive(Default)]
 struct Values {
     acknowledged: Option<Option<&'static str>>,
-    /// A request without a clear answer may take effect at any later time.
+    /// The values of requests without a clear response, which may take effect at any later time.
     unanswered: Vec<Option<&'static str>>,
 }
 
-/// The changes so far, by resource and key.
+/// The setting changes so far, by resource and key.
 #[derive(Default)]
 pub(crate) struct Changes(BTreeMap<(ResourceType, String, &'static str), Values>);
 

@@ -172,7 +172,7 @@ async fn end(
     Ok(next)
 }
 
-/// A producer that takes each step of its transactions on request.
+/// A transactional producer whose steps are triggered one by one by the caller.
 pub(crate) struct Teller {
     client: Client,
     book: Rc<RefCell<Book>>,

@@ -42,7 +42,7 @@ pub(super) struct Backups {
 struct Saved {
     name: String,
     partitions: BTreeMap<TopicPartition, Partition>,
-    /// Whether it uses files of an earlier one.
+    /// Whether the backup reuses files of an earlier one.
     is_incremental: bool,
 }
 
@@ -54,7 +54,6 @@ struct Partition {
 }
 
 impl Backups {
-    /// Starts with an empty backup storage.
     pub(super) fn new() -> Self {
         let clock = Clock::simulated(BEGINNING, 0);
         Self { place: Memory::new(clock.clone()), clock, saved: Rc::default(), running: None }
@@ -91,7 +90,7 @@ impl Backups {
 }
 
 impl Saved {
-    /// None if a file is missing or damaged.
+    /// Reads a backup from its storage; none if a file is missing or damaged.
     fn read(place: &Memory, name: &str) -> Option<Self> {
         let manifest = place.object(&format!("backups/{name}.json"))?;
         let manifest: Value = serde_json::from_slice(&manifest).ok()?;
@@ -113,7 +112,7 @@ impl Saved {
         Some(Self { name: name.to_owned(), partitions, is_incremental })
     }
 
-    /// Compares it with the records that clients know of.
+    /// Compares the backup with the records that clients know of.
     fn check(&self, shared: &Shared) {
         let reader = format!("the backup {}", self.name);
         for place in topics::partitions(&shared.site) {

@@ -20,7 +20,7 @@ const READ_BYTES: usize = 1 << 20;
 const RETENTION_MS: &str = "4000";
 const LOOK: Duration = Duration::from_millis(500);
 
-/// An object, and the records in it.
+/// An object that the store loses, and the offsets of the records in it.
 pub(super) struct Loss {
     key: String,
     offsets: Range<Offset>,

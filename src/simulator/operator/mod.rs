@@ -31,7 +31,6 @@ pub(super) struct Operator {
 }
 
 impl Operator {
-    /// An operator who has done nothing yet.
     pub(super) fn new(event_log: &EventLog) -> Self {
         Self { backups: Backups::new(), copies: None, racks: Racks::new(event_log), loss: None }
     }

@@ -33,7 +33,7 @@ pub(super) struct Racks {
     event_log: EventLog,
     /// The offset of the metadata that was last looked at.
     seen: Offset,
-    /// The replicas of each partition when it last did not move.
+    /// The replicas of each partition when it was last seen without a reassignment.
     settled: BTreeMap<TopicIdPartition, Vec<NodeId>>,
     /// How often a partition was seen moving, or with new replicas.
     changes: usize,
@@ -43,7 +43,6 @@ pub(super) struct Racks {
 }
 
 impl Racks {
-    /// Starts without any moves.
     pub(super) fn new(event_log: &EventLog) -> Self {
         let (event_log, settled) = (event_log.clone(), BTreeMap::new());
         Self { event_log, seen: -1, settled, changes: 0, is_healer_on: false, last_id: NODES + 1 }

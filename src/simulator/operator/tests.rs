@@ -19,7 +19,7 @@ fn reach(features: Features, aims: &'static [(Step, Event)], besides: &[Event]) 
     let steps = Box::new(move |counts: &Counts| {
         let turn = turns.next()?;
         let (step, _) = aims.iter().find(|(_, event)| counts.of(*event) == 0)?;
-        // A step that has missed its moment needs some time.
+        // A step that has missed its condition needs some time before the next attempt.
         Some(if turn % 4 == 3 { Step::Wait } else { *step })
     });
     let counts = follow(plan(number("SEED").unwrap_or(0), None), Course { features, steps });
@@ -50,7 +50,7 @@ fn the_healer_fills_a_new_broker_and_replaces_a_lost_one() {
     reach(features, aims, &[Event::HealerMove]);
 }
 
-/// Plants a mistake, and takes these steps with seed after seed. The first finding must have one of the `signs`.
+/// Plants a bug, and runs these steps with one seed after another. The first finding must contain one of `signs`.
 fn must_find(planted: &'static str, features: Features, steps: &'static [Step], signs: &[&str]) {
     let found = (0..SEEDS_MAX).find_map(|seed| {
         let mut steps = steps.iter().copied();

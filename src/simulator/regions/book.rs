@@ -28,13 +28,13 @@ pub(super) type Entries = BTreeMap<Place, Entry>;
 /// Whether a reader of committed records gets a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fate {
-    /// It has no transaction, or the commit was acknowledged.
+    /// The batch has no transaction, or its commit was acknowledged.
     Visible,
     /// Nobody has asked to commit it, or a stop has aborted it.
     Hidden,
     /// The commit got no answer.
     Unknown,
-    /// A tombstone has followed it.
+    /// A later tombstone has deleted the batch's key.
     Deleted,
 }
 
@@ -124,7 +124,7 @@ impl Book {
         Batch { tombstone: Some(key_of(value)), ..self.draft(-1, 0) }
     }
 
-    /// A batch was acknowledged.
+    /// Records an acknowledged batch.
     pub(crate) fn enter(&mut self, place: Place, batch: Batch, fate: Fate, now: Instant) {
         self.event_log.count(Event::MirroredWrite, batch.values.len());
         if let Some(old) = self.entries.get(&place) {
@@ -186,7 +186,7 @@ impl Book {
         self.entries.retain(|(partition, offset), _| *offset < ends[*partition as usize]);
     }
 
-    /// Goes on with another history, and returns the present one.
+    /// Replaces the expected batches by `entries`, and returns the previous ones.
     pub(super) const fn swap(&mut self, entries: Entries) -> Entries {
         std::mem::replace(&mut self.entries, entries)
     }
@@ -200,7 +200,7 @@ impl Book {
         self.swap(entries)
     }
 
-    /// The records before these offsets must stay readable, although they may leave the topic.
+    /// Requires the records before these offsets to stay readable, although they may leave the topic.
     pub(super) fn owe_before(&mut self, ends: &[Offset]) {
         self.owe(|(partition, offset)| *offset < ends[*partition as usize]);
     }

@@ -203,7 +203,7 @@ impl Regions {
             && all.all(|(_, it)| !it.is_leader() || it.last_stable_offset() == it.high_watermark())
     }
 
-    /// Notes how far each replica has come.
+    /// Records the end offset of each replica.
     pub(super) fn note_ends(&self) {
         for world in [&self.source, &self.destination] {
             for (node, view) in (0..PARTITIONS).flat_map(|partition| views(world, partition)) {

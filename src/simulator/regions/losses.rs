@@ -125,7 +125,7 @@ impl Regions {
         Some((mirror_ends, left))
     }
 
-    /// Has the mirror copy new records in each partition, and then stand still if it is not to see the loss.
+    /// Has the mirror copy new records in each partition, then holds it if it must not notice the loss.
     async fn write_doomed_records(&mut self, loss: Loss) -> Option<()> {
         let ends = self.append_to_all().await?;
         self.await_copy(&ends).await?;
@@ -150,7 +150,7 @@ impl Regions {
         Some(ends)
     }
 
-    /// Lets the source grow to the mirror's ends, so that a batch ends just there, and perhaps further.
+    /// Writes to the source until a batch ends exactly at each of the mirror's end offsets, and perhaps further.
     async fn cover(&mut self, mirror_ends: &[Offset]) -> Option<()> {
         for ((partition, end), goal) in (0..).zip(ends(&self.source)).zip(mirror_ends) {
             if let Ok(missing @ 1..) = usize::try_from(goal - end) {

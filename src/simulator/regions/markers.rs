@@ -42,7 +42,7 @@ impl Regions {
             if are_gone(self) {
                 break;
             }
-            // So the next batch begins a new segment, and there is something to compact.
+            // Advances the clocks, so that the next batch begins a new segment and there is something to compact.
             self.set_clocks(2 * HOUR_MS);
             if teller.write().await.is_ok() {
                 teller.end(true).await;

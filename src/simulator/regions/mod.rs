@@ -18,36 +18,17 @@
 //! * No producer of the new primary is taken for one of the old: it is neither fenced nor a duplicate.
 //! * Without faults, each start and stop completes. In the end all replicas of both clusters have the same bytes.
 //!
-//! A function that returns none has met a finding, which ends the run.
+//! A function returns none after a violated invariant, which ends the run.
 
-// The acknowledged batches.
 pub(super) mod book;
-
-// The checks of both clusters.
 mod checks;
-
-// Old records, and different retentions.
 mod history;
-
-// A source that loses records.
 mod losses;
-
-// A mirror that misses markers and tombstones.
 mod markers;
-
-// The operator's requests.
 mod orders;
-
-// Pauses, and recoveries.
 mod recovery;
-
-// Faults, single writes, and waiting.
 mod steps;
-
-// The operator's story in a seed.
 mod story;
-
-// The comparisons of records with the book.
 mod verdict;
 
 #[cfg(test)]
@@ -124,7 +105,7 @@ pub(super) struct Regions {
 }
 
 impl Regions {
-    /// New machines, which are switched off.
+    /// Creates both clusters, with their machines switched off.
     pub(super) fn new(seed: u64, steps: usize, event_log: EventLog) -> Self {
         let mut random = Random::new(seed);
         let story = Story::draw(&mut random);
@@ -159,7 +140,7 @@ impl Regions {
         }
     }
 
-    /// The whole run.
+    /// Carries out the whole run.
     pub(super) async fn live(mut self) -> Option<()> {
         self.reach("healthy clusters", None, 0, Self::is_whole).await?;
         self.reach("a topic and links", Some(Order::SetUp), 0, Self::is_set_up).await?;
@@ -177,7 +158,7 @@ impl Regions {
         if let Some(loss) = self.story.loss {
             self.lose_records(loss).await?;
         }
-        // A story costs about as much as a second switch.
+        // The operator's additional actions cost about as much as a second switch.
         let switches = if self.story.is_plain() { 1 + self.random.below(2) } else { 1 };
         for _ in 0..switches {
             self.switch().await?;
@@ -250,7 +231,7 @@ impl Regions {
     async fn run_mirror(&mut self) -> Option<()> {
         self.intrude().await?;
         self.inject_faults(self.stretch).await?;
-        // A story has pauses of its own.
+        // Runs with additional operator actions have pauses of their own.
         if self.story.is_plain() && self.random.below(3) == 0 {
             self.event_log.count(Event::Pause, 1);
             self.change(Action::Pause, Phase::Paused, 0).await?;
@@ -320,7 +301,7 @@ impl Regions {
     /// The source is cut off, and in most runs all its nodes die. Otherwise its producers go on.
     async fn fail_over_now(&mut self) -> Option<()> {
         self.event_log.count(Event::Failover, 1);
-        // Only then may all nodes die at once.
+        // All nodes may die at once only when the source is healthy.
         self.reach("a healthy source", None, 0, |it| it.source.is_whole()).await?;
         self.cut_link();
         self.source.pause(3_000).await;

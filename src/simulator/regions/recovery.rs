@@ -1,4 +1,4 @@
-//! A mirror that stands still, and the operator's ways to make it a copy of its source again.
+//! A mirror that is paused or has failed, and the operator's ways to make it match its source again.
 
 use super::checks::{are_caught_up, ends, has_deleted, last_batch, views};
 use super::orders::Order;
@@ -73,7 +73,7 @@ impl Regions {
         self.event_log.count(Event::Recovery, usize::from(has_recovered));
         let was_allowed = has_recovered || self.follows_losses();
         if was_allowed && self.must_keep_history(&self.destination) && has_deleted(&self.source) {
-            // It may have been copied again from the source's start.
+            // The mirror may have been copied again from the source's log start.
             self.book.borrow_mut().owe_before(&self.history_ends);
             self.keeps_history[usize::from(self.destination.site.subnet)] = false;
         }

@@ -17,7 +17,7 @@ use vltava_protocol::error::ErrorCode;
 use vltava_protocol::mirrors::state::Phase;
 use vltava_protocol::types::{Offset, PartitionId};
 
-/// How long a goal may take after the last fault.
+/// How long the clusters may take to reach an awaited state after the last fault.
 const GOAL_MAX: Duration = Duration::from_secs(180);
 /// How long the operator waits for one request.
 const ASKING_MAX: Duration = Duration::from_secs(10);

@@ -1,4 +1,4 @@
-//! The operator's work in a seed, besides starting and stopping the mirror. A third of the seeds has none of it.
+//! The operator's actions in a seed, besides starting and stopping the mirror. A third of the seeds has none.
 
 use vltava_protocol::random::Random;
 use vltava_protocol::types::Millis;
@@ -28,7 +28,7 @@ pub(super) struct Story {
 /// The topic begins with records that are 20 days old. By default the east keeps a month, and the west a week.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct History {
-    /// The default of the east.
+    /// The retention setting of one month that the east cluster has by default.
     month: (&'static str, &'static str),
     /// Whether the link of each cluster leaves `retention.*` alone, by its subnet.
     pub(super) excludes: [bool; 2],

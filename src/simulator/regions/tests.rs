@@ -6,7 +6,7 @@ use crate::tests::text;
 use crate::{Plan, run_mirrors};
 use vltava_protocol::random::Random;
 
-/// Short runs of the seeds whose stories fit.
+/// Plans for short runs of the seeds whose scenario satisfies `fits`.
 fn plans(fits: fn(&Story) -> bool, planted: Option<&'static str>) -> impl Iterator<Item = Plan> {
     let seeds = (0..).filter(move |seed| fits(&Story::draw(&mut Random::new(*seed))));
     seeds.map(move |seed| Plan { seed, steps: 0, is_loud: false, planted })
@@ -26,7 +26,7 @@ fn must_find(planted: &'static str, fits: fn(&Story) -> bool, signs: &[&str]) {
     assert!(signs.iter().any(|sign| found.findings[0].contains(sign)), "{}", text(&found));
 }
 
-/// The west keeps less than the east, and both links leave that alone.
+/// Whether the west cluster retains less than the east, and both links exclude the retention settings.
 fn has_standby(story: &Story) -> bool {
     let history = story.history.filter(|_| story.loss.is_none());
     history.is_some_and(|it| it.excludes == [true; 2] && !it.is_archive && it.expiry.is_none())
@@ -36,7 +36,7 @@ const fn has_compaction(story: &Story) -> bool {
     story.is_compacted && story.loss.is_none()
 }
 
-/// The source is restored, and grows to the mirror's ends unseen.
+/// Whether the source is restored, and grows back to the mirror's end offsets before the mirror notices.
 fn has_covered_loss(story: &Story) -> bool {
     let loss = story.loss.filter(|_| story.history.is_none() && !story.is_compacted);
     loss.is_some_and(|it| it.cause == Cause::Copy && it.is_covered && !it.is_followed)

@@ -57,7 +57,7 @@ impl Waiting {
 mod tests {
     use super::*;
 
-    /// Three segments of 100 bytes, whose newest records are 30, 20 and 10 ms old, and 50 active bytes.
+    /// The due count for three 100-byte segments with newest records 30, 20 and 10 ms old, and 50 active bytes.
     fn count(last_stable_offset: Offset, lag: (Millis, i64)) -> usize {
         let closed = [10, 20, 30].map(|end| Closed { end, size: 100 });
         due(&closed, Limits { last_stable_offset, active_bytes: 50, lag }, |at| [30, 20, 10][at])

@@ -39,7 +39,7 @@ fn uuid(bytes: &mut &[u8]) -> Uuid {
 }
 
 impl Report {
-    /// The version, the incarnation, the stamp, the number of replicas, the replicas, the needs, and their CRC-32C.
+    /// Encodes the version, incarnation, stamp, replica count, replicas and needed objects, followed by their CRC-32C.
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut bytes = vec![VERSION];
         bytes.put_slice(self.incarnation.as_bytes());
@@ -58,7 +58,7 @@ impl Report {
         bytes
     }
 
-    /// None if the bytes are damaged, or of another version.
+    /// Decodes a report; none if the bytes are damaged, or of another version.
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
         let (mut body, crc) = bytes.split_last_chunk::<4>()?;
         let is_sound = checksum(body) == u32::from_be_bytes(*crc) && body.len() >= HEAD_BYTES;
@@ -85,7 +85,7 @@ impl Report {
 /// One replica of a diskless partition in the metadata, with the partition's leader epoch.
 pub(crate) type Assigned = (NodeId, TopicIdPartition, LeaderEpoch);
 
-/// The reports about one partition.
+/// The high watermarks that the brokers have reported for one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Reach {
     epoch: LeaderEpoch,

@@ -15,7 +15,7 @@ use vltava_runtime::faults;
 /// How long a former leader gets to finish an upload whose records other remote segments have by now.
 const UNFINISHED_MS: Millis = 10 * 60_000;
 
-/// The state of a leader.
+/// The state of a partition's leader that decides which remote segments expire.
 #[derive(Clone, Debug)]
 pub(crate) struct Leader {
     pub(crate) epoch: LeaderEpoch,
@@ -31,7 +31,7 @@ pub(crate) struct Leader {
     pub(crate) given_up: BTreeSet<Uuid>,
 }
 
-/// The work of a round.
+/// The result of one retention round: the remote segments to delete, and the new log start.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Plan {
     pub(crate) log_start: Offset,

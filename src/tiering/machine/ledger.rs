@@ -21,7 +21,7 @@ use vltava_protocol::wire::records::checksum;
 
 const VERSION: &str = "0";
 
-/// The record of one run of a broker.
+/// The ledger entry for one run of a broker.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Run {
     /// The objects with lower numbers are covered.
@@ -106,7 +106,7 @@ impl Ledger {
         self.runs.retain(|(node, run), _| *node != of || kept.contains(run));
     }
 
-    /// The part that both ledgers have. One of a broker's disks may be older than the others.
+    /// The intersection of two ledgers. One of a broker's disks may be older than the others.
     pub(crate) fn common(mut self, other: &Self) -> Self {
         self.runs.retain(|key, run| {
             let Some(theirs) = other.runs.get(key) else { return false };
@@ -129,7 +129,7 @@ impl Ledger {
         format!("{text}{:08x}\n", checksum(text.as_bytes()))
     }
 
-    /// None if the bytes are damaged, or of another version.
+    /// Decodes a ledger; none if the bytes are damaged, or of another version.
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
         let text = std::str::from_utf8(bytes).ok()?;
         let (body, crc) = text.split_at_checked(text.len().checked_sub(9)?)?;

@@ -174,7 +174,7 @@ struct Reading<'a> {
     parsed: Parsed,
 }
 
-/// The error is a message, or none if `--help` was given.
+/// A parse result. The error is a message, or none if `--help` was given.
 type Read<T> = Result<T, Option<String>>;
 
 impl Reading<'_> {

@@ -32,7 +32,7 @@ impl Choice {
         long.or_else(|| self.flags.first().copied()).unwrap_or_default()
     }
 
-    /// Its name in error messages.
+    /// The option's name in error messages.
     pub(super) fn title(&self) -> String {
         self.flags.join("/")
     }

@@ -17,7 +17,7 @@ const ROUND_ROBIN: &str = "org.apache.kafka.clients.producer.RoundRobinPartition
 /// The checked settings of a tool's producer.
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
-    /// The settings of connections.
+    /// The client configuration, for connections.
     config: ClientConfig,
     pub(crate) writing: producer::Settings,
 }

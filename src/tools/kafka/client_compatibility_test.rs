@@ -10,13 +10,14 @@ use std::time::{Duration, Instant};
 
 use crate::argparse::{Parsed, Program, Stop};
 use crate::clients::consumer::Consumer;
-use crate::clients::consumer::settings::{Settings as Consuming, Start, Subject};
+use crate::clients::consumer::settings::Settings as Consuming;
 use crate::clients::producer::Settings as Producing;
 use crate::options::Exception;
 use crate::{complain, say, tool};
 use vltava_client::Cluster;
 use vltava_client::admin::acls;
 use vltava_client::admin::settings::{self, BROKER, Scope};
+use vltava_client::consumer::{Start, Subject};
 use vltava_client::offsets::{EARLIEST, LATEST, list_offsets};
 use vltava_client::producer::{Producer, Record};
 use vltava_protocol::clock::Clock;
@@ -64,7 +65,7 @@ pub(crate) fn run(args: &[String]) -> i32 {
 
 enum Outcome {
     AsExpected,
-    /// The second record was not ours; the error is already printed.
+    /// The second record was not the one that the test sent; the error is already printed.
     NotOurs,
 }
 
@@ -111,7 +112,7 @@ async fn test(expected: &Expected) -> Result<Outcome, Exception> {
     consume(expected, start, &records).await
 }
 
-/// Unique numbers, counted from the current time.
+/// A payload of `size` bytes, made of unique numbers counted from the current time.
 fn payload(now: Millis, size: usize) -> Vec<u8> {
     (0..).step_by(8).take(size / 8).flat_map(|at: Millis| (now + at).to_be_bytes()).collect()
 }

@@ -4,12 +4,13 @@
 use std::ops::ControlFlow;
 use std::time::{Duration, Instant};
 
-use crate::clients::consumer::settings::{Settings, Subject};
-use crate::clients::consumer::{Chunk, Consumer, Event};
+use crate::clients::consumer::Consumer;
+use crate::clients::consumer::settings::Settings;
 use crate::options::{Exception, Given, Stop, Usage};
 use crate::own::progress::Progress;
 use crate::tool::{self, property};
 use crate::{say, time};
+use vltava_client::consumer::{Chunk, Event, Subject};
 use vltava_protocol::clock::Clock;
 use vltava_protocol::types::Millis;
 use vltava_protocol::wire::records::Record;
@@ -116,7 +117,6 @@ pub(crate) struct Consumed {
 }
 
 impl Consumed {
-    /// Counts a record.
     pub(crate) fn add(&mut self, record: &Record<'_>) {
         let length = |bytes: Option<&[u8]>| bytes.map_or(0, |bytes| bytes.len() as u64);
         self.records += 1;

@@ -4,13 +4,14 @@
 use std::ops::ControlFlow;
 use std::time::{Duration, Instant};
 
-use crate::clients::consumer::settings::{Settings as ConsumerSettings, Start, Subject};
-use crate::clients::consumer::{Chunk, Consumer};
+use crate::clients::consumer::Consumer;
+use crate::clients::consumer::settings::Settings as ConsumerSettings;
 use crate::clients::producer::Settings as ProducerSettings;
 use crate::options::{Exception, Given, Stop, Usage};
 use crate::own::progress::Progress;
 use crate::tool::{self, Properties};
 use crate::{complain, say};
+use vltava_client::consumer::{Chunk, Start, Subject};
 use vltava_client::offsets::LATEST;
 use vltava_client::producer::{Producer, Record};
 use vltava_protocol::clock::Clock;

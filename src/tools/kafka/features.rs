@@ -55,7 +55,7 @@ pub(crate) fn run(args: &[String]) -> i32 {
     }
 }
 
-/// The outer error is for an invalid command line.
+/// Runs the parsed command. The outer error is for an invalid command line.
 fn execute(parsed: &Parsed) -> Result<Result<(), Exception>, Stop> {
     match parsed.command {
         "version-mapping" => return Ok(print_mapping(parsed)),

@@ -91,7 +91,7 @@ fn settings(given: &Given) -> Result<Vec<Settings>, Exception> {
     settings.collect()
 }
 
-/// A member's part of the work.
+/// One member of the group: its consumer, and the amounts that it has consumed.
 struct Part {
     client_id: String,
     consumed: Consumed,

@@ -11,11 +11,11 @@ use serde_json::{Value, json};
 use super::verifiable_producer::event;
 use super::verifiable_share_consumer::{end, record_data};
 use crate::argparse::{Parsed, Program, Stop};
-use crate::clients::consumer::settings::{Settings, Subject};
-use crate::clients::consumer::{Chunk, Consumer, Event};
+use crate::clients::consumer::Consumer;
+use crate::clients::consumer::settings::Settings;
 use crate::options::Exception;
-use crate::tool;
-use crate::{complain, say};
+use crate::{complain, say, tool};
+use vltava_client::consumer::{Chunk, Event, Subject};
 use vltava_client::offsets::Positions;
 use vltava_protocol::types::Offset;
 

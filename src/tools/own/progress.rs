@@ -10,7 +10,6 @@ const INTERVAL: Duration = Duration::from_millis(200);
 const STEPS: u64 = 1024;
 const WIDTH: u64 = 30;
 
-/// A progress bar.
 pub(crate) struct Progress {
     what: &'static str,
     total: u64,

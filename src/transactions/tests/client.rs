@@ -7,21 +7,20 @@ use vltava_protocol::error::ErrorCode;
 use vltava_protocol::random::Random;
 use vltava_protocol::types::TopicPartition;
 
-/// Its transactional id, which no other producer uses.
+/// The test client's transactional id, which no other producer uses.
 pub(super) const ID: &str = "white";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Step {
-    /// It has no producer id.
+    /// The client has no producer id yet.
     Begin,
     /// Between two transactions.
     Idle,
     Open,
-    /// It sent EndTxn and has no response yet.
+    /// The client has sent EndTxn, and has no response yet.
     Ending(bool),
 }
 
-/// The client.
 pub(super) struct Client {
     producer: Producer,
     version: i16,
@@ -52,7 +51,7 @@ impl Client {
         (self.step != Step::Begin, ends.then_some((self.producer, self.version)))
     }
 
-    /// Takes the next step, and returns the replies that others may learn from.
+    /// Takes the client's next step, and returns the shard's replies for the test's model.
     pub(super) fn go_on(&mut self, shard: &mut Shard, dice: &mut Random) -> Replies {
         match self.step {
             Step::Begin => self.begin(shard, dice),

@@ -41,7 +41,7 @@ struct World {
     has_acted: BTreeSet<Arc<str>>,
 }
 
-/// The reason why a step may write.
+/// The producer's action in a step, which justifies the records that the step writes.
 struct Cause {
     adds: bool,
     ends: Option<(Producer, i16)>,

@@ -22,13 +22,13 @@ struct Script {
     shown: usize,
 }
 
-/// `id/epoch`.
+/// Parses a producer given as `id/epoch`.
 fn producer(text: &str) -> Outcome<Producer> {
     let (id, epoch) = text.split_once('/').ok_or("a producer is id/epoch")?;
     Ok((id.parse()?, epoch.parse()?))
 }
 
-/// `topic-0`.
+/// Parses a partition given as `topic-0`.
 fn partition(text: &str) -> Outcome<TopicPartition> {
     let (topic, partition) = vltava_testing::partition(text)?;
     Ok(TopicPartition { topic, partition })

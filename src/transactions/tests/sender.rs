@@ -250,7 +250,7 @@ fn transactions_of_a_silent_leader_hold_up_no_others() {
     actix_rt::System::new().block_on(hold_up(2));
 }
 
-/// A repeated report of the other one could complete its producer's next transaction, without markers.
+/// Reporting the other, completed transaction again could complete its producer's next one without markers.
 #[test]
 fn only_the_transaction_whose_end_cannot_be_written_is_reported_again() {
     let mut shard = super::shard::Shard::new(Settings::default(), 1);

@@ -32,7 +32,7 @@ impl DerefMut for Shard {
     }
 }
 
-/// Makes the machines of a test.
+/// The factory for a test's transaction machines.
 pub(crate) struct Transactions {
     settings: Settings,
     level: i16,

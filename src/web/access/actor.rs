@@ -21,7 +21,7 @@ pub struct HttpListenerActor {
 type Ended = oneshot::Sender<io::Result<()>>;
 
 impl HttpListenerActor {
-    /// The actor of the listener that `serve` runs.
+    /// Creates the actor for the HTTP listener that `serve` runs.
     pub fn new<F: Future<Output = io::Result<()>> + 'static>(
         spec: HttpListenerSpec,
         serve: impl FnOnce(HttpListenerSpec) -> F + Send + 'static,

@@ -92,7 +92,7 @@ pub(crate) fn credentials_in(header: &str) -> Credentials {
 pub(crate) enum Refusal {
     /// The credentials are wrong, or have expired.
     Wrong,
-    /// It cannot be checked now, as while the keys for tokens are missing.
+    /// The credentials cannot be checked now, for example while the keys for tokens are missing.
     Unavailable,
 }
 
@@ -122,12 +122,12 @@ impl Login {
         }
     }
 
-    /// Whether it is by a token, which its client replaces from time to time.
+    /// Whether the login uses a token, which its client replaces from time to time.
     pub(crate) const fn is_by_token(&self) -> bool {
         matches!(self.proof, Proof::Credentials(Credentials::Token(_), _))
     }
 
-    /// The mechanism, the name and the password, if it is by a password.
+    /// The mechanism, the user name and the password, if the login uses a password.
     pub(crate) fn password(&self) -> Option<(Mechanism, &str, &str)> {
         let Proof::Credentials(Credentials::Password { user, password }, grant) = &self.proof
         else {
@@ -162,7 +162,7 @@ impl Login {
     }
 }
 
-/// The logins of one run of a listener.
+/// The login cache and password checks of one run of an HTTP listener.
 pub(super) struct Logins {
     listener: Arc<str>,
     users: Users,

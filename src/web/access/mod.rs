@@ -48,7 +48,7 @@ const START_MAX: Duration = Duration::from_secs(4);
 /// How often a login is checked while a task waits for it to end.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// The parts of one listener.
+/// The dependencies of an HTTP listener.
 #[derive(Clone)]
 pub struct HttpListenerSpec {
     /// The bound socket, listening already.
@@ -72,7 +72,7 @@ pub(crate) fn rights_differ_by_host(registry: &Registry, caller: &Caller) -> boo
     acls.any(|acl| acl.host != "*" && (acl.principal == user || acl.principal == "User:*"))
 }
 
-/// One run of an HTTP listener. It stays on its thread.
+/// The state of one run of an HTTP listener. It stays on its thread.
 pub(crate) struct Access {
     pub(crate) spec: HttpListenerSpec,
     name: &'static str,
@@ -81,13 +81,13 @@ pub(crate) struct Access {
 }
 
 impl Access {
-    /// `name` is that of the listener in logs and metrics.
+    /// Creates the state of an HTTP listener. `name` identifies it in logs and metrics.
     pub(crate) fn new(name: &'static str, spec: HttpListenerSpec) -> Rc<Self> {
         let logins = spec.users.clone().map(|users| Logins::new(name, users));
         Rc::new(Self { spec, name, logins, turns: FairScheduler::default() })
     }
 
-    /// Its listener. One address may have half of the connections: it may be a proxy with many clients behind it.
+    /// The connection settings. One address may have half of the connections: it may be a proxy for many clients.
     pub(crate) fn listener(&self, connections_max: usize) -> Listener {
         Listener {
             name: self.name,
@@ -104,7 +104,7 @@ impl Access {
         self.logins.is_some()
     }
 
-    /// Whether the broker serves, at the latest after a short wait.
+    /// Whether the broker is serving. Waits briefly if it is still starting.
     pub(crate) async fn is_served(&self) -> bool {
         let mut admission = self.spec.admission.clone();
         let serving = admission.wait_for(|now| *now == Admission::Serve);

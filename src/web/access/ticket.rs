@@ -70,7 +70,7 @@ impl Ticket {
         upload.read_json(&mut self.body, bytes_max, time_max).await
     }
 
-    /// Waits for the memory of its work; false if that takes too long, or the client goes. The body must be read.
+    /// Reserves memory for the request's work; false on a timeout or a disconnect. The body must be read already.
     pub(crate) async fn reserve(&mut self, bytes: usize) -> bool {
         while_there(&self.peer, wait_for(&mut self.parsed, bytes)).await == Some(true)
     }
@@ -80,7 +80,7 @@ impl Ticket {
         self.place.borrow_mut().shrink_to(0);
     }
 
-    /// The result of `work`, or none if the client goes before. The whole body must have been read.
+    /// Runs `work`; none if the client disconnects first. The whole body must have been read.
     pub(crate) async fn while_wanted<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         while_there(&self.peer, work).await
     }

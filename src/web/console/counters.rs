@@ -62,7 +62,7 @@ pub(super) async fn count(cluster: &mut Cluster) -> Result<Value, Fault> {
     Ok(summed(&ends, &committed))
 }
 
-/// A sum with an unknown part is unknown: without that part, a plot would fall while a partition is offline.
+/// Adds to a sum, which becomes unknown if `part` is: otherwise a plot would fall while a partition is offline.
 fn add(sum: &mut Option<Offset>, part: Option<Offset>) {
     *sum = sum.zip(part).map(|(sum, part)| sum.saturating_add(part));
 }

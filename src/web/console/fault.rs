@@ -18,44 +18,44 @@ impl Fault {
     /// The code of a call without a valid session.
     pub(super) const LOGIN: &'static str = "LOGIN";
 
-    /// The call is invalid.
+    /// An error for an invalid call.
     pub(super) fn wrong(message: impl Into<String>) -> Self {
         Self { status: 400, code: "INVALID_REQUEST", message: message.into() }
     }
 
-    /// The user has not logged in, or the session has ended.
+    /// An error for a user who has not logged in, or whose session has ended.
     pub(super) fn login(message: impl Into<String>) -> Self {
         Self { status: 401, code: Self::LOGIN, message: message.into() }
     }
 
-    /// The request does not come from a page of this console.
+    /// An error for a request that does not come from a page of this console.
     pub(super) fn foreign(message: impl Into<String>) -> Self {
         Self { status: 403, code: "FOREIGN", message: message.into() }
     }
 
-    /// The named resource does not exist.
+    /// An error for a resource that does not exist.
     pub(super) fn unknown(message: impl Into<String>) -> Self {
         Self { status: 404, code: "NOT_FOUND", message: message.into() }
     }
 
-    /// The user may not see this.
+    /// An error for a user who lacks the permission.
     pub(super) fn denied(message: impl Into<String>) -> Self {
         let code = ErrorCode::ClusterAuthorizationFailed.name();
         Self { status: 403, code, message: message.into() }
     }
 
-    /// There are too many calls at once.
+    /// An error for too many concurrent calls.
     pub(super) fn busy() -> Self {
         let message = "The console is busy. Try again.".to_owned();
         Self { status: 503, code: "BUSY", message }
     }
 
-    /// The same call may succeed later.
+    /// A transient error: the same call may succeed later.
     pub(super) fn unavailable(message: impl Into<String>) -> Self {
         Self { message: message.into(), ..Self::busy() }
     }
 
-    /// The call is beyond a limit.
+    /// An error for a call that exceeds a limit.
     pub(super) fn too_large(message: impl Into<String>) -> Self {
         Self { status: 413, ..Self::wrong(message) }
     }
@@ -102,7 +102,7 @@ fn status(code: ErrorCode) -> u16 {
     }
 }
 
-/// The error of a code in a response, unless it is 0.
+/// Converts a Kafka error code in a response into an error, unless it is 0.
 pub(super) fn check(code: i16, message: Option<String>) -> Result<(), Fault> {
     ClientError::check(code, message).map_err(Fault::from)
 }

@@ -17,7 +17,7 @@ pub struct Gate {
 }
 
 impl Gate {
-    /// The gate at a listener.
+    /// Creates a gate that authenticates users against this listener.
     pub fn new(config: &Config, listener: &Listener) -> Self {
         let mechanisms = mechanisms(config, listener);
         Self {
@@ -27,7 +27,7 @@ impl Gate {
         }
     }
 
-    /// Whether pages are only for those who log in.
+    /// Whether users must log in to use the console.
     pub const fn needs_login(&self) -> bool {
         self.takes_passwords || self.takes_tokens
     }
@@ -36,8 +36,7 @@ impl Gate {
 /// The listener that authenticates the console's users: that of `console.broker.listener`, else the first with
 /// passwords, else the first with tokens, else, if none authenticates, the first one.
 ///
-/// # Errors
-/// They say what to set.
+/// # Errors The message says which setting to change.
 pub fn listener(config: &Config) -> Result<&Listener, String> {
     let all: Vec<&Listener> = config.broker_listeners().collect();
     let first = |fits: fn(&Gate) -> bool| all.iter().find(|one| fits(&Gate::new(config, one)));

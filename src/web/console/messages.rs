@@ -25,7 +25,7 @@ use vltava_protocol::wire::records::{BatchBuilder, Record, RecordHeader};
 const RECORDS_MAX: usize = 50;
 /// A search reads no more bytes than this.
 const BYTES_MAX: usize = 64 << 20;
-/// How much of a key or a value a list shows, and the view of one record.
+/// How many bytes of a key or a value are shown in a list, and in the view of one record.
 const LISTED_BYTES: usize = 2 << 10;
 const WHOLE_BYTES: usize = 16 << 20;
 /// How many records a text search reads before it counts its matches.
@@ -40,11 +40,11 @@ const SEND_MS: i32 = 10_000;
 enum Origin {
     Newest,
     Oldest,
-    /// The offset `at`.
+    /// Starts at the offset `at`.
     Offset,
-    /// The time `at`, in ms since 1970.
+    /// Starts at the time `at`, in ms since 1970.
     Time,
-    /// Before or after the `edges` of an earlier answer.
+    /// Continues before or after the `edges` of an earlier response.
     Before,
     After,
 }

@@ -40,7 +40,7 @@ fn topic(one: &Described) -> Value {
 }
 
 /// The last round of each part of a link's sync. The topics are shown even if the syncing broker does not answer.
-async fn copier(cluster: &mut Cluster, link: &str) -> Value {
+async fn link_sync(cluster: &mut Cluster, link: &str) -> Value {
     let status = match mirrors::copier_status(cluster, link).await {
         Ok(status) => status,
         Err(error) => return json!({"error": error.to_string()}),
@@ -68,13 +68,13 @@ pub(super) async fn list(cluster: &mut Cluster) -> Result<Value, Fault> {
     for link in &links {
         let own: Vec<_> =
             topics.iter().filter(|it| it.mirror.link == link.name).map(topic).collect();
-        let (source, copier) = (link.get(BOOTSTRAP), copier(cluster, &link.name).await);
-        rows.push(json!({"name": link.name, "source": source, "copier": copier, "topics": own}));
+        let (source, link_sync) = (link.get(BOOTSTRAP), link_sync(cluster, &link.name).await);
+        rows.push(json!({"name": link.name, "source": source, "copier": link_sync, "topics": own}));
     }
     Ok(json!({"mirrors": rows}))
 }
 
-/// No action here removes records: that needs the command line, which shows them first.
+/// Changes a mirrored topic. No action here removes records: that needs the command line, which previews them.
 pub(super) async fn change(cluster: &mut Cluster, asked: &Change) -> Result<Value, Fault> {
     let action = match asked.action.as_str() {
         "pause" => Action::Pause,

@@ -48,7 +48,7 @@ pub(super) struct Filter {
 }
 
 impl Filter {
-    /// Without a text every record is wanted.
+    /// Creates a search filter. An empty text matches every record.
     pub(super) fn new(text: &str, within: Within) -> Result<Self, Fault> {
         if text.len() > TEXT_BYTES_MAX {
             return Err(Fault::too_large(format!("A search has at most {TEXT_BYTES_MAX} bytes.")));
@@ -76,7 +76,7 @@ impl Filter {
     }
 }
 
-/// The size of some bytes, and at most `bytes_max` of them.
+/// A key, value or header as JSON: its size, and at most `bytes_max` of its bytes.
 pub(super) fn piece(bytes: &[u8], bytes_max: usize) -> Value {
     json!({"size": bytes.len(), "data": STANDARD.encode(&bytes[..bytes.len().min(bytes_max)])})
 }

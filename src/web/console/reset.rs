@@ -17,11 +17,11 @@ use vltava_protocol::types::{Offset, PartitionId, TopicPartition};
 enum Target {
     Earliest,
     Latest,
-    /// The offset `at`.
+    /// Resets to the offset `at`.
     Offset,
-    /// As many records ahead as `at` says.
+    /// Shifts the offset by `at` records.
     Shift,
-    /// The first record since `at`, in ms since 1970.
+    /// Resets to the first record since `at`, in ms since 1970.
     Time,
 }
 

@@ -62,7 +62,7 @@ pub(super) async fn answer(
     }
 }
 
-/// The longest body of a call. That of a record has a few MB.
+/// The body size limit of a call. A call that produces a record may have a few MB.
 pub(super) fn bytes_max(name: &str) -> usize {
     match name {
         "message-send" | "schema-check" | "topic-create" | "configs-alter" => 8 << 20,

@@ -234,7 +234,7 @@ pub(super) async fn decode(
     decode_with(schemas, (readers, topic), work, records, bytes_max).await
 }
 
-/// The place of a record, one of its parts, and the header and the data of that.
+/// A key or value to decode: the record's index, which part it is, the schema id header, and the data.
 type Framed = (usize, Part, Option<Vec<u8>>, Vec<u8>);
 
 async fn decode_with(

@@ -86,7 +86,7 @@ struct Service {
     cookie: String,
 }
 
-/// The fields of the call `login`.
+/// The credentials in the `login` call.
 #[derive(Deserialize)]
 struct Proof {
     user: Option<String>,
@@ -291,7 +291,7 @@ async fn without_body(upload: Upload, reply: Reply) -> http::Reply {
     sent(reply, None)
 }
 
-/// The reply for the connection. Those without a ticket are small, or pages of the program.
+/// Converts a reply to an HTTP response. Replies without a ticket are small, or are built-in pages.
 fn sent(reply: Reply, ticket: Option<Ticket>) -> http::Reply {
     let (status, headers) = (reply.status, reply.headers());
     let body = match ticket {

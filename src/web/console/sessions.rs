@@ -34,10 +34,10 @@ const KEPT_MS: Millis = 60_000;
 /// How long counters are reused for other pages. Pages poll at twice this interval.
 const COUNTERS_MS: Millis = 5_000;
 
-/// All that decides the rights of a session's user: the address of a call, and the ACLs.
+/// The inputs that decide a session user's rights: the address of a call, and the ACLs.
 type Rights = (IpAddr, AclsImage);
 
-/// One login.
+/// The session of one logged-in browser.
 pub(super) struct Session {
     pub(super) login: Login,
     /// The secret that the pages send with each call.
@@ -120,7 +120,7 @@ impl Session {
 /// All sessions, by the secret in the browser's cookie.
 pub(super) struct Sessions {
     open: RefCell<HashMap<String, Rc<Session>>>,
-    /// The session of everybody, where nobody logs in.
+    /// The session that all users share when the console has no logins.
     common: Option<Rc<Session>>,
 }
 

@@ -254,7 +254,7 @@ mod tests {
     use super::*;
     use vltava_protocol::wire::records::BatchBuilder;
 
-    /// Reads `range` of a partition with the offsets 0 to 9, five in each batch. The shown offsets, and the edge.
+    /// Reads `range` of a partition with offsets 0 to 9, five per batch. Returns the shown offsets and the edge.
     async fn read(range: Range<Offset>, direction: Direction, most: usize) -> (Vec<Value>, Offset) {
         let mut stretch = Stretch::new(0, range, direction, most);
         for base in [0, 5] {

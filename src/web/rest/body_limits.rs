@@ -13,7 +13,7 @@ use vltava_network::http::{Unread, Upload};
 
 /// The longest body of a request, and the longest record in a stream.
 pub(super) const BODY_BYTES_MAX: usize = 8 << 20;
-/// How long a body may take.
+/// The time limit for receiving a request body.
 pub(super) const BODY_MAX: Duration = Duration::from_secs(60);
 
 /// The most entries of a list in a request. Each takes far more memory than its JSON, and gets an answer.

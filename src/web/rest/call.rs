@@ -85,13 +85,13 @@ impl<'a> Call<'a> {
         Some(unescaped(&value.replace('+', " ")))
     }
 
-    /// The body, or none if it is empty.
+    /// Parses the JSON body; none if it is empty.
     pub(super) fn optional<'b, T: Deserialize<'b>>(&'b self) -> Result<Option<T>, Failure> {
         let body = self.body.strip_prefix(BOM).unwrap_or(&self.body);
         if body.trim_ascii().is_empty() { Ok(None) } else { from_json(body) }
     }
 
-    /// The body.
+    /// Parses the JSON body.
     pub(super) fn read<'b, T: Deserialize<'b>>(&'b self) -> Result<T, Failure> {
         self.optional()?.ok_or_else(no_body)
     }
@@ -145,7 +145,7 @@ impl Answer {
         Self::new(status, body.to_string().into_bytes())
     }
 
-    /// The answer without content.
+    /// An empty response, for a call that returns no content.
     pub(super) const fn done() -> Self {
         Self::new(204, Vec::new())
     }

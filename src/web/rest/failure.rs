@@ -31,12 +31,12 @@ impl Failure {
         Self { code, message: format!("{}{dots}", &message[..end]) }
     }
 
-    /// The request is invalid.
+    /// An error for an invalid request.
     pub(super) fn wrong(message: impl AsRef<str>) -> Self {
         Self::new(400, message)
     }
 
-    /// There is no such thing.
+    /// An error for a resource that does not exist.
     pub(super) fn missing(thing: impl AsRef<str>) -> Self {
         Self::new(404, format!("{} cannot be found.", thing.as_ref()))
     }
@@ -45,12 +45,12 @@ impl Failure {
         Self::new(404, "There is no route with this method and this path.")
     }
 
-    /// The same request may succeed later.
+    /// A transient error: the same request may succeed later.
     pub(super) fn passing(message: impl AsRef<str>) -> Self {
         Self::new(50003, message)
     }
 
-    /// There are too many calls at once.
+    /// An error for too many concurrent calls.
     pub(super) fn busy() -> Self {
         Self::new(429, "The broker has too many calls to answer. Try again.")
     }
@@ -122,7 +122,7 @@ impl From<Refusal> for Failure {
     }
 }
 
-/// The failure of a code in a response, unless it is 0.
+/// Converts a Kafka error code in a response into a failure, unless it is 0.
 pub(super) fn check(code: i16, message: Option<String>) -> Result<(), Failure> {
     Ok(ClientError::check(code, message)?)
 }

@@ -33,20 +33,20 @@ pub(super) struct Handout {
     pub(super) records: Vec<u8>,
     /// For each chunk that was used, the offset after its last used record.
     pub(super) ends: Vec<Offset>,
-    /// The error of the record that follows these.
+    /// The error of the first record that could not be included.
     pub(super) stop: Option<Failure>,
 }
 
 /// The limits of one answer, in bytes.
 #[derive(Clone, Copy)]
 struct Limits {
-    /// Of its records together, unless there is only one.
+    /// The limit for all records of a response together, unless there is only one.
     answer: usize,
     unpacked: usize,
     record: usize,
 }
 
-/// The records of `chunks` that fit into `bytes_max`, and at least one.
+/// Builds a response from the records of `chunks` that fit into `bytes_max`, and at least one.
 pub(super) async fn make(
     schemas: &Schemas,
     chunks: Vec<Chunk>,

@@ -31,7 +31,7 @@ const ERROR_PAUSE: Duration = Duration::from_secs(3);
 
 /// The commands of an instance.
 pub(super) enum Order {
-    /// Reads these topics or partitions from now on, or none.
+    /// Subscribes to these topics or assigns these partitions; none unsubscribes.
     Choose(Option<Subject>),
     Subscription,
     Assignment,
@@ -340,7 +340,7 @@ async fn deliver(mut records: Vec<u8>, form: Embedded, reply: Reply) -> bool {
     matches!(timeout(2 * BODY_MAX, has_left).await, Ok(Ok(())))
 }
 
-/// Notes the first chunks as consumed up to `ends`, and gives all the rest back.
+/// Marks each leading chunk as consumed up to its offset in `ends`, and returns the unsent records to the consumer.
 fn settle(consumer: &mut Consumer, mut chunks: Vec<Chunk>, ends: &[Offset]) {
     for (chunk, &end) in chunks.iter_mut().zip(ends).filter(|(chunk, end)| **end > chunk.position) {
         consumer.mark_consumed(chunk, end);

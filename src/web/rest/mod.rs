@@ -53,7 +53,7 @@ const VALUES_MAX: usize = 100_000;
 /// The longest possible host name with a port.
 const HOST_BYTES_MAX: usize = 260;
 
-/// The interface of one broker. It lives on the thread of the listener.
+/// The REST interface of one broker. It lives on the thread of the listener.
 pub(crate) struct Rest(Rc<Shared>);
 
 /// The parts that calls share with streams, which outlive them.
@@ -100,7 +100,7 @@ impl Rest {
         login: Rc<Login>,
     ) -> Reply {
         let protocol = if self.0.access.spec.tls.is_some() { "https" } else { "http" };
-        // The addresses in answers are those by which the caller has come, perhaps through a proxy that adds TLS.
+        // URLs in responses use the scheme and host that the caller used, perhaps through a proxy that adds TLS.
         let protocol =
             head.header("X-Forwarded-Proto").filter(|name| *name == "https").unwrap_or(protocol);
         let host =

@@ -51,7 +51,7 @@ impl Effort {
         Ok(())
     }
 
-    /// Counts `bytes` that were made of `json` bytes.
+    /// Counts the memory of `bytes` encoded bytes that were made from `json` bytes of JSON.
     fn count(&mut self, bytes: usize, json: usize) -> Result<(), Failure> {
         let grown = self.grown + bytes.saturating_sub(json);
         self.bytes += bytes;
@@ -122,7 +122,7 @@ impl Embedded {
 /// Encodes JSON as the bytes of a key or a value.
 #[derive(Clone)]
 pub(super) enum Encoder {
-    /// Without a schema. A form that needs one takes only null.
+    /// Encodes without a schema. A format that needs one accepts only null.
     Plain(Embedded),
     Schema(Arc<Writer>),
 }

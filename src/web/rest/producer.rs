@@ -51,7 +51,7 @@ impl Outgoing {
     }
 }
 
-/// The place of a written record.
+/// The position of a written record in its topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Written {
     pub(super) partition: PartitionId,
@@ -428,7 +428,7 @@ impl Lane {
 mod tests {
     use super::*;
 
-    /// A lane with four records in one batch, which takes these responses. Its outcomes are offsets or codes.
+    /// Gives these responses to a lane with four records in one batch. The outcomes are offsets or error codes.
     fn after(responses: &[(ErrorCode, Option<i32>)]) -> (Lane, Vec<Option<Result<Offset, u32>>>) {
         let record = |_| Outgoing {
             partition: None,

@@ -3,7 +3,6 @@
 use crate::keys::Validator::*;
 use crate::keys::{Key, keys};
 
-/// The keys for the node, the controllers and the metadata log. By name.
 pub(super) const CLUSTER: &[Key] = keys! {
     "alter.config.policy.class.name": Class = null, Any, Low, ReadOnly,
         "Plug-in that may refuse changes of settings.";

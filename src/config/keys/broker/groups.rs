@@ -3,7 +3,6 @@
 use crate::keys::Validator::*;
 use crate::keys::{Key, keys};
 
-/// The keys for groups of all kinds and the topics of their coordinators. By name.
 pub(super) const GROUPS: &[Key] = keys! {
     "errors.deadletterqueue.auto.create.topics.enable": Boolean = "false", Any, Medium, ClusterWide,
         "Whether the topic for dead letters of a share group is created when it does not exist.";

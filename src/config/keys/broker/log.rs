@@ -3,7 +3,6 @@
 use crate::keys::Validator::*;
 use crate::keys::{Key, keys};
 
-/// The keys for topics and their logs. By name.
 pub(super) const LOG: &[Key] = keys! {
     "auto.create.topics.enable": Boolean = "true", Any, High, ReadOnly,
         "Whether asking for a topic that does not exist creates it.";

@@ -1,5 +1,5 @@
-//! The keys of `server.properties`: every broker and controller setting of Kafka 4.4.0. Each topic has a table of its
-//! own, and nothing else: `name: type = default, allowed values, importance, how it may change, documentation`.
+//! The keys of `server.properties`: every broker and controller setting of Kafka 4.4.0. Each file holds the table of
+//! one subject: `name: type = default, allowed values, importance, how it may change, documentation`.
 
 mod cluster;
 mod groups;
@@ -26,7 +26,7 @@ use super::{Key, precedes};
 const TABLES: [&[Key]; 9] =
     [CLUSTER, GROUPS, LOG, MONITORING, NETWORK, REMOTE, REPLICATION, SECURITY, TRANSACTIONS];
 
-/// The keys of `server.properties`: every broker and controller setting of Kafka 4.4.0. By name.
+/// The keys of `server.properties`: every broker and controller setting of Kafka 4.4.0, sorted by name.
 pub static BROKER: &[Key] = &merged::<{ count() }>();
 
 const fn count() -> usize {
@@ -38,7 +38,7 @@ const fn count() -> usize {
     count
 }
 
-/// The keys of all tables, sorted as each of them is.
+/// Merges the sorted tables into one sorted array.
 const fn merged<const COUNT: usize>() -> [Key; COUNT] {
     let mut merged = [TABLES[0][0]; COUNT];
     // How many keys of each table are taken.

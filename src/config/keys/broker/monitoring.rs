@@ -3,7 +3,6 @@
 use crate::keys::Validator::*;
 use crate::keys::{Key, keys};
 
-/// The keys for metrics. By name.
 pub(super) const MONITORING: &[Key] = keys! {
     "kafka.metrics.polling.interval.secs": Int = "10", AtLeast(1), Low, ReadOnly,
         "How often the reporters in kafka.metrics.reporters poll.";

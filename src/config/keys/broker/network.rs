@@ -3,7 +3,6 @@
 use crate::keys::Validator::*;
 use crate::keys::{Key, keys};
 
-/// The keys for listeners, connections and requests. By name.
 pub(super) const NETWORK: &[Key] = keys! {
     "advertised.listeners": List = null, FullList, High, ReadOnly,
         "Addresses that clients and other nodes are told to use, as NAME://host:port. Unset means listeners.";

@@ -3,7 +3,6 @@
 use crate::keys::Validator::*;
 use crate::keys::{Key, keys};
 
-/// The keys for remote storage. By name.
 pub(super) const REMOTE: &[Key] = keys! {
     "follower.fetch.last.tiered.offset.enable": Boolean = "false", Any, Medium, ClusterWide,
         "Whether a new follower starts after the last offset in remote storage.";

@@ -3,7 +3,6 @@
 use crate::keys::Validator::*;
 use crate::keys::{Key, keys};
 
-/// The keys for replicas and their leaders. By name.
 pub(super) const REPLICATION: &[Key] = keys! {
     "alter.log.dirs.replication.quota.window.num": Int = "11", AtLeast(1), Low, ReadOnly,
         "Samples kept to measure moves between log directories.";

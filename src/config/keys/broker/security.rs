@@ -3,7 +3,6 @@
 use crate::keys::Validator::*;
 use crate::keys::{Key, keys};
 
-/// The keys for logins, encryption and permissions. By name.
 pub(super) const SECURITY: &[Key] = keys! {
     "authorizer.class.name": String = "", Any, Low, ReadOnly,
         "Plug-in that decides who may do what. Empty means that everyone may do everything.";

@@ -3,7 +3,6 @@
 use crate::keys::Validator::*;
 use crate::keys::{Key, keys};
 
-/// The keys for transactions and idempotent producers. By name.
 pub(super) const TRANSACTIONS: &[Key] = keys! {
     "add.partitions.to.txn.retry.backoff.max.ms": Int = "100", AtLeast(0), High, ReadOnly,
         "Maximum backoff before the server retries adding a partition to a transaction.";

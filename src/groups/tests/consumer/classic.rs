@@ -22,7 +22,7 @@ pub(super) struct Classic {
     generation: i32,
     topics: Vec<String>,
     owned: BTreeSet<(String, PartitionId)>,
-    /// Whether it was not told to rejoin since its last JoinGroup.
+    /// Whether the client has joined, and has not been told to rejoin since.
     is_joined: bool,
 }
 

@@ -1,4 +1,4 @@
-//! Members that leave a small group one after the other are one change.
+//! Tests that members who leave a small group in quick succession cause only one reassignment.
 
 use super::super::shard::Shard;
 use super::client::{Client, change, cluster};
@@ -82,7 +82,7 @@ fn a_static_member_that_is_away_keeps_its_partitions_as_long_as_its_session() {
     assert_eq!(one.owned.len(), 2, "it must revoke two partitions");
     one.epoch = -2;
     one.beat("g", &mut shard);
-    // The time to revoke them is over, and the session is not.
+    // The revocation timeout expires, but the session timeout does not.
     shard.advance(31_000);
     assert!(is_there(&shard) && two.beat("g", &mut shard));
     shard.advance(15_000);

@@ -55,7 +55,7 @@ pub(in crate::tests) fn topic_name(id: TopicId) -> String {
     }
 }
 
-/// `a=4` for a topic of four partitions.
+/// Parses a cluster's topics: `a=4` is a topic with four partitions.
 pub(in crate::tests) fn cluster(
     args: &mut ArgumentConsumer<'_>,
     before: &Image,
@@ -73,7 +73,7 @@ pub(in crate::tests) fn cluster(
     Ok(Arc::new(image))
 }
 
-/// `a-0,a-1,b-0` by topic.
+/// Parses `a-0,a-1,b-0` into partitions by topic.
 pub(in crate::tests) fn by_topic(text: &str) -> Outcome<Vec<(String, Vec<i32>)>> {
     let mut topics: Vec<(String, Vec<i32>)> = Vec::new();
     for one in text.split(',').filter(|one| !one.is_empty()) {
@@ -221,7 +221,7 @@ pub(in crate::tests) fn show_described(group: &DescribedGroup) -> String {
     )
 }
 
-/// A record of a consumer group.
+/// Formats a record of a consumer group.
 pub(in crate::tests) fn show_record(key: &GroupKey, value: Option<&GroupValue>) -> String {
     let shown = show_value(value);
     match key {

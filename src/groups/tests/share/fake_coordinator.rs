@@ -22,7 +22,7 @@ pub(super) enum Call {
         epoch: i32,
         partitions: BTreeSet<Partition>,
     },
-    /// For the deletion of offsets, or of the whole group.
+    /// A request to delete state, for the deletion of offsets or of the whole group.
     Delete {
         partitions: BTreeSet<Partition>,
         is_whole: bool,

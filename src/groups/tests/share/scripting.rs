@@ -77,7 +77,7 @@ fn beat(group_id: String, args: &mut ArgumentConsumer<'_>) -> Outcome<ShareReque
     Ok(ShareRequest::Heartbeat(Box::new(ShareHeartbeat { request, context })))
 }
 
-/// `a-0=7` for each partition.
+/// Parses a request to alter share offsets, with `a-0=7` for each partition.
 fn alter(group_id: String, args: &mut ArgumentConsumer<'_>) -> Outcome<ShareRequest> {
     let mut topics: Vec<AlterShareGroupOffsetsRequestTopic> = Vec::new();
     for argument in args.rest_key() {
@@ -210,7 +210,7 @@ fn show_described(group: &DescribedGroup) -> String {
     )
 }
 
-/// A record of a share group.
+/// Formats a record of a share group.
 pub(in crate::tests) fn show_record(key: &GroupKey, value: Option<&GroupValue>) -> String {
     let shown = show_value(value);
     match key {

@@ -76,7 +76,7 @@ fn a_static_member_that_is_away_keeps_its_tasks_as_long_as_its_session() {
     let [mut first, mut second] = two(&mut shard, first);
     first.epoch = -2;
     ask(&mut shard, first.heartbeat());
-    // The time to give up tasks is over, and the session is not.
+    // The revocation timeout expires, but the session timeout does not.
     shard.advance(31_000);
     assert!(second.beat(&mut shard));
     assert!(group(&shard).members.contains_key("m1"));

@@ -60,7 +60,7 @@ pub(in crate::tests) fn topology(epoch: i32, text: &str) -> Topology {
     Topology { epoch, subtopologies: subtopologies.collect(), ..Topology::default() }
 }
 
-/// `0_1,0_2,1_0` by subtopology.
+/// Parses `0_1,0_2,1_0` into tasks by subtopology.
 fn tasks(text: &str) -> Outcome<Vec<TaskIds>> {
     let mut all: Vec<TaskIds> = Vec::new();
     for task in text.split(',').filter(|task| !task.is_empty() && *task != "none") {
@@ -230,7 +230,7 @@ pub(in crate::tests) fn show_described(groups: &[describe::DescribedGroup]) -> S
     groups.iter().map(group).collect::<Vec<_>>().join("\n")
 }
 
-/// A record of a streams group.
+/// Formats a record of a streams group.
 pub(in crate::tests) fn show_record(key: &GroupKey, value: Option<&GroupValue>) -> String {
     let value = show_value(value);
     match key {

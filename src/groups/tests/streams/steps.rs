@@ -1,4 +1,4 @@
-//! One member between two assignments.
+//! Tests of one streams member's reconciliation steps between two assignments.
 
 use std::sync::Arc;
 

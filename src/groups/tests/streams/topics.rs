@@ -91,7 +91,7 @@ fn topologies_that_cannot_run_are_refused() {
 
 #[test]
 fn a_long_chain_of_topics_is_configured_quickly() {
-    // Each subtopology reads what the next one writes, and the last one reads everything.
+    // Each subtopology reads the next one's output, and the last one reads everything.
     const LEN: usize = 4_000;
     let link = |at: usize| match at {
         LEN => format!("{} +s", (0..LEN).map(|at| format!("<r{at} ")).collect::<String>()),

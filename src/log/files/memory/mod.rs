@@ -152,7 +152,7 @@ impl State {
         }
     }
 
-    /// A copy without faults, and without files that have no name any more.
+    /// A copy of the file system without injected faults and without unlinked files.
     fn remains(&self) -> Self {
         let put = |renaming: &Renaming| match renaming {
             Renaming::Put(_, Name::File(node)) => Some(*node),
@@ -198,7 +198,7 @@ impl State {
         }
     }
 
-    /// Error: `path` is on the broken device.
+    /// Fails if `path` is on the broken device.
     fn check_device(&self, path: &Path) -> io::Result<()> {
         match &self.broken {
             Some(broken) if path.starts_with(broken) => Err(rustix::io::Errno::IO.into()),
@@ -317,7 +317,7 @@ impl MemoryFiles {
         std::mem::replace(&mut self.0.lock().capacity, capacity)
     }
 
-    /// Lets no file below `path` grow; none ends that.
+    /// Makes writes that grow a file below `path` fail as on a full disk; none ends that.
     pub fn fill_under(&self, path: Option<&Path>) {
         self.0.lock().full = path.map(Path::to_owned);
     }

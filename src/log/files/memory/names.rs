@@ -9,7 +9,7 @@ pub(super) enum Name {
     File(u64),
 }
 
-/// An unsynced change of names.
+/// An unsynced change to a directory entry.
 #[derive(Clone, Debug)]
 pub(super) enum Renaming {
     Put(PathBuf, Name),

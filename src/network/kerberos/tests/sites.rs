@@ -6,10 +6,11 @@ use std::sync::Arc;
 use tokio::net::UdpSocket;
 
 use crate::kerberos::crypto::{Encryption, Key};
-use crate::kerberos::der::{self, Reader, Result, application};
+use crate::kerberos::der::{self, Reader, Result};
 use crate::kerberos::messages::{Sealed, open_typed, seal, write_key};
 use crate::kerberos::principal::Principal;
 use crate::kerberos::{Login, Options};
+use vltava_protocol::der::application;
 use vltava_protocol::types::Millis;
 
 const NOW: Millis = 1_800_000_000_000;

@@ -36,7 +36,7 @@ const RETRIEVER: &str = "sasl.oauthbearer.jwt.retriever.class";
 const CLIENT_ID: &str = "sasl.oauthbearer.client.credentials.client.id";
 const CLIENT_SECRET: &str = "sasl.oauthbearer.client.credentials.client.secret";
 const SCOPE: &str = "sasl.oauthbearer.scope";
-/// The names of RFC 7523.
+/// The client assertion type and the grant type defined by RFC 7523.
 const ASSERTION_TYPE: &str = "urn:ietf:params:oauth:client-assertion-type:jwt-bearer";
 const BEARER_GRANT: &str = "urn:ietf:params:oauth:grant-type:jwt-bearer";
 /// The backoff after a failure to renew a token that is still valid, as in Kafka. Some tokens last only a minute.
@@ -113,7 +113,7 @@ impl Tokens {
                 unsecured::token(&module.options, clock.now())?;
                 (Source::Unsecured(module.options.clone()), "unsecuredLoginExtension_")
             }
-            // The second one is the name in Kafka 3.
+            // The second class name is the one from Kafka 3.
             Some("OAuthBearerLoginCallbackHandler" | "secured.OAuthBearerLoginCallbackHandler") => {
                 (Source::load(module, settings)?, "extension_")
             }
@@ -241,7 +241,7 @@ impl Form {
     }
 }
 
-/// A further field of a form; nothing without a value.
+/// Encodes an additional form field; empty without a value.
 fn field(name: &str, value: Option<&str>) -> String {
     value.map(|value| format!("&{name}={}", encode(value))).unwrap_or_default()
 }
@@ -276,7 +276,7 @@ impl Credentials {
             }
             return Ok(held.token);
         }
-        // Others wait here for the same token.
+        // Concurrent callers wait here for the same token.
         let turn = self.turn.clone().lock_owned().await;
         if let Some(held) = self.held(now_ms) {
             return Ok(held.token);
@@ -336,7 +336,7 @@ impl Credentials {
         }
     }
 
-    /// Asks once. An error says whether it is final.
+    /// Sends one token request. An error says whether it is final.
     async fn ask(&self, now_ms: Millis) -> Result<String, (String, bool)> {
         let mut headers = vec![
             ("Accept", "application/json"),

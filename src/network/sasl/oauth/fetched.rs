@@ -27,7 +27,7 @@ pub(super) struct Fetched {
     endpoint: Endpoint,
     refresh: Duration,
     known: Mutex<Known>,
-    /// Whether a token has come that could not be checked.
+    /// Whether a token has arrived that the known keys could not verify.
     is_wanted: AtomicBool,
     /// Locked while a request in the background is under way.
     refreshing: tokio::sync::Mutex<()>,
@@ -38,7 +38,7 @@ pub(super) struct Fetched {
 #[derive(Default)]
 struct Known {
     keys: Arc<Keys>,
-    /// The start of the request that has brought the keys.
+    /// The start time of the request that fetched the current keys.
     since: Option<Instant>,
     /// The end of the last request for a login, if it has succeeded.
     confirmed: Option<Instant>,
@@ -71,7 +71,7 @@ impl KeyWait {
 }
 
 impl Fetched {
-    /// The keys of `endpoint`, which another listener may have.
+    /// A key cache for `endpoint`. It starts with the keys of another listener with the same URL, if any.
     pub(super) fn shared(endpoint: Endpoint, refresh: Duration) -> Arc<Self> {
         static ALL: Mutex<Vec<Weak<Fetched>>> = Mutex::new(Vec::new());
         let mut all = ALL.lock();
@@ -116,7 +116,7 @@ impl Fetched {
         }
     }
 
-    /// Whether the issuer has answered with keys.
+    /// Fetches the keys, and returns whether that succeeded.
     async fn fetch(&self) -> bool {
         let began = Instant::now();
         let keys = match self.request().await {

@@ -18,7 +18,6 @@ use vltava_protocol::der::significant;
 /// The most keys that are tried for one token. Each costs a tenth of a millisecond, or a few for P-521.
 const TRIES_MAX: usize = 8;
 
-/// The keys of an issuer.
 #[derive(Default)]
 pub(super) struct Keys(Vec<Key>);
 

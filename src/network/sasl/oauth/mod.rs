@@ -29,7 +29,7 @@ use super::{Identity, Lookup, Mechanism, Refusal};
 use vltava_protocol::types::Millis;
 
 const SEPARATOR: char = '\u{1}';
-/// The client's answer to an error.
+/// The client's acknowledgement of a server error.
 pub(super) const UNDERSTOOD: &[u8] = b"\x01";
 /// The Java package of Kafka's own classes for tokens.
 pub(super) const PACKAGE: &str = "org.apache.kafka.common.security.oauthbearer.";
@@ -107,7 +107,7 @@ impl Validator {
             None | Some("internals.unsecured.OAuthBearerUnsecuredValidatorCallbackHandler") => {
                 unsecured::Validator::load(&module.options).map(Self::Unsecured)
             }
-            // The second one is the name in Kafka 3.
+            // The second class name is the one from Kafka 3.
             Some(
                 "OAuthBearerValidatorCallbackHandler"
                 | "secured.OAuthBearerValidatorCallbackHandler",

@@ -23,7 +23,7 @@ use vltava_protocol::types::{Millis, list_items};
 pub(super) const KEYS_URL: &str = "sasl.oauthbearer.jwks.endpoint.url";
 const ANY_AUDIENCE: &str = "sasl.oauthbearer.allow.unverified.audience";
 
-/// The rules of a listener.
+/// A listener's validator of signed tokens.
 pub(in crate::sasl) struct Validator {
     audiences: Vec<String>,
     /// Whether any audience is accepted when no expected audience is set.

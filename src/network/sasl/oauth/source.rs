@@ -110,7 +110,7 @@ pub(super) struct Watched<T> {
 type Stamp = (Option<SystemTime>, u64);
 
 impl<T> Watched<T> {
-    /// The file at `path`, which must be there.
+    /// Starts watching the file at `path`, which must exist.
     pub(super) fn open(
         path: &Path,
         read: impl Fn(&str) -> Result<T, String> + Send + Sync + 'static,

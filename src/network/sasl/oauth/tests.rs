@@ -19,7 +19,6 @@ use crate::sasl::tests::{End, Known, run};
 use crate::sasl::{ALLOWED_URLS, Login, OAUTHBEARER_MODULE, Server, Step};
 use vltava_protocol::clock::Clock;
 
-// Assertions by which clients prove their names.
 mod assertions;
 
 /// Made by another implementation: a key set, and a token by each algorithm.
@@ -389,7 +388,7 @@ async fn endpoint(answers: Vec<String>) -> (String, tokio::sync::mpsc::Unbounded
             let mut request = vec![0; 4096];
             let length = stream.read(&mut request).await.expect("the client asks");
             let _ = sender.send(String::from_utf8_lossy(&request[..length]).into_owned());
-            // In two parts, as a network may bring it.
+            // The response is sent in two parts, as a network may deliver it.
             let (one, other) = answer.as_bytes().split_at(answer.len() / 2);
             stream.write_all(one).await.expect("the client listens");
             stream.flush().await.expect("the client listens");

@@ -18,7 +18,7 @@ fn option<'a>(options: &'a Options, name: &str) -> Option<&'a str> {
     options.get(name).map(|value| value.trim()).filter(|value| !value.is_empty())
 }
 
-/// The rules of a server.
+/// A server's validator of unsigned tokens.
 pub(in crate::sasl) struct Validator {
     principal_claim: String,
     scope_claim: String,
@@ -102,7 +102,7 @@ fn scopes(claim: Option<&Value>) -> Vec<&str> {
     }
 }
 
-/// A client's token. The options must have been checked by an earlier call with any time.
+/// Builds a client's unsigned token. An earlier call, with any time, must have validated the options.
 pub(super) fn token(options: &Options, now_ms: Millis) -> Result<String, String> {
     let option = |name: &str| option(options, &format!("unsecuredLogin{name}"));
     if options.is_empty() {

@@ -44,7 +44,7 @@ struct First<'a> {
 pub(in crate::sasl) struct Begun {
     /// The hash of both nonces.
     nonce: Vec<u8>,
-    /// The signatures of the client and of the server over what was said so far.
+    /// The running client and server signatures over the messages so far.
     signatures: [hmac::Context; 2],
     stored_key: Vec<u8>,
     /// The identity, or why there is none.

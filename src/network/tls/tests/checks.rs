@@ -8,7 +8,7 @@ const REQUESTED: Setting<'_> = ("ssl.client.auth", "requested");
 /// Settings that turn the check of names off.
 const ANY_NAME: Setting<'_> = ("ssl.endpoint.identification.algorithm", "");
 
-/// The cause of a handshake that must fail. Its sentence has these words.
+/// Runs a handshake that must fail, asserts that its explanation contains the given words, and returns the cause.
 fn refused(server: &Server, client: &Client, host: &str, words: &str) -> Cause {
     let (cause, sentence) = connect(server, client, host).expect_err(words);
     assert!(sentence.contains(words), "{sentence}");
@@ -146,7 +146,7 @@ fn causes() {
     assert_eq!(refused(&a, &b, "node.test", "cipher"), Cause::NoCommonCipher);
 }
 
-/// Errors that arise outside of a handshake in memory.
+/// Tests the causes of stream errors that an in-memory handshake cannot produce.
 #[test]
 fn causes_of_streams() {
     let tls = |error: rustls::Error| io::Error::new(io::ErrorKind::InvalidData, error);
@@ -242,7 +242,7 @@ fn a_forged_revocation_list() {
     fs::remove_file(&path).expect("it was written");
 }
 
-/// The names in certificates are chosen by peers.
+/// Peers choose the names in their certificates, so messages must sanitize them.
 #[test]
 fn names_in_messages() {
     let name = |text: &str| {
@@ -256,7 +256,7 @@ fn names_in_messages() {
     assert_eq!(shown(&"é".repeat(60_000)).chars().count(), 201);
 }
 
-/// A client that comes back with a ticket shows no certificate.
+/// A client that resumes with a session ticket presents no certificate.
 #[test]
 fn an_expired_client_cannot_resume_its_session() {
     let clock = Clock::manual(now());

@@ -4,10 +4,7 @@
 //! listeners are gone. A cut link loses nothing: bytes wait until it is repaired, as with TCP retransmission. All
 //! delays are derived from the seed.
 
-// The two ends of a connection.
 mod ends;
-
-// One direction of a connection.
 mod pipe;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -35,7 +32,7 @@ const CONNECT_RETRY: Duration = Duration::from_millis(100);
 /// One direction between two hosts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Link {
-    /// Whether nothing arrives.
+    /// Whether the link is cut, so that nothing arrives.
     pub is_cut: bool,
     /// The longest time that a piece takes, in milliseconds.
     pub delay_max_ms: u64,
@@ -64,7 +61,7 @@ struct Backlog {
 
 struct State {
     random: Random,
-    /// A host that is missing is switched off, and does not answer.
+    /// The hosts that are switched on. Others do not answer.
     hosts: BTreeMap<IpAddr, Presence>,
     /// The links that differ from the default.
     links: BTreeMap<(IpAddr, IpAddr), Link>,
@@ -124,7 +121,7 @@ impl State {
     }
 }
 
-/// See the module. Clones are the same network.
+/// A simulated network in memory. Clones share the same network.
 #[derive(Clone)]
 pub struct Network(Arc<Mutex<State>>);
 

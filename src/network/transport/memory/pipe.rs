@@ -11,11 +11,11 @@ use tokio::time::Instant;
 /// The most bytes on their way. A writer waits beyond it, as with a full window of TCP.
 const WINDOW_BYTES: usize = 256 << 10;
 
-/// See the module.
+/// One direction of an in-memory connection.
 pub(super) struct Pipe {
     pub(super) from: IpAddr,
     pub(super) to: IpAddr,
-    /// In order. An empty piece is the end of the stream.
+    /// The pieces in flight, in order, with their arrival times. An empty piece is the end of the stream.
     pieces: VecDeque<(Instant, Bytes)>,
     buffered: usize,
     /// Whether one of the hosts does not know the connection any more.
@@ -45,7 +45,7 @@ impl Pipe {
         self.from == host || self.to == host
     }
 
-    /// Wakes both sides, which look again.
+    /// Wakes the reader and the writer, so that they poll again.
     pub(super) fn wake(&mut self) {
         self.wake_reader();
         self.wake_writer();
@@ -82,7 +82,7 @@ impl Pipe {
         sent
     }
 
-    /// Ends the stream behind what was sent.
+    /// Ends the stream after the bytes already sent.
     pub(super) fn finish(&mut self, at: Instant) {
         if self.pieces.back().is_none_or(|(_, last)| !last.is_empty()) {
             self.push(Bytes::new(), at);

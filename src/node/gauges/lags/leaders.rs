@@ -59,13 +59,13 @@ struct Sent {
     wait_until: Instant,
 }
 
-/// The other brokers.
+/// Queries other brokers, as partition leaders, for end offsets and timestamps.
 pub(super) struct Leaders {
     asker: Arc<Asker>,
     sent: Mutex<HashMap<NodeId, Sent>>,
 }
 
-/// The part that the tasks share.
+/// The state shared by the tasks that query leaders.
 struct Asker {
     peers: Peers,
     clock: Clock,
@@ -146,7 +146,7 @@ impl Asker {
         if !denied.is_empty() {
             self.ask_as_follower(leader, &denied).await?;
         }
-        // The limits may not allow all: first the records that have waited longest, then the greatest lags.
+        // The limits may not cover all records: the longest-waiting ones come first, then the greatest lags.
         unread.sort_unstable();
         self.ask_timestamps(leader, question, unread.into_iter().map(|(.., record)| record)).await
     }

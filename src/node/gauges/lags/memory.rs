@@ -13,7 +13,7 @@ const SEEN_MIN_MS: Millis = 10_000;
 /// The longest backoff before a leader is asked again for a record that it could not return.
 const PAUSE_MAX_MS: Millis = 10 * 60_000;
 
-/// The next record of some group.
+/// The partition and offset of a group's next unread record.
 pub(super) type Record = (TopicIdPartition, Offset);
 
 /// One fact from a leader. `at` is the monotonic time of its arrival.

@@ -40,7 +40,7 @@ const READ_MS: Millis = 100;
 /// How long an answer of another broker counts while there is no newer one.
 const KEPT_MS: Millis = 5 * 60_000;
 
-/// The place of a group in one partition.
+/// A group's position in one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Position {
     pub(super) topic: Arc<str>,
@@ -97,7 +97,7 @@ pub(super) struct Lags {
 }
 
 impl Lags {
-    /// Opens no connection yet.
+    /// Creates the lag tracker. Opens no connection yet.
     pub(super) fn new(parts: &NodeParts) -> Arc<Self> {
         let peers = to_brokers(&parts.current, &parts.image, &parts.routes);
         Arc::new(Self {
@@ -122,7 +122,7 @@ impl Lags {
         Box::new(move || self.page(&parts, &groups))
     }
 
-    /// The memory, with the answers that have come meanwhile.
+    /// Locks the cache of end offsets and ages, after adding the leaders' latest responses.
     fn memory(&self) -> MutexGuard<'_, Memory> {
         let mut memory = self.memory.lock();
         self.leaders.take_findings().into_iter().for_each(|finding| memory.add(finding));

@@ -1,4 +1,4 @@
-//! A node with tiered storage, in simulated time: what it uploads, what it deletes, and what it reports when it cannot.
+//! A node with tiered storage, in simulated time: its uploads, its deletions, and its reports of failures.
 
 mod safety;
 
@@ -23,10 +23,9 @@ use vltava_network::transport::Transport;
 use vltava_network::transport::memory::Network;
 use vltava_objects::object_store::{Faults, Memory};
 use vltava_protocol::clock::Clock;
-use vltava_protocol::types::{Offset, TopicPartition, Uuid};
+use vltava_protocol::types::{Offset, REMOTE_LOG_TOPIC, TopicPartition, Uuid};
 use vltava_protocol::wire::messages::describe_log_dirs::DescribeLogDirsRequest;
 use vltava_protocol::wire::records::split;
-use vltava_replicas::remote_log::REMOTE_LOG_TOPIC;
 
 /// The settings of tiered storage on a node that is alone. The store in memory takes the place of the directory.
 pub(super) const ON: [(&str, &str); 7] = [

@@ -27,7 +27,6 @@ const WRITTEN_BEHIND: usize = 8;
 /// The free space that the cache leaves to others: a tenth of the file system, and at most this.
 const SPARED_MAX: u64 = 10 << 30;
 
-/// A file of the cache.
 #[derive(Clone)]
 pub(super) struct Stored {
     number: u64,

@@ -9,7 +9,7 @@ use vltava_protocol::types::Millis;
 struct Entry<V> {
     value: V,
     bytes: u64,
-    /// The number of its last use, and the time of that.
+    /// The sequence number and the time of the entry's last use.
     used: (u64, Millis),
 }
 

@@ -82,7 +82,7 @@ impl Limits {
 pub(super) enum Item {
     Manifest,
     Index(IndexKind),
-    /// These bytes of the segment.
+    /// A byte range of the segment.
     Piece {
         start: u64,
         end: u64,
@@ -100,7 +100,7 @@ impl Key {
         Self { copy: (key.id, key.topic_id, key.partition, key.start_offset), item }
     }
 
-    /// The index of its LRU cache in memory.
+    /// The index of the in-memory LRU cache for this kind of item.
     const fn lru(&self) -> usize {
         match self.item {
             Item::Piece { .. } => 0,
@@ -160,7 +160,7 @@ struct State {
     downloads: BTreeMap<Key, (u64, watch::Receiver<Outcome>)>,
     /// The entries that are being written to the disk, with the numbers of their downloads.
     writing: BTreeMap<Key, u64>,
-    /// Their size, including that of those that were forgotten meanwhile.
+    /// The size of the entries being written, including those that were forgotten meanwhile.
     writing_bytes: u64,
     numbers: u64,
     /// The disk has failed, and is not used until this time.
@@ -180,7 +180,7 @@ pub(super) struct Cache {
     state: Mutex<State>,
 }
 
-/// A download that is listed. It leaves the list however its task ends.
+/// A guard for a registered download. Unregisters it however its task ends.
 struct Running {
     cache: Arc<Cache>,
     key: Key,

@@ -26,7 +26,7 @@ const REST_MS: Millis = 60_000;
 const IN_MEMORY_MS: Millis = 30_000;
 const ROUND: Duration = Duration::from_secs(10);
 
-/// A write for which there is room.
+/// A planned write to the disk cache, for which space is available.
 pub(super) struct Write {
     key: Key,
     number: u64,
@@ -36,7 +36,7 @@ pub(super) struct Write {
 }
 
 impl Cache {
-    /// The size that a file is counted with.
+    /// The size that a file counts as against the disk limit.
     fn weight(&self, bytes: &Bytes) -> u64 {
         let least = (self.limits.disk / FILES_MAX).clamp(ENTRY_BYTES_MIN, 1 << 20);
         (bytes.len() as u64).next_multiple_of(ENTRY_BYTES_MIN).max(least)

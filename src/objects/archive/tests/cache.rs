@@ -18,7 +18,7 @@ const SLOW: Faults = Faults {
     is_away: false,
 };
 
-/// An archive with one remote segment, and room for so many pieces in memory, on the disk, and ahead of a reader.
+/// An archive with one remote segment, and these limits in pieces for memory, disk and read-ahead.
 async fn rig([memory, disk, read_ahead]: [usize; 3]) -> (Rig, Bytes) {
     seed_thread(3);
     let mut settings = Settings::for_tests(PIECE, false);

@@ -1,4 +1,4 @@
-//! Settings as people have them for the two plug-ins.
+//! Tests with typical settings of the two plug-ins.
 
 use super::*;
 

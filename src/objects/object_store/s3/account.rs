@@ -18,7 +18,7 @@ pub(super) struct Account {
 }
 
 impl Account {
-    /// `has_keys` says that the settings have keys of their own.
+    /// Reads the variables and the AWS profile. `has_keys` says that the settings have keys of their own.
     pub(super) fn read(variables: &Variables, has_keys: bool) -> Result<Self, String> {
         let mut account = Self { variables: variables.clone(), profile: Profile::new() };
         let has_keys = has_keys || account.variable("AWS_ACCESS_KEY_ID").is_some();

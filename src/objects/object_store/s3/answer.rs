@@ -1,4 +1,4 @@
-//! The meaning of a store's answers, whose errors are XML. Pure.
+//! Interprets S3 responses, including their XML errors. Pure.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -53,7 +53,7 @@ pub(super) fn is_foreign(method: &str, answer: &Response) -> bool {
                 let front = answer.body.trim_ascii_start().get(..with.len());
                 front.is_some_and(|front| front.eq_ignore_ascii_case(with))
             };
-            // Some stores call their XML, or an empty answer, HTML.
+            // Some stores label their XML, or an empty response, as HTML.
             let has_page = method == "HEAD" || !answer.body.is_empty() && !begins(b"<?xml");
             is_html && has_page || begins(b"<html") || begins(b"<!doctype html")
         }

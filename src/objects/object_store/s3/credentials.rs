@@ -33,7 +33,7 @@ impl fmt::Debug for Keys {
     }
 }
 
-/// A place where all tools of S3 look for keys.
+/// A standard location where S3 tools look for keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Origin {
     Variables,
@@ -47,11 +47,11 @@ pub(crate) enum Source {
     Fixed(Keys),
     /// A file of properties, which another program may replace.
     File(PathBuf),
-    /// The first of these places that has any.
+    /// The first of these locations that has keys.
     First(&'static [Origin]),
 }
 
-/// The content of a source.
+/// The credentials found in a source.
 enum Given {
     Keys(Keys),
     Role(Role),
@@ -179,7 +179,7 @@ fn in_profile(account: &Account) -> Option<Keys> {
 fn in_file(path: &Path) -> Result<Keys, String> {
     let name = path.display();
     let bytes = std::fs::read(path).map_err(|error| format!("{name} cannot be read: {error}"))?;
-    // The parser's own words might quote a line.
+    // The parser's error is not shown: it might quote a line with a secret.
     let all = parse_properties(&bytes).map_err(|_| format!("{name} is not a properties file"))?;
     let value = |key: &str| {
         let of = |key: &str| all.iter().rfind(|(name, _)| name == key);

@@ -46,10 +46,9 @@ pub(super) enum Checksum {
     Md5,
 }
 
-/// A request.
 pub(super) struct Call<'a> {
     method: &'static str,
-    /// None for the bucket itself.
+    /// The object's key; none for a request to the bucket itself.
     key: Option<&'a str>,
     pub(super) query: Vec<(&'static str, String)>,
     pub(super) headers: Headers,
@@ -74,7 +73,7 @@ impl<'a> Call<'a> {
 #[derive(Clone)]
 struct Address {
     bucket: String,
-    /// None for Amazon's.
+    /// The endpoint's URL; none for Amazon S3.
     endpoint: Option<String>,
     /// A file with trusted authorities.
     authorities: Option<String>,
@@ -107,7 +106,7 @@ pub(super) struct Link {
     skew_ms: AtomicI64,
 }
 
-/// A server whose certificate is from the authorities in a file, or else from the system's.
+/// An endpoint that trusts the certificate authorities in a file, or else the system's.
 pub(super) fn endpoint(url: Url, authorities: Option<&str>) -> Result<Endpoint, String> {
     let mut trust = BTreeMap::new();
     if let Some(file) = authorities {
@@ -213,7 +212,7 @@ impl Link {
         refusal(answer, &secrets.flatten().map(String::as_str).collect::<Vec<_>>())
     }
 
-    /// The answer, if it is no error.
+    /// The response if it is a success, else its error.
     pub(super) fn successful(&self, answer: Response) -> Result<Response, Error> {
         match answer.status {
             200..300 => Ok(answer),

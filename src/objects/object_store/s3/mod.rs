@@ -46,7 +46,7 @@ pub(crate) struct Settings {
 }
 
 impl Settings {
-    /// The settings of a command, which has only the variables and the profile.
+    /// The settings for a command-line tool, taken only from the environment and the profile.
     pub(super) fn of_tools(place: &str) -> Result<Self, String> {
         let place = place.trim_end_matches('/').to_owned();
         if place.is_empty() {

@@ -16,7 +16,6 @@ const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'
 /// Names in lower case, and values.
 pub(super) type Headers = Vec<(&'static str, String)>;
 
-/// A request.
 pub(super) struct Unsigned<'a> {
     pub(super) method: &'a str,
     pub(super) path: &'a str,
@@ -58,13 +57,13 @@ fn mac(key: &[u8], text: &str) -> Vec<u8> {
     hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key), text.as_bytes()).as_ref().to_vec()
 }
 
-/// A path with the escapes that the signature demands.
+/// Percent-encodes a path as the signature requires.
 pub(super) fn encoded(path: &str) -> String {
     const IN_PATH: &AsciiSet = &ESCAPED.remove(b'/');
     utf8_percent_encode(path, IN_PATH).to_string()
 }
 
-/// Parameters in the order and with the escapes that the signature demands.
+/// The canonical query string: parameters sorted and escaped as the signature requires.
 pub(super) fn query(parameters: &[(&str, String)]) -> String {
     let mut sorted: Vec<_> = parameters.iter().collect();
     sorted.sort();

@@ -79,7 +79,7 @@ async fn with_server(
 }
 
 impl Store {
-    /// The only handle of a store, with less time for each request.
+    /// Shortens the request timeout of a store whose handle is not shared.
     fn with_timeout(self, total: Duration) -> Self {
         let mut retrying = Arc::into_inner(self.0).expect("it has no clone");
         retrying.retry_policy.total = total;

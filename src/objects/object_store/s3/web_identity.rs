@@ -18,7 +18,7 @@ const ANSWER_MAX: usize = 64 << 10;
 /// The lifetime of keys whose expiry is not stated, and the longest lifetime that is accepted.
 const LIFETIME_MS: [i64; 2] = [15 * 60_000, 12 * 3_600_000];
 
-/// A role with the token for it.
+/// An IAM role with its web identity token.
 pub(super) struct Role {
     name: String,
     session: String,
@@ -50,7 +50,7 @@ impl Role {
         }))
     }
 
-    /// New keys, and the time for which they are valid.
+    /// Assumes the role, and returns new keys with their lifetime.
     pub(super) async fn assume(&self) -> Result<(Keys, Duration), Error> {
         let body = query(&[
             ("Action", "AssumeRoleWithWebIdentity".to_owned()),

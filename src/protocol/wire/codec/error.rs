@@ -23,7 +23,7 @@ pub enum DecodeError {
     UnknownType(i32),
     /// The frame of a metadata record has an unknown version.
     Frame(i32),
-    /// This number of bytes follows a stored record.
+    /// This many unexpected bytes follow a stored record.
     Trailing(usize),
 }
 

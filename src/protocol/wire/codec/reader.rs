@@ -94,25 +94,25 @@ impl Reader {
         Ok(bytes)
     }
 
-    /// A signed byte.
+    /// Reads an `i8`.
     #[inline]
     pub(crate) fn i8(&mut self) -> Result<i8, DecodeError> {
         self.array().map(i8::from_be_bytes)
     }
 
-    /// Two bytes, signed.
+    /// Reads a big-endian `i16`.
     #[inline]
     pub fn i16(&mut self) -> Result<i16, DecodeError> {
         self.array().map(i16::from_be_bytes)
     }
 
-    /// Four bytes, signed.
+    /// Reads a big-endian `i32`.
     #[inline]
     pub fn i32(&mut self) -> Result<i32, DecodeError> {
         self.array().map(i32::from_be_bytes)
     }
 
-    /// Eight bytes, signed.
+    /// Reads a big-endian `i64`.
     #[inline]
     pub(crate) fn i64(&mut self) -> Result<i64, DecodeError> {
         self.array().map(i64::from_be_bytes)

@@ -13,7 +13,7 @@ pub struct UnknownTags(Option<Box<RawTags>>);
 #[derive(Clone, Default, PartialEq, Eq)]
 struct RawTags {
     count: usize,
-    /// Number, size and body of each, as on the wire.
+    /// The tag, size and body of each field, as on the wire.
     bytes: Vec<u8>,
 }
 
@@ -23,7 +23,7 @@ impl UnknownTags {
         self.0.as_ref().map_or(0, |raw| raw.count)
     }
 
-    /// Whether there are none.
+    /// Whether there are no fields.
     pub fn is_empty(&self) -> bool {
         self.0.is_none()
     }
@@ -42,7 +42,7 @@ impl UnknownTags {
         self.iter().find(|(number, _)| *number == tag).map(|(_, body)| body)
     }
 
-    /// Number and body of each, in order.
+    /// The tag and body of each field, in order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (u32, &[u8])> {
         let mut rest = self.0.as_ref().map_or(&[][..], |raw| &raw.bytes[..]);
         std::iter::from_fn(move || {

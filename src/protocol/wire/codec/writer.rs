@@ -84,31 +84,31 @@ impl Writer {
         self.errors = errors;
     }
 
-    /// Raw bytes.
+    /// Appends raw bytes.
     #[inline]
     pub fn put(&mut self, bytes: &[u8]) {
         self.buffer.extend_from_slice(bytes);
     }
 
-    /// A signed byte.
+    /// Writes an `i8`.
     #[inline]
     pub(crate) fn i8(&mut self, value: i8) {
         self.buffer.put_i8(value);
     }
 
-    /// Two bytes, signed.
+    /// Writes a big-endian `i16`.
     #[inline]
     pub fn i16(&mut self, value: i16) {
         self.buffer.put_i16(value);
     }
 
-    /// Four bytes, signed.
+    /// Writes a big-endian `i32`.
     #[inline]
     pub fn i32(&mut self, value: i32) {
         self.buffer.put_i32(value);
     }
 
-    /// Eight bytes, signed.
+    /// Writes a big-endian `i64`.
     #[inline]
     pub(crate) fn i64(&mut self, value: i64) {
         self.buffer.put_i64(value);

@@ -4,7 +4,7 @@ use std::io::{self, Read};
 
 use flate2::bufread::GzDecoder;
 
-/// Like Java's reader: there may be several members, and other bytes behind a member are ignored.
+/// A gzip reader like Java's: there may be several members, and other bytes after a member are ignored.
 pub(super) struct Gunzip<'a>(GzDecoder<&'a [u8]>);
 
 impl<'a> Gunzip<'a> {

@@ -21,10 +21,9 @@ use super::window::Window;
 const MAGIC: [u8; 4] = [0x04, 0x22, 0x4d, 0x18];
 /// The bit in the size of a block that marks uncompressed bytes.
 const PLAIN: u32 = 1 << 31;
-/// One byte of a compressed block stands for at most this many.
+/// The highest compression ratio: one compressed byte expands to at most this many.
 const RATIO_MAX: usize = 255;
 
-/// The header of a frame.
 #[derive(Clone, Copy, Debug)]
 struct Descriptor {
     block_bytes_max: usize,

@@ -90,7 +90,7 @@ impl From<Codec> for Compression {
     }
 }
 
-/// zstd's own default.
+/// The default zstd compression level.
 const ZSTD_LEVEL: i32 = 3;
 
 /// Compresses everything that is written to it. [`Compressor::finish`] gives the result.

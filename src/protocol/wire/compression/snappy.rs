@@ -30,7 +30,6 @@ impl SnappyWriter {
         Self { out, block: Vec::new(), encoder: snap::raw::Encoder::new() }
     }
 
-    /// The length of the output so far.
     pub(super) fn written(&self) -> usize {
         self.out.len()
     }
@@ -112,7 +111,7 @@ impl<'a> SnappyReader<'a> {
                 return Ok(false);
             };
             if *length == XERIAL_MAGIC[..4] {
-                // The header of another stream.
+                // The header of a concatenated stream is skipped.
                 self.rest =
                     self.rest.get(XERIAL_HEADER.len()..).ok_or(io::ErrorKind::UnexpectedEof)?;
                 continue;

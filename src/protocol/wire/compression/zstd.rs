@@ -29,7 +29,7 @@ struct Context {
 }
 
 pub(super) struct ZstdReader<'a> {
-    /// Some until the reader is dropped.
+    /// The decoder context; `Some` until the reader is dropped.
     context: Option<Box<Context>>,
     packed: InBuffer<'a>,
     /// Whether a frame has begun and not ended. At least one frame is needed.

@@ -92,7 +92,7 @@ pub const fn split(bytes: &[u8]) -> Batches<'_> {
     Batches { bytes, position: 0, failed: false }
 }
 
-/// See [`split`].
+/// The iterator over the batches of a buffer that [`split`] returns.
 #[derive(Clone, Debug)]
 pub struct Batches<'a> {
     bytes: &'a [u8],

@@ -199,7 +199,7 @@ impl BatchBuilder {
         }
     }
 
-    /// For an uncompressed batch the buffer is the batch. Otherwise the compressor holds it.
+    /// Starts the batch. For an uncompressed batch the buffer is the batch; otherwise the compressor holds it.
     fn begin(&mut self, first_timestamp: Millis) {
         if self.header.records_count > 0 {
             return;

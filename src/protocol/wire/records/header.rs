@@ -7,7 +7,7 @@ use crate::types::{LeaderEpoch, Millis, Offset};
 use crate::wire::compression::Codec;
 
 /// No producer: the batch is not idempotent.
-pub(crate) const NO_PRODUCER_ID: i64 = -1;
+pub const NO_PRODUCER_ID: i64 = -1;
 /// The epoch if there is no producer.
 pub const NO_PRODUCER_EPOCH: i16 = -1;
 /// The sequence if there is no producer.
@@ -30,10 +30,10 @@ const LENGTH_MIN: i32 = 14;
 /// The origin of the records' timestamps.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum TimestampType {
-    /// The producer, for each record.
+    /// The producer sets a timestamp for each record.
     #[default]
     CreateTime,
-    /// The leader, for the whole batch.
+    /// The leader sets one timestamp for the whole batch.
     LogAppendTime,
 }
 
@@ -73,7 +73,7 @@ pub struct BatchHeader {
     pub max_timestamp: Millis,
     /// The idempotent producer; −1 is none.
     pub producer_id: i64,
-    /// Its epoch.
+    /// The producer's epoch.
     pub producer_epoch: i16,
     /// The sequence of the first record; −1 is none.
     pub base_sequence: i32,

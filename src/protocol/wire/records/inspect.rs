@@ -11,7 +11,7 @@ use crate::types::Millis;
 pub struct RecordError {
     /// Its index in the batch, from 0.
     pub batch_index: i32,
-    /// The error.
+    /// The error message for the record.
     pub message: String,
 }
 

@@ -13,7 +13,7 @@ use super::record::{Base, EOF, PartialRecord, REMAINING, Record, STRUCTURE, inva
 use crate::wire::compression::{Decompressor, skip};
 use crate::wire::varint::{VarintError, read_varint, read_varlong};
 
-/// See [`super::Batch::stream`].
+/// Decompresses a batch's records one at a time: see [`super::Batch::stream`].
 pub struct RecordStream<'a> {
     base: Base,
     promised: i32,
@@ -262,7 +262,7 @@ impl<'a> RecordStream<'a> {
         )))
     }
 
-    /// Whether the stream ended because it reached the limit.
+    /// Fails if the stream ended because it reached the size limit.
     fn check_limit(&self) -> Result<(), RecordsError> {
         if self.reader.is_spent() { Err(RecordsError::TooMuch(self.max_bytes)) } else { Ok(()) }
     }

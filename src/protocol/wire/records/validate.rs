@@ -37,20 +37,20 @@ pub enum Origin {
 /// The depth of the checks for compressed records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Depth {
-    /// Header and CRC, unless something requires more.
+    /// Checks only header and CRC, unless a setting requires more.
     #[default]
     Headers,
-    /// Every record, as Kafka does.
+    /// Checks every record, as Kafka does.
     Records,
 }
 
 /// The topic's `compression.type`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Target {
-    /// The producer's codec.
+    /// Keeps the producer's codec.
     #[default]
     Producer,
-    /// This codec.
+    /// Converts batches to this codec.
     To(Compression),
 }
 

@@ -12,7 +12,8 @@ use actix::{Context, Handler, Message};
 use tokio::sync::oneshot;
 
 use super::{Answer, PartitionActor, State, Written};
-use crate::partition::append::{Acks, AppendResult, Appended};
+use crate::partition::append::{Acks, AppendResult};
+use vltava_log::append::Appended;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{LeaderEpoch, NONE, Offset};
 use vltava_runtime::faults;
@@ -67,8 +68,7 @@ impl Uncommitted {
 }
 
 impl PartitionActor {
-    /// Notices a new leader epoch, whose first records follow the log's end. Gives whether this node leads, and the
-    /// epoch.
+    /// Detects a new leader epoch, which starts at the log end. Returns whether this node leads, and the epoch.
     pub(in crate::partition) fn enter_epoch(
         &mut self,
         ctx: &mut Context<Self>,
@@ -166,7 +166,7 @@ impl PartitionActor {
 pub(in crate::partition) struct Commit(Arc<AtomicBool>);
 
 impl Commit {
-    /// `due` is set as long as the message is on its way.
+    /// `due` stays set while the message is pending.
     pub(in crate::partition) fn new(due: Arc<AtomicBool>) -> Self {
         Self(due)
     }

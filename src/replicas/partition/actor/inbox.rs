@@ -52,7 +52,7 @@ impl Notice {
         Self(Some(replica))
     }
 
-    /// Called by the actor, which takes the appends itself.
+    /// Marks the notice as delivered, so that dropping it does not drop the queued appends.
     pub(in crate::partition) fn arrived(mut self) {
         self.0 = None;
     }

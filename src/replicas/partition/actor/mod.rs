@@ -26,7 +26,7 @@ use actix::fut::{ActorFutureExt, wrap_future};
 use actix::{Actor, AsyncContext, Context, Handler, Message};
 use tokio::sync::oneshot;
 
-use super::append::{Acks, Append, AppendResult, Appended};
+use super::append::{Acks, Append, AppendResult};
 use super::opening::Opening;
 use super::replica::Replica;
 use super::reports::Placed;
@@ -35,7 +35,7 @@ use committing::Uncommitted;
 use inbox::Notice;
 use verifying::{Admission, VerificationRequest, Verifying};
 use vltava_log::Log;
-use vltava_log::append::PendingAppend;
+use vltava_log::append::{Appended, PendingAppend};
 use vltava_metadata::topics::DIRECTORY_LOST;
 use vltava_metrics::Metrics;
 use vltava_protocol::clock::Clock;
@@ -59,9 +59,9 @@ pub(super) type LogClosed = Arc<dyn Fn(&Replica, &Log) + Send + Sync>;
 /// The dependencies of a partition's actor.
 #[derive(Clone)]
 pub(super) struct PartitionSpec {
-    /// The replica, as the rest of the node sees it.
+    /// The replica's state that is shared with the rest of the node.
     pub(super) replica: Arc<Replica>,
-    /// Counts the failures of logs.
+    /// The node's replica table, which counts log failures.
     pub(super) table: Arc<PartitionTable>,
     /// Opens the log. Called on the blocking pool.
     pub(super) open: OpenLog,
@@ -76,7 +76,6 @@ pub(super) struct PartitionSpec {
     pub(super) placed: Port<Placed>,
     /// Counts syncs.
     pub(super) metrics: Arc<Metrics>,
-    /// The clock.
     pub(super) clock: Clock,
 }
 
@@ -102,11 +101,10 @@ pub(super) enum State {
     Failed(ErrorCode),
 }
 
-/// The actor of one partition.
 pub(super) struct PartitionActor {
     pub(super) spec: PartitionSpec,
     pub(super) state: State,
-    /// The log directory on whose thread it runs; none after it has handed its state over.
+    /// The log directory on whose thread the actor runs; none after it has handed its state to a successor.
     pub(super) home: Option<usize>,
     /// Whether the last attempt to open the log has failed. A first error of the disk may be transient.
     pub(super) has_failed_to_open: bool,
@@ -127,7 +125,7 @@ pub(super) struct PartitionActor {
     pub(super) watch: DeathWatch,
 }
 
-/// A group that is in the log, with the answers to its appends.
+/// A group of appends that is written to the log, with their responses.
 pub(super) struct Written {
     pub(super) answers: Vec<Answer>,
     /// The log's end after the group.
@@ -136,14 +134,13 @@ pub(super) struct Written {
     pub(super) truncations: u64,
 }
 
-/// The answer to an append.
 pub(super) struct Answer {
     pub(super) reply: oneshot::Sender<AppendResult>,
     pub(super) result: AppendResult,
     pub(super) acks: Acks,
 }
 
-/// The channel for an append's result, the replicas that it waits for, and the channel for its offsets.
+/// An append's reply channel, its required acks, and the channel that receives its offsets once it is written.
 type Channels = (oneshot::Sender<AppendResult>, Acks, Option<oneshot::Sender<Appended>>);
 
 impl Answer {
@@ -289,7 +286,7 @@ fn prepare_mirror(replica: &Replica, log: &mut Log) -> bool {
     settings.is_mirrored
 }
 
-/// Producers try again many times a second, so a shortage is logged once until the log has grown.
+/// Logs a failed write. Producers retry many times a second, so a shortage is logged once until the log has grown.
 fn log_failed_write(failed_at: &mut Option<Offset>, log: &Log, error: &Error) {
     let end = log.log_end_offset();
     if failed_at.replace(end) != Some(end) || !error.is_shortage() {

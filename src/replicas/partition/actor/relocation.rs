@@ -25,7 +25,7 @@ impl fmt::Debug for Handover {
 }
 
 impl PartitionActor {
-    /// Whether the log has moved, and this actor waits for no sync and no coordinator. Later work checks this again.
+    /// Whether the log has moved to another directory, and no sync or verification is pending. Later work rechecks.
     fn may_hand_over(&self) -> bool {
         self.home.is_some_and(|home| home != self.spec.replica.log_dir())
             && !self.syncing

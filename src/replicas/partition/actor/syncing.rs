@@ -153,7 +153,7 @@ impl PartitionActor {
         self.sync(ctx);
     }
 
-    /// The kernel may have dropped the data that it could not write: the log is opened again.
+    /// Handles a failed sync by reopening the log: the kernel may have dropped the data that it could not write.
     fn not_synced(&mut self, error: &Error, ctx: &mut Context<Self>) {
         tracing::error!(partition = %self.spec.replica.name, %error, "the log cannot be synced");
         self.fail(ctx);
@@ -190,7 +190,8 @@ mod tests {
     use tokio::sync::oneshot;
 
     use super::*;
-    use crate::partition::append::{Acks, Appended};
+    use crate::partition::append::Acks;
+    use vltava_log::append::Appended;
 
     #[test]
     fn an_append_that_was_truncated_does_not_join_later_ones() {

@@ -34,7 +34,7 @@ pub(in crate::partition) struct VerificationRequest {
 
 /// The decision about a new append.
 pub(in crate::partition) enum Admission {
-    /// It may be written now.
+    /// The append may be written now.
     Now(Append),
     /// The append waits, for a pending verification or for this new one.
     Waits(Option<VerificationRequest>),
@@ -45,7 +45,7 @@ pub(in crate::partition) enum Admission {
 pub(in crate::partition) struct Verifying {
     /// The waiting appends, in order. The first one of each producer has started the verification.
     waiting: BTreeMap<Key, Vec<Append>>,
-    /// The transactions that the coordinator has agreed to, for the group that is being collected.
+    /// The transactions that the coordinator has verified, for the group of appends that is being collected.
     agreed: Vec<(Key, Guard)>,
 }
 
@@ -54,7 +54,7 @@ impl Verifying {
         self.waiting.is_empty()
     }
 
-    /// Decides about an append. If it is refused, it is answered here.
+    /// Decides whether an append is written now or waits for verification. A rejected one gets its error here.
     pub(in crate::partition) fn admit(
         &mut self,
         mut append: Append,

@@ -37,7 +37,7 @@ pub struct DiskWatchSpec {
     pub logs: Arc<LogManager>,
     /// The node's replicas.
     pub table: Arc<PartitionTable>,
-    /// Tells the controller of a replica that steps aside.
+    /// Tells the controller of a replica that must leave the in-sync set because its disk hangs.
     pub placed: Port<Placed>,
     /// The clock.
     pub clock: Clock,

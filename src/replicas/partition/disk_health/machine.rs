@@ -1,4 +1,4 @@
-//! Judges one disk by the calls that wait for it. Pure.
+//! Determines the health of one disk from how long its I/O calls have been waiting. Pure.
 //!
 //! A slow call proves nothing: a busy disk needs seconds to sync a segment. It only starts a probe, one small synced
 //! write, which a busy disk completes and a hung one does not. Time is counted in checks, so that a pause of the whole

@@ -1,4 +1,4 @@
-//! Finds disks that do not respond, and makes their replicas step aside until they do again.
+//! Finds disks that do not respond, and takes their replicas out of the in-sync set until they respond again.
 //!
 //! ```text
 //!            a probe gets no answer                    it does again

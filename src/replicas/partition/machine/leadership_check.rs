@@ -20,7 +20,7 @@ pub type SessionPlace = (i32, i32);
 pub(super) struct RoundTrips {
     last: SessionPlace,
     count: u64,
-    /// The count that the latest check needs.
+    /// The round-trip count that the latest leadership check waits for.
     wanted: u64,
 }
 
@@ -45,7 +45,7 @@ impl RoundTrips {
 #[derive(Debug)]
 pub(in crate::partition) struct LeadershipCheck {
     leader_epoch: LeaderEpoch,
-    /// The round trips that it needs from each follower.
+    /// The round-trip count that the check needs from each follower.
     wanted: Vec<(NodeId, u64)>,
 }
 

@@ -225,7 +225,7 @@ fn older_metadata_do_not_undo_an_answer_of_the_controller() {
     assert_eq!(machine.commit(99, 2, LIMITS), None);
 }
 
-/// A replica's log is only its records' leader epochs here: equal logs are equal vectors.
+/// A simulated partition. A replica's log is just its records' leader epochs, so equal logs are equal vectors.
 struct World {
     random: Random,
     now: Millis,

@@ -8,7 +8,7 @@ use vltava_metadata::configs::ResourceType;
 use vltava_metadata::topics::{DIRECTORY_LOST, DIRECTORY_UNASSIGNED, TopicImage};
 use vltava_runtime::supervision::{Child, Handle};
 
-/// Partition 0 of `t`, which node 1 lacks by the metadata.
+/// A metadata image with partition 0 of `t`, according to which node 1 lacks the records.
 fn image(replica: &Replica) -> Image {
     let mut image = Image::default();
     image.cluster.brokers.insert(1, Arc::new(BrokerRegistration { id: 1, ..Default::default() }));
@@ -32,7 +32,7 @@ pub(super) fn changed(replica: &Replica, change: impl FnOnce(&mut PartitionRegis
     image
 }
 
-/// The parts of the manager of node 1.
+/// The dependencies of node 1's partition manager.
 pub(super) fn manager_spec(table: &Arc<PartitionTable>, logs: Arc<LogManager>) -> ManagerSpec {
     ManagerSpec {
         node_id: 1,
@@ -55,7 +55,7 @@ fn manager(table: &Arc<PartitionTable>) -> PartitionManager {
     PartitionManager::new(manager_spec(table, logs), DeathWatch::nobody())
 }
 
-/// The replica that a manager of node 1 starts for this one.
+/// Has node 1's manager start a replica for the same partition, and returns it.
 pub(super) async fn started(
     logs: Arc<LogManager>,
     image: Image,

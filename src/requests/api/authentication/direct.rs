@@ -42,9 +42,9 @@ pub enum Credentials {
 /// A login that has succeeded.
 #[derive(Clone)]
 pub struct Grant {
-    /// Its user.
+    /// The authenticated user.
     pub principal: Principal,
-    /// The mechanism that has accepted it.
+    /// The SASL mechanism that accepted the login.
     pub mechanism: Mechanism,
     /// When the session expires, by the monotonic clock.
     ends_ms: Option<Millis>,
@@ -73,7 +73,7 @@ impl Grant {
 }
 
 impl Credentials {
-    /// Logs in by the mechanisms of a listener.
+    /// Authenticates the credentials with the SASL mechanisms of a listener.
     pub async fn check(
         &self,
         context: &Context,

@@ -9,7 +9,7 @@ use vltava_network::sasl::Failure;
 use vltava_protocol::principal::Principal;
 use vltava_security::vocabulary::OnOneLine;
 
-/// The facts of one login.
+/// The details of one login attempt, for reporting.
 pub(in crate::api) struct Attempt<'a> {
     pub(in crate::api) listener: &'a Arc<str>,
     pub(in crate::api) peer: &'a dyn Display,

@@ -96,7 +96,7 @@ pub(crate) struct Wanted {
 /// The state of a partition in a response, beside its records. An incremental response leaves out unchanged partitions.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Outcome {
-    /// An error, or the reader's log has diverged.
+    /// Whether the partition has an error, or the reader's log has diverged.
     pub(crate) error: bool,
     pub(crate) records_bytes: usize,
     pub(crate) high_watermark: Offset,
@@ -143,7 +143,7 @@ impl Drop for Load {
     }
 }
 
-/// How one request is served.
+/// The plan for one fetch request: the partitions to read, and the session handling.
 #[derive(Debug)]
 pub(crate) struct Plan {
     /// The partitions to read, in this order.
@@ -368,7 +368,7 @@ impl FetchSessions {
             Kind::New => (self.remember(plan, request, outcomes, now), vec![true; outcomes.len()]),
             Kind::Incremental { id, .. } => match self.session_of(plan) {
                 Some(session) => (id, session.update(plan, outcomes)),
-                // This response is not remembered.
+                // The session is gone or has changed, so this response is not recorded in it.
                 None => (id, outcomes.iter().map(|outcome| outcome.is_known).collect()),
             },
         }
@@ -469,7 +469,7 @@ fn distinct(named: Vec<Wanted>) -> Vec<Wanted> {
 }
 
 impl Wanted {
-    /// Its memory in a session, in bytes.
+    /// The memory that this partition takes in a session, in bytes.
     fn weight(&self) -> usize {
         let name = match &self.topic {
             TopicRef::Id(_) => 0,

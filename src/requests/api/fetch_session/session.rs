@@ -17,9 +17,9 @@ pub(super) struct Remembered {
     wanted: Wanted,
     high_watermark: Offset,
     log_start_offset: Offset,
-    /// The last response had an error, so the end of the error must be reported.
+    /// Whether the last response had an error, so that the end of the error must be reported.
     error: bool,
-    /// Its place in the reading order. Partitions that had records go to the end, so that none starves.
+    /// The partition's place in the reading order. Those that had records go to the end, so that none starves.
     turn: u64,
     /// Whether it is in [`Session::due`].
     is_due: bool,
@@ -64,7 +64,7 @@ pub(super) struct Session {
 }
 
 impl Session {
-    /// The session after the response to its first request.
+    /// Creates a session from its first request and the response to it.
     pub(super) fn new(
         request: SessionRequest,
         plan: &mut Plan,
@@ -95,7 +95,6 @@ impl Session {
         session
     }
 
-    /// The number of its partitions.
     pub(super) fn len(&self) -> usize {
         self.slots.len()
     }
@@ -238,7 +237,7 @@ impl Session {
 }
 
 impl Remembered {
-    /// Remembers the state of a response. True if the client does not know it yet.
+    /// Records the partition's state as sent in a response. True if it differs from the state that the client knows.
     fn tell(&mut self, outcome: &Outcome) -> bool {
         let changed = outcome.records_bytes > 0
             || outcome.error

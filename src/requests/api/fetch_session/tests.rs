@@ -67,7 +67,7 @@ fn abandoned_sessions_leave_their_memory_to_new_ones() {
     }
 }
 
-/// A connection that is used once.
+/// A liveness token for a connection that is used only once.
 fn any() -> Arc<()> {
     Arc::default()
 }

@@ -57,7 +57,7 @@ pub(crate) async fn handle(
     let mut response = AddPartitionsToTxnResponse::default();
     let mut transactions = request.transactions.into_iter().peekable();
     while transactions.peek().is_some() {
-        // Together, because each waits until its record is committed.
+        // Concurrently, because each waits until its record is committed.
         let some = transactions.by_ref().take(TOGETHER_MAX);
         let results = together(some.map(|transaction| result_of(&call, transaction))).await;
         response.results_by_transaction.extend(results);

@@ -11,16 +11,15 @@
 //! The versions of an API do not depend on `metadata.version`, as on a broker's listener in Kafka.
 
 use crate::api::answer::Pending;
-use crate::api::context::{Call, Head, ListenerKind};
-use crate::api::outdated;
+use crate::api::context::{Call, Head};
 use crate::api::quorum::has_dynamic_voters;
 use crate::api::table::{decode, served};
-use crate::api::{Refusal, frame};
+use crate::api::{Refusal, frame, outdated};
 use vltava_client::identity;
 use vltava_metadata::features;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::NONE;
-use vltava_protocol::wire::api_key::ApiKey;
+use vltava_protocol::wire::api_key::{ApiKey, ListenerKind};
 use vltava_protocol::wire::codec::Reader;
 use vltava_protocol::wire::messages::api_versions::{
     ApiVersion, ApiVersionsRequest, ApiVersionsResponse, FinalizedFeatureKey, SupportedFeatureKey,

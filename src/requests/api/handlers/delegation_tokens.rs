@@ -47,7 +47,6 @@ fn check_client(call: &Call) -> Result<(), ErrorCode> {
     }
 }
 
-/// Creates a token.
 pub(crate) async fn create(
     call: Call,
     request: CreateDelegationTokenRequest,
@@ -86,7 +85,6 @@ pub(crate) async fn create(
     response
 }
 
-/// Renews a token.
 pub(crate) async fn renew(
     call: Call,
     request: RenewDelegationTokenRequest,

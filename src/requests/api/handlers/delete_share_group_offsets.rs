@@ -83,7 +83,7 @@ pub(in crate::api) async fn delete_states(
     response.results.iter().map(result).collect()
 }
 
-/// Whether a topic has no state after this result. The share coordinator forgets deleted topics by itself.
+/// Whether this result means that the topic has no share state left. The coordinator drops deleted topics itself.
 pub(in crate::api) const fn is_gone(code: ErrorCode) -> bool {
     matches!(code, ErrorCode::None | ErrorCode::UnknownTopicOrPartition)
 }

@@ -22,7 +22,7 @@ const DEFAULT: i8 = 1;
 /// Matches any name, and the default.
 const SPECIFIED: i8 = 2;
 
-/// The filter by entity type: any name or the default (none), only the default (an inner none), or this name.
+/// The filter per entity type: `None` matches any name or the default, `Some(None)` only the default, else this name.
 type Wanted<'a> = BTreeMap<&'a str, Option<Option<&'a str>>>;
 
 pub(crate) async fn handle(

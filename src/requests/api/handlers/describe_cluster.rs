@@ -5,11 +5,12 @@
 //! MISMATCHED_ENDPOINT_TYPE: only brokers list brokers, and only controllers list controllers, so that a client with
 //! the wrong addresses learns it. UNSUPPORTED_ENDPOINT_TYPE: any other type. Version 0 has INVALID_REQUEST for both.
 
-use crate::api::context::{Call, ListenerKind};
+use crate::api::context::Call;
 use crate::api::permissions;
 use vltava_metadata::Image;
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::types::NONE;
+use vltava_protocol::wire::api_key::ListenerKind;
 use vltava_protocol::wire::messages::describe_cluster::{
     DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse,
 };

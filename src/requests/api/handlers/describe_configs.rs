@@ -30,7 +30,7 @@ use vltava_protocol::wire::messages::describe_configs::{
 };
 use vltava_runtime::logging;
 
-/// The most groups and client metrics subscriptions without settings that one request describes. Any name will do for
+/// The most groups and client metrics subscriptions without settings that one request describes. Any name is valid for
 /// them, and the description of each takes kilobytes.
 const UNSET_MAX: usize = 2_000;
 

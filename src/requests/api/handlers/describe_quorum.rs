@@ -5,13 +5,14 @@
 //! Only the leader knows the offsets of the others: a broker forwards the request to it, and another controller answers
 //! NOT_LEADER_OR_FOLLOWER, after which the client asks the next. UNKNOWN_TOPIC_OR_PARTITION: any other partition.
 
-use crate::api::context::{Call, ListenerKind};
+use crate::api::context::Call;
 use crate::api::{forward, permissions, problems};
 use vltava_client::problems::attach;
 use vltava_controller::handle::ControllerHandle;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::healer::{self, Kind, Line};
 use vltava_protocol::types::{METADATA_TOPIC, NONE};
+use vltava_protocol::wire::api_key::ListenerKind;
 use vltava_protocol::wire::messages::describe_quorum::{
     DescribeQuorumRequest, DescribeQuorumResponse, Listener, Node, PartitionDataResponse,
     ReplicaState, TopicDataResponse,

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::api::context::Call;
 use crate::api::permissions;
 use vltava_metadata::Image;
-use vltava_metadata::access::{SCRAM_SHA_256, SCRAM_SHA_512};
+use vltava_network::sasl::scram::{SCRAM_SHA_256, SCRAM_SHA_512};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::wire::messages::describe_user_scram_credentials::{
     CredentialInfo, DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse,

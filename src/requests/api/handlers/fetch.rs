@@ -61,7 +61,6 @@ const REVIEW_MS: Millis = 5_000;
 /// much as a record.
 const ROUTINE_MS: Millis = 100;
 
-/// Starts a fetch request.
 pub(crate) fn handle(call: Call, reader: Reader) -> Result<Pending, Refusal> {
     let request: FetchRequest = decode(&call, reader)?;
     if let Err(code) = isolation::is_read_committed(request.isolation_level) {

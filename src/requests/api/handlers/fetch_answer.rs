@@ -210,7 +210,7 @@ mod tests {
         }
     }
 
-    /// A partition, and the places of its records.
+    /// A partition's response fields, and the file positions and lengths of its records.
     fn partition(index: i32, version: i16) -> (PartitionData, Vec<(usize, usize)>) {
         let data = PartitionData {
             partition_index: index,

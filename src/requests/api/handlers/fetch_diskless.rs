@@ -16,8 +16,9 @@ use super::fetch_remote::{Source, failed};
 use crate::api::context::Call;
 use crate::api::fetch_session::Wanted;
 use vltava_log::view::RecordsSlice;
+use vltava_objects::archive::Error as StoreError;
 use vltava_protocol::error::ErrorCode;
-use vltava_replicas::diskless::{Resolved, StoreError};
+use vltava_replicas::diskless::Resolved;
 use vltava_replicas::partition::replica::Replica;
 
 /// The most bytes from shared objects in one response. They stay in memory until the client has read them.

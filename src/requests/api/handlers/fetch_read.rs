@@ -51,7 +51,6 @@ pub(in crate::api) struct Limits {
     pub(in crate::api) max_bytes: usize,
     /// The fetch waits for so many bytes; 0 never waits.
     pub(in crate::api) min_bytes: usize,
-    /// The longest wait.
     pub(in crate::api) max_wait: Duration,
     /// Whether records of open transactions are withheld, and aborted transactions listed.
     pub(in crate::api) read_committed: bool,
@@ -64,7 +63,7 @@ pub(in crate::api) struct Limits {
 }
 
 impl Limits {
-    /// The end of the log that this reader sees.
+    /// The log offset up to which this reader may read, and on which it waits.
     pub(super) fn watch(&self) -> Watch {
         match (self.follower.is_some(), self.read_committed) {
             (true, _) => Watch::LogEnd,
@@ -74,7 +73,7 @@ impl Limits {
     }
 }
 
-/// The room that a response has left.
+/// The space left in a fetch response.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::api) struct Room {
     /// The space left, in bytes; at most [`Limits::max_bytes`].
@@ -90,9 +89,9 @@ pub(super) enum Rest {
     Unknown,
     /// Nothing more until the partition sends a change notification.
     Nothing,
-    /// Its log is being opened.
+    /// The partition's log is being opened.
     Opening,
-    /// Its records are being loaded from disk.
+    /// The partition's records are being loaded from disk.
     Loading,
 }
 
@@ -127,7 +126,7 @@ pub(in crate::api) struct Read {
 }
 
 impl Read {
-    /// A result made up by a test.
+    /// Builds a read result for tests.
     #[cfg(test)]
     pub(in crate::api) fn of(data: PartitionData, slices: Vec<RecordsSlice>) -> Self {
         Self { slices, ..Self::without_records(data) }
@@ -160,7 +159,7 @@ impl Read {
         Self::without_records(data)
     }
 
-    /// The error of a replica, with its metrics or with the leader that the client should ask.
+    /// A read result for a replica's error, with its metrics or with the leader that the client should ask.
     pub(super) fn refused(replica: &Replica, partition: i32, code: ErrorCode) -> Self {
         let mut read = Self::failed(partition, code);
         // As in Kafka, errors that clients handle by themselves do not count as failures.
@@ -175,12 +174,10 @@ impl Read {
         read
     }
 
-    /// The size of the records.
     pub(in crate::api) fn bytes(&self) -> usize {
         self.slices.iter().map(|slice| slice.len).sum()
     }
 
-    /// The error, if there is one.
     pub(in crate::api) fn error(&self) -> Option<ErrorCode> {
         ErrorCode::from_code(self.data.error_code).filter(|_| self.data.error_code != 0)
     }
@@ -197,7 +194,6 @@ impl Read {
         &self.slices
     }
 
-    /// The bytes that count towards `min_bytes`.
     pub(in crate::api) const fn counted(&self) -> usize {
         self.counted
     }

@@ -42,10 +42,8 @@ const OTHERS_WAIT: Duration = Duration::from_millis(10);
 /// Where a partition's next records are stored.
 #[derive(Debug, Default)]
 pub(in crate::api) enum Source {
-    /// The local log.
     #[default]
     Local,
-    /// Remote storage.
     Remote,
     /// A damaged local segment, which may also exist as a remote segment.
     Damaged(Box<Error>),
@@ -58,7 +56,7 @@ pub(in crate::api) struct RemoteReads(Option<Box<Waiting>>, usize);
 
 struct Waiting {
     reads: BTreeMap<(TopicIdPartition, Offset), Kept>,
-    /// Some if the present round waits for a shared object. Changes when a download ends.
+    /// Set if this round waits for a diskless shared object. Signals when a download ends.
     download: Option<watch::Receiver<()>>,
     /// The end of `remote.fetch.max.wait.ms`.
     deadline: Instant,
@@ -199,7 +197,7 @@ impl RemoteReads {
     }
 }
 
-/// Ready at the next change; never without a channel.
+/// Completes at the channel's next change; never if there is no channel.
 async fn changed(channel: Option<watch::Receiver<()>>) {
     if let Some(mut channel) = channel
         && channel.changed().await.is_ok()
@@ -226,7 +224,7 @@ impl Waiting {
         self.reads.values().filter(|kept| kept.part == Some(Part::Awaited)).map(|kept| &kept.read)
     }
 
-    /// Takes the result of the partition's read, which it starts if the response has room for more.
+    /// Takes the result of the partition's remote read, starting the read if the response has room for more.
     fn take(
         &mut self,
         call: &Call,

@@ -25,7 +25,6 @@ use vltava_replicas::partition::replica::Replica;
 /// How long a response without records waits for records that are being loaded from disk, whatever `max_wait_ms` says.
 const LOAD_WAIT_MAX: Duration = Duration::from_secs(2);
 
-/// The state of one request.
 struct Rounds<'a> {
     call: &'a Call,
     limits: &'a Limits,
@@ -96,7 +95,7 @@ impl Rounds<'_> {
         (Instant::now() < end).then(|| withheld.fold(end, Instant::min))
     }
 
-    /// One round.
+    /// Runs one read round over the plan's partitions.
     async fn read(&mut self, plan: &mut Plan) {
         let new = &plan.wanted[self.steps.len()..];
         if !new.is_empty() {

@@ -39,7 +39,7 @@ pub(crate) async fn handle(
     })
 }
 
-/// The client, for matching subscriptions.
+/// The client's attributes that metrics subscriptions are matched against.
 pub(in crate::api) fn client(call: &Call, instance: Uuid) -> Client<'_> {
     let software = call.session.software.get();
     Client {

@@ -64,7 +64,7 @@ fn id(resource: &AlterConfigsResource) -> (i8, &str) {
     (resource.resource_type, &resource.resource_name)
 }
 
-/// Keeps the topic of the schema registry compacted.
+/// Rejects a change that would disable compaction of the schema registry's topic.
 fn protect(call: &Call, resource: &AlterConfigsResource) -> Result<(), ApiError> {
     let mut changes = resource.configs.iter().filter(|change| change.name == "cleanup.policy");
     changes.try_for_each(|change| {
@@ -77,7 +77,7 @@ fn is_logger(resource: &AlterConfigsResource) -> bool {
     ResourceType(resource.resource_type) == ResourceType::BROKER_LOGGER
 }
 
-/// Log levels apply to this node until it stops, and are not written.
+/// Applies changes of log levels. They last until this node stops, and are not persisted.
 fn change_levels(resource: &AlterConfigsResource) {
     let change = |change: &'_ AlterableConfig| {
         let is_set = Operation::from_code(change.config_operation) == Some(Operation::Set);

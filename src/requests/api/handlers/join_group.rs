@@ -31,7 +31,7 @@ pub(crate) async fn handle(call: Call, request: JoinGroupRequest) -> JoinGroupRe
     }
 }
 
-/// The client and the version, for the group coordinator.
+/// The client's identity and the request version, for the group coordinator.
 pub(in crate::api) fn request_context(call: &Call) -> RequestContext {
     RequestContext {
         version: call.version,

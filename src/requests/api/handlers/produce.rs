@@ -44,12 +44,12 @@ use super::produce_check::{self, Check};
 use super::produce_errors::{failure, rejection, tell_leaders};
 use crate::api::answer::{Answer, Pending};
 use crate::api::context::{Call, Head};
-use crate::api::deadline;
 use crate::api::schemas::validation::Supplier;
 use crate::api::table::decode;
 use crate::api::time_slice::TimeSlice;
 use crate::api::verification::{Supports, add_or_verify_with_retries};
-use crate::api::{Refusal, frame, framed, permissions};
+use crate::api::{Refusal, deadline, frame, framed, permissions};
+use vltava_log::append::Appended;
 use vltava_log::producers::{Beginning, VerificationGuard};
 use vltava_metadata::Image;
 use vltava_protocol::error::ErrorCode;
@@ -61,9 +61,7 @@ use vltava_protocol::wire::messages::produce::{
 };
 use vltava_protocol::wire::records::{self, BatchHeader, Rejected, Validated};
 use vltava_quotas::Kind;
-use vltava_replicas::partition::append::{
-    Acks, Append, AppendResult, Appended, Transactional, Verified,
-};
+use vltava_replicas::partition::append::{Acks, Append, AppendResult, Transactional, Verified};
 use vltava_replicas::partition::replica::Replica;
 use vltava_runtime::device::{CHECK_EVERY, Health};
 
@@ -79,9 +77,8 @@ enum Started {
         answer: oneshot::Receiver<AppendResult>,
         is_idempotent: bool,
     },
-    /// Written.
     Appended(i32, Appended),
-    /// Refused, here or by the partition.
+    /// The batch was rejected, by the handler or by the partition.
     Refused(Box<PartitionProduceResponse>),
 }
 
@@ -160,13 +157,12 @@ struct Terms<'a> {
     acks: i16,
     /// The transactional id, if a batch is in a transaction.
     transactional_id: Option<&'a Arc<str>>,
-    /// An error that applies to all partitions.
+    /// The result of the checks on the whole request; an error applies to all partitions.
     granted: Result<(), ErrorCode>,
     /// Whether this broker has caught up with the schema registry since the request came.
     has_latest_schemas: bool,
 }
 
-/// Starts a produce request.
 pub(crate) fn handle(call: Call, reader: Reader) -> Result<Pending, Refusal> {
     let bytes = reader.remaining();
     let mut request: ProduceRequest = decode(&call, reader)?;
@@ -361,7 +357,7 @@ fn refused(replica: Option<&Arc<Replica>>, code: ErrorCode) -> Refused {
     (replica.cloned(), produce_check::rejected(code))
 }
 
-/// The replica, after all checks but those of the records.
+/// Runs all produce checks except record validation, and returns the partition's replica.
 fn admit(
     call: &Call,
     name: &str,
@@ -438,7 +434,7 @@ fn send(
     Ok(Started::Sent { index, replica, answer, is_idempotent })
 }
 
-/// How the partition asks the coordinator if the batch begins a transaction (KIP-890).
+/// Builds the callback with which the partition verifies a new transaction with its coordinator (KIP-890).
 fn verify(
     call: &Call,
     id: &Arc<str>,

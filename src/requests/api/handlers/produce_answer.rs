@@ -30,7 +30,6 @@ impl ProduceAnswer {
         Ok(answer)
     }
 
-    /// Begins a topic.
     pub(in crate::api) fn topic(
         &mut self,
         name: &Text,
@@ -69,12 +68,10 @@ impl ProduceAnswer {
         self.writer.put(&row[..length]);
     }
 
-    /// Ends a topic.
     pub(in crate::api) fn end_topic(&mut self) {
         self.end_struct();
     }
 
-    /// Ends the frame.
     pub(in crate::api) fn end(mut self, throttle_time_ms: i32) -> BytesMut {
         self.writer.i32(throttle_time_ms);
         self.end_struct();

@@ -27,7 +27,6 @@ static ASIDE: LazyLock<Semaphore> =
 
 /// The state of the check of a batch.
 pub(super) enum Check {
-    /// The check has finished.
     Done(Result<Validated, Rejected>),
     /// The check needs data from the schema registry.
     Lacks(Lack),

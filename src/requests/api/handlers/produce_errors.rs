@@ -45,7 +45,7 @@ pub(super) fn rejection(
     }
 }
 
-/// The current leader (KIP-951), for errors that are due to asking another node.
+/// The current leader (KIP-951), for errors that mean the request went to the wrong node.
 fn current_leader(code: ErrorCode, replica: Option<&Replica>) -> LeaderIdAndEpoch {
     match (code, replica) {
         (ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch, Some(replica)) => {

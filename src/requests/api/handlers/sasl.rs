@@ -33,7 +33,7 @@ use vltava_protocol::wire::messages::sasl_handshake::{
 use vltava_security::listener::FAILURE_DELAY_DEFAULT;
 use vltava_security::users::UsersOf;
 
-/// Chooses a mechanism.
+/// Handles SaslHandshake, which selects the mechanism.
 pub(crate) fn handshake(call: Call, reader: Reader) -> Result<Pending, Refusal> {
     let request: SaslHandshakeRequest = decode(&call, reader)?;
     let authentication = &call.session.authentication;
@@ -49,7 +49,7 @@ pub(crate) fn handshake(call: Call, reader: Reader) -> Result<Pending, Refusal> 
     Ok(Box::pin(std::future::ready(if ends { last(answer) } else { answer })))
 }
 
-/// Takes one message of the chosen mechanism.
+/// Handles SaslAuthenticate, which carries one message of the selected mechanism.
 pub(crate) fn authenticate(call: Call, reader: Reader) -> Result<Pending, Refusal> {
     let request: SaslAuthenticateRequest = decode(&call, reader)?;
     Ok(Box::pin(async move {
@@ -87,7 +87,7 @@ pub(crate) fn authenticate(call: Call, reader: Reader) -> Result<Pending, Refusa
     }))
 }
 
-/// Takes a message that is a frame by itself. There is no way to tell the client of an error but to close.
+/// Handles a bare SASL frame (after SaslHandshake v0). An error can only be reported by closing the connection.
 pub(in crate::api) fn bare(
     context: &Arc<Context>,
     session: &Arc<Session>,

@@ -26,9 +26,9 @@ use vltava_share::partition::partition::AcknowledgementBatch;
 
 /// The epoch of the last request of a session.
 const FINAL_EPOCH: i32 = -1;
-/// The type that renews a lock.
+/// The acknowledgement type that renews a record's lock.
 const RENEW: i8 = 4;
-/// The highest type before version 2.
+/// The highest acknowledgement type before version 2.
 const REJECT: i8 = 3;
 /// The most partitions that are acknowledged concurrently.
 const AT_ONCE: usize = 64;
@@ -59,7 +59,6 @@ impl Applied {
     }
 }
 
-/// Handles a request.
 pub(in crate::api) async fn handle(
     call: Call,
     request: ShareAcknowledgeRequest,

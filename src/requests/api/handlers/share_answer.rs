@@ -67,7 +67,6 @@ impl Leaders {
 /// One partition of the response, with its records as places in files.
 type Row = (PartitionData, Vec<RecordsSlice>);
 
-/// Builds the response.
 pub(in crate::api) fn build(
     call: &Call,
     frame: Frame,

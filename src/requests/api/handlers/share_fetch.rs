@@ -42,7 +42,6 @@ use vltava_protocol::wire::codec::Reader;
 use vltava_protocol::wire::messages::share_fetch::{ShareFetchRequest, ShareFetchResponse};
 use vltava_quotas::Kind;
 
-/// Starts a request.
 pub(crate) fn handle(call: Call, reader: Reader) -> Result<Pending, Refusal> {
     let request: ShareFetchRequest = decode(&call, reader)?;
     Ok(Box::pin(async move {
@@ -146,7 +145,7 @@ fn check_renewal(request: &ShareFetchRequest) -> Result<(), ErrorCode> {
     Ok(())
 }
 
-/// The session's part of the request, and the acknowledgements. Nothing else is kept while the request waits.
+/// Splits a request into its session fields and its acknowledgements. Nothing else is kept while it waits.
 fn split(request: ShareFetchRequest) -> (Request, Vec<Named>) {
     let (mut named, mut acknowledged) = (Vec::new(), Vec::new());
     for topic in request.topics {

@@ -130,7 +130,7 @@ fn outcome(epoch: i32, response: &InitializeShareGroupStateResponse, unit: Unit)
     outcome
 }
 
-/// The highest epoch of the states that have refused a request because its epoch was too low.
+/// The highest state epoch among the partitions that fenced a request because its epoch was too low.
 async fn fenced_by(
     context: &Context,
     group_id: &str,

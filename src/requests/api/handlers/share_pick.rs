@@ -69,7 +69,7 @@ pub(in crate::api) fn pick(
     Ok((acquired, slices))
 }
 
-/// The batches with acquired records.
+/// Selects the batches that contain acquired records.
 fn needed(
     read: &Read,
     mut all: Vec<PlacedBatch>,

@@ -68,7 +68,7 @@ pub(in crate::api) struct Acquirer<'a> {
     pub(in crate::api) is_awaited: &'a dyn Fn() -> bool,
 }
 
-/// The records of one partition.
+/// The records that a member has acquired from one partition.
 #[derive(Debug)]
 pub(in crate::api) struct Taken {
     pub(in crate::api) id: TopicIdPartition,
@@ -85,7 +85,7 @@ impl Order {
         self.min_bytes <= 1
     }
 
-    /// The end of the log that the member sees.
+    /// The log offset up to which the member may read, and on which it waits.
     const fn watch(&self) -> Watch {
         if self.read_committed { Watch::LastStable } else { Watch::HighWatermark }
     }
@@ -100,7 +100,6 @@ impl Taken {
         Self { error: Some(code), ..Self::nothing(id) }
     }
 
-    /// The size of the records.
     pub(in crate::api) fn bytes(&self) -> usize {
         self.slices.iter().map(|slice| slice.len).sum()
     }
@@ -114,7 +113,7 @@ impl Taken {
     }
 }
 
-/// One partition in a round.
+/// The state of one partition during a round of a share fetch.
 struct Place {
     id: TopicIdPartition,
     /// The share partition; none while it is being opened.
@@ -221,7 +220,7 @@ fn pass_on(places: &[Place], taken: &[Taken], order: &Order) {
     }
 }
 
-/// The share partitions of a round. One that opens slowly holds up no other.
+/// Opens the share partitions for a round. One that opens slowly does not delay the others.
 async fn open(
     call: &Call,
     asker: &Acquirer<'_>,
@@ -314,7 +313,7 @@ async fn read_all(
     is_urgent || found >= order.min_bytes
 }
 
-/// Acquires what was read, up to the limit of records.
+/// Acquires the records that were read, up to the record limit.
 async fn acquire_all(member: &Member, places: &mut [Place], order: &Order) -> Vec<Taken> {
     let mut left = order.records_max;
     let mut all = Vec::with_capacity(places.len());

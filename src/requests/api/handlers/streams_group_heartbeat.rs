@@ -103,7 +103,7 @@ fn joined(topics: &BTreeSet<&str>, between: &str, is_meant: impl Fn(&str) -> boo
     meant.join(between)
 }
 
-/// Creates internal topics. The error says what went wrong, as the application is told.
+/// Creates internal topics. The error is the message for the application.
 async fn create(call: &Call, topics: Vec<CreatableTopic>) -> Result<(), String> {
     let names: Vec<String> = topics.iter().map(|topic| topic.name.clone()).collect();
     if !call.may_cluster(&permissions::STREAMS_CREATE_ANY) {
@@ -144,7 +144,7 @@ async fn create(call: &Call, topics: Vec<CreatableTopic>) -> Result<(), String> 
     Ok(())
 }
 
-/// Adds to the status about missing topics why they are still missing.
+/// Appends to the missing-topics status the reason why they are still missing.
 fn explain(response: &mut StreamsGroupHeartbeatResponse, why: &str) {
     response.heartbeat_interval_ms = response.heartbeat_interval_ms.max(RETRY_MS);
     let mut statuses = response.status.iter_mut().flatten();

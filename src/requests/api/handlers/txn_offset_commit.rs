@@ -107,7 +107,7 @@ async fn vouch(
     Ok(if enabled { VerificationGuard::Guard(guard) } else { VerificationGuard::Waived })
 }
 
-/// The error of a failed verification for clients of a coordinator.
+/// Maps the error of a failed transaction verification to one that a group coordinator's clients expect.
 const fn client_error(code: ErrorCode) -> ErrorCode {
     match code {
         // The coordinator was asked about several partitions at once. It does not know one of them, and added none.

@@ -42,7 +42,7 @@ pub(crate) async fn handle(call: Call, request: WriteTxnMarkersRequest) -> Write
     write_if(&call.context, granted, request).await
 }
 
-/// The marker of one partition.
+/// The state of one partition's marker after its write was started.
 enum Started {
     Refused(ErrorCode),
     Sent(oneshot::Receiver<AppendResult>),

@@ -32,7 +32,7 @@ pub(crate) const CATCH_UP_MAX: Duration = Duration::from_secs(4);
 /// The sender of a request.
 #[derive(Clone, Debug)]
 pub struct Caller {
-    /// Its identity.
+    /// The sender's principal.
     pub principal: Principal,
     /// Its address, for ACLs.
     pub address: IpAddr,
@@ -41,7 +41,7 @@ pub struct Caller {
 /// The registry's state, with the offset in the topic up to which it is loaded.
 #[derive(Clone, Default)]
 pub(crate) struct Loaded {
-    /// None while there is no topic.
+    /// The id of the schemas topic; none while it does not exist.
     pub(crate) topic: Option<TopicId>,
     pub(crate) next: Offset,
     pub(crate) state: State,
@@ -83,7 +83,7 @@ pub struct Store {
 }
 
 impl Store {
-    /// A store that has read nothing.
+    /// An empty store that has not read the topic yet.
     pub fn new(route: Route) -> Self {
         let (jobs, queue) = mpsc::channel(JOBS_MAX);
         Self {
@@ -105,7 +105,7 @@ impl Store {
         self.loaded.borrow().clone()
     }
 
-    /// The state, if it has reached the end of the topic once.
+    /// The loaded state, if it has reached the end of the topic at least once.
     pub(crate) fn whole(&self) -> Option<Arc<Loaded>> {
         Some(self.loaded()).filter(|loaded| loaded.is_whole.load(Ordering::Acquire))
     }
@@ -130,7 +130,7 @@ impl Store {
         number
     }
 
-    /// Waits until the state has all that is committed now. False if that takes too long.
+    /// Waits until the state includes all records committed so far. False on a timeout.
     pub(crate) async fn catch_up(&self) -> bool {
         self.latest().await.is_some()
     }

@@ -19,7 +19,7 @@ use vltava_registry::{Strategy, Unparsed, Validator};
 pub(in crate::api) enum Lack {
     /// The newest records of the registry: an id may have been registered a moment ago.
     Latest,
-    /// The names of the records in these schemas.
+    /// The record type names of these schemas, which must be parsed first.
     Parsed(Vec<Unparsed>),
 }
 
@@ -74,7 +74,7 @@ pub(in crate::api) fn check(
     checked
 }
 
-/// A null key and a tombstone have no schema, and pass.
+/// Validates the schema id of a key or a value. A null key and a tombstone have no schema, and pass.
 #[inline(always)]
 fn check_side(
     validator: &mut Option<Validator<'_>>,

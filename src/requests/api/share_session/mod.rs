@@ -48,13 +48,12 @@ const IDLE_REQUESTS: u8 = 8;
 /// A member of a share group. Its session has the same name.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Member {
-    /// The share group.
     pub(crate) group: String,
     /// The id that the member has given itself.
     pub(crate) id: String,
 }
 
-/// How one ShareFetch is served.
+/// The plan for one ShareFetch request: the partitions to read, and the session handling.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Plan {
     /// The partitions to read, in this order.
@@ -93,7 +92,7 @@ pub(crate) enum Outcome {
 #[derive(Debug)]
 struct Known {
     id: TopicIdPartition,
-    /// Whether the next response includes it in any case: it is new, or its last response had an error.
+    /// Whether the next response must include the partition: it is new, or its last response had an error.
     is_due: bool,
     /// The number of requests since the partition last had something to report, or last could not be put to sleep.
     idle: u8,
@@ -259,7 +258,7 @@ impl ShareSessions {
         });
     }
 
-    /// Counts a ShareAcknowledge.
+    /// Validates the session epoch of a ShareAcknowledge request, and advances it.
     ///
     /// # Errors
     /// `SHARE_SESSION_NOT_FOUND`, `INVALID_SHARE_SESSION_EPOCH`.

@@ -21,7 +21,7 @@ impl Sleepers {
         self.subscriptions.len()
     }
 
-    /// Wakes all partitions.
+    /// Consumes the set, and returns the ids of all sleeping partitions.
     pub(super) fn into_ids(self) -> BTreeSet<TopicIdPartition> {
         self.subscriptions.into_keys().collect()
     }

@@ -8,7 +8,7 @@ use super::super::wire::Raw;
 use super::{ORDERS, assert_refused, parse, parse_with, proto3};
 use crate::{ErrorKind, Format, Policy, Schema, Strictness};
 
-/// The bytes as a field of a message.
+/// Encodes the bytes as a length-delimited field with this number.
 fn field(number: i32, bytes: &[u8]) -> Vec<u8> {
     let mut out = Vec::new();
     Raw::Bytes(bytes).put(number, &mut out);

@@ -28,7 +28,7 @@ struct Script {
     shown: usize,
 }
 
-/// Topics have the names of single letters.
+/// The id of a test topic, whose name is a single letter.
 fn topic(name: &str) -> TopicId {
     let mut bytes = [0; 16];
     bytes[15] = name.bytes().next().unwrap_or(0);
@@ -39,7 +39,7 @@ fn topic_name(id: TopicId) -> char {
     char::from(id.as_bytes()[15])
 }
 
-/// `group a-0`.
+/// Parses a share partition from script arguments such as `group a-0`.
 fn partition(args: &mut ArgumentConsumer<'_>) -> Outcome<SharePartition> {
     let (group, name) = (word(args)?, word(args)?);
     let (name, partition) = name.split_once('-').ok_or("a partition is topic-number")?;
@@ -50,7 +50,7 @@ fn partition(args: &mut ArgumentConsumer<'_>) -> Outcome<SharePartition> {
     })
 }
 
-/// `5-9@2/1`.
+/// Parses a record range such as `5-9@2/1` (first-last@state/count).
 fn batch(text: &str) -> Outcome<Batch> {
     let (range, state) = text.split_once('@').ok_or("a range is first-last@state/count")?;
     let (first, last) = range.split_once('-').ok_or("a range is first-last")?;

@@ -41,7 +41,7 @@ impl Script {
         Ok(())
     }
 
-    /// `load 5 7-9@available@2 12@acknowledged@1`.
+    /// Runs a script command such as `load 5 7-9@available@2 12@acknowledged@1`.
     fn load(&mut self, args: &mut ArgumentConsumer<'_>) -> Outcome<String> {
         let start = word(args)?.parse()?;
         let mut stored = Vec::new();
@@ -68,7 +68,7 @@ impl Script {
         }
     }
 
-    /// `fetch amy 0-9 10-19 20-29@aborted max=5`: the last batch was aborted.
+    /// Runs a script command such as `fetch amy 0-9 10-19 20-29@aborted max=5`, whose last batch was aborted.
     fn fetch(&mut self, args: &mut ArgumentConsumer<'_>) -> Outcome<String> {
         let member = word(args)?;
         let mut fetched = Vec::new();
@@ -98,7 +98,7 @@ impl Script {
         Ok(out)
     }
 
-    /// `ack amy 0-4@accept 5-6@accept/release`.
+    /// Runs a script command such as `ack amy 0-4@accept 5-6@accept/release`.
     fn acknowledge(&mut self, args: &mut ArgumentConsumer<'_>) -> Outcome<String> {
         let member = word(args)?;
         let mut batches = Vec::new();

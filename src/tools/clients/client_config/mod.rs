@@ -75,7 +75,7 @@ enum Effect {
     Ignored,
     /// A value other than the default is refused for this reason.
     Refused(&'static str),
-    /// See [`security`].
+    /// A TLS or SASL setting: see [`security`].
     Security,
 }
 
@@ -122,7 +122,7 @@ pub struct ClientConfig {
     given: BTreeSet<&'static str>,
     /// The addresses to connect to first, as `host:port`.
     bootstrap: Vec<String>,
-    /// TLS and the login.
+    /// The TLS and SASL configuration.
     security: Security,
 }
 
@@ -285,7 +285,7 @@ impl ClientConfig {
         cluster.reporting_unreachable(Arc::new(report))
     }
 
-    /// The cluster of an admin client.
+    /// The cluster connection of an admin client.
     pub(crate) fn admin_cluster(&self, client_id: &str) -> Result<Cluster, Exception> {
         let (call, request) = (self.default_api_timeout(), self.request_timeout());
         if call < request && self.is_given("default.api.timeout.ms") {

@@ -10,10 +10,7 @@ use std::time::{Duration, Instant};
 use crate::options::Exception;
 use crate::tool;
 use settings::Settings;
-use vltava_client::consumer::{self, ConsumerError};
-pub(crate) use vltava_client::consumer::{
-    CLOSE_WAIT, Chunk, Event, RETRY, is_fenced, is_transient,
-};
+use vltava_client::consumer::{self, Chunk, ConsumerError};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::TopicPartition;
 

@@ -6,8 +6,7 @@ use std::time::Duration;
 use crate::clients::client_config::{Client, ClientConfig, config_exception, invalid};
 use crate::options::Exception;
 use crate::tool::{IncludeList, Properties};
-use vltava_client::consumer::{self, Assignor, Protocol};
-pub(crate) use vltava_client::consumer::{Reset, Start, Subject};
+use vltava_client::consumer::{self, Assignor, Protocol, Reset, Subject};
 use vltava_config::parse_duration;
 
 /// The Java package of Kafka's assignors.
@@ -16,7 +15,7 @@ const PACKAGE: &str = "org.apache.kafka.clients.consumer.";
 /// The checked settings of a tool's consumer.
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
-    /// The settings of connections.
+    /// The client configuration, for connections.
     pub(super) config: ClientConfig,
     pub(super) reading: consumer::Settings,
 }

@@ -7,8 +7,9 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use super::settings::{Settings, Subject};
-use super::{CLOSE_WAIT, Chunk, Consumer, Event};
+use super::Consumer;
+use super::settings::Settings;
+use vltava_client::consumer::{CLOSE_WAIT, Chunk, Event, Subject};
 use vltava_client::testing::{self, Asked};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{Offset, TopicPartition, Uuid};
@@ -193,7 +194,7 @@ impl State {
     }
 }
 
-/// A full heartbeat is answered with the assignment, as coordinators do.
+/// The mock's heartbeat response: a full heartbeat gets the assignment, as from a real coordinator.
 fn assigned(asked: &ConsumerGroupHeartbeatRequest) -> ConsumerGroupHeartbeatResponse {
     let topic = TopicPartitions { topic_id: Uuid::ONE, partitions: vec![0], ..Default::default() };
     let assignment = Assignment { topic_partitions: vec![topic], ..Default::default() };

@@ -4,8 +4,8 @@
 use std::ops::ControlFlow;
 
 use super::session::{AcknowledgeType, Range};
-use crate::clients::consumer::Chunk;
 use vltava_client::ClientError;
+use vltava_client::consumer::Chunk;
 use vltava_protocol::types::{NodeId, Offset, TopicIdPartition, TopicPartition};
 use vltava_protocol::wire::messages::share_fetch::AcquiredRecords;
 use vltava_protocol::wire::records::{BatchHeader, Record};

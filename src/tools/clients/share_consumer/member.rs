@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use super::settings::Settings;
-use crate::clients::consumer::{RETRY, is_fenced, is_transient};
+use vltava_client::consumer::{RETRY, is_fenced, is_transient};
 use vltava_client::{ClientError, Cluster};
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::types::{TopicIdPartition, Uuid};

@@ -19,13 +19,14 @@ use std::time::{Duration, Instant};
 
 use tokio::task::JoinSet;
 
-use super::consumer::{CLOSE_WAIT, Chunk, RETRY, invalid_topic, is_fenced, is_transient};
+use super::consumer::invalid_topic;
 use crate::options::Exception;
 pub(crate) use acquired::Acquired;
 use member::Member;
 pub(crate) use session::{AcknowledgeType, Range};
 use session::{Sent, Session};
 use settings::Settings;
+use vltava_client::consumer::{CLOSE_WAIT, Chunk, RETRY, is_fenced, is_transient};
 use vltava_client::{ClientError, Cluster};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{NodeId, Offset, PartitionId, TopicIdPartition, TopicPartition};

@@ -25,13 +25,13 @@ const FINAL: i32 = -1;
 pub(crate) enum AcknowledgeType {
     /// There is no record at the offset.
     Gap = 0,
-    /// It was processed.
+    /// The record was processed successfully.
     Accept = 1,
-    /// It is available to others.
+    /// The record is released, and becomes available to others.
     Release = 2,
     /// The record is not delivered again.
     Reject = 3,
-    /// The member needs more time.
+    /// The member needs more time, and renews the record's lock.
     Renew = 4,
 }
 
@@ -214,7 +214,7 @@ fn batches<B>(ranges: Option<&Vec<Range>>, batch: impl Fn(Offset, Offset, i8) ->
     ranges.map(|range| batch(range.first, range.last, range.kind as i8)).collect()
 }
 
-/// A value for each partition, by topic.
+/// Groups per-partition values by topic id.
 fn by_id<P>(
     places: &BTreeSet<TopicIdPartition>,
     value: impl Fn(&TopicIdPartition) -> P,

@@ -43,7 +43,6 @@ const LOST: NodeId = 0;
 /// The state of the node, and the requests that it has received.
 #[derive(Default)]
 struct State {
-    /// The id of the node.
     id: NodeId,
     /// The port of another node, which leads a partition of its own and cannot be reached.
     lost_port: Option<i32>,

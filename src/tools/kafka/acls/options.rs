@@ -17,7 +17,7 @@ const ACTIONS: [(&str, Action); 3] =
 #[derive(Debug)]
 pub(super) struct Options {
     pub(super) action: Action,
-    /// The option that names the nodes to ask.
+    /// The option that gives the bootstrap addresses, of brokers or of controllers.
     pub(super) server: &'static str,
     pub(super) given: Given,
 }

@@ -12,7 +12,6 @@ use vltava_client::{ClientError, Cluster};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::java;
 
-/// `--alter`.
 pub(super) async fn alter(cluster: &mut Cluster, options: &Options) -> Result<(), Exception> {
     let given = &options.given;
     let kind = options.kind;

@@ -10,7 +10,6 @@ use vltava_config::describe::ConfigSource;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::wire::messages::list_groups::ListGroupsRequest;
 
-/// `--describe`.
 pub(super) async fn describe(cluster: &mut Cluster, options: &Options) -> Result<(), Exception> {
     let kind = options.kind;
     if kind.resource_type().is_none() {

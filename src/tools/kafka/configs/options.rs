@@ -62,7 +62,7 @@ impl Kind {
         name.strip_suffix('s').unwrap_or(name)
     }
 
-    /// Its resource type in the protocol; none for entities with quotas and credentials instead of settings.
+    /// The type's resource type in the protocol; none for entities with quotas and credentials instead of settings.
     pub(super) const fn resource_type(self) -> Option<i8> {
         match self {
             Self::Topics => Some(settings::TOPIC),
@@ -98,7 +98,7 @@ pub(super) struct Options {
 }
 
 impl Options {
-    /// The option that names the nodes to ask.
+    /// The option that gives the bootstrap addresses, of brokers or of controllers.
     pub(super) fn server(&self) -> &'static str {
         if self.by_controller() { "bootstrap-controller" } else { "bootstrap-server" }
     }

@@ -27,7 +27,6 @@ const MATCH_ANY: i8 = 2;
 /// The default number of iterations for hashing a password.
 const ITERATIONS: i32 = 4096;
 
-/// `--alter`.
 pub(super) async fn alter(
     cluster: &mut Cluster,
     options: &Options,
@@ -197,7 +196,6 @@ async fn quotas_of(cluster: &mut Cluster, options: &Options) -> Result<Vec<Quota
     quotas::describe(cluster, &request).await.map_err(tool::refused)
 }
 
-/// `--describe`.
 pub(super) async fn describe(cluster: &mut Cluster, options: &Options) -> Result<(), Exception> {
     for entry in quotas_of(cluster, options).await? {
         say(&line(entry));

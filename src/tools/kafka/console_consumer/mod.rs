@@ -11,15 +11,15 @@ mod share;
 use std::io::Write;
 use std::time::{Duration, Instant};
 
-use crate::clients::consumer::{Chunk, Consumer};
+use crate::clients::consumer::Consumer;
 use crate::clients::registry::class_prefix;
-use crate::complain;
 use crate::options::{Exception, Stop, Usage};
-use crate::tool;
+use crate::{complain, tool};
 use formatter::Formatter;
 use options::Options;
 use pieces::{Failure, Piece};
 pub(crate) use share::run as run_share;
+use vltava_client::consumer::Chunk;
 use vltava_protocol::error::ErrorCode;
 use vltava_schemas::Format;
 
@@ -138,7 +138,7 @@ async fn print_all<C, R>(
     (count, code)
 }
 
-/// Why nothing more is printed.
+/// The reason why the tool stops printing records.
 enum End {
     /// The consumer has failed.
     Consumer(Exception),

@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 
 use super::formatter::Formatter;
-use crate::clients::consumer::settings::{Settings, Start, Subject};
+use crate::clients::consumer::settings::Settings;
 use crate::options::{Exception, Given, Stop, Usage};
 use crate::tool::{self, Properties, property};
+use vltava_client::consumer::{Start, Subject};
 use vltava_client::offsets::{EARLIEST, LATEST};
 use vltava_protocol::types::PartitionId;
 
@@ -173,7 +174,7 @@ pub(super) fn formatting(given: &Given) -> Result<Properties, Exception> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::clients::consumer::settings::Reset;
+    use vltava_client::consumer::Reset;
 
     fn parse(line: &str) -> Result<Options, Stop> {
         let args: Vec<_> = line.split_whitespace().map(str::to_owned).collect();

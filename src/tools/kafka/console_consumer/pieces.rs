@@ -3,10 +3,10 @@
 use std::ops::ControlFlow;
 
 use super::formatter::{Formatter, Message};
-use crate::clients::consumer::Chunk;
 use crate::clients::share_consumer::Acquired;
 use crate::options::Exception;
 use vltava_client::ClientError;
+use vltava_client::consumer::Chunk;
 use vltava_protocol::types::{Offset, TopicPartition};
 use vltava_protocol::wire::records::{BatchHeader, Record};
 
@@ -30,7 +30,7 @@ pub(super) struct Piece {
 
 /// Records of one partition that arrived together.
 pub(super) trait Source {
-    /// Their partition.
+    /// The partition of the records.
     fn place(&self) -> &TopicPartition;
 
     /// Calls `see` with each record, its batch header and, in a share group, its delivery count, until `see` breaks.

@@ -45,7 +45,7 @@ struct Options {
     max_messages: u64,
     timeout: Option<Duration>,
     formatter: Formatter,
-    /// The acknowledgement of printed records.
+    /// The acknowledgement type for printed records.
     kind: AcknowledgeType,
     /// Whether a record that cannot be deserialised is rejected, instead of ending the tool.
     rejects_errors: bool,

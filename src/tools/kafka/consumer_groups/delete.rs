@@ -19,7 +19,6 @@ use vltava_protocol::wire::messages::offset_delete::{
     OffsetDeleteResponse,
 };
 
-/// `--delete`.
 pub(super) async fn delete(cluster: &mut Cluster, given: &Given) -> Result<(), Failure> {
     let mut deletion = Deletion::of("consumer");
     for group in selected_groups(cluster, given).await? {
@@ -35,7 +34,6 @@ pub(crate) async fn delete_one(cluster: &mut Cluster, group: &str) -> Result<(),
     Ok(cluster.retry(async |cluster| groups::delete(cluster, group).await).await?)
 }
 
-/// `--delete-offsets`.
 pub(super) async fn delete_offsets(cluster: &mut Cluster, given: &Given) -> Result<(), Failure> {
     let group = given.value("group")?.unwrap_or_default().to_owned();
     let named = partitions(cluster, &given.values("topic")).await?;

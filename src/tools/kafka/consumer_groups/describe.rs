@@ -15,7 +15,6 @@ use vltava_client::cluster::Node;
 use vltava_client::offsets::{Committed, committed};
 use vltava_protocol::types::{Offset, TopicPartition};
 
-/// `--describe`.
 pub(super) async fn describe(cluster: &mut Cluster, given: &Given) -> Result<(), Failure> {
     let verbose = given.has("verbose");
     let mut groups = Vec::new();

@@ -20,7 +20,6 @@ const STATES: [&str; 7] = [
 ];
 const TYPES: [&str; 2] = ["Classic", "Consumer"];
 
-/// `--list`.
 pub(super) async fn list(cluster: &mut Cluster, given: &Given) -> Result<(), Failure> {
     let states = filter(given, "state", "state", "states", &STATES)?;
     let types = filter(given, "type", "types", "types", &TYPES)?;

@@ -145,7 +145,7 @@ fn check_reset(given: &Given) -> Result<(), Stop> {
     check_scenario(given)
 }
 
-/// Checks that an option chooses the new offsets of a reset.
+/// Checks that an option is given that selects the new offsets of a reset.
 pub(crate) fn check_scenario(given: &Given) -> Result<(), Stop> {
     if SCENARIOS.iter().any(|scenario| given.has(scenario)) {
         return Ok(());

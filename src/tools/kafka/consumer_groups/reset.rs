@@ -24,7 +24,6 @@ const LOGGER: &str = "org.apache.kafka.tools.GroupOffsetsResetter";
 /// An offset for each partition.
 pub(crate) type Offsets = BTreeMap<TopicPartition, Offset>;
 
-/// `--reset-offsets`.
 pub(super) async fn reset(cluster: &mut Cluster, given: &Given) -> Result<(), Failure> {
     let groups = selected_groups(cluster, given).await?;
     let file = match given.value("from-file")? {

@@ -243,7 +243,7 @@ mod tests {
         assert!(parse("t:x").is_err() && parse("t:").is_err() && parse("t:0,,1").is_err());
     }
 
-    /// The end offsets of two partitions. The request for the second fails the first `refusals` times.
+    /// Lists the end offsets of two mock partitions. The request for the second fails the first `refusals` times.
     fn ends(mut refusals: u32, deadline: Duration) -> Result<Offsets, Exception> {
         let work = async {
             let versions = [(ApiKey::Metadata, 9), (ApiKey::ListOffsets, 5)];

@@ -87,7 +87,6 @@ impl<'f> LogFile<'f> {
     }
 }
 
-/// Parses a batch.
 pub(super) fn batch(bytes: &[u8]) -> Result<Batch<'_>, Failure> {
     Batch::parse(bytes)
         .map_err(failure)?

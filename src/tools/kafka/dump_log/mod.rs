@@ -74,7 +74,7 @@ fn exception(class: &str, message: impl fmt::Display) -> Failure {
     Failure::Exception(format!("{class}: {message}"))
 }
 
-/// One run of the tool.
+/// The state of one run of the tool.
 struct Dump<'r> {
     options: &'r Options,
     out: &'r mut dyn Write,

@@ -14,7 +14,7 @@ pub(super) struct Keys {
 }
 
 impl Keys {
-    /// The keys that were asked for.
+    /// Creates the key generator that the options ask for.
     pub(super) fn new(parsed: &Parsed, seed: u64) -> Result<Self, Stop> {
         let range = TOOL.number::<i32>(parsed, "record-key-range", "Integer")?;
         let distribution = parsed.value("key-distribution").unwrap_or("none");

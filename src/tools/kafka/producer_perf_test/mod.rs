@@ -155,10 +155,10 @@ fn properties(parsed: &Parsed) -> Result<Properties, Exception> {
     Ok(properties)
 }
 
-/// The data of a record that its statistics need.
+/// The per-record data that the statistics need.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Tag {
-    /// The time when it was sent, in milliseconds from the start.
+    /// The time when the record was sent, in milliseconds from the start.
     sent_ms: u32,
     /// The size of its value, in bytes.
     length: u32,

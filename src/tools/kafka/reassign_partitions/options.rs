@@ -67,7 +67,7 @@ const ACTIONS: [Rule; 5] = [
     },
 ];
 
-/// The options that some actions do not have.
+/// The options that are valid only for some actions.
 const SOME: [&str; 13] = [
     "additional",
     "bootstrap-controller",
@@ -92,7 +92,7 @@ pub(super) struct Options {
 }
 
 impl Options {
-    /// The option that names the nodes to ask.
+    /// The option that gives the bootstrap addresses, of brokers or of controllers.
     pub(super) fn server(&self) -> &'static str {
         if self.given.has("bootstrap-server") { "bootstrap-server" } else { "bootstrap-controller" }
     }

@@ -10,7 +10,7 @@ use vltava_protocol::wire::records::{BatchHeader, split};
 /// The response of one replica.
 #[derive(Clone, Debug)]
 pub(super) struct Copy {
-    /// −1 if it did not answer.
+    /// The replica's high watermark; −1 if it did not answer.
     pub(super) high_watermark: Offset,
     pub(super) bytes: Bytes,
 }

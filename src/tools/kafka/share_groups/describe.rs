@@ -17,7 +17,6 @@ use vltava_protocol::wire::messages::share_group_describe::{
     Assignment, DescribedGroup, ShareGroupDescribeRequest,
 };
 
-/// `--describe`.
 pub(super) async fn describe(cluster: &mut Cluster, given: &Given) -> Result<(), Failure> {
     let mut names = SHARE.selected(cluster, given).await?;
     names.sort();

@@ -48,7 +48,6 @@ pub(super) async fn positions(
     Ok(positions)
 }
 
-/// `--reset-offsets`.
 pub(super) async fn reset(cluster: &mut Cluster, given: &Given) -> Result<(), Failure> {
     let group = given.value("group")?.unwrap_or_default().to_owned();
     // An invalid number is reported first, whatever the state of the group.
@@ -117,7 +116,6 @@ async fn alter(cluster: &mut Cluster, group: &str, offsets: &Offsets) -> Result<
     Err(thrown)
 }
 
-/// `--delete-offsets`.
 pub(super) async fn delete(cluster: &mut Cluster, given: &Given) -> Result<(), Failure> {
     let group = given.value("group")?.unwrap_or_default();
     let mut topics: BTreeMap<&str, Option<ClientError>> =

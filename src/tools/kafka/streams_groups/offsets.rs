@@ -86,7 +86,6 @@ async fn offsets_of(cluster: &mut Cluster, group: &str) -> Result<Offsets, Clien
     Ok(committed.into_iter().map(|(place, known)| (place, known.offset)).collect())
 }
 
-/// `--reset-offsets`.
 pub(super) async fn reset(cluster: &mut Cluster, given: &Given) -> Result<(), Failure> {
     // Invalid numbers are reported first, whatever the state of the groups.
     given.number::<Offset>("to-offset")?;
@@ -215,7 +214,6 @@ fn table(planned: &BTreeMap<String, Offsets>) -> String {
     format!("\n{}", table.tight().text())
 }
 
-/// `--delete-offsets`.
 pub(super) async fn delete(cluster: &mut Cluster, given: &Given) -> Result<(), Failure> {
     let group = given.value("group")?.unwrap_or_default().to_owned();
     let named = if given.has("all-input-topics") {

@@ -8,7 +8,7 @@ use vltava_protocol::wire::messages::streams_group_describe::{
     DescribedGroup, TopologyDescription, TopologyDescriptionNode,
 };
 
-/// The states of a description, and the types of nodes.
+/// The status codes of a topology description, and the types of its nodes.
 const NOT_STORED: i8 = 1;
 const FAILED: i8 = 2;
 const AVAILABLE: i8 = 3;

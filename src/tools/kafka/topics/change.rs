@@ -21,7 +21,6 @@ const COLLISIONS: &str = "WARNING: Due to limitations in metric names, topics wi
 /// The replicas of each partition; the first one is the preferred leader.
 type Assignment = Vec<Vec<NodeId>>;
 
-/// `--create`.
 pub(super) async fn create(cluster: &mut Cluster, options: &Options) -> Result<(), Exception> {
     let topic = creatable(options)?;
     let name = topic.name.clone();
@@ -136,7 +135,6 @@ pub(super) async fn alter(cluster: &mut Cluster, options: &Options) -> Result<()
     Ok(admin::topics::add_partitions(cluster, topics, count, TIMEOUT_MS).await?)
 }
 
-/// `--delete`.
 pub(super) async fn delete(cluster: &mut Cluster, options: &Options) -> Result<(), Exception> {
     let names = topics(cluster, options).await?;
     ensure_exists(&names, options.topic()?, !options.given.has("if-exists"))?;

@@ -30,7 +30,7 @@ struct Topic {
     name: String,
     id: Uuid,
     partitions: Vec<Partition>,
-    /// Name, value, and whether it is the default.
+    /// The topic's settings: name, value, and whether it is the default.
     configs: Vec<(String, String, bool)>,
 }
 
@@ -46,7 +46,6 @@ struct Partition {
     reassignment: Option<(Vec<NodeId>, Vec<NodeId>)>,
 }
 
-/// `--describe`.
 pub(super) async fn describe(cluster: &mut Cluster, options: &Options) -> Result<(), Exception> {
     let given = &options.given;
     let limit: Option<i32> = given.number("partition-size-limit-per-response")?;

@@ -40,7 +40,7 @@ const TOOL: Program = Program {
 /// The transaction time-out of the producer that `force-terminate` starts to fence another.
 const TIMEOUT_MS: i32 = 30_000;
 
-/// The options with numbers.
+/// The values of the numeric options.
 #[derive(Debug, Default)]
 struct Numbers {
     broker_id: Option<NodeId>,

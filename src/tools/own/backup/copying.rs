@@ -29,7 +29,7 @@ pub(super) struct PartitionBackup<'a> {
     pub(super) cluster: &'a mut Cluster,
     pub(super) place: &'a Place,
     pub(super) at: &'a TopicPartition,
-    /// The folder of its files, and the backup's name.
+    /// The folder for the partition's files, and the backup's name.
     pub(super) folder: &'a str,
     pub(super) backup: &'a str,
     /// The progress file; none if no later backup may reuse this partition's files.
@@ -169,11 +169,11 @@ fn next_after_gap(at: &TopicPartition, next: Offset, first: Offset) -> Result<Of
     }
 }
 
-/// The batches of the next file.
+/// The batches collected for the next backup file.
 #[derive(Default)]
 struct Pending {
     bytes: Vec<u8>,
-    /// The offsets that it covers.
+    /// The range of offsets that the file covers.
     from: Offset,
     until: Offset,
     /// The offset of the last record, and the epoch of its leader.

@@ -201,7 +201,7 @@ pub(super) async fn alter(
     cluster.retry(async |cluster| settings::alter(cluster, change.clone()).await).await
 }
 
-/// Changes as a person would type them.
+/// Formats setting changes as a person would type them.
 pub(super) fn text(changes: &Changes) -> String {
     let pair = |(name, value): (&String, &Option<String>)| {
         format!("{name}={}", value.as_deref().unwrap_or("(default)"))
@@ -219,7 +219,7 @@ mod tests {
         pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
     }
 
-    /// The changes before and after 500 bytes of records from the times 0 to 2000, at the time 1000.
+    /// The setting changes before and after restoring 500 bytes with timestamps 0 to 2000, at the time 1000.
     fn changes(own: &str, inherited: &str, defaults: &str, keeps: bool) -> (String, String) {
         let files = vec![File { bytes: 500, ..File::default() }];
         let topic = Topic {

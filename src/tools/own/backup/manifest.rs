@@ -12,10 +12,9 @@ use vltava_protocol::types::{LeaderEpoch, Millis, Offset, PartitionId};
 /// The latest version of the manifest format, which has encrypted files. A backup without any has version 1.
 pub(super) const FORMAT: u32 = 2;
 
-/// One backup.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Manifest {
-    /// See [`FORMAT`].
+    /// The manifest's format version: see [`FORMAT`].
     pub(super) format: u32,
     /// The time at which the backup began.
     pub(super) taken_at_ms: Millis,

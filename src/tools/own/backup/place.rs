@@ -46,7 +46,7 @@ pub(super) enum Place {
 }
 
 impl Place {
-    /// The place of `s3://BUCKET/PREFIX`, or of a path. Only a writer changes anything there.
+    /// Opens the backup location `s3://BUCKET/PREFIX`, or a path. Only a writer changes anything there.
     pub(super) fn new(text: &str, is_writer: bool) -> Result<Self, Exception> {
         match text.strip_prefix("s3://") {
             Some(bucket) => {

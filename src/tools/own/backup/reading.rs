@@ -30,7 +30,7 @@ pub(super) struct Reader<'a> {
 /// The result of a fetch. It always advances beyond the fetch offset.
 pub(super) struct Fetched {
     pub(super) chunk: Chunk,
-    /// The first batch. Without one the chunk's position is the end of a gap.
+    /// The header of the first batch. Without one, the chunk's position is the end of a gap.
     pub(super) first: Option<BatchHeader>,
     /// Whether offsets are missing in it, as after a compaction.
     pub(super) has_holes: bool,
@@ -130,7 +130,7 @@ pub(super) fn is_out_of_range(error: &ClientError) -> bool {
     error.code() == Some(ErrorCode::OffsetOutOfRange)
 }
 
-/// The beginning or the committed end of a partition.
+/// The start offset or the committed end offset of a partition.
 pub(super) async fn offset(
     cluster: &mut Cluster,
     at: &TopicPartition,

@@ -32,12 +32,12 @@ use vltava_protocol::wire::messages::metadata::MetadataResponseTopic;
 /// A topic that is not backed up: its records refer to topic ids that no other cluster has.
 const REMOTE_LOG_TOPIC: &str = "__remote_log_metadata";
 
-/// The backup to make.
+/// The parameters of the backup to make.
 pub(super) struct Order {
     pub(super) name: String,
     now: Millis,
     topics: IncludeList,
-    /// Whether a person has chosen the topics.
+    /// Whether the user has selected the topics.
     is_chosen: bool,
     /// The master keys for the files of encrypted topics.
     keys: Option<MasterKeys>,
@@ -175,7 +175,7 @@ struct Saver<'a> {
     previous: Manifest,
     progress: Progress,
     tell: &'a mut dyn FnMut(String),
-    /// See [`Saved`].
+    /// The number of topics that cannot be read: see [`Saved`].
     unread: usize,
 }
 
@@ -291,7 +291,7 @@ impl Saver<'_> {
                 key == master.map(|(_, name)| name) && !saved.may_have_holes(file)
             };
             let files = files.filter(|files| files.iter().all(is_usable)).unwrap_or_default();
-            let copier = PartitionBackup {
+            let backup = PartitionBackup {
                 cluster: self.cluster,
                 place: self.place,
                 at: &TopicPartition::new(name, partition),
@@ -302,14 +302,14 @@ impl Saver<'_> {
                 master,
                 tell: self.tell,
             };
-            let copied = copier.copy(files, known.map(|known| known.end)).await?;
+            let copied = backup.copy(files, known.map(|known| known.end)).await?;
             saved.partitions.push(copied);
         }
         Ok(saved)
     }
 }
 
-/// A topic with its settings, and without partitions.
+/// Describes a topic for the manifest, with its settings and without partitions.
 async fn described(
     cluster: &mut Cluster,
     name: &str,

@@ -21,7 +21,7 @@ use vltava_protocol::wire::messages::fetch::{
 use vltava_protocol::wire::messages::metadata::MetadataRequest;
 use vltava_protocol::wire::records::BatchBuilder;
 
-/// The partition as the node has it.
+/// The mock broker's log of the partition.
 struct Log {
     start: Offset,
     end: Offset,
@@ -69,7 +69,7 @@ async fn serve(fetch: Fetch) -> String {
     address.await
 }
 
-/// The offsets in the backup and the lines about it, or its error.
+/// Runs a backup against the mock. Returns the offsets in it and the printed lines, or its error.
 async fn copy(is_compacted: bool, fetch: Fetch) -> Result<(Vec<Offset>, String), String> {
     let cluster =
         &mut Cluster::new(&serve(fetch).await, Settings::default(), Duration::from_secs(60));

@@ -186,7 +186,7 @@ fn prepare(
     Ok(prepared)
 }
 
-/// The new offsets of records, in runs: each begins where the distance between old and new offsets changes.
+/// Maps old record offsets to new ones, in runs: a run begins where the difference between the two changes.
 #[derive(Debug, Default)]
 pub(super) struct Moved {
     /// The first old and new offset of each run.

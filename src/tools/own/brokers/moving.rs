@@ -305,7 +305,7 @@ pub(crate) async fn elect(
     Ok(())
 }
 
-/// Moves leaderships.
+/// Carries out a handover: reorders the replicas, and elects the preferred leaders.
 pub(crate) async fn hand_over(
     cluster: &mut Cluster,
     layout: &Layout,

@@ -43,7 +43,6 @@ impl Cost {
     }
 }
 
-/// The load of a broker.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Load {
     pub(crate) replicas: usize,

@@ -5,7 +5,7 @@ use std::fmt;
 use vltava_planner::layout::Layout;
 use vltava_protocol::types::{NodeId, TopicPartition};
 
-/// The harm that the stop of a node does.
+/// A way in which stopping a node would break the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Harm {
     /// No replica of the partition is left that could lead it.

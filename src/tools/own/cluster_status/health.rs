@@ -55,7 +55,7 @@ impl Level {
     }
 }
 
-/// The problem of a partition.
+/// The kind of a partition's health problem.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Lack {
     Replicas,
@@ -246,7 +246,7 @@ impl Seen {
         }
     }
 
-    /// The report for people.
+    /// The report as text.
     pub(crate) fn text(&self) -> String {
         let mut text = format!("cluster {}: {}\n\n", self.cluster_id, self.level().name());
         self.describe_controllers(&mut text);
@@ -305,7 +305,7 @@ impl Seen {
         }
     }
 
-    /// The report for programs.
+    /// The report as JSON.
     pub(super) fn json(&self) -> Value {
         let silent = self.silent_voters();
         let end = self.leader().map_or(0, |leader| leader.log_end_offset);
@@ -394,7 +394,7 @@ mod tests {
         }
     }
 
-    /// The state after `change`, with the lines of the text that contain `word`.
+    /// The cluster's health after `change`, with the lines of the report that contain `word`.
     fn after(change: impl FnOnce(&mut Seen), word: &str) -> (Level, String) {
         let mut seen = seen();
         change(&mut seen);

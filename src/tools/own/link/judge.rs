@@ -40,10 +40,10 @@ impl Accepted {
     }
 }
 
-/// A finding without the things that it concerns: its level, its kind, its cause and the next step.
+/// The common part of equal findings: their level, kind, cause and next step.
 type Rule = (Level, &'static str, String, &'static str);
 
-/// The things that each finding concerns, so that a thousand topics with one fault make one line.
+/// The findings, each with the names that it affects, so that a thousand topics with one fault make one line.
 #[derive(Default)]
 struct Notes(Vec<(Rule, Vec<String>)>);
 
@@ -379,7 +379,7 @@ fn registries(notes: &mut Notes, source: &Side, destination: &Side) {
     }
 }
 
-/// Records name their schema by its id, so an id must mean the same on both sides.
+/// Compares the schemas. Records name their schema by id, so an id must mean the same on both sides.
 fn schemas(notes: &mut Notes, theirs: &Schemas, ours: &Schemas) {
     let texts: BTreeMap<_, _> =
         ours.iter().map(|((subject, _), (id, text))| ((context(subject), *id), text)).collect();

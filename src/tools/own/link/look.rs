@@ -39,9 +39,9 @@ pub(super) const VALIDATIONS: [&str; 4] = [
 /// The timeout for reading a cluster's clock. A slower response would be too imprecise.
 const CLOCK_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// An answer, or the reason why there is none.
+/// The result of a query to a cluster, or the reason why it failed.
 pub(super) type Asked<T> = Result<T, String>;
-/// The descriptions of things of one kind, such as quotas or users.
+/// The descriptions of one kind of resource, such as quotas or users.
 pub(super) type Names = BTreeSet<String>;
 /// The committed offsets of each group.
 pub(super) type Groups = BTreeMap<String, BTreeMap<TopicPartition, Offset>>;
@@ -59,7 +59,6 @@ pub(super) struct Topic {
     pub(super) settings: BTreeMap<String, String>,
 }
 
-/// An ACL.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Acl {
     /// The whole ACL as text.
@@ -71,7 +70,7 @@ pub(super) struct Acl {
     pub(super) is_of_nodes: bool,
 }
 
-/// One of the two clusters.
+/// The state of one of the two clusters.
 #[derive(Clone, Debug)]
 pub(super) struct Side {
     pub(super) topics: BTreeMap<String, Topic>,
@@ -181,7 +180,7 @@ async fn clock_ms(cluster: &mut Cluster) -> Option<Millis> {
     (leader.last_fetch_timestamp > 0).then(|| leader.last_fetch_timestamp - now)
 }
 
-/// The versions in a registry's list.
+/// Converts a registry's list of schema versions into the form that is compared.
 pub(super) fn schemas(versions: &[Value]) -> Schemas {
     let version = |one: &Value| {
         let key = (one["subject"].as_str()?.to_owned(), one["version"].as_i64()?);

@@ -50,7 +50,7 @@ fn set(side: &mut Side, key: &str, value: &str) {
     topic(side).settings.insert(key.to_owned(), value.to_owned());
 }
 
-/// The link's user is `link`, and the topics `remote` may be in object storage.
+/// Accepted differences in which the link's user is `link`, and the topics `remote` may be in object storage.
 fn accepted(remote: &str) -> Accepted {
     let settings = [(REMOTE_TOPICS.to_owned(), remote.to_owned())].into();
     let remote_topics = Link { settings, ..Link::default() }.filter("remote.topics");

@@ -20,7 +20,7 @@ pub(super) struct Cut {
     pub(super) topic: String,
     pub(super) partition: PartitionId,
     pub(super) records: i64,
-    /// How many of them are older than all records of the source.
+    /// How many of the truncated records are older than all records of the source.
     head: i64,
     /// Whether the partition is copied again from its start.
     whole: bool,

@@ -77,7 +77,7 @@ fn complain(text: &str) {
     crate::complain(&report::escaped(text));
 }
 
-/// The action of a command line whose other options fit it.
+/// The action that the command line asks for. Fails if its other options do not fit that action.
 fn action_of(parsed: &Parsed) -> Result<&'static str, Failure> {
     let action = ACTIONS.into_iter().find(|action| parsed.has(action));
     let action = action.ok_or_else(|| Failure::misread("name an action: see --help"))?;
@@ -133,7 +133,7 @@ async fn warn_of_first_round(cluster: &mut Cluster, name: &str) {
     let began = Instant::now();
     while began.elapsed() < FIRST_ROUND_MAX {
         tokio::time::sleep(PAUSE).await;
-        let parts = copier(cluster, name).await.unwrap_or_default().parts;
+        let parts = link_sync(cluster, name).await.unwrap_or_default().parts;
         if let Some(outcome) = parts.into_values().next() {
             if let Some(why) = outcome.problem {
                 complain(&format!("warning: the cluster mirror does not work yet: {why}\n"));
@@ -234,7 +234,7 @@ impl Choice {
     }
 }
 
-/// Those of `all` that the command line names.
+/// The topics among `all` that the command line selects.
 fn chosen(parsed: &Parsed, all: Vec<Described>) -> Result<Vec<Described>, Failure> {
     let (choice, mut chosen) = (Choice::of(parsed)?, Vec::new());
     for one in all {
@@ -246,7 +246,7 @@ fn chosen(parsed: &Parsed, all: Vec<Described>) -> Result<Vec<Described>, Failur
     Ok(chosen)
 }
 
-async fn copier(cluster: &mut Cluster, link: &str) -> report::Copier {
+async fn link_sync(cluster: &mut Cluster, link: &str) -> report::SyncReport {
     mirrors::copier_status(cluster, link).await.map_err(|error| error.to_string())
 }
 
@@ -264,9 +264,9 @@ async fn show(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
     let (mut json, mut texts) = (Vec::new(), Vec::new());
     for link in &links {
         let own: Vec<_> = topics.iter().filter(|one| one.mirror.link == link.name).collect();
-        let copier = copier(cluster, &link.name).await;
-        json.push(report::json(link, &copier, &own));
-        texts.push(report::text(link, &copier, &own));
+        let link_sync = link_sync(cluster, &link.name).await;
+        json.push(report::json(link, &link_sync, &own));
+        texts.push(report::text(link, &link_sync, &own));
     }
     print(parsed, &json!({"mirrors": json}), &texts.join("\n"));
     Ok(0)

@@ -15,7 +15,7 @@ use vltava_protocol::types::Millis;
 pub(in crate::own) const LAGGING_MS: Millis = 60_000;
 
 /// The sync status of a link, or the reason why it is unknown.
-pub(super) type Copier = Result<SyncStatus, String>;
+pub(super) type SyncReport = Result<SyncStatus, String>;
 
 /// Escapes control characters as in JSON, except line ends: names and errors from the source must not control the
 /// terminal. JSON text keeps its meaning.
@@ -79,8 +79,8 @@ fn settings(link: &Link) -> BTreeMap<&str, Option<&str>> {
 }
 
 /// The last sync rounds, below a heading.
-pub(super) fn copier_text(copier: &Copier) -> String {
-    let lines = match copier {
+pub(super) fn sync_text(link_sync: &SyncReport) -> String {
+    let lines = match link_sync {
         Ok(status) => status.to_string(),
         Err(why) => format!("unknown: {why}"),
     };
@@ -88,8 +88,8 @@ pub(super) fn copier_text(copier: &Copier) -> String {
     format!("sync\n{}", lines.concat())
 }
 
-fn copier_json(copier: &Copier) -> Value {
-    let status = match copier {
+fn sync_json(link_sync: &SyncReport) -> Value {
+    let status = match link_sync {
         Ok(status) => status,
         Err(why) => return json!({"error": why}),
     };
@@ -108,12 +108,12 @@ fn copier_json(copier: &Copier) -> Value {
 }
 
 /// A link with its topics.
-pub(super) fn text(link: &Link, copier: &Copier, topics: &[&Described]) -> String {
+pub(super) fn text(link: &Link, link_sync: &SyncReport, topics: &[&Described]) -> String {
     let mut text = format!("cluster mirror {}\n", link.name);
     for (key, value) in settings(link) {
         text.push_str(&format!("  {key}={}\n", value.unwrap_or("(hidden)")));
     }
-    text.push_str(&copier_text(copier));
+    text.push_str(&sync_text(link_sync));
     let mut rows = Vec::new();
     for Described { topic, mirror, partitions } in topics.iter().copied() {
         rows.extend(partitions.iter().map(|status| {
@@ -166,7 +166,7 @@ fn aside_lines(described: &Described) -> impl Iterator<Item = String> {
 }
 
 /// A link with its topics, as JSON.
-pub(super) fn json(link: &Link, copier: &Copier, topics: &[&Described]) -> Value {
+pub(super) fn json(link: &Link, link_sync: &SyncReport, topics: &[&Described]) -> Value {
     let topic = |Described { topic, mirror, partitions }: &Described| {
         let partition = |status: &Status| {
             json!({
@@ -194,7 +194,7 @@ pub(super) fn json(link: &Link, copier: &Copier, topics: &[&Described]) -> Value
         })
     };
     let topics: Vec<_> = topics.iter().copied().map(topic).collect();
-    json!({"name": link.name, "settings": settings(link), "copier": copier_json(copier), "topics": topics})
+    json!({"name": link.name, "settings": settings(link), "copier": sync_json(link_sync), "topics": topics})
 }
 
 /// A line about the first failing part of a link's sync; none if no part fails.

@@ -43,7 +43,8 @@ pub(super) async fn stop(
             _ => "",
         };
         // A graceful stop also waits for the last sync round.
-        let why = loss::waits(&waiting) + &report::copier_text(&super::copier(cluster, name).await);
+        let why =
+            loss::waits(&waiting) + &report::sync_text(&super::link_sync(cluster, name).await);
         return Err(Failure::new(format!(
             "not all topics are writable after {seconds} s:\n{why}the stop continues: run this command again to wait \
              for it{ways}"

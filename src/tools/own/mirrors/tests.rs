@@ -116,9 +116,9 @@ fn a_description_has_states_and_no_secrets() {
         report::problem_line(&topic).as_deref(),
         Some("t-0 from east has failed: Made anew.")
     );
-    let copier: report::Copier = Err("no answer".to_owned());
+    let link_sync: report::SyncReport = Err("no answer".to_owned());
     let (text, json) =
-        (report::text(&link, &copier, &[&topic]), report::json(&link, &copier, &[&topic]));
+        (report::text(&link, &link_sync, &[&topic]), report::json(&link, &link_sync, &[&topic]));
     assert!(text.contains("sync\n  unknown: no answer\n"), "{text}");
     assert!(text.ends_with("FAILED  Made anew.\n"), "{text}");
     assert_eq!(json["topics"][0]["partitions"][0]["lag"], 0);

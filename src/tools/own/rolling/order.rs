@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use vltava_planner::layout::{Broker, Layout};
 use vltava_protocol::types::NodeId;
 
-/// A node of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::own) struct Member {
     pub(in crate::own) id: NodeId,

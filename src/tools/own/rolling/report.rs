@@ -69,7 +69,7 @@ pub(in crate::own) fn plan(
     (text, nodes)
 }
 
-/// The time since `began`, for people.
+/// The time since `began`, formatted for output.
 pub(in crate::own) fn since(began: Instant) -> String {
     units::span(i64::try_from(began.elapsed().as_millis()).unwrap_or(i64::MAX))
 }
@@ -80,7 +80,7 @@ pub(in crate::own) struct Outcome<'a> {
     pub(in crate::own) verb: &'static str,
     pub(in crate::own) done: &'a [NodeId],
     pub(in crate::own) left: &'a [Member],
-    /// The problem at which the run has stopped.
+    /// The unexpected problem that has stopped the run.
     pub(in crate::own) surprise: Option<String>,
 }
 

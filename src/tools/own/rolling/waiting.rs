@@ -157,7 +157,7 @@ fn is_there(seen: &Seen, id: NodeId, since: Duration) -> bool {
     is_known && seen.silence_ms(id).is_none_or(|silence_ms| silence_ms < since_ms)
 }
 
-/// Another broker that does not serve.
+/// A broker other than `id` that is not serving, if there is one.
 fn lost(seen: &Seen, id: NodeId) -> Option<NodeId> {
     let others = seen.brokers.iter().filter(|broker| broker.is_fenced && broker.broker_id != id);
     others.map(|broker| broker.broker_id).next()

@@ -10,7 +10,7 @@ use vltava_schemas::catalog::{Source as _, diff, escaped};
 /// A setting of the registry and of each subject.
 pub(super) struct Setting {
     path: &'static str,
-    /// Its field in a request, and in an answer.
+    /// The setting's JSON field name in a request, and in a response.
     set: &'static str,
     got: &'static str,
 }

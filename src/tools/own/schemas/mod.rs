@@ -34,7 +34,7 @@ const OWNERS: [(&str, &[&str]); 10] = [
 /// How many entries of a list are asked for at once.
 const PAGE: usize = 250;
 
-/// The result of a command, for programs and for people.
+/// The result of a command, as JSON and as text.
 struct Outcome {
     json: Value,
     text: String,
@@ -122,7 +122,7 @@ fn version(text: &str) -> Result<i64, Failure> {
     })
 }
 
-/// A text in JSON without its quotes, or another value as it is.
+/// A JSON string without its quotes, or any other value as JSON.
 fn plain(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }

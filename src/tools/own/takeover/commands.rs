@@ -44,7 +44,7 @@ impl Commands {
         })
     }
 
-    /// Makes sure that each command can be made for each node, and that it stops this node alone.
+    /// Checks that each command can be filled in for each node, and that it stops only that node.
     pub(super) fn fit(&self, members: &[Member]) -> Result<(), Failure> {
         for template in self.check.iter().chain([&self.stop, &self.start]) {
             for member in members {

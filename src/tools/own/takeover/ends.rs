@@ -117,7 +117,7 @@ mod tests {
     use super::*;
     use vltava_protocol::types::Uuid;
 
-    /// Topics of one partition, by name, id and end.
+    /// Builds end offsets for single-partition topics, given as name, id and end offset.
     fn ends(topics: &[(&str, u8, Option<Offset>)]) -> Ends {
         let one =
             |&(name, id, end)| (TopicPartition::new(name, 0), (Uuid::from_bytes([id; 16]), end));

@@ -46,7 +46,7 @@ pub(super) struct Survey {
     pub(super) accepts_harm: bool,
 }
 
-/// The work to do.
+/// The takeover plan: which nodes are skipped, started at once, or replaced.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Plan {
     /// The nodes that run the wanted program already.

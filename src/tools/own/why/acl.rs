@@ -104,7 +104,7 @@ fn lacking(facts: &Facts) -> Cause {
     cause.next(format!("to allow it: vltava acls --add {}", options(&wanted)))
 }
 
-/// The reason why a permission does not apply, if it is close to the question.
+/// The reason why an ACL that nearly matches the question does not apply.
 fn miss(facts: &Facts, acl: &Acl) -> Option<&'static str> {
     let is_permission = acl.permission_type == PermissionType::Allow.code();
     if !is_permission || acl.resource_type != facts.resource_type.code() {

@@ -16,7 +16,6 @@ pub(crate) struct Answer {
     pub(crate) causes: Vec<Cause>,
 }
 
-/// A cause.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Cause {
     pub(crate) what: String,
@@ -68,7 +67,7 @@ impl Answer {
         Self { state: state.into(), causes: Vec::new() }
     }
 
-    /// The answer with one more cause. The evidence of equal causes is put together.
+    /// Adds a cause to the answer. The evidence of equal causes is merged.
     pub(crate) fn because(mut self, cause: Cause) -> Self {
         match self.causes.iter_mut().find(|known| known.what == cause.what) {
             Some(known) => {

@@ -20,7 +20,7 @@ pub(crate) struct Facts {
     pub(crate) members: usize,
     /// The generations, the oldest first; none if they cannot be read.
     pub(crate) generations: Option<Vec<Generation>>,
-    /// The window that they come from.
+    /// The time window that the generations were read from.
     pub(crate) window_ms: Millis,
     pub(crate) now: Millis,
 }
@@ -30,14 +30,14 @@ pub(crate) struct Facts {
 pub(crate) struct Generation {
     /// The time at which it began.
     pub(crate) at: Millis,
-    /// By member id.
+    /// The members, by member id.
     pub(crate) members: BTreeMap<String, Client>,
 }
 
 /// The client of a member.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Client {
-    /// `client at host`.
+    /// The client's name, as `client at host`.
     pub(crate) name: String,
     /// Its `session.timeout.ms`; 0 if unknown.
     pub(crate) session_ms: Millis,

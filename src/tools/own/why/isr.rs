@@ -29,9 +29,9 @@ pub(crate) struct Missing {
     pub(crate) is_new: bool,
     /// The replication throttle of its broker, in bytes a second, if this replica is throttled.
     pub(crate) throttle: Option<i64>,
-    /// The records that it lacked at two moments; none if its broker or the leader did not say.
+    /// The replica's lag in records at two readings; none if its broker or the leader did not say.
     pub(crate) behind: Option<[Offset; 2]>,
-    /// The time between the moments.
+    /// The time between the two readings.
     pub(crate) over_ms: Millis,
     /// The age of the first record that it lacks.
     pub(crate) since_ms: Option<Millis>,

@@ -7,13 +7,13 @@ use crate::own::command::{counted, list};
 use crate::own::units::span;
 use vltava_protocol::types::{Millis, Offset, TopicPartition};
 
-/// A group, and its partitions at two moments.
+/// A group, and the offsets of its partitions at two readings.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Facts {
     pub(crate) group: String,
     pub(crate) members: usize,
     pub(crate) partitions: BTreeMap<TopicPartition, Reading>,
-    /// The time between the moments.
+    /// The time between the two readings.
     pub(crate) over_ms: Millis,
 }
 
@@ -22,13 +22,13 @@ pub(crate) struct Facts {
 pub(crate) struct Reading {
     /// The member that reads it, as `client at host`.
     pub(crate) owner: Option<String>,
-    /// The committed offset at the two moments.
+    /// The committed offset at the two readings.
     pub(crate) committed: [Option<Offset>; 2],
     /// The first offset of the partition.
     pub(crate) start: Offset,
     /// The last stable offset.
     pub(crate) stable: Offset,
-    /// The end at the two moments.
+    /// The end offset at the two readings.
     pub(crate) end: [Offset; 2],
 }
 

@@ -15,7 +15,6 @@ pub(crate) struct Facts {
     pub(crate) has_controller: bool,
 }
 
-/// A replica.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Replica {
     pub(crate) id: NodeId,
@@ -97,7 +96,7 @@ fn without(facts: &Facts) -> Answer {
     answer
 }
 
-/// The last resort, if another replica could lead.
+/// Adds an unclean election to the cause's next steps as a last resort, if another replica could lead.
 fn unclean(cause: Cause, facts: &Facts) -> Cause {
     let can_lead = |one: &Replica| one.serves && !one.is_offline && !one.is_complete;
     if !facts.replicas.iter().any(can_lead) {

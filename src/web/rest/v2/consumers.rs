@@ -385,7 +385,7 @@ fn subscription(asked: Subscription) -> Result<Option<Subject>, Failure> {
     }
 }
 
-/// A partition, and those of its other fields that the call needs.
+/// A partition in a request body, with the optional fields that some calls need.
 #[derive(Deserialize)]
 struct Place {
     topic: String,

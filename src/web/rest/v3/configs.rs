@@ -14,7 +14,7 @@ use vltava_client::admin::settings::{self, Scope, Setting};
 use vltava_config::describe::ConfigSource;
 use vltava_protocol::types::NodeId;
 
-/// The owner of settings.
+/// The resource that settings belong to: a topic, a broker, or all brokers.
 #[derive(Clone, Copy)]
 pub(in crate::rest) enum Owner<'a> {
     Topic(&'a str),
@@ -32,7 +32,7 @@ impl Owner<'_> {
         }
     }
 
-    /// The kind of its settings, its own place, and the word for one of its settings in a path.
+    /// The resource kind of its settings, the owner's own URL path, and the path segment for one setting.
     fn names(self) -> (&'static str, Place, &'static str) {
         match self {
             Self::Topic(name) => ("KafkaTopicConfig", Place::topic(name), "config"),

@@ -13,12 +13,12 @@ use vltava_schemas::catalog::escaped;
 /// The longest list, in bytes, unless a user's share is less.
 const LIST_BYTES_MAX: usize = 64 << 20;
 
-/// A resource below its cluster.
+/// The URL path and the resource name of a resource, relative to its cluster.
 #[derive(Clone, Default)]
 pub(super) struct Place {
-    /// Such as `/topics/orders`.
+    /// The URL path, such as `/topics/orders`.
     pub(super) path: String,
-    /// Such as `/topic=orders`.
+    /// The resource name, such as `/topic=orders`.
     name: String,
 }
 
@@ -50,7 +50,7 @@ impl Place {
     }
 }
 
-/// The addresses of one cluster, as the caller reaches it.
+/// Builds the URLs of one cluster's resources, as the caller reaches it.
 pub(super) struct Links {
     clusters: String,
     id: String,
@@ -141,7 +141,7 @@ impl List {
         Ok(())
     }
 
-    /// The answer with these last resources.
+    /// Appends these last resources, and finishes the list as a response.
     pub(super) fn with(
         mut self,
         resources: impl IntoIterator<Item = Value>,

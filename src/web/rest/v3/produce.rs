@@ -111,7 +111,7 @@ pub(super) async fn batch(call: &Call<'_>, topic: &str) -> Result<Answer, Failur
     Ok(Answer::json(207, &json!({"successes": successes, "failures": failures})))
 }
 
-/// Answers at once after the first records, and goes on in a task of its own.
+/// Handles a streaming produce call: responds after the first records, and continues in a task of its own.
 pub(in crate::rest) async fn stream(
     call: &Call<'_>,
     topic: &str,
@@ -148,7 +148,7 @@ struct Stream {
     topic: String,
     upload: Upload,
     splitter: Splitter,
-    /// The rest of the latest piece.
+    /// The unprocessed rest of the latest piece of the body.
     unread: Bytes,
     has_begun: bool,
     end: Instant,
@@ -231,7 +231,7 @@ impl Stream {
         group
     }
 
-    /// Whether the body has ended.
+    /// Reads records from the body into `group`. Returns whether the body has ended.
     async fn fill(&mut self, group: &mut Group, time_limit: Duration) -> Result<bool, Failure> {
         let (mut until, mut bytes) = (self.end.min(Instant::now() + time_limit), 0);
         while group.objects.len() < GROUP_RECORDS && bytes < GROUP_BYTES {
@@ -357,7 +357,7 @@ struct Encoders<'a> {
     schemas: Schemas,
     topic: &'a str,
     known: HashMap<(bool, Naming, Choice), Result<Encoder, Failure>>,
-    /// The most memory of their schemas.
+    /// The maximum memory that the held schemas may take.
     held_bytes: usize,
 }
 

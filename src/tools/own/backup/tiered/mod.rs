@@ -72,7 +72,7 @@ fn tell(line: String) {
     say(&format!("{line}\n"));
 }
 
-/// Whether a command line of `vltava restore` is for this module.
+/// Whether a command line of `vltava restore` asks for a restore from tiered storage.
 pub(super) fn is_meant(args: &[String]) -> bool {
     args.iter().any(|arg| arg == "--from-tiered" || arg.starts_with("--from-tiered="))
 }
@@ -177,7 +177,7 @@ async fn topics_in(archive: &Archive, parsed: &Parsed) -> Result<Topics, Failure
     }
 }
 
-/// One topic for each name, and whether no name was left out because it has several.
+/// Chooses one topic id per name. Also returns whether no name was left out for having several ids.
 fn choose(topics: Topics, ids: &[String]) -> Result<(Chosen, bool), Failure> {
     let is_known = |id: &&String| {
         topics.values().flat_map(BTreeMap::keys).any(|known| known.to_string() == **id)

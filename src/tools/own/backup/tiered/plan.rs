@@ -36,7 +36,7 @@ pub(super) struct Plan {
     pub(super) start: Offset,
 }
 
-/// The line about a range of offsets without records.
+/// The output line that reports a range of offsets without records.
 pub(super) fn missing(gap: &Range<Offset>) -> String {
     format!(
         "offsets {} to {} are missing: no intact remote segment has them",
@@ -148,7 +148,7 @@ mod tests {
         let (old, new) = (&[(0, 0)][..], &[(0, 0), (2, 150)][..]);
         let copies = [(0..200, old), (200..900, old), (150..300, new)];
         assert_eq!(parts(&copies, None), [(0, 0..150), (2, 150..300)]);
-        // They are left out even if the segment that replaced them is lost.
+        // The diverged records are left out even if the segment that replaced them is lost.
         assert_eq!(parts(&[(0..200, old), (300..400, new)], None), [(0, 0..150), (1, 300..400)]);
         // The latest log has forgotten its older epochs.
         let copies = [(0..400, old), (150..300, new), (300..400, &[(2, 300)][..])];

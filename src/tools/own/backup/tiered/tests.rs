@@ -104,7 +104,7 @@ impl Rig {
         Ok((is_whole, lines.take()))
     }
 
-    /// The offsets of the markers, and all other batches.
+    /// The filled log's marker offsets, and all its other batches.
     fn content(&self) -> (Vec<Offset>, Vec<Bytes>) {
         let mut files = Disk.list(&self.dir()).expect("a list");
         files.retain(|file| file.name.ends_with(names::LOG));
@@ -177,7 +177,7 @@ async fn a_batch_with_a_raised_offset_is_not_restored_there() {
     let rig = Rig::new(&Settings::for_tests(500, false));
     let key = rig.copy(0..40, &[(0, 0)], "a").await;
     let mut bytes = Vec::from(rig.memory.object(&key).expect("it is there"));
-    // The offset 5 becomes 21.
+    // Corrupts the base offset of a batch: 5 becomes 21.
     bytes[5 * batch(1, 0, "a").len() + 7] ^= 16;
     rig.memory.set_object(&key, Some(bytes.into()));
     let (is_whole, lines) = rig.fill().await.expect("it is filled");

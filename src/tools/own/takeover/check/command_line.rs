@@ -9,7 +9,7 @@ const MAIN: &str = "kafka.Kafka";
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct CommandLine {
     pub(crate) is_vltava: bool,
-    /// Whether it appears to be the command line of a Kafka node.
+    /// Whether this appears to be the command line of a Kafka node.
     pub(crate) is_node: bool,
     /// The options of the JVM. If one is repeated, the last counts.
     pub(crate) options: Vec<String>,
@@ -87,7 +87,7 @@ pub(crate) fn is_exporter(file: &str) -> bool {
     ["prometheus", "jmx_exporter", "jmx-exporter"].iter().any(|part| name.contains(part))
 }
 
-/// The options in a variable or in a file of options.
+/// Splits an environment variable or an options file into JVM options.
 pub(crate) fn words(text: &str) -> Vec<String> {
     let lines = text.lines().filter(|line| !line.trim_start().starts_with('#'));
     lines.flat_map(str::split_whitespace).map(|word| word.replace(['"', '\''], "")).collect()

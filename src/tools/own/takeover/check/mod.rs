@@ -53,7 +53,7 @@ const SAMPLE_BYTES: u64 = 256_000_000;
 /// The least time between the two measurements of how fast the logs grow.
 const GROWTH_TIME: Duration = Duration::from_secs(1);
 
-/// The direction of the replacement.
+/// The direction of the takeover: from Kafka to Vltava, or back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Way {
     /// Vltava takes the place of Kafka.
@@ -63,7 +63,7 @@ pub(crate) enum Way {
 }
 
 impl Way {
-    /// The program that will run.
+    /// The name of the program that will run on the node afterwards.
     const fn successor(self) -> &'static str {
         match self {
             Self::In => "Vltava",

@@ -10,7 +10,7 @@ use crate::own::command::{counted, list};
 /// The most names in one finding.
 const NAMED_MAX: usize = 5;
 
-/// How much a finding matters.
+/// The severity of a finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Level {
     /// The node will not start, or something that works today will not.
@@ -37,9 +37,9 @@ impl Level {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Finding {
     pub(crate) level: Level,
-    /// A word for programs, such as `plug-in`.
+    /// A machine-readable category, such as `plug-in`.
     pub(crate) kind: &'static str,
-    /// The setting, file, topic or node.
+    /// The setting, file, topic or node that the finding is about.
     pub(crate) place: String,
     pub(crate) cause: String,
     /// The next step of the operator.
@@ -113,10 +113,10 @@ pub(crate) fn some<T: ToString>(all: impl IntoIterator<Item = T>) -> String {
 
 /// The result of the check.
 pub(crate) struct Report {
-    /// The node and its successor.
+    /// The report's first line, which names the node and the program that will replace it.
     pub(crate) subject: String,
     pub(crate) findings: Findings,
-    /// None if the directories were not read.
+    /// The downtime estimate; none if the directories were not read.
     pub(crate) estimate: Option<Estimate>,
 }
 

@@ -20,7 +20,7 @@ use vltava_config::{
 use vltava_metadata::Image;
 use vltava_metadata::configs::ResourceType;
 
-/// Values by key.
+/// Configuration values by setting name.
 pub(crate) type Settings = BTreeMap<String, String>;
 
 /// The keys with the directories of a node.
@@ -56,7 +56,7 @@ impl Written {
             true => unread(&thrown.message),
             false => unread("there is no such file"),
         })?;
-        // The loader names a mistake in the file.
+        // Errors are ignored here: the configuration loader reports a mistake in the file.
         let mut settings: Settings =
             parse_properties(&bytes).unwrap_or_default().into_iter().collect();
         for text in overrides {
@@ -80,7 +80,7 @@ impl Written {
     }
 }
 
-/// The outcome of loading.
+/// The result of loading a node's configuration.
 #[derive(Default)]
 pub(crate) struct Loaded {
     /// All settings, including the invalid ones.
@@ -350,7 +350,7 @@ fn files(written: &Written, settings: &Settings) -> BTreeSet<PathBuf> {
     files
 }
 
-/// Key stores, JAAS files, keytabs and the like.
+/// The files that the settings name: key stores, JAAS files, keytabs and the like.
 fn named_files(settings: &Settings) -> BTreeSet<PathBuf> {
     let is_file = |name: &str| {
         name.ends_with(".location") || name == JAAS_FILE || name == "java.security.krb5.conf"

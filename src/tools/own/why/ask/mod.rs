@@ -14,7 +14,7 @@ pub(super) use transactions::lso;
 use crate::own::command::Failure;
 use vltava_protocol::types::TopicPartition;
 
-/// Reads `TOPIC-P`.
+/// Parses a partition given as `TOPIC-P`.
 fn place(text: &str) -> Result<TopicPartition, Failure> {
     let parts = text.rsplit_once('-').and_then(|(topic, number)| {
         let number = number.parse().ok().filter(|number| *number >= 0)?;

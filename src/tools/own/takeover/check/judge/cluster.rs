@@ -23,7 +23,7 @@ pub(super) fn brokers(id: Option<NodeId>) -> String {
     id.map_or("all brokers".to_owned(), |id| format!("broker {id}"))
 }
 
-/// Judges all that does not depend on one node. The settings in `known` are reported already.
+/// Checks everything that does not depend on one node. The settings in `known` are reported already.
 pub(crate) fn judge(facts: &Facts, way: Way, known: &Settings, findings: &mut Findings) {
     match way {
         Way::In => {
@@ -198,7 +198,7 @@ fn broker_settings(facts: &Facts, known: &Settings, findings: &mut Findings) {
     }
 }
 
-/// Judges the node's place in the cluster.
+/// Checks the node's role in the cluster.
 pub(crate) fn judge_node(
     facts: &Facts,
     config: &Config,

@@ -162,7 +162,7 @@ fn room(dir: &Dir, volume: Volume, findings: &mut Findings) {
     }
 }
 
-/// Judges what the directories of one node must have in common, and what they must not.
+/// Checks a node's directories against each other: one cluster id, and no duplicate directory ids or partitions.
 fn together(dirs: &[Dir], findings: &mut Findings) {
     let formatted: Vec<_> = dirs
         .iter()

@@ -22,7 +22,7 @@ pub(super) const FINISH_MIGRATION: &str = "finish the migration with Kafka 3.9 f
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct PlugIn {
     pub(super) class: String,
-    /// Whether it decides about the identity or the rights of clients.
+    /// Whether the plug-in decides the identity or the rights of clients.
     pub(super) protects: bool,
     /// The advice on how to do without it.
     pub(super) next: &'static str,

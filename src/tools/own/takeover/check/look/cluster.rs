@@ -24,7 +24,7 @@ use vltava_protocol::wire::messages::api_versions::ApiVersionsRequest;
 use vltava_protocol::wire::messages::describe_configs::DescribeConfigsResult;
 use vltava_security::outbound::Outbound;
 
-/// The name of a part in [`Facts::unknown`].
+/// The name under which [`Facts::unknown`] lists topic settings that could not be read.
 pub(crate) const TOPIC_SETTINGS: &str = "the settings of topics";
 
 /// The most resources in one DescribeConfigs.
@@ -70,7 +70,7 @@ pub(crate) struct Facts {
 }
 
 impl Facts {
-    /// The facts in a metadata log.
+    /// Extracts the cluster facts from a metadata log.
     pub(crate) fn of_log(stored: &Stored) -> Self {
         /// Kafka's states `MIGRATION` and `PRE_MIGRATION`.
         const UNFINISHED: [i8; 2] = [1, 2];
@@ -306,7 +306,7 @@ pub(crate) async fn ask(cluster: &mut Cluster, facts: &mut Facts) -> Result<(), 
     Ok(())
 }
 
-/// The values from one source. Secret ones are missing.
+/// The settings in a DescribeConfigs result that have this `config_source`. Secret values are missing.
 fn values(
     result: &DescribeConfigsResult,
     source: Source,

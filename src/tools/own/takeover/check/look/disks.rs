@@ -20,7 +20,7 @@ use vltava_protocol::types::{METADATA_TOPIC, Offset, TopicPartition};
 #[derive(Debug, Default)]
 pub(crate) struct Dir {
     pub(crate) path: PathBuf,
-    /// None if it is not formatted, or if there is an error.
+    /// The directory's `meta.properties`; none if it is not formatted, or if there is an error.
     pub(crate) properties: Option<MetaProperties>,
     /// The reasons why the directory, or files in it, cannot be read.
     pub(crate) errors: Vec<String>,
@@ -32,9 +32,9 @@ pub(crate) struct Dir {
     pub(crate) has_metadata_log: bool,
     pub(crate) volume: Option<Volume>,
     pub(crate) replicas: Vec<Replica>,
-    /// The replicas that are being copied into it from another log directory.
+    /// The replicas that are being copied into this directory from another log directory.
     pub(crate) arriving: Vec<TopicPartition>,
-    /// The folders in it that belong to no partition.
+    /// The subfolders that belong to no partition.
     pub(crate) foreign: Vec<String>,
     listed_at: Option<Instant>,
 }

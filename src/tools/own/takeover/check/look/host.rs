@@ -79,7 +79,7 @@ fn walk(path: &Path, depth: usize, user: &User, denied: &mut Vec<PathBuf>) {
     }
     if file.is_dir() && depth > 0 {
         let entries = path.read_dir().into_iter().flatten().flatten();
-        // The file system's own folder is root's, and no node uses it.
+        // The file system's `lost+found` folder belongs to root, and no node uses it.
         for entry in entries.filter(|entry| entry.file_name() != "lost+found") {
             walk(&entry.path(), depth - 1, user, denied);
         }

@@ -18,7 +18,7 @@ pub(crate) struct Process {
     pub(crate) variables: Option<BTreeMap<String, String>>,
     /// Its working directory.
     pub(crate) directory: Option<PathBuf>,
-    /// The user by which it opens files, and that user's groups.
+    /// The uid with which the process opens files, and that user's groups.
     pub(crate) owner: Option<(u32, Vec<u32>)>,
     /// The ports that it listens on.
     pub(crate) ports: Option<BTreeSet<u16>>,

@@ -14,7 +14,7 @@ use vltava_protocol::types::Millis;
 use vltava_security::listener::ListenerSecurity;
 use vltava_security::outbound::Outbound;
 
-/// The outcome of loading.
+/// The result of loading a node's certificates, logins and master keys.
 #[derive(Debug, Default)]
 pub(crate) struct Protection {
     /// Each error with the listeners or other places that have it.

@@ -15,7 +15,7 @@ use vltava_protocol::wire::records::RecordsError;
 /// The size from which a segment is read in large pieces.
 const LARGE_BYTES: u64 = 1 << 20;
 
-/// The outcome of reading.
+/// The result of scanning a node's segments.
 #[derive(Debug, Default)]
 pub(crate) struct Records {
     /// The segments with records of format 0 or 1.
@@ -36,7 +36,7 @@ struct Segment<'a> {
     path: PathBuf,
     base: Offset,
     size: u64,
-    /// Whether the node may be writing to it.
+    /// Whether this is the active segment, which the node may be writing to.
     is_last: bool,
 }
 

@@ -8,12 +8,11 @@ use std::process::Command;
 use super::process::Process;
 use crate::own::command::Failure;
 
-/// The rights of a file, as in its mode.
+/// The permission bits of a file mode.
 pub(super) const READ: u32 = 4;
 pub(super) const WRITE: u32 = 2;
 pub(super) const ENTER: u32 = 1;
 
-/// A user of this machine.
 #[derive(Debug, Default)]
 pub(crate) struct User {
     pub(crate) name: String,
