@@ -74,10 +74,11 @@ pub(super) fn for_targets(directives: &str) -> String {
 
 /// The paths that a name may stand for. Those that do not exist match nothing.
 fn paths_of(name: &str) -> impl Iterator<Item = String> {
-    let moved = MOVED.iter().chain(ALIASES).filter_map(move |(known, path)| match below(name, known) {
-        Some(rest) => Some(format!("{path}{rest}")),
-        None => known.starts_with(name).then(|| (*path).to_owned()),
-    });
+    let moved =
+        MOVED.iter().chain(ALIASES).filter_map(move |(known, path)| match below(name, known) {
+            Some(rest) => Some(format!("{path}{rest}")),
+            None => known.starts_with(name).then(|| (*path).to_owned()),
+        });
     let inner = UNNAMED_CRATES.iter().map(move |unnamed| format!("{unnamed}::{name}"));
     moved.chain(inner).chain([name.to_owned()])
 }

@@ -68,8 +68,9 @@ fn parse(arguments: &[String]) -> Result<Options, String> {
             Some((name, value)) => (name, Some(value.to_owned())),
             None => (argument.as_str(), None),
         };
-        let mut value =
-            || given.clone().or_else(|| rest.next().cloned()).ok_or(format!("{name} needs a value"));
+        let mut value = || {
+            given.clone().or_else(|| rest.next().cloned()).ok_or(format!("{name} needs a value"))
+        };
         match name {
             "--address" => options.address = Some(value()?),
             "--config" | "-c" => options.config = Some(value()?.into()),

@@ -226,6 +226,7 @@ impl LogConfig {
     }
 
     /// The maximum age of the active segment. Compaction may lower it, since it only cleans closed segments.
+    #[cfg(test)]
     pub(crate) fn max_segment_ms(&self) -> i64 {
         if self.compact {
             self.segment_ms.min(self.max_compaction_lag_ms.max(1))

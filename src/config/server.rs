@@ -303,11 +303,6 @@ impl Config {
         &self.notes
     }
 
-    /// The roles of this node.
-    pub(crate) fn roles(&self) -> Roles {
-        self.roles
-    }
-
     /// Whether this node is a broker.
     pub fn is_broker(&self) -> bool {
         self.roles.broker

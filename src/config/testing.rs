@@ -16,6 +16,7 @@ impl Config {
     }
 
     /// The configuration of the node on which Kafka's answers were recorded.
+    #[cfg(test)]
     pub(crate) fn recorded<'a>(settings: impl IntoIterator<Item = (&'a str, &'a str)>) -> Self {
         let node = [
             ("process.roles", "broker,controller"),

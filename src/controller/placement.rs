@@ -14,7 +14,7 @@ use vltava_protocol::types::NodeId;
 
 /// A broker that may get replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct UsableBroker {
+pub(crate) struct UsableBroker {
     /// Its node id.
     pub id: NodeId,
     /// `broker.rack`.

@@ -12,7 +12,7 @@ use vltava_raft::presence::Link;
 use vltava_runtime::supervision::Port;
 
 /// The result of an append when it is committed, or the error.
-pub type Committed = oneshot::Receiver<Result<Offset, ErrorCode>>;
+pub(crate) type Committed = oneshot::Receiver<Result<Offset, ErrorCode>>;
 
 /// The controller's interface to the metadata quorum.
 pub trait Proposer: Send + Sync {

@@ -13,7 +13,7 @@ const REPLICAS_MAX: usize = 20_000;
 
 /// One replica. Rates are in bytes a second.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct ReplicaLoad {
+pub(crate) struct ReplicaLoad {
     /// Its size.
     pub bytes: u64,
     /// The rate at which producers write to the partition.
@@ -26,7 +26,7 @@ pub struct ReplicaLoad {
 
 /// One broker's report of its fullest disk and its replicas.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Load {
+pub(crate) struct Load {
     /// The size of the fullest disk; 0 if it is not known.
     pub total: u64,
     /// The used bytes of that disk.
@@ -82,7 +82,7 @@ fn replica(line: &str) -> Option<(TopicPartition, ReplicaLoad)> {
 
 /// The rate of a byte counter, smoothed so that it reflects most of a change after one window.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Smoothed {
+pub(crate) struct Smoothed {
     /// The time and the value of the last reading.
     last: Option<(Millis, u64)>,
     rate: f64,

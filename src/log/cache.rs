@@ -154,6 +154,7 @@ impl Cache {
     }
 
     /// Upper bounds of the number of open files and of the bytes of loaded indexes.
+    #[cfg(test)]
     pub(crate) fn used(&self) -> (usize, usize) {
         (self.files.lock().total, self.indexes.lock().total)
     }

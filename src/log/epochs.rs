@@ -55,6 +55,7 @@ impl Epochs {
     }
 
     /// The newest entry below `epoch`.
+    #[cfg(test)]
     pub(crate) fn before(&self, epoch: LeaderEpoch) -> Option<EpochEntry> {
         self.entries.iter().rev().find(|entry| entry.epoch < epoch).copied()
     }

@@ -231,6 +231,7 @@ impl<E: IndexEntry> Index<E> {
     }
 
     /// Whether the file has all entries.
+    #[cfg(test)]
     pub(crate) fn is_stored(&self) -> bool {
         let state = self.0.read();
         state.stored.is_none() || (state.pending().is_empty() && !state.cut)
@@ -261,11 +262,6 @@ impl<E: IndexEntry> Index<E> {
         let state = self.0.read();
         let stored = state.stored?;
         Some(if state.loaded { state.entries.len() } else { stored + state.entries.len() })
-    }
-
-    /// Whether there are no known entries.
-    pub(crate) fn is_empty(&self) -> bool {
-        self.len().is_none_or(|len| len == 0)
     }
 
     /// Keeps the leading entries for which `keep` is true.

@@ -46,6 +46,7 @@ pub struct Changes {
 
 impl Changes {
     /// Whether nothing changed.
+    #[cfg(test)]
     pub(crate) fn is_empty(&self) -> bool {
         *self == Self::default()
     }

@@ -55,11 +55,6 @@ impl Delta {
         &self.image
     }
 
-    /// The changes so far.
-    pub(crate) const fn changes(&self) -> &Changes {
-        &self.changes
-    }
-
     /// The next image, which reaches up to `provenance`, and its changes.
     pub fn apply(self, provenance: Provenance) -> (Image, Changes) {
         (Image { provenance, ..self.image }, self.changes)

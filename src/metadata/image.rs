@@ -129,9 +129,4 @@ impl Removals {
     }
 }
 
-impl Image {
-    /// Whether the image is empty.
-    pub(crate) fn is_empty(&self) -> bool {
-        *self == Self { provenance: self.provenance, ..Self::default() }
-    }
-}
+impl Image {}

@@ -27,11 +27,6 @@ impl ClientQuotasImage {
         self.entities.get(entity)
     }
 
-    /// Whether there are no quotas.
-    pub(crate) fn is_empty(&self) -> bool {
-        self.entities.is_empty()
-    }
-
     /// Every entity with its limits.
     pub fn iter(&self) -> impl Iterator<Item = (&QuotaEntity, &Arc<QuotaMap>)> {
         self.entities.iter()

@@ -184,11 +184,6 @@ impl Partitions {
         self.0.len()
     }
 
-    /// Whether there are no partitions.
-    pub(crate) fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
     /// The partition `id`.
     pub fn get(&self, id: PartitionId) -> Option<&PartitionRegistration> {
         self.slot(id).ok().and_then(|at| self.0.get(at)).map(|(_, partition)| &**partition)

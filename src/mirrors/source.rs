@@ -32,7 +32,7 @@ fn security(link: &Link, config: &Config) -> Result<Security, String> {
     let setting = |key: &str| match key {
         // The broker's own credentials must not be used for another cluster, and a link must not override the broker's
         // limits.
-        sasl::JAAS_FILE | sasl::LISTENER => None,
+        vltava_config::JAAS_FILE | sasl::LISTENER => None,
         sasl::JAVA_ALLOWED_URLS | sasl::JAVA_ALLOWED_FILES => java_switch(key),
         sasl::ALLOWED_URLS => config.of_listener("", None, key),
         _ => link.get(key).map(str::to_owned),
@@ -149,7 +149,7 @@ pub(super) fn identify<'a>(
     let (id, wanted) = (topic.topic_id, mirror.source_topic);
     if !id.is_zero() && !wanted.is_zero() && id != wanted {
         return Err(Missing::Permanent(format!(
-            "The source's topic was deleted and made anew: its id is {id}, not {wanted}."
+            "The source's topic was deleted and created again: its id is {id}, not {wanted}."
         )));
     }
     Ok(topic)

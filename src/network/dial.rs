@@ -62,7 +62,7 @@ impl Drop for Attempt {
 }
 
 /// An exchange with one address.
-pub type Exchange<'a, T> = Pin<Box<dyn Future<Output = io::Result<T>> + Send + 'a>>;
+pub(crate) type Exchange<'a, T> = Pin<Box<dyn Future<Output = io::Result<T>> + Send + 'a>>;
 
 /// The addresses of a host. IPv4 and IPv6 alternate, because a network often blocks one of them entirely.
 pub(crate) async fn addresses(host: impl ToSocketAddrs) -> io::Result<Vec<SocketAddr>> {

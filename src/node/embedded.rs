@@ -16,7 +16,7 @@ use vltava_protocol::types::{Offset, Uuid};
 use vltava_raft::Quorum;
 use vltava_replicas::partition::table::PartitionTable;
 use vltava_runtime::device::{Fault, Health};
-use vltava_runtime::supervision::{End, StatusTree, Stop, Supervisor};
+use vltava_runtime::supervision::{End, Stop, Supervisor};
 
 /// How long a node without files or connections may take to end.
 const ABANDON_MAX: Duration = Duration::from_secs(120);
@@ -25,7 +25,8 @@ const ABANDON_MAX: Duration = Duration::from_secs(120);
 pub struct Node {
     pub(super) parts: Arc<NodeParts>,
     root: Addr<Supervisor>,
-    pub(super) status: StatusTree,
+    #[cfg(test)]
+    pub(super) status: vltava_runtime::supervision::StatusTree,
     /// Receives the reason why the node has ended; none once that has been read.
     end: Option<oneshot::Receiver<End>>,
 }
@@ -39,11 +40,17 @@ impl Node {
         let parts = Arc::new(NodeParts::prepare(config, environment)?);
         let (ended, end) = oneshot::channel();
         let root = tree::build(&parts).on_end(move |end| drop(ended.send(end)));
-        let status = root.status();
-        Ok(Self { parts, root: root.start(), status, end: Some(end) })
+        Ok(Self {
+            parts,
+            #[cfg(test)]
+            status: root.status(),
+            root: root.start(),
+            end: Some(end),
+        })
     }
 
     /// Waits until it serves clients.
+    #[cfg(test)]
     pub(crate) async fn serving(&self) {
         self.parts.serving().await;
     }
@@ -79,7 +86,8 @@ impl Node {
     }
 
     /// The states of the node's actors.
-    pub(crate) const fn status(&self) -> &StatusTree {
+    #[cfg(test)]
+    pub(crate) const fn status(&self) -> &vltava_runtime::supervision::StatusTree {
         &self.status
     }
 

@@ -88,11 +88,6 @@ impl Running {
         self.addresses.first().map(|(_, address)| address.to_string()).unwrap_or_default()
     }
 
-    /// The bound address of each listener, by name.
-    pub(crate) fn addresses(&self) -> &[(String, std::net::SocketAddr)] {
-        &self.addresses
-    }
-
     /// The address of the console for a browser on this machine, if there is one.
     pub fn console_url(&self) -> Option<&str> {
         self.console_url.as_deref()

@@ -9,10 +9,10 @@ use crate::wiring::console::Console;
 use crate::wiring::registry::Gateway;
 use crate::wiring::tiering;
 use vltava_config::Config;
+use vltava_config::MetadataSettings;
 use vltava_log::files::disk::Disk;
 use vltava_objects::archive::{self, Archive};
 use vltava_protocol::clock::Clock;
-use vltava_tiering::MetadataSettings;
 
 /// The errors and warnings that a start would produce.
 #[derive(Debug, Default)]

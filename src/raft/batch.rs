@@ -31,7 +31,7 @@ pub(crate) fn encode(first: Offset, epoch: LeaderEpoch, now: Millis, records: &[
 
 /// A decoded batch of the metadata log.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Decoded {
+pub(crate) struct Decoded {
     /// The batch's metadata records, for subscribers.
     pub batch: CommittedBatch,
     /// The batch's control records, for the quorum itself.

@@ -31,7 +31,9 @@ pub(super) fn of_mechanism(
     match key {
         sasl::LISTENER => Some(listener.to_lowercase()),
         // The JAAS file comes only from a Java option or the static configuration. No dynamic setting may name one.
-        sasl::JAAS_FILE => java_switch(key).or_else(|| config.originals().get(key).cloned()),
+        vltava_config::JAAS_FILE => {
+            java_switch(key).or_else(|| config.originals().get(key).cloned())
+        }
         sasl::JAVA_ALLOWED_URLS | sasl::JAVA_ALLOWED_FILES => java_switch(key),
         _ => config.of_listener(listener, Some(mechanism.name()), key),
     }

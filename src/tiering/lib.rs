@@ -62,8 +62,8 @@ use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 
 pub use notes::Notes;
-pub use settings::MetadataSettings;
 
+use vltava_config::MetadataSettings;
 use vltava_log::files::Files;
 use vltava_metadata::Image;
 use vltava_metrics::Page;

@@ -409,7 +409,7 @@ impl Cluster {
 
     /// Waits until every broker serves and every replica is in sync.
     pub(super) fn await_healthy(&self) {
-        until("the cluster is well", || {
+        until("the cluster is healthy", || {
             self.tool("cluster status", &[], "").lines().any(|line| line.ends_with(": well"))
         });
     }

@@ -9,7 +9,6 @@ use crate::partition::missing;
 use crate::{ClientError, Connection, offsets};
 use vltava_protocol::extensions::tag::GAP;
 use vltava_protocol::types::{Millis, Offset, TopicPartition};
-use vltava_protocol::wire::messages::describe_configs::DescribeConfigsRequest;
 use vltava_protocol::wire::messages::fetch::{FetchRequest, PartitionData};
 use vltava_protocol::wire::messages::list_offsets::ListOffsetsRequest;
 
@@ -91,6 +90,7 @@ mod tests {
     use super::*;
     use crate::{Settings, testing};
     use vltava_protocol::wire::api_key::ApiKey;
+    use vltava_protocol::wire::messages::describe_configs::DescribeConfigsRequest;
     use vltava_protocol::wire::messages::describe_configs::{
         DescribeConfigsResourceResult, DescribeConfigsResponse, DescribeConfigsResult,
     };

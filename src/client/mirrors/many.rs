@@ -11,9 +11,7 @@ use vltava_protocol::mirrors::state::Loss;
 use vltava_protocol::mirrors::{ASK_ALONE, SEND_ALONE, TOPICS_MAX};
 use vltava_protocol::types::PartitionId;
 use vltava_protocol::wire::messages::describe_configs::DescribeConfigsResult;
-use vltava_protocol::wire::messages::incremental_alter_configs::{
-    AlterConfigsResource, IncrementalAlterConfigsRequest,
-};
+use vltava_protocol::wire::messages::incremental_alter_configs::AlterConfigsResource;
 
 /// The most starts or previews that are sent in one request: the broker asks the source about them before it answers.
 const STARTS_MAX: usize = 100;
@@ -153,6 +151,7 @@ mod tests {
     use super::*;
     use crate::{Settings, testing};
     use vltava_protocol::wire::api_key::ApiKey;
+    use vltava_protocol::wire::messages::incremental_alter_configs::IncrementalAlterConfigsRequest;
     use vltava_protocol::wire::messages::incremental_alter_configs::{
         AlterConfigsResourceResponse, IncrementalAlterConfigsResponse,
     };

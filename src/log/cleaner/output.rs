@@ -258,11 +258,6 @@ impl Replacement {
         Arc::ptr_eq(&self.place, place)
     }
 
-    /// The length of its records in bytes.
-    pub(crate) const fn size(&self) -> u64 {
-        self.size
-    }
-
     /// The new segment. Its files must have their final names.
     pub(in super::super) fn segment(&self) -> Arc<Segment> {
         let aborted = self.aborted.clone();

@@ -261,6 +261,7 @@ impl Segment {
     }
 
     /// Whether the file is open.
+    #[cfg(test)]
     pub(crate) fn is_open(&self) -> bool {
         self.file.load().is_some()
     }

@@ -88,7 +88,7 @@ fn the_backup_does_not_grow_with_each_snapshot() {
         assert!(store.has(SnapshotId { offset: offset + 1, epoch: 2 }), "{offset}: it has blobs");
     }
     let size = std::fs::metadata(path.join("db")).unwrap().len();
-    assert!(size < 6 << 20 && path.join("same").exists(), "{size} bytes, or it was made anew");
+    assert!(size < 6 << 20 && path.join("same").exists(), "{size} bytes, or it was created again");
 }
 
 #[test]

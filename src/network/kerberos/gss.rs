@@ -22,10 +22,7 @@ pub(super) enum Kind {
 /// Puts a message into its frame.
 pub(super) fn frame(kind: Kind, message: &[u8]) -> Vec<u8> {
     let mechanism = der::value(OBJECT_IDENTIFIER, &KERBEROS);
-    der::value(
-        application(0),
-        &[&mechanism, &(kind as u16).to_be_bytes()[..], message].concat(),
-    )
+    der::value(application(0), &[&mechanism, &(kind as u16).to_be_bytes()[..], message].concat())
 }
 
 /// The kind of a framed message and the message.

@@ -42,6 +42,7 @@ pub enum Cause {
 
 impl Cause {
     /// Every cause, so that a metric can begin at 0 for each.
+    #[cfg(test)]
     pub(crate) const ALL: [Self; 14] = [
         Self::Expired,
         Self::NotYetValid,

@@ -10,6 +10,7 @@ use arc_swap::ArcSwap;
 use crate::connections::{Routes, to_brokers};
 use crate::parts::NodeParts;
 use vltava_config::Config;
+use vltava_config::MetadataSettings;
 use vltava_log::files::Files;
 use vltava_metrics::Metrics;
 use vltava_objects::archive::{self, Archive};
@@ -21,7 +22,7 @@ use vltava_requests::api::context::Context;
 use vltava_runtime::supervision::{Child, DeathWatch, Handle, Stop};
 use vltava_tiering::actor::Uploader;
 use vltava_tiering::reader_actor::MetadataReader;
-use vltava_tiering::{Dependencies, MetadataSettings, Notes, Tiering};
+use vltava_tiering::{Dependencies, Notes, Tiering};
 
 /// The directory of the cache, in the first log directory. Kafka knows the name.
 const CACHE_DIR: &str = "remote-log-index-cache";

@@ -114,6 +114,7 @@ impl Memory {
     }
 
     /// The number of attempts at requests so far.
+    #[cfg(test)]
     pub(crate) fn requests(&self) -> u64 {
         self.content.lock().requests
     }

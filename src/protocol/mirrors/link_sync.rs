@@ -79,7 +79,7 @@ pub struct SyncStatus {
 
 impl fmt::Display for SyncStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "The copier writes as {}.", self.owner)?;
+        writeln!(f, "The sync writes as {}.", self.owner)?;
         if self.parts.is_empty() {
             writeln!(f, "It has finished no round yet.")?;
         }

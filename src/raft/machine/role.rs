@@ -24,7 +24,7 @@ use vltava_protocol::types::{LeaderEpoch, Millis, NodeId, Offset};
 
 /// The votes of one election.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Ballot(BTreeMap<NodeId, Option<bool>>);
+pub(crate) struct Ballot(BTreeMap<NodeId, Option<bool>>);
 
 impl Ballot {
     /// An election among `voters`, in which `own` votes for itself.
@@ -63,7 +63,7 @@ impl Ballot {
 
 /// The leader that a node fetches from, as it knows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct KnownLeader {
+pub(crate) struct KnownLeader {
     /// The leader's node id.
     pub id: NodeId,
     /// The leader's high watermark, as told with the last fetch.
@@ -100,7 +100,7 @@ impl KnownLeader {
 
 /// A voter that knows an epoch and no leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Unattached {
+pub(crate) struct Unattached {
     /// The latest epoch heard of.
     pub epoch: LeaderEpoch,
     /// The vote in this epoch.
@@ -111,7 +111,7 @@ pub struct Unattached {
 
 /// A voter that asks whether it would win an election, without raising its epoch (KIP-996).
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Prospective {
+pub(crate) struct Prospective {
     /// The current epoch, which a pre-vote does not raise.
     pub epoch: LeaderEpoch,
     /// The leader of the epoch, from which nothing is heard any more.
@@ -128,7 +128,7 @@ pub struct Prospective {
 
 /// A voter that stands for election in an epoch of its own.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Candidate {
+pub(crate) struct Candidate {
     /// Its epoch.
     pub epoch: LeaderEpoch,
     /// The votes.
@@ -143,7 +143,7 @@ pub struct Candidate {
 
 /// A voter that fetches from a leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Follower {
+pub(crate) struct Follower {
     /// The leader's epoch.
     pub epoch: LeaderEpoch,
     /// The leader.
@@ -156,7 +156,7 @@ pub struct Follower {
 
 /// A voter that leads no longer and must not lead again in this epoch, or a node that is about to stop.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Resigned {
+pub(crate) struct Resigned {
     /// The epoch that it led.
     pub epoch: LeaderEpoch,
     /// When it takes part in elections again; never for a node that stops.
@@ -165,7 +165,7 @@ pub struct Resigned {
 
 /// A node without a vote.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Observer {
+pub(crate) struct Observer {
     /// The latest epoch heard of.
     pub epoch: LeaderEpoch,
     /// The leader, if known.
@@ -178,7 +178,7 @@ pub struct Observer {
 
 /// The role of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Role {
+pub(crate) enum Role {
     /// Knows no leader.
     Unattached(Unattached),
     /// Asks whether it would win an election.

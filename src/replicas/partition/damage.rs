@@ -44,7 +44,7 @@ const OTHERS_MIN: usize = 2;
 
 /// How a follower with damaged records is restored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Cure {
+pub(crate) enum Cure {
     /// It rewrites its damaged segments. This is the base offset of one of them.
     Repair(Offset),
     /// It deletes everything from this offset on, and fetches it again.

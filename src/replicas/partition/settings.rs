@@ -98,7 +98,7 @@ impl ReplicaSettings {
 
 /// Resolves the settings of topics.
 #[derive(Debug, Default)]
-pub struct TopicSettings {
+pub(crate) struct TopicSettings {
     /// The shared settings of topics without overrides (most topics), and the broker configuration they come from.
     plain: Option<(Arc<Config>, ReplicaSettings)>,
     /// The tiered topics that were reported on a node without tiered storage.

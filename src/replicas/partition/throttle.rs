@@ -6,7 +6,7 @@ use vltava_protocol::types::Millis;
 /// The budget that all copies of one kind share. The debt is counted in bytes, so that it is paid sooner if the rate is
 /// raised.
 #[derive(Debug, Default)]
-pub struct Throttle {
+pub(crate) struct Throttle {
     /// The debt in thousandths of a byte: a rate in bytes per second pays a whole number of these in each ms.
     owed: i64,
     /// The time at which `owed` was computed.

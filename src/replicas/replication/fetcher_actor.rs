@@ -55,7 +55,7 @@ const RECOUNT_MS: Millis = 100;
 
 /// The dependencies of a fetcher.
 #[derive(Clone)]
-pub struct FetcherSpec {
+pub(super) struct FetcherSpec {
     /// The leader and the number of the fetcher.
     pub id: FetcherId,
     /// The fetcher's current assignment: the leader's address and the partitions.
@@ -79,7 +79,7 @@ pub struct FetcherSpec {
 }
 
 /// The actor that fetches from one leader.
-pub struct Fetcher {
+pub(super) struct Fetcher {
     spec: FetcherSpec,
     counts: Arc<FetcherCounts>,
     _watch: DeathWatch,

@@ -28,7 +28,7 @@ const REGISTRATION_MS: Millis = 20;
 const OVERTAKEN_MS: Millis = 50;
 
 /// The result of the one operation that a link waits for.
-pub enum Step {
+pub(super) enum Step {
     /// The result of connecting to the leader.
     Connected(Result<Arc<Connection>, ClientError>),
     /// The result of a fetch request.
@@ -40,7 +40,7 @@ pub enum Step {
 type Stepping = Pin<Box<dyn Future<Output = Step>>>;
 
 /// A fetcher's connection to its leader.
-pub struct Link {
+pub(super) struct Link {
     id: FetcherId,
     config: Arc<ArcSwap<Config>>,
     /// The epoch of this broker's registration; −1 before it is registered.

@@ -37,7 +37,7 @@ use vltava_protocol::wire::messages::fetch::{
 };
 
 /// The partitions of one fetcher.
-pub type Assignment = OrdMap<TopicIdPartition, Followed>;
+pub(super) type Assignment = OrdMap<TopicIdPartition, Followed>;
 
 /// How long a fetch waits for logs that are still being written to.
 pub(super) const GRACE_MS: Millis = 20;
@@ -93,7 +93,7 @@ struct Partition {
 
 /// The state machine of one fetcher.
 #[derive(Debug)]
-pub struct Machine {
+pub(super) struct Machine {
     partitions: BTreeMap<TopicIdPartition, Partition>,
     session: Session,
     /// The partitions that may differ from those that the session knows.

@@ -10,7 +10,7 @@ use vltava_protocol::types::{LeaderEpoch, NONE, Offset, TopicIdPartition};
 
 /// A partition that another broker leads.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Followed {
+pub(super) struct Followed {
     /// The topic's name.
     pub topic: Arc<str>,
     /// The leader epoch in the metadata.
@@ -19,7 +19,7 @@ pub struct Followed {
 
 /// Where a follower's log begins and ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Position {
+pub(super) struct Position {
     /// The log start offset.
     pub start: Offset,
     /// The offset after the last record, which is fetched next.
@@ -54,7 +54,7 @@ impl Default for Position {
 
 /// The offsets that a leader sends along with its records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct LeaderOffsets {
+pub(super) struct LeaderOffsets {
     /// The leader's log start offset.
     pub start: Offset,
     /// The leader's high watermark.
@@ -63,7 +63,7 @@ pub struct LeaderOffsets {
 
 /// The end of an epoch in the leader's log: the logs differ after it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct EpochEnd {
+pub(super) struct EpochEnd {
     /// The epoch.
     pub epoch: LeaderEpoch,
     /// The offset after its last record.
@@ -72,7 +72,7 @@ pub struct EpochEnd {
 
 /// The first offset of a leader's log, and the one after its last record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct LeaderRange {
+pub(super) struct LeaderRange {
     /// The log start offset.
     pub start: Offset,
     /// The log end offset.
@@ -81,7 +81,7 @@ pub struct LeaderRange {
 
 /// A partition whose next records the leader has only in remote storage.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Moved {
+pub(super) struct Moved {
     /// The partition.
     pub id: TopicIdPartition,
     /// Its topic and its leader epoch.
@@ -94,7 +94,7 @@ pub struct Moved {
 
 /// The state with which a follower's log restarts at the end of a remote segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Beginning {
+pub(super) struct Beginning {
     /// The leader's log start offset.
     pub log_start: Offset,
     /// The offset after the remote segment.
@@ -107,7 +107,7 @@ pub struct Beginning {
 
 /// Work on a follower's log.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Task {
+pub(super) enum Task {
     /// Reports the position.
     Locate,
     /// Appends the leader's batches, and adopts its offsets.
@@ -145,7 +145,7 @@ impl Task {
 
 /// A task for the log of one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Job {
+pub(super) struct Job {
     /// The partition.
     pub id: TopicIdPartition,
     /// The leader epoch that the task is for. In any other, it must not change the log.
@@ -158,7 +158,7 @@ pub struct Job {
 
 /// The reason why a task was not done.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Failure {
+pub(super) enum Failure {
     /// The replica has this leader epoch by now, or leads itself.
     Outdated(LeaderEpoch),
     /// The log has rejected the task with this error.

@@ -14,11 +14,11 @@ use vltava_protocol::java;
 use vltava_protocol::types::{NodeId, PartitionId, host_port};
 
 /// A fetcher: the leader that it asks, and its number.
-pub type FetcherId = (NodeId, usize);
+pub(super) type FetcherId = (NodeId, usize);
 
 /// The work of one fetcher.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Target {
+pub(super) struct Target {
     /// `host:port` of the leader; empty without work.
     pub address: String,
     /// The partitions to follow.
@@ -34,7 +34,7 @@ fn number(topic: &str, partition: PartitionId, fetchers: usize) -> usize {
 
 /// The work of all fetchers of a broker, kept up to date from image to image.
 #[derive(Debug)]
-pub struct Plan {
+pub(super) struct Plan {
     node_id: NodeId,
     /// The image that the plan follows from.
     image: Arc<Image>,

@@ -17,7 +17,7 @@ use vltava_metrics::{ApiSlot, Metrics, Took};
 
 /// The time of events that happen together: read once, when it is first needed.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Moment(Option<Instant>);
+pub(crate) struct Moment(Option<Instant>);
 
 impl Moment {
     /// The time.

@@ -207,11 +207,6 @@ impl Lifecycle {
         }
     }
 
-    /// The broker's state.
-    pub(crate) const fn state(&self) -> State {
-        self.state
-    }
-
     /// The epoch of this registration; −1 before the first.
     pub(crate) const fn epoch(&self) -> i64 {
         if self.registered { self.epoch } else { -1 }

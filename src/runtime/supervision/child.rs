@@ -159,6 +159,7 @@ impl Child {
     }
 
     /// Sets the child's restart policy.
+    #[cfg(test)]
     pub(crate) fn restart(mut self, restart: Restart) -> Self {
         self.restart = restart;
         self

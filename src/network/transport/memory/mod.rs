@@ -205,11 +205,6 @@ fn refused() -> io::Error {
 }
 
 impl Host {
-    /// Its address.
-    pub(crate) const fn ip(&self) -> IpAddr {
-        self.ip
-    }
-
     /// Listens on `port`, or on a free one for 0.
     pub fn listen(&self, port: u16) -> io::Result<Listener> {
         let mut state = self.network.0.lock();

@@ -48,6 +48,7 @@ impl Reader {
     }
 
     /// All remaining bytes. The position stays.
+    #[cfg(test)]
     pub(crate) fn rest(&self) -> Bytes {
         self.bytes.slice(self.position..)
     }
@@ -110,12 +111,6 @@ impl Reader {
     #[inline]
     pub fn i32(&mut self) -> Result<i32, DecodeError> {
         self.array().map(i32::from_be_bytes)
-    }
-
-    /// Reads a big-endian `i64`.
-    #[inline]
-    pub(crate) fn i64(&mut self) -> Result<i64, DecodeError> {
-        self.array().map(i64::from_be_bytes)
     }
 
     /// An unsigned varint of up to five bytes. Bits beyond the 32nd are dropped, as Kafka does.

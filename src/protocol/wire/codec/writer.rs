@@ -32,11 +32,6 @@ impl Writer {
         self.buffer.len()
     }
 
-    /// Whether nothing is written yet.
-    pub(crate) fn is_empty(&self) -> bool {
-        self.buffer.is_empty()
-    }
-
     /// The buffer, for writers of other formats.
     pub fn buffer(&mut self) -> &mut BytesMut {
         &mut self.buffer
@@ -106,12 +101,6 @@ impl Writer {
     #[inline]
     pub fn i32(&mut self, value: i32) {
         self.buffer.put_i32(value);
-    }
-
-    /// Writes a big-endian `i64`.
-    #[inline]
-    pub(crate) fn i64(&mut self, value: i64) {
-        self.buffer.put_i64(value);
     }
 
     /// An unsigned varint of up to five bytes.

@@ -82,6 +82,7 @@ impl Payload<'_> {
     }
 
     /// The decompressed bytes.
+    #[cfg(test)]
     pub(crate) fn bytes(&self) -> &[u8] {
         &self.data
     }

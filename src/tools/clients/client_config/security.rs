@@ -82,7 +82,7 @@ pub(super) fn load(
             format!("sasl.mechanism: there is no {name}; there are {}", names_of_all())
         })?;
         let setting = |_: Mechanism, key: &str| match key {
-            sasl::JAAS_FILE | sasl::JAVA_ALLOWED_URLS | sasl::JAVA_ALLOWED_FILES => {
+            vltava_config::JAAS_FILE | sasl::JAVA_ALLOWED_URLS | sasl::JAVA_ALLOWED_FILES => {
                 java_switch(key)
             }
             _ => setting(key),

@@ -9,7 +9,7 @@
 mod bucket;
 mod copying;
 mod encrypted;
-pub(crate) mod in_store;
+pub mod in_store;
 mod leaders;
 mod limits;
 mod manifest;
