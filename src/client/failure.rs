@@ -1,27 +1,33 @@
 //! The errors of requests to a node.
 
-use std::fmt;
 use std::io;
 
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::wire::codec::{DecodeError, EncodeError};
 
 /// The error of a request.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum ClientError {
     /// The node answered with an error.
+    #[error("{}", .0.text())]
     Api(ApiError),
     /// No response in time; the text names the request.
+    #[error("{0}")]
     Timeout(String),
     /// The node cannot be reached, or went away.
-    Disconnected(io::Error),
+    #[error("{0}")]
+    Disconnected(#[from] io::Error),
     /// The node rejects this side's login, or fails to authenticate itself.
+    #[error("{0}")]
     Login(String),
     /// No TLS connection: a certificate or a setting of one side does not suit the other.
+    #[error("SSL handshake failed: {0}")]
     Tls(String),
     /// The node speaks no version of the API that we speak, or none that has a field of the request.
+    #[error("{0}")]
     Unsupported(String),
     /// A response that cannot be decoded, or a request that cannot be encoded.
+    #[error("{0}")]
     Protocol(String),
 }
 
@@ -64,23 +70,6 @@ impl ClientError {
     }
 }
 
-impl fmt::Display for ClientError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Api(error) => f.write_str(error.text()),
-            Self::Timeout(what)
-            | Self::Login(what)
-            | Self::Unsupported(what)
-            | Self::Protocol(what) => f.write_str(what),
-            // Kafka's clients say no more; the cause helps.
-            Self::Tls(cause) => write!(f, "SSL handshake failed: {cause}"),
-            Self::Disconnected(error) => error.fmt(f),
-        }
-    }
-}
-
-impl std::error::Error for ClientError {}
-
 /// The error of a request is also that of each partition in it.
 impl Clone for ClientError {
     fn clone(&self) -> Self {
@@ -107,12 +96,6 @@ impl From<ClientError> for ErrorCode {
                 Self::NetworkException
             }
         }
-    }
-}
-
-impl From<io::Error> for ClientError {
-    fn from(error: io::Error) -> Self {
-        Self::Disconnected(error)
     }
 }
 

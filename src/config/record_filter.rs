@@ -8,8 +8,6 @@
 //! compared as numbers, everything else as text. Keywords are case-insensitive. Names with characters other than
 //! letters, digits, `.`, `-` and `_` need double quotes.
 
-use std::fmt;
-
 /// The longest filter, in bytes.
 const LENGTH_MAX: usize = 4_096;
 /// The deepest nesting of parentheses and `NOT`.
@@ -59,16 +57,11 @@ pub enum Literal {
 }
 
 /// A syntax error in a filter, with its position, counted in characters from 1.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{why} at character {place}")]
 pub struct FilterSyntaxError {
     place: usize,
     why: &'static str,
-}
-
-impl fmt::Display for FilterSyntaxError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} at character {}", self.why, self.place)
-    }
 }
 
 impl RecordFilter {

@@ -4,10 +4,9 @@
 //! If the metadata version has transactions (KIP-868, 3.6), the first records form one: if the controller dies in
 //! between, its successor aborts it, and nothing remains.
 
-use vltava_metadata::Image;
-use vltava_metadata::MetadataVersion;
 use vltava_metadata::configs::ResourceType;
 use vltava_metadata::features::{ELR_VERSION, METADATA_VERSION};
+use vltava_metadata::{Image, MetadataVersion};
 use vltava_protocol::wire::stored::metadata::{
     AbortTransactionRecord, BeginTransactionRecord, ConfigRecord, EndTransactionRecord,
     MetadataRecord,

@@ -24,9 +24,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use actix::{
-    Actor, ActorContext, ActorFutureExt, AsyncContext, Context, Handler, Message, WrapFuture,
-};
+use actix::{Actor, ActorContext, ActorFutureExt, AsyncContext, Context, Handler, WrapFuture};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -107,9 +105,7 @@ pub struct Controller {
 
 struct Flush;
 
-impl Message for Flush {
-    type Result = ();
-}
+vltava_runtime::without_reply!(Flush);
 
 impl fmt::Debug for ControllerSpec {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -12,9 +12,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::elections::NO_LEADER;
 use crate::lookups::has_uncordoned;
 use crate::machine::Machine;
-use crate::names;
-use crate::placement;
 use crate::requests::{Decision, code_and_message};
+use crate::{names, placement};
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::types::{METADATA_TOPIC, NodeId, PartitionId, TopicId};
 use vltava_protocol::wire::messages::create_topics::{

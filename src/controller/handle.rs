@@ -5,7 +5,6 @@ use std::fmt;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use actix::Message;
 use tokio::sync::oneshot;
 
 use crate::actor::Controller;
@@ -30,17 +29,11 @@ impl fmt::Debug for Ask {
     }
 }
 
-impl Message for Ask {
-    type Result = ();
-}
-
 /// Tells the controller that the node will stop. It accepts no more requests, and answers when all its writes are
 /// committed.
 pub struct Retire(pub(super) oneshot::Sender<()>);
 
-impl Message for Retire {
-    type Result = ();
-}
+vltava_runtime::without_reply!(Ask, Retire);
 
 /// Tells the controller to retire, and waits until it has sent all pending responses.
 pub async fn retire(actor: &supervision::Handle<Controller>) {

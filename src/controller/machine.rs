@@ -12,17 +12,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::activation;
-use crate::configs;
-use crate::copies;
 use crate::delegation_tokens::{TokenIds, TokenSettings};
 use crate::heartbeats::Heartbeats;
 use crate::index::Index;
-use crate::names;
-use crate::quotas;
 use crate::requests::{ControllerReply, ControllerRequest, Decision, RequestContext};
-use crate::scram;
 use crate::timers::Timers;
+use crate::{activation, configs, copies, names, quotas, scram};
 use vltava_config::{Config, Overlay};
 use vltava_metadata::configs::{ConfigMap, ResourceType};
 use vltava_metadata::topics::PartitionRegistration;

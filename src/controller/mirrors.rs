@@ -13,11 +13,10 @@ use std::collections::BTreeSet;
 use std::str::FromStr;
 use std::sync::Arc;
 
-use crate::configs;
 use crate::machine::Machine;
 use crate::mirror_settings::check_effect;
-use crate::names;
 use crate::requests::{Decision, code_and_message};
+use crate::{configs, names};
 use vltava_metadata::configs::ResourceType;
 use vltava_metadata::features::ELR_VERSION;
 use vltava_metadata::topics::TopicImage;

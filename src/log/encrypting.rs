@@ -9,13 +9,12 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::Log;
 use crate::data_keys::KeysTask;
 use crate::encryption::DataKey;
-use crate::names;
 use crate::segment::Place;
 use crate::settings::LogSettings;
 use crate::view::PartitionView;
+use crate::{Log, names};
 use vltava_protocol::error::{ApiError, Error, ErrorCode};
 
 /// How the batches of the active segment are encrypted.

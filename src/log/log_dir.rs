@@ -10,12 +10,11 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use crate::checkpointed_offsets::CheckpointedOffsets;
-use crate::directory_ids;
-use crate::failed_sync;
 use crate::files::watched::Failures;
 use crate::files::{File, Files};
 use crate::meta_properties::MetaProperties;
 use crate::room::Room;
+use crate::{directory_ids, failed_sync};
 use vltava_protocol::error::Error;
 use vltava_protocol::types::Uuid;
 use vltava_runtime::device::Device;

@@ -13,11 +13,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 use crate::epochs::{self, Epochs};
-use crate::partition_metadata;
 use crate::producers::Producers;
 use crate::recovery::Loaded;
 use crate::segment::{Place, Segment};
-use crate::{OpenOptions, names};
+use crate::{OpenOptions, names, partition_metadata};
 use vltava_protocol::error::Error;
 use vltava_protocol::types::TopicPartition;
 

@@ -25,14 +25,10 @@ use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 
-use crate::OpenOptions;
 use crate::encryption::{is_encrypted, key_id};
 use crate::epoch_recovery::{read_epochs, with_earlier_epochs};
 use crate::epochs::Epochs;
 use crate::files::{Durability, remove_if_there, replace};
-use crate::making;
-use crate::names;
-use crate::old_format;
 use crate::open::or_later;
 use crate::producers::{Marker, Producers, marker, snapshot};
 use crate::rebuild::rebuild_producers;
@@ -41,8 +37,8 @@ use crate::rewrite::rewrite;
 use crate::scan::{Bad, Found, Scanner};
 use crate::segment::{Newest, Place, Segment};
 use crate::settings::LogSettings;
-use crate::tidy;
 use crate::txn_index::AbortedTxn;
+use crate::{OpenOptions, making, names, old_format, tidy};
 use vltava_protocol::error::Error;
 use vltava_protocol::types::{Millis, NONE, Offset, TopicId, TopicPartition};
 

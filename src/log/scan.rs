@@ -6,7 +6,6 @@
 //! There are two read sizes: with 4 KiB, a walk over headers skips most of a large batch; with 1 MiB, a walk over whole
 //! batches reads each byte once.
 
-use std::fmt;
 use std::io;
 
 use crate::files::File;
@@ -35,45 +34,26 @@ impl Found {
 }
 
 /// The reason why a scan stopped before the end.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum Bad {
     /// The read failed.
-    Io(io::Error),
+    #[error("{0}")]
+    Io(#[from] io::Error),
     /// The bytes are not a batch.
-    Records(RecordsError),
+    #[error("{0}")]
+    Records(#[from] RecordsError),
     /// The batch is longer than the rest of the file.
+    #[error("the batch is cut short")]
     Short,
     /// Its offsets are not above those of the batch before it.
+    #[error("offset {0} is out of order")]
     Order(Offset),
     /// Its last offset is before its first.
+    #[error("the batch's last offset is below its first")]
     Backwards,
     /// It is encrypted, and the file of data keys lacks its key.
+    #[error("the data key {0:08x} of the batch is lost")]
     Key(u32),
-}
-
-impl fmt::Display for Bad {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Io(error) => error.fmt(f),
-            Self::Records(error) => error.fmt(f),
-            Self::Short => f.write_str("the batch is cut short"),
-            Self::Order(offset) => write!(f, "offset {offset} is out of order"),
-            Self::Backwards => f.write_str("the batch's last offset is below its first"),
-            Self::Key(id) => write!(f, "the data key {id:08x} of the batch is lost"),
-        }
-    }
-}
-
-impl From<io::Error> for Bad {
-    fn from(error: io::Error) -> Self {
-        Self::Io(error)
-    }
-}
-
-impl From<RecordsError> for Bad {
-    fn from(error: RecordsError) -> Self {
-        Self::Records(error)
-    }
 }
 
 /// Walks over the batches of `file` between two positions.

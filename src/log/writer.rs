@@ -15,9 +15,7 @@ use crate::encrypting::Encryption;
 use crate::epochs::{self, Epochs};
 use crate::eviction::Growth;
 use crate::flush::Unsynced;
-use crate::names;
 use crate::open::{OpenOptions, doubtful};
-use crate::partition_metadata;
 use crate::producers::{ProducerEntry, Producers, snapshot};
 use crate::recovery::Loaded;
 use crate::repair::Repairs;
@@ -26,6 +24,7 @@ use crate::segment::{Newest, Place, Segment};
 use crate::settings::LogSettings;
 use crate::view::{End, LogOffsets, PartitionView};
 use crate::write_buffer::WriteBuffer;
+use crate::{names, partition_metadata};
 use vltava_protocol::error::{ApiError, Error, ErrorCode};
 use vltava_protocol::types::{LeaderEpoch, Millis, NONE, Offset, TopicId, TopicPartition};
 

@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use crate::Mirrors;
-use crate::Progress;
+use crate::{Mirrors, Progress};
 use vltava_client::admin::settings::alter_request;
 use vltava_log::Log;
 use vltava_metadata::{Image, mirrors};

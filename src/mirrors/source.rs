@@ -6,9 +6,8 @@ use std::time::Duration;
 
 use tokio::task::JoinSet;
 
-use crate::Mirrors;
-use crate::machine;
 use crate::topic_settings::Changes;
+use crate::{Mirrors, machine};
 use vltava_client::{ClientError, Cluster, Protection, Route, Security};
 use vltava_config::{Config, java_switch};
 use vltava_metadata::topics::TopicImage;

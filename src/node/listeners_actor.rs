@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::fut::wrap_future;
-use actix::{Actor, ActorContext, Addr, AsyncContext, Context, Handler, Message};
+use actix::{Actor, Addr, AsyncContext, Context, Handler};
 
 use crate::binding::bind_one;
 use crate::parts::NodeParts;
@@ -19,7 +19,7 @@ use crate::wiring::listeners::child_of;
 use vltava_config::Config;
 use vltava_protocol::wire::api_key::ListenerKind;
 use vltava_runtime::blocking::spawn_blocking;
-use vltava_runtime::supervision::{AddChild, DeathWatch, RemoveChild, Stop, Supervisor};
+use vltava_runtime::supervision::{AddChild, DeathWatch, RemoveChild, Supervisor};
 use vltava_security::listener::ListenerSecurity;
 use vltava_security::outbound::Rehearsal;
 
@@ -32,9 +32,7 @@ const KEYS_MAX: Duration = Duration::from_secs(5);
 /// Tells the actor that the broker's listeners may have changed.
 pub(super) struct Rebind;
 
-impl Message for Rebind {
-    type Result = ();
-}
+vltava_runtime::without_reply!(Rebind);
 
 pub(super) struct Listeners {
     parts: Arc<NodeParts>,
@@ -220,10 +218,4 @@ impl Handler<Rebind> for Listeners {
     }
 }
 
-impl Handler<Stop> for Listeners {
-    type Result = ();
-
-    fn handle(&mut self, _: Stop, ctx: &mut Self::Context) {
-        ctx.stop();
-    }
-}
+vltava_runtime::stops_at_once!(Listeners);

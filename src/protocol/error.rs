@@ -3,8 +3,7 @@
 //! Machines and handlers answer with an [`ErrorCode`], or an [`ApiError`] where the message matters. Code that uses
 //! files and sockets returns [`Error`]. Errors are logged where they are handled, not on the way there.
 
-use std::fmt;
-use std::io;
+use std::{fmt, io};
 
 use rustix::io::Errno;
 
@@ -258,16 +257,20 @@ impl fmt::Display for ApiError {
 impl std::error::Error for ApiError {}
 
 /// An error of files, of sockets, or of the bytes read from them.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// A system call failed.
-    Io(io::Error),
+    #[error("{0}")]
+    Io(#[from] io::Error),
     /// Corrupt data; the text says which and where.
+    #[error("{0}")]
     Corrupt(String),
     /// A configuration error; the text says what the operator must correct, and how.
+    #[error("{0}")]
     Config(String),
     /// An error of the protocol, from this node or from a peer.
-    Api(ApiError),
+    #[error("{0}")]
+    Api(#[from] ApiError),
 }
 
 impl Error {
@@ -336,30 +339,6 @@ impl fmt::Display for Refusal {
 }
 
 impl std::error::Error for Refusal {}
-
-impl fmt::Display for Error {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Io(error) => error.fmt(f),
-            Self::Corrupt(what) | Self::Config(what) => f.write_str(what),
-            Self::Api(error) => error.fmt(f),
-        }
-    }
-}
-
-impl std::error::Error for Error {}
-
-impl From<io::Error> for Error {
-    fn from(error: io::Error) -> Self {
-        Self::Io(error)
-    }
-}
-
-impl From<ApiError> for Error {
-    fn from(error: ApiError) -> Self {
-        Self::Api(error)
-    }
-}
 
 impl From<ErrorCode> for Error {
     fn from(code: ErrorCode) -> Self {

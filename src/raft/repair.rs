@@ -5,10 +5,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use crate::actor::QuorumActor;
-use crate::log_repair;
 use crate::machine::history::History;
 use crate::machine::shape::OffsetAndEpoch;
-use crate::snapshot_backup;
+use crate::{log_repair, snapshot_backup};
 use vltava_log::files::Files;
 use vltava_metadata::store::SnapshotBackup;
 use vltava_protocol::error::Error;

@@ -10,8 +10,7 @@ use crate::names;
 use crate::parsing::parse_stored;
 use crate::scope::Scope;
 use crate::state::State;
-use vltava_schemas::framing::show_guid;
-use vltava_schemas::framing::{self, Frame, KEY_HEADER, SchemaId, VALUE_HEADER};
+use vltava_schemas::framing::{self, Frame, KEY_HEADER, SchemaId, VALUE_HEADER, show_guid};
 
 /// How many accepted schema ids a validator caches.
 const ACCEPTED_MAX: usize = 16;

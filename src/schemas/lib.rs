@@ -29,8 +29,6 @@ mod spelling;
 mod tests;
 mod weight;
 
-use std::fmt;
-
 use serde_json::Value;
 
 use avro::AvroSchema;
@@ -117,7 +115,8 @@ pub enum ErrorKind {
 }
 
 /// The reason why a schema, a payload or a value was refused.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{message}")]
 pub struct SchemaError {
     /// Its kind.
     pub kind: ErrorKind,
@@ -139,14 +138,6 @@ impl SchemaError {
         Self { message: format!("in the reference \"{name}\": {}", self.message), ..self }
     }
 }
-
-impl fmt::Display for SchemaError {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str(&self.message)
-    }
-}
-
-impl std::error::Error for SchemaError {}
 
 /// Stands for "new" or "old" in the template of a message. These are Unicode's noncharacters, made for such use.
 const READER: &str = "\u{fdd0}";

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::fut::{ActorFutureExt, wrap_future};
-use actix::{Actor, ActorContext, AsyncContext, Context, Handler};
+use actix::{Actor, AsyncContext, Context};
 
 use crate::reading::{self, News, ReadRequest};
 use crate::{Tiering, snapshot};
@@ -22,7 +22,7 @@ use vltava_protocol::types::{
 };
 use vltava_protocol::wire::messages::create_topics::CreateTopicsRequest;
 use vltava_replicas::remote_log::Catalog;
-use vltava_runtime::supervision::{DeathWatch, Stop};
+use vltava_runtime::supervision::DeathWatch;
 
 /// How often the metadata is checked, and failed requests are retried.
 const TICK: Duration = Duration::from_millis(250);
@@ -352,10 +352,4 @@ impl Actor for MetadataReader {
     }
 }
 
-impl Handler<Stop> for MetadataReader {
-    type Result = ();
-
-    fn handle(&mut self, _: Stop, ctx: &mut Self::Context) {
-        ctx.stop();
-    }
-}
+vltava_runtime::stops_at_once!(MetadataReader);

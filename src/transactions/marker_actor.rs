@@ -27,7 +27,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use actix::fut::{ActorFutureExt, wrap_future};
-use actix::{Actor, ActorContext, AsyncContext, Context, Handler};
+use actix::{Actor, AsyncContext, Context};
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
@@ -45,7 +45,7 @@ use vltava_protocol::wire::messages::write_txn_markers::{
     WriteTxnMarkersRequest, WriteTxnMarkersResponse,
 };
 use vltava_replicas::coordinator_runtime::shards::Shards;
-use vltava_runtime::supervision::{DeathWatch, Stop};
+use vltava_runtime::supervision::DeathWatch;
 
 /// The most transactions of one shard whose markers are on their way. Others wait in the shard. Those that are held up
 /// do not count: that may last for hours, and the others must end meanwhile.
@@ -506,10 +506,4 @@ impl Actor for MarkerSender {
     }
 }
 
-impl Handler<Stop> for MarkerSender {
-    type Result = ();
-
-    fn handle(&mut self, _: Stop, ctx: &mut Self::Context) {
-        ctx.stop();
-    }
-}
+vltava_runtime::stops_at_once!(MarkerSender);

@@ -90,9 +90,9 @@ mod tests {
     use super::*;
     use crate::{Settings, testing};
     use vltava_protocol::wire::api_key::ApiKey;
-    use vltava_protocol::wire::messages::describe_configs::DescribeConfigsRequest;
     use vltava_protocol::wire::messages::describe_configs::{
-        DescribeConfigsResourceResult, DescribeConfigsResponse, DescribeConfigsResult,
+        DescribeConfigsRequest, DescribeConfigsResourceResult, DescribeConfigsResponse,
+        DescribeConfigsResult,
     };
 
     /// Runs `next_offset` on an empty response for 5..9, with a mock leader's local start and [`DISKLESS`] value.

@@ -151,9 +151,9 @@ mod tests {
     use super::*;
     use crate::{Settings, testing};
     use vltava_protocol::wire::api_key::ApiKey;
-    use vltava_protocol::wire::messages::incremental_alter_configs::IncrementalAlterConfigsRequest;
     use vltava_protocol::wire::messages::incremental_alter_configs::{
-        AlterConfigsResourceResponse, IncrementalAlterConfigsResponse,
+        AlterConfigsResourceResponse, IncrementalAlterConfigsRequest,
+        IncrementalAlterConfigsResponse,
     };
 
     #[tokio::test]

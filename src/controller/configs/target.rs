@@ -5,8 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::eligible;
-use crate::names;
+use crate::{eligible, names};
 use vltava_config::dynamic::{self, Operation, Owner, Settings};
 use vltava_config::keys::{self, CLIENT_METRICS, GROUP, TOPIC};
 use vltava_config::{

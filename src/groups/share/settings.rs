@@ -2,8 +2,7 @@
 
 use crate::kind::GroupKind;
 use crate::modern::settings::{Bounded, CommonSettings, bounded};
-use vltava_config::Config;
-use vltava_config::parse_duration;
+use vltava_config::{Config, parse_duration};
 use vltava_metadata::Image;
 use vltava_metadata::configs::ResourceType;
 use vltava_protocol::types::Millis;

@@ -1,8 +1,7 @@
 //! `krb5.conf`: the realms, their KDCs, and the realms of hosts.
 
-use std::env;
-use std::fs;
 use std::path::Path;
+use std::{env, fs};
 
 use super::Lookup;
 use vltava_config::java_switch;

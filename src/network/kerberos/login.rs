@@ -14,16 +14,14 @@ use tracing::warn;
 use super::credential::{self, Credential};
 use super::crypto::{Encryption, Key};
 use super::initiator::InitiatorExchange;
-use super::kdc;
 use super::kdc_messages::{Refusal, Request, TicketRequest};
 use super::keytab::Keytab;
 use super::krb5_conf::Krb5Conf;
 use super::principal::Principal;
-use super::{Lookup, Options, is_on, keytab_path, service_name};
+use super::{Lookup, Options, is_on, kdc, keytab_path, service_name};
 use vltava_protocol::types::Millis;
-use vltava_runtime::blocking;
-use vltava_runtime::host_name;
 use vltava_runtime::logging::LogRateLimit;
+use vltava_runtime::{blocking, host_name};
 
 /// The requested ticket lifetime. The KDC shortens it to its own limit.
 const LIFETIME_MS: Millis = 24 * 3_600_000;

@@ -1,7 +1,5 @@
 //! Why a handshake has failed: a label for metrics, and a sentence for the log.
 
-use std::error::Error;
-use std::fmt;
 use std::io;
 use std::sync::Arc;
 
@@ -85,7 +83,8 @@ impl Cause {
 ///
 /// Kafka sends the same alert for all of them (`certificate_unknown`), so that clients show what they show with Kafka.
 /// The log of this side has the reason.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("{text}")]
 pub(super) struct Refusal {
     pub(super) cause: Cause,
     pub(super) text: String,
@@ -96,14 +95,6 @@ impl Refusal {
         Self { cause, text: text.into() }
     }
 }
-
-impl fmt::Display for Refusal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.text)
-    }
-}
-
-impl Error for Refusal {}
 
 impl From<Refusal> for rustls::Error {
     fn from(refusal: Refusal) -> Self {

@@ -2,7 +2,6 @@
 //! a cluster, and the voters of a dynamic quorum. Never changes a directory that is already formatted.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
@@ -28,14 +27,17 @@ mod voters;
 pub use voters::{InitialVoter, parse as parse_voters, standalone};
 
 /// The reason why nothing was formatted, with the message and the exception class of Kafka's tool.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum Failure {
     /// A message without an exception class.
+    #[error("{0}")]
     Terse(String),
     /// An uncaught exception of Kafka's tool: its class, its message.
+    #[error("Exception in thread \"main\" {0}: {1}")]
     Exception(&'static str, String),
     /// An error of the operating system.
-    Other(Error),
+    #[error("{0}")]
+    Other(#[from] Error),
 }
 
 impl Failure {
@@ -47,24 +49,6 @@ impl Failure {
     /// A `RuntimeException`.
     pub fn runtime(message: impl Into<String>) -> Self {
         Self::Exception("java.lang.RuntimeException", message.into())
-    }
-}
-
-impl fmt::Display for Failure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Terse(message) => f.write_str(message),
-            Self::Exception(class, message) => {
-                write!(f, "Exception in thread \"main\" {class}: {message}")
-            }
-            Self::Other(error) => error.fmt(f),
-        }
-    }
-}
-
-impl From<Error> for Failure {
-    fn from(error: Error) -> Self {
-        Self::Other(error)
     }
 }
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::dev::ToEnvelope;
-use actix::{Actor, Context, Handler, Message};
+use actix::{Actor, Context, Handler};
 use tokio::time::{Instant, timeout_at};
 
 use crate::parts::NodeParts;
@@ -27,9 +27,7 @@ const WAIT_MAX: Duration = Duration::from_secs(1);
 /// A probe message that an actor answers as soon as it handles it.
 struct Ping;
 
-impl Message for Ping {
-    type Result = ();
-}
+vltava_runtime::without_reply!(Ping);
 
 macro_rules! answer_pings {
     ($($actor:ty),*) => {$(

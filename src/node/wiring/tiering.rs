@@ -9,8 +9,7 @@ use arc_swap::ArcSwap;
 
 use crate::connections::{Routes, to_brokers};
 use crate::parts::NodeParts;
-use vltava_config::Config;
-use vltava_config::MetadataSettings;
+use vltava_config::{Config, MetadataSettings};
 use vltava_log::files::Files;
 use vltava_metrics::Metrics;
 use vltava_objects::archive::{self, Archive};

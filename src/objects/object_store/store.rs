@@ -9,12 +9,11 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
-use super::Error;
 use super::backend::{Backend, Found, Page};
 use super::directory::Directory;
-use super::receipt;
 use super::retry::{RetryPolicy, Retrying};
 use super::s3::{self, S3, Variables};
+use super::{Error, receipt};
 
 /// The most entries of one folder, and the most pages of its list.
 const ENTRIES_MAX: usize = 3_000_000;

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use actix::{ActorFutureExt, AsyncContext, Context, Handler, Message, WrapFuture};
+use actix::{ActorFutureExt, AsyncContext, Context, Handler, WrapFuture};
 use tokio::sync::oneshot;
 
 use crate::actor::QuorumActor;
@@ -30,10 +30,6 @@ pub(crate) struct ChangeVoters {
     answer: oneshot::Sender<Result<(), ApiError>>,
 }
 
-impl Message for ChangeVoters {
-    type Result = ();
-}
-
 /// The active controller tells the quorum at which offset to write the voters.
 pub(crate) struct WriteVoters {
     epoch: LeaderEpoch,
@@ -42,9 +38,7 @@ pub(crate) struct WriteVoters {
     answer: oneshot::Sender<Result<Offset, ErrorCode>>,
 }
 
-impl Message for WriteVoters {
-    type Result = ();
-}
+vltava_runtime::without_reply!(ChangeVoters, WriteVoters);
 
 impl Quorum {
     /// Changes the voters, and waits until that is committed, unless the change says otherwise.

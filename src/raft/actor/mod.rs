@@ -22,12 +22,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use actix::{Actor, ActorContext, AsyncContext, Context, Handler, Message, SpawnHandle};
+use actix::{Actor, ActorContext, AsyncContext, Context, Handler, SpawnHandle};
 
 use crate::actor::core::{Core, Proposal};
 use crate::actor::fetcher::Following;
-use crate::batch;
-use crate::configured;
 use crate::handle::{Propose, Quorum, Resign, Subscribed};
 use crate::machine::step::{Effect, Event};
 use crate::machine::{LeaderAndEpoch, Machine, Settings};
@@ -36,6 +34,7 @@ use crate::quorum_state::ElectionState;
 use crate::store::{Opened, Store, StoreSettings, snapshot_id};
 use crate::subscriber::Subscriber;
 use crate::voters::{Endpoint, ReplicaKey, VoterSet};
+use crate::{batch, configured};
 use vltava_log::cache::Cache;
 use vltava_log::files::Files;
 use vltava_metadata::store::SnapshotBackup;
@@ -129,9 +128,7 @@ pub struct QuorumActor {
 
 pub(super) struct Flush;
 
-impl Message for Flush {
-    type Result = ();
-}
+vltava_runtime::without_reply!(Flush);
 
 impl QuorumActor {
     /// The actor behind `quorum`.

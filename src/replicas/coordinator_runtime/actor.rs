@@ -55,9 +55,7 @@ impl<M: Machine> Message for Ask<M> {
 /// The cluster's metadata has changed.
 pub struct ImageChanged(pub Arc<Image>);
 
-impl Message for ImageChanged {
-    type Result = ();
-}
+vltava_runtime::without_reply!(ImageChanged);
 
 /// The shard's configuration and its links to other parts.
 pub struct ShardSpec<M: Machine> {

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::fut::{ActorFutureExt, wrap_future};
-use actix::{Actor, ActorContext, Addr, AsyncContext, Context, Handler, Message};
+use actix::{Actor, ActorContext, Addr, AsyncContext, Context, Handler};
 use actix_rt::ArbiterHandle;
 use arc_swap::ArcSwap;
 
@@ -33,16 +33,10 @@ const GIVEN_UP_PAUSE: Duration = Duration::from_secs(60);
 /// The cluster's metadata has changed, and the node's replicas have applied it.
 pub struct ImageChanged(pub Arc<Image>);
 
-impl Message for ImageChanged {
-    type Result = ();
-}
-
 /// A shard kept failing, and its supervisor has given it up.
 struct GivenUp(PartitionId);
 
-impl Message for GivenUp {
-    type Result = ();
-}
+vltava_runtime::without_reply!(ImageChanged, GivenUp);
 
 /// The manager's configuration and its links to other parts.
 pub struct ManagerSpec<M: Machine> {

@@ -8,7 +8,7 @@
 //! all records, only the replies do.
 
 use actix::fut::{ActorFutureExt, wrap_future};
-use actix::{AsyncContext, Context, Handler, Message};
+use actix::{AsyncContext, Context, Handler};
 use bytes::Bytes;
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::RecvError;
@@ -77,9 +77,7 @@ pub struct EndTransaction {
     pub reply: oneshot::Sender<Result<(), ErrorCode>>,
 }
 
-impl Message for EndTransaction {
-    type Result = ();
-}
+vltava_runtime::without_reply!(EndTransaction);
 
 impl<M: Machine> Handler<EndTransaction> for Shard<M> {
     type Result = ();

@@ -7,8 +7,7 @@ use super::manager_actor::PartitionManager;
 use super::replica::Replica;
 use super::settings::ReplicaSettings;
 use vltava_config::Config;
-use vltava_metadata::healer_journal;
-use vltava_metadata::{Image, mirrors, own_settings};
+use vltava_metadata::{Image, healer_journal, mirrors, own_settings};
 
 impl PartitionManager {
     pub(super) fn settings_of(&mut self, image: &Image, topic: &str) -> ReplicaSettings {

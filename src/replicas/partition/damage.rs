@@ -17,7 +17,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use actix::{Context, Handler, Message};
+use actix::{Context, Handler};
 use tokio::time::Instant;
 
 use super::actor::PartitionActor;
@@ -222,9 +222,7 @@ impl Replica {
 /// Asks the controller to take this replica out of the in-sync set, and elect another leader.
 struct Resign;
 
-impl Message for Resign {
-    type Result = ();
-}
+vltava_runtime::without_reply!(Resign);
 
 impl Handler<Resign> for PartitionActor {
     type Result = ();

@@ -25,9 +25,8 @@ use tokio::sync::Notify;
 
 use super::replica::Replica;
 use vltava_log::manager::LogManager;
-use vltava_log::names;
 use vltava_log::view::PartitionView;
-use vltava_log::{Log, OpenOptions, Owner};
+use vltava_log::{Log, OpenOptions, Owner, names};
 use vltava_protocol::error::{ApiError, Error, ErrorCode};
 use vltava_protocol::types::{Millis, NONE, Offset, Uuid};
 use vltava_protocol::wire::records::split;

@@ -26,7 +26,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use actix::{Actor, ActorContext, AsyncContext, Context, Handler, Message};
+use actix::{Actor, ActorContext, AsyncContext, Context, Handler};
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
@@ -53,7 +53,7 @@ use vltava_protocol::error::Error;
 use vltava_protocol::types::{
     METADATA_TOPIC, NodeId, Offset, TopicIdPartition, TopicPartition, Uuid,
 };
-use vltava_runtime::supervision::{DeathWatch, Handle, Port, Settle, Stop};
+use vltava_runtime::supervision::{DeathWatch, Handle, Port, Settle};
 
 /// How long a replica may delay the publication of the metadata, if it waits for a deleted one of the same name.
 const LATE_MAX: Duration = Duration::from_millis(500);
@@ -65,9 +65,7 @@ const CHECK_EVERY: Duration = Duration::from_secs(5);
 #[derive(Clone)]
 pub struct ImageChanged(pub Arc<Image>);
 
-impl Message for ImageChanged {
-    type Result = ();
-}
+vltava_runtime::without_reply!(ImageChanged);
 
 /// The dependencies of the manager.
 #[derive(Clone)]
@@ -455,10 +453,4 @@ impl Handler<ImageChanged> for PartitionManager {
     }
 }
 
-impl Handler<Stop> for PartitionManager {
-    type Result = ();
-
-    fn handle(&mut self, _: Stop, ctx: &mut Self::Context) {
-        ctx.stop();
-    }
-}
+vltava_runtime::stops_at_once!(PartitionManager);

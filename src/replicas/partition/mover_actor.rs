@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::fut::{ActorFutureExt, wrap_future};
-use actix::{Actor, ActorContext, AsyncContext, Context, Handler, Message};
+use actix::{Actor, AsyncContext, Context, Handler, Message};
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, SemaphorePermit, oneshot};
@@ -35,7 +35,7 @@ use vltava_log::view::PartitionView;
 use vltava_protocol::clock::Clock;
 use vltava_protocol::error::{Error, ErrorCode};
 use vltava_protocol::types::{Millis, TopicPartition, Uuid};
-use vltava_runtime::supervision::{DeathWatch, Port, Stop};
+use vltava_runtime::supervision::{DeathWatch, Port};
 
 /// The backoff before a failed move is retried.
 const BACKOFF: Duration = Duration::from_secs(10);
@@ -80,9 +80,7 @@ pub(super) struct Resume {
     pub(super) left: String,
 }
 
-impl Message for Resume {
-    type Result = ();
-}
+vltava_runtime::without_reply!(Resume);
 
 /// The actor that moves replicas.
 pub struct Mover {
@@ -496,10 +494,4 @@ impl Handler<Resume> for Mover {
     }
 }
 
-impl Handler<Stop> for Mover {
-    type Result = ();
-
-    fn handle(&mut self, _: Stop, ctx: &mut Self::Context) {
-        ctx.stop();
-    }
-}
+vltava_runtime::stops_at_once!(Mover);

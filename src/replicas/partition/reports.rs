@@ -4,7 +4,6 @@
 //! no report may get lost: the manager compares the metadata with the replicas after each change and every few seconds,
 //! and reports each difference again. `broker::assignments_actor` sends the reports.
 
-use actix::Message;
 use tokio::sync::oneshot;
 
 use super::home::{is_unknown_directory, unknown_directory};
@@ -25,10 +24,6 @@ pub struct Placed {
     pub directory: Uuid,
 }
 
-impl Message for Placed {
-    type Result = ();
-}
-
 /// A report of a replica's log directory, whose sender waits until the controller has committed it.
 #[derive(Debug)]
 pub struct Announce {
@@ -39,9 +34,7 @@ pub struct Announce {
     pub stored: oneshot::Sender<()>,
 }
 
-impl Message for Announce {
-    type Result = ();
-}
+vltava_runtime::without_reply!(Placed, Announce);
 
 /// The directory that the metadata must name for a working replica: that of its copy during the last part of a move,
 /// else its own. None if the directory has no id.

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::fut::{ActorFutureExt, wrap_future};
-use actix::{Actor, ActorContext, AsyncContext, Context, Handler};
+use actix::{Actor, AsyncContext, Context, Handler};
 use arc_swap::ArcSwap;
 
 use super::actor::syncing::rewrite_unsynced;
@@ -39,7 +39,7 @@ use vltava_metrics::Metrics;
 use vltava_protocol::clock::Clock;
 use vltava_protocol::error::{Error, ErrorCode};
 use vltava_protocol::types::{Millis, TopicIdPartition};
-use vltava_runtime::supervision::{DeathWatch, Stop};
+use vltava_runtime::supervision::DeathWatch;
 use vltava_runtime::together::together;
 
 /// The timeout for one partition in a round.
@@ -447,9 +447,7 @@ impl Actor for Upkeep {
 /// The first step of the schedule.
 struct Tick;
 
-impl actix::Message for Tick {
-    type Result = ();
-}
+vltava_runtime::without_reply!(Tick);
 
 impl Handler<Tick> for Upkeep {
     type Result = ();
@@ -459,10 +457,4 @@ impl Handler<Tick> for Upkeep {
     }
 }
 
-impl Handler<Stop> for Upkeep {
-    type Result = ();
-
-    fn handle(&mut self, _: Stop, ctx: &mut Self::Context) {
-        ctx.stop();
-    }
-}
+vltava_runtime::stops_at_once!(Upkeep);

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::fut::{ActorFutureExt, wrap_future};
-use actix::{Actor, ActorContext, AsyncContext, Context, Handler};
+use actix::{Actor, ActorContext, AsyncContext, Context};
 use arc_swap::ArcSwap;
 use tokio::sync::watch;
 use tokio::task::{JoinError, JoinSet};
@@ -40,7 +40,7 @@ use vltava_metrics::{FetcherCounts, Lag, Metrics};
 use vltava_protocol::clock::Clock;
 use vltava_protocol::error::{Error, ErrorCode};
 use vltava_protocol::types::{LeaderEpoch, Millis, TopicIdPartition};
-use vltava_runtime::supervision::{DeathWatch, Stop};
+use vltava_runtime::supervision::DeathWatch;
 
 /// How often the metrics of the partitions are updated, at most.
 const REPORT_MS: Millis = 1_000;
@@ -109,13 +109,7 @@ impl Drop for Fetcher {
     }
 }
 
-impl Handler<Stop> for Fetcher {
-    type Result = ();
-
-    fn handle(&mut self, _: Stop, ctx: &mut Self::Context) {
-        ctx.stop();
-    }
-}
+vltava_runtime::stops_at_once!(Fetcher);
 
 /// The result of work that runs alongside the fetch requests.
 enum Done {

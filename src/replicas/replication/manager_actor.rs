@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::fut::{ActorFutureExt, wrap_future};
-use actix::{Actor, ActorContext, Addr, AsyncContext, Context, Handler, Message};
+use actix::{Actor, Addr, AsyncContext, Context, Handler};
 use actix_rt::ArbiterHandle;
 use arc_swap::ArcSwap;
 use tokio::sync::watch;
@@ -26,7 +26,7 @@ use vltava_metrics::Metrics;
 use vltava_protocol::clock::Clock;
 use vltava_protocol::types::NodeId;
 use vltava_runtime::supervision::{
-    AddChild, Child, DeathWatch, Handle, Intensity, NotAdded, RemoveChild, Stop,
+    AddChild, Child, DeathWatch, Handle, Intensity, NotAdded, RemoveChild,
 };
 
 /// The backoff before a fetcher that kept failing is started again.
@@ -35,16 +35,10 @@ const GIVEN_UP_PAUSE: Duration = Duration::from_secs(60);
 /// The cluster's metadata has changed, and the node's replicas have applied it.
 pub struct ImageChanged(pub Arc<Image>);
 
-impl Message for ImageChanged {
-    type Result = ();
-}
-
 /// A fetcher kept failing, and its supervisor has given it up.
 struct GivenUp(FetcherId);
 
-impl Message for GivenUp {
-    type Result = ();
-}
+vltava_runtime::without_reply!(ImageChanged, GivenUp);
 
 /// The dependencies of the manager.
 #[derive(Clone)]
@@ -217,10 +211,4 @@ impl Handler<GivenUp> for FetcherManager {
     }
 }
 
-impl Handler<Stop> for FetcherManager {
-    type Result = ();
-
-    fn handle(&mut self, _: Stop, ctx: &mut Self::Context) {
-        ctx.stop();
-    }
-}
+vltava_runtime::stops_at_once!(FetcherManager);

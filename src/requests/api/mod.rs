@@ -96,9 +96,10 @@ use vltava_protocol::wire::message::{Message, Request};
 use vltava_quotas::Kind;
 
 /// The reason why a frame cannot be answered. The connection is closed, as in Kafka.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum Refusal {
     /// The API is unknown, or not served on this listener, or not in this version.
+    #[error("API {api_key} version {version} is not supported on this listener")]
     Unsupported {
         /// The API key in the frame.
         api_key: i16,
@@ -106,27 +107,11 @@ pub enum Refusal {
         version: i16,
     },
     /// The bytes cannot be decoded as this request.
-    Malformed(DecodeError),
+    #[error("malformed request: {0}")]
+    Malformed(#[from] DecodeError),
     /// The request decodes, but its values are invalid. The text is Kafka's.
+    #[error("{0}")]
     Nonsense(&'static str),
-}
-
-impl std::fmt::Display for Refusal {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::Unsupported { api_key, version } => {
-                write!(f, "API {api_key} version {version} is not supported on this listener")
-            }
-            Self::Malformed(error) => write!(f, "malformed request: {error}"),
-            Self::Nonsense(why) => f.write_str(why),
-        }
-    }
-}
-
-impl From<DecodeError> for Refusal {
-    fn from(error: DecodeError) -> Self {
-        Self::Malformed(error)
-    }
 }
 
 /// The memory limit for the elements of a request's arrays: a million of the largest. Records do not count.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::fut::{ActorFutureExt, wrap_future};
-use actix::{Actor, ActorContext, AsyncContext, Context, Handler};
+use actix::{Actor, AsyncContext, Context};
 use arc_swap::ArcSwap;
 
 use super::{Audit, Event};
@@ -18,7 +18,7 @@ use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{Millis, host_port};
 use vltava_protocol::wire::messages::create_topics::{CreatableTopic, CreateTopicsRequest};
 use vltava_protocol::wire::records::BatchBuilder;
-use vltava_runtime::supervision::{DeathWatch, Stop};
+use vltava_runtime::supervision::DeathWatch;
 
 /// How often events are written.
 const EVERY: Duration = Duration::from_secs(1);
@@ -92,13 +92,7 @@ impl Actor for AuditWriter {
     }
 }
 
-impl Handler<Stop> for AuditWriter {
-    type Result = ();
-
-    fn handle(&mut self, _: Stop, ctx: &mut Self::Context) {
-        ctx.stop();
-    }
-}
+vltava_runtime::stops_at_once!(AuditWriter);
 
 /// Writes all queued events. Keeps the connections open, because each new login would be another event.
 async fn write(

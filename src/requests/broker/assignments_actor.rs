@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::fut::{ActorFutureExt, wrap_future};
-use actix::{Actor, ActorContext, AsyncContext, Context, Handler};
+use actix::{Actor, AsyncContext, Context, Handler};
 use arc_swap::ArcSwap;
 use tokio::sync::{oneshot, watch};
 
@@ -24,7 +24,7 @@ use vltava_protocol::wire::messages::assign_replicas_to_dirs::{
     TopicData,
 };
 use vltava_replicas::partition::reports::{Announce, Placed};
-use vltava_runtime::supervision::{DeathWatch, Stop};
+use vltava_runtime::supervision::DeathWatch;
 
 /// The time to collect replicas for one request.
 const GATHER: Duration = Duration::from_millis(100);
@@ -267,13 +267,7 @@ impl Handler<Announce> for Assignments {
     }
 }
 
-impl Handler<Stop> for Assignments {
-    type Result = ();
-
-    fn handle(&mut self, _: Stop, ctx: &mut Self::Context) {
-        ctx.stop();
-    }
-}
+vltava_runtime::stops_at_once!(Assignments);
 
 #[cfg(test)]
 mod tests {

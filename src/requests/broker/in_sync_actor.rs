@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::fut::{ActorFutureExt, wrap_future};
-use actix::{Actor, ActorContext, AsyncContext, Context, Handler, Message};
+use actix::{Actor, AsyncContext, Context, Handler};
 use arc_swap::ArcSwap;
 use tokio::sync::watch;
 
@@ -24,7 +24,7 @@ use vltava_protocol::wire::messages::alter_partition::{
 use vltava_replicas::partition::machine::{Altered, Proposal};
 use vltava_replicas::partition::replica::Replica;
 use vltava_replicas::partition::table::PartitionTable;
-use vltava_runtime::supervision::{DeathWatch, Stop};
+use vltava_runtime::supervision::DeathWatch;
 
 /// The backoff after a request that the controller has not answered.
 const BACKOFF: Duration = Duration::from_millis(50);
@@ -34,9 +34,7 @@ const REQUEST_MAX: usize = 2_000;
 /// A leader has a new proposal.
 pub struct Propose(pub Arc<Replica>);
 
-impl Message for Propose {
-    type Result = ();
-}
+vltava_runtime::without_reply!(Propose);
 
 /// The actor's configuration and its links to other parts.
 #[derive(Clone)]
@@ -212,10 +210,4 @@ impl Handler<Propose> for InSync {
     }
 }
 
-impl Handler<Stop> for InSync {
-    type Result = ();
-
-    fn handle(&mut self, _: Stop, ctx: &mut Self::Context) {
-        ctx.stop();
-    }
-}
+vltava_runtime::stops_at_once!(InSync);

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::fut::{ActorFutureExt, wrap_future};
-use actix::{Actor, ActorContext, AsyncContext, Context, Handler, Message, SpawnHandle};
+use actix::{Actor, AsyncContext, Context, Handler, SpawnHandle};
 use tokio::sync::watch;
 
 use super::lifecycle::{Effect, Event, Lifecycle, Settings, Standing, State};
@@ -23,7 +23,7 @@ use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{Millis, NodeId, Offset, Uuid};
 use vltava_protocol::wire::messages::broker_heartbeat::BrokerHeartbeatRequest;
 use vltava_protocol::wire::messages::broker_registration::{BrokerRegistrationRequest, Listener};
-use vltava_runtime::supervision::{DeathWatch, Stop};
+use vltava_runtime::supervision::DeathWatch;
 
 /// How long registrations may fail without a warning. The session of an earlier process usually ends before.
 const QUIET_MS: Millis = 15_000;
@@ -68,10 +68,6 @@ pub struct LifecycleSpec {
 
 /// Starts a controlled shutdown.
 pub struct BeginShutdown;
-
-impl Message for BeginShutdown {
-    type Result = ();
-}
 
 /// The actor that runs the broker's lifecycle.
 pub struct LifecycleActor {
@@ -320,9 +316,7 @@ impl Handler<Published> for LifecycleActor {
 /// A log directory has failed.
 pub struct DirsFailed;
 
-impl Message for DirsFailed {
-    type Result = ();
-}
+vltava_runtime::without_reply!(BeginShutdown, DirsFailed);
 
 impl Handler<DirsFailed> for LifecycleActor {
     type Result = ();
@@ -340,10 +334,4 @@ impl Handler<BeginShutdown> for LifecycleActor {
     }
 }
 
-impl Handler<Stop> for LifecycleActor {
-    type Result = ();
-
-    fn handle(&mut self, _: Stop, ctx: &mut Self::Context) {
-        ctx.stop();
-    }
-}
+vltava_runtime::stops_at_once!(LifecycleActor);

@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use actix::fut::{ActorFutureExt, wrap_future};
-use actix::{Actor, ActorContext, AsyncContext, Context, Handler, Message};
+use actix::{Actor, ActorContext, AsyncContext, Context, Handler};
 use arc_swap::ArcSwap;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -32,7 +32,7 @@ use vltava_quotas::Quotas;
 use vltava_raft::events::{CommittedBatch, QuorumEvent};
 use vltava_raft::handle::Quorum;
 use vltava_replicas::partition::table::PartitionTable;
-use vltava_runtime::supervision::{DeathWatch, Port, Refused, Stop};
+use vltava_runtime::supervision::{DeathWatch, Port, Refused};
 
 /// The capacity of the mailbox.
 pub const MAILBOX: usize = 4096;
@@ -48,10 +48,6 @@ pub struct Published {
     pub image: Arc<Image>,
     /// The difference from the last image that this subscriber received; for the first one, from an empty image.
     pub changes: Arc<Changes>,
-}
-
-impl Message for Published {
-    type Result = ();
 }
 
 /// The partitions of this node.
@@ -362,9 +358,7 @@ impl Handler<QuorumEvent> for Publisher {
 /// Publishes everything that was committed so far.
 struct Publish;
 
-impl Message for Publish {
-    type Result = ();
-}
+vltava_runtime::without_reply!(Published, Publish);
 
 impl Handler<Publish> for Publisher {
     type Result = ();
@@ -374,10 +368,4 @@ impl Handler<Publish> for Publisher {
     }
 }
 
-impl Handler<Stop> for Publisher {
-    type Result = ();
-
-    fn handle(&mut self, _: Stop, ctx: &mut Self::Context) {
-        ctx.stop();
-    }
-}
+vltava_runtime::stops_at_once!(Publisher);

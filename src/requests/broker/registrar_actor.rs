@@ -2,16 +2,14 @@
 
 use std::time::Duration;
 
-use actix::{
-    Actor, ActorContext, ActorFutureExt, AsyncContext, Context, Handler, SpawnHandle, WrapFuture,
-};
+use actix::{Actor, ActorFutureExt, AsyncContext, Context, Handler, SpawnHandle, WrapFuture};
 
 use crate::broker::publisher_actor::Published;
 use crate::broker::registrar::{Effect, Event, Registrar};
 use vltava_controller::client::ControllerClient;
 use vltava_protocol::clock::Clock;
 use vltava_protocol::wire::messages::controller_registration::ControllerRegistrationRequest;
-use vltava_runtime::supervision::{DeathWatch, Stop};
+use vltava_runtime::supervision::DeathWatch;
 
 /// After so many registrations without an answer the operator is warned. A few are usual during an election.
 const UNANSWERED_MAX: u64 = 8;
@@ -105,10 +103,4 @@ impl Handler<Published> for RegistrarActor {
     }
 }
 
-impl Handler<Stop> for RegistrarActor {
-    type Result = ();
-
-    fn handle(&mut self, _: Stop, ctx: &mut Self::Context) {
-        ctx.stop();
-    }
-}
+vltava_runtime::stops_at_once!(RegistrarActor);

@@ -33,9 +33,8 @@ use super::unsent::Unsent;
 use crate::api::answer::Answer;
 use crate::api::context::{Context as ApiContext, Session};
 use crate::api::measured::{Measured, Moment};
-use crate::api::share_end;
 use crate::api::time_slice::TIME_SLICE_MAX;
-use crate::api::{self, Refusal};
+use crate::api::{self, Refusal, share_end};
 use vltava_metrics::ApiSlot;
 use vltava_network::transport::Stream;
 

@@ -8,23 +8,14 @@
 use bytes::{Buf, Bytes, BytesMut};
 
 /// The reason why a stream is invalid.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum FrameError {
     /// The length is negative.
+    #[error("a request announces the negative size {0}")]
     Negative(i32),
     /// The length exceeds `socket.request.max.bytes`.
+    #[error("a request announces {0} bytes, more than socket.request.max.bytes")]
     TooLarge(i32),
-}
-
-impl std::fmt::Display for FrameError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::Negative(size) => write!(f, "a request announces the negative size {size}"),
-            Self::TooLarge(size) => {
-                write!(f, "a request announces {size} bytes, more than socket.request.max.bytes")
-            }
-        }
-    }
 }
 
 /// Takes a whole frame from the front of `input`, without its length; none if it is not complete.

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::fut::{ActorFutureExt, wrap_future};
-use actix::{Actor, ActorContext, AsyncContext, Context, Handler};
+use actix::{Actor, ActorContext, AsyncContext, Context};
 use serde_json::json;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
@@ -24,7 +24,7 @@ use vltava_network::http::{
     AcceptedConnection, Body, Head, Limits, Listener, Reply, Service, Upload,
 };
 use vltava_protocol::clock::Clock;
-use vltava_runtime::supervision::{DeathWatch, StatusTree, Stop};
+use vltava_runtime::supervision::{DeathWatch, StatusTree};
 
 /// The HTTP limits. A scraper may pause its reading for longer than `piece_max` if it announces a longer scrape
 /// timeout.
@@ -121,13 +121,7 @@ impl Actor for MetricsActor {
     }
 }
 
-impl Handler<Stop> for MetricsActor {
-    type Result = ();
-
-    fn handle(&mut self, _: Stop, ctx: &mut Self::Context) {
-        ctx.stop();
-    }
-}
+vltava_runtime::stops_at_once!(MetricsActor);
 
 async fn accept(spec: MetricsSpec) -> std::io::Result<()> {
     let listener = Listener {

@@ -11,10 +11,9 @@ use std::time::Duration;
 use serde_json::Value;
 use tokio::time::Instant;
 
-use super::Span;
 use super::encode::{Now, encode};
-use super::protobuf;
 use super::settings::Settings;
+use super::{Span, protobuf};
 use vltava_network::http::{Endpoint, Request, Response};
 use vltava_protocol::clock::Clock;
 use vltava_protocol::random::{Random, entropy};

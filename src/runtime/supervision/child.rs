@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::dev::channel::channel;
-use actix::{Actor, Addr, Context, Handler, Message, Recipient};
+use actix::{Actor, Addr, Context, Handler, Recipient};
 use actix_rt::ArbiterHandle;
 
 use super::handle::{DeathWatch, Handle};
@@ -43,8 +43,30 @@ impl Intensity {
 #[derive(Clone, Copy, Debug)]
 pub struct Stop;
 
-impl Message for Stop {
-    type Result = ();
+crate::without_reply!(Stop);
+
+/// Makes actors handle [`Stop`] by stopping at once: they have no work to finish.
+#[macro_export]
+macro_rules! stops_at_once {
+    ($actor:ty) => {
+        impl actix::Handler<$crate::supervision::Stop> for $actor {
+            type Result = ();
+
+            fn handle(&mut self, _: $crate::supervision::Stop, ctx: &mut Self::Context) {
+                actix::ActorContext::stop(ctx);
+            }
+        }
+    };
+}
+
+/// Makes types messages of actors that get no reply.
+#[macro_export]
+macro_rules! without_reply {
+    ($($message:ty),+) => {
+        $(impl actix::Message for $message {
+            type Result = ();
+        })+
+    };
 }
 
 /// The thread on which a child runs, and the disk that it uses.

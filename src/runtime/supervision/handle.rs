@@ -21,14 +21,9 @@ pub enum Refused<M> {
 }
 
 /// The actor went down before it answered.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the actor is down")]
 pub struct Down;
-
-impl fmt::Display for Down {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("the actor is down")
-    }
-}
 
 /// A stable address: it follows the actor across restarts.
 ///

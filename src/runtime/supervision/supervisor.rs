@@ -61,10 +61,6 @@ impl Message for RemoveChild {
 #[derive(Clone, Copy, Debug)]
 pub struct Settle;
 
-impl Message for Settle {
-    type Result = ();
-}
-
 /// A child's watch was dropped.
 pub(super) struct ChildDown {
     pub(super) child: u64,
@@ -73,9 +69,7 @@ pub(super) struct ChildDown {
     pub(super) moves: bool,
 }
 
-impl Message for ChildDown {
-    type Result = ();
-}
+crate::without_reply!(Settle, ChildDown);
 
 struct Slot {
     spec: Child,

@@ -3,9 +3,9 @@
 use std::pin::Pin;
 
 use actix::fut::wrap_future;
-use actix::{Actor, ActorContext, ActorFutureExt, AsyncContext, Context, Handler};
+use actix::{Actor, ActorContext, ActorFutureExt, AsyncContext, Context};
 
-use super::{DeathWatch, Stop};
+use super::DeathWatch;
 
 /// Runs a future under a supervisor. [`Stop`] drops the future. If it ends or panics, the actor dies.
 pub struct Task {
@@ -30,10 +30,4 @@ impl Actor for Task {
     }
 }
 
-impl Handler<Stop> for Task {
-    type Result = ();
-
-    fn handle(&mut self, _: Stop, ctx: &mut Self::Context) {
-        ctx.stop();
-    }
-}
+crate::stops_at_once!(Task);

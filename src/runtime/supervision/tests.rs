@@ -33,12 +33,8 @@ struct Where;
 impl Message for Add {
     type Result = usize;
 }
-impl Message for Panic {
-    type Result = ();
-}
-impl Message for Quit {
-    type Result = ();
-}
+crate::without_reply!(Panic, Quit);
+
 impl Message for Where {
     type Result = std::thread::ThreadId;
 }

@@ -16,7 +16,6 @@ mod tests;
 mod writer;
 
 use std::collections::{HashMap, HashSet};
-use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
@@ -62,7 +61,8 @@ pub trait Source {
 }
 
 /// The reason why there is no schema, or why it does not fit a record.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{message}")]
 pub struct Refusal {
     /// The HTTP status; 0 if the registry has not answered.
     pub status: u16,
@@ -79,12 +79,6 @@ impl Refusal {
     /// Whether the registry does not have the subject, the version or the schema.
     pub const fn is_missing(&self) -> bool {
         self.status == 404
-    }
-}
-
-impl fmt::Display for Refusal {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str(&self.message)
     }
 }
 

@@ -7,8 +7,7 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use super::{Catalog, HELD_BYTES_MAX, Part, Refusal, Source};
-use crate::framing::show_guid;
-use crate::framing::{Frame, SchemaId};
+use crate::framing::{Frame, SchemaId, show_guid};
 use crate::{Format, JsonText, Schema};
 
 /// The form of decoded records.

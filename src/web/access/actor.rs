@@ -3,12 +3,12 @@
 use std::io;
 
 use actix::fut::{ActorFutureExt, wrap_future};
-use actix::{Actor, ActorContext, AsyncContext, Context, Handler};
+use actix::{Actor, ActorContext, AsyncContext, Context};
 use actix_rt::Arbiter;
 use tokio::sync::oneshot;
 
 use super::HttpListenerSpec;
-use vltava_runtime::supervision::{DeathWatch, Stop};
+use vltava_runtime::supervision::DeathWatch;
 
 /// The actor that supervises the thread of an HTTP listener.
 pub struct HttpListenerActor {
@@ -63,10 +63,4 @@ impl Actor for HttpListenerActor {
     }
 }
 
-impl Handler<Stop> for HttpListenerActor {
-    type Result = ();
-
-    fn handle(&mut self, _: Stop, ctx: &mut Self::Context) {
-        ctx.stop();
-    }
-}
+vltava_runtime::stops_at_once!(HttpListenerActor);

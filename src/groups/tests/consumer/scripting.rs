@@ -9,8 +9,7 @@ use bytes::Bytes;
 use goldenscript::ArgumentConsumer;
 
 use super::super::builders::context_of;
-use super::super::replies::code;
-use super::super::replies::show_state;
+use super::super::replies::{code, show_state};
 use super::super::shard::{BEGIN, full_name, short_name};
 use super::super::share::scripting as share;
 use crate::consumer::heartbeat::ConsumerHeartbeat;

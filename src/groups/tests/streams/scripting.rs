@@ -8,8 +8,7 @@ use goldenscript::ArgumentConsumer;
 
 use super::super::builders::context_of;
 use super::super::consumer::scripting::show_error;
-use super::super::replies::code;
-use super::super::replies::show_state;
+use super::super::replies::{code, show_state};
 use super::super::shard::BEGIN;
 use crate::kind::GroupKind;
 use crate::request::GroupRequest;

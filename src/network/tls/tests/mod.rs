@@ -1,7 +1,6 @@
 //! Tests with key stores that keytool and OpenSSL have written: `stores/make` did so. Handshakes run in memory.
 
-use std::fs;
-use std::io;
+use std::{fs, io};
 
 use rustls::pki_types::CertificateDer;
 

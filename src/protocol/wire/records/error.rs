@@ -1,24 +1,31 @@
 //! The errors of record batches, with Kafka's texts.
 
 use std::borrow::Cow;
-use std::fmt;
 
 use crate::error::{Error, ErrorCode};
 
 /// An error of a record batch.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RecordsError {
     /// The length field (given) is below the minimum of all formats.
+    #[error("Record size {0} is less than the minimum record overhead (14)")]
     Length(i32),
     /// The length field (given) is above the maximum.
+    #[error("Record size {0} is more than a batch can have")]
     TooLong(i32),
     /// The magic byte (given) is unknown.
+    #[error("Invalid magic found in record: {0}")]
     Magic(i8),
     /// The magic byte (given) belongs to an old format that is no longer accepted.
+    #[error("Batches of magic {0} are no longer accepted")]
     OldMagic(i8),
     /// The batch's size in bytes (given) is smaller than its header.
+    #[error(
+        "Record batch is corrupt (the size {0} is smaller than the minimum allowed overhead 61)"
+    )]
     Header(usize),
     /// The CRC is wrong.
+    #[error("Record is corrupt (stored crc = {stored}, computed crc = {computed})")]
     Crc {
         /// The CRC in the header.
         stored: u32,
@@ -26,12 +33,16 @@ pub enum RecordsError {
         computed: u32,
     },
     /// The attributes contain an unknown codec.
+    #[error("Unknown compression type id: {0}")]
     Codec(u8),
     /// The records cannot be decompressed, for this reason.
+    #[error("Failed to decompress record stream: {0}")]
     Decompress(String),
     /// The decompressed records exceed this number of bytes.
+    #[error("The batch or a record of it unpacks to more than {0} bytes")]
     TooMuch(usize),
     /// The records are malformed, in this way.
+    #[error("{0}")]
     Record(Cow<'static, str>),
 }
 
@@ -53,36 +64,6 @@ impl RecordsError {
         }
     }
 }
-
-impl fmt::Display for RecordsError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Length(length) => {
-                write!(f, "Record size {length} is less than the minimum record overhead (14)")
-            }
-            Self::TooLong(length) => {
-                write!(f, "Record size {length} is more than a batch can have")
-            }
-            Self::Magic(magic) => write!(f, "Invalid magic found in record: {magic}"),
-            Self::OldMagic(magic) => write!(f, "Batches of magic {magic} are no longer accepted"),
-            Self::Header(size) => write!(
-                f,
-                "Record batch is corrupt (the size {size} is smaller than the minimum allowed overhead 61)"
-            ),
-            Self::Crc { stored, computed } => {
-                write!(f, "Record is corrupt (stored crc = {stored}, computed crc = {computed})")
-            }
-            Self::Codec(id) => write!(f, "Unknown compression type id: {id}"),
-            Self::Decompress(why) => write!(f, "Failed to decompress record stream: {why}"),
-            Self::TooMuch(limit) => {
-                write!(f, "The batch or a record of it unpacks to more than {limit} bytes")
-            }
-            Self::Record(how) => f.write_str(how),
-        }
-    }
-}
-
-impl std::error::Error for RecordsError {}
 
 impl From<RecordsError> for Error {
     fn from(error: RecordsError) -> Self {

@@ -9,8 +9,6 @@
 //! Only a change of the codec builds a new batch. In some cases Kafka responds with −1, because its decompressor
 //! failed; the error is `INVALID_RECORD` here.
 
-use std::fmt;
-
 use bytes::{Bytes, BytesMut};
 
 use super::batch::{Batch, split};
@@ -121,7 +119,8 @@ pub enum Fault {
 }
 
 /// The error of records that may not be appended.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{code}: {message}")]
 pub struct Rejected {
     /// The error code for the producer.
     pub code: ErrorCode,
@@ -147,14 +146,6 @@ impl Rejected {
         (!self.record_errors.is_empty()).then_some(&self.message)
     }
 }
-
-impl fmt::Display for Rejected {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.code, self.message)
-    }
-}
-
-impl std::error::Error for Rejected {}
 
 impl From<RecordsError> for Rejected {
     fn from(error: RecordsError) -> Self {

@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use actix::{Context, Handler, Message};
+use actix::{Context, Handler};
 use tokio::sync::oneshot;
 
 use super::{Answer, PartitionActor, State, Written};
@@ -179,9 +179,7 @@ impl Drop for Commit {
     }
 }
 
-impl Message for Commit {
-    type Result = ();
-}
+vltava_runtime::without_reply!(Commit);
 
 impl Handler<Commit> for PartitionActor {
     type Result = ();

@@ -2,7 +2,7 @@
 //! actor stops.
 
 use actix::fut::{ActorFutureExt, wrap_future};
-use actix::{ActorContext, AsyncContext, Context, Handler, Message};
+use actix::{ActorContext, AsyncContext, Context, Handler};
 use tokio::sync::oneshot;
 
 use super::{PartitionActor, PartitionSpec, SHORTAGE_RETRY, State};
@@ -101,10 +101,6 @@ pub(in crate::partition) struct Open(
     pub(in crate::partition) oneshot::Sender<Result<(), ErrorCode>>,
 );
 
-impl Message for Open {
-    type Result = ();
-}
-
 impl Handler<Open> for PartitionActor {
     type Result = ();
 
@@ -125,9 +121,7 @@ impl Handler<Open> for PartitionActor {
 /// Closes the log if it has no records and no readers. Sent after a new partition's directory was created.
 pub(in crate::partition) struct Rest;
 
-impl Message for Rest {
-    type Result = ();
-}
+vltava_runtime::without_reply!(Open, Rest);
 
 impl Handler<Rest> for PartitionActor {
     type Result = ();

@@ -23,7 +23,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::fut::{ActorFutureExt, wrap_future};
-use actix::{Actor, AsyncContext, Context, Handler, Message};
+use actix::{Actor, AsyncContext, Context, Handler};
 use tokio::sync::oneshot;
 
 use super::append::{Acks, Append, AppendResult};
@@ -308,10 +308,6 @@ impl Actor for PartitionActor {
     }
 }
 
-impl Message for Notice {
-    type Result = ();
-}
-
 impl Handler<Notice> for PartitionActor {
     type Result = ();
 
@@ -330,10 +326,6 @@ pub(super) struct WithLog(pub(super) LogWork);
 
 /// A function that gets the log, or the reason why it is not open.
 pub(super) type LogWork = Box<dyn FnOnce(Result<&mut Log, ErrorCode>) + Send>;
-
-impl Message for WithLog {
-    type Result = ();
-}
 
 impl Handler<WithLog> for PartitionActor {
     type Result = ();
@@ -360,9 +352,7 @@ pub(super) struct Exchange(pub(super) ExchangeWork);
 /// A function that takes the log and returns the one to continue with. It may wait for the disk.
 pub(super) type ExchangeWork = Box<dyn FnOnce(Box<Log>) -> Result<Box<Log>, Error> + Send>;
 
-impl Message for Exchange {
-    type Result = ();
-}
+vltava_runtime::without_reply!(Notice, WithLog, Exchange);
 
 impl Handler<Exchange> for PartitionActor {
     type Result = ();

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::fut::{ActorFutureExt, wrap_future};
-use actix::{Actor, ActorContext, AsyncContext, Context, Handler};
+use actix::{Actor, AsyncContext, Context};
 use arc_swap::ArcSwap;
 
 use super::machine::{LOOK_EVERY, Machine};
@@ -20,7 +20,7 @@ use vltava_protocol::clock::Clock;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{Millis, TopicIdPartition};
 use vltava_runtime::device::{Call, Health};
-use vltava_runtime::supervision::{DeathWatch, Port, Stop};
+use vltava_runtime::supervision::{DeathWatch, Port};
 
 /// The time in which followers on a hung disk stop fetching, here and on nodes that share the disk. Before that, their
 /// leaders would take them back at once, or hand over to them.
@@ -184,10 +184,4 @@ impl DiskWatch {
     }
 }
 
-impl Handler<Stop> for DiskWatch {
-    type Result = ();
-
-    fn handle(&mut self, _: Stop, ctx: &mut Self::Context) {
-        ctx.stop();
-    }
-}
+vltava_runtime::stops_at_once!(DiskWatch);

@@ -3,8 +3,7 @@
 use parking_lot::Mutex;
 
 use super::super::home::unknown_directory;
-use super::super::manager_actor::ManagerSpec;
-use super::super::manager_actor::PartitionManager;
+use super::super::manager_actor::{ManagerSpec, PartitionManager};
 use super::super::reports::Placed;
 use super::lost::{changed, manager_spec, started, started_by};
 use super::*;

@@ -4,11 +4,9 @@
 //! Settings that are not in the request return to their defaults, so two clients that change different keys undo each
 //! other's changes.
 
-use crate::api::config_changes;
 use crate::api::context::Call;
-use crate::api::forward;
-use crate::api::permissions;
 use crate::api::schemas::protection::check_policy;
+use crate::api::{config_changes, forward, permissions};
 use vltava_config::Config;
 use vltava_config::dynamic::Settings;
 use vltava_metadata::configs::ResourceType;

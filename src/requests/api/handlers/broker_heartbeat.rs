@@ -9,8 +9,7 @@
 //! stop.
 
 use crate::api::context::Call;
-use crate::api::forward;
-use crate::api::permissions;
+use crate::api::{forward, permissions};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::wire::messages::broker_heartbeat::{
     BrokerHeartbeatRequest, BrokerHeartbeatResponse,

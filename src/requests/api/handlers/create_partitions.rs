@@ -6,9 +6,7 @@
 use std::collections::HashMap;
 
 use crate::api::context::Call;
-use crate::api::forward;
-use crate::api::permissions;
-use crate::api::schemas;
+use crate::api::{forward, permissions, schemas};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::wire::messages::create_partitions::{
     CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopic,

@@ -11,9 +11,8 @@
 use std::collections::BTreeMap;
 
 use crate::api::context::Call;
-use crate::api::forward;
 use crate::api::only_vltava::refuse_diskless;
-use crate::api::permissions;
+use crate::api::{forward, permissions};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::METADATA_TOPIC;
 use vltava_protocol::wire::messages::create_topics::{

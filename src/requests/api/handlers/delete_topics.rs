@@ -8,9 +8,8 @@
 use std::collections::BTreeMap;
 
 use crate::api::context::Call;
-use crate::api::forward;
-use crate::api::permissions;
 use crate::api::schemas::protection;
+use crate::api::{forward, permissions};
 use vltava_metadata::Image;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::Uuid;

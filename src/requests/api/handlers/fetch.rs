@@ -32,11 +32,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::fetch_answer;
 use super::fetch_follower::Follower;
-use super::fetch_nearby;
 use super::fetch_read::{Limits, Read};
-use super::fetch_rounds;
+use super::{fetch_answer, fetch_nearby, fetch_rounds};
 use crate::api::answer::{Answer, Pending};
 use crate::api::context::Call;
 use crate::api::fetch_session::{Plan, SessionRequest, TopicRef, Wanted};

@@ -11,10 +11,9 @@
 
 use std::sync::Arc;
 
-use crate::api::auto_create;
 use crate::api::context::Call;
 use crate::api::time_slice::TimeSlice;
-use crate::api::{dedup, permissions};
+use crate::api::{auto_create, dedup, permissions};
 use vltava_metadata::topics::{PartitionRegistration, TopicImage};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::java::partition_for;

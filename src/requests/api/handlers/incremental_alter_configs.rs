@@ -8,9 +8,8 @@
 
 use crate::api::config_changes::{self, Change, invalid_request};
 use crate::api::context::Call;
-use crate::api::forward;
-use crate::api::permissions;
 use crate::api::schemas::protection::check_policy;
+use crate::api::{forward, permissions};
 use vltava_config::Config;
 use vltava_config::dynamic::Operation;
 use vltava_metadata::Image;

@@ -13,10 +13,9 @@
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
-use crate::api::auto_create;
 use crate::api::context::Call;
-use crate::api::permissions;
 use crate::api::time_slice::TimeSlice;
+use crate::api::{auto_create, permissions};
 use vltava_controller::names;
 use vltava_metadata::Image;
 use vltava_metadata::cluster::ClusterImage;

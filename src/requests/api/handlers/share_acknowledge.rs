@@ -10,10 +10,9 @@
 
 use super::share_answer;
 use crate::api::context::Call;
-use crate::api::permissions;
 use crate::api::share_access::{self, Topics};
-use crate::api::share_end;
 use crate::api::share_session::Member;
+use crate::api::{permissions, share_end};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::TopicIdPartition;
 use vltava_protocol::wire::messages::share_acknowledge::{

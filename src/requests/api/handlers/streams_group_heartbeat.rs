@@ -11,10 +11,8 @@
 use std::collections::BTreeSet;
 
 use super::join_group::request_context;
-use crate::api::auto_create;
 use crate::api::context::Call;
-use crate::api::forward;
-use crate::api::permissions;
+use crate::api::{auto_create, forward, permissions};
 use vltava_controller::names;
 use vltava_controller::requests::RequestContext;
 use vltava_groups::request::{GroupReply, GroupRequest};

@@ -15,12 +15,13 @@ use vltava_log::waiters::Watch;
 use vltava_protocol::clock::Clock;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{LeaderEpoch, Offset};
-use vltava_protocol::wire::messages::delete_share_group_state as delete;
 use vltava_protocol::wire::messages::initialize_share_group_state::{
     InitializeShareGroupStateRequest, InitializeStateData, PartitionData,
 };
 use vltava_protocol::wire::messages::share_fetch::AcquiredRecords;
-use vltava_protocol::wire::messages::write_share_group_state as change;
+use vltava_protocol::wire::messages::{
+    delete_share_group_state as delete, write_share_group_state as change,
+};
 use vltava_protocol::wire::records::BatchBuilder;
 use vltava_replicas::partition::replica::Replica;
 use vltava_replicas::partition::testing::{elect, running};

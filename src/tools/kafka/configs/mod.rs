@@ -6,9 +6,8 @@ mod describe;
 mod options;
 mod users;
 
-use crate::complain;
 use crate::options::{Stop, Usage};
-use crate::tool;
+use crate::{complain, tool};
 
 const USAGE: Usage = Usage::new(include_str!("../../usage/configs.txt"));
 

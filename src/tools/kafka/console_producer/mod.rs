@@ -13,9 +13,8 @@ use bytes::Bytes;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use crate::complain;
 use crate::options::{Exception, Usage};
-use crate::tool;
+use crate::{complain, tool};
 use line::LineReader;
 use options::Options;
 use schemas::Encoding;

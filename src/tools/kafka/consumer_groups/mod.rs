@@ -12,8 +12,7 @@ pub(crate) mod scope;
 use std::time::Duration;
 
 use crate::options::{Exception, Given, Stop, Usage};
-use crate::tool;
-use crate::{complain, say};
+use crate::{complain, say, tool};
 use vltava_client::Cluster;
 use vltava_protocol::re2;
 

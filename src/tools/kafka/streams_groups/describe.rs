@@ -2,9 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use super::STREAMS;
 use super::offsets::{Lag, lags};
-use super::topology;
+use super::{STREAMS, topology};
 use crate::columns::{Table, or_dash};
 use crate::hash_order::sort_as_hash_map;
 use crate::kafka::consumer_groups::{Failure, print_error};

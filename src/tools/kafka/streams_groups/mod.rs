@@ -13,8 +13,7 @@ use super::consumer_groups::{Failure, execute};
 use crate::group_types::GroupType;
 use crate::options::{Exception, Given, Usage};
 use crate::{complain, say, tool};
-use vltava_client::Cluster;
-use vltava_client::admin;
+use vltava_client::{Cluster, admin};
 
 const USAGE: Usage = Usage::new(include_str!("../../usage/streams-groups.txt"));
 const STREAMS: GroupType = GroupType {

@@ -2,9 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::STREAMS;
 use super::describe::describe_group;
-use super::internal_topics;
+use super::{STREAMS, internal_topics};
 use crate::columns::Table;
 use crate::kafka::consumer_groups::delete::delete_offsets_of;
 use crate::kafka::consumer_groups::options::check_scenario;
@@ -15,9 +14,8 @@ use crate::kafka::consumer_groups::scope::{
 use crate::kafka::consumer_groups::{Failure, plan_file, print_error};
 use crate::options::{Exception, Given, Stop};
 use crate::say;
-use vltava_client::admin;
 use vltava_client::offsets::{Committer, commit, committed};
-use vltava_client::{ClientError, Cluster};
+use vltava_client::{ClientError, Cluster, admin};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{Offset, PartitionId, TopicPartition};
 use vltava_protocol::wire::messages::streams_group_describe::{DescribedGroup, Subtopology};

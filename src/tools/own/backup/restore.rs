@@ -5,12 +5,11 @@
 
 use std::collections::BTreeMap;
 
-use super::encrypted;
 use super::limits::{self, Changes, Limits, is_guard};
 use super::manifest::{self, Manifest, Position, Topic};
 use super::place::Place;
-use super::schemas;
 use super::writing::{Moved, TIMEOUT_MS, Writer};
+use super::{encrypted, schemas};
 use crate::options::Exception;
 use crate::tool::{IncludeList, terse};
 use vltava_client::admin::quotas::{self, Quota};

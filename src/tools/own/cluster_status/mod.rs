@@ -10,8 +10,7 @@ use crate::argparse::{Parsed, Program};
 use crate::{complain, say, tool};
 use health::lacks_replicas;
 pub(crate) use health::{Level, Seen};
-use vltava_client::{ClientError, Cluster};
-use vltava_client::{admin, problems};
+use vltava_client::{ClientError, Cluster, admin, problems};
 use vltava_protocol::wire::messages::describe_quorum::PartitionDataResponse;
 use vltava_protocol::wire::messages::metadata::MetadataResponseTopic;
 

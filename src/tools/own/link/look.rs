@@ -5,10 +5,9 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use vltava_client::admin;
 use vltava_client::admin::groups::every_group;
 use vltava_client::offsets::committed;
-use vltava_client::{ClientError, Cluster};
+use vltava_client::{ClientError, Cluster, admin};
 use vltava_protocol::clock::Clock;
 use vltava_protocol::mirrors::link::REMOTE_SWITCHES;
 use vltava_protocol::types::{Millis, Offset, TopicPartition};

@@ -13,9 +13,8 @@ use serde_json::value::RawValue;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::access::Access;
 use crate::access::logins::Login;
-use crate::access::rights_differ_by_host;
+use crate::access::{Access, rights_differ_by_host};
 use crate::rest::body_limits::Few;
 use crate::rest::call::{Answer, Call, number};
 use crate::rest::clients::CLIENT_ID;
