@@ -1,13 +1,13 @@
 //! `vltava completions bash|zsh|fish`: prints a script by which a shell completes commands and their options.
 //!
-//! The words come from the help texts, which are also the schema of the parsers, so the two cannot disagree.
+//! The completions come from the help texts, which also define the argument parsers, so the two cannot disagree.
 
 use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
 use super::{complain, say};
 
-/// The help texts of the commands that are not tools.
+/// The help texts of the server's own commands, as opposed to the admin and client tools.
 const OWN: &[(&str, &[&str])] = &[
     (
         "config",

@@ -68,13 +68,13 @@ fn prepare(image: Option<Image>, parsed: &Parsed) -> Result<Option<(Config, Logg
     let written = write(Path::new(image.written_file()), &start.settings).and_then(|()| {
         let Some(tools) = &start.tools else { return Ok(()) };
         let paths = ["producer.properties", "consumer.properties"].map(|name| own.join(name));
-        // An existing file may be the user's own.
+        // Do not overwrite existing client properties files: they may be the user's own.
         paths.iter().filter(|path| !path.exists()).try_for_each(|path| write(path, tools))
     });
     if parsed.has("configure") {
         return written.map(|()| None);
     }
-    // Only tools in the container read the file, so a failure to write it is only a warning.
+    // Only tools in the container read the generated properties files, so a failed write is only a warning.
     start.warnings.extend(written.err().map(|error| error.to_string()));
     let remarks = resolve_references(&mut start.settings, &variables).map_err(Error::Config)?;
     for warning in start.warnings.iter().chain(&remarks) {
@@ -88,7 +88,7 @@ fn prepare(image: Option<Image>, parsed: &Parsed) -> Result<Option<(Config, Logg
     Ok(Some((config, start.loggers)))
 }
 
-/// Lets group 0 write all new files. Images and platforms differ in the id of their user, and agree on this group.
+/// Makes all new files writable by group 0. Images and platforms use different user ids, but all use group 0.
 fn share_with_group() {
     use rustix::process::{getegid, geteuid, umask};
     if getegid().is_root() && !geteuid().is_root() {
@@ -192,7 +192,7 @@ fn is_alone(config: &Config) -> bool {
     let machine = rustix::system::uname().nodename().to_string_lossy().into_owned();
     let is_named =
         || own.iter().chain(&["localhost", &*machine]).any(|name| name.eq_ignore_ascii_case(host));
-    // Only an address of this machine can be bound.
+    // Binding an address tests whether it belongs to this machine.
     let is_here = || {
         let addresses = (&**host, 0).to_socket_addrs();
         addresses.is_ok_and(|mut all| all.any(|address| TcpListener::bind(address).is_ok()))

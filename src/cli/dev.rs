@@ -31,7 +31,6 @@ pub(super) const STOPPING: &str = "stopping: the logs are being closed, which ma
 const LOG: &str = "info,sled=warn,actix=warn";
 const PROBLEMS: &str = "warn";
 
-/// The options of the command line.
 #[derive(Default)]
 pub(super) struct Options {
     pub(super) dir: PathBuf,
@@ -90,7 +89,7 @@ fn options(parsed: Parsed) -> Result<Options, Stop> {
 fn prepare(options: &Options) -> Result<(Config, Option<PathBuf>), Error> {
     let dir = options.dir.display();
     if dev_cluster::has_nodes(&options.dir) {
-        // A single node would mistake the cluster's directories for stray partitions, and rename them.
+        // A single node would mistake a dev cluster's node directories for stray partitions, and rename them.
         return Err(Error::Config(format!(
             "{dir} has the nodes of a cluster: start them with --nodes, or name another directory with --dir"
         )));
@@ -132,12 +131,12 @@ fn prepare(options: &Options) -> Result<(Config, Option<PathBuf>), Error> {
         config = sources.load()?;
     }
     if gate::listener(&config).is_err() {
-        // With these settings there is no password login, so there can be no console.
+        // Disable the console: the node's settings allow no password login, which the console needs.
         sources.overrides.push("console.listener=".to_owned());
         config = sources.load()?;
     }
     if vltava_node::check_logins(&config).is_err() {
-        // Nobody could log in to a schema registry here.
+        // Disable the schema registry: with the node's settings nobody could log in to it.
         sources.overrides.push("schema.registry.listener=".to_owned());
         config = sources.load()?;
     }
@@ -189,7 +188,7 @@ pub(super) fn registry_port(port: u16, console: u16, overrides: &[String]) -> u1
 /// Keeps the port of the console's address for the next start with `dir`.
 pub(super) fn remember_console(url: &str, dir: &Path) {
     if let Some(port) = Address::of_http(url).map(|address| address.port) {
-        // Without the file the next start takes another port.
+        // Ignore a write error: the next start then just picks another console port.
         let _ = std::fs::write(dir.join(CONSOLE_PORT_FILE), format!("{port}\n"));
     }
 }
@@ -278,7 +277,7 @@ fn called(path: &Path, mut folders: impl Iterator<Item = PathBuf>) -> String {
     let is_program = |file: &PathBuf| {
         file.metadata().is_ok_and(|data| data.is_file() && data.permissions().mode() & 0o111 != 0)
     };
-    // The shell runs the first that it finds.
+    // The shell runs the first match in `PATH`.
     let found = folders.find_map(|folder| Some(folder.join(name)).filter(is_program));
     let is_found = found.is_some_and(|file| file.canonicalize().is_ok_and(|file| file == path));
     let text = if is_found { name.to_string_lossy() } else { path.to_string_lossy() };

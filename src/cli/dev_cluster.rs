@@ -46,9 +46,9 @@ struct Member {
     id: u16,
     dir: PathBuf,
     address: String,
-    /// The address of its console, if it has one whose port is known.
+    /// The address of the node's console, if it has one with a known port.
     console: Option<String>,
-    /// The address of its schema registry, if it has one whose port is known.
+    /// The address of the node's schema registry, if it has one with a known port.
     registry: Option<String>,
     process: Option<Child>,
     logs_here: bool,
@@ -60,13 +60,13 @@ pub(super) fn run(options: &Options) -> Result<(), Error> {
     tool::run(serve(members, options))
 }
 
-/// In a node of such a cluster, has the kernel kill the node when `vltava dev` is gone, even after `kill -9` and while
-/// the node is paused. False if it is gone already.
+/// In a node of a dev cluster, has the kernel kill the node when its parent `vltava dev` is gone, even after `kill -9`
+/// and while the node is paused. False if the parent is gone already.
 pub(super) fn end_with_parent() -> bool {
     let Some(parent) = std::env::var(PARENT).ok().and_then(|pid| pid.parse::<u32>().ok()) else {
         return true;
     };
-    // It fails only for an invalid signal.
+    // Setting the parent death signal fails only for an invalid signal.
     #[cfg(target_os = "linux")]
     let _ = rustix::process::set_parent_process_death_signal(Some(Signal::KILL));
     std::os::unix::process::parent_id() == parent
@@ -159,7 +159,7 @@ fn prepare(options: &Options) -> Result<Vec<Member>, Error> {
         let sources = Sources { file: Some(&file), variables: BTreeMap::new(), overrides: vec![] };
         let mut config = sources.load()?;
         if id == 1 && gate::listener(&config).is_err() {
-            // With these settings there is no password login, so there can be no console.
+            // Disable the console: the node's settings allow no password login, which the console needs.
             text.push_str("console.listener=\n");
         }
         if id == 1 && vltava_node::check_logins(&config).is_err() {
@@ -186,7 +186,7 @@ fn prepare(options: &Options) -> Result<Vec<Member>, Error> {
     Ok(members)
 }
 
-/// The settings of one node, for clusters of this size.
+/// The settings of one node of the development cluster.
 fn settings(id: u16, (broker, controller): (u16, u16), nodes: u16) -> Vec<String> {
     let (factor, min_isr) = (nodes.min(3), if nodes >= 3 { 2 } else { 1 });
     let (roles, controller_listener) = match id <= CONTROLLERS_MAX {
@@ -210,8 +210,7 @@ async fn serve(mut members: Vec<Member>, options: &Options) -> Result<(), Error>
         Ok(()) => {
             tokio::select! {
                 outcome = attend(&mut members, options) => outcome,
-                // The nodes have process groups of their own: when the terminal closes they would keep running
-                // unnoticed.
+                // Stop the nodes on a signal: in their own process groups, they would outlive a closed terminal.
                 _ = tool::told_to_end() => Ok(()),
             }
         }
@@ -229,7 +228,7 @@ async fn serve(mut members: Vec<Member>, options: &Options) -> Result<(), Error>
     outcome
 }
 
-/// Waits until the cluster serves, then carries out commands. Returns only with an error.
+/// Waits until the cluster serves, then runs commands from standard input. Returns only with an error.
 async fn attend(members: &mut [Member], options: &Options) -> Result<(), Error> {
     await_serving(members).await?;
     say(&welcome(members, options));
@@ -323,7 +322,7 @@ fn lines_of_input() -> mpsc::Receiver<String> {
     lines
 }
 
-/// Carries out one command. Returns what to print.
+/// Runs one command from standard input, such as stopping a node. Returns the text to print.
 fn obey(members: &mut [Member], line: &str) -> String {
     let words: Vec<_> = line.split_whitespace().collect();
     let (verb, id) = match words[..] {

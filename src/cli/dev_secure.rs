@@ -27,7 +27,7 @@ const LOGIN_MODULE: &str = "org.apache.kafka.common.security.scram.ScramLoginMod
 
 /// The files and the user of a secure node.
 pub(super) struct Secured {
-    /// The settings of a client, which may be copied elsewhere together with the authority's certificate.
+    /// The path of the client settings file. It may be copied elsewhere together with the CA certificate.
     pub(super) client: PathBuf,
     /// The settings of the node.
     pub(super) settings: Vec<String>,

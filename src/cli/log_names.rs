@@ -25,7 +25,7 @@ const MOVED: &[(&str, &str)] = &[
     ("transaction", "transactions"),
 ];
 
-/// Names that `RUST_LOG` accepts and lines do not show, in the same form.
+/// Module aliases that `RUST_LOG` accepts but log lines never show, in the format of `MOVED`.
 const ALIASES: &[(&str, &str)] = &[
     ("api::mirrors::copier", "mirrors::link_sync"),
     ("api::mirrors::steward", "mirrors::link_coordinator"),
@@ -72,7 +72,7 @@ pub(super) fn for_targets(directives: &str) -> String {
     all.join(",")
 }
 
-/// The paths that a name may stand for. Those that do not exist match nothing.
+/// The Rust module paths that a log name may stand for. Paths that do not exist match nothing.
 fn paths_of(name: &str) -> impl Iterator<Item = String> {
     let moved =
         MOVED.iter().chain(ALIASES).filter_map(move |(known, path)| match below(name, known) {

@@ -37,7 +37,7 @@ fn filter_of(directives: &str) -> EnvFilter {
     EnvFilter::new(log_names::for_targets(directives))
 }
 
-/// Makes the writer of each line.
+/// Creates a `LineWriter` to standard error for each log line.
 struct StandardError;
 
 /// Writes one log line, replacing the tracing target by the module's user-facing name.
@@ -60,7 +60,7 @@ impl MakeWriter<'_> for StandardError {
 }
 
 impl Write for LineWriter {
-    /// The formatter hands over a whole line at once.
+    /// Writes one log line; the formatter always passes a whole line.
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         match &self.renamed {
             Some((target, name)) => io::stderr()

@@ -100,7 +100,6 @@ static OWN: &[Command] = &[
     ("man", man::run),
 ];
 
-/// Every command.
 fn commands() -> impl Iterator<Item = &'static Command> {
     OWN.iter().chain(TOOLS)
 }

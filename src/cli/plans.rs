@@ -1,4 +1,4 @@
-//! `vltava sim --plans`: measures the planner and the healer on a large cluster.
+//! `vltava sim --plans`: benchmarks the reassignment planner and the self-healing logic on a large cluster.
 
 use std::time::Instant;
 

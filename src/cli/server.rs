@@ -64,7 +64,7 @@ pub(super) fn serve_with_advice(
     }
     #[cfg(feature = "otel")]
     if let Err(error) = start_traces() {
-        // Such variables are often set for all programs of a machine, and a node works without traces.
+        // Only warn: tracing variables are often set machine-wide, and a node works without traces.
         tracing::warn!("requests are not traced: {error}");
     }
     let outcome = vltava_node::run(config, ready);
@@ -112,8 +112,7 @@ fn load(parsed: &Parsed) -> Result<Config, Error> {
 
 /// The variables of the environment.
 ///
-/// # Errors
-/// One that may hold a setting is not UTF-8. Others that are not are left out.
+/// # Errors A variable that may hold a setting is not UTF-8. Other non-UTF-8 variables are skipped.
 pub(super) fn variables() -> Result<BTreeMap<String, String>, Error> {
     text_of(std::env::vars_os())
 }

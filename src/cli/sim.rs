@@ -27,7 +27,7 @@ things have happened in the runs without findings.
   --verbose, -v  print each step; RUST_LOG=info shows the nodes' own log too
 ";
 
-/// The seeds that `--plant all` tries for each mistake.
+/// The number of seeds that `--plant all` tries for each deliberately injected bug.
 const SEEDS_FOR_EACH: u64 = 1_000;
 
 #[derive(Default)]
@@ -86,7 +86,7 @@ pub(super) fn run(arguments: &[String]) -> i32 {
     i32::from(findings > 0)
 }
 
-/// Checks that each mistake that can be planted is found. Returns the exit code.
+/// Checks that the simulator detects each bug that can be injected on purpose. Returns the exit code.
 fn plant_all(options: &Options) -> i32 {
     let (next, missed) = (AtomicUsize::new(0), AtomicUsize::new(0));
     let search = || {

@@ -36,22 +36,22 @@ const LEAD: Duration = Duration::from_secs(1);
 /// The kinds of coordinators, with their numbers in FindCoordinator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CoordinatorKind {
-    /// A group.
+    /// A group coordinator.
     Group = 0,
-    /// A transactional id.
+    /// The transaction coordinator of a transactional id.
     Transaction = 1,
-    /// A partition of a share group.
+    /// The share coordinator of a share group's partition.
     Share = 2,
 }
 
 /// A node's address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Node {
-    /// Its id.
+    /// The node id.
     pub id: NodeId,
-    /// Its host name or address.
+    /// The node's host name or IP address.
     pub host: String,
-    /// Its port.
+    /// The node's port.
     pub port: i32,
 }
 
@@ -98,7 +98,7 @@ impl Cluster {
     /// `deadline`.
     pub fn new(bootstrap: &str, settings: Settings, deadline: Duration) -> Self {
         let parts = list_items(bootstrap);
-        // The attempt to connect reports an item that is not an address.
+        // Keep an invalid bootstrap address as it is: the connection attempt reports it.
         let plain = |part: &str| Address::parse(part).map_or(part.to_owned(), |it| it.to_string());
         Self {
             bootstrap: parts.map(plain).collect(),
@@ -391,8 +391,8 @@ impl Cluster {
                 let place = TopicPartition::new(name.clone(), partition.partition_index);
                 if is_same_topic && (0..self.leader_epoch(&place)).contains(&partition.leader_epoch)
                 {
-                    // A broker with stale metadata names a former leader, which may lack records that were already
-                    // read.
+                    // Ignore an older epoch's leader, named by a broker with stale metadata: it may lack records that
+                    // were already read.
                     self.leaders.entry(place).or_insert(-1);
                     continue;
                 }
@@ -413,7 +413,7 @@ impl Cluster {
         self.leaders.get(&place).copied().filter(|leader| *leader >= 0)
     }
 
-    /// The epoch of that leader; −1 if it is not known.
+    /// The leader epoch of a partition in the latest metadata; −1 if it is not known.
     pub fn leader_epoch(&self, place: &TopicPartition) -> LeaderEpoch {
         self.leader_epochs.get(place).copied().unwrap_or(-1)
     }

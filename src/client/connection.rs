@@ -106,11 +106,11 @@ pub struct Connection {
     settings: Settings,
     /// The queue of the writing task.
     outgoing: mpsc::Sender<Outgoing>,
-    /// Shared with the reading task.
+    /// The callers that wait for a response. Shared with the task that reads the socket.
     waiting: Waiting,
     /// Whether a response did not come in time. Shared with the waiting callers.
     is_late: Arc<AtomicBool>,
-    /// Whether any request that gets no response (`acks=0`) was sent. Those are never retried.
+    /// Whether any request that gets no response (`acks=0`) was sent. Such requests are never retried.
     has_sent_without_response: AtomicBool,
     /// One permit for each request that may be in flight.
     permits: Arc<Semaphore>,
@@ -401,7 +401,7 @@ async fn write_frames(
     end(&waiting, &counted);
 }
 
-/// Ends the connection. Waiting callers notice that their sender is dropped.
+/// Ends the connection. Callers that wait for a response see their response channel close.
 fn end(waiting: &Waiting, counted: &Counted) {
     if waiting.lock().take().is_some() {
         counted.tell(Traffic::closed);
@@ -409,7 +409,7 @@ fn end(waiting: &Waiting, counted: &Counted) {
 }
 
 async fn read_frames(read: ReadHalf, waiting: Waiting, counted: Counted) {
-    // With the buffer, a small response takes one system call.
+    // With a `BufReader`, a small response takes one system call.
     let (mut read, mut large) = (BufReader::new(read), None::<Bytes>);
     loop {
         if large.is_some() && timeout(LARGE_KEPT, read.fill_buf()).await.is_err() {

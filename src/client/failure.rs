@@ -70,7 +70,7 @@ impl ClientError {
     }
 }
 
-/// The error of a request is also that of each partition in it.
+/// Cloned so that every partition of a failed request can carry the request's error.
 impl Clone for ClientError {
     fn clone(&self) -> Self {
         match self {
@@ -108,7 +108,7 @@ impl From<DecodeError> for ClientError {
 impl From<EncodeError> for ClientError {
     fn from(error: EncodeError) -> Self {
         match error {
-            // The node is too old for the field. Callers can often do without it.
+            // The node's API version lacks a field of the request. Callers can often retry without that field.
             EncodeError::Field(..) => Self::Unsupported(error.to_string()),
             _ => Self::Protocol(error.to_string()),
         }

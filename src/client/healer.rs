@@ -1,4 +1,4 @@
-//! Asks the active controller for the state of its healer.
+//! Asks the active controller for the state of its healer, the self-healing service for replicas.
 
 use crate::admin::quorum;
 use crate::{ClientError, Cluster};

@@ -19,7 +19,7 @@ pub fn is_own(software: &str) -> bool {
     software == SOFTWARE
 }
 
-/// Marks the response to a client with this `software` as Vltava's.
+/// Tags an ApiVersions response as coming from Vltava, if the client's `software` is Vltava too.
 pub fn attach(tags: &mut UnknownTags, software: &str, serves_diskless: bool) {
     if is_own(software) {
         tags.push(tag::VLTAVA, &[]);

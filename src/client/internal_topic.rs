@@ -24,7 +24,7 @@ pub type Results<T> = Vec<(PartitionId, Result<T, ClientError>)>;
 pub enum Read {
     /// Batches from the requested offset on; perhaps none.
     Batches(Bytes),
-    /// The partition does not have the requested offset, and starts here. The reader's state is void.
+    /// The requested offset is out of range; holds the log start offset. The reader's state is invalid.
     OutOfRange(Offset),
 }
 
@@ -63,8 +63,8 @@ pub async fn read(
     results
 }
 
-/// The starts of partitions, or the ends of their committed records. A fetch reports the high watermark too, but that
-/// of a new leader may be below an earlier one (KIP-207).
+/// The log start offsets or high watermarks of partitions, by ListOffsets. A fetch reports the high watermark too, but
+/// a new leader's may be lower than an earlier one (KIP-207).
 pub async fn offsets(leader: &impl Broker, wanted: &[Target<'_>], time: Millis) -> Results<Offset> {
     if wanted.is_empty() {
         return Vec::new();

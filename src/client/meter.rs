@@ -67,7 +67,7 @@ impl Meter {
     }
 
     fn sum(&self, now: Instant) -> f64 {
-        // `sum` of an empty iterator is −0.
+        // Not `sum`, which gives −0 for an empty iterator.
         self.fresh(now).fold(0.0, |sum, sample| sum + sample.sum)
     }
 

@@ -25,9 +25,9 @@ const NAMED_VERSION_MAX: i16 = 9;
 pub struct Committed {
     /// The offset of the next record to consume.
     pub offset: Offset,
-    /// The text that was committed with it.
+    /// The metadata string that was committed with the offset.
     pub metadata: String,
-    /// The leader epoch of the record before it; −1 if unknown.
+    /// The leader epoch of the record before the committed offset; −1 if unknown.
     pub leader_epoch: i32,
 }
 
@@ -161,7 +161,7 @@ pub fn in_group(
     })
 }
 
-/// From version 8 on a request has a list of groups, even for a single one.
+/// Builds an OffsetFetch request. From version 8 on it has a list of groups, even for a single one.
 pub(crate) fn offset_fetch(
     group: &str,
     partitions: Option<&[TopicPartition]>,
@@ -197,7 +197,7 @@ pub(crate) fn offset_fetch(
 pub struct Committer {
     /// The member's id; empty for a tool.
     pub member_id: String,
-    /// Its generation; −1 for a tool.
+    /// The member's generation; −1 for a tool.
     pub generation_id: i32,
 }
 

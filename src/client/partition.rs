@@ -1,4 +1,4 @@
-//! The two ends of a request about a partition: the partition's name, and the broker that is asked.
+//! Types for requests about a partition: `Target` names the partition, `Broker` is the receiver.
 
 use std::sync::Arc;
 
@@ -42,7 +42,7 @@ impl<'a> From<&'a TopicPartition> for Target<'a> {
     }
 }
 
-/// The way to one broker: a connection, or a node's own means of reaching another.
+/// Sends requests to one broker: a connection, or a node's own client for another node.
 pub trait Broker {
     /// Sends a request once, in the latest version up to `version_max` that both sides support.
     fn ask_up_to<R: Request>(

@@ -31,7 +31,7 @@ mod tests {
 
     #[test]
     fn hashes_are_kafkas() {
-        // From the tests of Kafka's clients.
+        // The expected hashes come from the tests of Kafka's clients.
         for (text, hash) in [
             ("21", -973_932_308_i32),
             ("foobar", -790_332_482),

@@ -16,7 +16,7 @@ type Slot = Arc<tokio::sync::Mutex<Option<Arc<Connection>>>>;
 /// One connection for each address. Addresses are never removed, so it is meant for the few nodes of a cluster.
 pub struct Pool {
     settings: Settings,
-    /// The outer lock is held only to find a slot, the inner one while its connection opens.
+    /// A connection slot per address. The map's lock is held only for lookup, a slot's lock while it connects.
     slots: Mutex<HashMap<String, Slot>>,
 }
 
@@ -35,7 +35,7 @@ impl Pool {
     /// The connection to `host:port`. Simultaneous callers share one attempt.
     pub async fn connection(&self, address: &str) -> Result<Arc<Connection>, ClientError> {
         let slot = Arc::clone(self.slots.lock().entry(address.to_owned()).or_default());
-        // While a node does not answer, callers must not pile up behind one attempt after the other.
+        // Limit the wait for the lock, or callers would pile up behind repeated attempts to reach a dead node.
         let wait = Duration::from_millis(self.settings.connect_timeout_ms);
         let mut known = timeout(wait, slot.lock())
             .await

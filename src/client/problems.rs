@@ -24,9 +24,9 @@ const ANSWER_MAX: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(6
 /// Something that is wrong with a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {
-    /// The node.
+    /// The node that has the problem.
     pub node: NodeId,
-    /// Its kind.
+    /// The kind of problem.
     pub kind: Kind,
     /// A description that does not name the node.
     pub text: String,

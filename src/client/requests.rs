@@ -18,7 +18,7 @@ use vltava_protocol::wire::messages::produce::{
 };
 use vltava_protocol::wire::records::{BatchBuilder, split};
 
-// The versions for these requests are the last ones with names of topics.
+// Each request version below is the last one that identifies topics by name.
 
 /// The version for [`produce`].
 pub const PRODUCE: i16 = 11;

@@ -28,7 +28,7 @@ const SESSION_USED_PERCENT: u32 = 85;
 #[derive(Clone, Default)]
 pub struct Security(Arc<ArcSwap<Protection>>);
 
-/// The parts of a [`Security`].
+/// The TLS and SASL settings inside a [`Security`].
 #[derive(Clone, Default)]
 pub struct Protection {
     /// Trusted authorities, and this side's certificate.
@@ -42,7 +42,7 @@ pub struct Protection {
 pub struct Route {
     /// TCP, or a simulated network.
     pub transport: Transport,
-    /// The protection of the connections.
+    /// The TLS and SASL settings of the connections.
     pub security: Security,
 }
 
@@ -123,7 +123,7 @@ impl SaslRequests<'_> {
         Ok(exchange::decode::<R>(answer, version)?)
     }
 
-    /// Returns the length of the session in ms; 0 if it does not end.
+    /// Runs the SASL login. Returns the session's lifetime in ms; 0 if it does not expire.
     async fn log_in(&mut self, login: &Login, host: &str) -> Result<i64, ClientError> {
         let refused = |why: String| ClientError::Login(why);
         let mut exchange = login.begin(host).await.map_err(refused)?;

@@ -26,9 +26,9 @@ use vltava_protocol::wire::messages::metadata::{
 
 /// A received request.
 pub struct Asked {
-    /// Its API.
+    /// The request's API key.
     pub key: ApiKey,
-    /// The port of the node that has received it.
+    /// The port of the mock node that received the request.
     pub port: i32,
     version: i16,
     body: Reader,

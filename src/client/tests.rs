@@ -143,7 +143,7 @@ async fn read_late(start: impl Fn(&Connection, &HeartbeatRequest)) -> io::Result
     let late = connection.send_within(&large, 4, Duration::from_millis(20)).await;
     assert!(matches!(late, Err(ClientError::Timeout(_))), "{late:?}");
     drop(connection);
-    // The connection's tasks end.
+    // Yield so that the connection's reader and writer tasks can end.
     tokio::task::yield_now().await;
     given_up.send(()).expect("the node waits");
     node.await.expect("it reads")
@@ -304,8 +304,8 @@ fn a_silent_bootstrap_server_does_not_hide_the_next_one() {
     });
 }
 
-/// A controller counts this error as a granted pre-vote; otherwise it could never be elected in a quorum with Kafka 3.9
-/// controllers.
+/// A controller counts `Unsupported` as a granted pre-vote; otherwise it could never be elected in a quorum with Kafka
+/// 3.9 controllers.
 #[test]
 fn a_field_that_an_older_node_lacks_is_unsupported() {
     use vltava_protocol::wire::messages::vote::{PartitionData, TopicData, VoteRequest};

@@ -101,7 +101,7 @@ accessors! {
     pub metadata_max_retention_bytes: i64 = "metadata.max.retention.bytes";
     pub metadata_max_retention_ms: i64 = "metadata.max.retention.ms";
 
-    // Brokers and controllers together.
+    // Settings shared by brokers and controllers.
     pub broker_heartbeat_interval_ms: i32 = "broker.heartbeat.interval.ms";
     pub broker_session_timeout_ms: i32 = "broker.session.timeout.ms";
     pub initial_broker_registration_timeout_ms: i32 = "initial.broker.registration.timeout.ms";
@@ -113,7 +113,7 @@ accessors! {
     pub unstable_api_versions_enable: bool = "unstable.api.versions.enable";
     pub unstable_feature_versions_enable: bool = "unstable.feature.versions.enable";
 
-    // The healer.
+    // Settings of the healer (self-healing of replicas).
     pub healer_broker_gone_ms: i64 = "healer.broker.gone.ms";
     pub healer_bytes_per_second: i64 = "healer.bytes.per.second";
     pub healer_disk_max_percent: i32 = "healer.disk.max.percent";
@@ -327,7 +327,7 @@ accessors! {
     pub add_partitions_to_txn_retry_backoff_max_ms: i32 = "add.partitions.to.txn.retry.backoff.max.ms";
     pub add_partitions_to_txn_retry_backoff_ms: i32 = "add.partitions.to.txn.retry.backoff.ms";
 
-    // Vltava's own.
+    // Settings that only Vltava has.
     pub client_telemetry_series_max: i64 = "client.telemetry.series.max";
     pub diskless_buffer_bytes: i32 = "diskless.buffer.bytes";
     pub diskless_cache_bytes: i64 = "diskless.cache.bytes";

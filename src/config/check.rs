@@ -14,7 +14,7 @@ type Checked = Result<(), String>;
 
 /// Makes Kafka's checks in its order, then refuses settings that are not implemented yet.
 pub(super) fn check(config: &Config) -> Checked {
-    // If only one of the two was set, `tie_node_id` has copied it to the other.
+    // If only one of `node.id` and `broker.id` was set, `tie_node_id` has copied it to the other.
     if config.node_id() != config.broker_id_value() {
         return Err("`node.id` and `broker.id` must be set to the same value. `broker.id` is deprecated, please use \
                     `node.id` instead."
@@ -75,7 +75,7 @@ use Relation::{Below, NotAbove, NotBelow};
 
 type Relations = &'static [(&'static str, Relation, &'static str)];
 
-/// Rules for every kind of group, checked before those of the kind.
+/// Relations between settings of any group type, checked before the type-specific ones.
 const INTERVALS: Relations = &[
     ("max.heartbeat.interval.ms", NotBelow, "min.heartbeat.interval.ms"),
     ("heartbeat.interval.ms", NotBelow, "min.heartbeat.interval.ms"),
@@ -85,7 +85,7 @@ const INTERVALS: Relations = &[
     ("session.timeout.ms", NotAbove, "max.session.timeout.ms"),
 ];
 
-/// Rules for every kind of group, checked after those of the kind.
+/// Relations between assignment settings of any group type, checked after the type-specific ones.
 const ASSIGNMENT: Relations = &[
     ("max.assignment.interval.ms", NotBelow, "min.assignment.interval.ms"),
     ("assignment.interval.ms", NotBelow, "min.assignment.interval.ms"),
@@ -149,7 +149,7 @@ fn check_logs(config: &Config) -> Checked {
             strays.join(", ")
         ),
     )?;
-    // The key's own bound allows 0, and Kafka then fails with a division by zero.
+    // `log.cleaner.threads` allows 0 by its range, but Kafka then fails with a division by zero.
     require(config.log_cleaner_threads() >= 1, "Log cleaner threads should be at least 1")?;
     require(
         config.log_cleaner_dedupe_buffer_size() / i64::from(config.log_cleaner_threads())
@@ -245,7 +245,7 @@ fn check_voters(config: &Config) -> Checked {
 
 fn check_controller_listeners(config: &Config) -> Checked {
     if !config.is_controller() {
-        // A broker has no such listener itself, but must know the protocol to connect to one.
+        // A broker has no controller listener itself, but must know its security protocol to connect to one.
         let unmapped = |name: &&String| config.security_protocol(name).is_none();
         return match config.controller_listener_names().iter().find(unmapped) {
             None => Ok(()),
@@ -276,8 +276,8 @@ fn check_controller_listeners(config: &Config) -> Checked {
 fn check_advertised(config: &Config) -> Checked {
     let written = config.advertised_listeners_list().is_some();
     let meta_address = "advertised.listeners cannot use the nonroutable meta-address 0.0.0.0. Use a routable IP address.";
-    // An explicit setting is refused for every role; one derived from `listeners` only if it would be advertised to
-    // clients.
+    // 0.0.0.0 in an explicit `advertised.listeners` is refused for every role; if derived from `listeners`, only if it
+    // would be advertised to clients.
     if written {
         require(
             config.advertised_listeners().iter().all(|listener| listener.host != "0.0.0.0"),
@@ -387,7 +387,7 @@ pub(super) fn dubious(config: &Config) -> Vec<String> {
     }
     let selector = config.replica_selector_class().filter(|class| !class.is_empty());
     if let Some(class) = selector.filter(|_| !config.has_rack_aware_selector()) {
-        // The class is not essential, so the node starts anyway.
+        // An unknown replica selector class is only a warning: the node works without it.
         warnings.push(format!("replica.selector.class has no effect: there is no class {class}"));
     }
     if !config.is_controller() && config.controller_listener_names().len() > 1 {

@@ -26,7 +26,7 @@ pub enum ConfigSource {
     DynamicDefaultBroker,
     /// The broker's file, environment or command line.
     StaticBroker,
-    /// The table's default.
+    /// The key's built-in default.
     Default,
     /// Set for a logger while the broker runs.
     DynamicBrokerLogger,
@@ -72,28 +72,28 @@ impl ConfigSource {
 pub struct Synonym {
     /// The key that it is set under.
     pub name: String,
-    /// Its text; none for secrets.
+    /// The value as text; none for secrets.
     pub value: Option<String>,
-    /// Its source.
+    /// The source of the value.
     pub source: ConfigSource,
 }
 
 /// One setting of a resource.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
-    /// Its name.
+    /// The setting's name.
     pub name: String,
     /// The value in force; none for secrets and for settings without a value.
     pub value: Option<String>,
-    /// Its source.
+    /// The source of the value in force.
     pub source: ConfigSource,
-    /// Whether it is a secret. Unknown keys count as secret.
+    /// Whether the value is a secret. Unknown keys count as secret.
     pub sensitive: bool,
-    /// Whether it cannot be changed while the broker runs.
+    /// Whether the setting cannot be changed while the broker runs.
     pub read_only: bool,
     /// The setting's values at all levels, the effective one first.
     pub synonyms: Vec<Synonym>,
-    /// Its type; none for an unknown key.
+    /// The setting's type; none for an unknown key.
     pub kind: Option<Kind>,
     /// The setting's documentation; none for an unknown key.
     pub documentation: Option<&'static str>,
@@ -146,7 +146,7 @@ fn broker_entry(config: &Config, name: &str) -> Entry {
     }
 }
 
-/// An unknown key may be a secret.
+/// Whether a value of this type is secret. An unknown key counts as secret.
 fn is_sensitive(kind: Option<Kind>) -> bool {
     matches!(kind, None | Some(Kind::Password))
 }

@@ -24,9 +24,9 @@ pub type Settings = BTreeMap<String, String>;
 /// An operation on one setting (KIP-339).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Operation {
-    /// Gives it a value.
+    /// Sets the setting's value.
     Set,
-    /// Removes its value.
+    /// Removes the setting's value.
     Delete,
     /// Adds entries to a list.
     Append,
@@ -46,7 +46,7 @@ impl Operation {
         })
     }
 
-    /// Kafka's name.
+    /// Kafka's name of the operation.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Set => "SET",
@@ -134,7 +134,7 @@ fn check_each(settings: &Settings, per_broker: bool) -> Result<(), ApiError> {
             "Cannot update these configs at default cluster level, broker id must be specified: [{names}]"
         )));
     }
-    // The healer runs on whichever controller is active. Only the rate is up to each broker.
+    // Healer settings are cluster-wide, as the healer runs on any active controller. Only its rate is per broker.
     let for_all = |name: &str| {
         name.starts_with("healer.") && name != "healer.bytes.per.second" && mode(name).is_some()
     };
@@ -185,7 +185,7 @@ fn is_listeners_own(name: &str) -> bool {
         || name == "ssl.key.password"
 }
 
-/// There are no plug-ins: Kafka fails to load one that it does not find.
+/// Refuses new `metric.reporters` as Kafka refuses a missing class: Vltava has no plug-ins.
 fn check_plugins(before: &Config, after: &Config) -> Result<(), String> {
     let reporters = |config: &Config| config.get("metric.reporters").unwrap_or_default();
     // Reporters in the file are ignored at startup, with a warning.
@@ -202,7 +202,7 @@ fn check_plugins(before: &Config, after: &Config) -> Result<(), String> {
     }
 }
 
-/// Settings of one listener are compared with those of all listeners.
+/// Checks each per-listener `num.network.threads` against the broker-wide value.
 fn check_listeners(before: &Config, settings: &Settings) -> Result<(), String> {
     const THREADS: &str = "num.network.threads";
     let own = settings.iter().filter(|(name, _)| keys::listener_key(name) == Some(THREADS));
@@ -279,7 +279,7 @@ fn check_reconfiguration(before: &Config, after: &Config) -> Result<(), String> 
     for name in THREADS {
         check_threads(name, number(before, name), number(after, name))?;
     }
-    // Kafka's log cleaner has the same rule, with its own messages.
+    // The log cleaner's threads may also at most double or halve, but Kafka's messages differ.
     let (old, new) = (before.log_cleaner_threads(), after.log_cleaner_threads());
     if new < old / 2 {
         return Err(format!(

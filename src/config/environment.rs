@@ -98,7 +98,7 @@ fn same_setting(name: &str) -> Vec<String> {
             names = vec![one.to_string(), other.to_string()];
         }
     }
-    // The value under its own name is the one to compare with.
+    // Put `name` before its synonyms: a variable is compared with the file's value under the same name first.
     names.sort_by_key(|synonym| synonym != name);
     names
 }
@@ -180,7 +180,7 @@ mod tests {
             ("KAFKA_BROKER_RACK", "r"),
             ("VLTAVA_MAX_CONNECTIONS", "7"),
         ]);
-        // The same time in another unit.
+        // The file has the same duration as the variable, in another unit.
         let file = map(&[
             ("log.retention.hours", "168"),
             ("num.partitions", "5"),

@@ -55,7 +55,7 @@ const READ: [&str; 14] = [
 
 /// The properties with those prefixes that are not needed, because Vltava behaves that way already.
 const MET: [&str; 4] = [
-    // IPv4 comes first anyway.
+    // Vltava prefers IPv4 anyway.
     "java.net.preferIPv4Stack",
     // Random numbers come from the system.
     "java.security.egd",
@@ -67,9 +67,9 @@ const MET: [&str; 4] = [
 /// The effect of a Java system property here.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SwitchEffect {
-    /// It means the same as for Kafka.
+    /// Vltava reads the property, with the same meaning as in Kafka.
     Read,
-    /// It would change how Kafka connects or whom it trusts, and does nothing here.
+    /// The property would change how Kafka connects or whom it trusts, but does nothing in Vltava.
     Ignored,
     /// The property is not needed here.
     Needless,
@@ -93,7 +93,7 @@ pub fn java_switch(name: &str) -> Option<String> {
 }
 
 fn value_in<'a>(text: &'a str, name: &str) -> Option<&'a str> {
-    // Java takes the last one.
+    // If a property is given twice, Java uses the last value.
     switches(text).rev().find(|(known, _)| *known == name).map(|(_, value)| value)
 }
 

@@ -29,7 +29,7 @@ impl SecurityProtocol {
     /// All protocols, in the order of their ids.
     pub const ALL: [Self; 4] = [Self::Plaintext, Self::Ssl, Self::SaslPlaintext, Self::SaslSsl];
 
-    /// Kafka's name.
+    /// Kafka's name of the security protocol.
     pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::Plaintext => "PLAINTEXT",
@@ -49,12 +49,12 @@ impl SecurityProtocol {
         }
     }
 
-    /// Whether its connections are encrypted.
+    /// Whether connections with this protocol are encrypted.
     pub const fn has_tls(self) -> bool {
         matches!(self, Self::Ssl | Self::SaslSsl)
     }
 
-    /// Whether its clients log in.
+    /// Whether clients log in with SASL under this protocol.
     pub const fn has_sasl(self) -> bool {
         matches!(self, Self::SaslPlaintext | Self::SaslSsl)
     }
@@ -74,13 +74,13 @@ impl fmt::Display for SecurityProtocol {
 /// An address that a node listens on or tells others to use.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Listener {
-    /// Its name in capitals, such as `PLAINTEXT` or `CONTROLLER`.
+    /// The listener's name in capitals, such as `PLAINTEXT` or `CONTROLLER`.
     pub name: String,
     /// A host name or address without brackets; empty means every address.
     pub host: String,
     /// The port; 0 lets the system choose one.
     pub port: u16,
-    /// Its protocol.
+    /// The listener's security protocol.
     pub security_protocol: SecurityProtocol,
 }
 
@@ -93,11 +93,11 @@ impl fmt::Display for Listener {
 /// A voter of a static quorum, from the configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Voter {
-    /// Its node id.
+    /// The voter's node id.
     pub id: NodeId,
-    /// Its host.
+    /// The voter's host.
     pub host: String,
-    /// Its port.
+    /// The voter's port.
     pub port: u16,
 }
 
@@ -171,7 +171,7 @@ fn check_distinct(
         let sharing: Vec<_> = others.iter().filter(|other| other.port == listener.port).collect();
         match sharing[..] {
             [] => {}
-            // IPv4 and IPv6 have separate ports.
+            // An IPv4 and an IPv6 listener may use the same port number.
             [other]
                 if is_ip(&other.host)
                     && is_ip(&listener.host)

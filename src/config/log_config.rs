@@ -22,7 +22,7 @@ pub const NO_MASTER_KEYS: &str = "encryption.key names a master key, and this br
 pub enum Compression {
     /// Keeps the producer's codec.
     Producer,
-    /// Stores them uncompressed.
+    /// Stores batches uncompressed.
     Uncompressed,
     /// gzip at a level; -1 is the codec's own choice.
     Gzip(i32),
@@ -37,9 +37,9 @@ pub enum Compression {
 /// The clock that sets a record's timestamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TimestampType {
-    /// The producer's.
+    /// The producer sets the timestamp.
     CreateTime,
-    /// The leader's.
+    /// The leader sets the timestamp when it appends the record.
     LogAppendTime,
 }
 
@@ -119,7 +119,7 @@ pub struct LogConfig {
     pub takes_dead_letters: bool,
     /// The name of the master key for new segments; none if the setting names none.
     pub encryption_key: Option<Arc<str>>,
-    /// Whether the setting explicitly turns encryption off, rather than just being absent.
+    /// Whether `encryption.key` explicitly turns encryption off, rather than just being absent.
     pub encryption_off: bool,
     /// The rule for the subjects of keys, if their schema ids are validated.
     pub key_schemas: Option<NameStrategy>,
@@ -237,7 +237,7 @@ impl LogConfig {
 }
 
 impl Default for LogConfig {
-    /// Every setting at the table's default.
+    /// A topic configuration with every setting at its built-in default.
     fn default() -> Self {
         let values = TOPIC.iter().filter_map(|key| match key.default {
             Fallback::Value(text) => value::parse(key, text).ok().map(|value| (key.name, value)),
@@ -263,7 +263,7 @@ pub fn master_key(text: &str) -> Option<&str> {
     Some(text).filter(|name| !matches!(*name, "" | "none"))
 }
 
-/// Reads resolved values by name. The table has the type of each.
+/// Reads a topic's resolved values by name. Their types are those in the table of topic keys.
 struct Reader<'a>(&'a BTreeMap<&'static str, Value>);
 
 impl Reader<'_> {

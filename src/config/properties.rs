@@ -64,7 +64,7 @@ fn is_space(letter: char) -> bool {
     matches!(letter, ' ' | '\t' | '\u{c}')
 }
 
-/// The name ends at the first bare `=`, `:` or space.
+/// Splits a logical line into name and value. The name ends at the first unescaped `=`, `:` or space.
 fn parse_line(line: &str) -> Result<(String, String), String> {
     let mut escaped = false;
     let end = line

@@ -99,7 +99,7 @@ impl Providers<'_> {
             "FileConfigProvider" => Ok(Some("file")),
             "DirectoryConfigProvider" => Ok(Some("dir")),
             "EnvVarConfigProvider" => Ok(Some("env")),
-            // Otherwise the reference itself would be taken for the value.
+            // Refuse an unknown provider class, or the unresolved reference would be used as the value.
             _ => Err(format!(
                 "config.providers.{provider}.class={class} is not supported: only FileConfigProvider, \
                  DirectoryConfigProvider and EnvVarConfigProvider are"

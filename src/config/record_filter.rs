@@ -16,11 +16,11 @@ const DEPTH_MAX: usize = 32;
 /// A condition on the headers of a record.
 #[derive(Clone, Debug, PartialEq)]
 pub enum RecordFilter {
-    /// Both are true.
+    /// Both conditions are true.
     And(Box<Self>, Box<Self>),
-    /// One of them is true.
+    /// At least one of the two conditions is true.
     Or(Box<Self>, Box<Self>),
-    /// It is false.
+    /// The inner condition is false.
     Not(Box<Self>),
     /// The record has this header.
     Has(String),
@@ -50,9 +50,9 @@ pub enum Comparison {
 /// A value in a filter.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Literal {
-    /// In single quotes.
+    /// A string, written in single quotes.
     Text(String),
-    /// Without quotes.
+    /// A number, written without quotes.
     Number(f64),
 }
 
@@ -67,8 +67,7 @@ pub struct FilterSyntaxError {
 impl RecordFilter {
     /// Parses a filter; none if the text is blank.
     ///
-    /// # Errors
-    /// The first mistake.
+    /// # Errors The first syntax error in the filter.
     pub fn parse(text: &str) -> Result<Option<Self>, FilterSyntaxError> {
         if text.len() > LENGTH_MAX {
             return Err(FilterSyntaxError { place: LENGTH_MAX, why: "the filter is too long" });

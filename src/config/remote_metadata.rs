@@ -10,20 +10,20 @@ const KAFKAS_OWN: [&str; 5] =
     ["common.client.", "producer.", "consumer.", "admin.", "initialization."];
 const STEM: &str = "remote.log.metadata.";
 
-/// The settings of the topic.
+/// The settings of the `__remote_log_metadata` topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MetadataSettings {
-    /// The number of its partitions. It can never change, because it decides where each record goes.
+    /// The topic's partition count. It can never change, because it decides where each record goes.
     pub partitions: u32,
-    /// The number of its replicas.
+    /// The topic's replication factor.
     pub replication_factor: i16,
-    /// Its `retention.ms`.
+    /// The topic's `retention.ms`.
     pub retention_ms: Millis,
-    /// Its `min.insync.replicas`.
+    /// The topic's `min.insync.replicas`.
     pub min_isr: i16,
     /// How long a record may take until it is written and read back.
     pub wait_ms: Millis,
-    /// A line for each key that is unknown.
+    /// A warning for each unknown key.
     pub warnings: Vec<String>,
 }
 
@@ -47,7 +47,7 @@ impl MetadataSettings {
     }
 }
 
-/// The keys that are not read yet.
+/// The `rlmm.config.` settings that have not been parsed yet.
 struct Keys<'a> {
     prefix: &'a str,
     left: BTreeMap<String, String>,

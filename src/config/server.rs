@@ -24,9 +24,9 @@ use vltava_protocol::types::{Address, NodeId};
 /// The roles of a node, from `process.roles`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Roles {
-    /// It holds partitions and answers clients.
+    /// Whether the node is a broker: it holds partitions and answers clients.
     pub broker: bool,
-    /// It is a member of the metadata quorum.
+    /// Whether the node is a controller: a member of the metadata quorum.
     pub controller: bool,
 }
 
@@ -75,11 +75,11 @@ pub struct Config {
     overlay: Overlay,
     /// The values in force by the position of their key in the table: an accessor is an index, not a look-up.
     values: Vec<Option<Value>>,
-    /// The fields from here on follow from the values.
+    /// The node's roles. This and the following fields are derived from `values`.
     roles: Roles,
     listeners: Vec<Listener>,
     advertised_listeners: Vec<Listener>,
-    /// By the listener's name in capitals.
+    /// The security protocol of each listener, by its name in capitals.
     protocols: BTreeMap<String, SecurityProtocol>,
     voters: Vec<Voter>,
     bootstrap_servers: Vec<(String, u16)>,
@@ -580,7 +580,7 @@ mod tests {
         assert_eq!((changed.log_retention_ms(), changed.num_io_threads()), (5, 3));
         assert_eq!(changed.log_dirs(), config.log_dirs());
         assert_eq!((changed.warnings().len(), changed.overlay_given()), (3, &overlay));
-        // Settings that contradict each other change nothing.
+        // An overlay of contradictory dynamic settings leaves the configuration unchanged.
         let broken =
             Overlay { default: settings(&[("log.retention.ms", "0")]), ..Overlay::default() };
         let same = changed.with_overlay(broken.clone());

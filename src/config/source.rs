@@ -13,7 +13,7 @@ use crate::server::{Config, Remarks, invalid_values};
 use crate::{environment, java_switches, providers};
 use vltava_protocol::error::Error;
 
-/// The one table that every layer fills.
+/// The name of the one `config` crate table that the file, the environment and the overrides all fill.
 const TABLE: &str = "settings";
 
 #[derive(Clone, Debug)]

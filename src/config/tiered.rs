@@ -9,7 +9,7 @@ use crate::server::Config;
 
 /// The value of `local.retention.…` that stands for `retention.…`.
 const AS_RETENTION: i64 = -2;
-/// No limit; for a lag, as much as the local retention.
+/// The value for "no limit". As an upload lag (KIP-1241), it means the same as the local retention.
 const UNLIMITED: i64 = -1;
 
 /// The error message for a topic that is both encrypted and tiered.
@@ -31,7 +31,7 @@ pub struct RemoteConfig {
     pub(super) copy_lag_bytes: i64,
 }
 
-/// The limits of a topic in one unit, which is `ms` or `bytes`.
+/// A tiered topic's retention and upload lag limits in one unit, `ms` or `bytes`.
 #[derive(Clone, Copy)]
 struct Limits {
     unit: &'static str,
@@ -192,7 +192,7 @@ impl Config {
         [defaults.in_bytes(), defaults.in_ms()].iter().try_for_each(|one| one.check_local(""))
     }
 
-    /// Checks the defaults of topics after a change.
+    /// Checks the brokers' default local retention after a dynamic change.
     pub(super) fn check_changed_local_retention(&self) -> Result<(), String> {
         let defaults = LogConfig::lenient(self, &BTreeMap::new());
         let both = [defaults.in_ms(), defaults.in_bytes()];

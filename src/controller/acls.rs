@@ -93,7 +93,7 @@ impl Machine {
         Decision::atomic(records, DeleteAclsResponse { filter_results, ..Default::default() })
     }
 
-    /// The ACLs that match a filter. Adds their ids to the deleted ones.
+    /// The ACLs that match a filter. Adds their ids to `gone`, the set of ACLs to delete.
     fn matching(
         &self,
         filter: &AclFilter,
@@ -104,7 +104,7 @@ impl Machine {
         for (id, acl) in found {
             matched.push(shown(acl));
             gone.insert(*id);
-            // The request will be refused, so the search can stop.
+            // Stop searching: a request that deletes more than `RECORDS_MAX` ACLs is refused.
             if gone.len() > RECORDS_MAX {
                 break;
             }
@@ -149,7 +149,7 @@ fn result(verdict: &Result<Acl, ApiError>) -> AclCreationResult {
     }
 }
 
-/// Kafka's checks, in its order. `ANY` and `MATCH` are refused, because only filters use them.
+/// Validates a new ACL with Kafka's checks, in its order. `ANY` and `MATCH` are refused: only filters use them.
 fn validate(creation: &AclCreation, version: MetadataVersion) -> Result<Acl, ApiError> {
     let name = creation.resource_name.as_str();
     if creation.resource_type == ResourceType::Cluster.code() && name != CLUSTER_NAME {

@@ -48,10 +48,9 @@ const REQUESTS_PER_APPEND_MAX: usize = 1_000;
 const TICK_MAX: Duration = Duration::from_millis(200);
 /// The shortest time between two checks of the timers.
 const TICK_MIN: Duration = Duration::from_millis(5);
-/// The capacity of the mailbox.
 pub(crate) const MAILBOX: usize = 4_096;
 
-/// The actor's configuration and its links to other parts. Cheap to clone.
+/// The controller actor's configuration and dependencies. Cheap to clone.
 #[derive(Clone)]
 pub struct ControllerSpec {
     /// The settings of the controller's state machine.
@@ -87,7 +86,7 @@ pub struct Controller {
     spec: ControllerSpec,
     /// Active or standby. `Leading` makes it active until the actor stops; only a restart makes it a standby again.
     role: Role,
-    /// None until the quorum has sent a state.
+    /// The controller's state machine; none until the quorum has sent the metadata state.
     machine: Option<Machine>,
     /// Requests that are not decided yet.
     waiting: VecDeque<Ask>,
@@ -95,8 +94,8 @@ pub struct Controller {
     pending: VecDeque<Pending>,
     /// The port for the quorum's events; taken when the actor subscribes.
     follows: Option<Port<QuorumEvent>>,
-    /// Answered when a retired controller has sent all of its responses. The stop of the node waits for that, and so
-    /// does its removal from the voters.
+    /// Notified when a retired controller has sent all of its responses. Node shutdown waits for that, and so does the
+    /// node's removal from the voters.
     retirement: Vec<oneshot::Sender<()>>,
     /// When the timers are checked next.
     tick_at: Option<Instant>,
@@ -187,7 +186,7 @@ impl Controller {
                 drop(ask.answer.send(Err(ErrorCode::NotController)));
                 continue;
             };
-            // The caller has given up, so the change is not made.
+            // Skip a request whose deadline has passed: its caller has given up.
             if ask.context.deadline.is_some_and(|deadline| deadline < now) {
                 drop(ask.answer.send(Err(ErrorCode::RequestTimedOut)));
                 continue;
@@ -201,7 +200,7 @@ impl Controller {
             machine.wall_ahead_ms = self.spec.clock.ahead_ms();
             let decision = machine.decide(&ask.request, &ask.context, now);
             if decision.upgrades_quorum {
-                // Earlier decisions come first in the log, too.
+                // Append the records of earlier requests before the voter records, to keep the log in decision order.
                 self.append(std::mem::take(&mut batches), std::mem::take(&mut answers), context);
                 self.write_voters(true, context);
             }
@@ -324,7 +323,7 @@ impl Controller {
     fn resign(&mut self, code: ErrorCode, context: &mut Context<Self>) {
         tracing::warn!(%code, "the controller resigns, its state may be ahead of the log");
         self.role = Role::Standby;
-        // Drop the machine: the callers' loops keep running, and would find the same work due forever.
+        // Drop the state machine, or the loops that call `resign` would find the same work due forever.
         self.machine = None;
         self.refuse_all();
         self.watch.fail();
@@ -422,7 +421,7 @@ impl Handler<Ask> for Controller {
             machine.count_heartbeat(heartbeat.broker_id, heartbeat.broker_epoch, now);
         }
         if let ControllerRequest::BrokerRegistration(_) = &ask.request {
-            // A broker that was killed may be back before the next periodic check of the links.
+            // Check broker connections now: a killed broker may register again before the next periodic check.
             self.watch_links();
         }
         self.waiting.push_back(ask);
@@ -504,7 +503,7 @@ impl Handler<Stop> for Controller {
 
 #[cfg(test)]
 impl Controller {
-    /// Writes records as a timer does. Returns whether the machine still exists afterwards.
+    /// For tests: writes records as a periodic task does. Returns whether the state machine still exists.
     pub(super) fn write_and_survive(
         &mut self,
         records: Vec<VersionedRecord>,

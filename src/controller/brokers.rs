@@ -77,7 +77,7 @@ impl Machine {
         self.heartbeats.contact(id, epoch, now);
         let heartbeat = Heartbeat {
             metadata_offset: request.current_metadata_offset,
-            // Otherwise this decision would unfence the broker, and let it lead partitions in the failed directory.
+            // A fenced broker with a newly failed directory stays fenced, or it would lead partitions there.
             wants_fence: request.want_fence || self.has_failed_while_fenced(request),
             wants_shut_down: request.want_shut_down,
             registered_at,
@@ -94,11 +94,11 @@ impl Machine {
                 BrokerState::ControlledShutdown => self.begin_shutdown(id, epoch, &mut records),
             }
         }
-        // The state changes before the records are committed, because the next heartbeat may come sooner.
+        // Update the heartbeat state before the records are committed, because the next heartbeat may come sooner.
         self.heartbeats.touch(id, next.fenced(), request.current_metadata_offset);
         self.report_directories(request, &mut records);
         if next == BrokerState::ControlledShutdown {
-            // A broker that has read up to this offset knows that this one has given up all its leaderships.
+            // Brokers that have read up to `last` know that the stopping broker leads no partition.
             let last = self.next_offset + i64::try_from(records.len()).unwrap_or(0) - 1;
             self.heartbeats.begin_shutdown(id, last);
         }
@@ -244,7 +244,7 @@ impl Machine {
         happening: BrokerTransition,
         records: &mut Vec<VersionedRecord>,
     ) {
-        // The state after the change: the broker's own record is part of this decision, and not applied yet.
+        // Judge brokers by their state after the transition, whose record is not applied to the image yet.
         let gone =
             |node: NodeId| happening.removed == Some(node) || happening.unclean == Some(node);
         let serves = |node: NodeId| {

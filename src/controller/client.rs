@@ -193,8 +193,8 @@ impl ControllerClient {
         let parts = [Some(&envelope.request_data), envelope.request_principal.as_ref()];
         let bytes: usize = parts.into_iter().flatten().map(Bytes::len).sum();
         if bytes + ENVELOPE_BYTES > self.request_bytes_max {
-            // The controller would close the connection, which all clients' requests share, and the retry would do it
-            // again.
+            // Refuse an oversized request here: the controller would close the connection that all forwarded requests
+            // share, and again on every retry.
             tracing::info!(api = R::NAME, bytes, "a request is too long to be forwarded");
             return Err(ErrorCode::InvalidRequest);
         }

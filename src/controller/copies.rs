@@ -93,7 +93,7 @@ fn changes_by(
 /// The records that bring the duplicates back in line with the settings, after a controller that does not maintain them
 /// was active.
 pub(super) fn catch_up(image: &Image) -> Vec<VersionedRecord> {
-    // Mirror entries are stored among the duplicates, but duplicate no setting.
+    // Keep entries that mirrors use: they are stored with the duplicates of Vltava-only settings, but are none.
     let present = image.configs.copies().keys().filter(|name| !mirrors::is_in_use(image, name));
     let mut wanted: BTreeMap<_, _> = present.map(|name| (name.clone(), None)).collect();
     for topic in image.topics.iter() {

@@ -29,14 +29,14 @@ pub(crate) const PARTITIONS_PER_REQUEST_MAX: usize = 10_000;
 
 /// The replicas and the in-sync replicas of a new partition.
 pub(crate) struct NewPartition {
-    /// The first one is the preferred leader.
+    /// The replicas; the first one is the preferred leader.
     replicas: Vec<NodeId>,
     /// The replicas on working brokers: a new partition is empty, so all of these have its complete data.
     isr: Vec<NodeId>,
 }
 
 impl NewPartition {
-    /// Whether no broker could lead it.
+    /// Whether no broker could lead the new partition.
     pub(crate) fn is_offline(&self) -> bool {
         self.isr.is_empty()
     }

@@ -70,7 +70,7 @@ impl TokenSettings {
     }
 }
 
-/// Token ids by HMAC, which is how clients name tokens. Derived from the image.
+/// Token ids by HMAC, which is how clients name tokens. Derived from the metadata image.
 #[derive(Default)]
 pub(crate) struct TokenIds(BTreeMap<Vec<u8>, String>);
 

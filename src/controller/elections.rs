@@ -14,7 +14,7 @@ use vltava_protocol::types::{NONE, NodeId, TopicIdPartition, Uuid};
 use vltava_protocol::wire::stored::metadata::PartitionChangeRecord;
 
 pub(crate) const NO_LEADER: NodeId = NONE;
-/// The value in a change that keeps the recovery state.
+/// The `leader_recovery_state` in a `PartitionChangeRecord` that means "unchanged".
 const RECOVERY_NO_CHANGE: i8 = -1;
 
 /// The replicas that an election may choose.
@@ -105,7 +105,7 @@ impl<'a> Change<'a> {
         if record.leader == NO_LEADER_CHANGE
             && !contains_all(&self.replicas, &self.partition.replicas)
         {
-            // A replica that is removed must learn of it: the new epoch fences it.
+            // Raise the leader epoch, by naming the same leader, to fence a replica that is removed.
             record.leader = self.partition.leader;
         }
         self.record_sets(&mut record);
@@ -162,7 +162,7 @@ impl<'a> Change<'a> {
             list.iter().copied().filter(|replica| !self.removing.contains(replica)).collect()
         };
         let (isr, replicas) = (stay(&self.isr), stay(&self.replicas));
-        // A broker that is down must not hold up the replacement of another.
+        // Unless the replica count shrinks, only added replicas must be in sync: a dead one must not block the move.
         let needed = if self.adding.len() < self.removing.len() { &replicas } else { &self.adding };
         if isr.is_empty() || replicas.is_empty() || !contains_all(&isr, needed) {
             return;
@@ -173,13 +173,13 @@ impl<'a> Change<'a> {
         self.adding.clear();
     }
 
-    /// A replica that leaves an in-sync set below its minimum still has all committed records, because no write was
-    /// acknowledged without it.
+    /// Updates the eligible leader replicas. A replica that leaves an in-sync set below its minimum still has all
+    /// committed records, because no write was acknowledged without it.
     fn populate_elr(&mut self) {
         if !self.rules.elr {
             return;
         }
-        // The change may remove replicas.
+        // Cap `min.insync.replicas` at the new replica count: the change may remove replicas.
         if self.isr.len() >= self.rules.isr_min.min(self.replicas.len()) {
             self.elr.clear();
             return;

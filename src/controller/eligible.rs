@@ -1,7 +1,7 @@
 //! Adjusts a partition's eligible leader replicas (KIP-966) when an administrator changes `min.insync.replicas`, or
 //! turns the feature off.
 //!
-//! Only a partition without a leader needs this: if it lost its eligible replicas, no replica could ever lead it again.
+//! Only a leaderless partition needs adjusting: if it lost its eligible replicas, no replica could ever lead it again.
 
 use crate::elections::unchanged;
 use vltava_metadata::topics::PartitionRegistration;

@@ -35,7 +35,7 @@ enum UpdateDirection {
 }
 
 impl UpdateDirection {
-    /// Before version 1 one flag allowed all downgrades.
+    /// The direction that a feature update allows. Before request version 1, one flag allowed all downgrades.
     fn of(update: &FeatureUpdateKey, version: i16) -> Option<Self> {
         match (version, update.upgrade_type) {
             (0, _) if update.allow_downgrade => Some(Self::DownSafe),
@@ -74,8 +74,8 @@ impl Machine {
             .iter()
             .any(|update| update.feature == ELR_VERSION && update.max_version_level > 0);
         if turns_elr_on {
-            // These come first, so that no broker has its own `min.insync.replicas` at any offset where the feature is
-            // on.
+            // Put the `min.insync.replicas` records first, so that no broker has its own value at any offset where
+            // eligible leader replicas are on.
             records.splice(0..0, self.elr_safety_records());
         }
         let turns_elr_off = |update: &FeatureUpdateKey| {
@@ -162,8 +162,8 @@ impl Machine {
         let brokers =
             self.brokers().map(|broker| ("Broker", broker.id, broker.supported_features.get(name)));
         let controllers = self.image().cluster.controllers.values();
-        // The levels that this build supports are more reliable than this node's registration, which may be from an
-        // earlier release.
+        // Skip this node's own registration, which may be from an earlier release: the levels that this build supports
+        // are more reliable.
         let others = controllers.filter(|controller| controller.id != self.settings.node_id);
         let controllers =
             others.map(|other| ("Controller", other.id, other.supported_features.get(name)));
@@ -220,7 +220,7 @@ impl Machine {
         ))
     }
 
-    /// Eligible leader replicas need one `min.insync.replicas` for the whole cluster, instead of one for each broker.
+    /// The records that make `min.insync.replicas` cluster-wide only, as eligible leader replicas need.
     fn elr_safety_records(&self) -> Vec<VersionedRecord> {
         let configs = &self.image().configs;
         let record = |name: &str, value: Option<String>| {
@@ -243,8 +243,8 @@ impl Machine {
         records
     }
 
-    /// Snapshots leave eligible leader replicas out while their feature is off. So no partition may depend on them
-    /// then.
+    /// The records that make every partition independent of eligible leader replicas, which snapshots leave out while
+    /// that feature is off.
     fn records_without_elr(&self) -> Vec<VersionedRecord> {
         let partitions = self.image().topics.iter().flat_map(|topic| topic.registrations());
         let changes = partitions.filter_map(|(id, partition)| eligible::give_up(id, partition));

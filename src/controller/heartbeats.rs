@@ -50,17 +50,17 @@ pub(crate) struct Heartbeat {
     pub(crate) metadata_offset: Offset,
     pub(crate) wants_fence: bool,
     pub(crate) wants_shut_down: bool,
-    /// The offset of its registration. The broker stays fenced until it has read up to there.
+    /// The offset of the broker's registration record. The broker stays fenced until it has read that far.
     pub(crate) registered_at: Offset,
-    /// Whether it leads any partition.
+    /// Whether the broker leads any partition.
     pub(crate) leads: bool,
-    /// Whether it has begun to shut down. That is final for this incarnation of the broker.
+    /// Whether the broker has begun to shut down. That is final for its current incarnation.
     pub(crate) leaving: bool,
 }
 
 #[derive(Clone, Debug)]
 struct Broker {
-    /// Whether it is fenced, by the latest record or by a decision that is not written yet.
+    /// Whether the broker is fenced, by the latest record or by a decision that is not written yet.
     fenced: bool,
     metadata_offset: Offset,
     /// The offset that all other brokers must have read before this one may stop.
@@ -74,7 +74,7 @@ pub(crate) struct Heartbeats {
     brokers: BTreeMap<NodeId, Broker>,
     /// The time of the last heartbeat of each broker incarnation, by node id and epoch.
     contacts: BTreeMap<(NodeId, i64), Millis>,
-    /// The links to brokers.
+    /// The state of the connections to each broker.
     links: BTreeMap<NodeId, Link>,
     /// The time since which each broker has had no connection.
     lost_since: BTreeMap<NodeId, Millis>,

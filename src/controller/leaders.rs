@@ -17,7 +17,7 @@ use vltava_protocol::wire::messages::elect_leaders::{
 };
 use vltava_raft::events::VersionedRecord;
 
-/// The numbers of the kinds of elections in requests.
+/// The election type "preferred" in an ElectLeaders request.
 const PREFERRED: i8 = 0;
 const UNCLEAN: i8 = 1;
 
@@ -136,7 +136,7 @@ impl Machine {
     /// Elects leaders that may lack data for partitions without one, where the topic allows it. The flag tells whether
     /// another pass is needed.
     pub(crate) fn elect_unclean_leaders(&self) -> (Vec<VersionedRecord>, bool) {
-        // A clean election was tried when the last leader went, and whenever a broker came back.
+        // Only unclean elections can help: a clean one was tried when the leader left, and whenever a broker returned.
         let allowed = self.index.leaderless().iter().filter(|&&id| {
             self.partition(id)
                 .is_some_and(|(topic, _)| self.is_unclean_election_enabled(&topic.name))

@@ -161,7 +161,7 @@ impl Machine {
         }
         for broker in image.cluster.brokers.values() {
             self.heartbeats.register(broker.id, broker.fenced);
-            // The record itself may be gone, replaced by a snapshot. In any case its offset is below the next one.
+            // A snapshot lacks the registration's offset, so use the last applied offset as an upper bound.
             self.registrations.insert(broker.id, self.next_offset - 1);
         }
     }
@@ -189,7 +189,7 @@ impl Machine {
             .map(|broker| (broker.id, broker.epoch))
             .collect();
         for (id, epoch) in serving {
-            // This process has just started, so a broker that it registered earlier must be dead.
+            // This process has just started, so a broker registered earlier under its own node id must be dead.
             let is_over = id == self.settings.node_id;
             let until = if is_over { now } else { now + self.settings.first_heartbeat_max_ms };
             self.heartbeats.assume(id, epoch, now, until);
@@ -290,7 +290,7 @@ impl Machine {
 
     /// The records of one periodic task that is due by `now`. Call it until it returns none.
     pub(crate) fn due(&mut self, now: Millis) -> Option<Vec<VersionedRecord>> {
-        // This comes first, because partitions of a dead broker have no leader until then.
+        // Fence expired brokers before other tasks: a dead broker's partitions have no leader until it is fenced.
         if let Some(records) = self.fence_stale_broker(now) {
             return Some(records);
         }
@@ -345,7 +345,7 @@ impl Machine {
         // The partitions before the change, so that the index can drop their old entries.
         let before: Vec<_> =
             self.touched(record).into_iter().map(|id| (id, self.registration(id))).collect();
-        // This must precede the replay, which removes the data that is needed here.
+        // Drop derived data before replaying the record: the replay removes the state that `forget` looks up.
         self.forget(record);
         self.delta.replay(record)?;
         for (id, before) in before {
@@ -420,7 +420,7 @@ impl Machine {
             MetadataRecord::RemoveDelegationToken(token) => {
                 self.token_ids.remove(&self.settings.tokens, &token.token_id);
             }
-            // These include the controller's own settings.
+            // Dynamic broker settings also apply to the controller itself.
             MetadataRecord::Config(config) if config.resource_type == ResourceType::BROKER.0 => {
                 self.configure()
             }

@@ -1,4 +1,4 @@
-//! Refuses settings of TLS and SASL that a link would store and never read.
+//! Refuses TLS and SASL settings that a mirror link would store and never read.
 
 use vltava_config::SecurityProtocol;
 use vltava_protocol::mirrors::link::{BOOTSTRAP, Link, PROTOCOL};

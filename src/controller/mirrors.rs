@@ -121,7 +121,7 @@ fn excluded(topic: &str, key: &str) -> ApiError {
 /// Returns the records of a settings change unchanged, or an error if they conflict with a mirror.
 pub(super) fn check_settings(image: &Image, records: Vec<VersionedRecord>) -> Decided {
     for (record, _) in &records {
-        // As a cluster-wide setting, such a key could change a link's owner, whose permissions the mirror's sync uses.
+        // Refuse mirror keys as settings: one could change a link's owner, whose permissions the sync uses.
         if matches!(record, MetadataRecord::Config(it) if it.name.starts_with(setting::MIRROR)) {
             return Err(invalid("The state of cluster mirrors cannot be changed as a setting."));
         }
@@ -339,13 +339,13 @@ impl Machine {
         if mirror.source_cluster.len() > CLUSTER_ID_BYTES_MAX {
             return Err(invalid("The source's cluster id is too long."));
         }
-        // This includes the remote log metadata topic, which brokers write as ordinary clients.
+        // `__` names include the remote log metadata topic, which brokers write as ordinary clients.
         if name.starts_with("__") {
             return Err(invalid(format!("The internal topic '{name}' cannot be mirrored.")));
         }
         let planned_for = entry_of(resource, "topic.id").and_then(|id| id.parse::<TopicId>().ok());
         let Some(topic) = self.topic(name).map(Arc::clone) else {
-            // The plan for a topic that has been deleted since lacks the source's settings.
+            // Refuse a request planned for a topic that was deleted since: it lacks the source's settings.
             return match planned_for.is_some_and(|id| !id.is_zero()) {
                 true => Err(just_changed(name)),
                 false => self.create_mirrored(resource, &mirror, permits),
@@ -460,7 +460,7 @@ impl Machine {
             return decide_partition(image, (topic.id, partition), mirror, resource);
         }
         if action == "confirm" {
-            // The mirror's sync confirms the state before it writes, because its broker's metadata may be stale.
+            // Before writing, the mirror's sync has the topic's mirror state confirmed: its metadata may be stale.
             let known = entry_of(resource, "state").and_then(Mirror::decode);
             return match known == Some(mirror) {
                 true => Ok(Vec::new()),
@@ -488,7 +488,7 @@ impl Machine {
                 Ok(change_all(image, &topic, |stored| Stored { stop: None, ..stored }))
             }
             ("seal", Phase::Draining, Some(stops)) => {
-                // The source has confirmed these end offsets, not those of a stop that was requested later.
+                // The stored end offsets must be those that the source confirmed, not those of a later stop request.
                 let sum = stops.iter().fold(0, |sum: i64, stop| sum.wrapping_add(stop.at.offset));
                 if sum != number::<i64>(resource, "ends")? {
                     return Err(invalid(

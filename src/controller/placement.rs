@@ -15,11 +15,11 @@ use vltava_protocol::types::NodeId;
 /// A broker that may get replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct UsableBroker {
-    /// Its node id.
+    /// The broker's node id.
     pub id: NodeId,
     /// `broker.rack`.
     pub rack: Option<String>,
-    /// Whether it is fenced. A fenced broker may follow, but not lead.
+    /// Whether the broker is fenced. A fenced broker may follow, but not lead.
     pub fenced: bool,
 }
 
@@ -67,10 +67,10 @@ fn checked_factor(brokers: &[UsableBroker], replication_factor: i16) -> Result<u
 /// The fenced or the unfenced brokers of one rack, used round-robin. Each round starts one broker later.
 #[derive(Default)]
 struct Ring {
-    /// In the order of their ids, until they are shuffled.
+    /// The ring's brokers, ordered by id until they are shuffled.
     brokers: Vec<NodeId>,
     offset: usize,
-    /// The number of brokers used in this round.
+    /// The number of brokers used in the current pass over the ring.
     taken: usize,
     round: usize,
 }
@@ -83,7 +83,7 @@ impl Ring {
         }
     }
 
-    /// The next unused broker of this round.
+    /// The next broker not yet used in the current pass over the ring.
     fn next(&mut self, round: usize) -> Option<NodeId> {
         let count = self.brokers.len();
         if count == 0 {

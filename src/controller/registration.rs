@@ -186,7 +186,7 @@ impl Machine {
         if distinct.len() != request.log_dirs.len() {
             return invalid("Duplicate directory ID in request".to_owned());
         }
-        // The disk was probably copied. Two brokers would hold the same replica.
+        // Refuse a directory id that another broker has: the disk was probably copied, replicas included.
         for other in self.brokers().filter(|broker| broker.id != request.broker_id) {
             if let Some(directory) =
                 other.log_dirs.iter().find(|directory| distinct.contains(directory))
@@ -266,7 +266,7 @@ impl Machine {
                 ..Default::default()
             });
         }
-        // The refusal only informs the operator: it cannot keep a voter out of the quorum.
+        // Refusing a Kafka controller's registration only informs the operator: it stays a voter in the quorum.
         if let Err(error) = self.check_software(&request.unknown_tags) {
             tracing::info!(controller = request.controller_id, %error, "controller registration refused");
             return Decision::reply(ControllerRegistrationResponse {

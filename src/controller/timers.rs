@@ -72,7 +72,7 @@ impl Timers {
         self.tokens = Some(now);
     }
 
-    /// The earliest of these times.
+    /// The earliest time at which any periodic task is due.
     pub(crate) fn next(&self) -> Option<Millis> {
         [self.balance, self.unclean, self.tokens, self.idle].into_iter().flatten().min()
     }

@@ -28,7 +28,7 @@ struct Named {
     names: Vec<String>,
     /// Topics that the request names once, by id.
     ids: Vec<TopicId>,
-    /// The results of all other topics.
+    /// The error results for topics that the request names twice or ambiguously.
     results: Vec<DeletableTopicResult>,
 }
 
@@ -66,7 +66,7 @@ impl Machine {
                 doomed.insert(id, name);
             }
         }
-        // In the order of their ids. A topic is deleted or refused as a whole.
+        // Charge the mutation quota in topic id order. A topic is deleted or refused as a whole.
         doomed.retain(|&id, name| {
             let partitions = self.topic_by_id(id).map_or(0, |topic| topic.partitions.len());
             let refusal = permits.charge(partitions).err();
@@ -140,7 +140,7 @@ impl Machine {
         let existing = self.topic(&topic.name).ok_or(ErrorCode::UnknownTopicOrPartition)?;
         let topic_id = existing.id;
         let factor = existing.partition(0).map_or(1, |partition| partition.replicas.len());
-        // The numbers have no gaps, so the count is the next number.
+        // Partition numbers have no gaps, so the partition count is the first new number.
         let first = i32::try_from(existing.partitions.len()).unwrap_or(i32::MAX);
         debug_assert!(
             existing.partition(first).is_none(),
@@ -259,7 +259,7 @@ fn named(request: &DeleteTopicsRequest) -> Named {
 }
 
 fn deletion_disabled(request: &DeleteTopicsRequest, version: i16) -> DeleteTopicsResponse {
-    // Clients before version 3 do not know the specific code.
+    // Clients before version 3 do not know TOPIC_DELETION_DISABLED.
     let code =
         if version < 3 { ErrorCode::InvalidRequest } else { ErrorCode::TopicDeletionDisabled };
     let by_name =

@@ -37,7 +37,7 @@ pub struct StoredRecord {
 }
 
 impl StoredRecord {
-    /// An upper bound of its size in a batch, before compression.
+    /// An upper bound of the record's size in a batch, before compression.
     pub fn bytes(&self) -> usize {
         const AROUND_LEN: usize = 32;
         self.key.len() + self.value.as_ref().map_or(0, Bytes::len) + AROUND_LEN

@@ -9,7 +9,7 @@ use vltava_protocol::types::Millis;
 /// The time at which tests begin.
 pub const BEGIN: Millis = 1_000_000;
 
-/// Replies and the tickets of their requests.
+/// Replies, each with the id of its request.
 pub type Replies<M> = Vec<(Ticket, <M as Machine>::Reply)>;
 
 /// Makes the machines of a test.
@@ -23,7 +23,7 @@ pub trait Ground {
 
 /// A machine, its log and its clock.
 pub struct Shard<G: Ground> {
-    /// The factory of machines, for a replay.
+    /// Creates empty state machines, for replaying the log.
     pub ground: G,
     /// The running machine.
     pub machine: G::Machine,
@@ -67,7 +67,7 @@ impl<G: Ground> Shard<G> {
         self.carry_out(decision)
     }
 
-    /// The ticket of the latest request.
+    /// The id of the latest request.
     pub fn last(&self) -> Ticket {
         Ticket(self.last_ticket)
     }

@@ -7,8 +7,8 @@
 //!
 //! Replies are made by [`crate::join`], [`crate::rebalance`] and [`crate::sync`].
 //!
-//! This is Kafka's `ClassicGroup` with one difference: a waiting client is a ticket, not a future in the member, so a
-//! group is plain data that can be compared and copied.
+//! This is Kafka's `ClassicGroup` with one difference: a waiting client is stored as a request id, not as a future, so
+//! a group is plain data that can be compared and copied.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -96,7 +96,7 @@ pub(crate) struct ClassicGroup {
     pub(super) initial: Option<InitialDelay>,
 }
 
-/// Whether the state transition is allowed: see the header of this file.
+/// Whether a classic group may go from state `from` to state `to`.
 const fn may_follow(from: State, to: State) -> bool {
     match to {
         State::PreparingRebalance => {
@@ -133,7 +133,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Whether it uses the consumer protocol, so that its metadata can be decoded.
+    /// Whether the group's protocol type is "consumer", so that its members' metadata can be decoded.
     pub(crate) fn is_consumers(&self) -> bool {
         self.protocol_type.as_deref() == Some(CONSUMER)
     }
@@ -203,7 +203,7 @@ impl ClassicGroup {
         removed
     }
 
-    /// Gives a static member a new id. Returns the tickets that wait under the old one.
+    /// Gives a static member a new id. Returns the ids of the requests that wait under the old member id.
     pub(super) fn rename(
         &mut self,
         old: &str,
@@ -213,7 +213,7 @@ impl ClassicGroup {
         let waiting = (member.joining.take(), member.syncing.take());
         self.joining -= usize::from(waiting.0.is_some());
         member.id = new.clone();
-        // The client learns its new id from this response.
+        // The client learns its new member id from the response to its current JoinGroup.
         member.is_new = false;
         if let Some(instance) = &member.instance_id {
             self.instances.insert(instance.clone(), new.clone());
@@ -228,7 +228,7 @@ impl ClassicGroup {
         Some(waiting)
     }
 
-    /// Updates a member that rejoins. Returns the ticket of an earlier JoinGroup, if that still waits.
+    /// Updates a member that rejoins. Returns the request id of its earlier JoinGroup, if that still waits.
     pub(super) fn update(
         &mut self,
         member_id: &str,
@@ -247,7 +247,7 @@ impl ClassicGroup {
         before
     }
 
-    /// Takes the ticket that waits for the member's JoinGroup.
+    /// Takes the request id of the member's waiting JoinGroup.
     pub(super) fn take_joining(&mut self, member_id: &str) -> Option<Ticket> {
         let ticket = self.members.get_mut(member_id)?.joining.take()?;
         self.joining -= 1;

@@ -206,7 +206,7 @@ impl GroupMachine {
                         partition,
                     ));
                     if step.is_too_large() {
-                        // One decision is one batch. If it does not fit, nothing is deleted.
+                        // The tombstones must fit into one batch. If they do not, no offset is deleted.
                         step.go_back_to(before);
                         let error_code = ErrorCode::UnknownServerError.code();
                         return OffsetDeleteResponse { error_code, ..Default::default() };

@@ -29,7 +29,7 @@ pub struct SentOffset<'a> {
 
 /// A request that commits offsets.
 pub trait CommitRequest {
-    /// Its response.
+    /// The response type of the request.
     type Response: CommitResponse;
 
     /// The offsets of all partitions.

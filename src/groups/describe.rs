@@ -24,7 +24,7 @@ use crate::step::Step;
 /// The filters of ListGroups by state and type. An empty filter matches all.
 #[derive(Debug, Default)]
 pub struct Filters {
-    /// The states, in lower case like the types.
+    /// The group states to list, in lower case.
     states: HashSet<String>,
     types: HashSet<String>,
 }
@@ -140,7 +140,7 @@ impl GroupMachine {
             other => {
                 let Some(group) = other.and_then(Group::modern) else { return };
                 group.tombstones(&mut step.out.records);
-                // The group in memory is ahead of the log.
+                // Remove the group from memory now, without waiting for its tombstone to commit.
                 self.groups.remove(group_id);
             }
         }

@@ -10,9 +10,9 @@
 //! | any other classic group | never |
 //! | consumer group (KIP-848) or streams group with members, without a subscription to the topic | with the commit |
 //!
-//! This differs from Kafka on purpose. There the time always begins with the commit in consumer groups, and a later
-//! commit does not count in empty classic groups. So a group that had nothing to commit for long would lose its offsets
-//! in a restart.
+//! The start of offset retention differs from Kafka on purpose. In Kafka it is always the commit in consumer groups,
+//! and a later commit does not count in empty classic groups. So a group that had nothing to commit for long would lose
+//! its offsets in a restart.
 //!
 //! Partitions with pending offsets are kept whatever their age. One batch holds some thousands of tombstones. If there
 //! are more, the next check follows after a short pause.

@@ -217,7 +217,7 @@ impl ClassicGroup {
             .is_some_and(|member| member.matches(&joiner.request.protocols));
         match self.state {
             State::PreparingRebalance => self.rejoin(joiner, step),
-            // The first response may have been lost.
+            // Repeat the JoinGroup response: the first one may have been lost.
             State::CompletingRebalance if unchanged => self.answer_current(&joiner, step),
             // The leader may know of changes that its metadata does not show, such as new partitions.
             State::Stable

@@ -2,7 +2,7 @@
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum GroupKind {
-    /// JoinGroup and SyncGroup.
+    /// The classic protocol: JoinGroup and SyncGroup.
     Classic,
     /// ConsumerGroupHeartbeat (KIP-848).
     Consumer,
@@ -13,7 +13,7 @@ pub(crate) enum GroupKind {
 }
 
 impl GroupKind {
-    /// Kafka's name.
+    /// Kafka's name of the group protocol.
     pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::Classic => "classic",

@@ -39,7 +39,7 @@
 //!
 //! # Invariants
 //!
-//! * The ticket of a waiting member is stored in one place, and answered once: with the response, or with the error
+//! * The request id of a waiting member is stored in one place, and answered once: with the response, or with the error
 //!   that makes the client rejoin.
 //! * The generation only grows. A request with another generation gets `ILLEGAL_GENERATION` and changes nothing.
 //! * Assignments are sent when their record is committed, so that a new shard knows every assignment that a member has

@@ -124,7 +124,7 @@ impl Group {
         }
     }
 
-    /// Whether it is a classic group without members, which a group of another protocol may replace.
+    /// Whether this is a classic group without members, which a group of another protocol may replace.
     pub(super) fn is_empty_classic(&self) -> bool {
         matches!(self, Self::Classic(group) if group.state == State::Empty)
     }
@@ -238,7 +238,7 @@ impl Machine for GroupMachine {
             | GroupRequest::CommitInTransaction { .. }
             | GroupRequest::Delete { .. }
             | GroupRequest::DeleteOffsets(_) => true,
-            // The leader's request, with the assignments of all members.
+            // Only the leader's SyncGroup, which has the assignments of all members, writes a record.
             GroupRequest::Sync(request) => !request.assignments.is_empty(),
             GroupRequest::Share(request) => request.writes(),
             _ => false,

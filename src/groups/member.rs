@@ -20,9 +20,9 @@ pub(crate) struct Member {
     pub(crate) id: Arc<str>,
     /// The `group.instance.id` of a static member (KIP-345).
     pub(crate) instance_id: Option<Arc<str>>,
-    /// The client id when it joined.
+    /// The member's client id when it joined.
     pub(crate) client_id: String,
-    /// The address when it joined, with a leading slash.
+    /// The member's address when it joined, with a leading slash.
     pub(crate) client_host: String,
     /// The time within which the member must rejoin in a rebalance.
     pub(crate) rebalance_timeout_ms: i32,
@@ -30,37 +30,36 @@ pub(crate) struct Member {
     pub(crate) session_timeout_ms: i32,
     /// The supported protocols with the metadata for each, best first.
     pub(crate) protocols: Vec<JoinGroupRequestProtocol>,
-    /// Its assignment in the current generation.
+    /// The member's assignment in the current generation.
     pub(crate) assignment: Bytes,
-    /// The ticket of its waiting JoinGroup.
+    /// The request id of the member's waiting JoinGroup.
     pub(crate) joining: Option<Ticket>,
-    /// The ticket of its waiting SyncGroup.
+    /// The request id of the member's waiting SyncGroup.
     pub(crate) syncing: Option<Ticket>,
-    /// Whether it has not been through a rebalance yet. It does not know its member id then, and cannot send
-    /// heartbeats.
+    /// Whether the member has not been through a rebalance yet. It then lacks its id, and cannot send heartbeats.
     pub(crate) is_new: bool,
 }
 
 impl Member {
-    /// Whether its metadata is unchanged.
+    /// Whether the member's protocols and their metadata equal `protocols`.
     pub(crate) fn matches(&self, protocols: &[JoinGroupRequestProtocol]) -> bool {
         self.protocols == protocols
     }
 
-    /// Its metadata for `protocol`; empty if it does not support that.
+    /// The member's metadata for `protocol`; empty if it does not support that protocol.
     pub(crate) fn metadata(&self, protocol: &str) -> Bytes {
         let found = self.protocols.iter().find(|offered| offered.name == protocol);
         found.map_or_else(Bytes::new, |offered| offered.metadata.clone())
     }
 
-    /// The names of its protocols, each once, best first.
+    /// The names of the member's protocols, each once, best first.
     pub(crate) fn protocol_names(&self) -> impl Iterator<Item = &str> {
         let mut seen = HashSet::new();
         let names = self.protocols.iter().map(|protocol| protocol.name.as_str());
         names.filter(move |name| seen.insert(*name))
     }
 
-    /// Whether it needs no heartbeats: a member that waits for the others cannot send any.
+    /// Whether the member needs no heartbeats: one that waits for the other members cannot send any.
     pub(crate) fn is_exempt_from_heartbeats(&self) -> bool {
         !self.is_new && (self.joining.is_some() || self.syncing.is_some())
     }

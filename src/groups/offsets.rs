@@ -18,7 +18,7 @@ pub(crate) type ProducerId = i64;
 /// The committed offset of one group for one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Committed {
-    /// The position of its record in the log.
+    /// The offset of the commit's record in `__consumer_offsets`.
     pub(crate) record_offset: Offset,
     /// The next offset to read.
     pub(crate) offset: Offset,

@@ -108,7 +108,7 @@ impl ClassicGroup {
             self.dismiss(member, step);
         }
         if !self.elect_leader() && !self.members.is_empty() {
-            // There are only static members, and none has rejoined. Either one does, or their sessions end.
+            // Only static members remain, and none has rejoined. Wait until one does, or their sessions end.
             info!(group = %self.id, "no member has rejoined in time");
             return step.wake(Timer::Join(self.id.clone()), self.rebalance_ms());
         }

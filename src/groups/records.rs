@@ -158,7 +158,7 @@ fn picture(group: &str, value: &Bytes) -> Result<ClassicGroup, DecodeError> {
     group.state = if value.members.is_empty() { State::Empty } else { State::Stable };
     for member in value.members {
         let member = read_member(member, value.protocol.as_deref());
-        // A member should be there once. If it is there twice, the last one counts.
+        // If the record lists a member twice, the last entry counts.
         group.remove(&member.id);
         group.add(member, &value.protocol_type);
     }

@@ -66,7 +66,7 @@ impl GroupMachine {
 
     fn apply_group(&mut self, group_id: &str, picture: Option<ClassicGroup>) {
         match picture {
-            // A tombstone belongs to one protocol. The group may have been upgraded since, and must stay.
+            // A classic group's tombstone must not remove a group that was upgraded to another protocol.
             None => {
                 if let Some(Group::Classic(_)) = self.groups.get(group_id) {
                     self.groups.remove(group_id);
@@ -95,7 +95,7 @@ impl GroupMachine {
             return;
         }
         if self.groups.get(group_id).is_none_or(|group| group.kind() != kind) {
-            // A tombstone of a group that was replaced by one of another protocol.
+            // Ignore the tombstone of a group that was replaced by one of another protocol.
             if value.is_none() {
                 return;
             }

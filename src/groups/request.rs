@@ -66,7 +66,7 @@ pub enum GroupRequest {
     ConsumerHeartbeat(Box<ConsumerHeartbeat>),
     /// Describe consumer groups.
     DescribeConsumers {
-        /// The groups, all of this shard.
+        /// The ids of the groups, which all belong to this shard.
         group_ids: Vec<String>,
     },
     /// Any request about a share group.
@@ -75,7 +75,7 @@ pub enum GroupRequest {
     StreamsHeartbeat(Box<StreamsHeartbeat>),
     /// Describe streams groups.
     DescribeStreams {
-        /// The groups, all of this shard.
+        /// The ids of the groups, which all belong to this shard.
         group_ids: Vec<String>,
     },
     /// Leave. The leaving members are in `members`, whatever the version.
@@ -86,21 +86,21 @@ pub enum GroupRequest {
     Survey,
     /// Describe classic groups.
     Describe {
-        /// The groups, all of this shard.
+        /// The ids of the groups, which all belong to this shard.
         group_ids: Vec<String>,
         /// The version of the request: from 6, an unknown group is an error.
         version: i16,
     },
     /// Delete empty groups and their offsets.
     Delete {
-        /// The groups, all of this shard.
+        /// The ids of the groups, which all belong to this shard.
         group_ids: Vec<String>,
     },
     /// Commit offsets. The topics exist and have names, whatever the version.
     CommitOffsets {
         /// The request.
         request: OffsetCommitRequest,
-        /// Its version. From 9 on, an unknown group has an error of its own.
+        /// The request version. From 9 on, an unknown group gets GROUP_ID_NOT_FOUND.
         version: i16,
     },
     /// Commit offsets in a transaction. The topics and partitions exist.
@@ -128,13 +128,13 @@ pub enum GroupRequest {
 pub struct Surveyed {
     /// The group id.
     pub group_id: Arc<str>,
-    /// Kafka's name of its state.
+    /// Kafka's name of the group's state.
     pub state: &'static str,
-    /// Kafka's name of its protocol, in lower case.
+    /// Kafka's name of the group's protocol, in lower case.
     pub protocol: &'static str,
-    /// The number of its members.
+    /// The number of the group's members.
     pub members: usize,
-    /// Its committed offsets by topic and partition: the next offset to read.
+    /// The group's committed offsets by topic and partition: the next offset to read.
     pub offsets: Vec<(Arc<str>, PartitionId, Offset)>,
 }
 
@@ -335,7 +335,7 @@ pub(super) fn coordinator_code(code: ErrorCode) -> ErrorCode {
     }
 }
 
-/// Consumers before 3.9 retry OffsetFetch on NOT_COORDINATOR, not on COORDINATOR_NOT_AVAILABLE.
+/// Maps an error for OffsetFetch: consumers before 3.9 retry NOT_COORDINATOR, but not COORDINATOR_NOT_AVAILABLE.
 fn fetch_code(code: ErrorCode) -> ErrorCode {
     match code {
         ErrorCode::UnknownTopicOrPartition
@@ -345,7 +345,7 @@ fn fetch_code(code: ErrorCode) -> ErrorCode {
     }
 }
 
-/// A heartbeat to a group that is still loading succeeds: the member has nothing to do.
+/// Maps an error for Heartbeat: one to a group that is still loading succeeds, as the member has nothing to do.
 fn heartbeat_code(code: ErrorCode) -> ErrorCode {
     match code {
         ErrorCode::CoordinatorLoadInProgress => ErrorCode::None,

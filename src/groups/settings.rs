@@ -1,6 +1,6 @@
 //! The settings for groups.
 //!
-//! They are copied into each decision, so a change takes effect with the next request, for existing members too.
+//! The settings are copied into each decision, so a change applies from the next request, to existing members too.
 
 use crate::consumer::assign::Assignor;
 use crate::kind::GroupKind;

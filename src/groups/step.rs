@@ -25,7 +25,7 @@ pub(crate) struct Step {
     pub(super) settings: GroupSettings,
     pub(super) now: Millis,
     pub(super) metrics: Arc<GroupMetrics>,
-    /// The size of the records so far.
+    /// The size in bytes of the records collected so far.
     bytes: usize,
     pub(super) out: Decision<GroupMachine>,
 }
@@ -39,14 +39,14 @@ impl Step {
         self.out.replies.push((ticket, reply));
     }
 
-    /// Whether there are as many records as one batch should hold. The rest can wait for the next decision.
+    /// Whether the collected records fill one batch. Further work can wait for the next decision.
     pub(super) fn is_full(&self) -> bool {
         const RECORDS_MAX: usize = 4_096;
         let records = self.out.records.len();
         records >= RECORDS_MAX || records > 0 && self.bytes >= self.settings.batch_bytes_max / 2
     }
 
-    /// Whether the records exceed a batch. The caller must then undo its part ([`Step::go_back_to`]).
+    /// Whether the records exceed one batch. The caller must then remove those it added ([`Step::go_back_to`]).
     pub(super) fn is_too_large(&self) -> bool {
         self.bytes + BATCH_HEADER_BYTES > self.settings.batch_bytes_max
     }
@@ -77,7 +77,7 @@ impl Step {
         self.out.timers.push((timer, None));
     }
 
-    /// Sets the end of a member's session.
+    /// Sets the timer for a member's session timeout.
     pub(super) fn watch(&mut self, group: &Arc<str>, member: &Arc<str>, after_ms: Millis) {
         self.wake(Timer::Session { group: group.clone(), member: member.clone() }, after_ms);
     }

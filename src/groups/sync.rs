@@ -22,7 +22,7 @@ use vltava_protocol::wire::messages::leave_group::{
 };
 use vltava_protocol::wire::messages::sync_group::{SyncGroupRequest, SyncGroupResponse};
 
-/// A member that waits in SyncGroup: its ticket, member id, session timeout, and assignment.
+/// A member that waits in SyncGroup: its request id, member id, session timeout, and assignment.
 type Waiting = (Ticket, Arc<str>, Millis, Bytes);
 
 impl GroupMachine {
@@ -77,7 +77,7 @@ impl ClassicGroup {
                     .members
                     .get_mut(request.member_id.as_str())
                     .expect("check_sync has seen the member");
-                // The client has given up its earlier request, but every ticket must be answered once.
+                // The client has abandoned its earlier SyncGroup, but every request must be answered once.
                 if let Some(earlier) = member.syncing.replace(ticket) {
                     step.refuse_sync(earlier, ErrorCode::RebalanceInProgress);
                 }
@@ -101,7 +101,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Whether a leader that was asked again (see [`crate::join`]) now has other assignments.
+    /// Whether a group leader that was asked to assign again (see [`crate::join`]) sends different assignments.
     fn is_reassigned(&self, request: &SyncGroupRequest) -> bool {
         // A request without assignments, or with the same ones, changes nothing.
         if !self.is_leader(&request.member_id)
@@ -123,7 +123,7 @@ impl ClassicGroup {
 
     fn check_sync(&self, request: &SyncGroupRequest) -> Result<(), ErrorCode> {
         self.check_member(&request.member_id, request.group_instance_id.as_deref())?;
-        // Before version 5 the request has neither field (KIP-559), so a missing value always matches.
+        // Protocol type and name are absent before version 5 (KIP-559), so a missing value always matches.
         let differs = |asked: &Option<String>, ours: &Option<String>| match (asked, ours) {
             (Some(asked), Some(ours)) => asked != ours,
             _ => false,
@@ -167,7 +167,7 @@ impl ClassicGroup {
                 ));
             }
         }
-        // A new shard loads only stable and empty groups.
+        // The group is written now that it is stable: a new shard loads only stable and empty groups.
         let record = records::group(self);
         if !step.has_room_for(&record) {
             return self.unassign(waiting, step);
@@ -188,7 +188,7 @@ impl ClassicGroup {
         }
     }
 
-    /// The assignments do not fit into a batch: no member gets any, as in Kafka, and all must rejoin.
+    /// Handles assignments too large for one batch: as in Kafka, no member gets any, and all must rejoin.
     fn unassign(&mut self, waiting: Vec<Waiting>, step: &mut Step) {
         warn!(group = %self.id, generation = self.generation, "the group's assignments do not fit into a record batch; all members must rejoin");
         for member in self.members.values_mut() {
@@ -239,7 +239,7 @@ impl ClassicGroup {
                 return self.rebalance_or_complete("a member's session has timed out", step);
             }
         }
-        // The others may have been waiting only for this member.
+        // The rebalance may have been waiting only for this member.
         if self.state == State::PreparingRebalance && self.has_all_joined() {
             self.complete_join(step);
         }

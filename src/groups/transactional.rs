@@ -1,8 +1,8 @@
 //! TxnOffsetCommit: offsets that are committed together with their producer's transaction (KIP-98, KIP-447).
 //!
-//! The records are written at once, within the transaction, and are pending until its marker arrives
-//! ([`crate::offsets`]). So OffsetFetch never has to look for the outcome of a transaction, and an aborted one leaves
-//! only its markers.
+//! The offset records are written at once, within the transaction, and are pending until its marker arrives
+//! ([`crate::offsets`]). So OffsetFetch never has to look up a transaction's outcome, and an aborted one leaves only
+//! its markers.
 
 use crate::commit::write_offsets;
 use crate::commit_messages::{CommitRequest, CommitResponse};
@@ -72,7 +72,7 @@ impl GroupMachine {
     }
 }
 
-/// The append has failed: none of the offsets is kept.
+/// Puts the error into `reply` after a failed append: none of the offsets is kept.
 pub(super) fn append_refused(reply: &mut GroupReply, code: ErrorCode) {
     let GroupReply::CommitInTransaction(response) = reply else { return };
     response.codes().for_each(|known| *known = coordinator_code(code).code());

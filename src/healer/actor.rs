@@ -27,15 +27,15 @@ use vltava_protocol::wire::messages::incremental_alter_configs::{
 use vltava_requests::api::context::Context;
 use vltava_runtime::blocking::spawn_blocking;
 
-/// The longest interval between two steps while moves are under way.
+/// The longest interval between two healer runs while replica moves are under way.
 const BUSY_MS: Millis = 2_000;
-/// A report is valid for three intervals plus this time, because it has to wait for a heartbeat.
+/// A broker's load report is valid for three intervals plus this time, since it waits for a heartbeat.
 const REPORT_SLACK_MS: Millis = 10_000;
-/// The timeout for a step's changes to appear in the image, and the interval between checks.
+/// The timeout for the healer's changes to appear in the metadata image, and the interval between checks.
 const SHOWN_MAX: Duration = Duration::from_secs(60);
 const SHOWN_PAUSE: Duration = Duration::from_millis(20);
 
-/// The current settings. Nobody reads suggestions in a simulation, and they would change the run of each seed.
+/// The current settings. Simulations skip move suggestions: unread there, they would alter each seed's run.
 pub(super) fn settings_of(context: &Context) -> Settings {
     let mut settings = Settings::of(&context.config.load());
     if settings.level == Level::Suggest && matches!(context.clock, Clock::Simulated(_)) {
@@ -67,7 +67,7 @@ pub async fn run(context: Arc<Context>) {
         if active != epoch {
             (healer, epoch, is_busy) = (Healer::default(), active, false);
             *shared.status.lock() = None;
-            // By the next step the image has all that the former controller has written.
+            // Wait one interval, so that the metadata image has all that the previous controller wrote.
             continue;
         }
         if active.is_none() {
@@ -108,14 +108,14 @@ pub async fn run(context: Arc<Context>) {
     }
 }
 
-/// Carries a step out, and waits until the image shows it.
+/// Sends the healer's decisions to the controller, and waits until the metadata image shows them.
 async fn carry_out(
     context: &Context,
     before: &Image,
     step: &Step,
     healer: &mut Healer,
 ) -> Result<(), ErrorCode> {
-    // A new controller's image may have lacked the latest moves. A journal based on it would lose track of them.
+    // A new controller's image may have lacked the latest moves; a journal built on that image would lose them.
     if journal_of(&context.image.load()) != journal_of(before) {
         return Err(ErrorCode::InvalidUpdateVersion);
     }
@@ -184,7 +184,7 @@ async fn write_journal(context: &Context, text: &str) -> Result<(), ErrorCode> {
     }
 }
 
-/// Returns the partitions that the controller refuses, with its reasons.
+/// Requests reassignments, and returns the partitions that the controller refuses, with its reasons.
 async fn reassign(
     context: &Context,
     topics: BTreeMap<&str, Vec<ReassignablePartition>>,
@@ -212,7 +212,7 @@ async fn reassign(
     Ok(refused)
 }
 
-/// Has preferred leaders elected. One that is not in sync now is left to the controller's own elections.
+/// Requests preferred leader elections. A replica that is out of sync is left to the controller's own elections.
 async fn elect(context: &Context, places: &[TopicPartition]) -> Result<(), ErrorCode> {
     if places.is_empty() {
         return Ok(());

@@ -6,7 +6,7 @@
 //! disk:orders:7:2:5       because of a disk, the replica of orders-7 moves from broker 2 to broker 5
 //! ```
 //!
-//! The next active controller continues from it. Brokers throttle the replicas that it names
+//! The next active controller resumes from the journal. Brokers throttle the replicas that the journal names
 //! (`metadata::healer_journal`).
 
 use std::collections::BTreeSet;
@@ -83,7 +83,7 @@ pub(super) struct Journal {
 }
 
 impl Journal {
-    /// Reads the setting. Entries of another form are left out.
+    /// Parses the value of `healer.journal`. Malformed entries are skipped.
     pub(super) fn parse(text: &str) -> Self {
         let entries = || text.split(',').map(str::trim);
         let brokers = |prefix: &str| -> BTreeSet<NodeId> {
@@ -93,7 +93,7 @@ impl Journal {
         Self { moves, gone: brokers("gone:"), filling: brokers("empty:") }
     }
 
-    /// The value of the setting; empty if there is no work.
+    /// The journal as the value of `healer.journal`; empty if there is no work.
     pub(super) fn text(&self) -> String {
         let mut entries: Vec<String> = self.gone.iter().map(|id| format!("gone:{id}")).collect();
         entries.extend(self.filling.iter().map(|id| format!("empty:{id}")));

@@ -6,25 +6,25 @@
 //!                                image ──────╯          ╰──▶ status ──▶ `vltava why`, the console, metrics
 //! ```
 //!
-//! The life of a move: the actor writes it to the journal, a setting of all brokers, and then requests the
-//! reassignment. The new replica's fetcher finds it there, and keeps to the healer's rate. When the controller has
-//! ended the reassignment, the next step takes it out of the journal.
+//! To move a replica, the actor writes the move to the journal, a setting of all brokers, and then requests the
+//! reassignment. The new replica's fetcher sees the journal entry, and throttles to the healer's rate. When the
+//! reassignment has ended, the healer's next run removes the entry.
 //!
 //! # In which order to read
 //!
 //! 1. [`settings`]; [`load`]: a broker's report; `journal`: the state that outlives a controller.
 //! 2. [`view`]: the cluster at one moment. [`machine`]: follows moves, waits, and chooses new ones.
-//! 3. [`load_actor`] measures each broker, and [`actor`] carries the decisions out. They meet heartbeats and tools in
-//!    `broker::healer_reports`. [`example`]: a large cluster for measuring.
+//! 3. [`load_actor`] measures each broker, and [`actor`] carries the decisions out. `broker::healer_reports` connects
+//!    both to heartbeats and tools. [`example`]: a large cluster for measuring.
 //!
 //! # What must stay true
 //!
-//! * Below the level `on` no move begins, and nothing is written but the end of earlier moves.
+//! * Unless `healer.level` is `on`, no move begins, and the healer only records the end of earlier moves.
 //! * A move is in the journal before it begins. The journal also defines its throttle, so no throttle outlives its
 //!   move.
-//! * A move replaces one replica, which stays until the new one is in sync: the in-sync set never shrinks by it.
+//! * A move replaces one replica, which stays until the new one is in sync, so a move never shrinks the ISR.
 //! * No move raises the number of a partition's replicas in its fullest rack (`planner::racks`).
-//! * Moves that are not in the journal are never touched.
+//! * Reassignments that are not in the healer's journal are never touched.
 
 pub mod actor;
 pub mod example;

@@ -1,7 +1,7 @@
 //! A broker's report for the healer: its fullest disk, and the size and the traffic of its replicas.
 //!
-//! It travels as a tagged field of a heartbeat, because a controller may have no login for the listeners of brokers.
-//! Kafka's controllers skip the field, and Kafka's brokers send none.
+//! The load report travels as a tagged field of a heartbeat, because a controller may have no login for the listeners
+//! of brokers. Kafka's controllers skip the field, and Kafka's brokers send none.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -14,13 +14,13 @@ const REPLICAS_MAX: usize = 20_000;
 /// One replica. Rates are in bytes a second.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ReplicaLoad {
-    /// Its size.
+    /// The replica's size in bytes.
     pub bytes: u64,
     /// The rate at which producers write to the partition.
     pub rate_in: u64,
     /// The rate at which consumers read from the replica.
     pub rate_out: u64,
-    /// Whether it lies on the fullest disk.
+    /// Whether the replica is on the broker's fullest disk.
     pub is_on_fullest: bool,
 }
 
@@ -29,7 +29,7 @@ pub(crate) struct ReplicaLoad {
 pub(crate) struct Load {
     /// The size of the fullest disk; 0 if it is not known.
     pub total: u64,
-    /// The used bytes of that disk.
+    /// The used bytes of the broker's fullest disk.
     pub used: u64,
     /// The replicas that have bytes or traffic.
     pub replicas: BTreeMap<TopicPartition, ReplicaLoad>,
@@ -83,7 +83,7 @@ fn replica(line: &str) -> Option<(TopicPartition, ReplicaLoad)> {
 /// The rate of a byte counter, smoothed so that it reflects most of a change after one window.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Smoothed {
-    /// The time and the value of the last reading.
+    /// The time and the value of the last reading of the byte counter.
     last: Option<(Millis, u64)>,
     rate: f64,
 }

@@ -15,10 +15,10 @@ use vltava_protocol::types::{Millis, TopicIdPartition};
 use vltava_requests::api::context::Context;
 use vltava_runtime::blocking::spawn_blocking;
 
-/// A closed log changes only if it is opened between two reports. Its files are measured again after this long.
+/// How often a closed log's files are measured again. It changes only if it is opened between two reports.
 const AT_REST_MS: Millis = 900_000;
 
-/// The latest readings of a replica.
+/// The latest size and traffic measurements of a replica.
 #[derive(Clone, Copy, Default)]
 struct Readings {
     /// The replica's size, and when it was measured.
@@ -51,7 +51,7 @@ pub async fn run(context: Arc<Context>) {
     }
 }
 
-/// Leaves a report for the next heartbeat, and returns its readings.
+/// Stores a load report for the next heartbeat, and returns the measurements behind it.
 fn report(context: &Context, logs: &LogManager, before: &Known, window_ms: Millis) -> Known {
     let (now, fullest) = (context.clock.monotonic(), fullest(context, logs));
     let (_, total, used) = fullest.unwrap_or_default();
@@ -69,8 +69,8 @@ fn report(context: &Context, logs: &LogManager, before: &Known, window_ms: Milli
             Some((logs.size_at_rest(replica.log_dir(), &replica.name).ok()?, now))
         });
         let (bytes_in, bytes_out) = match replica.traffic().bytes_in_and_out() {
-            // Followers replicate only references, so all traffic is counted as outgoing: like that of consumers, it
-            // loads only the leader.
+            // Followers of a diskless topic replicate only references, so all traffic counts as outgoing: like consumer
+            // traffic, it loads only the leader.
             (bytes_in, bytes_out) if replica.is_diskless() => (0, bytes_in + bytes_out),
             both => both,
         };

@@ -1,4 +1,4 @@
-//! The healer's settings, read again for each step.
+//! The healer's settings, read again before each run of the healer.
 
 use vltava_config::Config;
 use vltava_protocol::types::Millis;
@@ -24,7 +24,7 @@ pub struct Settings {
     /// `healer.load.window.ms`.
     pub window_ms: Millis,
     pub(super) gone_ms: Millis,
-    /// How long the reports of disks may lag behind a move: a broker deletes a replica's files after a delay.
+    /// How long disk usage reports may lag behind a move: a broker deletes a replica's files after a delay.
     pub(super) lag_ms: Millis,
     pub(super) disk_percent: u64,
     pub(super) imbalance_percent: u64,
@@ -35,7 +35,7 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// The settings of a configuration.
+    /// Reads the healer's settings from a node's configuration.
     pub(crate) fn of(config: &Config) -> Self {
         let delay = config.get("log.segment.delete.delay.ms");
         let delay_ms = delay.and_then(|text| text.trim().parse::<i32>().ok()).unwrap_or(60_000);
@@ -58,7 +58,7 @@ impl Settings {
         }
     }
 
-    /// Whether a topic is left out, by its name or by a prefix with `*`.
+    /// Whether a topic is excluded from moves, by its name or by a prefix with `*`.
     pub(super) fn excludes(&self, topic: &str) -> bool {
         self.excluded.iter().any(|one| match one.strip_suffix('*') {
             Some(prefix) => topic.starts_with(prefix),

@@ -26,7 +26,7 @@ struct Model {
     now: Millis,
     /// The bytes of other files on each disk of 100 GB.
     foreign: BTreeMap<NodeId, u64>,
-    /// The rates of producers and consumers.
+    /// The produce and consume rates of each partition.
     rates: BTreeMap<TopicPartition, (u64, u64)>,
     /// Whether moves make no progress.
     is_slow: bool,
@@ -365,7 +365,7 @@ fn only_the_replicas_of_a_failed_log_directory_are_replaced() {
 fn no_move_begins_that_cannot_complete_under_its_throttle() {
     let mut model = Model::new(&[""; 4], 3);
     (model.is_slow, model.settings.imbalance_percent) = (true, 0);
-    // The rate is 20 MiB/s: a broker takes one partition at a time, and nobody takes partition 1.
+    // The throttle is 20 MiB/s: a broker can take one partition at a time, and none can take partition 1.
     for number in 0..24 {
         let rate = if number == 1 { 30 * MB } else { 8 * MB };
         model.rates.insert(TopicPartition::new("t", number), (rate, 0));

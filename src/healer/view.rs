@@ -20,7 +20,7 @@ pub(super) struct Moving {
     pub(super) removing: Vec<NodeId>,
 }
 
-/// A snapshot of the cluster for one step of the healer.
+/// A snapshot of the cluster for one run of the healer.
 #[derive(Clone, Debug, Default)]
 pub struct View {
     /// The placement of replicas. A moving partition has its target replicas here.
@@ -31,7 +31,7 @@ pub struct View {
 }
 
 impl View {
-    /// The view of an image, with the latest reports.
+    /// Builds the view from a metadata image and the brokers' latest load reports.
     pub(crate) fn of(image: &Image, reports: &[(NodeId, Arc<str>)]) -> Self {
         let mut view = Self { journal: Journal::parse(journal_of(image)), ..Self::default() };
         for broker in image.cluster.brokers.values() {

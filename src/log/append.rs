@@ -4,9 +4,9 @@
 //! is written from the memory in which it was received. The batches were checked before; their records are not read
 //! here.
 //!
-//! There are three steps for each write: *measure* (do the records end with a whole batch, do they fit), *place*
-//! (offsets, epoch, timestamp; the producers' state, staged only), *commit* (`commit`). Nothing is visible before the
-//! write, so a rejection in the second step leaves no trace.
+//! Each write has three steps: *measure* (do the records end with a whole batch, do they fit), *place* (assign offsets,
+//! epoch and timestamp; stage the producers' state), *commit* (`commit`). Nothing is visible before the write, so a
+//! rejection in the second step changes nothing.
 
 use bytes::Bytes;
 
@@ -31,7 +31,7 @@ pub struct PendingAppend {
     pub verification_guard: VerificationGuard,
     /// The transaction version of a request with markers; otherwise 0.
     pub transaction_version: i16,
-    /// The result; none before the append was tried.
+    /// The result of the append; none until it has been tried.
     pub result: Option<Result<Appended, ApiError>>,
 }
 
@@ -75,12 +75,12 @@ pub struct AppendSummary {
     pub log_end_offset: Offset,
 }
 
-/// The size of an append, as far as it matters to the segment.
+/// The size of an append, for deciding whether it fits into the active segment.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Size {
     pub(super) bytes: u64,
     pub(super) max_timestamp: Millis,
-    /// The number of offsets that it takes.
+    /// The number of offsets that the append takes.
     pub(super) offsets: Offset,
 }
 
@@ -96,14 +96,14 @@ impl Log {
         now: Millis,
     ) -> Result<AppendSummary, Error> {
         let mut summary = AppendSummary::default();
-        // No other replica can supply records that the leader lacks, so the gap is accepted.
+        // No other replica can supply records that the leader lacks, so any gap in its log is accepted.
         self.accept_gap();
         self.buffer = self.place.cache.take_buffer();
         let done = self.append_all(appends, leader_epoch, now, &mut summary);
         self.place.cache.put_buffer(std::mem::take(&mut self.buffer));
         let done = self.without_refusal(done, appends);
         if done.is_err() {
-            // Records that are already written may be lost, because an earlier sync may have failed.
+            // Fail the written appends too: after a failed sync their records may be lost.
             for append in appends.iter_mut() {
                 if append.result.as_ref().is_none_or(Result::is_ok) {
                     append.result = Some(Err(ErrorCode::KafkaStorageError.into()));
@@ -202,7 +202,7 @@ impl Log {
         self.choose_data_key()
     }
 
-    /// Reads the details of a segment that was not written to since the log was opened.
+    /// Loads the active segment's state from disk if it was not written to since the log was opened.
     pub(super) fn load_active(&mut self) -> Result<(), Error> {
         let segment = &self.active.segment;
         self.active.newest = segment.newest()?;
@@ -268,7 +268,7 @@ impl Log {
             }
             next = header.next_offset();
         }
-        // The producers' state includes offsets, so the batches need theirs first.
+        // Staged only after the batches have their offsets, because the producers' state includes offsets.
         let duplicate = self.stage_all(append, &parsed);
         let (base_offset, log_start_offset) = (self.buffer.next_offset, self.log_start_offset());
         if matches!(duplicate, Ok(None)) {
@@ -332,7 +332,7 @@ impl Log {
         Ok(None)
     }
 
-    /// Stages one batch. The record of a marker is the only one that the log reads.
+    /// Stages one batch in the producers' state. The log reads a record only if the batch is a transaction marker.
     pub(super) fn stage(
         &mut self,
         append: &PendingAppend,

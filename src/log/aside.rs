@@ -39,7 +39,7 @@ struct Piece {
     segment: Arc<Segment>,
     first_offset: Offset,
     bytes: Range<u64>,
-    /// Whether the piece is all of a file that the log never writes to again.
+    /// Whether these batches fill a whole file that the log never writes to again, so it can be hard-linked.
     may_link: bool,
 }
 
@@ -68,7 +68,7 @@ impl Piece {
             return self.segment.file()?.fdatasync();
         }
         let size = self.bytes.end - self.bytes.start;
-        // Checked first: a failed attempt would fill the disk for all other partitions.
+        // Check free space before copying: a failed copy would fill the disk for all other partitions.
         if files.volume(folder).is_some_and(|volume| volume.free < size + size / 4) {
             let text = format!("the disk has no room for {size} bytes");
             return Err(io::Error::new(io::ErrorKind::StorageFull, text));
@@ -113,7 +113,7 @@ impl Log {
             dir.parent().map_or(Ok(()), |parent| files.fsync_dir(parent))
         };
         store().map_err(|error| {
-            // If this fails too, the folder is removed by the next attempt or when it expires.
+            // If this cleanup fails too, the folder is removed by the next attempt or when it expires.
             let _ = remove_folder(files, &unfinished);
             Error::io(folder.display())(error)
         })?;
@@ -128,7 +128,7 @@ impl Log {
         for (at, segment) in segments.iter().enumerate() {
             let (base, next) =
                 (segment.base_offset(), segments.get(at + 1).map(|it| it.base_offset()));
-            // A segment that begins at `tail` is emptied in place, unless the log loses everything.
+            // A segment that begins at `tail` is emptied in place, unless the whole log is truncated.
             let leaves = base > tail || tail <= start || next.is_some_and(|next| next <= head);
             let next = next.unwrap_or(end);
             for offsets in parts.iter().filter(|it| it.start.max(base) < it.end.min(next)) {

@@ -1,6 +1,6 @@
 //! Limits the open files and loaded indexes of all logs of a node. Beyond the limit the least recently used are closed.
 //!
-//! A segment opens its file and loads its indexes again when they are needed, so no other code knows about this.
+//! A segment reopens its file and reloads its indexes on demand, so eviction is invisible to other code.
 //!
 //! Eviction uses the clock algorithm, with one ring for files and one for indexes: segments form a ring, and one that
 //! was used since the hand last passed it gets a second chance. Use is one relaxed flag in the segment, so appends and
@@ -38,8 +38,8 @@ impl Default for Limits {
     }
 }
 
-/// How many files with unsynced records are passed over for each file that is opened: if all have some, a longer search
-/// would only cost time.
+/// How many files with unsynced records one eviction skips at most: if all open files have unsynced records, a longer
+/// search would only cost time.
 const UNSYNCED_PASSES_MAX: usize = 64;
 
 #[derive(Default)]
@@ -47,7 +47,7 @@ struct Ring {
     /// The segments, oldest first, and their costs: 1 for a file, the bytes of an index. Weak: a segment that its log
     /// has dropped leaves the ring when the hand reaches it, or with a purge.
     segments: VecDeque<(Weak<Segment>, usize)>,
-    /// The sum of the costs. A file that was closed otherwise is counted until the hand reaches it.
+    /// The total cost of the ring's entries. A file closed elsewhere counts until the clock hand reaches it.
     total: usize,
     /// The ring length at which entries of dropped segments are purged. A weak reference keeps their memory, and the
     /// clock hand does not move while the ring is within its limit.
@@ -72,7 +72,7 @@ impl Ring {
         }
         self.segments.push_back((Arc::downgrade(segment), cost));
         self.total += cost;
-        // Each segment is skipped at most once: otherwise the loop would never end if all are in use.
+        // Each segment gets one second chance at most, or the eviction would never end if all are in use.
         let mut chances = self.segments.len();
         let mut precious_chances = chances.min(UNSYNCED_PASSES_MAX);
         while self.total > limit

@@ -7,7 +7,7 @@
 //! orders 1 12
 //! ```
 //!
-//! A file is always replaced as a whole.
+//! A checkpoint file is always replaced as a whole.
 //!
 //! Two kinds of files have this format: the four files of a log directory, with an offset for each partition, and a
 //! partition's own file of leader epochs ([`crate::epochs`]). They only save work: a damaged one is ignored

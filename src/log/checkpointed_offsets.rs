@@ -20,7 +20,7 @@ use crate::view::LogOffsets;
 use vltava_protocol::error::Error;
 use vltava_protocol::types::{Offset, TopicPartition};
 
-/// The checkpoint files, in the order in which they are written at a stop.
+/// The checkpoint files, in the order in which they are written at shutdown.
 pub(super) const FILES: [&str; 4] =
     [CLEANER_OFFSETS, RECOVERY_POINTS, LOG_START_OFFSETS, HIGH_WATERMARKS];
 
@@ -39,9 +39,9 @@ enum Use {
     /// The log was never opened.
     #[default]
     None,
-    /// It was opened and not closed, for whatever reason.
+    /// The log was opened and not closed, for whatever reason.
     Unclosed,
-    /// It was opened and closed.
+    /// The log was opened and closed.
     Closed,
 }
 
@@ -64,7 +64,7 @@ pub(super) struct Known {
     pub(super) recovery_point: Offset,
     pub(super) log_start_offset: Offset,
     pub(super) high_watermark: Offset,
-    /// Whether this process has opened it before.
+    /// Whether this process has opened the log before.
     pub(super) used: bool,
 }
 
@@ -72,13 +72,13 @@ pub(super) struct Known {
 #[derive(Debug, Default)]
 pub(super) struct CheckpointedOffsets {
     logs: BTreeMap<TopicPartition, Entry>,
-    /// For each file, whether it has the present offsets. False at first, because a file may be missing or damaged.
+    /// For each checkpoint file, whether it is up to date. False at first: a file may be missing or damaged.
     same: [bool; FILES.len()],
-    /// For each file, the logs that were deleted since it was written.
+    /// For each checkpoint file, the logs that were deleted since it was written.
     gone: [BTreeSet<TopicPartition>; FILES.len()],
     /// The deleted logs that are left out of the file that is being written now.
     leaving: BTreeSet<TopicPartition>,
-    /// For each file, the logs whose offset may be higher in the file than in the log.
+    /// For each checkpoint file, the logs whose offset may be higher in the file than in the log.
     lowered: [BTreeSet<TopicPartition>; FILES.len()],
     /// The entries of `lowered` for the file that is being written now.
     lowering: BTreeSet<TopicPartition>,
@@ -140,7 +140,7 @@ impl CheckpointedOffsets {
             (HIGH_WATERMARK, offsets.high_watermark),
             (LOG_START, offsets.log_start_offset.unwrap_or(NONE_OFFSET)),
         ];
-        // Most logs are idle, and one search is enough for them.
+        // Most logs are idle: one lookup shows that their offsets are unchanged.
         let is_same =
             |entry: &Entry| new.iter().all(|(file, offset)| entry.offsets[*file] == *offset);
         if !self.logs.get(at).is_some_and(is_same) {
@@ -148,7 +148,7 @@ impl CheckpointedOffsets {
         }
     }
 
-    /// Whether a file may have a higher offset than the log itself.
+    /// Whether the checkpoint file `name` may have a higher offset for the log than the log itself.
     pub(super) fn overstates(&self, name: &str, at: &TopicPartition) -> bool {
         let file = FILES.iter().position(|one| *one == name);
         file.is_some_and(|file| self.lowered[file].contains(at)) || self.lowering.contains(at)

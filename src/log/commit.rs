@@ -32,7 +32,7 @@ impl Log {
         let position = match self.write_records(now) {
             Ok(position) => position,
             Err(error) => {
-                // No client learns of these batches, and their sequence numbers may be sent again.
+                // The write failed: no client learns of these batches, and their sequence numbers may be sent again.
                 self.producers.drop_staged();
                 return Err(error);
             }
@@ -48,7 +48,7 @@ impl Log {
         let records = self.buffer.next_offset - self.log_end_offset();
         self.unflushed += records;
         published?;
-        // Last: a reader that sees this end finds the bytes, the indexes and the producers' state below it.
+        // Publish the log end last: a reader that sees it must find the bytes, indexes and producer state below it.
         self.publish_end(self.buffer.next_offset);
         Ok(())
     }
@@ -67,7 +67,7 @@ impl Log {
                 }
             } else if is_too_large(&error) && position > 0 && std::mem::take(&mut may_roll) {
                 self.begin_next_segment(self.log_end_offset(), now)?;
-                // The next segment gets a data key of its own, and the producers retry the batches.
+                // Encrypted batches are left to their producers to retry: the new segment has its own key.
                 if !self.buffer.is_encrypted() {
                     continue;
                 }
@@ -100,8 +100,8 @@ impl Log {
             self.active.segment.note_written();
             return Ok(Ok(()));
         };
-        // The file is as before once the half that was written is cut off. After any other error, or if the cut fails
-        // as well, its content is unknown.
+        // Truncating the partial write restores the file. After any other error, or if the truncation fails as well,
+        // the file's content is unknown.
         let restored = file.truncate(position);
         if restored.is_ok() && (is_disk_full(&error) || is_too_large(&error)) {
             return Ok(Err(error));
@@ -112,16 +112,16 @@ impl Log {
 
     /// Preallocates the rest of the active segment if the topic sets `preallocate`, once for each segment.
     ///
-    /// Without that setting nothing is preallocated. It gains nothing: on ext4, appends and syncs of 1 and 16 KiB take
-    /// the same time either way, because the file system allocates at writeback. And it wastes space: a disk would be
-    /// full with a third of it unused.
+    /// Without `preallocate` no space is reserved. It would gain nothing: on ext4, appends and syncs of 1 and 16 KiB
+    /// take the same time either way, because the file system allocates at writeback. And it wastes space: a disk would
+    /// be full with a third of it unused.
     fn reserve(&mut self, file: &dyn File) {
         if !self.settings.preallocate || self.active.reserve.is_some() {
             return;
         }
         let (size, up_to) = (self.active.segment.size(), u64::from(self.settings.segment_bytes));
-        // If there is no room, the write works without it or reports that. The truncation is necessary because ext4
-        // keeps the part that it had room for.
+        // If preallocation fails, the write goes ahead and reports any lack of space itself. Truncate then, because
+        // ext4 keeps the part of the allocation that fitted.
         let is_reserved = size < up_to
             && (file.allocate(size, up_to - size).is_ok() || file.truncate(size).is_err());
         let segment = is_reserved.then(|| self.active.segment.clone());
@@ -157,7 +157,7 @@ impl Log {
             // The transaction index file may have just been created.
             self.unsynced.names_changed();
         }
-        // After the index entries: a reader that compares them with the batches must find one for each marker.
+        // Set the size after the index entries: a reader comparing them with the batches needs one for each marker.
         segment.set_size(position);
         self.publish_unstable();
         Ok(())

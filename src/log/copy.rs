@@ -1,7 +1,7 @@
 //! Parses and checks the bytes of a remote segment (tiered storage): its indexes and its batches. No I/O.
 //!
-//! The bytes come from a store that others can write to, so nothing in them is trusted. A batch is valid if its crc
-//! matches and its offsets, which the crc does not cover, fit between those of its neighbours.
+//! Remote segments come from a store that others can write to, so nothing in them is trusted. A batch is valid if its
+//! crc matches and its offsets, which the crc does not cover, fit between those of its neighbours.
 
 use std::ops::Range;
 
@@ -63,9 +63,9 @@ pub fn aborted_in_index(index: &[u8], offsets: Range<Offset>) -> Result<Vec<Abor
 /// The valid batches at the beginning of some bytes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Checked {
-    /// Their length in bytes.
+    /// The length of the valid batches, in bytes.
     pub len: usize,
-    /// A description of the damage after them, if that ended the check.
+    /// A description of the damage after the valid batches, if damage ended the check.
     pub damage: Option<String>,
 }
 

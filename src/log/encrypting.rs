@@ -3,8 +3,8 @@
 //! All batches of a segment have the same key, or none. If the topic's setting or the master key has changed, the next
 //! append begins a new segment.
 //!
-//! A setting may get lost: Kafka's controllers drop those that they do not know. So an encrypted log goes on with its
-//! last master key until the setting says `none`.
+//! The topic's encryption setting may get lost: Kafka's controllers drop unknown settings. So an encrypted log keeps
+//! using its last master key until the setting says `none`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -152,7 +152,7 @@ impl Log {
                 }
             };
         }
-        // If the segment has other batches already, the next one begins before this key is used.
+        // If the active segment has batches with another key, a new segment is rolled before this key is used.
         if let Encryption::With(key) = &self.active.encryption {
             self.buffer.encrypt_with(key.clone());
         }

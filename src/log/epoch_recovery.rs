@@ -9,7 +9,7 @@ use crate::segment::{Place, Segment};
 use vltava_protocol::error::Error;
 use vltava_protocol::types::Offset;
 
-/// The leader epochs: from their file (true), or from the batches if the file is missing, empty or damaged (false).
+/// The leader epochs, with true if read from their file, or false if it is unusable and the batches were read.
 pub(super) fn read_epochs(
     place: &Place,
     segments: &[Arc<Segment>],

@@ -1,7 +1,6 @@
 //! The first offset of each leader epoch (KIP-101, KIP-279), kept in `leader-epoch-checkpoint`.
 //!
-//! Epochs and offsets both grow from entry to entry. The list itself does no input or output: [`read`] and [`write()`]
-//! do.
+//! Leader epochs and offsets both grow from entry to entry. Only [`read`] and [`write()`] do I/O.
 //!
 //! ```text
 //! 0                  version
@@ -26,9 +25,9 @@ use vltava_protocol::types::{LeaderEpoch, Offset};
 /// The start of a leader epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EpochEntry {
-    /// The epoch.
+    /// The leader epoch.
     pub epoch: LeaderEpoch,
-    /// Its first offset.
+    /// The first offset of the epoch.
     pub start_offset: Offset,
 }
 
@@ -86,7 +85,7 @@ impl Epochs {
 
     /// Adds the epoch of a batch that a check has found at `base_offset`, if it is a new one.
     pub(super) fn note_batch(&mut self, epoch: LeaderEpoch, base_offset: Offset) {
-        // A truncation has removed that entry, and a power loss has brought the old file back.
+        // Drop a stale later epoch at this offset: it was truncated, but a power loss restored the old file.
         self.entries.pop_if(|latest| latest.start_offset == base_offset && latest.epoch > epoch);
         if self.latest().is_none_or(|latest| latest.epoch < epoch) {
             self.assign(epoch, base_offset);
@@ -123,7 +122,6 @@ impl Epochs {
             self.entries
         );
     }
-    /// Removes all epochs.
     pub(crate) fn clear(&mut self) {
         self.entries.clear();
     }
@@ -201,7 +199,7 @@ pub(crate) fn write_new(files: &dyn Files, dir: &Path, epochs: &Epochs) -> Resul
         .map_err(Error::io(path.display()))
 }
 
-/// The content of the file.
+/// The content of `leader-epoch-checkpoint` for these epochs.
 pub(super) fn encode(epochs: &Epochs) -> String {
     let lines = epochs.entries.iter();
     checkpoint::encode(lines.map(|entry| format!("{} {}", entry.epoch, entry.start_offset)))

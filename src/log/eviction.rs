@@ -15,7 +15,7 @@ use crate::segment::Segment;
 
 /// The minimum growth of a log between two evictions, and the minimum that it keeps in the page cache.
 const STEP_BYTES_MIN: u64 = 1 << 20;
-/// The upper limit for the growth of all follower logs together that is required between two evictions.
+/// The cap on how much all follower logs together must grow between two page cache evictions.
 const STEP_BYTES_MAX: u64 = 16 << 20;
 
 /// A leading part of a segment to evict from the page cache.
@@ -45,8 +45,8 @@ pub(super) struct Growth {
 }
 
 impl Growth {
-    /// Counts an append, after which all followers have appended `total` bytes. If an eviction is due, gives the newest
-    /// bytes that this log keeps: its share of `keep`, by its share of the traffic.
+    /// Counts an append; `total` is the bytes appended to all follower logs. If an eviction is due, returns how many of
+    /// its newest bytes this log keeps cached: a share of `keep` proportional to its traffic.
     fn add(&mut self, appended: u64, total: u64, keep: u64) -> Option<u64> {
         if self.bytes == 0 {
             self.since = total - appended;

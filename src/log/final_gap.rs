@@ -9,11 +9,11 @@ use vltava_protocol::error::Error;
 use vltava_protocol::types::{Millis, Offset};
 
 impl Log {
-    /// Tells the view whether offsets without records precede the present end.
+    /// Tells the log's shared view whether the log ends in offsets without records.
     pub(super) fn find_final_gap(&self) {
         let (segments, end) = (self.view.segments(), self.log_end_offset());
         let first = match segments.iter().rfind(|segment| segment.size() > 0) {
-            // If the records cannot be read, assume that they reach the end.
+            // If the last segment cannot be read, assume that its records reach the log end.
             Some(last) => last.read_next_offset().inspect(|_| last.close_file()).unwrap_or(end),
             None => self.local_start_offset(),
         };

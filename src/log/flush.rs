@@ -5,8 +5,8 @@
 //! may be appended to, rolled and truncated. Later records are not covered; a truncation is noticed by a counter.
 //! Nothing counts as synced before the log is told: a task may be dropped, and two may be under way.
 //!
-//! The order within a task: records first; then the files that can be rebuilt from them (indexes, producers, epochs);
-//! names last, because a name without its content would be worse than neither.
+//! A flush task syncs the records first; then the files that can be rebuilt from them (indexes, producers, epochs);
+//! directory entries last, because a name without its content would be worse than neither.
 //!
 //! # Failed syncs
 //!
@@ -14,8 +14,8 @@
 //! no other one counts until the unsynced files were written again. There are two cases:
 //!
 //! * Disk full ([`Error::is_shortage`]): the log stays open, [`Log::rewrite_unsynced`] writes the files again, and the
-//!   caller repeats both until there is room.
-//! * Any other error: the log is unusable until it is opened again, which checks and rewrites its tail.
+//!   caller repeats rewrite and sync until there is room.
+//! * Any other sync error: the log is unusable until it is reopened, which checks and rewrites its tail.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -38,10 +38,10 @@ pub(super) struct Unsynced {
     changes: u64,
     /// The entries of the log's directory. Unless they are synced, a power loss may remove a new, synced segment.
     names: Option<u64>,
-    /// The directory's own entry in its parent.
+    /// Set if the entry of the log's directory in its parent directory may be unsynced.
     dir: Option<u64>,
     epochs: Option<u64>,
-    /// The file of data keys.
+    /// Set if the file of data keys may be unsynced.
     keys: Option<u64>,
     pub(super) snapshots: BTreeMap<Offset, u64>,
     /// Segments whose index files were completed, by their first offsets.
@@ -91,7 +91,7 @@ impl Unsynced {
         self.indexes.insert(segment.base_offset(), (self.changes, segment.clone()));
     }
 
-    /// Whether any file was written.
+    /// Whether the content of any of the tracked files is unsynced.
     fn has_content(&self) -> bool {
         self.epochs.is_some()
             || self.keys.is_some()
@@ -112,7 +112,7 @@ impl Unsynced {
 /// The failed syncs of one open log. Shared by the log and its tasks.
 #[derive(Debug, Default)]
 pub struct SyncFailures {
-    /// One sync runs at a time: of two, the kernel would report a lost write only to the first.
+    /// Serializes syncs: of two concurrent ones, the kernel would report a lost write only to the first.
     running: Mutex<()>,
     count: AtomicU64,
 }
@@ -134,7 +134,7 @@ fn not_rewritten() -> Error {
     Error::Io(io::Error::new(io::ErrorKind::StorageFull, text))
 }
 
-/// The files of one sync. It runs on any thread, so that a slow disk delays no other work; then the log is told.
+/// The files of one sync. Any thread runs it, so a slow disk delays no other work, and reports back to the log.
 #[derive(Debug)]
 pub struct FlushTask {
     place: Arc<Place>,
@@ -151,7 +151,7 @@ pub struct FlushTask {
     /// The log's directory, if names in it have changed; and the one above, if the log's directory is new.
     dirs: Vec<PathBuf>,
     up_to: Offset,
-    /// The counter of [`Unsynced`] when the task was prepared.
+    /// The change counter of [`Unsynced`] when this flush task was prepared.
     changes: u64,
     /// The number of truncations when the task was prepared.
     truncations: u64,
@@ -165,7 +165,7 @@ impl FlushTask {
         self.up_to
     }
 
-    /// Syncs. After an error the files must be written again: see [`Log::rewrite_unsynced`].
+    /// Syncs the task's files. After an error they must be written again: see [`Log::rewrite_unsynced`].
     pub fn run(&self) -> Result<(), Error> {
         let failures = &self.place.sync_failures;
         let _running = failures.running.lock();
@@ -221,7 +221,7 @@ impl Log {
     }
 
     fn prepare_task(&self, up_to: Offset, synced: Offset) -> Result<FlushTask, Error> {
-        // The first one is the segment with the first unsynced offset. Earlier segments were synced before.
+        // Start at the segment with the first unsynced offset. Earlier segments were synced before.
         let segments = self.view.segments();
         let first =
             segments.partition_point(|segment| segment.base_offset() <= synced).saturating_sub(1);
@@ -274,8 +274,8 @@ impl Log {
 
     /// Records that a flush task has completed at the time `now`.
     pub fn flushed(&mut self, task: &FlushTask, now: Millis) {
-        // After a truncation, the log may have new records that are not synced. The same holds if another sync has
-        // failed. And the task may belong to a log that this one has replaced.
+        // Ignore the flush if the log was truncated meanwhile or another sync has failed, since records may then be
+        // unsynced, or if the task belongs to a log that this one has replaced.
         let is_own = Arc::ptr_eq(&task.place, &self.place);
         if !is_own || self.is_failed() || task.truncations != self.truncations {
             return;
@@ -288,7 +288,7 @@ impl Log {
         );
         self.unflushed = self.unflushed.min(self.log_end_offset() - task.up_to());
         self.unsynced.synced(task.changes);
-        // The recovery point stays at a gap, so that the next start finds the gap again.
+        // The recovery point does not pass a gap of lost records, so that the next start finds the gap again.
         let synced = self.gap.map_or(task.up_to(), |gap| gap.min(task.up_to()));
         self.view.set_recovery_point(self.recovery_point().max(synced));
         self.last_flush = now;
@@ -345,9 +345,8 @@ impl Log {
     pub fn close(&mut self, now: Millis) -> Result<(), Error> {
         self.check_usable()?;
         if self.is_deleted() {
-            // A new topic of the same name may wait for this, and the files will never be read again, so nothing is
-            // synced. The indexes are completed because Apache Kafka logs an error if it finds the directory without
-            // them.
+            // A deleted log is not synced: it is never read again, and a new topic of that name may be waiting. The
+            // indexes are completed because Apache Kafka logs an error if it finds the directory without them.
             let sealed = self.seal();
             self.active.segment.close_file();
             return sealed;

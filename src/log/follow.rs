@@ -33,7 +33,7 @@ impl Log {
         });
         let last_offset = self.buffer.next_offset - 1;
         self.place.cache.put_buffer(std::mem::take(&mut self.buffer));
-        // Only an error leaves staged batches.
+        // Staged batches are left over only after an error; drop them from the producers' state.
         self.producers.drop_staged();
         if first.is_err() {
             self.drop_unwritten_epochs();
@@ -56,8 +56,7 @@ impl Log {
     /// show where an epoch began, and a leader that assumes too late a start lets a follower keep records of the
     /// previous epoch.
     ///
-    /// # Errors
-    /// The file of the epochs cannot be written.
+    /// # Errors If the leader epoch file cannot be written.
     pub fn adopt_epochs(&mut self, adopted: Epochs) -> Result<(), Error> {
         let before = self.view.epochs();
         if adopted == before {
@@ -83,7 +82,7 @@ impl Log {
             batch.check_crc().map_err(refuse)?;
             let header = *batch.header();
             if is_encrypted(&header) {
-                // It is encrypted with the leader's own data key, which this node does not have.
+                // The batch is encrypted with the leader's own data key, which this node does not have.
                 let text = "the leader sent a batch in its encrypted on-disk form";
                 return Err(ApiError::new(ErrorCode::CorruptMessage, text).into());
             }
@@ -118,7 +117,7 @@ impl Log {
         Ok(first)
     }
 
-    /// Rolls if the batch does not fit, after writing the batches before it.
+    /// Rolls a new segment if the batch does not fit, after writing the batches buffered before it.
     fn make_room(
         &mut self,
         header: &BatchHeader,

@@ -32,20 +32,20 @@ const LOCK_WAIT_MAX: Duration = Duration::from_micros(100);
 
 /// One entry of an index.
 pub(crate) trait IndexEntry: Copy + std::fmt::Debug {
-    /// Its size in the file, in bytes.
+    /// The size of one entry in the index file, in bytes.
     const SIZE: usize;
 
-    /// Reads one from exactly [`IndexEntry::SIZE`] bytes; none for padding.
+    /// Decodes an entry from exactly [`IndexEntry::SIZE`] bytes; none for padding.
     fn decode(bytes: &[u8]) -> Option<Self>;
 
-    /// Appends it to `out`.
+    /// Appends the encoded entry to `out`.
     fn encode(self, out: &mut Vec<u8>);
 
     /// Whether this entry may come after `previous` in an index.
     fn follows(self, previous: Self) -> bool;
 }
 
-/// A batch, by its last offset.
+/// An offset index entry: maps a batch's last offset to its position in the segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OffsetEntry {
     /// The batch's last offset, counted from the segment's first.
@@ -54,10 +54,10 @@ pub struct OffsetEntry {
     pub position: u32,
 }
 
-/// The newest timestamp up to a batch.
+/// A time index entry: the newest timestamp up to a batch, and an offset in the batch that has it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct TimeEntry {
-    /// The timestamp.
+    /// The newest timestamp in the segment up to this entry.
     pub timestamp: Millis,
     /// An offset in the batch with that timestamp, relative to the segment's base offset.
     pub offset: u32,
@@ -72,7 +72,7 @@ impl IndexEntry for OffsetEntry {
 
     fn decode(bytes: &[u8]) -> Option<Self> {
         let entry = Self { offset: u32_at(bytes, 0)?, position: u32_at(bytes, 4)? };
-        // The first batch has no entry. Kafka leaves zeros in the file when it crashes.
+        // Position 0 is padding: the first batch has no entry, and Kafka leaves zeros in the file after a crash.
         (entry.position > 0).then_some(entry)
     }
 
@@ -242,8 +242,8 @@ impl<E: IndexEntry> Index<E> {
         self.0.read().written
     }
 
-    /// Frees the memory of the entries that are in the file, and gives the number of bytes. Entries that are not
-    /// written yet stay in memory. So does an index that is in use: its user may be waiting for another disk.
+    /// Frees the memory of the entries that are in the file, and returns the bytes freed. Unwritten entries stay in
+    /// memory, and so does an index that is in use: its user may be waiting for another disk.
     pub(crate) fn rest(&self) -> usize {
         let Some(mut state) = self.0.try_write_for(LOCK_WAIT_MAX) else { return 0 };
         if !state.loaded {
@@ -311,7 +311,7 @@ impl<E: IndexEntry> State<E> {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
             Err(error) => return Err(error),
         };
-        // Entries after a known count are left over from a longer file.
+        // Entries beyond the known count are stale leftovers from when the index file was longer.
         let limit = self.stored.unwrap_or(usize::MAX);
         let mut entries: Vec<E> = Vec::with_capacity(bytes.len() / E::SIZE);
         for chunk in bytes.chunks_exact(E::SIZE).take(limit) {

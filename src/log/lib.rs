@@ -28,7 +28,7 @@
 //!
 //! 1. [`files`]: the guarantees of a disk, and an in-memory file system that injects faults.
 //! 2. [`segment`] with [`index`], [`txn_index`] and [`scan`]: one segment, and how a batch is found in it.
-//! 3. [`view`], [`waiters`] and [`news`]: the part that readers share.
+//! 3. [`view`], [`waiters`] and [`news`]: the log state that readers share.
 //! 4. `writer` ([`Log`]), then its methods: [`append`], `commit`, `roll`, [`flush`], [`retention`], `truncate`,
 //!    `replace`, `repair`.
 //! 5. [`producers`]: idempotence, and the begin and end of transactions.
@@ -55,7 +55,7 @@
 //! * *Log start* only moves forwards. It may be inside of a segment (DeleteRecords), or above the recovery point.
 //! * *Local start*: the first offset on the disk. It is above the log start only if remote segments have the records in
 //!   between (`tiered`).
-//! * *High watermark*: decided by the owner. Only a truncation moves it back.
+//! * *High watermark*: set by the log's owner. Only a truncation moves it back.
 //! * *Last stable offset*: the first offset of the oldest transaction without a committed marker.
 //! * *Recovery point*: all records below it are synced. A check after a crash begins there; it has no other meaning.
 //! * Segments are in order and never overlap. Offsets may be missing in them and between them, after a compaction or if

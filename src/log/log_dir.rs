@@ -40,23 +40,23 @@ pub struct LogDir {
     /// From the marker of the clean stop. The registration includes it, and tells the controller that no records were
     /// lost (KIP-966).
     previous_broker_epoch: Option<i64>,
-    /// Its index among the log directories.
+    /// This directory's index among the node's log directories.
     at: usize,
     failures: Arc<Failures>,
     pub(super) checkpointed: Mutex<CheckpointedOffsets>,
     /// Held while a checkpoint file is written.
     pub(super) writing: Mutex<()>,
-    /// Held as long as the process lives; none if the directory could not be opened.
+    /// The directory's lock file, held while the process lives; none if the directory could not be opened.
     _lock: Option<Arc<dyn File>>,
 }
 
 impl LogDir {
-    /// Its path.
+    /// The directory's path.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Its properties; none if it is not formatted.
+    /// The directory's `meta.properties`; none if it is not formatted.
     pub const fn properties(&self) -> Option<&MetaProperties> {
         self.properties.as_ref()
     }
@@ -72,7 +72,7 @@ impl LogDir {
         self.previous_broker_epoch
     }
 
-    /// Whether it has failed.
+    /// Whether the directory has failed.
     pub fn is_offline(&self) -> bool {
         self.failures.has_failed(self.at)
     }

@@ -22,18 +22,18 @@ const UNPACKED_MAX: usize = i32::MAX as usize;
 /// The result of an offset lookup by timestamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TimedOffset {
-    /// Its timestamp.
+    /// The timestamp of the record found.
     pub timestamp: Millis,
-    /// Its offset.
+    /// The offset of the record found.
     pub offset: Offset,
-    /// The epoch of the leader that appended it; −1 if the batch has none.
+    /// The epoch of the leader that appended the record; −1 if its batch has none.
     pub leader_epoch: LeaderEpoch,
 }
 
 /// The failure of an offset lookup by timestamp.
 #[derive(Debug)]
 pub struct SearchError {
-    /// The error.
+    /// The cause of the failed lookup.
     pub error: Error,
     /// The first offset of the segment with a damaged batch, if that has ended the search. A batch that cannot be
     /// decrypted is not damaged.

@@ -1,5 +1,5 @@
-//! Creates the directory of a new log: first under the name of a deleted one, then renamed when it is complete. So a
-//! directory with a partition's name always says which topic it belongs to. An existing directory is never touched.
+//! Creates the directory of a new log under a `-delete` name, and renames it when it is complete. So a directory with a
+//! partition's name always says which topic it belongs to. An existing directory is never touched.
 //!
 //! ```text
 //! t-0.<32 digits>-delete/    incomplete: after a crash the next start removes it, Kafka's too
@@ -28,7 +28,7 @@ pub(super) fn make(
 ) -> Result<Loaded, Error> {
     let dir = place.dir();
     let aside = dir.with_file_name(names::deleted(at, options.incarnation));
-    // It may exist already, if an earlier attempt has failed.
+    // The temporary directory may exist already, if an earlier attempt has failed.
     place.files.create_dir(&aside).map_err(Error::io(aside.display()))?;
     place.set_dir(aside.clone());
     let made = fill(place, &aside, options);
@@ -50,7 +50,7 @@ fn fill(place: &Arc<Place>, dir: &Path, options: &OpenOptions) -> Result<Loaded,
     }
     epochs::write_new(&*place.files, dir, &epochs)?;
     let segment = Segment::create(place, start)?;
-    // Empty files: without them Apache Kafka logs an error for each partition when it is started on the directory.
+    // Create empty index files, or Apache Kafka logs an error for each partition if started on the directory.
     segment.store_indexes()?;
     segment.close_file();
     Ok(Loaded {

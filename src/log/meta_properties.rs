@@ -8,8 +8,8 @@
 //! cluster.id=mk7cA2hVQTC7yrYFxVxXcA
 //! ```
 //!
-//! `storage format` writes it once. A node refuses to start with the directory of another cluster or node, because it
-//! would serve the wrong records.
+//! `storage format` writes this file once. A node refuses to start with the directory of another cluster or node,
+//! because it would serve the wrong records.
 
 use std::collections::BTreeMap;
 use std::io;

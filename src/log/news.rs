@@ -10,7 +10,7 @@
 //! reads the offset                level := urgent; if it was lower: list the partition, wake the reader
 //! ```
 //!
-//! Both sides are sequentially consistent, so the reader sees the offset, or the partition is listed again.
+//! Writer and reader use sequentially consistent atomics: the reader sees the new offset, or is notified again.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU8, Ordering};
@@ -56,7 +56,7 @@ impl News {
         Poll::Pending
     }
 
-    /// Lists a partition, and wakes the reader.
+    /// Adds a partition to the list of changed ones, and wakes the reader.
     pub fn wake(&self, slot: Slot) {
         self.list(slot, Level::Urgent);
     }
@@ -133,7 +133,7 @@ impl Subscription {
         Self { waiters: waiters.clone(), ticket: waiters.subscribe(signal.clone()), signal }
     }
 
-    /// Whether it is for this partition and offset. A topic may be created again under its name.
+    /// Whether this subscription is for these `waiters` and `watch`. A topic may be recreated under its name.
     pub fn is_for(&self, waiters: &Arc<Waiters>, watch: Watch) -> bool {
         Arc::ptr_eq(&self.waiters, waiters) && self.signal.watch == watch
     }
@@ -143,7 +143,7 @@ impl Subscription {
         self.signal.level.load(Ordering::SeqCst) >= least as u8
     }
 
-    /// Called before the partition is read. Later changes are listed again.
+    /// Called before the partition is read, so that later changes are reported again.
     pub fn begin_read(&self) {
         self.signal.seen.store(Offset::MIN, Ordering::SeqCst);
         self.signal.level.store(0, Ordering::SeqCst);

@@ -84,11 +84,11 @@ impl Log {
             or_later(log.assign_topic_id(id))?;
         }
         if let Some(epoch) = options.owner.leader_epoch {
-            // If this fails, the first append repeats it.
+            // If a resource shortage keeps the epoch from being stored, the first append retries.
             or_later(log.assign_epoch(epoch, log.log_end_offset()))?;
         }
         if !log.epochs_stored {
-            // Otherwise a flush would sync the outdated epoch file, and the next start would trust it.
+            // Rewrite the epoch file now, or a flush would sync the outdated one, and the next start would trust it.
             or_later(log.store_epochs())?;
         }
         if log.active.segment.size() == 0 {
@@ -161,7 +161,7 @@ pub(super) fn doubtful(loaded: &Loaded, options: &OpenOptions) -> Unsynced {
         let taken = loaded.snapshots.range(loaded.recovery_point..);
         taken.for_each(|offset| unsynced.snapshot_taken(*offset));
     }
-    // The indexes of a closed segment are synced with later records. And some were rebuilt just now.
+    // A closed segment's indexes may be unsynced: they are only synced with later records, or were just rebuilt.
     let synced = loaded.segments.partition_point(|one| one.base_offset() < loaded.recovery_point);
     for (at, segment) in loaded.segments.iter().enumerate() {
         if segment.has_written_indexes() || !is_known && at + 1 >= synced {

@@ -22,7 +22,7 @@ use vltava_protocol::error::Error;
 use vltava_protocol::types::{Millis, Offset};
 use vltava_protocol::wire::records::NO_TIMESTAMP;
 
-/// Encrypted batches are decrypted in runs of about this many bytes.
+/// Encrypted batches are decrypted in chunks of about this many bytes.
 const RUN_BYTES: u64 = 256 << 10;
 
 /// The content of a remote segment to be uploaded.
@@ -30,7 +30,7 @@ const RUN_BYTES: u64 = 256 << 10;
 pub struct Original {
     /// The plain batches, unless there are `references`.
     pub file: Arc<dyn File>,
-    /// The stored batches, if any of them is a reference. Size and indexes are those of the real ones.
+    /// The stored batches, if any is a diskless reference. Size and indexes describe the real batches.
     pub references: Option<References>,
     /// The length of the batches in bytes.
     pub size: u64,
@@ -59,7 +59,7 @@ struct Indexing {
     last_time: Option<TimeEntry>,
     offsets: Vec<u8>,
     times: Vec<u8>,
-    /// The positions at which runs begin: among the plain batches, and in the file.
+    /// The start of each chunk of batches: its position in the plain segment, and in the stored file.
     runs: Vec<(u64, u64)>,
     is_encrypted: bool,
     has_transactions: bool,
@@ -169,7 +169,7 @@ impl Segment {
         {
             let (corrupt, last) =
                 (|bad: Bad| self.corrupt(found.position, &bad), found.header.last_offset());
-            // No crc covers an offset.
+            // Check the offset's range separately: the batch's crc does not cover its base offset.
             let offset = u32::try_from(last - self.base_offset()).ok().filter(|_| last < end);
             let offset = offset.ok_or_else(|| corrupt(Bad::Order(last)))?;
             let batch = scanner.batch(&found).map_err(corrupt)?;
@@ -188,12 +188,12 @@ impl Segment {
     }
 }
 
-/// A file with references, whose parts are found by the positions of the real batches.
+/// A segment file with diskless references, addressed by the positions that the real batches would have.
 #[derive(Debug)]
 pub struct References {
     file: Arc<dyn File>,
     place: Arc<Place>,
-    /// As in [`Indexing`], followed by the end positions.
+    /// Each chunk's start in the expanded segment and in the stored file, followed by the end positions.
     runs: Vec<(u64, u64)>,
 }
 
@@ -218,7 +218,7 @@ impl References {
 struct Decrypting {
     file: Arc<dyn File>,
     place: Arc<Place>,
-    /// As in [`Indexing`], followed by the end positions.
+    /// Each chunk's start in the decrypted segment and in the stored file, followed by the end positions.
     runs: Vec<(u64, u64)>,
 }
 

@@ -1,4 +1,4 @@
-//! Rebuilds the state of the producers from the files, when a log is opened and when it is cut.
+//! Rebuilds the state of the producers from the files, when a log is opened and when it is truncated.
 
 use std::collections::BTreeSet;
 use std::io;

@@ -44,7 +44,7 @@ use vltava_protocol::types::{Millis, NONE, Offset, TopicId, TopicPartition};
 
 /// The state of a log that recovery has read from its directory.
 pub(super) struct Loaded {
-    /// The segments; at least one.
+    /// The log's segments; at least one.
     pub(super) segments: Vec<Arc<Segment>>,
     pub(super) log_start_offset: Offset,
     pub(super) log_end_offset: Offset,
@@ -54,7 +54,7 @@ pub(super) struct Loaded {
     pub(super) epochs_stored: bool,
     pub(super) producers: Producers,
     pub(super) snapshots: BTreeSet<Offset>,
-    /// Where records may be missing; see [`Log::gap`](crate::Log::gap).
+    /// The offset from which records may be missing after a crash; see [`Log::gap`](crate::Log::gap).
     pub(super) gap: Option<Offset>,
     /// Whether the directory was created just now.
     pub(super) new_dir: bool,
@@ -62,7 +62,7 @@ pub(super) struct Loaded {
     pub(super) topic_id: Option<TopicId>,
 }
 
-/// Reads the directory of `place`, or creates it.
+/// Recovers a log's state from its directory `place`, or creates the directory.
 pub(super) fn load(
     place: &Arc<Place>,
     at: &TopicPartition,
@@ -180,7 +180,7 @@ type Recovered = (Offset, Option<Producers>);
 /// The result of checking a segment.
 struct Checked {
     next_offset: Offset,
-    /// Where records may be missing between two batches.
+    /// The offset at which records may be missing between two batches.
     gap: Option<Offset>,
     /// The transactions that the valid batches abort.
     aborted: Vec<AbortedTxn>,
@@ -202,7 +202,7 @@ impl Loading<'_> {
         let lacking: Vec<_> = self.segments.iter().take(tail).filter(lacking).cloned().collect();
         for segment in &lacking {
             tracing::warn!(path = %segment.path(names::LOG).display(), "rebuilding a missing index");
-            // The transaction index comes first: once the other indexes exist again, nothing shows that it may be lost.
+            // Do the transaction index first: once the other indexes exist, nothing shows that it may be lost.
             if self.place.files.len(&segment.path(names::TXN_INDEX)).is_err() {
                 self.restore_snapshot(segment.base_offset())?;
                 segment.suspect_aborted()?;
@@ -210,7 +210,7 @@ impl Loading<'_> {
             }
             segment.clear_indexes();
             self.index_closed(segment, 0, segment.base_offset())?;
-            // The next start trusts index files that exist, and the next flush may be days away.
+            // Sync the rebuilt indexes now: the next start trusts any that exist, and a flush may be days away.
             or_later(segment.sync_indexes())?;
         }
         Ok(())
@@ -227,7 +227,7 @@ impl Loading<'_> {
         let (range, now) = (first..offset, self.options.now);
         let producers =
             match rebuild_producers(place, &self.segments, snapshots, range, Millis::MAX, now) {
-                // Readers report the damaged batch.
+                // A damaged batch prevents the snapshot; readers will report the damage.
                 Err(Error::Corrupt(_)) => return Ok(()),
                 producers => producers?,
             };
@@ -267,7 +267,7 @@ impl Loading<'_> {
             self.complete_indexes(at - 1, recovery_point)?;
         }
         let (position, offset) = trusted_start(&first, recovery_point)?;
-        // There is a first segment: otherwise `recover` has returned.
+        // `segments[0]` exists: `recover` returns early for a log without segments.
         let start = self.options.log_start_offset.max(self.segments[0].base_offset());
         let (expiration_ms, now) = (self.settings.producer_id_expiration_ms, self.options.now);
         // Up to `offset` the producers come from the snapshots and the batches, and after that from the check.
@@ -337,7 +337,7 @@ impl Loading<'_> {
                 segment.clear_indexes();
             }
             let size = segment.size();
-            // An earlier process may have written the file without a sync.
+            // An earlier process may have written the transaction index without syncing it.
             segment.doubt_aborted();
             let checked = self.check(&segment, position, offset, producers, epochs, true)?;
             segment.suspect_aborted()?;
@@ -348,10 +348,10 @@ impl Loading<'_> {
                 if !error.is_shortage() {
                     return Err(error);
                 }
-                // The log is readable; the next flush repeats the rewrite.
+                // The log stays readable; recording a sync failure makes the next flush retry the rewrite.
                 self.place.sync_failures.add();
             }
-            // It is a closed segment, so its indexes are never written again.
+            // Store a closed segment's indexes now, because they are never written again.
             if at + 1 < self.segments.len() {
                 or_later(segment.store_indexes())?;
             }
@@ -364,7 +364,7 @@ impl Loading<'_> {
             tracing::warn!(path = %segment.path(names::LOG).display(), offset, %why, "recovery found a damaged batch: truncating the log there");
             self.rescue_behind(at, offset)?;
             let kept = segment.size();
-            // Durably, like any truncation.
+            // Truncate the segment and sync it, like any truncation.
             segment.cut(kept, true)?;
             if offset <= self.options.recovery_point {
                 or_later(segment.sync_aborted().map_err(Error::from))?;
@@ -437,7 +437,7 @@ impl Loading<'_> {
                 Err(bad) => break Some(bad.to_string()),
             };
             let header = &found.header;
-            // The batch is left over from before a truncation: a power loss has undone a part of it.
+            // A batch with an older epoch is left over from a truncation that a power loss has partly undone.
             if header.partition_leader_epoch < last_epoch {
                 break Some(format!(
                     "leader epoch {} follows the higher epoch {last_epoch}",
@@ -459,7 +459,7 @@ impl Loading<'_> {
                 newest = Newest { timestamp: header.max_timestamp, offset: header.last_offset() };
             }
             epochs.note_batch(header.partition_leader_epoch, header.base_offset);
-            // At the same positions as in an append, so that a check does not change a complete index file.
+            // Add index entries where an append would, so that recovery leaves a complete index file unchanged.
             if since_index > u64::from(self.settings.index_interval_bytes) {
                 segment.index(header.last_offset(), found.position, newest)?;
                 since_index = 0;
@@ -480,13 +480,13 @@ impl Loading<'_> {
         base_offset: Offset,
     ) -> Result<Option<(Found, Option<Marker>)>, Bad> {
         let Some(found) = scanner.next_header()? else { return Ok(None) };
-        // An index entry could not have this offset, so this node never wrote the batch.
+        // An index entry could not hold this relative offset, so this node never wrote the batch.
         if found.header.last_offset().saturating_sub(base_offset) > Offset::from(i32::MAX) {
             return Err(Bad::Order(found.header.last_offset()));
         }
         let batch = scanner.batch(&found)?;
         batch.check_crc()?;
-        // Below the recovery point the key was synced. If it is missing there, somebody has removed it.
+        // Data keys of batches below the recovery point were synced: if one is missing, somebody removed it.
         if is_encrypted(&found.header) && found.header.base_offset >= self.options.recovery_point {
             let id = key_id(batch.bytes()).unwrap_or_default();
             let known = self.place.has_data_key(id);

@@ -1,4 +1,4 @@
-//! The stored form of a batch of a diskless topic: its header, and the place of the whole batch in a shared object.
+//! The stored form of a diskless topic's batch: its header, and where the whole batch is in a shared object.
 //!
 //! ```text
 //! 0         61        62     66    82       90            94         98     102   106
@@ -32,16 +32,16 @@ const BIT_OBJECTS: u64 = FOLDER_OBJECTS / 128;
 /// The name of a shared object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ObjectId {
-    /// The broker that has written it.
+    /// The broker that wrote the object.
     pub node: NodeId,
     /// A random id, generated at each start of the broker.
     pub run: Uuid,
-    /// The object's sequence number within that run.
+    /// The object's sequence number since that broker's start.
     pub number: u64,
 }
 
 impl ObjectId {
-    /// Its key below the folder of the cluster: `NODE/FIRST.RUN/NUMBER`.
+    /// The object's key below the cluster's folder: `NODE/FIRST.RUN/NUMBER`.
     pub fn path(&self) -> String {
         format!("{}/{}.{}/{}", self.node, self.first_in_folder().number, self.run, self.number)
     }
@@ -84,7 +84,7 @@ pub struct Reference {
     pub position: u32,
     /// The size of the batch.
     pub size: u32,
-    /// The crc in the header of that batch.
+    /// The crc in the header of the real batch.
     pub crc: u32,
 }
 
@@ -185,14 +185,14 @@ pub(super) fn bytes_elsewhere(header: &BatchHeader, bytes: &[u8]) -> i64 {
 /// A set of shared objects. It is compact because eight neighbouring objects share one bit.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Needs {
-    /// The bits of each folder, by its first object.
+    /// The bitmap of objects for each object store folder, keyed by the folder's first object.
     folders: BTreeMap<ObjectId, u128>,
-    /// The highest number that was added of each run.
+    /// The highest object number added, for each broker and each start of that broker.
     newest: BTreeMap<(NodeId, Uuid), u64>,
 }
 
 impl Needs {
-    /// Adds an object, and its neighbours.
+    /// Adds an object to the set, along with the neighbours that share its bit.
     pub fn add(&mut self, object: ObjectId) {
         *self.folders.entry(object.first_in_folder()).or_default() |= object.bit();
         self.note_newest(object);
@@ -221,7 +221,7 @@ impl Needs {
         self.folders.get(&object.first_in_folder()) == Some(&u128::MAX)
     }
 
-    /// The exact last object that was added for each run, without its neighbours.
+    /// The newest object added for each start of each broker, exactly, without the neighbours sharing its bit.
     pub fn newest(&self) -> impl Iterator<Item = ObjectId> {
         self.newest.iter().map(|(&(node, run), &number)| ObjectId { node, run, number })
     }

@@ -10,7 +10,7 @@
 //!                            ▲ Log::repair_offset, until the leader has answered
 //! ```
 //!
-//! A follower does so step by step in its log ([`Log::repair`]). Any replica can take the batches from remote segments
+//! A follower repairs a segment step by step from its leader ([`Log::repair`]). Any replica can use remote segments
 //! instead, in the background while its log stays in use ([`SegmentRepair`]). Only one of the two runs at a time,
 //! because their files have the same names.
 //!
@@ -31,7 +31,7 @@ use vltava_protocol::error::{ApiError, Error, ErrorCode};
 use vltava_protocol::types::{Millis, Offset};
 use vltava_protocol::wire::records::{BatchHeader, split};
 
-/// Bytes of own records that are copied in one step, so that other work on the log need not wait long.
+/// The bytes of local records that a repair copies at a time, so that other work on the log need not wait long.
 const STEP: u64 = 64 << 20;
 
 /// A repair is abandoned after this many errors without a new record from the leader: the leader's log may be damaged
@@ -54,7 +54,7 @@ pub(super) struct Repairs {
 /// its files are removed.
 #[derive(Debug)]
 pub struct SegmentRepair {
-    /// None once it is finished.
+    /// The segment rewrite in progress; none once the repair is finished.
     copying: Option<Copying>,
     start: Offset,
     epochs: Epochs,
@@ -72,7 +72,7 @@ impl SegmentRepair {
                 "the remote segment cannot repair the local one: {why}"
             )));
         }
-        // Damage ends a step early, and so does the limit of a step.
+        // `copy_own` stops at damage or at its byte limit, so repeat it until it makes no progress.
         let mut before = None;
         while before != Some(copying.wanted) && !copying.wanted.is_done(self.start) {
             before = Some(copying.wanted);
@@ -120,8 +120,8 @@ impl Wanted {
         self.next(start) >= self.end
     }
 
-    /// Whether a valid batch is the next one, which then counts as copied. Its epoch and its first offset are not
-    /// covered by the crc. The log knows the epochs of all records but deleted ones.
+    /// Whether a valid batch is the next one to copy, and if so counts it as copied. Checks its epoch and first offset,
+    /// which the crc does not cover. The log knows the epochs of all records but deleted ones.
     fn take(&mut self, header: &BatchHeader, start: Offset, epochs: &Epochs) -> bool {
         let next = self.next(start);
         let epoch = epochs.epoch_for_offset(header.last_offset());
@@ -168,10 +168,10 @@ impl Copying {
         Ok(None)
     }
 
-    /// Copies own records up to the next damaged batch, or as many as one step may.
+    /// Copies the local segment's records up to the next damaged batch, at most `STEP` bytes.
     fn copy_own(&mut self, start: Offset, epochs: &Epochs) -> Result<(), Error> {
         let Self { old, wanted, output } = self;
-        // A damaged header may block the search. The leader's records then bridge it.
+        // A damaged header may block the search for the next batch. The leader's records then fill the gap.
         let Ok(Some(first)) = old.locate(wanted.next(start), old.size()) else { return Ok(()) };
         let (file, mut buffer) = (old.file()?, Vec::new());
         let mut scanner = Scanner::batches(&*file, first.position, old.size(), old.base_offset());
@@ -247,8 +247,8 @@ impl Log {
         }))
     }
 
-    /// Puts a whole segment in the place of the damaged one. False if the log has changed too much in the meantime.
-    /// Waits for the disk.
+    /// Replaces the damaged segment with the repaired one. False if the log has changed too much in the meantime. Waits
+    /// for the disk.
     pub fn finish_repair(
         &mut self,
         mut repairing: SegmentRepair,
@@ -290,7 +290,7 @@ impl Log {
             None if before.is_some_and(|next| next >= committed) => {
                 "the leader has no more records".to_owned()
             }
-            // The response was full, or a quota holds the records back.
+            // The leader sent no records: its response was full, or a quota holds them back.
             None => return Ok(()),
         };
         let text = format!("cannot repair a damaged segment with the leader's records: {why}");
@@ -306,7 +306,7 @@ impl Log {
         }
     }
 
-    /// Copies own records until a damaged batch is next, and finishes the segments that are whole then.
+    /// Copies local records up to the next damaged batch, and finishes the segments that are then complete.
     fn copy_own_records(&mut self, now: Millis) -> Result<(), Error> {
         loop {
             self.begin_copying(now)?;
@@ -320,7 +320,7 @@ impl Log {
         }
     }
 
-    /// Begins with the next damaged segment, unless one is being copied.
+    /// Starts rewriting the next damaged segment, unless one is being rewritten.
     fn begin_copying(&mut self, now: Millis) -> Result<(), Error> {
         while self.repairs.copying.is_none()
             && let Some(base_offset) = self.repairs.damaged.pop_first()
@@ -363,7 +363,7 @@ impl Log {
     fn swap_in(&mut self, copying: Copying, now: Millis) -> Result<bool, Error> {
         let Copying { old, output, .. } = copying;
         let (path, replacement) = (old.path(names::LOG), output.replace(vec![old]).into_repair());
-        // The caller knows that the log was not truncated.
+        // Satisfy the truncation check of `begin_replacing`: the caller knows that the log was not truncated.
         self.truncations_before_cleaning = self.truncations;
         if !self.begin_replacing(&replacement)? {
             replacement.discard();

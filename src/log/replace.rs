@@ -1,7 +1,7 @@
 //! Replaces segments by their compacted or repaired versions.
 //!
-//! There are two steps, and between them the caller makes the new names durable on another thread. Readers of the old
-//! segments keep them: their files are renamed, and removed after `file.delete.delay.ms`.
+//! A replacement has two steps, and between them the caller syncs the new names on another thread. Readers can keep
+//! using the old segments: their files are renamed, and removed after `file.delete.delay.ms`.
 //!
 //! The state after a crash in each step (`tidy` continues from there):
 //!

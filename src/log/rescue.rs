@@ -48,7 +48,7 @@ pub(super) fn rescue(
         }
     })?;
     if let Err(error) = added.and_then(|()| copy.as_ref().map_or(Ok(()), |it| it.0.fdatasync())) {
-        // The log still has all the records, and partial copies would fill the disk.
+        // Remove the partial copy: the log still has all the records, and partial copies would fill the disk.
         let _ = files.remove_dir(&folder);
         return Err(error);
     }

@@ -22,7 +22,7 @@ type Reserved = Option<Arc<Segment>>;
 pub(super) struct Reserve(Arc<Mutex<Reserved>>);
 
 impl Reserve {
-    /// Keeps the room from being given back while the guard lives.
+    /// Keeps the preallocated space from being released while the guard lives.
     pub(super) fn lock(&self) -> MutexGuard<'_, Reserved> {
         self.0.lock()
     }
@@ -35,12 +35,12 @@ impl Drop for Reserve {
     }
 }
 
-/// The reserved room of all segments of a node.
+/// The preallocated space of all segments of a node.
 #[derive(Debug, Default)]
 pub(super) struct Reserves(Mutex<Vec<(PathBuf, Weak<Mutex<Reserved>>)>>);
 
 impl Reserves {
-    /// Adds a segment in the log directory `log_dir`; none if nothing could be reserved.
+    /// Registers a segment's preallocated space in `log_dir`; `segment` is none if preallocation failed.
     pub(super) fn add(&self, log_dir: &Path, segment: Reserved) -> Reserve {
         let is_reserved = segment.is_some();
         let reserve = Reserve(Arc::new(Mutex::new(segment)));
@@ -52,7 +52,7 @@ impl Reserves {
         reserve
     }
 
-    /// Gives all room back that is reserved in `log_dir`. False if there was none.
+    /// Releases all preallocated space in `log_dir`. False if there was none.
     pub(super) fn release(&self, log_dir: &Path) -> bool {
         let in_dir = |(dir, _): &mut (PathBuf, Weak<Mutex<Reserved>>)| dir == log_dir;
         let reserves: Vec<_> = self.0.lock().extract_if(.., in_dir).collect();

@@ -3,10 +3,9 @@
 //! Only whole segments are deleted, and only committed ones. Their files are renamed at once, and removed after
 //! `file.delete.delay.ms`, because readers may still use them.
 //!
-//! There are three reasons, in this order: the segment is below the log start offset (by request, whatever the policy),
-//! the log is above `retention.bytes`, the newest timestamp of the segment is older than `retention.ms`. A round ends
-//! at the first segment that stays, so that the log has no holes. If the active segment is due as well, it is rolled
-//! first.
+//! A segment is deleted, in this order, if it is below the log start offset (whatever the policy), if the log is above
+//! `retention.bytes`, or if its newest timestamp is older than `retention.ms`. Deletion stops at the first segment that
+//! stays, so that the log has no holes. If the active segment is due as well, it is rolled first.
 //!
 //! While a log is uploaded to remote storage, the limits are `local.retention.…`, and they move only the local start
 //! offset. A segment stays until it is uploaded, however old it is. So the active one is only rolled, and deleted
@@ -26,14 +25,14 @@ use crate::writer::Deletion;
 use vltava_protocol::error::{ApiError, Error, ErrorCode};
 use vltava_protocol::types::{Millis, Offset};
 
-/// The result of a round of retention.
+/// The result of one retention pass over a log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Retained {
     /// The number of removed segments.
     pub segments: usize,
-    /// Their bytes.
+    /// The total size of the removed segments, in bytes.
     pub bytes: u64,
-    /// The number of files of earlier rounds that were removed from the disk.
+    /// The number of files, marked as deleted by earlier passes, that were removed from the disk.
     pub files_removed: usize,
 }
 
@@ -75,7 +74,7 @@ impl Log {
             return Ok(());
         }
         match self.store_epochs() {
-            // The file then has too many epochs, which does no harm. Deleting must work on a full disk.
+            // The epoch file keeps stale epochs, which is harmless. Deleting must work on a full disk.
             Err(error) if error.is_disk_full() => {
                 self.epochs_stored = false;
                 Ok(())
@@ -96,7 +95,7 @@ impl Log {
     pub fn retain(&mut self, now: Millis) -> Result<Retained, Error> {
         self.check_usable()?;
         let mut done = Retained::default();
-        // A compacted segment could come back after the old ones were deleted. The next round is soon.
+        // Skip this pass during a segment swap: the compacted segment could bring deleted records back.
         if self.replacing {
             return Ok(done);
         }
@@ -128,7 +127,7 @@ impl Log {
         done: &mut Retained,
     ) -> Result<(), Error> {
         let Ok(limit) = u64::try_from(limit) else { return Ok(()) };
-        // A segment is only removed if the rest still has `retention.bytes`.
+        // A segment is only removed if the remaining ones still total `retention.bytes`.
         let settings = self.settings.clone();
         let size: u64 = self.view.segments().iter().map(|one| settings.counted_size(one)).sum();
         let Some(mut excess) = size.checked_sub(limit) else { return Ok(()) };
@@ -160,7 +159,7 @@ impl Log {
         })
     }
 
-    /// Removes committed segments from the front for which `goes` is true. It gets the segment and the next one.
+    /// Removes the oldest committed segments while `goes`, called with a segment and its successor, is true.
     fn delete_front(
         &mut self,
         now: Millis,
@@ -208,7 +207,7 @@ impl Log {
             "{}: would delete up to offset {start}, beyond the high watermark {committed}",
             self.topic_partition
         );
-        // Before the segments are removed: a reader at an old offset gets an error instead of a missing file.
+        // Advance the log start first, so that a reader at an old offset gets an error, not a missing file.
         if !is_copying {
             self.advance_start(start)?;
         }

@@ -11,7 +11,7 @@ use crate::segment::Segment;
 use crate::{Log, names};
 use vltava_protocol::error::Error;
 
-/// Bytes that are written at once.
+/// The number of bytes rewritten in one write call.
 const CHUNK: usize = 1 << 20;
 
 impl Log {

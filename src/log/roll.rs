@@ -10,8 +10,8 @@ use crate::{Log, names};
 use vltava_protocol::error::Error;
 use vltava_protocol::types::{Millis, Offset};
 
-/// The most bytes of references in a segment: each may cost a request when the segment is uploaded, and all are read
-/// when its real size is first wanted.
+/// The most bytes of diskless references in a segment: each may cost a request when the segment is uploaded, and all
+/// are read when its real size is first needed.
 const REFERENCES_BYTES_MAX: u64 = 8 << 20;
 
 impl Log {
@@ -36,7 +36,7 @@ impl Log {
         if filled > 0 && self.is_encrypted_otherwise() {
             return true;
         }
-        // There must be room for one more entry of the larger kind.
+        // The index must have room for one more entry; 12 bytes is the larger size, that of a time entry.
         let index_bytes = self.buffer.index_bytes + 12;
         if index_bytes > self.settings.segment_index_bytes as usize {
             return true;
@@ -59,7 +59,7 @@ impl Log {
         Ok(())
     }
 
-    /// [`Log::roll`] without its check of the log: during an append there are epochs of batches that are not written
+    /// [`Log::roll`] without the invariant check: during an append, the log has epochs of batches that are not written
     /// yet.
     pub(super) fn begin_next_segment(&mut self, base: Offset, now: Millis) -> Result<(), Error> {
         let old = self.active.segment.clone();
@@ -73,7 +73,7 @@ impl Log {
             created => created?,
         };
         let mut segments = self.view.segments().to_vec();
-        // The first segment of a tiered log stays: the offsets before it count as uploaded.
+        // A tiered log keeps its first segment even if empty: the offsets before it count as uploaded.
         if old.size() == 0 && (segments.len() > 1 || !self.view.is_tiered()) {
             segments.pop();
             // The old segment is removed only after the new one exists, because appends need a segment at all times.

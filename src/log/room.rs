@@ -6,7 +6,7 @@
 //! partitions' record files may not grow, or they would use that space up at once. It stops being full when the reserve
 //! fits again.
 //!
-//! The file has no content. Kafka ignores it, and it may be deleted.
+//! The `.reserve` file holds no data. Kafka ignores it, and it may be deleted.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -47,13 +47,13 @@ struct Reserve {
     file: Option<Arc<dyn File>>,
     /// The size of the largest write that has failed since the directory last had room.
     refused: u64,
-    /// The checks that are left before the next attempt to take the reserve.
+    /// The number of free-space checks to skip before the next attempt to allocate the reserve.
     skips: u32,
 }
 
 impl Reserve {
-    /// The room that must be free before the reserve is taken. The rest is for partitions: with too little, the
-    /// directory would flap between full and not full.
+    /// The free space required to allocate the reserve. It includes a margin for partitions, so that the directory does
+    /// not flap between full and not full.
     fn needed(&self) -> u64 {
         self.bytes + self.refused.min(RESERVE_MAX).max(self.bytes / 4)
     }
@@ -77,7 +77,7 @@ impl Room {
         Self { dir, files, is_full: AtomicBool::new(false), reserve: Mutex::default() }
     }
 
-    /// Takes the reserve, if the size of the disk is known. The directory is full if it does not fit.
+    /// Allocates the reserve file, if the disk's size is known. The directory counts as full if it does not fit.
     pub fn keep_reserve(&self) {
         let Some(volume) = self.files.volume(&self.dir) else { return };
         let mut reserve = self.reserve.lock();
@@ -164,13 +164,13 @@ impl Room {
             let tried = file.allocate(0, reserve.needed());
             file.truncate(0).and(tried)?;
         } else {
-            // An earlier process has left its reserve.
+            // Free the reserve that an earlier process may have left, before measuring free space.
             file.truncate(0)?;
             if self.free().is_some_and(|free| free < reserve.needed()) {
                 return Err(io::ErrorKind::StorageFull.into());
             }
         }
-        // Some file systems keep the part that they had room for.
+        // Truncate after a failed allocation: some file systems keep the part that fitted.
         file.allocate(0, reserve.bytes).inspect_err(|_| drop(file.truncate(0)))
     }
 }

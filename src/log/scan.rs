@@ -12,22 +12,22 @@ use crate::files::File;
 use vltava_protocol::types::Offset;
 use vltava_protocol::wire::records::{Batch, BatchHeader, RecordsError};
 
-/// Bytes read at once when only headers are wanted.
+/// The read size in bytes when only batch headers are scanned.
 const HEADER_WINDOW: usize = 4 << 10;
-/// Bytes read at once when all are wanted.
+/// The read size in bytes when whole batches are scanned.
 const BATCH_WINDOW: usize = 1 << 20;
 
 /// A batch that a scan has found: its position and header.
 #[derive(Clone, Copy, Debug)]
 pub struct Found {
-    /// The position of its first byte.
+    /// The position of the batch's first byte.
     pub position: u64,
-    /// Its header.
+    /// The batch's header.
     pub header: BatchHeader,
 }
 
 impl Found {
-    /// The position after its last byte.
+    /// The position after the batch's last byte.
     pub const fn end(&self) -> u64 {
         self.position + self.header.size_in_bytes() as u64
     }
@@ -45,13 +45,13 @@ pub enum Bad {
     /// The batch is longer than the rest of the file.
     #[error("the batch is cut short")]
     Short,
-    /// Its offsets are not above those of the batch before it.
+    /// The batch's offsets are not above those of the batch before it.
     #[error("offset {0} is out of order")]
     Order(Offset),
-    /// Its last offset is before its first.
+    /// The batch's last offset is before its first.
     #[error("the batch's last offset is below its first")]
     Backwards,
-    /// It is encrypted, and the file of data keys lacks its key.
+    /// The batch is encrypted, and its key is missing from the file of data keys.
     #[error("the data key {0:08x} of the batch is lost")]
     Key(u32),
 }

@@ -16,7 +16,7 @@ pub struct LogSettings {
     pub segment_bytes: u32,
     /// `segment.ms`: a segment whose first record is older is closed at the next append.
     pub segment_ms: Millis,
-    /// `segment.jitter.ms`: up to how much earlier, so that not all logs roll at once.
+    /// `segment.jitter.ms`: a segment rolls up to this much before `segment.ms`, so that not all logs roll at once.
     pub segment_jitter_ms: Millis,
     /// `segment.index.bytes`: how large an index may grow before its segment is closed.
     pub segment_index_bytes: u32,
@@ -66,8 +66,8 @@ pub struct LogSettings {
 /// The settings of a tiered log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TierSettings {
-    /// Whether new segments are uploaded. Otherwise `retention.…` deletes them, and all remote segments before them
-    /// (KIP-950).
+    /// Whether new segments are uploaded. If not, `retention.…` deletes local segments, and all remote segments before
+    /// them (KIP-950).
     pub is_copying: bool,
     /// `local.retention.ms`, resolved: uploaded records older than this are deleted locally.
     pub local_retention_ms: Millis,

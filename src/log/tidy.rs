@@ -4,7 +4,7 @@
 //! every `.swap` file that is not below the first of them. The other `.swap` files are finished segments: the old
 //! segments are removed, and the new ones get their names.
 //!
-//! If this work is interrupted too, the next run finds fewer files of the same kinds, and has the same result.
+//! If this crash cleanup is itself interrupted, the next run finds fewer such files, and has the same result.
 //!
 //! The reason for removing `.swap` files after a `.cleaned` one: the cleaner writes one group of segments at a time, so
 //! both kinds at once mean that the files of one replacement were being renamed. Its old segments still exist.
@@ -82,8 +82,8 @@ fn remove(place: &Place, name: &str) -> Result<(), Error> {
 }
 
 fn finish(place: &Place, names: &BTreeSet<String>) -> Result<(), Error> {
-    // The readers of these files died with their process. Snapshots of the metadata quorum have the same suffix, and
-    // are removed by the quorum.
+    // Remove `.deleted` files: their readers died with the last process. Snapshots of the metadata quorum have the same
+    // suffix, and are removed by the quorum.
     for name in names
         .iter()
         .filter(|name| name.ends_with(DELETED) && !name.ends_with(".checkpoint.deleted"))
@@ -122,7 +122,7 @@ fn finish(place: &Place, names: &BTreeSet<String>) -> Result<(), Error> {
         }
     }
     let dir = place.dir();
-    // Renamed last, when the old files are gone: after another crash all of this is repeated.
+    // Rename the `.swap` files last, when the old files are gone, so that another crash just repeats the cleanup.
     for name in finished {
         if let Some(target) = name.strip_suffix(SWAP) {
             place
@@ -143,7 +143,7 @@ fn end_of(place: &Place, name: &str, base: Offset) -> Result<Offset, Error> {
     loop {
         match scanner.next_header() {
             Ok(Some(found)) => end = found.header.next_offset(),
-            // With too low an end, old segments would stay beside the new one.
+            // Fail on an I/O error: with too low an end offset, old segments would stay beside the new one.
             Err(Bad::Io(error)) => return Err(Error::io(path.display())(error)),
             Ok(None) | Err(_) => return Ok(end),
         }

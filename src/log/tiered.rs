@@ -44,7 +44,7 @@ impl Log {
             return;
         }
         if !is_tiered && self.advance_start(self.local_start_offset()).is_err() {
-            // The file has too many epochs then, which does no harm.
+            // The leader epoch file then keeps stale epochs, which is harmless.
             self.epochs_stored = false;
         }
         self.view.set_highest_remote_offset(None);

@@ -6,8 +6,8 @@
 //! the same truncation again. The owner then has the lower recovery point and log start checkpointed
 //! ([`crate::manager::LogManager::truncated`]).
 //!
-//! A truncation is synced before other records take the offsets. Otherwise a power failure could bring the removed ones
-//! back, below a high watermark that has passed the new ones.
+//! A truncation is synced before other records take the offsets. Otherwise a power failure could bring the removed
+//! records back, below a high watermark that has passed the new ones.
 
 use std::sync::Arc;
 
@@ -38,7 +38,7 @@ impl Log {
     pub fn truncate_to(&mut self, offset: Offset, now: Millis) -> Result<bool, Error> {
         self.check_usable()?;
         if offset >= self.log_end_offset() {
-            // The epoch of a leader that has written nothing would hide where two logs diverge.
+            // Still drop epochs without records at the log end: they would hide where two logs diverge.
             let end = self.log_end_offset();
             let has_changed = self.change_epochs(|epochs| epochs.truncate_from_end(end));
             if has_changed {
@@ -68,14 +68,14 @@ impl Log {
                 None => (last.size(), offset),
             },
         };
-        // Before anything changes: if a damaged batch is in the way, the log stays as it is.
+        // Read this before changing anything, so that a damaged batch leaves the log as it is.
         let newest = last.newest_below(offset, size)?;
         let producers = self.producers_at(&segments, end, now)?;
         last.set_size(size);
         last.verified().cut(size);
         self.begin_active(last.clone(), now);
         self.view.set_segments(segments);
-        // Deleted records may be cut too. Then the log begins at its end, as in Kafka.
+        // A truncation below the log start offset moves the start back to the new end, as in Kafka.
         if offset < self.log_start_offset() {
             self.view.set_log_start_offset(offset);
         }
@@ -155,7 +155,7 @@ impl Log {
         self.forbid_replacing()?;
         let begun = self.begin_at(beginning, now);
         if begun.is_err() {
-            // The old segments may be gone without a new one having been created.
+            // Fail the log: the old segments may be gone without a new one having been created.
             self.fail();
         }
         self.assert_invariants();
@@ -206,7 +206,7 @@ impl Log {
         self.store_epochs()?;
         self.publish_all(self.view.high_watermark());
         self.place.files.fsync_dir(&self.dir())?;
-        // The replica may be in sync now, and without records no flush comes that would sync a new directory's name.
+        // Sync a new directory's name now: the replica may be in sync already, and an empty log is never flushed.
         match self.dir().parent().filter(|_| self.unsynced.has_new_dir()) {
             Some(parent) => Ok(self.place.files.fsync_dir(parent)?),
             None => Ok(()),

@@ -38,9 +38,9 @@ pub(super) const SIZE: usize = 34;
 pub struct AbortedTxn {
     /// The producer's id.
     pub producer_id: i64,
-    /// Its first offset in this partition.
+    /// The transaction's first offset in this partition.
     pub first_offset: Offset,
-    /// The offset of its marker.
+    /// The offset of the transaction's abort marker.
     pub last_offset: Offset,
     /// The last stable offset once the marker was written.
     pub last_stable_offset: Offset,
@@ -56,7 +56,7 @@ impl AbortedTxn {
     fn decode(bytes: &[u8]) -> Option<Self> {
         let (stored, _) = Stored::decode_versioned(Bytes::copy_from_slice(bytes)).ok()?;
         let Stored { producer_id, first_offset, last_offset, last_stable_offset, .. } = stored;
-        // A marker is never the first record. A power loss leaves zeros.
+        // A last offset of 0 is invalid: a marker is never the first record, and a power loss leaves zeros.
         (last_offset > 0).then_some(Self {
             producer_id,
             first_offset,
@@ -92,19 +92,19 @@ pub(super) struct Evidence {
 
 #[derive(Debug, Default)]
 struct State {
-    /// Whether the file was read.
+    /// Whether the `.txnindex` file has been read.
     is_loaded: bool,
-    /// Whether there was no file, and the batches were not checked to confirm that none is needed.
+    /// Whether there was no `.txnindex` file, and the batches were not checked to confirm that none is needed.
     is_assumed: bool,
     /// The entries, sorted by their last offsets.
     entries: Arc<Vec<AbortedTxn>>,
-    /// How many of the first entries are from the file, as long as it was not compared with the batches.
+    /// How many leading entries came from the file and still have to be compared with the batches.
     unchecked: Option<usize>,
     /// How many of the first entries are in the file. Fewer than all only if the disk was full.
     stored: usize,
     /// Whether the file may have leftover bytes after the stored entries.
     has_rest: bool,
-    /// Counts truncations. Batches that were read before one are no evidence after it.
+    /// Counts truncations, to discard the result of a batch scan that began before one.
     truncations: u64,
 }
 
@@ -143,7 +143,7 @@ impl State {
         Ok(())
     }
 
-    /// The entries, corrected by the batches. Where the batches give no evidence, the file is trusted.
+    /// The index entries, corrected by a scan of the batches. Where the scan says nothing, the file is trusted.
     fn corrected(&self, evidence: &Evidence) -> Vec<AbortedTxn> {
         let unchecked = self.unchecked.unwrap_or(0);
         let stays = |(at, entry): &(usize, &AbortedTxn)| match entry.last_offset < evidence.until {
@@ -254,7 +254,7 @@ impl TxnIndex {
         if self.is_right(&state) { Ok(state.entries.clone()) } else { Err(state.truncations) }
     }
 
-    /// Whether the batches would change no entry.
+    /// Whether the scan of the batches confirms all index entries.
     pub(super) fn agrees_with(&self, evidence: &Evidence) -> bool {
         let state = self.state.read();
         state.corrected(evidence) == *state.entries
@@ -280,7 +280,7 @@ impl TxnIndex {
         tracing::info!(path = %path.display(), "rebuilding the index of aborted transactions from the batches");
         match replace(files, path, &encode(&entries), Durability::All) {
             Ok(()) => (state.stored, state.has_rest) = (entries.len(), false),
-            // Readers get the right entries all the same, and the next process compares again.
+            // Only warn: readers still get the right entries, and the next process checks the file again.
             Err(error) => {
                 tracing::warn!(path = %path.display(), %error, "cannot replace a wrong index of aborted transactions");
                 state.has_rest = true;
@@ -324,13 +324,13 @@ impl TxnIndex {
             self.doubt();
         }
         match state.store(files, path) {
-            // The next sync writes the entries, or fails.
+            // A resource shortage is ignored: the next sync writes the entries, or fails.
             Err(error) if is_shortage(&error) => Ok(()),
             stored => stored,
         }
     }
 
-    /// Makes the next sync include the file.
+    /// Makes the next sync include the transaction index file.
     pub(super) fn doubt(&self) {
         self.dirty.store(true, Ordering::Release);
     }

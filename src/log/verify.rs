@@ -9,7 +9,7 @@
 //! for good. Here a reader gets the records before the damage, then `CORRUPT_MESSAGE`, and the node's log names the
 //! file and the byte for the operator.
 //!
-//! The first reader of a part waits for its check, on the blocking pool.
+//! The first reader of an unchecked byte range waits for its check, which runs on the blocking pool.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -24,12 +24,12 @@ use crate::segment::Segment;
 use vltava_protocol::error::Error;
 use vltava_protocol::types::Offset;
 
-/// The valid parts of a segment.
+/// The byte ranges of a segment that are known to be intact.
 #[derive(Debug)]
 pub(super) struct Verified {
     /// The end of the bytes that were found on the disk; 0 once all of them are checked.
     cold_end: AtomicU64,
-    /// The checked parts below `cold_end`, in order and without overlap.
+    /// The checked byte ranges below `cold_end`, in order and without overlap.
     checked: Mutex<Vec<(u64, u64)>>,
     /// Whether a check has met a batch of a transaction.
     has_transactions: AtomicBool,
@@ -45,7 +45,7 @@ impl Verified {
         }
     }
 
-    /// Whether the checked parts have records of transactions.
+    /// Whether the checked byte ranges contain transactional records.
     pub(super) fn has_transactions(&self) -> bool {
         self.has_transactions.load(Ordering::Acquire)
     }
@@ -64,7 +64,7 @@ impl Verified {
         let mut checked = self.checked.lock();
         let first = checked.partition_point(|part| part.1 < from);
         let behind = checked.partition_point(|part| part.0 <= to);
-        // Joins the parts that touch or overlap the new one.
+        // Merge the checked ranges that touch or overlap the new one.
         let joined = checked.drain(first..behind);
         let (from, to) =
             joined.fold((from, to), |(from, to), part| (from.min(part.0), to.max(part.1)));
@@ -80,7 +80,7 @@ impl Verified {
         }
     }
 
-    /// Removes everything from byte `end` on, which is the new end of the file.
+    /// Forgets the checked ranges from byte `end` on, which is the new end of the file.
     pub(super) fn cut(&self, end: u64) {
         let mut checked = self.checked.lock();
         let cold_end = self.cold_end.load(Ordering::Acquire).min(end);
@@ -92,7 +92,7 @@ impl Verified {
         self.cold_end.store(if all { 0 } else { cold_end }, Ordering::Release);
     }
 
-    /// The unchecked parts of the bytes from `from` to `to`.
+    /// The unchecked byte ranges between `from` and `to`.
     fn unchecked(&self, from: u64, to: u64) -> Vec<(u64, u64)> {
         let to = to.min(self.cold_end.load(Ordering::Acquire));
         let mut gaps = Vec::new();
@@ -113,7 +113,7 @@ impl Verified {
     }
 }
 
-/// The end of the valid batches of a run.
+/// The point where the valid batches of a checked byte range end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct ValidEnd {
     /// The byte position after the valid batches.
@@ -139,7 +139,7 @@ impl Segment {
             if up_to == from {
                 return Err(self.corrupt(up_to, &bad));
             }
-            // A reader of the following records gets the error.
+            // Serve the batches before the damage; only a reader of the following records gets the error.
             let next_offset = match sound {
                 Some(sound) if sound.end == up_to => sound.next_offset,
                 _ => self.offset_behind(up_to)?,
@@ -198,7 +198,7 @@ impl Segment {
             self.verified().has_transactions.store(true, Ordering::Release);
         }
         if is_encrypted(&found.header) {
-            // Otherwise a log that has lost its file of data keys would serve the encrypted bytes.
+            // Mark the log as encrypted, or it would serve the encrypted bytes if its key file is lost.
             self.place().data_keys.found();
         }
         Ok(ValidEnd { end: found.end(), next_offset: found.header.next_offset() })

@@ -9,8 +9,8 @@
 //! look: offset > beyond?          count > 0?  then wake whom it concerns
 //! ```
 //!
-//! Both sides are sequentially consistent, so at least one sees the other, and no wake-up is lost. A writer that has
-//! more urgent work first delays its wake-ups ([`Waiters::hold`]).
+//! Waiter and writer use sequentially consistent atomics, so at least one sees the other, and no wake-up is lost. A
+//! writer that has more urgent work first delays its wake-ups ([`Waiters::hold`]).
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -65,7 +65,7 @@ impl Wake {
     }
 }
 
-/// The waiters for one watched offset, keyed by the offset that must be passed and by ticket.
+/// The waiters for one watched offset, keyed by the offset that must be passed and by waiter id.
 type Parked = BTreeMap<(Offset, u64), Wake>;
 
 #[derive(Debug, Default)]
@@ -73,9 +73,9 @@ struct Slots {
     log_end: Parked,
     high_watermark: Parked,
     last_stable: Parked,
-    /// The subscriptions of [`crate::news`], in the order of their tickets.
+    /// The subscriptions of [`crate::news`] with their ids, in ascending order.
     signals: Vec<(u64, Arc<Signal>)>,
-    /// A ticket is never used twice, so a guard that outlives its wait removes no other waiter.
+    /// The next waiter id. Ids are never reused, so a guard that outlives its wait removes no other waiter.
     next_ticket: u64,
 }
 
@@ -104,12 +104,12 @@ pub struct Waiters {
 pub struct Guard {
     waiters: Arc<Waiters>,
     watch: Watch,
-    /// The offset to be passed, and the ticket.
+    /// The offset to be passed, and the waiter's id.
     key: (Offset, u64),
 }
 
 impl Guard {
-    /// Whether it is still parked.
+    /// Whether this guard's waiter is still parked.
     pub fn is_parked(&self) -> bool {
         self.waiters.slots.lock().of(self.watch).contains_key(&self.key)
     }
@@ -225,7 +225,7 @@ impl Waiters {
     }
 }
 
-/// Wakes the waiters within a range, and removes those whose waiting ends. Gives the number of these.
+/// Wakes the waiters within a key range, removes those that stop waiting, and returns how many it removed.
 fn wake(parked: &mut Parked, passed: impl RangeBounds<(Offset, u64)>, offset: Offset) -> usize {
     if parked.is_empty() {
         return 0;

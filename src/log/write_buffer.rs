@@ -7,8 +7,8 @@
 //! ╰── ours ──────╯              ╰── ours ────────╯            ╰── of all that follows ───────────────────────────▶
 //! ```
 //!
-//! So a batch gets its offset without a new crc. Only `message.timestamp.type=LogAppendTime` changes bytes that the crc
-//! covers. Encrypted batches are always copied.
+//! The crc does not cover the offset, so a batch gets its offset without a new crc. Only `LogAppendTime` changes bytes
+//! that the crc covers. Encrypted batches are always copied.
 
 use std::io::IoSlice;
 use std::ops::Range;
@@ -22,7 +22,7 @@ use crate::reference::bytes_elsewhere;
 use vltava_protocol::types::Offset;
 use vltava_protocol::wire::records::{BatchHeader, checksum_of};
 
-/// Bodies up to this many bytes are copied.
+/// Batch bodies up to this many bytes are copied into the write buffer.
 const COPY_MAX: usize = 2 << 10;
 /// A buffer with more memory than this, in bytes, is not reused.
 const KEPT_MAX: usize = 4 << 20;
@@ -36,13 +36,13 @@ enum Piece {
 /// The batches of one write.
 #[derive(Debug, Default)]
 pub(super) struct WriteBuffer {
-    /// Headers, and small bodies with them.
+    /// The copied bytes: all batch headers, and the bodies of small batches.
     copied: Vec<u8>,
     /// The data in order: ranges of `copied`, and large bodies.
     pieces: Vec<Piece>,
     /// The new headers, in order.
     pub(super) batches: Vec<BatchHeader>,
-    /// The batches of the present append.
+    /// The parsed batch headers of the append that is being processed.
     pub(super) parsed: Vec<BatchHeader>,
     /// The results of the appends, by their index in the call. They are valid once the buffer is written.
     pub(super) results: Vec<(usize, Appended)>,
@@ -52,7 +52,7 @@ pub(super) struct WriteBuffer {
     pub(super) elsewhere: i64,
     /// The offset of the next batch.
     pub(super) next_offset: Offset,
-    /// The size of the segment's larger index: no batch of the buffer is entered before all of it is written.
+    /// The size of the segment's larger index file. Buffered batches are only indexed after the write.
     pub(super) index_bytes: usize,
     /// The key that the batches are encrypted with, and the nonces for them.
     encryption: Option<(Arc<DataKey>, Nonces)>,

@@ -32,17 +32,17 @@ use vltava_protocol::types::{LeaderEpoch, Millis, NONE, Offset, TopicId, TopicPa
 pub(super) struct Active {
     pub(super) segment: Arc<Segment>,
     pub(super) newest: Newest,
-    /// The newest timestamp of the first batch.
+    /// The newest timestamp of the active segment's first batch.
     pub(super) first_timestamp: Option<Millis>,
     /// When the segment became active; after a restart, the time of that restart.
     pub(super) created: Millis,
     /// Bytes since the last index entry.
     pub(super) since_index: u64,
-    /// The space that is preallocated for it; none before that was tried.
+    /// The space preallocated for the active segment; none until preallocation was tried.
     pub(super) reserve: Option<Reserve>,
-    /// How much earlier than `segment.ms` it is closed.
+    /// How much earlier than `segment.ms` the active segment is rolled.
     pub(super) jitter_ms: Millis,
-    /// How its batches are encrypted. Known once the log is written to.
+    /// How the active segment's batches are encrypted. Known once the log is written to.
     pub(super) encryption: Encryption,
 }
 
@@ -83,7 +83,7 @@ pub struct Log {
     pub(super) unsynced: Unsynced,
     /// The topic id in `partition.metadata`, once it was read.
     topic_id: Option<TopicId>,
-    /// Whether `leader-epoch-checkpoint` has the epochs in memory.
+    /// Whether `leader-epoch-checkpoint` matches the epochs in memory.
     pub(super) epochs_stored: bool,
     /// Whether compacted or repaired segments are about to replace others.
     pub(super) replacing: bool,
@@ -100,7 +100,7 @@ pub struct Log {
     pub(super) is_locked: bool,
     /// The master key that the log keeps using while the topic's setting is missing.
     pub(super) kept_master: Option<Arc<str>>,
-    /// After an error with an unknown effect on the disk: nothing is written any more, but the log can be read.
+    /// Set after an error with an unknown effect on the disk: the log can then be read, but not written.
     failed: bool,
 }
 
@@ -178,7 +178,7 @@ impl Log {
         &self.view
     }
 
-    /// The partition.
+    /// The topic and partition of this log.
     pub const fn topic_partition(&self) -> &TopicPartition {
         &self.topic_partition
     }
@@ -300,7 +300,7 @@ impl Log {
         // The offset of a checkpoint may be below the local start, or above the log's end after a crash.
         let offset = offset.clamp(self.local_start_offset(), self.log_end_offset());
         self.producers.high_watermark_moved(offset);
-        // In this order, the last stable offset changes only once.
+        // Set the high watermark before the first unstable offset, so the last stable offset changes only once.
         self.view.set_high_watermark(offset);
         self.publish_unstable();
     }
@@ -342,7 +342,7 @@ impl Log {
     /// Makes the log unusable. Also for the caller of a [`crate::flush::FlushTask`] that has failed.
     pub fn fail(&mut self) {
         self.failed = true;
-        // The file may soon have another writer.
+        // Drop the preallocation handle: the segment's file may soon have another writer.
         self.active.reserve = None;
     }
 
@@ -357,7 +357,7 @@ impl Log {
         }
         let stored = self.store_epochs();
         if stored.is_err() {
-            // The next attempt must write it, because the file may not lack an epoch that has batches.
+            // Undo the change so that a retry writes the file again: it must not lack an epoch that has batches.
             self.change_epochs(|epochs| *epochs = before);
         }
         stored
@@ -365,7 +365,7 @@ impl Log {
 
     /// Changes the epochs in memory; see [`Log::store_epochs`].
     pub(super) fn change_epochs<R>(&mut self, change: impl FnOnce(&mut Epochs) -> R) -> R {
-        // Not the latest epoch of the view, which may be that of a leader without records, and is in no file.
+        // Cache the latest stored epoch, not `view.latest_epoch()`, which may have no records and be in no file.
         let (changed, latest) = self.view.change_epochs(|epochs| (change(epochs), epochs.latest()));
         self.latest_epoch = latest.map_or(NONE, |entry| entry.epoch);
         changed
@@ -510,7 +510,7 @@ impl Log {
         let dir = self.dir();
         for segment in segments {
             paths.extend(segment.mark_deleted()?);
-            // The segment's open file would hold its disk space until the next sync.
+            // Drop the segment from the unsynced set, or its open file would hold disk space until the next sync.
             self.unsynced.indexes.retain(|_, (_, unsynced)| !Arc::ptr_eq(unsynced, segment));
             if self.snapshots.remove(&segment.base_offset()) {
                 let name = names::file(segment.base_offset(), names::SNAPSHOT);

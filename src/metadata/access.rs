@@ -53,7 +53,7 @@ impl ScramImage {
 /// One delegation token (KIP-48), without its secret, which follows from the id.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct DelegationToken {
-    /// Its id.
+    /// The token's id.
     pub token_id: String,
     /// The principal that the token stands for.
     pub owner: String,
@@ -61,9 +61,9 @@ pub struct DelegationToken {
     pub requester: String,
     /// The principals that may renew the token, besides the owner.
     pub renewers: Vec<String>,
-    /// The time of its creation.
+    /// The time at which the token was issued.
     pub issue_timestamp: Millis,
-    /// The time beyond which it cannot be renewed.
+    /// The time beyond which the token cannot be renewed.
     pub max_timestamp: Millis,
     /// The time at which the token expires unless it is renewed.
     pub expiration_timestamp: Millis,

@@ -68,7 +68,7 @@ impl Patterns {
         })
     }
 
-    /// Every whole name with its ACLs.
+    /// Every literal resource name with its ACLs.
     pub fn literals(&self) -> impl Iterator<Item = (&str, &Rules)> {
         self.literal.iter().map(|(name, rules)| (&**name, rules))
     }
@@ -110,7 +110,7 @@ fn common_prefix<'a>(one: &'a str, other: &str) -> &'a str {
 pub struct AclsImage {
     /// All ACLs, by the ids in their records.
     by_id: OrdMap<Uuid, Arc<Acl>>,
-    /// The same ACLs, indexed for searches. Two images are equal if `by_id` is equal.
+    /// The ACLs of `by_id`, indexed by resource type for searches. Two images are equal if `by_id` is equal.
     by_kind: OrdMap<i8, Patterns>,
 }
 

@@ -1,7 +1,7 @@
 //! The difference between two images, as names and ids. The values are in the image.
 //!
-//! It comes either from the records that led to the new image, which costs nothing, or from a comparison of both
-//! images, which costs more and serves subscribers that missed an image.
+//! The difference is collected while records are replayed, which costs nothing, or found by comparing both images,
+//! which costs more and serves subscribers that missed an image.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

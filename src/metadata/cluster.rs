@@ -1,7 +1,7 @@
 //! Registered brokers and controllers. Heartbeats are not metadata: only the active controller knows them.
 //!
-//! This is the content of records: whether a broker is fenced, but not when it sent its last heartbeat. A broker that
-//! is gone stays registered until an administrator unregisters it.
+//! The image has only the content of records: whether a broker is fenced, but not its last heartbeat. A broker that is
+//! gone stays registered until an administrator unregisters it.
 
 use std::sync::Arc;
 
@@ -63,25 +63,25 @@ impl FromIterator<(String, VersionRange)> for SupportedFeatures {
 /// One registered broker.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct BrokerRegistration {
-    /// Its node id.
+    /// The broker's node id.
     pub id: NodeId,
-    /// The offset of its registration record, which differs for each incarnation of the broker.
+    /// The broker epoch: the offset of its registration record, which differs for each incarnation.
     pub epoch: i64,
     /// A random id of this run of the process.
     pub incarnation_id: Uuid,
-    /// Its listeners.
+    /// The broker's listeners.
     pub listeners: Vec<Endpoint>,
-    /// The features that it supports.
+    /// The features that the broker supports.
     pub supported_features: SupportedFeatures,
     /// `broker.rack`.
     pub rack: Option<String>,
-    /// Whether it may neither lead nor be in sync: it has just started, or sent no heartbeats for too long.
+    /// Whether the broker may neither lead nor be in sync: it has just started, or its heartbeats have timed out.
     pub fenced: bool,
-    /// Whether it is moving its leaderships away in order to stop.
+    /// Whether the broker is moving its leaderships away in order to stop.
     pub in_controlled_shutdown: bool,
     /// A field from Kafka's migration off ZooKeeper, kept so that a snapshot repeats the record.
     pub is_migrating_zk_broker: bool,
-    /// Its log directories, sorted.
+    /// The ids of the broker's log directories, sorted.
     pub log_dirs: Vec<Uuid>,
     /// The log directories that take no new replicas, sorted (KIP-1066); none if the broker does not support that.
     pub cordoned_log_dirs: Option<Vec<Uuid>>,
@@ -93,7 +93,7 @@ impl BrokerRegistration {
         self.listeners.iter().find(|endpoint| endpoint.name == listener)
     }
 
-    /// Whether it may lead: it is neither fenced nor stopping.
+    /// Whether the broker may lead: it is neither fenced nor stopping.
     pub const fn is_active(&self) -> bool {
         !self.fenced && !self.in_controlled_shutdown
     }
@@ -112,15 +112,15 @@ impl BrokerRegistration {
 /// One registered controller.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ControllerRegistration {
-    /// Its node id.
+    /// The controller's node id.
     pub id: NodeId,
     /// A random id of this run of the process.
     pub incarnation_id: Uuid,
     /// A field from Kafka's migration off ZooKeeper, kept so that a snapshot repeats the record.
     pub zk_migration_ready: bool,
-    /// Its listeners.
+    /// The controller's listeners.
     pub listeners: Vec<Endpoint>,
-    /// The features that it supports.
+    /// The features that the controller supports.
     pub supported_features: SupportedFeatures,
 }
 

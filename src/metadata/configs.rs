@@ -23,7 +23,7 @@ impl ResourceType {
     /// A group, by id.
     pub const GROUP: Self = Self(32);
 
-    /// The name in messages of the protocol.
+    /// The resource type's name, as it appears in the protocol's messages.
     pub const fn name(self) -> &'static str {
         match self {
             Self::TOPIC => "TOPIC",
@@ -41,7 +41,7 @@ impl ResourceType {
 pub struct ConfigResource {
     /// The kind of resource.
     pub kind: ResourceType,
-    /// Its name.
+    /// The resource's name.
     pub name: String,
 }
 

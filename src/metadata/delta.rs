@@ -38,7 +38,7 @@ pub const NO_LEADER_CHANGE: NodeId = -2;
 /// An image with records applied to it.
 #[derive(Clone, Debug)]
 pub struct Delta {
-    /// The image before the records. It tells which deleted topics existed before.
+    /// The image before the records were applied. It tells which deleted topics existed before.
     base: Image,
     image: Image,
     changes: Changes,
@@ -358,8 +358,8 @@ impl Delta {
             };
             self.image.features.metadata_version = Some(version);
         } else if name == KRAFT_VERSION {
-            // Earlier releases of Kafka could write such a record. The level belongs in the quorum's control records
-            // (KAFKA-18979).
+            // Ignore a `kraft.version` record, which earlier Kafka releases could write. That level belongs in the
+            // quorum's control records (KAFKA-18979).
             return Ok(());
         } else if level == 0 {
             self.image.features.finalized.remove(name);

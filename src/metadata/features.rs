@@ -35,9 +35,9 @@ pub fn supported() -> impl Iterator<Item = (&'static str, VersionRange)> {
 /// Kafka's definition of a feature other than `metadata.version`.
 #[derive(Debug)]
 pub struct Feature {
-    /// Its name.
+    /// The feature's name.
     pub name: &'static str,
-    /// Its levels, from 0 up.
+    /// The feature's levels, from 0 up.
     pub levels: &'static [FeatureLevel],
 }
 
@@ -46,9 +46,9 @@ pub struct Feature {
 pub struct FeatureLevel {
     /// The metadata version from which on new clusters get this level; none if it is never the default.
     pub default_from: Option<MetadataVersion>,
-    /// The metadata version of its release.
+    /// The metadata version of the release that introduced this level.
     pub bootstrap: MetadataVersion,
-    /// The lowest levels of other features that it requires.
+    /// The lowest levels of other features that this level requires.
     pub dependencies: &'static [(&'static str, i16)],
 }
 
@@ -83,7 +83,7 @@ impl Feature {
         FEATURES.iter().find(|feature| feature.name == name)
     }
 
-    /// The highest level in Kafka.
+    /// The feature's highest level in Kafka.
     pub(crate) fn latest(&self) -> i16 {
         i16::try_from(self.levels.len()).unwrap_or(i16::MAX) - 1
     }
@@ -150,7 +150,7 @@ impl MetadataVersion {
         (Self::MINIMUM.0..=last.0).map(Self)
     }
 
-    /// The number in records and requests.
+    /// The version's level, as it appears in records and requests.
     pub const fn level(self) -> i16 {
         self.0
     }

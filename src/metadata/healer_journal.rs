@@ -11,7 +11,7 @@ pub fn journal_of(image: &Image) -> &str {
     image.configs.value(ResourceType::BROKER, "", KEY).unwrap_or_default()
 }
 
-/// Whether the entries have a move of the partition to `broker`. Allocates nothing: fetchers ask for each response.
+/// Whether the journal `entries` move the partition to `broker`. Does not allocate: fetchers call it per response.
 pub fn moves_to(entries: &[String], place: &TopicPartition, broker: NodeId) -> bool {
     entries.iter().any(|entry| {
         let mut parts = entry.split(':').skip(1);

@@ -21,9 +21,9 @@ const REMOVALS_MAX: usize = 100_000;
 pub struct Provenance {
     /// The offset of the last applied record, or −1.
     pub offset: Offset,
-    /// The epoch of that record, or −1.
+    /// The leader epoch of the last applied record, or −1.
     pub epoch: LeaderEpoch,
-    /// The append time of that record, or −1.
+    /// The append time of the last applied record, or −1.
     pub timestamp: Millis,
 }
 
@@ -91,7 +91,7 @@ pub struct Image {
     pub configs: ConfigsImage,
     /// Client quotas.
     pub client_quotas: ClientQuotasImage,
-    /// The first producer id that is not allocated yet; 0 before the first.
+    /// The first producer id that is not allocated yet; 0 before any allocation.
     pub next_producer_id: i64,
     /// ACLs.
     pub acls: AclsImage,

@@ -11,7 +11,7 @@
 //! 3. [`loader`]: the same with transactions. [`records`]: turns an image into records.
 //! 4. [`snapshot`] and [`bootstrap`]: files. [`store`]: a backup in sled.
 //!
-//! # The life of a record
+//! # How a record is processed
 //!
 //! ```text
 //! controller ──▶ metadata log ──▶ committed ──▶ Loader ──▶ Image, Changes ──▶ broker::publisher ──▶ the whole node

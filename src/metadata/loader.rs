@@ -15,7 +15,7 @@ pub struct Loader {
     image: Image,
     /// The records since the latest image; none without records.
     delta: Option<Box<Delta>>,
-    /// The delta from before the open transaction.
+    /// A copy of the delta from before the open transaction, restored on an abort.
     before: Option<Box<Delta>>,
 }
 

@@ -44,13 +44,13 @@ pub fn cut(image: &Image, id: TopicId, partition: PartitionId) -> Option<Offset>
     image.configs.copies().get(&cut_key(id, partition))?.parse().ok()
 }
 
-/// The entries whose names begin with `start`, by the rest of their names.
+/// The mirror metadata entries whose keys begin with `start`, with that prefix removed.
 fn under(image: &Image, start: String) -> impl Iterator<Item = (&str, &str)> {
     let later = image.configs.copies().range(start.clone()..);
     later.map_while(move |(name, value)| Some((name.strip_prefix(start.as_str())?, value.as_str())))
 }
 
-/// The names of all entries of a topic.
+/// The keys of all mirror metadata entries of a topic.
 pub fn keys_of_topic(image: &Image, id: TopicId) -> Vec<String> {
     let start = format!("{MIRROR}partition:{id}:");
     let partitions = under(image, start.clone()).map(|(number, _)| format!("{start}{number}"));
@@ -68,7 +68,7 @@ pub fn is_in_use(image: &Image, name: &str) -> bool {
     }
 }
 
-/// All links, in the order of their names.
+/// All mirror links, in the order of their names.
 pub fn links(image: &Image) -> Vec<Link> {
     let mut links: BTreeMap<&str, BTreeMap<String, String>> = BTreeMap::new();
     for (name, value) in under(image, format!("{MIRROR}link:")) {

@@ -8,8 +8,8 @@
 //! vltava.group:share.filter:<group>
 //! ```
 //!
-//! An image keeps the duplicates apart, and restores a missing setting from its duplicate. A topic is named by its id,
-//! because a Kafka controller deletes a topic without the duplicates, and another topic may get the name.
+//! An image stores the duplicated settings separately, and restores a missing setting from its duplicate. Topics are
+//! named by id: a Kafka controller leaves a deleted topic's duplicates, and the name may be reused.
 
 use crate::configs::{ConfigResource, ResourceType};
 use crate::image::Image;

@@ -56,7 +56,7 @@ pub const fn record_version(record: &MetadataRecord, version: MetadataVersion) -
     }
 }
 
-/// Kafka writes the lowest version that can express the change.
+/// The version to write a broker change record in: as in Kafka, the lowest that can express the change.
 const fn registration_change_version(change: &BrokerRegistrationChangeRecord) -> i16 {
     if change.cordoned_log_dirs.is_some() {
         3

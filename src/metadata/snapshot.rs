@@ -42,9 +42,9 @@ pub const BATCH_UNPACKED_MAX: usize = 256 << 20;
 /// Identifies a snapshot by the position in the log that it reaches.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct SnapshotId {
-    /// One beyond the offset of the last record in it.
+    /// One beyond the offset of the snapshot's last record.
     pub offset: Offset,
-    /// The epoch of that record.
+    /// The leader epoch of the snapshot's last record.
     pub epoch: LeaderEpoch,
 }
 
@@ -57,7 +57,7 @@ impl SnapshotId {
         Self { offset: provenance.snapshot_offset(), epoch: provenance.epoch }
     }
 
-    /// The name of its file.
+    /// The name of the snapshot's file.
     pub fn file_name(self) -> String {
         format!("{:020}-{:010}{SUFFIX}", self.offset, self.epoch)
     }
@@ -78,7 +78,7 @@ impl SnapshotId {
 /// The data of a snapshot besides the image's records.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct Contents {
-    /// The append time of the last record in it; 0 without records.
+    /// The append time of the snapshot's last record; 0 without records.
     pub last_contained_log_timestamp: Millis,
     /// The quorum's feature level.
     pub kraft_version: i16,

@@ -10,9 +10,9 @@
 //! tree "acls"    id, 16 bytes              the record as in the metadata log
 //! ```
 //!
-//! In format 1 the pieces are the whole snapshot. In format 2 they lack the ACLs, which are written only when they
-//! change; the crc covers both. An unfinished backup has a wrong crc. That is harmless: only the backup of the latest
-//! snapshot is of use, and that snapshot's file is durable first.
+//! In format 1 the stored chunks are the whole snapshot. In format 2 they lack the ACLs, which are written only when
+//! they change; the crc covers both. An unfinished backup has a wrong crc. That is harmless: only the backup of the
+//! latest snapshot is of use, and that snapshot's file is durable first.
 //!
 //! sled keeps large nodes in files of their own (`blobs`), and forgets to remove them when it is closed. Nor does it
 //! give its memory back then. So the database stays open, and the pieces are small.
@@ -40,7 +40,7 @@ pub const STORE_DIR: &str = "metadata.sled";
 
 const WHOLE: u8 = 1;
 const WITHOUT_ACLS: u8 = 2;
-/// A node of sled has about 16 values, and becomes a blob at 128 KiB.
+/// The size of a snapshot chunk. A sled node has about 16 values, and becomes a separate blob file at 128 KiB.
 const PIECE_BYTES: usize = 4 << 10;
 /// The database is rebuilt if it exceeds this many times the snapshot's size, plus this many bytes.
 const SIZE_MAX: (u64, u64) = (6, 8 << 20);
@@ -52,7 +52,7 @@ const LOCK_RETRY_AFTER: Duration = Duration::from_millis(5);
 #[derive(Clone, Debug)]
 pub struct SnapshotBackup {
     path: PathBuf,
-    /// Open from its first use until the last clone is dropped.
+    /// The sled database, open from its first use until the last clone is dropped.
     db: Arc<Mutex<Option<sled::Db>>>,
 }
 
@@ -105,7 +105,7 @@ impl SnapshotBackup {
         !self.has_blobs() && self.load().is_some_and(|(copied, _)| copied == id)
     }
 
-    /// Whether there are blobs, as earlier releases have left them with each snapshot.
+    /// Whether sled's `blobs` directory has files, which earlier releases left behind with each snapshot.
     fn has_blobs(&self) -> bool {
         std::fs::read_dir(self.path.join("blobs")).is_ok_and(|mut blobs| blobs.next().is_some())
     }
@@ -129,7 +129,7 @@ impl SnapshotBackup {
         open: &mut Option<sled::Db>,
         work: impl FnOnce(&sled::Db) -> Result<T, sled::Error>,
     ) -> Result<T, Error> {
-        // The operator may have removed the files.
+        // Reopen the database if the operator has removed its directory.
         let db = open.take().filter(|_| self.path.is_dir());
         let run = || {
             let db = db.map_or_else(|| self.open(), Ok)?;
@@ -190,7 +190,7 @@ impl Parts {
         Ok(Self { id: SnapshotId::of(image.provenance), rest, acls })
     }
 
-    /// Puts the parts together again.
+    /// Reassembles the full snapshot from its ACL records and the remaining bytes.
     fn into_snapshot(self) -> Option<(SnapshotId, Bytes)> {
         if self.acls.is_empty() {
             return Some((self.id, self.rest));
@@ -208,13 +208,13 @@ impl Parts {
 
     fn crc(&self) -> u32 {
         let acls: Vec<&[u8]> = self.acls.iter().map(|(_, record)| &**record).collect();
-        // The crc of no bytes is 0.
+        // The crc of no bytes is 0, so without ACLs this is the plain crc of the snapshot.
         checksum(&self.rest) ^ checksum(&acls.concat())
     }
 
     fn save(&self, db: &sled::Db) -> Result<(), sled::Error> {
         let tree = db.open_tree("image")?;
-        // Cleared first, so that the new pieces reuse the space of the old ones.
+        // Clear the sled tree first, so that the new snapshot chunks reuse the space of the old ones.
         tree.clear()?;
         let mut pieces = 0;
         for bytes in self.rest.chunks(PIECE_BYTES) {

@@ -19,7 +19,7 @@ pub const DIRECTORY_LOST: Uuid = Uuid::from_bytes([0, 0, 0, 0, 0, 0, 0, 0, 0, 0,
 /// Whether `directory` is a reserved id instead of a real directory: unassigned, lost, migrating, or reserved for
 /// later.
 pub fn is_reserved(directory: &Uuid) -> bool {
-    // Kafka reserves the first hundred uuids for this (`DirectoryId.reserved`).
+    // Kafka reserves the first hundred uuids for special directory ids (`DirectoryId.reserved`).
     let (high, low) = directory.as_bytes().split_at(15);
     high.iter().all(|&byte| byte == 0) && low.iter().all(|&byte| byte < 100)
 }
@@ -35,7 +35,7 @@ pub enum LeaderRecoveryState {
 }
 
 impl LeaderRecoveryState {
-    /// The number in records and requests.
+    /// The state's numeric code in records and requests.
     pub const fn code(self) -> i8 {
         match self {
             Self::Recovered => 0,
@@ -124,7 +124,7 @@ impl PartitionRegistration {
         self.is_in_sync(node) || self.elr.contains(&node)
     }
 
-    /// Whether the node is an eligible leader while another one leads, which has all committed records too.
+    /// Whether the node is an eligible leader replica while another node, also with all committed records, leads.
     pub fn is_eligible_beside_leader(&self, node: NodeId) -> bool {
         self.leader().is_some() && self.elr.contains(&node)
     }
@@ -148,7 +148,7 @@ pub struct TopicImage {
     pub name: Arc<str>,
     /// The topic's id, which is never used again.
     pub id: TopicId,
-    /// Its partitions, by number.
+    /// The topic's partitions, by number.
     pub partitions: Partitions,
 }
 
@@ -184,6 +184,11 @@ impl Partitions {
         self.0.len()
     }
 
+    /// Whether there are no partitions.
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
     /// The partition `id`.
     pub fn get(&self, id: PartitionId) -> Option<&PartitionRegistration> {
         self.slot(id).ok().and_then(|at| self.0.get(at)).map(|(_, partition)| &**partition)
@@ -212,8 +217,8 @@ impl Partitions {
         self.0.get_mut(at).map(|(_, partition)| Arc::make_mut(partition))
     }
 
-    /// Whether both hold the same partition `id`. This compares only pointers, and may return false for equal
-    /// partitions.
+    /// Whether `self` and `other` have the same partition `id`. Compares only pointers, so it may return false for
+    /// equal partitions.
     pub fn is_same(&self, other: &Self, id: PartitionId) -> bool {
         match (self.slot(id), other.slot(id)) {
             (Ok(a), Ok(b)) => match (self.0.get(a), other.0.get(b)) {

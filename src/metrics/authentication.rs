@@ -5,10 +5,10 @@ use std::sync::Arc;
 use crate::Family;
 use crate::counters::Counters;
 
-/// The labels of the socket metrics. Kafka counts by network thread; here all is reported under the first.
+/// The labels of the socket metrics. Kafka counts by network thread; here all counts go under the first thread.
 const SOCKET_LABELS: [&str; 2] = ["listener", "networkProcessor"];
 
-/// The counts of every listener.
+/// The login and TLS handshake counts of every listener.
 #[derive(Debug)]
 pub struct AuthenticationMetrics {
     succeeded: Counters<2>,

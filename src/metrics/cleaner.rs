@@ -8,15 +8,15 @@ use vltava_protocol::types::Millis;
 /// The result of one compaction.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Cleaned {
-    /// How long it took, in ms.
+    /// How long the compaction took, in ms.
     pub took_ms: Millis,
-    /// Bytes read, for the map of keys and for the new segments.
+    /// Bytes read by the compaction, to build its key-to-offset map and to write the new segments.
     pub read_bytes: u64,
     /// Bytes of the segments that were replaced.
     pub recopied_bytes: u64,
     /// Bytes written.
     pub written_bytes: u64,
-    /// The used share of the map of keys, up to 1.
+    /// The used fraction of the cleaner's key-to-offset map, up to 1.
     pub map_utilization: f64,
 }
 

@@ -29,7 +29,7 @@ impl<const N: usize> Counters<N> {
     }
 
     pub(super) fn family(&self) -> Family {
-        // The package sorts labels by name. People's scripts search for them in the order of Kafka's exporters.
+        // The `prometheus` crate sorts labels by name, but users' scripts expect the order of Kafka's exporters.
         let sample = |metric: &Metric| {
             let label = |name: &'static str| {
                 let found = metric.get_label().iter().find(|label| label.name() == name)?;

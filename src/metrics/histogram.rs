@@ -1,4 +1,4 @@
-//! Durations: counts in buckets that grow by a quarter, so that a measurement costs two atomic additions.
+//! A histogram of durations, with four buckets per doubling. A measurement costs two atomic additions.
 
 use std::array;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -20,7 +20,7 @@ impl Default for Histogram {
 
 pub(super) type Counts = [u64; BUCKETS];
 
-/// The bucket of `us`: its leading three bits.
+/// The bucket index for a duration of `us` microseconds, chosen by the number's three leading bits.
 fn bucket(us: u64) -> usize {
     if us < 4 {
         return us as usize;
@@ -66,7 +66,7 @@ pub(super) fn since(before: &Counts, now: &Counts) -> Counts {
     array::from_fn(|at| now[at].saturating_sub(before[at]))
 }
 
-/// The duration that a share of `quantile` does not exceed, in ms; 0 without durations.
+/// The duration at `quantile` (0 to 1) of the histogram `counts`, in ms; 0 if it is empty.
 pub(super) fn quantile_ms(counts: &Counts, quantile: f64) -> f64 {
     let wanted = (count(counts) as f64 * quantile).ceil().max(1.0) as u64;
     let mut seen = 0;

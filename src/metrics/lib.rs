@@ -182,7 +182,7 @@ pub struct Metrics {
     pub replication: ReplicationMetrics,
     /// Tiered storage.
     pub tiering: TieringMetrics,
-    /// Waiting transactions.
+    /// Transactions that wait for verification or for their end markers.
     pub transactions: TransactionMetrics,
     /// Leaders that were elected without being in sync, since the start of this node.
     pub unclean_elections: AtomicU64,
@@ -208,7 +208,7 @@ impl Metrics {
         Arc::new(Self::default())
     }
 
-    /// Calls `collect` at each scrape, on a thread that may wait.
+    /// Registers `collect` to be called at each scrape, on a thread that may block.
     pub fn on_scrape<P: Into<Page>>(&self, collect: impl Fn() -> P + Send + Sync + 'static) {
         self.collectors.write().push(Arc::new(move || collect().into()));
     }
@@ -245,7 +245,7 @@ impl Metrics {
         self.read(now, Exposition::new).await
     }
 
-    /// Reads all series, without their other spellings, and gives them to `finish` on a thread that may wait.
+    /// Reads all series, without their alias names, and passes them to `finish` on a thread that may block.
     pub async fn read<T: Default + Send + 'static>(
         self: &Arc<Self>,
         now: Millis,
@@ -257,7 +257,7 @@ impl Metrics {
             found.push(ask().await);
         }
         let metrics = self.clone();
-        // A node may have ten thousand partitions, and this thread serves others too.
+        // Runs on the blocking pool: with ten thousand partitions, collecting would stall this async thread.
         let reading = vltava_runtime::blocking::spawn_blocking(move || {
             let mut page = metrics.counted(now);
             found.into_iter().for_each(|found| page.extend(found()));

@@ -77,7 +77,7 @@ mod tests {
         meter.add(100);
         assert_eq!(meter.rate(10_000), 10.0);
         assert_eq!(meter.rate(50_000), 2.0);
-        // Old events no longer count.
+        // Events older than the rate window do not count towards the rate.
         assert_eq!(
             (meter.rate(100_000), meter.rate(150_000), meter.rate(200_000)),
             (1.0, 0.0, 0.0)

@@ -1,4 +1,4 @@
-//! Traffic by partition, for the healer. It has no series: a cluster may have very many partitions.
+//! Traffic by partition, for the self-healing balancer. Not exported as series: there may be very many partitions.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -45,7 +45,7 @@ impl PartitionCounts {
     }
 }
 
-/// All other events count for the topic alone.
+/// Derefs to the topic's counters, for the events that are not counted by partition.
 impl Deref for PartitionCounts {
     type Target = TopicCounts;
 

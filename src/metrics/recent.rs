@@ -1,4 +1,4 @@
-//! The average and the longest of some durations, as Kafka's sensors have them.
+//! The average and the maximum of recent durations, as Kafka's sensors report them.
 
 use vltava_protocol::types::Millis;
 

@@ -61,9 +61,9 @@ impl FetcherCounts {
 pub struct ReplicationMetrics {
     /// The counts of each fetcher, by leader id and fetcher number.
     fetchers: RwLock<BTreeMap<(NodeId, usize), Arc<FetcherCounts>>>,
-    /// Bytes of records in all, including those of fetchers that are gone.
+    /// Bytes of records replicated from leaders, including those of fetchers that are gone.
     bytes_in: AtomicU64,
-    /// Bytes of records for followers.
+    /// Bytes of records sent to followers.
     bytes_out: AtomicU64,
     /// How often an in-sync set has lost a replica.
     shrinks: AtomicU64,

@@ -173,7 +173,7 @@ mod tests {
         metrics.sent_late(produce, 4_000, 8_000);
         assert_eq!(value(0, "responsequeuetimems_sum", ["Produce", ""]), Some(4.0));
         assert_eq!(value(0, "responsesendtimems_sum", ["Produce", ""]), Some(8.0));
-        // Old requests no longer count.
+        // Requests older than the window do not count towards the quantiles.
         (1..4).for_each(|round| drop(metrics.families(round * WINDOW_MS)));
         metrics.answered(produce, Took { handled_us: 90_000, ..Took::default() });
         let lately = value(4 * WINDOW_MS, "_totaltimems", ["Produce", "0.5"]);

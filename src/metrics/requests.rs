@@ -45,7 +45,7 @@ impl ApiSlot {
 pub struct Took {
     /// The time in the queue before handling started.
     pub queued_us: u64,
-    /// From its start to its response.
+    /// The time from the start of a request's handling until its response is ready, in µs.
     pub handled_us: u64,
     /// The part of the handling before its first wait; none if it did not wait.
     pub waited_from_us: Option<u64>,
@@ -57,15 +57,15 @@ pub(super) struct ApiCounts {
     versions: [AtomicU64; VERSIONS],
     /// Requests that waited for nothing, neither before their start nor after it.
     at_once: Histogram,
-    /// For all other requests, the time from being ready to start until the response.
+    /// For requests that had to wait, the time from being ready to start until the response.
     total_time: Histogram,
     /// The time that handlers work before their first wait.
     local_time: Histogram,
-    /// Waits for partitions, coordinators or time.
+    /// The time that requests wait for partitions, coordinators or timers.
     remote_time: Histogram,
     /// The time in the queue before handling starts.
     queue_time: Histogram,
-    /// Waits of responses for earlier ones that the client had not read.
+    /// The time that responses wait behind earlier ones that the client has not read.
     response_queue_time: Histogram,
     /// The time to write responses that the socket did not accept at once.
     response_send_time: Histogram,
@@ -75,10 +75,10 @@ pub(super) struct ApiCounts {
     errors: OnceLock<Box<[AtomicU64; CODES]>>,
 }
 
-/// A stage of requests: the durations of all that have been answered, and their sum in ms.
+/// Reads one request stage, such as queue time: the histogram of all answered requests, and their sum in ms.
 pub(super) type Stage = fn(&ApiCounts) -> (Counts, f64);
 
-/// Kafka's names of the stages, each with its meaning.
+/// Kafka's names of the stages of a request, each with its reader and its help text.
 pub(super) const STAGES: [(&str, Stage, &str); 6] = [
     (
         "totaltimems",

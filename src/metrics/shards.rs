@@ -17,18 +17,18 @@ const LOADS_MAX: usize = 1_024;
 /// The state of a coordinator shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ShardState {
-    /// Its partition is being read.
+    /// The shard's partition is being read.
     Loading,
-    /// It answers requests.
+    /// The shard answers requests.
     Active,
-    /// Its partition could not be read.
+    /// The shard's partition could not be read.
     Failed,
 }
 
-/// Kafka's words for the states, in their order.
+/// Kafka's label values for the shard states, in the order of `ShardState`.
 const STATES: [&str; 3] = ["loading", "active", "failed"];
 
-/// One load: its end and its duration.
+/// One load of a coordinator shard: its end time and its duration.
 #[derive(Clone, Copy, Debug)]
 struct Load {
     ended: Millis,
@@ -64,7 +64,7 @@ impl ShardMetrics {
         Counted { metrics: Arc::clone(self), counter }
     }
 
-    /// Counts a shard in this state until the result is dropped.
+    /// Counts a shard in this state until the returned guard is dropped.
     pub fn count_shard(self: &Arc<Self>, state: ShardState) -> Counted {
         self.count(match state {
             ShardState::Loading => |metrics| &metrics.by_state[0],
@@ -78,7 +78,7 @@ impl ShardMetrics {
         self.by_state[2].load(Ordering::Relaxed)
     }
 
-    /// Counts a waiting request until the result is dropped.
+    /// Counts a waiting request until the returned guard is dropped.
     pub fn queue(self: &Arc<Self>) -> Counted {
         self.count(|metrics| &metrics.queued)
     }

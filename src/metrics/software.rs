@@ -13,12 +13,12 @@ const KINDS_MAX: usize = 1_000;
 /// Listener, name and version.
 type Kind = (Arc<str>, String, String);
 
-/// The connections of each kind. A connection holds a clone of its kind's mark, so that it counts as long as it lives.
+/// Connections by listener, client name and version. Each holds its entry's `Arc`, whose count is the metric.
 #[derive(Debug, Default)]
 pub struct SoftwareMetrics(Mutex<BTreeMap<Kind, Arc<()>>>);
 
 impl SoftwareMetrics {
-    /// Counts a connection until the mark is dropped; none if there are too many kinds.
+    /// Counts a connection until the returned `Arc` is dropped; none if too many distinct clients are tracked.
     pub fn count(&self, listener: &Arc<str>, name: &str, version: &str) -> Option<Arc<()>> {
         let mut kinds = self.0.lock();
         // Old clients do not report their software.

@@ -55,7 +55,7 @@ pub(super) fn other_name(name: &str, is_counter: bool) -> Option<String> {
     Some(format!("kafka_server_broker_metadata_metrics_{rest}"))
 }
 
-/// The same values under names with other labels.
+/// Alias families for a socket or coordinator metric: the same values, under other names and labels.
 pub(super) fn relabelled(family: &Family) -> Vec<Family> {
     if let Some(rest) = family.name.strip_prefix(SOCKETS) {
         return vec![in_snake_case(format!("kafka_server_socketservermetrics_{rest}"), family)];

@@ -108,7 +108,7 @@ fn write_label(text: &mut String, name: &str, value: &dyn Display) {
     let start = text.len();
     // Writing to a string cannot fail.
     let _ = write!(text, "{value}");
-    // Bytes are searched faster than characters, and each value comes here.
+    // Checks for characters to escape by bytes, which is faster than by `char`: this runs for every label value.
     if text.as_bytes()[start..].iter().any(|byte| matches!(byte, b'\\' | b'"' | b'\n')) {
         let escaped = text[start..].replace('\\', r"\\").replace('"', r#"\""#).replace('\n', r"\n");
         text.replace_range(start.., &escaped);

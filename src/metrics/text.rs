@@ -11,9 +11,9 @@ use prometheus::proto::{Counter, Gauge, LabelPair, Metric, MetricFamily, MetricT
 
 use crate::{Family, Page, Sample, Table, spellings};
 
-/// Whole numbers below this are exact.
+/// Whole numbers below this are exact in an `f64`.
 const WHOLE_MAX: u64 = 1 << 53;
-/// The length at which a piece ends.
+/// The size of one chunk of the scrape response.
 const PIECE_BYTES: usize = 64 * 1024;
 
 /// The series of one scrape, as text that is made while it is sent.
@@ -59,7 +59,7 @@ impl Exposition {
         Self { families, tables: page.tables, columns, at: (0, 0) }
     }
 
-    /// Adds the next piece to `text`; nothing at the end.
+    /// Appends the next chunk of the scrape response to `text`; nothing at the end.
     pub fn write(&mut self, text: &mut String) {
         text.push_str(&std::mem::take(&mut self.families));
         let (mut at, mut row) = self.at;
@@ -72,7 +72,7 @@ impl Exposition {
         self.at = (at, row);
     }
 
-    /// All pieces together.
+    /// The whole scrape response as one string.
     pub(crate) fn into_text(mut self) -> String {
         let (mut text, mut piece) = (String::new(), String::new());
         loop {
@@ -120,7 +120,7 @@ fn metric(sample: Sample) -> Metric {
     metric
 }
 
-/// Writes the values of a column from a row on. Gives the next row where the piece ends before the column does.
+/// Writes a column's values from a row on. Returns the row to resume at if the output chunk fills up first.
 fn write_column(text: &mut String, table: &Table, named: &Named, from: usize) -> Option<usize> {
     let (name, (_, help)) = (&named.name, table.columns()[named.column]);
     let mut rows = table.rows(named.column, from).peekable();
@@ -145,7 +145,7 @@ fn write_column(text: &mut String, table: &Table, named: &Named, from: usize) ->
     None
 }
 
-/// Ends a line with its value. Nearly all are whole numbers, which take a fraction of the time.
+/// Ends a metric line with its value. Whole numbers, which nearly all values are, take a fast path.
 fn write_value(text: &mut String, value: f64) {
     let whole = value as i64;
     if whole as f64 == value && whole.unsigned_abs() < WHOLE_MAX {
@@ -157,7 +157,7 @@ fn write_value(text: &mut String, value: f64) {
 
 /// Ends a line with a whole number, in a third of the time that `write!` takes.
 fn write_whole(text: &mut String, value: i64) {
-    // The digits of the largest number, and the end of the line.
+    // A buffer for the 20 digits of the largest number, and the newline.
     let (mut line, mut at) = ([b'\n'; 21], 20);
     let mut rest = value.unsigned_abs();
     loop {

@@ -67,9 +67,9 @@ pub struct TieringMetrics {
     pub expired_list_offsets: AtomicU64,
     /// Damaged local segments that were restored from remote segments.
     pub repaired_segments: AtomicU64,
-    /// Unfinished uploads that the sweep has deleted.
+    /// Unfinished uploads that the periodic cleanup of remote storage has deleted.
     pub swept: AtomicU64,
-    /// The sums, which never shrink, and the counts by topic.
+    /// The event totals of all topics, which never shrink, and the counts by topic.
     counts: Mutex<(Counts, BTreeMap<String, Counts>)>,
     reads: AtomicU64,
     read_ms: AtomicU64,
@@ -109,7 +109,7 @@ impl TieringMetrics {
         self.copy_throttle.lock().add(now, pause_ms);
     }
 
-    /// The series. `readers` and `tasks` are the numbers that may run at a time.
+    /// The tiered storage series. `readers` and `tasks` are the limits of concurrent reads and background tasks.
     pub fn page(&self, now: Millis, readers: i32, tasks: i32) -> Page {
         let mut table = Table::of_counters(COLUMNS);
         let (sums, by_topic) = &*self.counts.lock();

@@ -115,7 +115,7 @@ const COLUMNS: &[Column] = &[
 #[derive(Debug, Default)]
 pub struct TopicMetrics {
     by_topic: RwLock<HashMap<String, Arc<TopicCounts>>>,
-    /// The counts of deleted topics: the sums never shrink.
+    /// The counts of deleted topics, kept so that the all-topic totals never shrink.
     gone: TopicCounts,
     /// Records without a key for compacted topics.
     keyless: AtomicU64,
@@ -189,7 +189,7 @@ impl TopicMetrics {
         for (topic, values) in rows {
             table.add(&[("topic", topic)], cells(values));
         }
-        // Kafka keeps the metric too, though every client reads the stored format since Kafka 4.0.
+        // Always 0. Kafka keeps this metric too, though it has not down-converted records since 4.0.
         let mut families = vec![Family::counter(
             "kafka_server_brokertopicmetrics_fetchmessageconversions_total",
             "Records converted for consumers. There are none: records are sent as they are stored.",

@@ -76,7 +76,7 @@ pub(super) struct Wanted<'a> {
     pub(super) job: &'a Job,
     /// An offset within the batch.
     pub(super) offset: Offset,
-    /// Its expected size in bytes.
+    /// The expected size of the batch, in bytes.
     pub(super) size: usize,
 }
 
@@ -90,7 +90,7 @@ pub(super) async fn batches(
     let place =
         |it: &Wanted<'_>| (it.job.led.replica.name.topic.clone(), it.job.led.replica.id.partition);
     let mut open: BTreeMap<_, _> = wanted.iter().map(place).zip(0..).collect();
-    // Each answer has at least one batch, however large it is.
+    // Repeats the fetch for the remaining partitions. Each response has at least one batch, however large.
     while !open.is_empty() {
         let request = request(open.values().map(|at: &usize| &wanted[*at]));
         let version = connection.version_up_to::<FetchRequest>(NAMED_VERSION_MAX)?;

@@ -44,7 +44,7 @@ pub(super) fn valid_prefix(
                 let epoch = at.epoch.max(header.partition_leader_epoch);
                 at = Point { offset: header.next_offset(), epoch };
             }
-            // The next response begins with this batch, and it is handled then.
+            // Stops at an unacceptable batch. The next fetch response begins with it, and it is handled then.
             _ => break,
         }
     }
@@ -78,7 +78,7 @@ fn check(header: &BatchHeader, at: Point, source_end: Offset) -> Result<(), Flaw
             at.epoch
         )));
     }
-    // Kafka may send records that were committed after it has noted its high watermark. They follow without a gap.
+    // Kafka may send records beyond the high watermark in its response, but never after an offset gap.
     if base > at.offset && base >= source_end {
         let text = format!("The source sent offset {base}, but its log ends at {source_end}.");
         return Err(Flaw::Transient(text));
@@ -86,7 +86,7 @@ fn check(header: &BatchHeader, at: Point, source_end: Offset) -> Result<(), Flaw
     Ok(())
 }
 
-/// Whether compaction has removed records from batches that were fetched for the offset `end`, or before them.
+/// Whether the batches fetched from offset `end` have offset gaps, within or before them, left by compaction.
 pub(super) fn has_gaps(records: &[u8], mut end: Offset) -> bool {
     split(records).map_while(Result::ok).any(|batch| {
         let header = batch.header();

@@ -30,7 +30,7 @@ use vltava_runtime::faults::is_planted;
 /// How long a source leader with an epoch below that of the mirrored records is assumed to be a stale leader, cut off
 /// from its controller. After that, the source is assumed to have been restored.
 const FORMER_LEADER_MS: Millis = 60_000;
-/// The longest gap between two responses of such a stale leader. After a longer gap, its timer restarts.
+/// The longest gap between two responses of a source leader presumed stale. A longer gap restarts its grace period.
 const BREAK_MS: Millis = 10_000;
 
 /// The result of comparing a local log's last batch with the source's.
@@ -59,7 +59,7 @@ impl Pending {
         if led.replica.view().await?.log_start_offset() < at.offset {
             let bytes = led.replica.read_bytes(at.offset - 1, 0).await?;
             header = first(&bytes).map(|batch| *batch.header());
-            // A producer may have chosen a time in the future.
+            // Ignores a batch timestamp in the future, which a producer may have set.
             let written_at = header.map(|it| it.max_timestamp).filter(|at| (0..=now).contains(at));
             let written_at = written_at.unwrap_or(0);
             led.progress.lock().caught_up.begin(led.stored.caught_up_at.unwrap_or(written_at));
@@ -72,7 +72,7 @@ impl Pending {
     }
 }
 
-/// The offset from which each log may be fetched. `cluster` is the id that the source's broker has named.
+/// Compares local logs with the source's; returns each one's fetch offset. `cluster` is the source's cluster id.
 pub(super) async fn compare(
     context: &Context,
     connection: &Connection,
@@ -160,7 +160,7 @@ async fn agree(
         match *last {
             Last::Same => return Ok(()),
             Last::Silent => return Err(asking::no_batch(at.offset - 1)),
-            // Either the source has deleted that offset, or its log is shorter.
+            // Either the source has deleted the local log's last offset, or its log is shorter.
             Last::Error(code) if code == ErrorCode::OffsetOutOfRange.code() => {
                 shared = shared.min(asking::offset(connection, job, LATEST).await?);
             }
@@ -169,7 +169,7 @@ async fn agree(
         }
     }
     let differs = match first_difference(connection, job, shared).await {
-        // The log is truncated anyway, and compared again afterwards.
+        // Ignores the error: the log is truncated anyway, and compared again afterwards.
         Err(_) if shared < at.offset => None,
         found => found?,
     };
@@ -205,7 +205,7 @@ async fn shared_by_epochs(
         )));
     }
     let keep = match answer.end_offset < 0 || answer.leader_epoch < 0 {
-        // The source does not know the epoch.
+        // The source does not know the local log's last leader epoch.
         true => Point { offset: at.offset, epoch: job.source_epoch },
         false => Point { offset: answer.end_offset, epoch: answer.leader_epoch },
     };
@@ -293,7 +293,7 @@ async fn lose(
     if is_planted("mirror-follows-losses") {
         return Ok(led.move_end(context, offset).await);
     }
-    // The requests used the topic's name, which may belong to another topic by now.
+    // The requests to the source used the topic's name, which may belong to a re-created topic by now.
     let name = &led.replica.name.topic;
     let topics =
         Some(vec![MetadataRequestTopic { name: Some(name.clone()), ..Default::default() }]);

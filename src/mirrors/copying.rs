@@ -1,4 +1,4 @@
-//! The steps of a fetcher on the log of one partition: finds its end, and appends.
+//! A mirror fetcher's operations on the local log of one partition: finding its end offset, and appending batches.
 
 use bytes::Bytes;
 

@@ -16,7 +16,7 @@ use vltava_requests::api::context::Context;
 /// The shortest and the longest interval between checks for expired backups of truncated records.
 const CHECK_INTERVALS_MS: [Millis; 2] = [1_000, 3_600_000];
 
-/// The extent of a truncation.
+/// The extent of a truncation of a mirrored log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Cut {
     /// The log's new start.
@@ -129,7 +129,7 @@ mod tests {
     use vltava_protocol::types::TopicPartition;
     use vltava_protocol::wire::records::BatchBuilder;
 
-    /// The records that a truncation removes from a log with the offsets 0 to 9, two in each segment.
+    /// The records that a truncation removes from a test log with the offsets 0 to 9, two in each segment.
     fn loss(
         compact: bool,
         offset: Offset,

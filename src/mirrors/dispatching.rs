@@ -81,7 +81,7 @@ async fn watch_files(link: &Link, security: Security) -> Infallible {
 /// The source's metadata.
 struct View {
     source: Cluster,
-    /// The last answer, with its topics and partitions in order.
+    /// The source's last Metadata response, with its topics and partitions sorted.
     metadata: MetadataResponse,
     /// The error of the last metadata request. The known leaders may still answer.
     failure: Option<String>,

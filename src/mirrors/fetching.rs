@@ -1,8 +1,8 @@
 //! Copies partitions from one broker of the source, over one connection and in one fetch session.
 //!
-//! It asks as a consumer does, so it gets only committed records, also those of open transactions. A partition is first
-//! compared with the source's leader, on each new connection. Each fetch names that leader's epoch, so the next leader
-//! refuses it, and is compared in turn.
+//! The fetcher acts as a consumer, so it gets only records below the high watermark, also of open transactions. On each
+//! new connection, a partition's log is first compared with that of the source's leader. Each fetch names that leader's
+//! epoch, so a new leader refuses it, which triggers a new comparison.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -54,7 +54,7 @@ const SWEEP_EACH: Duration = Duration::from_micros(50);
 /// The most appends that run concurrently.
 const APPENDS_MAX: usize = 64;
 
-/// The parts that all fetchers of a link share.
+/// The state that all fetchers of a link share.
 pub(super) struct Shared {
     pub(super) context: Arc<Context>,
     pub(super) settings: vltava_client::Settings,
@@ -115,7 +115,7 @@ struct Fetcher {
     asked: BTreeMap<TopicIdPartition, TopicId>,
     /// The version of the session's requests.
     version: i16,
-    /// The number of full requests so far.
+    /// The number of full (not incremental) Fetch requests so far, used to rotate the order of partitions.
     turn: usize,
     reports: Vec<AlterConfigsResource>,
 }
@@ -145,7 +145,7 @@ pub(super) async fn run(shared: Arc<Shared>, address: String, mut jobs: watch::R
         let is_refusal = matches!(error, ClientError::Login(_) | ClientError::Tls(_));
         sleep(if is_refusal { LOGIN_PAUSE } else { PAUSE }).await;
         if is_refusal {
-            // Reloads the certificates, which may have been renewed. If not, the next attempt reports the error.
+            // Reloads the certificates, which may have been renewed. The next attempt reports any error.
             let security = shared.settings.route.security.clone();
             let _ = vltava_runtime::blocking::spawn_blocking(move || security.reload()).await;
         }
@@ -181,7 +181,7 @@ impl Fetcher {
         self.sweep_at = now;
     }
 
-    /// Takes a partition out of the fetches for a while. It is compared again before the next one.
+    /// Stops fetching a partition for a while. Its log is compared with the source's again before its next fetch.
     fn halt(&mut self, id: TopicIdPartition, halt: Halt) {
         let Some(slot) = self.slots.get_mut(&id) else { return };
         if matches!(halt, Halt::Problem(_)) {
@@ -199,10 +199,10 @@ impl Fetcher {
         jobs: &mut watch::Receiver<Vec<Job>>,
     ) -> Result<(), ClientError> {
         let connection = Connection::open(address, self.shared.settings.clone()).await?;
-        // Another cluster may have this address by now.
+        // Reads the cluster id on each connection: another cluster may have this address by now.
         let cluster = connection.ask(&MetadataRequest::default()).await?.cluster_id;
         self.session.failed(None);
-        // The broker may have restarted with other records, in the same leader epoch.
+        // Forces a new log comparison: the source broker may have restarted with other records in the same epoch.
         for slot in self.slots.values_mut() {
             (slot.end, slot.source_end, slot.start) = (None, None, Start::default());
         }
@@ -265,7 +265,7 @@ impl Fetcher {
             slot.end = Some(end);
             self.changed.insert(id);
             slot.guard = Guard::new(&slot.job.led, self.shared.context.clock.now());
-            // In a session, the source leaves out a partition that it already knows at the same offset.
+            // Resets the fetch session: in it, the source omits a partition that it knows at the same offset.
             if self.asked.contains_key(&id) {
                 self.session.failed(None);
             }
@@ -299,8 +299,8 @@ impl Fetcher {
         }
         let mut outline = self.session.next(wanted.into_iter());
         if outline.session_epoch == 0 {
-            // Without a session the source fills its answer in this order, and only the first partition gets a batch
-            // above the limits.
+            // Rotates the partitions. Without a session, the source fills its response in request order, and only the
+            // first partition gets a batch above the size limits.
             let first = self.turn % outline.asked.len().max(1);
             outline.asked.rotate_left(first);
             self.turn = self.turn.wrapping_add(1);
@@ -372,7 +372,7 @@ impl Fetcher {
             )));
         }
         slot.job.led.progress.lock().source_end = Some(source_end);
-        // Before the append, because on a full disk only deleted records make room.
+        // Notes the source's log start offset before the append: on a full disk, only deleting records makes room.
         slot.start.see(start);
         if records.is_empty() {
             slot.source_end = Some(source_end);
@@ -461,8 +461,8 @@ impl Fetcher {
     }
 }
 
-/// Reports the stop of a partition that has all records, or returns the reason why it waits. Its content was compared
-/// when the stop began, since a new phase makes a new slot.
+/// Reports that a caught-up partition can stop, or returns the reason why it must wait. Its log was compared with the
+/// source's when the stop began, since a change of the mirror's phase resets the fetch state.
 async fn offer_stop(
     context: &Context,
     connection: &Connection,

@@ -21,7 +21,7 @@ use vltava_protocol::wire::messages::incremental_alter_configs::AlterConfigsReso
 use vltava_replicas::partition::replica::Replica;
 use vltava_requests::api::context::Context;
 
-/// The time limit for the controller.
+/// The timeout for sending reports to the controller.
 const REPORT_MAX: Duration = Duration::from_secs(5);
 /// The most reports in one request.
 const REPORTS_MAX: usize = 100;
@@ -31,7 +31,7 @@ const REPORTS_MAX: usize = 100;
 pub(super) enum Halt {
     /// A transient problem: the work is retried after a backoff.
     Problem(String),
-    /// The controller must store this state, and raise the leader epoch at least to this one.
+    /// A report: the controller must store this state, and raise the leader epoch to at least the given one.
     Report(Box<Stored>, LeaderEpoch),
 }
 
@@ -112,8 +112,8 @@ impl Led {
         mirrors::link(&context.image(), &self.mirror.link).unwrap_or_default()
     }
 
-    /// Reports that the partition can continue only if it is truncated to `keep`. It fails, unless the link allows the
-    /// truncation.
+    /// Reports that the partition can continue only if it is truncated to `keep`. The partition is marked as failed,
+    /// unless the link allows the truncation.
     pub(super) fn must_cut(&self, keep: Point, why: &str, is_allowed: bool) -> Halt {
         let stored = Stored::clone(&self.stored);
         if is_allowed {
@@ -131,8 +131,8 @@ impl Led {
 
     /// Reports that the partition stops at the current end of `log`.
     pub(super) fn stop(&self, log: &Log) -> Halt {
-        // The report raises the epoch. A later leader keeps the first report's `own_epoch`, since markers may carry it
-        // already.
+        // A stop report raises the leader epoch. A later leader keeps the first report's `own_epoch`, since abort
+        // markers may carry that epoch already.
         let known = self.stored.stop.as_ref();
         let own_epoch = known.map_or(self.leader_epoch.saturating_add(1), |stop| stop.own_epoch);
         let at =
@@ -148,7 +148,7 @@ impl Led {
     }
 
     fn check(&self, log: &Log) -> Result<(), Halt> {
-        // The replica may not have applied the image yet, and still accept writes.
+        // The replica may not have applied the latest metadata image yet, and still accept produce requests.
         let is_mirrored = self.replica.settings().is_mirrored;
         if !is_mirrored || log.view().leadership() != (true, self.leader_epoch) {
             return Err(ErrorCode::NotLeaderOrFollower.into());

@@ -81,7 +81,7 @@ struct Progress {
     problem: Option<String>,
     /// The leader epoch in which the log was last truncated.
     cut_in: Option<LeaderEpoch>,
-    /// The remaining part of the last truncation, whose records are already backed up.
+    /// The unfinished part of the log's last truncation, whose records are already backed up.
     begun: Option<cutting::Cut>,
     aside: Option<Aside>,
     /// See [`Status::cut`] and [`Status::missed`].
@@ -111,7 +111,7 @@ impl Mirrors {
         service.downcast_ref().expect("a node has no other mirror service")
     }
 
-    /// The number of failed sync rounds on this broker, by link and part.
+    /// The number of failed sync rounds on this broker, by link and by what is synced (offsets, schemas and so on).
     pub fn sync_failures(&self) -> Vec<(String, &'static str, u64)> {
         let all = self.copied.lock();
         all.iter().map(|((link, part), (_, count))| (link.clone(), part.name(), *count)).collect()

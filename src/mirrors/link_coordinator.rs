@@ -26,7 +26,7 @@ use vltava_protocol::wire::messages::incremental_alter_configs::AlterConfigsReso
 use vltava_protocol::wire::messages::metadata::MetadataResponse;
 use vltava_requests::api::context::Context;
 
-/// The least and the longest time between two rounds.
+/// The shortest and the longest interval between two checks of a link's topics by the link coordinator.
 const PAUSES: [Duration; 2] = [Duration::from_millis(50), Duration::from_secs(1)];
 
 type Ends = Result<BTreeMap<TopicPartition, Result<Offset, ClientError>>, ClientError>;
@@ -35,7 +35,7 @@ type Ends = Result<BTreeMap<TopicPartition, Result<Offset, ClientError>>, Client
 struct Topic {
     image: Arc<TopicImage>,
     mirror: Mirror,
-    /// The stops of its partitions, once all have one.
+    /// The stop positions of the topic's partitions, once every partition has reported one.
     stops: Option<Vec<Stop>>,
 }
 
@@ -95,14 +95,14 @@ pub(super) async fn run(context: Arc<Context>, link: Link) {
     );
 }
 
-/// Makes a topic writable once all its partitions are sealed.
+/// Makes a topic writable once the markers that end its mirroring are committed in all partitions.
 async fn finish_stops(context: &Context, link: &Link, link_sync: &LinkSync<'_>) {
     let mut shown = context.shown.subscribe();
     loop {
         let all = topics(context, &context.image(), link);
         let mut sealed: Vec<_> = all.into_iter().filter(Topic::is_sealed).collect();
-        // The logs of these topics are final, and no client has written yet. A graceful stop has already had its final
-        // sync round.
+        // Runs the last sync for topics that fail over: their logs are final, and no client has written yet. Topics
+        // that stop gracefully have already had theirs.
         let sudden = sealed.iter().filter(|topic| !topic.mirror.is_in_order);
         let sudden: Vec<_> = sudden.map(Topic::mirrored).collect();
         if !link_sync.before_fail_over(&sudden).await {
@@ -160,12 +160,12 @@ async fn look(
         }
     }
     send_steps(context, link_sync, topics, std::mem::take(&mut reports)).await;
-    // The final sync round comes before the seal, while the stop can still be cancelled or turned into a failover.
+    // The last sync runs before the stop markers, while a stop can still be cancelled or become a failover.
     let mirrored: Vec<_> = level.iter().map(|topic| topic.mirrored()).collect();
     if !level.is_empty() && !link_sync.before_seal(&mirrored).await {
         return Err("The offsets of the topic's groups are not synced yet.".to_owned());
     }
-    // The source's end offsets may have moved during the round.
+    // Reads the source's end offsets again: they may have moved during the sync.
     let ends = source_ends(source, level.iter().copied()).await;
     for topic in level {
         match next_step(&metadata, &ends, topic) {
@@ -177,7 +177,7 @@ async fn look(
     outcome
 }
 
-/// Sends the reports about `topics`. The sync status shows the partitions that the controller refuses to add.
+/// Sends the controller reports about `topics`. Refusals to add partitions show in the link's sync status.
 async fn send_steps(
     context: &Context,
     link_sync: &LinkSync<'_>,
@@ -208,7 +208,7 @@ fn next_step(
     let name = &*topic.image.name;
     let count = match source::find(metadata, name, &topic.mirror) {
         Ok(theirs) => theirs.partitions.len(),
-        // The source will never confirm these end offsets. The leaders fetch again, and fail with the reason.
+        // The source topic is gone or replaced, so cancel the drain: the leaders fetch again, and fail with the reason.
         Err(Missing::Permanent(_)) if topic.is_drained() => {
             return Ok(Some(topic.report("reopen", None)));
         }

@@ -28,7 +28,7 @@ pub(super) fn cut_point(epochs: &Epochs, end: Offset, keep: Point) -> Offset {
 /// The end of the records with epochs below `own_epoch`.
 pub(super) fn mirrored_end(epochs: &Epochs, end: Offset, own_epoch: LeaderEpoch) -> Point {
     let offset = end_of(epochs, end, own_epoch.saturating_sub(1));
-    // Retention may have left the epoch without records.
+    // The fallback epoch, for a log in which retention has deleted all records of the last mirrored epoch.
     let emptied = epochs.earliest().map(|entry| entry.epoch).filter(|epoch| *epoch < own_epoch);
     Point { offset, epoch: epochs.epoch_for_offset(offset - 1).or(emptied).unwrap_or(NONE) }
 }
@@ -36,16 +36,16 @@ pub(super) fn mirrored_end(epochs: &Epochs, end: Offset, own_epoch: LeaderEpoch)
 /// The part of its log that a stopped partition shares with its former source.
 pub(super) fn shared(stored: &Stored) -> Point {
     let Some(stop) = &stored.stop else { return Point::NOTHING };
-    // The mirror may have been stopped before it truncated the local records.
+    // The mirror may have been stopped before it truncated the local records; then only `keep` is shared.
     let keep = stored.keep.unwrap_or(stop.at);
     Point { offset: stop.at.offset.min(keep.offset), epoch: stop.at.epoch.min(keep.epoch) }
 }
 
 /// The producer epochs of the abort markers that make a log forget a producer of the source.
 ///
-/// A producer of this cluster may get the same id. A marker sets the epoch, also to a lower one, and a new epoch
-/// drops the last batches. So after a marker of epoch 0 and of no coordinator, nothing is a duplicate and nobody is
-/// fenced. Every replica and every recovery comes to that state, and so does a broker of Kafka.
+/// A producer of this cluster may get the same id. A marker sets the producer epoch, even to a lower one, and a new
+/// epoch clears the deduplication state. So after a marker of epoch 0 without a coordinator epoch, no batch is a
+/// duplicate and no producer is fenced. Replicas, recovery and Kafka brokers all reach that state.
 pub(super) fn forgetting(entry: &ProducerEntry) -> Vec<i16> {
     if entry.txn_first_offset.is_none()
         && vltava_runtime::faults::is_planted("mirror-remembers-producers")

@@ -10,7 +10,7 @@ use vltava_protocol::error::ApiError;
 use vltava_protocol::mirrors::state::Stored;
 use vltava_requests::api::context::Context;
 
-/// The entries for each of `resources`, which are named `link:topic`, and all have the same link.
+/// Previews the record loss of each of `resources`, which are named `link:topic` and all have the same link.
 pub(super) async fn all(
     context: &Context,
     resources: &[&str],

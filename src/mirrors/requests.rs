@@ -64,7 +64,7 @@ pub(super) async fn alter(
     IncrementalAlterConfigsResponse { responses, ..Default::default() }
 }
 
-/// Whether the resources may share a request: topics with the same action, and for a start the same link.
+/// Whether the resources may share a request: mirrored topics with one action and, to start mirroring, one link.
 fn are_alike(all: &[AlterConfigsResource]) -> bool {
     let is_alike = |pair: &[AlterConfigsResource]| {
         let is_same = |name: &&str| entry_of(&pair[0], name) == entry_of(&pair[1], name);
@@ -94,7 +94,7 @@ async fn try_alter(
         if is_start && call.session.kind == ListenerKind::Broker {
             *all = Box::pin(all_planned(&call.context, all, refused)).await?;
         } else if is_start && call.session.misdirected.is_none() {
-            // The request was not forwarded by a broker, so nobody has checked the source or the nodes.
+            // No broker has validated the source or the nodes for this direct request, so it needs cluster permission.
             call.check_cluster(&permissions::ALTER_PARTITION)?;
         }
     } else {
@@ -175,7 +175,7 @@ async fn check_nodes(context: &Context, image: &Image) -> Result<(), ApiError> {
     let brokers = image.cluster.brokers.values().map(|node| {
         (node.id, node.endpoint(&of_brokers), &context.brokers.connections, !node.fenced)
     });
-    // A controller stays registered when it is gone.
+    // Controllers need not answer, because a controller stays registered after it is gone.
     let controllers = image.cluster.controllers.values().map(|node| {
         (node.id, node.endpoint(&of_controllers), &context.controller.connections, false)
     });

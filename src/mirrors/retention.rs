@@ -72,12 +72,12 @@ impl Retention {
         [self.ms, self.bytes].map(|limit| if self.deletes && limit >= 0 { limit } else { i64::MAX })
     }
 
-    /// Whether these values may delete a record that `other` keeps.
+    /// Whether these retention settings may delete a record that `other` keeps.
     pub(super) fn keeps_less(self, other: Self) -> bool {
         self.limits().into_iter().zip(other.limits()).any(|(one, other)| one < other)
     }
 
-    /// Whether these values may have deleted a record of this age from a log that has `size` bytes left.
+    /// Whether these retention settings may have deleted a record of this age from a log with `size` bytes left.
     pub(super) fn explains(self, age_ms: Millis, size: u64) -> bool {
         let [ms, bytes] = self.limits();
         age_ms > ms || size >= bytes.unsigned_abs()

@@ -1,6 +1,6 @@
 //! The work on mirrored partitions that needs no source: truncations, and the markers of a stop.
 //!
-//! Each step follows from the metadata and the log alone, so any later leader can take it again.
+//! Each truncation or marker write follows from the metadata and the log alone, so a later leader can repeat it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,9 +17,9 @@ use vltava_protocol::types::Millis;
 use vltava_requests::api::context::Context;
 use vltava_runtime::together::together;
 
-/// The interval between two rounds while a partition has such work left.
+/// The interval between passes over the partitions while one has a truncation or stop markers pending.
 const PAUSE: Duration = Duration::from_millis(50);
-/// The longest backoff between rounds that produce no report: a replica may be down for days.
+/// The longest backoff between passes that produce no controller report: a replica may be down for days.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// The most markers in one write.
 const MARKERS_MAX: usize = 10_000;
@@ -51,7 +51,7 @@ pub(super) async fn run(context: Arc<Context>) {
     }
 }
 
-/// The next step of a partition; none if it has no work left.
+/// Runs a partition's next pending truncation or stop action; none if it has no work left.
 async fn step(context: &Context, led: &Led) -> Option<Halt> {
     let is_sealed = led.stored.stop.as_ref().is_some_and(|stop| stop.is_sealed);
     let halt = match (led.mirror.phase, led.stored.keep) {
@@ -75,7 +75,7 @@ async fn align(context: &Context, led: &Led, keep: Point) -> Result<Halt, Halt> 
             "It has {lost} records that the source does not share. --recover --truncate cuts them; --stop --now keeps all."
         )));
     }
-    // The caught-up time applied to the log before the truncation.
+    // Resets the caught-up time, which described the log before this truncation.
     led.progress.lock().caught_up = CaughtUp::default();
     cutting::begin(context, led, cut).await?;
     if cut.tail < end {
@@ -93,7 +93,7 @@ async fn align(context: &Context, led: &Led, keep: Point) -> Result<Halt, Halt> 
     }
 }
 
-/// Stores the offset of the stop, then writes its markers, then reports that they are committed.
+/// Ends a partition's mirroring: stores the stop offset, writes the abort markers, and reports their commit.
 async fn seal(context: &Context, led: &Led) -> Result<Halt, Halt> {
     let now = context.clock.now();
     let stop = led.appending(move |led, log| write_markers(led, log, now)).await?;
@@ -108,10 +108,10 @@ async fn seal(context: &Context, led: &Led) -> Result<Halt, Halt> {
     Ok(Halt::Report(Box::new(Stored { stop, ..Stored::clone(&led.stored) }), 0))
 }
 
-/// Returns the stop when nothing is left to write, and all is committed.
+/// Writes the abort markers that end mirroring. Returns the stop position once all are written and committed.
 fn write_markers(led: &Led, log: &mut Log, now: Millis) -> Result<Stop, Halt> {
     let (epochs, end) = (log.view().epochs(), log.log_end_offset());
-    // This leader may have more records than the one that has reported the stop.
+    // Checks the stored stop offset: this leader may have more records than the leader that reported it.
     let is_true =
         |stop: &&Stop| machine::mirrored_end(&epochs, end, stop.own_epoch).offset == stop.at.offset;
     let Some(stop) = led.stored.stop.as_ref().filter(is_true) else { return Err(led.stop(log)) };

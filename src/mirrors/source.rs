@@ -117,9 +117,9 @@ pub(super) async fn greeted(
 
 /// The reason why a mirrored topic cannot be copied from a cluster with this metadata.
 pub(super) enum Missing {
-    /// A transient reason.
+    /// A temporary reason why the source topic cannot be mirrored.
     Transient(String),
-    /// A permanent reason: it is another cluster, or another topic.
+    /// Permanent: the source is another cluster, or its topic is another topic of the same name.
     Permanent(String),
 }
 
@@ -174,7 +174,7 @@ pub(super) struct Plan {
     pub(super) mirror: Mirror,
     /// The number of the source's partitions.
     pub(super) partitions: usize,
-    /// The part that each partition of an existing topic may keep.
+    /// For an existing topic: up to where each partition may keep its local records.
     pub(super) keep: Vec<Stored>,
     /// The settings that the topic gets at once.
     pub(super) settings: Changes,
@@ -189,7 +189,7 @@ pub(super) fn refused(text: String) -> ApiError {
     ApiError::new(ErrorCode::PolicyViolation, text)
 }
 
-/// The source of a link, with its metadata of some topics.
+/// A connected source cluster of a link, with its metadata for the topics that are to be mirrored.
 pub(super) struct Opened {
     pub(super) link: Link,
     pub(super) source: Cluster,
@@ -291,7 +291,7 @@ async fn relate(
     let (cluster, id) = (plan.mirror.source_cluster.as_str(), plan.mirror.source_topic);
     let is_again = own.is_some_and(|own| is_from(&own, cluster, id) && !id.is_zero());
     let stops: Vec<Stored> = match theirs {
-        // A stop counts only if the other side has not been mirrored into since.
+        // An earlier mirror's stop offsets count only if the other cluster's topic has not been mirrored into since.
         Some(theirs) if their_generation > own_generation => {
             theirs.partitions.into_iter().map(|status| status.stored).collect()
         }

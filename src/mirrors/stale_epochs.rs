@@ -15,7 +15,7 @@ use vltava_protocol::wire::messages::offset_for_leader_epoch::{
 
 /// The first version of Metadata whose epochs can be trusted.
 const RELIABLE: i16 = 9;
-/// The most epochs that are tried. A reassignment adds only a few.
+/// The most leader epochs that are probed. A reassignment adds only a few.
 const STEPS_MAX: usize = 32;
 
 /// Leader epochs, by topic and partition.

@@ -11,7 +11,7 @@ use vltava_protocol::error::ApiError;
 use vltava_protocol::mirrors::link::{Link, REMOTE_TOPICS, remote_kind};
 use vltava_requests::api::context::Context;
 
-/// The plan of each of `names`, in their order.
+/// Plans the start of mirroring for each topic in `names`, in their order.
 pub(super) async fn plan_all(
     context: &Context,
     image: &Image,
@@ -20,7 +20,7 @@ pub(super) async fn plan_all(
 ) -> Result<Vec<Result<Plan, ApiError>>, ApiError> {
     let mut opened = Opened::new(context, image, link, names).await?;
     let mut answer = topic_settings::ask(&mut opened.source, names).await.map_err(unanswered)?;
-    // Without permission for this request, a later failback may copy more than the difference.
+    // Best effort: if the source denies listing its own mirrors, a later failback may copy more than needed.
     let mirrored = opened.mirrored().await.cloned().unwrap_or_default();
     let key_of_all = encryption_key(&mut opened.source).await.unwrap_or_default();
     let (config, mut plans) = (context.config.load_full(), Vec::new());
@@ -33,7 +33,8 @@ pub(super) async fn plan_all(
             let theirs = answer.topics.remove(name).unwrap_or_else(silent).map_err(unanswered)?;
             check_storage(name, &theirs, &opened.link)?;
             if image.topics.id(name).is_some() {
-                // The local records may be the only ones left, until they are compared with the source's.
+                // Never shortens retention yet: until compared with the source's, the local records may be the only
+                // ones.
                 let ours = image.configs.topic(name).map(|ours| &**ours);
                 plan.settings = rules.changes(&theirs, ours, Extent::NoLoss);
                 return Ok(plan);

@@ -25,7 +25,7 @@ use vltava_protocol::types::{Offset, TopicId, TopicPartition};
 use vltava_requests::api::context::Context;
 use vltava_runtime::faults::is_planted;
 
-/// Caches, for one round, whether each topic follows the deletions of its source.
+/// Caches, for one pass over the partitions, whether each topic follows its source's record deletions.
 #[derive(Default)]
 pub(super) struct Policies(BTreeMap<TopicId, bool>);
 
@@ -52,11 +52,11 @@ impl Policies {
 /// The source's log start offset for one partition, as reported by one leader on one connection.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Start {
-    /// The first value that was reported.
+    /// The first log start offset that the source reported.
     found: Option<Offset>,
-    /// The latest value that was reported.
+    /// The latest log start offset that the source reported.
     seen: Offset,
-    /// The latest value for which it was decided whether to follow it.
+    /// The latest source log start offset for which it was decided whether to delete local records too.
     decided: Offset,
     /// The log may delete the records below this offset, once they are committed.
     allowed: Offset,
@@ -130,7 +130,7 @@ impl Start {
         }
         let (led, now) = (&job.led, context.clock.now());
         let looking = led.with_log(move |_, log| {
-            // After a long pause, the local retention often leaves nothing to keep.
+            // Applies local retention first: after a long mirror pause, it often leaves no records to keep.
             log.retain(now)?;
             let is_empty = log.log_start_offset() == log.log_end_offset();
             Ok((is_empty, log.settings().compact || log.producers().oldest_transaction().is_some()))
@@ -242,7 +242,7 @@ async fn skip(
     if offsets.is_empty() {
         return job.led.with_log_aside(move |_, log| Ok(log.skip_to(offsets.start, now)?)).await;
     }
-    // The batch may begin before the source's start.
+    // Fetches the first batch after the gap, which may begin before the source's log start offset.
     let batch = asking::batch(connection, job, offsets.start).await?;
     job.led.appending(move |led, log| append(led, log, (end, offsets.end), &batch, now)).await?;
     Ok(())

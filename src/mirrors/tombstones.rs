@@ -30,7 +30,7 @@ pub(super) struct CaughtUp {
     /// An end offset of the source that is not committed here yet, and when it was seen. A busy partition never reaches
     /// the current end.
     goal: Option<(Offset, Millis)>,
-    /// The value of the last report, which the controller may not have stored.
+    /// The caught-up time last reported to the controller, which may not have stored it.
     reported: Option<Millis>,
 }
 
@@ -68,7 +68,7 @@ impl CaughtUp {
 /// Checks one partition's fetches for missed tombstones, from one log comparison to the next.
 #[derive(Default)]
 pub(super) struct Guard {
-    /// Whether the log was empty at the comparison, and has not caught up since.
+    /// Whether the log was empty when it was compared with the source's, and has not caught up since.
     is_first_copy: bool,
     theirs: Option<(Instant, Retention)>,
 }
@@ -109,7 +109,7 @@ impl Guard {
         let now = context.clock.now();
         if is_empty(led) {
             *self = Self { theirs: self.theirs, ..Self::new(led, now) };
-            // Reports before the first record, because a later report would interrupt the initial mirroring.
+            // Reports the caught-up time before the first record: a later report would interrupt the initial mirroring.
             let is_due = must_report(led, &led.progress.lock().caught_up);
             return if is_due { Err(led.raise(0)) } else { Ok(()) };
         }
@@ -137,7 +137,7 @@ impl Guard {
              tombstones or the end of a transaction.{hint}",
             behind_ms / 1_000
         );
-        // Starting the initial mirroring again would take just as long.
+        // No automatic truncation during the initial mirroring: starting over would take just as long.
         let is_allowed = !self.is_first_copy && led.link(context).is_on(FOLLOW_LOSSES);
         Err(led.must_cut(Point::NOTHING, &why, is_allowed))
     }

@@ -147,7 +147,7 @@ pub(crate) async fn first<'a, A: Display + Copy, T>(
         match outcome {
             Ok(result) => return Ok((result, attempt)),
             Err(error) => {
-                // A refusal costs no time, and the peer may be about to start.
+                // A refusing address is not marked silent: trying it is fast, and the peer may be about to start.
                 if is_refusal(&error) {
                     attempt.answered();
                 }

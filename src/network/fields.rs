@@ -2,7 +2,7 @@
 
 use bytes::Buf;
 
-/// The bytes that are not read yet. Each method gives none if they end too early.
+/// A reader over the unread bytes of a binary file. Each method returns none if they end too early.
 pub(crate) struct Fields<'a>(pub(crate) &'a [u8]);
 
 impl<'a> Fields<'a> {
@@ -18,12 +18,12 @@ impl<'a> Fields<'a> {
         self.0.try_get_u32().ok()
     }
 
-    /// Bytes behind their length of 16 bits.
+    /// Reads a byte string with a 16-bit length prefix.
     pub(crate) fn counted16(&mut self) -> Option<&'a [u8]> {
         self.number16().and_then(|length| self.take(length.into()))
     }
 
-    /// Bytes behind their length of 32 bits.
+    /// Reads a byte string with a 32-bit length prefix.
     pub(crate) fn counted32(&mut self) -> Option<&'a [u8]> {
         self.number32().and_then(|length| self.take(length.try_into().ok()?))
     }

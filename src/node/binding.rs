@@ -128,7 +128,7 @@ fn bind_address(address: SocketAddr, config: &Config) -> std::io::Result<Socket>
     if address.ip() == Ipv6Addr::UNSPECIFIED {
         socket.set_only_v6(false)?;
     }
-    // −1 is the system's default.
+    // A buffer size of −1 keeps the system's default.
     if let Ok(bytes) = usize::try_from(config.socket_receive_buffer_bytes())
         && is_set("socket.receive.buffer.bytes")
     {
@@ -246,7 +246,7 @@ mod tests {
             let sizes = (socket.recv_buffer_size(), socket.send_buffer_size());
             (sizes.0.expect("a size"), sizes.1.expect("a size"))
         };
-        // Linux doubles the size, for its own bookkeeping.
+        // Linux doubles the requested socket buffer size, for its own bookkeeping.
         let both =
             [("socket.receive.buffer.bytes", "20000"), ("socket.send.buffer.bytes", "30000")];
         assert_eq!(sizes(&both), (40_000, 60_000));

@@ -13,7 +13,7 @@ use vltava_requests::net::limits::{Bounds, ConnectionLimits, ListenerBounds};
 /// Applies the limits of changed configurations in their order, though some need look-ups of host names.
 pub(super) struct ConnectionBoundsUpdater {
     limits: Arc<ConnectionLimits>,
-    /// The number of the latest change.
+    /// The sequence number of the latest configuration change.
     latest: Mutex<u64>,
 }
 
@@ -38,7 +38,7 @@ impl ConnectionBoundsUpdater {
         }
     }
 
-    /// Applies one change, unless a later one has overtaken it.
+    /// Applies the connection limits of `config`, unless a later configuration change has superseded change `number`.
     fn apply(&self, number: u64, config: &Config) {
         let bounds = connection_bounds(config);
         let latest = self.latest.lock();
@@ -115,7 +115,7 @@ mod tests {
         updater.update(&config("0"));
         assert!(is_full());
         updater.update(&config("5"));
-        // The first change again, as if its look-up had taken until now.
+        // Applies the first change again, as if its DNS lookup had taken until now.
         updater.apply(1, &config("0"));
         assert!(!is_full());
     }

@@ -34,7 +34,7 @@ pub(super) fn cordoned(logs: &LogManager, config: &Config, image: &Image) -> Opt
 pub(super) fn watch(parts: &Arc<NodeParts>) {
     let working = parts.logs.dirs().iter().filter(|dir| !dir.is_offline());
     working.for_each(|dir| dir.room().keep_reserve());
-    // A strong reference would be a cycle: the parts own the directories.
+    // A strong reference would be a cycle: `NodeParts` owns the log directories.
     let weak = Arc::downgrade(parts);
     parts.logs.on_failure(move || {
         if let Some(parts) = weak.upgrade() {
@@ -44,19 +44,19 @@ pub(super) fn watch(parts: &Arc<NodeParts>) {
     handle_failures(parts);
 }
 
-/// Handles the failures so far. Runs on any thread.
+/// Handles the log directories that have failed so far. Runs on any thread.
 fn handle_failures(parts: &NodeParts) {
     let logs = &parts.logs;
     if !logs.dirs().iter().any(LogDir::is_offline) {
         return;
     }
     parts.table.take_offline(|log_dir| logs.dirs().get(log_dir).is_none_or(LogDir::is_offline));
-    // If the lifecycle actor is down, it reads the failures when it starts.
+    // If the broker lifecycle actor is down, it reads the failed directories when it starts.
     let _ = parts.features.broker.lifecycle.try_send(DirsFailed);
     let metadata_dir = parts.config.metadata_log_dir();
     let is_metadata = |dir: &LogDir| dir.path() == metadata_dir && dir.is_offline();
     let own = parts.config.log_dirs();
-    // The metadata log may have a directory of its own, which does not count: if the broker went on with that alone,
+    // A directory for the metadata log alone does not count as usable: if the broker went on with only that directory,
     // new partitions would fill it.
     let mut with_partitions =
         logs.dirs().iter().filter(|dir| own.iter().any(|one| one == dir.path()));
@@ -72,7 +72,7 @@ pub(super) async fn lost(parts: &NodeParts) -> String {
     let mut lost = parts.lost.subscribe();
     match lost.wait_for(Option::is_some).await.map(|why| why.clone()) {
         Ok(Some(why)) => why,
-        // The sender lives as long as the parts.
+        // Unreachable: `NodeParts` owns the sender of the `lost` channel.
         _ => std::future::pending().await,
     }
 }

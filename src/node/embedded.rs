@@ -49,7 +49,7 @@ impl Node {
         })
     }
 
-    /// Waits until it serves clients.
+    /// Waits until the node serves clients.
     #[cfg(test)]
     pub(crate) async fn serving(&self) {
         self.parts.serving().await;
@@ -79,7 +79,7 @@ impl Node {
     pub async fn abandon(self) {
         self.end_disk_faults();
         self.root.do_send(Stop);
-        // A node without files may never finish stopping.
+        // Waits with a timeout: a node whose files are gone may never finish stopping.
         if let Some(end) = self.end {
             let _ = tokio::time::timeout(ABANDON_MAX, end).await;
         }
@@ -96,7 +96,7 @@ impl Node {
         &self.parts.table
     }
 
-    /// Whether one of its log directories has failed.
+    /// Whether one of the node's log directories has failed.
     pub fn has_offline_directory(&self) -> bool {
         self.parts.logs.dirs().iter().any(|dir| dir.is_offline())
     }

@@ -39,7 +39,7 @@ pub(super) fn checks(parts: &Arc<NodeParts>) -> Checks {
     }
 }
 
-/// The threads that do not answer. The control thread is the one that asks.
+/// Pings `threads` from the node's control thread, and lists those that do not answer in time.
 pub(super) async fn stuck(threads: Arc<[ArbiterHandle]>) -> Vec<String> {
     let ask = |thread: &ArbiterHandle| {
         let (answer, answered) = oneshot::channel::<()>();
@@ -59,8 +59,8 @@ pub(super) async fn stuck(threads: Arc<[ArbiterHandle]>) -> Vec<String> {
 
 /// The reasons why the node should not get clients, or why no other node should be stopped.
 ///
-/// Replicas that lag on other nodes are no reason: those nodes report it. If this node got no connections, they could
-/// not catch up.
+/// Replicas that lag on other nodes do not make this node unready: those nodes report it. If this node got no
+/// connections, they could not catch up.
 pub(super) fn unready(parts: &NodeParts) -> Vec<String> {
     let mut causes = Vec::new();
     if parts.config.is_broker() {

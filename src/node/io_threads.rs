@@ -1,6 +1,6 @@
 //! The threads of a node: those that serve connections, and those that write to its disks.
 //!
-//! A thread of the first kind never waits for a disk, and one of the second kind only for that of its log directory.
+//! A connection thread never waits for a disk, and a writer thread only for the disk of its log directory.
 
 use std::ffi::CString;
 use std::sync::Arc;
@@ -69,7 +69,7 @@ impl Threads {
         }
         let arbiter = Arbiter::new();
         let (handle, name) = (arbiter.handle(), CString::new(name).unwrap_or_default());
-        // The thread works without a name too.
+        // Ignores a failure to set the thread's name.
         handle.spawn_fn(move || rustix::thread::set_name(&name).unwrap_or_default());
         self.own.push(arbiter);
         handle

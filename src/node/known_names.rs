@@ -8,7 +8,7 @@ pub(super) fn known_names(config: &Config) -> Vec<String> {
     let brokers = config.advertised_broker_listeners();
     let advertised = brokers.chain(config.advertised_controller_listeners());
     let advertised = advertised.map(|listener| match listener.host.as_str() {
-        // This name was resolved at startup.
+        // The machine's host name was resolved at startup, so this does not block.
         "" | "0.0.0.0" => host_name().to_owned(),
         host => host.to_owned(),
     });

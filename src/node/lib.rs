@@ -6,8 +6,8 @@
 //!
 //! 1. [`run`] prepares the [`NodeParts`](parts): it opens and locks the log directories, reads the node's identity from
 //!    them, and binds every port. Any problem ends the start with a message, before an actor runs.
-//! 2. [`tree::build`] makes the tree, which starts from the top: the quorum reads its log, the publisher makes images
-//!    of it, partitions come up, the broker registers.
+//! 2. [`tree::build`] makes the supervision tree, which starts in order: the quorum reads its log, the publisher makes
+//!    metadata images of it, partitions come up, the broker registers.
 //! 3. When the broker has caught up, its listeners open their ports, and it asks to be unfenced. Until then connections
 //!    are refused; after that they wait until it is unfenced. So no client meets a node that is half started. Then
 //!    `ready` is called, and [`notify`] tells the service manager.
@@ -70,7 +70,7 @@ const CONTROLLED_SHUTDOWN_MAX: Duration = Duration::from_secs(30);
 const SUCCESSION_MAX: Duration = Duration::from_secs(1);
 /// The interval between checks whether a new leader is elected.
 const SUCCESSION_CHECK: Duration = Duration::from_millis(5);
-/// How long the tree may take to stop when a disk is broken.
+/// How long the supervision tree may take to stop when a disk is broken.
 const LAST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A node that serves.
@@ -187,7 +187,7 @@ fn warn_of_factors(config: &Config) {
     }
 }
 
-/// Hands leaderships over, stops the tree and marks the logs as closed cleanly.
+/// Hands leaderships over, stops the supervision tree and marks the logs as closed cleanly.
 async fn shut_down(
     parts: &NodeParts,
     root: &Addr<Supervisor>,
@@ -243,7 +243,7 @@ async fn give_up(
 ) -> Result<(), Error> {
     tracing::error!(why, "the node cannot continue, and exits");
     root.do_send(Stop);
-    // An actor may hang on the broken disk.
+    // Waits with a timeout, because an actor may hang on the broken disk.
     let _ = tokio::time::timeout(LAST_TIMEOUT, end).await;
     Err(Error::Config(why))
 }

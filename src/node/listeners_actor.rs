@@ -43,7 +43,7 @@ pub(super) struct Listeners {
 }
 
 impl Listeners {
-    /// Starts with the listeners that `parts` have bound.
+    /// Creates the actor with the listeners that the node bound at startup.
     pub(super) fn new(parts: Arc<NodeParts>, watch: DeathWatch) -> Self {
         let protection = parts.config.dynamic_protection();
         let rehearsal = Arc::new(Rehearsal::new(&parts.config));
@@ -55,7 +55,7 @@ impl Listeners {
         let Some(supervisor) = self.watch.supervisor() else { return };
         let config = self.parts.current.load_full();
         let protection = config.dynamic_protection();
-        // Most changes concern other settings, and reading key stores is expensive.
+        // Reloads only if a security setting has changed: reading key stores is expensive.
         let has_reloaded_security = protection != self.protection;
         self.protection = protection;
         let (parts, rehearsal) = (self.parts.clone(), self.rehearsal.clone());
@@ -80,7 +80,7 @@ async fn apply_listeners(parts: Arc<NodeParts>, config: Arc<Config>, supervisor:
     };
     for name in gone {
         tracing::info!(listener = name, "closing a listener");
-        // It fails only if the supervisor is gone, and all listeners with it.
+        // Ignores the error: sending fails only if the supervisor is gone, and all listeners with it.
         let _ = supervisor.send(RemoveChild(name.into())).await;
     }
     for listener in config.broker_listeners() {
@@ -121,7 +121,7 @@ async fn reload_security(parts: &Arc<NodeParts>, config: &Arc<Config>, rehearsal
         match read {
             Ok(Ok(security)) => {
                 if let Some(logins) = &security.logins {
-                    // Until the keys are there, no token is accepted. The old keys serve meanwhile.
+                    // Fetches the OAuth keys first, or no token would be accepted. The old settings serve meanwhile.
                     let _ = tokio::time::timeout(KEYS_MAX, logins.server.refresh()).await;
                 }
                 current.store(Arc::new(security));
@@ -182,7 +182,7 @@ async fn reload_certificates(parts: Arc<NodeParts>, rehearsal: Arc<Rehearsal>) {
             report("controllers", rehearsal.reload().and_then(|()| controllers()));
         }
     });
-    // It fails only if it panics, and then the old certificates stay.
+    // The reload task fails only if it panics, and then the old certificates stay in use.
     let _ = reloaded.await;
 }
 
@@ -204,7 +204,7 @@ impl Actor for Listeners {
         ctx.run_interval(RELOAD_EVERY, |listeners, ctx| {
             let (parts, rehearsal) = (listeners.parts.clone(), listeners.rehearsal.clone());
             ctx.wait(wrap_future(reload_certificates(parts, rehearsal)));
-            // The answers of other servers may take long: they must not hold up this actor.
+            // Runs in the background: the OAuth issuers' responses may be slow, and must not hold up this actor.
             ctx.spawn(wrap_future(refresh_logins(listeners.parts.clone())));
         });
     }

@@ -17,7 +17,7 @@ use vltava_protocol::types::{METADATA_TOPIC, TopicPartition, Uuid};
 fn limits() -> Limits {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     let limit = getrlimit(Resource::Nofile);
-    // If that is refused, the limit stays as it was.
+    // If the system refuses, the limit on open files stays as it was.
     let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
     let allowed = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
     let usual = Limits::default();
@@ -80,7 +80,7 @@ fn identity(config: &Config, logs: &LogManager) -> Result<(String, Vec<Uuid>), E
         let metadata_dir = config.metadata_log_dir();
         let metadata_log = dir.path().join(TopicPartition::new(METADATA_TOPIC, 0).to_string());
         if dir.path() != metadata_dir && logs.files().list(&metadata_log).is_ok() {
-            // A new metadata log in the configured directory would lose all topics.
+            // Refuses to start: a new, empty metadata log in the configured directory would lose all topics.
             return Err(Error::Config(format!(
                 "Found unexpected metadata location in data directory `{}` (the configured metadata directory is \
                  {}).",

@@ -54,7 +54,7 @@ impl Default for Environment {
     }
 }
 
-/// The parts that several features share. Those of a single feature are in [`Features`].
+/// The state that several features of a node share. That of a single feature is in [`Features`].
 pub(super) struct NodeParts {
     /// The configuration of the start, for settings that cannot change while the node runs.
     pub(super) config: Arc<Config>,
@@ -71,9 +71,9 @@ pub(super) struct NodeParts {
     /// The replicas of this node.
     pub(super) table: Arc<PartitionTable>,
     pub(super) quorum: Quorum,
-    /// The state and the epoch of the broker. The lifecycle sets them.
+    /// The state and the epoch of the broker, set by the broker lifecycle actor.
     pub(super) standing: Arc<watch::Sender<(State, i64)>>,
-    /// The way in which the broker's listeners treat connections. The lifecycle sets it.
+    /// Whether the broker's listeners refuse, queue or serve connections. Set by the broker lifecycle actor.
     pub(super) admission: Arc<watch::Sender<Admission>>,
     /// The reason why the node cannot go on, once there is one.
     pub(super) lost: watch::Sender<Option<String>>,
@@ -139,7 +139,7 @@ impl NodeParts {
     /// Waits until the node serves clients.
     pub(super) async fn serving(&self) {
         if self.config.is_broker() {
-            // The sender lives as long as the parts.
+            // Cannot fail: `self` owns the sender of the `standing` channel.
             let _ = self.standing.subscribe().wait_for(|(state, _)| *state == State::Running).await;
         }
     }

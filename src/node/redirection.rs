@@ -16,9 +16,9 @@ use vltava_metadata::topics::PartitionRegistration;
 use vltava_network::transport::Admission;
 use vltava_protocol::types::{NONE, NodeId};
 
-/// How long the broker goes on answering.
+/// How long a stopping broker goes on answering, to redirect clients to other brokers.
 pub(super) const REDIRECTION: Duration = Duration::from_millis(300);
-/// The pause between two checks whether others still lead all of its partitions.
+/// The interval between checks whether other brokers still lead all partitions of the stopping broker.
 const CHECK: Duration = Duration::from_millis(20);
 
 /// Lets the listeners answer a little longer, if others lead all partitions of this broker.

@@ -16,13 +16,13 @@ use vltava_protocol::clock::Clock;
 /// The errors and warnings that a start would produce.
 #[derive(Debug, Default)]
 pub struct Rehearsal {
-    /// Each of these would fail the start.
+    /// The problems that would fail the node's start.
     pub errors: Vec<String>,
-    /// The start would continue after these.
+    /// The problems that would not prevent the node's start.
     pub warnings: Vec<String>,
 }
 
-/// Rehearses a start. `resolve` gives an address of a host; a listener without one is passed over.
+/// Dry-runs a node's start. `resolve` gives a host's address; a listener whose host has none is skipped.
 pub fn rehearse(config: &Config, resolve: &dyn Fn(&str) -> Option<IpAddr>) -> Rehearsal {
     let address = |endpoint: Option<(&str, u16)>| {
         endpoint.and_then(|(host, port)| Some(SocketAddr::new(resolve(host)?, port)))
@@ -48,7 +48,7 @@ pub fn rehearse(config: &Config, resolve: &dyn Fn(&str) -> Option<IpAddr>) -> Re
     found
 }
 
-/// The warnings about the settings of a store that opens.
+/// Opens the configured remote storage as a check, and returns the warnings about its settings.
 fn open_store(config: &Config) -> Result<Vec<String>, String> {
     let settings = tiering::store_settings(config)?;
     // No cache directory is given, or the store would remove the cache files of a running node.

@@ -4,9 +4,9 @@
 //! failing ends its parent, and the root ends the process, which systemd starts again; but a partition or a shard goes
 //! offline alone.
 //!
-//! The order follows the dependencies: the metadata log first, since everything follows from it; the controller, which
-//! writes it; the broker's actors; then the publisher, so that all receivers of images are there; the listeners at
-//! last. In the reverse order no actor is asked for anything after it has stopped.
+//! The start order follows the dependencies: the metadata log, since everything follows from it; the controller, which
+//! writes it; the broker's actors; the metadata publisher, once all receivers of images run; the listeners last. With
+//! the reverse stop order, no actor gets a request after it has stopped.
 //!
 //! An intensity limits the restarts that a supervisor accepts. Where one child's failures say nothing about its
 //! siblings (partitions, shards), it has its own count and goes offline by itself: a corrupt partition must not take
@@ -26,7 +26,7 @@ use crate::wiring::{
 use vltava_config::Config;
 use vltava_runtime::supervision::{Child, Handle, Intensity, Supervisor};
 
-/// The facts that decide on the shape of a tree.
+/// The facts about a node that decide which actors its supervision tree has.
 struct Shape<'a> {
     config: &'a Config,
     /// The names of the listeners, which may change while the node runs.
@@ -72,7 +72,7 @@ fn added(name: &str, restarts: &'static str, task: &'static str) -> Entry {
 const ROOT: &str = "node";
 const ROOT_INTENSITY: Intensity = Intensity::per_minute(3);
 
-/// The children of the root, in the order of their start.
+/// The children of the root supervisor, in start order.
 fn children(shape: &Shape<'_>) -> Vec<Entry> {
     let config = shape.config;
     let mut all = vec![actor("quorum", "raft: the metadata log", quorum::actor)];
@@ -188,7 +188,7 @@ fn listeners(shape: &Shape<'_>) -> Vec<Entry> {
     all
 }
 
-/// The tree of a node of these parts, not yet started.
+/// Builds the node's supervision tree, without starting it.
 pub(super) fn build(parts: &Arc<NodeParts>) -> Supervisor {
     crate::directories::watch(parts);
     let root = Supervisor::new(ROOT, ROOT_INTENSITY, parts.clock.clone());
@@ -226,13 +226,13 @@ fn branch(
     .stop_within(BRANCH_STOP_MAX)
 }
 
-/// How long a branch may take to stop. Its children have their own bounds, and those of partitions are wide.
+/// How long a child supervisor may take to stop. Its children have their own timeouts; partitions have long ones.
 const BRANCH_STOP_MAX: Duration = Duration::from_secs(60 * 60);
 
 /// The mailbox capacity: enough for the children that may be added at once, and for their failure reports.
 const MAILBOX: usize = 65_536;
 
-/// The tree that a node of this configuration runs, as a picture.
+/// The supervision tree that a node of this configuration runs, drawn as text.
 pub fn describe(config: &Config) -> String {
     let listeners = config.listeners().iter().map(|listener| listener.name.clone()).collect();
     let shape = Shape { config, listeners };

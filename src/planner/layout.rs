@@ -12,7 +12,7 @@ pub type Assignment = BTreeMap<TopicPartition, Vec<NodeId>>;
 pub struct Broker {
     /// The broker's address for clients.
     pub host: String,
-    /// Its `broker.rack`.
+    /// The broker's `broker.rack`.
     pub rack: Option<String>,
     /// Whether the broker is unfenced.
     pub serves: bool,

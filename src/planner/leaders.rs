@@ -82,7 +82,7 @@ impl Graph {
         *self.led.entry(to).or_default() += 1;
     }
 
-    /// The shortest path between two brokers that differ by two leaderships or more, from the one with the most on.
+    /// The shortest path from a broker to one with at least two fewer leaderships; the busiest broker is tried first.
     fn path(&self) -> Option<Vec<(NodeId, NodeId)>> {
         let mut starts: Vec<_> = self.led.iter().map(|(id, count)| (*count, *id)).collect();
         starts.sort_unstable();
@@ -110,7 +110,7 @@ impl Graph {
     }
 }
 
-/// The steps from `start` to `end`, by the broker before each broker.
+/// The hops from `start` to `end`. `before` maps each broker to its predecessor on the path.
 fn trace(before: &BTreeMap<NodeId, NodeId>, start: NodeId, end: NodeId) -> Vec<(NodeId, NodeId)> {
     let mut steps = Vec::new();
     let mut at = end;

@@ -35,7 +35,7 @@ pub struct Goal {
     pub onto: BTreeSet<NodeId>,
     /// The brokers that are emptied. They may be lost already.
     pub off: BTreeSet<NodeId>,
-    /// Whether their replicas leave even if a rack then has more replicas of a partition than any had before.
+    /// Whether to empty brokers even if a rack then gets more replicas of a partition than any rack had before.
     pub ignores_racks: bool,
 }
 
@@ -65,7 +65,7 @@ pub fn plan(layout: &Layout, goal: &Goal) -> Plan {
 
 /// The plan for a layout whose partitions all have leaders.
 fn plan_led(layout: &Layout, goal: &Goal) -> Plan {
-    // A cordoned broker is to be stopped, or was emptied.
+    // A cordoned broker takes no replicas: it is about to be stopped, or was emptied.
     let takes = |id: &NodeId| !layout.cordoned.contains(id) || goal.onto.contains(id);
     let serving = layout.brokers.iter().filter(|(id, broker)| broker.serves && takes(id));
     let serving = serving.map(|(id, _)| *id);
@@ -76,7 +76,7 @@ fn plan_led(layout: &Layout, goal: &Goal) -> Plan {
     if is_general {
         placement.spread_racks();
         placement.balance_counts(&open);
-        // An exchange may make room for a move that was not possible before.
+        // Swapping two replicas to balance bytes may free space for a move that was impossible before.
         while placement.balance_bytes() {
             placement.balance_counts(&open);
         }

@@ -9,7 +9,7 @@ use vltava_protocol::types::{NodeId, TopicPartition};
 
 /// Smaller differences of bytes between two brokers are not worth a move.
 const GAP_MIN: u64 = 64 << 20;
-/// Differences below the average divided by this number are not worth a move either.
+/// A byte gap between two brokers is not worth a move if it is below the average divided by this number.
 const GAP_PART: u64 = 5;
 
 /// The racks to which no replica of a broker can go. Without this, each move would search all brokers of other racks.
@@ -25,13 +25,13 @@ pub(super) struct Placed<'a> {
     /// The most replicas that one rack may get, by the placement before the first move.
     limit: usize,
     bytes: u64,
-    /// The index of its topic.
+    /// The index of the partition's topic.
     topic: usize,
 }
 
 #[derive(Debug, Default)]
 struct Load {
-    /// The indexes of the replicas' partitions.
+    /// The indexes of the partitions with a replica on this broker.
     held: BTreeSet<usize>,
     bytes: u64,
     /// The number of replicas, by topic index.
@@ -99,7 +99,7 @@ impl<'a> Placement<'a> {
         *load.of_topic.entry(topic).or_default() -= 1;
     }
 
-    /// Moves the replica of a partition. The new one has the place of the old one in the order.
+    /// Moves a partition's replica from `from` to `to`, keeping its position in the replica list.
     pub fn replace(&mut self, index: usize, from: NodeId, to: NodeId) {
         for id in &mut self.partitions[index].replicas {
             if *id == from {
@@ -175,8 +175,8 @@ impl<'a> Placement<'a> {
         stuck
     }
 
-    /// The best broker for a replica that must leave `from`, among those that `admits`: its rack has the fewest
-    /// replicas of the partition, and it has the fewest of all.
+    /// The best broker that `admits` accepts for a replica leaving `from`: fewest replicas of the partition in its
+    /// rack, then fewest replicas on the broker.
     pub fn destination(
         &self,
         index: usize,
@@ -214,7 +214,7 @@ impl<'a> Placement<'a> {
     pub(super) fn balance_counts(&mut self, onto: &BTreeSet<NodeId>) {
         let all: usize = self.open.iter().map(|id| self.held(*id)).sum();
         let share = all.div_ceil(self.open.len().max(1));
-        // Moves may open a rack that was closed, so the search ends only after a round without any.
+        // A move may make an excluded rack usable again, so repeat until a pass moves nothing.
         let mut is_changed = true;
         while std::mem::take(&mut is_changed) {
             let mut closed = Closed::new();
@@ -316,7 +316,7 @@ impl<'a> Placement<'a> {
             held.into_iter().flatten().filter(move |index| self.may_move(*index, from, to))
         };
         let small = movable(light, heavy).min_by_key(|index| (size(index), *index))?;
-        // Half of the gap would be best. At a tenth or nine tenths of it the exchange is not worth its bytes.
+        // A swap ideally shifts half of the brokers' byte gap; at 10 % or 90 % it is not worth the copying.
         let gains = |index: &usize| {
             let moved = size(index).saturating_sub(size(&small));
             moved > gap / 10 && moved < gap - gap / 10

@@ -62,7 +62,7 @@ impl Racks {
         self.of(id).map_or(0, |rack| self.others_in(replicas, from, rack))
     }
 
-    /// The most replicas that may stand in the rack of `to`, without the one on `from`.
+    /// The worst-case number of replicas in the rack of `to`, if brokers without a rack share it. Excludes `from`.
     fn beside_at_worst(&self, replicas: &[NodeId], from: NodeId, to: NodeId) -> usize {
         let unknown = self.others_in(replicas, from, None);
         let Some(rack) = self.of(to).flatten() else {
@@ -81,7 +81,7 @@ impl Racks {
     pub(crate) fn limit(&self, replicas: &[NodeId]) -> usize {
         let in_rack = |id: &NodeId| self.beside(replicas, *id, *id) + 1;
         let most = replicas.iter().map(in_rack).max().unwrap_or(0);
-        // The rack of a broker that is not registered is not known. The replicas were spread evenly at best.
+        // An unregistered broker's rack is unknown, so assume the best case: evenly spread replicas.
         let is_known = replicas.iter().all(|id| self.brokers.contains_key(id));
         if is_known { most } else { most.max(replicas.len().div_ceil(self.count.max(1))) }
     }
@@ -104,7 +104,7 @@ impl Racks {
         self.is_even(&in_sync, from, to)
     }
 
-    /// Whether the replicas are spread as evenly afterwards: the rule for moves that only balance the brokers.
+    /// Whether `shift` leaves the replicas as evenly spread over racks: the rule for moves that only balance load.
     pub(super) fn keeps_spread(&self, shift: Shift<'_>) -> bool {
         self.is_empty()
             || self.is_even(shift.replicas, shift.from, shift.to) && self.is_even_in_sync(shift)

@@ -78,7 +78,7 @@ fn a_cluster_is_evened_out_with_as_few_moves_as_possible() {
         let found = plan(&before, &Goal::default());
         let after = apply(&before, &found);
         assert!(spread(&counts(&after)) <= 1, "seed {seed}: {:?}", counts(&after));
-        // No plan can do with fewer: each move takes one replica from a broker and gives it to another.
+        // The minimum number of moves: each takes one replica from a broker and gives it to another.
         let all: usize = counts(&before).values().sum();
         let (low, high) = (all / before.brokers.len(), all.div_ceil(before.brokers.len()));
         let counts = counts(&before);
@@ -117,7 +117,7 @@ fn bytes_are_spread_where_numbers_are_equal() {
     let after = apply(&layout, &found);
     let bytes = |id| after.hosted(id).map(|(_, partition)| partition.bytes).sum::<u64>();
     assert_eq!((bytes(1), bytes(2)), (910 * MB, 910 * MB));
-    // Small differences move nothing.
+    // Small differences in bytes between brokers cause no moves.
     layout.partitions.values_mut().for_each(|partition| partition.bytes /= 40);
     assert_eq!(plan(&layout, &Goal::default()), Plan::default());
 }

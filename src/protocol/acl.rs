@@ -37,7 +37,7 @@ impl Acl {
         }
     }
 
-    /// Its numbers, in the order of [`Acl::new`].
+    /// The ACL's four protocol codes, in the order of [`Acl::new`].
     pub const fn codes(&self) -> [i8; 4] {
         [self.resource_type, self.pattern_type, self.operation, self.permission_type]
     }

@@ -26,7 +26,7 @@ pub enum Clock {
     Simulated(Arc<Pace>),
 }
 
-/// The two times of a manual clock.
+/// The wall-clock time and the monotonic time of a manual clock.
 #[derive(Debug)]
 pub struct ManualTimes {
     wall: AtomicI64,
@@ -38,7 +38,7 @@ pub struct ManualTimes {
 pub struct Pace {
     began: tokio::time::Instant,
     start: Millis,
-    /// Its drift, in milliseconds per million.
+    /// The simulated clock's drift, in milliseconds per million.
     gain: i64,
     /// How far the wall clock was set ahead.
     ahead: AtomicI64,

@@ -209,7 +209,7 @@ impl ErrorCode {
         self as i16
     }
 
-    /// Whether this stands for an error at all.
+    /// Whether this code is an error rather than success.
     pub const fn is_error(self) -> bool {
         !matches!(self, Self::None)
     }
@@ -224,7 +224,7 @@ impl fmt::Display for ErrorCode {
 /// An error of the protocol with its message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ApiError {
-    /// The number on the wire.
+    /// The protocol's error code.
     pub code: ErrorCode,
     /// The message; none stands for the standard text of the code.
     pub message: Option<String>,

@@ -27,8 +27,8 @@ pub mod mirror_resource {
     pub const LINK: i8 = 100;
     /// A mirrored topic, by name.
     pub const TOPIC: i8 = 101;
-    /// A broker's report on a topic (by id) or a partition (by `id:number`). Describing it with a link's name returns
-    /// that link's last sync round.
+    /// A broker's report on a mirrored topic (by id) or partition (by `id:number`). With a link's name, it returns the
+    /// result of that link's last metadata sync.
     pub const REPORT: i8 = 102;
     /// A preview of the records that a start (`link:topic`) or a recovery (`:topic`) would remove.
     pub const PREVIEW: i8 = 103;

@@ -5,10 +5,10 @@
 use crate::extensions::tag::HEALER_STATE;
 use crate::wire::codec::UnknownTags;
 
-/// The kinds of lines.
+/// The kinds of lines in the healer's status report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// The state as a whole.
+    /// A summary of the healer's state.
     State,
     /// A reason why the healer starts no move.
     Waits,
@@ -26,7 +26,7 @@ impl Kind {
     const ALL: [Self; 6] =
         [Self::State, Self::Waits, Self::Stuck, Self::Moves, Self::Suggests, Self::Did];
 
-    /// Its name on the wire and in JSON.
+    /// The kind's name on the wire and in JSON.
     pub const fn name(self) -> &'static str {
         match self {
             Self::State => "state",
@@ -42,16 +42,16 @@ impl Kind {
 /// A decision of the healer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Line {
-    /// Its kind.
+    /// The kind of status line.
     pub kind: Kind,
-    /// Its reason, which many lines may share.
+    /// The reason for the healer's decision, which many lines may share.
     pub reason: String,
-    /// The partition, the move or the value.
+    /// The partition, replica move or value that the status line is about.
     pub detail: String,
 }
 
 impl Line {
-    /// A line of these parts.
+    /// Creates a line of the healer's status report.
     pub fn new(kind: Kind, reason: impl Into<String>, detail: impl Into<String>) -> Self {
         Self { kind, reason: reason.into(), detail: detail.into() }
     }
@@ -64,7 +64,7 @@ pub struct Status {
     pub lines: Vec<Line>,
     /// The moves that this healer has completed.
     pub done: u64,
-    /// The moves that it has cancelled.
+    /// The replica moves that this healer has cancelled.
     pub cancelled: u64,
 }
 

@@ -10,9 +10,9 @@ use std::sync::Arc;
 pub struct Principal {
     /// `User:alice`, as ACLs have it.
     text: Arc<str>,
-    /// The length of the type.
+    /// The length in bytes of the principal's type, such as `User`.
     kind_bytes: usize,
-    /// Whether it authenticated with a delegation token. Such a peer may not create further tokens.
+    /// Whether the peer authenticated with a delegation token. Such a peer may not create further tokens.
     by_token: bool,
 }
 
@@ -48,7 +48,7 @@ impl Principal {
         Self { by_token, ..self }
     }
 
-    /// Whether it authenticated with a delegation token.
+    /// Whether the peer authenticated with a delegation token.
     pub const fn is_by_token(&self) -> bool {
         self.by_token
     }
@@ -58,12 +58,12 @@ impl Principal {
         &self.text
     }
 
-    /// Its type.
+    /// The principal's type, such as `User`.
     pub fn kind(&self) -> &str {
         self.text.get(..self.kind_bytes).unwrap_or_default()
     }
 
-    /// Its name.
+    /// The principal's name, without the type.
     pub fn name(&self) -> &str {
         self.text.get(self.kind_bytes + 1..).unwrap_or_default()
     }

@@ -18,7 +18,7 @@ use regex_automata::{Anchored, Input};
 /// The maximum size of a compiled expression. Kafka has no such limit.
 const COMPILED_BYTES_MAX: usize = 1 << 20;
 
-/// The maximum size of its DFA. An expression of 1,300 long names, the most that compile, needs all of it.
+/// The size limit of an expression's DFA. An expression of 1,300 long names, the most that compile, needs it all.
 const AUTOMATON_BYTES_MAX: usize = 8 << 20;
 
 /// The error for an expression that exceeds a limit.

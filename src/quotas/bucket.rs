@@ -18,7 +18,7 @@ use vltava_protocol::types::Millis;
 pub(super) struct Fill {
     /// Tokens per second.
     pub(super) limit: f64,
-    /// The size, in tokens.
+    /// The bucket's capacity, in tokens.
     pub(super) full: f64,
     /// The largest debt, in tokens.
     pub(super) debt: f64,
@@ -53,7 +53,7 @@ impl Bucket {
         tokens
     }
 
-    /// Takes tokens, into debt if necessary. Returns the rest.
+    /// Takes tokens, into debt if necessary. Returns the remaining tokens.
     pub(super) fn spend(&mut self, count: f64, fill: Fill, now: Millis) -> f64 {
         let left = (self.tokens(fill, now) - count).max(-fill.debt);
         self.0 = Some((now, left));

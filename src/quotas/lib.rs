@@ -22,7 +22,7 @@
 //! - A request is executed first and charged afterwards: quotas delay clients and do not refuse them. Only new
 //!   connections, and strict creations and deletions of partitions, are refused.
 //! - A client gains nothing by changing its client id: the number of sensors is limited, and all others share one.
-//! - The throttle time of a client is known in advance, however far it is over its quota.
+//! - A client's throttle time is predictable, however far the client is over its quota.
 //!
 //! # Different from Kafka
 //!
@@ -86,7 +86,7 @@ impl Kind {
     }
 }
 
-/// The flag for quotas by address, beside the flags of the kinds.
+/// The bit of `enabled` for quotas by IP address; the lower bits are for the kinds of client quotas.
 const IP: u8 = 1 << 7;
 
 /// A client: its user name and client id.
@@ -213,7 +213,7 @@ impl Quotas {
         }
     }
 
-    /// The most that a client should get at once; none without a quota.
+    /// The most that a client should get in one burst under its quota of this kind; none without a quota.
     pub fn burst(&self, kind: Kind, client: Client<'_>) -> Option<f64> {
         if !self.enabled(kind) {
             return None;

@@ -57,7 +57,7 @@ impl Clients {
     }
 }
 
-/// The quotas of one user, or of all others.
+/// The quotas of one user, or of the default user.
 #[derive(Debug, Default)]
 struct User {
     /// The user's limit for any client id.
@@ -108,7 +108,7 @@ impl OfKind {
         if let Some(limit) = self.clients.find(client_id) {
             return Found { user: "", client_id, limit: Some(limit) };
         }
-        // No quota applies. The other quotas determine how usage is added up for the metrics.
+        // No quota applies to this client. The quota levels in use decide how its usage is grouped in metrics.
         match self.levels {
             [true, false, false] => Found { user, client_id: "", limit: None },
             [false, true, false] => Found { user, client_id, limit: None },
@@ -148,7 +148,7 @@ impl Limits {
         match ip.map(str::parse::<IpAddr>) {
             Some(Ok(ip)) => drop(self.addresses.insert(ip.to_canonical(), limit)),
             None => self.default_address = Some(limit),
-            // A host name applies to nobody, because names are not resolved.
+            // A quota for a host name applies to no client, because names are not resolved.
             Some(Err(_)) => {}
         }
     }

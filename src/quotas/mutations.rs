@@ -1,6 +1,6 @@
 //! The quota on partitions that one request may create or delete (KIP-599).
 //!
-//! The controller checks it before each topic, so that a part of the request can succeed: a client that deletes a
+//! The controller checks the quota before each topic, so that a request can succeed in part: a client that deletes a
 //! thousand topics gets as far as its quota, and learns which are left. In versions before strict quotas everything is
 //! done, and the client is throttled afterwards.
 

@@ -29,7 +29,7 @@ const OTHERS: &str = "\0";
 #[derive(Debug, Default)]
 pub(super) struct Sensor {
     state: Mutex<State>,
-    /// The last use, in ms.
+    /// The time of the sensor's last use, in ms.
     used: AtomicI64,
 }
 
@@ -91,7 +91,6 @@ impl Sensor {
         Ok(())
     }
 
-    /// Records a throttle time.
     pub(super) fn throttled(&self, throttle_ms: Millis, now: Millis) {
         self.state.lock().throttle.record(throttle_ms as f64, now);
     }
@@ -104,10 +103,10 @@ impl Sensor {
 
 #[derive(Debug, Default)]
 struct Table {
-    /// Two levels of maps, so that a look-up need not allocate a key.
+    /// The sensors by user, then by client id. Nested, so that a look-up need not allocate a key.
     by_user: HashMap<Box<str>, HashMap<Box<str>, Arc<Sensor>>>,
     count: usize,
-    /// The last search for unused sensors.
+    /// The time of the last search for unused sensors.
     swept: Millis,
 }
 
@@ -168,7 +167,7 @@ impl Table {
     }
 
     fn sweep(&mut self, now: Millis) {
-        // A full table is searched more often, but not for each new name.
+        // At the sensor limit, unused sensors are searched for more often, but at most once a second.
         if now - self.swept < SWEEP_MS.min(1_000) {
             return;
         }

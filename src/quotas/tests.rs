@@ -130,7 +130,7 @@ fn partition_mutations_are_limited_by_a_token_bucket() {
     let quotas = quotas(&[("user=u", "controller_mutation_rate", 1.0)]);
     let strict = quotas.mutations(named("u", "c"), true, 0).expect("a quota");
     let permits = |now| Permits::new(Some(&strict), now);
-    // The bucket holds 11. One request may go into debt.
+    // The token bucket holds 11 partitions. One request may overdraw it.
     assert!(permits(0).charge(20).is_ok());
     assert_eq!(strict.throttle_ms(0), 0);
     let refused = permits(0).charge(1).expect_err("nothing is left");
@@ -170,7 +170,7 @@ fn names_that_are_made_up_share_one_sensor_beyond_the_bound() {
     assert!(one.zip(other).is_some_and(|(one, other)| Arc::ptr_eq(&one, &other)));
     let unlimited = limits::Found { limit: None, ..found(11_002) };
     assert!(sensors.get(&unlimited, 2).is_none());
-    // Unused for an hour.
+    // The other sensors have been unused for an hour, so their removal makes room.
     assert!(sensors.get(&unlimited, 3_700_000).is_some());
     assert_eq!(sensors.len(), 1);
 }

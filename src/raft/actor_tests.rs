@@ -76,7 +76,6 @@ struct ReceivedEvents {
 }
 
 impl ReceivedEvents {
-    /// Subscribes to a quorum.
     fn of(quorum: &Quorum) -> Self {
         let events = Self::default();
         quorum.subscribe("one", events.port());
@@ -176,7 +175,7 @@ pub(super) async fn leads(quorum: &Quorum, epoch: LeaderEpoch) {
     until(|| quorum.leader_and_epoch().epoch == epoch && quorum.high_watermark() > 0).await;
 }
 
-/// Has the leader of epoch 1 commit five records, behind the one that begins the epoch.
+/// Has the leader of epoch 1 commit five records after its leader change record.
 pub(super) async fn write_five(leader: &Quorum) {
     for offset in 1..=5 {
         let committed = leader.propose(1, None, vec![vec![no_op()]]).await;
@@ -212,7 +211,7 @@ fn a_single_voter_leads_commits_and_comes_back() {
         assert_eq!(lines[lines.len() - 6..lines.len() - 2], told);
         assert_eq!(lines[lines.len() - 2..], ["3-3 epoch 1 records 1", "4-4 epoch 1 records 1"]);
 
-        // Acknowledged records are durable, whatever a power loss does to the others.
+        // Acknowledged records are durable, whatever a power loss does to unacknowledged ones.
         for (seed, files) in (0..20).map(|seed| (seed, files.after_power_loss(seed))) {
             let (quorum, _top, _) = start(spec(&files));
             let event_log = ReceivedEvents::of(&quorum);
@@ -292,7 +291,7 @@ fn a_passing_shortage_of_space_or_files_only_delays_a_commit() {
         files.set_capacity(None);
         assert_eq!((waiting.await, behind.await), (Ok(Ok(1)), Ok(Ok(2))));
 
-        // Another log takes the one file that may be open, and then there are no descriptors.
+        // Another log takes the cache's only open-file slot, and then the file descriptors run out.
         let options = OpenOptions { cache, ..OpenOptions::default() };
         let (at, dir) = (TopicPartition::new("t", 0), Path::new("/data/t-0"));
         let shared: Arc<dyn Files> = Arc::new(files.clone());
@@ -316,7 +315,7 @@ fn a_sync_that_finds_no_room_delays_a_commit_and_ends_no_leadership() {
         files.fill_at_sync_under(Some(Path::new("/data")));
         let waiting = quorum.propose(1, None, vec![vec![topic("a")]]);
         until(|| quorum.view().is_some_and(|view| view.log_end_offset() == 2)).await;
-        // Imitates an Apache Kafka 4.0 node, which has the record but does not send its high watermark.
+        // Imitates an Apache Kafka 4.0 node: its fetch is caught up, but carries no high watermark.
         let query = LogQuery {
             replica: None,
             epoch: 1,
@@ -435,7 +434,7 @@ fn a_snapshot_replaces_the_log_before_it() {
         assert_eq!(quorum.view().unwrap().log_start_offset(), 3);
         stop(&top, end).await;
 
-        // The state survives even if the log is deleted.
+        // The snapshot and `quorum-state` preserve the metadata even if the log is deleted.
         for entry in files.list(dir).unwrap() {
             if !entry.name.ends_with(".checkpoint") && entry.name != "quorum-state" {
                 files.remove(&dir.join(entry.name)).unwrap();

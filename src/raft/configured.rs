@@ -5,7 +5,7 @@
 //! That is safe if each majority of the old voters shares a node with each majority of the new ones. Otherwise both
 //! sets can elect a leader at once, or the new one can elect a leader without the committed records.
 //!
-//! It is only a warning: the change may have been made on all nodes already, or the other controllers may be lost.
+//! An unsafe change only causes a warning: all nodes may have it already, or the other controllers may be lost.
 
 use std::collections::BTreeSet;
 use std::io;

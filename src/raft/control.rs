@@ -7,7 +7,7 @@
 //! | `VotersRecord` | each change of the voters; with `KRaftVersionRecord` when they leave the configuration |
 //! | snapshot header and footer | around a snapshot's records; `metadata::snapshot` reads those |
 //!
-//! Their batches take up offsets, and carry no metadata.
+//! Control batches take up offsets, and carry no metadata.
 
 use bytes::Bytes;
 
@@ -109,7 +109,7 @@ fn encode(message: &impl Message) -> Bytes {
     writer.freeze()
 }
 
-/// How many records name the voters: with a new level of `kraft.version` there is one more.
+/// The number of control records for a voter set: one more if `kraft.version` changes too.
 pub const fn voters_len(with_version: bool) -> Offset {
     if with_version { 2 } else { 1 }
 }
@@ -151,7 +151,7 @@ pub struct LeaderChange<'a> {
     pub leader_id: NodeId,
     /// The voters.
     pub voters: &'a VoterSet,
-    /// The voters that elected it.
+    /// The voters that elected the new leader.
     pub granting: &'a [NodeId],
     /// If set, this level of `kraft.version` and the voters are written too.
     pub bootstrap: Option<i16>,

@@ -19,13 +19,13 @@ pub struct CommittedBatch {
     pub first: Offset,
     /// The last offset.
     pub last: Offset,
-    /// The epoch of the leader that wrote it.
+    /// The epoch of the leader that wrote the batch.
     pub epoch: LeaderEpoch,
-    /// When it was written.
+    /// When the batch was written.
     pub timestamp: Millis,
-    /// Its size in the log, in bytes.
+    /// The batch's size in the log, in bytes.
     pub bytes: usize,
-    /// Its records, one per offset; none for a batch of the quorum's own (control records).
+    /// The batch's metadata records, one per offset; empty for a control batch.
     pub records: Vec<MetadataRecord>,
 }
 
@@ -34,7 +34,7 @@ pub struct CommittedBatch {
 pub enum QuorumEvent {
     /// The subscriber must start over from this image.
     Loaded {
-        /// The state, with the offset that it reaches.
+        /// The metadata image, with the offset that it reaches.
         image: Arc<Image>,
         /// How many bytes of the log no snapshot covers.
         log_bytes: u64,

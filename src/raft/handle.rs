@@ -47,23 +47,23 @@ pub(super) struct Subscription {
     pub(super) incarnation: u64,
 }
 
-/// The values that handle and actor share.
+/// The state that the `Quorum` handle and its actor share.
 pub(super) struct Shared {
     pub(super) actor: Handle<QuorumActor>,
-    /// The leader and its epoch, as the machine published them last.
+    /// The leader and its epoch, as the Raft state machine published them last.
     pub(super) leader: ArcSwap<LeaderAndEpoch>,
     /// The log that the actor opened last; none before it has opened one.
     pub(super) view: ArcSwapOption<PartitionView>,
     pub(super) voters: ArcSwap<VoterSet>,
     /// The fixed voters with the details that they have reported about themselves, while this node leads.
     pub(super) known_voters: ArcSwapOption<VoterSet>,
-    /// The role's name.
+    /// The name of this node's Raft role.
     pub(super) role: ArcSwap<&'static str>,
     /// Whether this node leads, or the leader answers it.
     hears_leader: AtomicBool,
     /// The listener of other controllers that this node connects to.
     pub(super) listener: OnceLock<String>,
-    /// The addresses of nodes, as other nodes have named them.
+    /// The addresses of nodes, as reported by other nodes.
     pub(super) addresses: Mutex<BTreeMap<NodeId, (String, u16)>>,
     /// The high watermark; −1 before any record is known to be committed.
     pub(super) high_watermark: AtomicI64,
@@ -205,7 +205,7 @@ pub struct LogQuery {
 /// The response to a fetch.
 #[derive(Clone, Debug)]
 pub struct LogAnswer {
-    /// The error, or the contents.
+    /// The fetch's error, or the fetched data.
     pub outcome: Result<FetchOutcome, ErrorCode>,
     /// The leader and epoch that the responding node knows.
     pub leader: LeaderAndEpoch,
@@ -218,7 +218,7 @@ pub struct LogAnswer {
 /// The contents of a response to a fetch.
 #[derive(Clone, Debug)]
 pub enum FetchOutcome {
-    /// These batches, possibly none.
+    /// The fetched batches, possibly none.
     Records(FetchData),
     /// The replica must truncate its log to this position first.
     Diverging(OffsetAndEpoch),
@@ -237,7 +237,7 @@ pub struct SnapshotQuery {
     pub snapshot: OffsetAndEpoch,
     /// The position of the first byte.
     pub position: u64,
-    /// The size limit of the part.
+    /// The most bytes of the snapshot to return.
     pub max_bytes: usize,
 }
 
@@ -283,7 +283,7 @@ impl Quorum {
 
     /// Reaches controllers by this listener: the first of `controller.listener.names`. Only the first call counts.
     pub fn connect_by(&self, listener: String) {
-        // A restarted actor has the same configuration.
+        // Setting the listener twice is harmless: a restarted actor has the same configuration.
         let _ = self.0.listener.set(listener);
     }
 
@@ -308,7 +308,7 @@ impl Quorum {
         **self.0.role.load()
     }
 
-    /// Shares the role of this node, and its vote: a leader has voted for itself.
+    /// Publishes this node's Raft role and its vote: a leader has voted for itself.
     pub(super) fn note_role(&self, machine: &Machine, now: Millis) {
         let (epoch_start, leading) = match machine.role() {
             Role::Leader(leader) => {
@@ -565,7 +565,7 @@ mod tests {
         for (epoch, pre_vote) in [(1, true), (2, false)] {
             machine.step(Event::Voted { voter: 2, epoch, pre_vote, vote }, 10_000);
         }
-        // The leader's first record is at offset 10. Other nodes may know a high watermark above 7.
+        // The leader's first record is at offset 10, so it reports no high watermark of 7: others may know more.
         assert_eq!((told(&machine, 7), told(&machine, 10), told(&machine, 11)), (-1, -1, 11));
     }
 }

@@ -33,7 +33,7 @@ const SETTLED_MS: Millis = 120_000;
 #[derive(Clone, Copy, Debug)]
 struct Expected {
     offset: Offset,
-    /// The epoch of the batch before; none at the log's beginning.
+    /// The epoch of the previous batch; none at the log's beginning.
     last_epoch: Option<LeaderEpoch>,
 }
 
@@ -169,7 +169,7 @@ fn find_damage(files: &dyn Files, segments: &[Segment]) -> Result<Option<Damage>
         loop {
             let damage =
                 Damage { offset: expected.offset, segment: *base, position: scanner.position() };
-            // The segment before it may have lost its end.
+            // A gap before this segment is damage: the previous segment may have lost its end.
             if *base > expected.offset {
                 return Ok(Some(damage));
             }
@@ -246,14 +246,14 @@ impl IntactBatches {
         let is_settled =
             |header: &BatchHeader| header.max_timestamp <= newest.saturating_sub(SETTLED_MS);
         let last = headers.iter().rposition(is_settled)?;
-        // Epochs never go down, except for a damaged one.
+        // Epochs never decrease, unless a batch's epoch field is damaged.
         let epoch = headers.iter().skip(last).map(|header| header.partition_leader_epoch).min()?;
         Some(OffsetAndEpoch::new(headers.get(last)?.next_offset(), epoch))
     }
 }
 
-/// Rewrites the log to begin at `start` with these batches. After a crash midway, the later segments repeat some of
-/// them, and are truncated.
+/// Rewrites the log to begin at `start` with the given batches. After a crash midway, the later segments repeat some of
+/// these batches, and are truncated.
 fn begin_at(
     files: &dyn Files,
     dir: &Path,
@@ -407,7 +407,7 @@ mod tests {
         }
     }
 
-    /// A machine for one of `voters`, whose log ends at 5 and has lost committed records up to 10.
+    /// A Raft state machine for one of `voters`, whose log ends at 5 and has lost committed records up to 10.
     fn damaged_voter(voters: VoterSet) -> Machine {
         let mut shape = Shape::default();
         shape.append(1, 5);

@@ -156,7 +156,7 @@ fn a_restarted_observer_starts_with_all_the_metadata_it_had() {
         until(|| snapshot::list(&far, dir).unwrap().len() == 1).await;
         stop(&observing, observed).await;
 
-        // Nothing was written meanwhile. Its snapshot ends at 3.
+        // Nothing was written while the observer was down. Its snapshot ends at 3.
         let (quorum, _observing, _) = start(observer(&far, &network));
         until(|| quorum.high_watermark() > 0).await;
         assert_eq!(quorum.high_watermark(), 6);

@@ -1,7 +1,7 @@
 //! Connections to the controller listeners of other nodes. Decides nothing, and retries nothing.
 //!
-//! A controller serves the requests of one connection one after the other, and a fetch waits there for new records. So
-//! the requests of elections have connections of their own, and so have changes of the voters, which wait for commits.
+//! A controller serves the requests of one connection in order, and a fetch blocks it while waiting for records. So
+//! election requests have their own connections, as do voter changes, which wait for commits.
 
 use std::pin::Pin;
 use std::sync::Arc;

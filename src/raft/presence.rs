@@ -13,7 +13,7 @@ use vltava_protocol::types::NodeId;
 /// With more nodes than this, those without a connection are forgotten. No cluster has as many.
 const NODES_MAX: usize = 4_096;
 
-/// The link to one node, for the controller.
+/// The state of one node's connections, for the active controller.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Link {
     /// Whether the node has no connection left, or refuses one.
@@ -26,7 +26,7 @@ pub struct Link {
 struct Node {
     connections: Vec<Weak<()>>,
     returns: u64,
-    /// Whether the last attempt to reach it was refused.
+    /// Whether the last attempt to connect to the node was refused.
     refuses: bool,
 }
 
@@ -66,12 +66,12 @@ impl Presence {
         node.refuses = !node.is_connected();
     }
 
-    /// Forgets all links, because another node leads and connections to this one mean nothing now.
+    /// Forgets all nodes' connection states: another node leads, so connections to this node mean nothing.
     pub(crate) fn forget(&self) {
         self.0.lock().clear();
     }
 
-    /// All known links.
+    /// The connection state of every known node.
     pub fn links(&self) -> BTreeMap<NodeId, Link> {
         let nodes = self.0.lock();
         let link = |node: &Node| Link { is_lost: !node.is_connected(), returns: node.returns };

@@ -148,7 +148,7 @@ impl ElectionState {
 mod tests {
     use super::*;
 
-    // As a node of Kafka 4.3.1 wrote them: with controller.quorum.voters, and formatted with --standalone.
+    // `quorum-state` files as Kafka 4.3.1 wrote them: with controller.quorum.voters, and formatted with --standalone.
     const FIXED: &str = concat!(
         r#"{"clusterId":"","leaderId":1,"leaderEpoch":2,"votedId":-1,"appliedOffset":0,"#,
         r#""currentVoters":[{"voterId":1}],"data_version":0}"#

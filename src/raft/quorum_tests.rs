@@ -106,7 +106,7 @@ impl Voters {
         committed.expect("it runs").expect("a majority is there")
     }
 
-    /// Elects a leader, and waits until all know its first record. Returns both.
+    /// Elects a leader, and waits until all voters know its first record. Returns the leader and the offset.
     async fn begin(&self) -> (NodeId, Offset) {
         let leader = self.elect(&[1, 2, 3]).await;
         let committed = self.commit(leader, "a").await;

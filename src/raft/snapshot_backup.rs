@@ -51,7 +51,7 @@ pub(super) fn refresh(files: &dyn Files, dir: &Path, id: SnapshotId, backup: &Sn
     let read = snapshot::read(files, dir, id);
     match read.and_then(|bytes| Ok((snapshot::image(&bytes, id)?.0, bytes))) {
         Ok((image, bytes)) => keep(backup, &image, &bytes),
-        // A later snapshot may have replaced it meanwhile.
+        // A later snapshot may have replaced this snapshot's file meanwhile.
         Err(Error::Io(error)) if error.kind() == std::io::ErrorKind::NotFound => {}
         Err(error) => tracing::warn!(%error, "cannot back up a metadata snapshot"),
     }

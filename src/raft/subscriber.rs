@@ -21,15 +21,15 @@ use vltava_protocol::error::Error;
 use vltava_protocol::types::{NodeId, Offset};
 use vltava_runtime::supervision::{Port, Refused};
 
-/// The source of the events.
+/// The source of the committed log's events for subscribers.
 pub(super) trait Source {
-    /// Everything before this is committed; none if that is not known, or while the log catches up after the start.
+    /// The high watermark; none if it is unknown, or while the log catches up after the start.
     fn high_watermark(&self) -> Option<Offset>;
     /// The end of the log, committed or not.
     fn end(&self) -> Offset;
     /// The leader, and the id of this node.
     fn leader(&self) -> (LeaderAndEpoch, NodeId);
-    /// The number of the voter change that the active controller must write, and whether it must resign.
+    /// The id of the voter change that the active controller must write, and whether it must resign.
     fn requested(&self) -> (Option<u64>, bool);
     /// The committed state, and how many bytes of the log no snapshot covers.
     fn load(&mut self) -> Result<(Arc<Image>, u64), Error>;
@@ -51,15 +51,15 @@ pub(super) enum DeliveryOutcome {
 #[derive(Debug)]
 pub(super) struct Subscriber {
     port: Port<QuorumEvent>,
-    /// The number of the subscription under this name.
+    /// The generation of the subscription with this name.
     pub(super) incarnation: u64,
     /// The next offset to deliver; none before a state was loaded.
     next: Option<Offset>,
-    /// Read from the source and not yet taken.
+    /// The batches that were read from the log and not yet delivered.
     queue: VecDeque<Arc<CommittedBatch>>,
     /// The leader that the subscriber last heard of.
     leader: Option<LeaderAndEpoch>,
-    /// The quorum's requests that the subscriber has last received.
+    /// The pending voter change and the request to resign, as last delivered to the subscriber.
     requested: (Option<u64>, bool),
 }
 
@@ -82,7 +82,7 @@ impl Subscriber {
         self.queue.clear();
     }
 
-    /// The first offset that it has not received; none before a state was loaded.
+    /// The first offset that the subscriber has not received; none before an image was loaded.
     pub(super) const fn next(&self) -> Option<Offset> {
         self.next
     }
@@ -137,8 +137,8 @@ impl Subscriber {
             self.queue.pop_front();
             self.next = Some(next.max(last + 1));
         }
-        // A controller that has failed may have left records that are not committed yet. Its successor could write
-        // nothing before they are.
+        // Send `Leading` only when the whole log is committed: a failed controller may have left uncommitted records,
+        // and its successor cannot write before they are committed.
         if leader.leader_id == Some(me)
             && self.next == Some(high_watermark)
             && source.end() == high_watermark
@@ -155,7 +155,7 @@ impl Subscriber {
         Ok(DeliveryOutcome::All)
     }
 
-    /// Delivers each request of the quorum once.
+    /// Delivers `VotersDue` and `RemovedFromVoters` to the subscriber, once each.
     fn request_delivery(&mut self, (due, is_relieved): (Option<u64>, bool)) -> DeliveryOutcome {
         if due.is_some() && self.requested.0 != due {
             if !self.send(QuorumEvent::VotersDue) {

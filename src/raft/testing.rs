@@ -58,7 +58,7 @@ pub(super) fn thread_clock() -> Clock {
 #[derive(Default)]
 pub(super) struct Network {
     quorums: Mutex<BTreeMap<u16, Quorum>>,
-    /// Ports that nothing comes from and nothing goes to.
+    /// The ports that are cut off from the network in both directions.
     cut: Mutex<BTreeSet<u16>>,
     fetches: AtomicUsize,
     snapshots: AtomicUsize,

@@ -1,4 +1,4 @@
-//! Golden scripts of the machine: events, and their effects.
+//! Golden scripts of the Raft state machine: events, and their effects.
 
 use std::fmt::Write as _;
 

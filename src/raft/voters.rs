@@ -47,7 +47,7 @@ pub struct Endpoint {
     pub name: String,
     /// Host name or address.
     pub host: String,
-    /// The voter's node id and directory id.
+    /// The listener's port.
     pub port: u16,
 }
 
@@ -56,19 +56,19 @@ pub struct Endpoint {
 pub struct Voter {
     /// The replica.
     pub key: ReplicaKey,
-    /// Its listeners, the first controller listener first.
+    /// The voter's listeners, the first controller listener first.
     pub endpoints: Vec<Endpoint>,
-    /// The lowest and highest `kraft.version` it supports.
+    /// The lowest and highest `kraft.version` that the voter supports.
     pub kraft_versions: (i16, i16),
 }
 
 impl Voter {
-    /// The address of its listener with this name; of the first if it has none, or the name is empty.
+    /// The voter's endpoint for `listener`; its first endpoint if there is no match, or the name is empty.
     pub(crate) fn at(&self, listener: &str) -> Option<&Endpoint> {
         self.endpoints.iter().find(|at| at.name == listener).or(self.endpoints.first())
     }
 
-    /// Whether it supports this level of `kraft.version`.
+    /// Whether the voter supports this level of `kraft.version`.
     pub(crate) const fn supports(&self, level: i16) -> bool {
         self.kraft_versions.0 <= level && level <= self.kraft_versions.1
     }
@@ -120,7 +120,7 @@ impl VoterSet {
     }
 
     /// Whether there are no voters: the node has not found its cluster yet.
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
@@ -141,7 +141,7 @@ impl VoterSet {
         let Some(known) = known.filter(|_| !voter.endpoints.is_empty()) else { return false };
         let is_given = |at: &Endpoint| !matches!(&*at.host, "" | "0.0.0.0" | "::" | "localhost");
         let guessed = guessed || !voter.endpoints.iter().all(is_given);
-        // A host that equals the guess was not configured by an operator.
+        // A stored host that equals the voter's guessed host name was not configured by an operator.
         let is_foreign =
             |at: &Endpoint| is_given(at) && voter.endpoints.iter().all(|new| new.host != at.host);
         if guessed && known.endpoints.iter().any(is_foreign) {

@@ -1,4 +1,4 @@
-//! Compares a new schema with as many earlier versions as the subject's level asks. The formats have the rules.
+//! Checks a new schema against the earlier versions that the compatibility level asks for, by its format's rules.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ const RESERVED: &str = "confluent:reserved";
 /// The most characters of an old schema that a message quotes.
 const QUOTED_MAX: usize = 10 * 1024;
 
-/// The reasons why `draft` cannot follow `earlier`, which are oldest first. None if it can.
+/// The reasons why `draft` is incompatible with the versions `earlier` (oldest first). Empty if compatible.
 pub(super) fn objections(
     scope: Scope<'_>,
     settings: &Settings,

@@ -50,7 +50,7 @@ impl Reference {
 /// Everything that a schema id stands for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Content {
-    /// The name of the format. Another registry may have written one that this one does not know.
+    /// The schema type, such as `AVRO`. Another registry may have written a type that this registry does not know.
     pub(super) kind: String,
     pub(super) text: String,
     pub(super) references: Vec<Reference>,
@@ -107,7 +107,7 @@ impl Content {
     }
 }
 
-/// The hashes of the texts by which a stored schema is recognised, although another registry has printed it.
+/// The hashes of a schema's text, to recognise a stored schema even if another registry has formatted it.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct TextHashes {
     pub(super) canonical: Hash,
@@ -124,17 +124,17 @@ pub(super) struct Version {
     pub(super) id: i32,
     /// Whether the version is soft-deleted.
     pub(super) is_deleted: bool,
-    /// The time of its record.
+    /// The timestamp of the version's record.
     pub(super) timestamp: i64,
     pub(super) guid: Hash,
-    /// The guid in base64, if the record has one. Its writer has then encrypted a part of the metadata.
+    /// The guid in base64, if the version's record has one. Its writer has then encrypted part of the metadata.
     pub(super) stored_hash: Option<String>,
     pub(super) content: Arc<Content>,
-    /// The hashes of its texts, computed on first use; none if the schema cannot be parsed.
+    /// The hashes of the schema's texts, computed on first use; none if the schema cannot be parsed.
     pub(super) prints: OnceLock<Option<TextHashes>>,
     /// The hash of a Protobuf schema without the parts that a descriptor loses, computed on first use.
     pub(super) descriptor_print: OnceLock<Option<Hash>>,
-    /// Kept only for a validation that needs the name of a record.
+    /// The record names in the schema, cached only for a validation that needs them.
     pub(super) record_names: OnceLock<Option<Arc<RecordNames>>>,
 }
 

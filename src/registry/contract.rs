@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use crate::fault::Fault;
 use crate::json::{self, Object};
 
-/// The property that has the number of the version.
+/// The metadata property that holds a schema's version number.
 pub(super) const VERSION_PROPERTY: &str = "confluent:version";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -64,11 +64,11 @@ const PHASES: [(&str, [&str; 3]); 3] = [
 /// The longest name of a rule, in letters.
 const NAME_MAX: usize = 256;
 
-/// The rules of a schema. Each has its fields in the order in which they are hashed.
+/// The rules of a schema. Each rule has its fields in the order in which they are hashed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Rules {
     phases: [Vec<Object>; 3],
-    /// Where the rules run. Only newer clients send it.
+    /// The rule set's `enableAt`: where clients run the rules. Only newer clients send it.
     enable_at: Option<String>,
 }
 

@@ -1,4 +1,4 @@
-//! The schema registry as a pure machine: Confluent's REST interface over the records of Confluent's topic.
+//! The schema registry as a pure state machine: Confluent's REST interface over the records of Confluent's topic.
 //!
 //! ```text
 //! records of the topic ─► State::apply ─► State ─┬─► answer(request) ─► an answer, and the records to write first
@@ -12,13 +12,13 @@
 //!
 //! # Invariants
 //!
-//! - A state changes only by records. A request changes nothing: its answer counts when its records are committed.
+//! - The registry's state changes only by records. A request's response is valid once its records are committed.
 //! - Applying records parses no schema.
 //! - An id is never assigned twice in a context, not even after a hard deletion, a compaction and a restart.
-//! - Compaction compares the bytes of keys. So a deletion writes a tombstone for each spelling of its key.
+//! - Compaction compares the bytes of keys. So a deletion writes a tombstone for each serialized form of its key.
 //! - A permission is checked before an answer tells whether a subject exists.
 //! - A response that contains a schema needs the permission for all of its references, at every depth.
-//! - A request checks its budget before each step of long work. One that is cut short writes no records.
+//! - A request checks its work budget before each long operation. If the budget runs out, it writes no records.
 
 mod compatibility;
 mod content;

@@ -136,7 +136,7 @@ fn descriptor_print(scope: Scope<'_>, version: &Version) -> Option<Hash> {
     kept(scope, &version.descriptor_print, print)
 }
 
-/// The value in `place`, computed by `make` on first use. A result of work that was cut short is not cached.
+/// The value cached in `place`, computed by `make` on first use. Not cached if the work budget ran out.
 fn kept<T: Copy>(
     scope: Scope<'_>,
     place: &OnceLock<Option<T>>,
@@ -225,7 +225,7 @@ impl Draft {
             alike().find(|version| match has_references(version) {
                 true => prints(scope, version).is_some_and(|it| it.canonical == text),
                 false if sent.references.is_empty() && self.schema.format() == Format::Avro => {
-                    // Check the rights too: a match would confirm a guess at references that the sender may not read.
+                    // Check the rights too: a match would confirm a guess at references that the client may not read.
                     prints(scope, version).is_some_and(|it| it.resolved == text)
                         && references(scope, &version.subject, &version.content, false).is_ok()
                 }

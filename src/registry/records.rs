@@ -23,14 +23,14 @@ const IDS_OF: &str = "highestIdOf";
 /// A record to write.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
-    /// The bytes of its key.
+    /// The bytes of the record's key.
     pub key: Vec<u8>,
-    /// Its value; none for a tombstone.
+    /// The record's value; none for a tombstone.
     pub value: Option<Vec<u8>>,
 }
 
 impl Record {
-    /// A record that changes nothing. A new writer learns the end of the topic by it.
+    /// A NOOP record. A new registry writer appends it to learn the end of the topic.
     pub fn noop() -> Self {
         Self { key: Key::Other.spelled(), value: None }
     }

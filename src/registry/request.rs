@@ -33,7 +33,7 @@ impl Request {
         }
     }
 
-    /// Whether its answer takes only microseconds: it parses no schema, and does not go through all subjects.
+    /// Whether the request takes only microseconds: it parses no schema, and does not go through all subjects.
     pub fn is_quick(&self) -> bool {
         self.method == "GET"
             && self.matches(|parts, target| {
@@ -68,7 +68,7 @@ impl Answer {
 
 /// The path and the query of a request, without their escapes.
 pub(super) struct Target {
-    /// The context of a path that begins with `/contexts/NAME/`. The parts are the rest of that path.
+    /// The context of a path that begins with `/contexts/NAME/`.
     pub(super) context: Option<String>,
     parts: Vec<String>,
     query: Vec<(String, String)>,
@@ -134,7 +134,7 @@ impl Target {
 }
 
 fn unescape(text: &str) -> Result<String, Fault> {
-    // The crate leaves an invalid escape as it is.
+    // `percent_encoding` leaves an invalid escape as it is, so check the escapes here.
     let is_escape = |piece: &str| piece.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
     match percent_encoding::percent_decode_str(text).decode_utf8() {
         Ok(plain) if text.split('%').skip(1).all(is_escape) => Ok(plain.into_owned()),

@@ -1,4 +1,4 @@
-//! A request's view of the registry state, limited by the sender's read permissions and a work budget.
+//! A request's view of the registry state, limited by the client's read permissions and a work budget.
 
 use std::cell::Cell;
 
@@ -12,7 +12,7 @@ pub(super) struct Sender<'a> {
     pub(super) is_cut_short: Cell<bool>,
 }
 
-/// A request's view of the registry state, limited by the sender's read permissions and a work budget.
+/// A request's view of the registry state, limited by the client's read permissions and a work budget.
 #[derive(Clone, Copy)]
 pub(super) struct Scope<'a> {
     pub(super) state: &'a State,
@@ -36,7 +36,7 @@ impl<'a> Scope<'a> {
         Self { reveals: false, ..self }
     }
 
-    /// Refuses a subject that the sender may not read.
+    /// Refuses a subject that the client may not read.
     pub(super) fn check_readable(self, subject: &str) -> Result<(), Fault> {
         let Some(Sender { rights, .. }) = self.sender.filter(|_| self.reveals) else {
             return Ok(());

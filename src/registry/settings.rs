@@ -44,7 +44,7 @@ impl Settings {
         }
         for name in body.keys().map(String::as_str) {
             let value = match name {
-                // Clients send back the answer to a GET, some of them with both names.
+                // Clients send back a GET response, some with both `compatibility` and `compatibilityLevel`.
                 LEVEL if !is_given(LEVEL) || is_given(LEVEL_SENT) => continue,
                 LEVEL_SENT if !is_given(LEVEL_SENT) && is_given(LEVEL) => continue,
                 LEVEL | LEVEL_SENT => one_of(body, name, &LEVELS, "compatibility level")?,
@@ -147,11 +147,11 @@ fn one_of(body: &Object, name: &str, words: &[&str], kind: &str) -> Result<Value
 pub(super) enum Mode {
     ReadWrite,
     ReadOnly,
-    /// As the mode of the default context, it wins over the modes of all subjects.
+    /// Read-only. As the mode of the default context, it overrides the modes of all subjects.
     ReadOnlyOverride,
     /// The caller chooses schema ids and version numbers, and compatibility is not checked.
     Import,
-    /// As `Import`. Confluent's registry has it while another one is the source of its schemas.
+    /// Like `Import`. Confluent's registry has this mode while another registry is the source of its schemas.
     Forward,
 }
 

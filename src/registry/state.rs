@@ -104,7 +104,7 @@ impl State {
         }
         self.sequence = self.sequence.max(sequence);
         let value = json::parse(value)?;
-        // A name is stored in several maps.
+        // The key counts four times, because a subject name is stored in several maps.
         let weight = json::weight(&value) + 4 * raw.len();
         self.set(&key, value, timestamp)?;
         if matches!(key, Key::Schema(..) | Key::Config(_) | Key::Mode(_) | Key::Context(_)) {
@@ -118,7 +118,7 @@ impl State {
     fn set(&mut self, key: &Key, value: Object, timestamp: i64) -> Result<(), Fault> {
         match key {
             Key::Schema(subject, number) => {
-                // The id is taken even if the rest cannot be read.
+                // Reserve the schema id even if the rest of the record cannot be read.
                 self.take_id(names::context_of(subject), records::required(&value, "id")?);
                 self.insert(records::read_version((subject, *number), &value, timestamp)?);
             }
@@ -264,7 +264,7 @@ impl State {
         self.subjects.len()
     }
 
-    /// Its approximate memory, in bytes.
+    /// The approximate memory of the registry's state, in bytes.
     pub const fn bytes(&self) -> usize {
         self.bytes
     }

@@ -31,12 +31,12 @@ pub enum Strategy {
 pub struct Unparsed(BTreeMap<(Arc<str>, i32), Arc<Version>>);
 
 impl Unparsed {
-    /// Whether there are none.
+    /// Whether no schema needs parsing.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Parses them one by one, and keeps only the names of their records for later checks. This may take long.
+    /// Parses the schemas one by one, and keeps only their record names for later checks. This may take long.
     pub fn parse(&self, state: &State) {
         for version in self.0.values() {
             version.record_names.get_or_init(|| {
@@ -52,7 +52,7 @@ pub struct Validator<'a> {
     topic: &'a str,
     is_key: bool,
     strategy: Strategy,
-    /// The last id that was accepted regardless of the bytes after it. Most batches have only one.
+    /// The last schema id that was accepted regardless of the bytes after it. Most batches have only one id.
     last: Option<[u8; 5]>,
     /// The leading bytes (schema id, and any Protobuf indexes) of the data accepted so far.
     accepted: Vec<Vec<u8>>,

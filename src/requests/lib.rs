@@ -16,7 +16,7 @@ pub mod broker;
 // The handlers of Kafka's APIs, one file each, and the table of all of them.
 pub mod api;
 
-// The schema registry in a broker: its actor, which reads and writes the topic, and its interface for HTTP.
+// A broker's schema registry: its actor, which reads and writes the schemas topic, and its HTTP interface.
 pub mod registry;
 
 // Listeners, connections and frames.

@@ -57,11 +57,11 @@ pub enum Health {
 /// The ages of the oldest calls that are running.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Waits {
-    /// Of [`Call::Read`].
+    /// The age of the oldest running [`Call::Read`].
     pub read: Duration,
-    /// Of [`Call::Write`].
+    /// The age of the oldest running [`Call::Write`].
     pub write: Duration,
-    /// Of [`Call::Long`].
+    /// The age of the oldest running [`Call::Long`].
     pub long: Duration,
 }
 
@@ -70,13 +70,13 @@ pub struct Waits {
 pub enum Fault {
     /// Everything that uses the disk hangs.
     Hang,
-    /// Each step takes up to so many milliseconds, and half of the reads miss the page cache.
+    /// Each disk operation takes up to this many milliseconds, and half of the reads miss the page cache.
     Slow(usize),
 }
 
 #[derive(Debug, Default)]
 struct Calls {
-    /// The running calls, oldest first, with their ticket numbers. At most one for each thread.
+    /// The running file system calls, oldest first, with their ids. At most one for each thread.
     running: Vec<(u64, Call, Instant)>,
     next_ticket: u64,
     last_slow_write: Option<Instant>,
@@ -113,7 +113,7 @@ impl Default for Device {
     }
 }
 
-/// A call that is running, until this is dropped.
+/// A guard that keeps a file system call registered as running until it is dropped.
 #[derive(Debug)]
 pub struct Running<'a>(&'a Device, u64);
 
@@ -173,7 +173,7 @@ impl Device {
         self.is_stalled.load(Ordering::Relaxed)
     }
 
-    /// Whether it is stalled or hung.
+    /// Whether the disk is stalled (see `is_stalled`) or hung.
     pub fn is_stuck(&self) -> bool {
         self.is_stalled() || self.health() == Health::Hung
     }
@@ -259,7 +259,7 @@ impl Device {
         done.map_err(|_| ErrorCode::UnknownServerError)
     }
 
-    /// Gives the disk a fault, or ends it.
+    /// Injects a simulated fault into the disk; `None` removes it.
     pub fn set_fault(&self, fault: Option<Fault>) {
         *self.fault.lock() = fault;
         self.has_fault.store(fault.is_some(), Ordering::Relaxed);

@@ -1,7 +1,7 @@
 //! The name of this machine, which is advertised where the configuration names no host.
 //!
-//! As in Kafka it is the resolver's canonical name: clients in another DNS domain cannot resolve the short one. Looked
-//! up once, since a resolver may take seconds.
+//! As in Kafka, the host name is the resolver's canonical name: clients in another DNS domain cannot resolve the short
+//! one. Looked up once, since a resolver may take seconds.
 
 use std::net::IpAddr;
 use std::sync::LazyLock;
@@ -25,7 +25,7 @@ pub fn host_name() -> &'static str {
     &NAME
 }
 
-/// The full name of any host, found in the same way. This may take seconds.
+/// The fully qualified name of `host`, from the system's resolver. This may take seconds.
 pub fn full_name(host: &str) -> Option<String> {
     canonical(host, &System)
 }

@@ -3,7 +3,7 @@
 // Work that waits for disks, on threads of its own.
 pub mod blocking;
 
-// The calls that wait for one disk, and whether it answers.
+// Tracks the blocking calls to one disk, and whether the disk responds.
 pub mod device;
 
 // Runs several futures of one request at the same time.

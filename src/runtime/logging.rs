@@ -110,7 +110,7 @@ pub fn change<'a>(changes: impl IntoIterator<Item = (&'a str, Option<&'a str>)>)
 
 /// The levels that are set. Pure.
 struct Levels {
-    /// The directives from the start of the process.
+    /// The log directives (in `RUST_LOG` syntax) that the process started with.
     base: String,
     set: BTreeMap<&'static str, &'static str>,
 }

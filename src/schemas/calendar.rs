@@ -11,7 +11,7 @@ pub(crate) fn days(year: i64, month: i64, day: i64) -> Option<i64> {
     Some((date - UtcDateTime::UNIX_EPOCH.date()).whole_days())
 }
 
-/// `2026-12-18`; none beyond the years 0 to 9999.
+/// Formats days since 1970 as `2026-12-18`; none beyond the years 0 to 9999.
 pub(crate) fn show_date(days: i64) -> Option<String> {
     let date = UtcDateTime::from_unix_timestamp(days.checked_mul(DAY_SECONDS)?).ok()?.date();
     (0..=9999).contains(&date.year()).then(|| date.to_string())

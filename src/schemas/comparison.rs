@@ -18,14 +18,14 @@ const FINDINGS_MAX: usize = 100;
 pub(super) struct Pair {
     pub(super) reader: usize,
     pub(super) writer: usize,
-    /// Below JSON Schema's `not` the two schemas change roles.
+    /// Whether reader and writer have changed roles, as they do below JSON Schema's `not`.
     pub(super) is_swapped: bool,
 }
 
 /// A reason why a pair of types is incompatible.
 pub(super) struct Finding {
     pub(super) kind: &'static str,
-    /// Empty, or steps that each begin with `/`.
+    /// The path within the schema: empty, or segments that each begin with `/`.
     pub(super) path: String,
     pub(super) detail: String,
 }
@@ -38,9 +38,9 @@ enum Reason {
 
 struct State {
     pair: Pair,
-    /// The reasons against the pair. Empty while it is assumed compatible.
+    /// The reasons why this pair of types is incompatible. Empty while it is assumed compatible.
     reasons: Vec<Reason>,
-    /// The pairs that were judged while this one was assumed compatible.
+    /// The type pairs whose verdicts assumed that this pair is compatible.
     users: Vec<usize>,
     is_queued: bool,
 }
@@ -49,7 +49,7 @@ struct State {
 pub(super) struct Comparison {
     states: Vec<State>,
     numbers: HashMap<Pair, usize>,
-    /// New pairs go to the front, so that a pair is judged again only when many of its parts are known.
+    /// The type pairs to judge. New ones go first, so a pair is judged again only when many nested pairs are known.
     queue: VecDeque<usize>,
     current: usize,
     reasons: Vec<Reason>,
@@ -123,7 +123,7 @@ impl Comparison {
         self.failure(pair).is_none()
     }
 
-    /// The position of the first compatible pair. If the very first is not, all others are compared at once.
+    /// The position of the first compatible pair. If the first pair fails, all the others are compared at once.
     pub(super) fn first_fit(&mut self, pairs: impl Iterator<Item = Pair>) -> Option<usize> {
         let mut found = None;
         for (position, pair) in pairs.enumerate() {

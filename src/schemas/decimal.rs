@@ -6,7 +6,7 @@ use std::fmt;
 #[derive(Debug)]
 pub(super) struct Decimal {
     is_negative: bool,
-    /// Without leading zeros, and never empty.
+    /// The decimal digits, without leading zeros. Never empty.
     digits: String,
     exponent: i64,
 }
@@ -31,7 +31,7 @@ impl Decimal {
         let digits = Some(all.trim_start_matches('0')).filter(|digits| !digits.is_empty());
         let is_negative = digits.is_some() && text.starts_with('-');
         let digits = digits.unwrap_or("0").to_owned();
-        // The printed exponent must be readable again.
+        // The exponent must fit an `i32`, so that the printed number can be parsed again.
         i32::try_from(exponent + digits.len() as i64 - 1).ok()?;
         Some(Self { is_negative, digits, exponent })
     }
@@ -84,7 +84,7 @@ impl fmt::Display for Decimal {
             return write!(formatter, "{sign}{first}{point}{rest}E{magnitude:+}");
         }
         let scale = self.exponent.unsigned_abs() as usize;
-        // A width in a format string panics beyond 65,535.
+        // Pads by hand, because a width in a format string panics beyond 65,535.
         let padded = "0".repeat((scale + 1).saturating_sub(digits.len())) + digits.as_str();
         let (whole, fraction) = padded.split_at(padded.len() - scale);
         let point = if scale == 0 { "" } else { "." };

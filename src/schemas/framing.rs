@@ -1,7 +1,7 @@
 //! How a record names its schema: by a prefix of its key or value, or by a header.
 //!
-//! Both have the same form: the byte 0 and an id of 4 bytes, or the byte 1 and a guid of 16. For Protobuf the indexes
-//! of the message follow: their number and each of them, as zigzag varints. A single 0 means the first message.
+//! Prefix and header have the same form: the byte 0 and an id of 4 bytes, or the byte 1 and a guid of 16. For Protobuf
+//! the message indexes follow: their count and each index, as zigzag varints. A single 0 means the first message.
 
 use crate::limits::DEPTH_MAX;
 use crate::{Format, SchemaError};
@@ -14,9 +14,9 @@ pub const VALUE_HEADER: &str = "__value_schema_id";
 /// The name of a schema in a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum SchemaId {
-    /// The number that the registry gave it.
+    /// The numeric id that the registry gave the schema.
     Id(i32),
-    /// The hash of its content.
+    /// The hash of the schema's content.
     Guid([u8; 16]),
 }
 

@@ -71,9 +71,9 @@ impl Format {
 /// A schema that another one uses.
 #[derive(Clone, Copy, Debug)]
 pub struct Reference<'a> {
-    /// The name under which it is used: a type of Avro, an import of Protobuf, or a `$ref`.
+    /// The name by which the referring schema uses this one: an Avro type, a Protobuf import, or a `$ref`.
     pub name: &'a str,
-    /// Its text.
+    /// The text of the referenced schema.
     pub text: &'a str,
 }
 
@@ -110,7 +110,7 @@ pub enum Reader {
 pub enum ErrorKind {
     /// The text, the payload or the value is wrong.
     Invalid,
-    /// It is larger than the limit.
+    /// The text, the payload or the value exceeds a size limit.
     TooLarge,
 }
 
@@ -118,7 +118,7 @@ pub enum ErrorKind {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct SchemaError {
-    /// Its kind.
+    /// The kind of the error.
     pub kind: ErrorKind,
     /// The reason, for people.
     pub message: String,
@@ -149,10 +149,10 @@ const ADVICE: &str = "\u{fdd2}";
 pub struct Incompatibility {
     /// Confluent's `errorType`, such as `TYPE_MISMATCH`.
     pub kind: &'static str,
-    /// The place in the schema.
+    /// The location of the incompatibility in the schema.
     pub path: String,
     template: String,
-    /// The words for `ADVICE`: if the new schema reads, and if the old one does. Only the new one can be changed.
+    /// The advice that replaces `ADVICE` in the message: if the new schema is the reader, and if the old one is.
     advice: [&'static str; 2],
 }
 
@@ -273,7 +273,7 @@ impl Schema {
         }
     }
 
-    /// The names of all its records.
+    /// The names of all record types in the schema.
     pub fn record_names(&self) -> RecordNames {
         let package = match &self.0 {
             Parsed::Protobuf(schema) => Some(schema.named_package()),
@@ -290,7 +290,7 @@ impl Schema {
         }
     }
 
-    /// Its approximate memory after parsing, before patterns are compiled.
+    /// The schema's approximate memory after parsing, before patterns are compiled.
     pub(crate) fn parsed_bytes(&self) -> usize {
         1_024 + 32 * self.1
     }

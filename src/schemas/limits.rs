@@ -40,7 +40,7 @@ pub(super) fn check_texts(
 pub(super) struct Budget(usize);
 
 impl Budget {
-    /// A payload may grow 256 times, from at least 1 MiB to at most 64 MiB.
+    /// The budget for decoding a payload: 256 times its length, but at least 1 MiB and at most 64 MiB.
     pub(super) fn for_payload(length: usize) -> Self {
         Self(length.saturating_mul(256).clamp(1 << 20, 64 << 20))
     }

@@ -12,7 +12,7 @@ impl Mismatch {
         SchemaError::invalid(message).into()
     }
 
-    /// An error that ends the whole work: no other branch of a union is tried.
+    /// An error that aborts the whole operation: no other branch of a union is tried.
     pub(super) fn fatal(message: impl Into<String>) -> Self {
         SchemaError::too_large(message).into()
     }
@@ -21,7 +21,7 @@ impl Mismatch {
         self.0.0.kind == ErrorKind::TooLarge
     }
 
-    /// The number of steps from the value that was tried to the place of the error.
+    /// The number of path segments from the checked value down to the error.
     pub(super) fn depth(&self) -> usize {
         self.0.1.len()
     }

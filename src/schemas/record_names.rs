@@ -16,7 +16,7 @@ pub struct RecordNames {
     pub format: Format,
     /// The record name that applies when a payload has no message indexes.
     pub(super) first: Option<String>,
-    /// The package of Protobuf, with its messages.
+    /// For a Protobuf schema: its package name, with its messages.
     pub(super) package: Option<Named>,
 }
 

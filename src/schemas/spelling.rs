@@ -26,7 +26,7 @@ impl fmt::Display for JsonText {
 }
 
 impl Schema {
-    /// A payload as [`Self::decode`] gives it, or in the form for people.
+    /// Decodes a payload to JSON text, as [`Self::decode`] does or in the human-readable form.
     pub(crate) fn decode_text(
         &self,
         indexes: &[i32],
@@ -53,7 +53,7 @@ impl Schema {
             Parsed::Protobuf(_) => self.encode(indexes, value, out),
             Parsed::Json(schema) => {
                 schema.validate(value)?;
-                // Printed again, so that a repeated key has only the value that was checked.
+                // Reprints the JSON, so that a repeated key keeps only the value that was validated.
                 out.extend(read_payload(text)?.print(Fractions::Spelled).into_bytes());
                 Ok(())
             }
@@ -61,7 +61,7 @@ impl Schema {
     }
 }
 
-/// A text of JSON with a line for each value; none for another text.
+/// Pretty-prints a JSON text with one line for each value; none if the text is not JSON.
 pub(crate) fn indented(text: &str) -> Option<String> {
     let mut out = String::new();
     indent(&read_payload(text.as_bytes()).ok()?, 0, &mut out);
@@ -90,7 +90,7 @@ fn indent(json: &Json, depth: usize, out: &mut String) {
             }
             '}'
         }
-        // A registry may store `1.50` as `1.5`. That is no difference from a file.
+        // Normalizes fractions: a registry may store `1.50` as `1.5`, which must not show up in a diff with a file.
         Json::Number(text) if is_short_fraction(text) => {
             return out.push_str(&json.clone().into_value().to_string());
         }

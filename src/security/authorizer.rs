@@ -29,7 +29,7 @@ use vltava_protocol::acl::Acl;
 pub struct Subject<'a> {
     /// The principal, such as `User:alice`.
     pub principal: &'a str,
-    /// The address, as Java writes it.
+    /// The client's IP address, as Java formats it.
     pub host: &'a str,
 }
 
@@ -53,7 +53,7 @@ pub enum Rule<'a> {
     Acl(&'a Acl),
     /// No ACL matches the resource, and `allow.everyone.if.no.acl.found` is set.
     DefaultAllow,
-    /// No ACL allows it.
+    /// No ACL allows the action.
     DefaultDeny,
     /// This node has not loaded the ACLs yet.
     NotReady,
@@ -227,7 +227,7 @@ impl<'a> Search<'a> {
         {
             return;
         }
-        // The result borrows from the patterns, not from the name that is looked up.
+        // The matching prefixes borrow from the ACL patterns, not from the name that is looked up.
         let mut prefixes = patterns.prefixes_of(action.name);
         if prefixes.any(|rules| self.look(rules, who, action)) {
             return;

@@ -1,4 +1,4 @@
-//! The rules for peers: the security of listeners and connections, credentials, ACLs. No sockets.
+//! The security of listeners and connections: TLS and SASL settings, credentials and ACLs. No sockets.
 
 pub mod authorizer;
 pub mod changes;

@@ -62,7 +62,7 @@ fn concerns(acl: &Acl, who: Subject<'_>, operation: Operation) -> bool {
         && (acl.operation == 2 || acl.operation == operation.code() || implied)
 }
 
-/// Checks every ACL.
+/// A reference authorizer that scans every ACL.
 fn naive(acls: &[Acl], who: Subject<'_>, action: Action<'_>, allow_all: bool) -> bool {
     let covering: Vec<_> = acls
         .iter()

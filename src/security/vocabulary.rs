@@ -26,7 +26,7 @@ macro_rules! words {
         }
 
         impl $type {
-            /// All of them, in the protocol's order.
+            /// All variants of this enum, in the protocol's order.
             pub const ALL: &'static [Self] = &[$(Self::$variant),*];
 
             /// The constant with this number in the protocol, if there is one.

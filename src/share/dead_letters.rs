@@ -1,6 +1,6 @@
 //! Writes the records that share groups have given up to the groups' dead-letter queues (KIP-1191).
 //!
-//! The queue is a topic that the group names (`errors.deadletterqueue.topic.name`) and that allows it
+//! The dead-letter queue is a topic that the group names (`errors.deadletterqueue.topic.name`) and that allows it
 //! (`errors.deadletterqueue.group.enable`). A record of partition n goes to partition n of the queue, or to n modulo
 //! the number of its partitions.
 //!
@@ -37,7 +37,7 @@ use vltava_runtime::logging::LogRateLimit;
 
 /// The topic's setting that allows groups to use it as a queue.
 const ALLOWED: &str = "errors.deadletterqueue.group.enable";
-/// The group's setting that asks for keys and values.
+/// The group setting that copies the original keys and values into dead letters.
 const COPIES: &str = "errors.deadletterqueue.copy.record.enable";
 
 /// The maximum number of attempts to send a batch of dead letters.
@@ -73,7 +73,7 @@ struct Queue {
 
 type Creating = Pin<Box<dyn Future<Output = Result<(), ErrorCode>>>>;
 
-/// The parts of the node that the writer uses.
+/// The node's components that the dead-letter writer uses.
 pub struct Context {
     /// This node's replicas.
     pub partitions: Arc<PartitionTable>,
@@ -154,7 +154,7 @@ async fn send(
     Ok(written.map(|_| next)?)
 }
 
-/// The queue of the group. Creates its topic, if the broker may.
+/// The group's dead-letter queue. Creates its topic, if the broker may.
 async fn queue(context: &Context, letters: &DeadLetters) -> Result<Queue, ErrorCode> {
     let image = context.image.load_full();
     let topic = group_setting(&image, letters, DEAD_LETTER_TOPIC).unwrap_or_default().to_owned();

@@ -11,14 +11,14 @@ use vltava_network::transport::memory::Link;
 use vltava_protocol::types::{TopicIdPartition, TopicPartition};
 use vltava_protocol::wire::records::split;
 
-/// How long a fault waits for the condition that it is aimed at, in milliseconds.
+/// How long a targeted fault waits for its trigger condition, in milliseconds.
 const MOMENT_MAX_MS: usize = 5_000;
 /// How often [`World::gather`] looks whether all replicas are in sync, and the pause between two looks.
 const LOOKS_MAX: usize = 75;
 const LOOK: Duration = Duration::from_millis(200);
 /// How long a replica is down before it rejoins: long enough that it has records to catch up on.
 const AWAY: Duration = Duration::from_millis(3_000);
-/// Links that are slow enough for something to happen while a message is on its way.
+/// A network link that is slow enough for a fault to strike while a message is on its way.
 const SLOW: Link = Link { is_cut: false, delay_max_ms: 30 };
 /// How long a controller is cut off: longer than it stays leader without the other voters.
 const STRANDED: Duration = Duration::from_millis(7_000);
@@ -167,7 +167,7 @@ impl World {
         self.network.repair();
     }
 
-    /// Opens the logs of a node that has just started, so that the invariants see what they lack.
+    /// Opens the logs of a node that has just started, so that the invariant checks can detect lost records.
     async fn open_logs(&self, node: usize) {
         let Some(running) = &self.homes[node].node else { return };
         for replica in running.replicas().all() {

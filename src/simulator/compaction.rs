@@ -60,7 +60,7 @@ impl World {
         (self.gather().await && self.may_die(node) && self.may_lose(node)).then_some(node)
     }
 
-    /// Reads the compacted topic on each node for which that is due, as soon as its replica is in sync.
+    /// Checks the compacted topic's records on each node that awaits a check, as soon as its replica is in sync.
     pub(super) fn audit(&mut self) {
         let place = TopicPartition::new(LEDGER, 0);
         for home in self.homes.iter_mut().filter(|home| home.is_audit_due) {

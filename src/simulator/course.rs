@@ -23,15 +23,15 @@ pub(super) struct Features {
     pub(super) old_disks: bool,
     /// An operator changes settings.
     pub(super) settings: bool,
-    /// Four or five brokers stand in two racks, and the healer works.
+    /// Four or five brokers stand in two racks, and the healer (automatic replica reassignment) is on.
     pub(super) racks: bool,
-    /// The store loses an object.
+    /// The object store loses an object.
     pub(super) lost_object: bool,
     /// One node has the only replica of everything, and is the only voter. It excludes most other features.
     pub(super) single_node: bool,
 }
 
-/// A kind of step. [`World::step`](crate::world::World::step) names the function of each.
+/// A kind of fault or operator action in a simulation. [`World::step`](crate::world::World::step) runs each.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Step {
     Wait,
@@ -76,7 +76,7 @@ pub(super) enum Step {
 }
 
 impl Step {
-    /// For a long step: how many steps it counts as, and the event after which it is not taken again.
+    /// For a long-running fault: how many ordinary steps it counts as, and the event after which it is not repeated.
     const fn once(self) -> Option<(usize, Event)> {
         match self {
             Self::BackUpSlowly => Some((3, Event::SlowBackup)),
@@ -88,7 +88,7 @@ impl Step {
     }
 }
 
-/// The steps of every run, with their weights.
+/// The fault steps that every simulation may take, with their weights.
 const COMMON: [(Step, usize); 19] = [
     (Step::Wait, 25),
     (Step::Flap, 1),
@@ -110,7 +110,7 @@ const COMMON: [(Step, usize); 19] = [
     (Step::Rot, 1),
     (Step::SetClock, 1),
 ];
-/// The steps of a single node, instead of the common ones.
+/// The fault steps of a single-node simulation, with their weights. They replace `COMMON`.
 const SINGLE_NODE: [(Step, usize); 8] = [
     (Step::Wait, 25),
     (Step::Idle, 2),
@@ -150,7 +150,7 @@ pub(super) struct Course {
 }
 
 impl Features {
-    /// Draws the features. Most are on in a third of the seeds. Backups and old disks are more useful with a store.
+    /// Draws the features. Most are on in a third of the seeds. Backups and old disks favour runs with an object store.
     fn draw(random: &mut Random) -> Self {
         let mut has = |percent| random.below(100) < percent;
         let tiering = has(33);
@@ -196,14 +196,14 @@ impl Features {
 }
 
 impl Course {
-    /// The course of a seed. The operator's work takes the place of some steps, so that all runs cost about the same.
+    /// Draws the scenario of a seed. Operator actions replace some fault steps, so that all runs cost about the same.
     pub(super) fn draw(seed: u64, steps: usize) -> Self {
         // Use a different seed here, because `World` draws its numbers from the seed itself.
         let mut random = Random::new(!seed);
         Self::with(Features::draw(&mut random), random, steps)
     }
 
-    /// A course of random steps for these features.
+    /// A scenario of random fault steps for these features.
     pub(super) fn with(features: Features, mut random: Random, steps: usize) -> Self {
         let mut lots = features.lots();
         // More brokers make each step more expensive, and a restore needs a second cluster.

@@ -19,12 +19,12 @@ pub(super) const LIMIT: i16 = 6;
 /// still on its way.
 const LATE: i64 = 2;
 
-/// The state at the time when a share fetch is sent.
+/// A snapshot of the delivery bookkeeping, taken when a share fetch is sent.
 pub(super) struct Fetch {
     pub(super) place: TopicPartition,
     pub(super) node: NodeId,
     sent: Instant,
-    /// The unanswered fetches of the partition before it.
+    /// The number of the partition's earlier fetches that got no response.
     unanswered: i64,
 }
 
@@ -33,7 +33,7 @@ struct Record {
     deliveries: i64,
     /// Whether a member's acceptance or rejection may have taken effect.
     may_be_done: bool,
-    /// The node that has confirmed its acceptance, and when.
+    /// The node that has confirmed the record's acceptance, and when.
     accepted: Option<(NodeId, Instant)>,
 }
 
@@ -116,7 +116,7 @@ impl Deliveries {
         }
     }
 
-    /// The group was described, and is done with all records before `start`.
+    /// Records that a description of the share group shows it done with all records before `start`.
     pub(super) fn note_start(&mut self, place: &TopicPartition, start: Offset) {
         let partition = self.partition(place);
         partition.starts.entry(start).or_insert(partition.unanswered);

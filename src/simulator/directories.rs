@@ -64,7 +64,7 @@ impl World {
         replicas.sort_unstable_by(|one, other| one.name.cmp(&other.name));
         self.random.shuffle(&mut replicas);
         replicas.sort_by_key(|replica| replica.name.topic != PLUMS);
-        // At least the first one really moves.
+        // Chooses the disk that the first replica is not on, so that at least that replica really moves.
         let to = DISKS[usize::from(replicas.first()?.log_dir() == 0)];
         Some((node, to, replicas.iter().map(|replica| replica.name.clone()).collect()))
     }

@@ -11,9 +11,9 @@ use tokio::time::Instant;
 
 use crate::counts::{Counts, Event};
 
-/// The most findings of one run: the first ones say most.
+/// The most invariant violations that one run records: the first ones are the most informative.
 const FINDINGS_MAX: usize = 10;
-/// The most steps that are kept.
+/// The most log lines about the simulation's steps that are kept.
 const NOTES_MAX: usize = 2_000;
 
 #[derive(Default)]
@@ -115,12 +115,12 @@ impl EventLog {
         self.0.lock().looks
     }
 
-    /// Whether there is a finding.
+    /// Whether an invariant violation or a panic was recorded.
     pub(super) fn has_findings(&self) -> bool {
         !self.0.lock().findings.is_empty()
     }
 
-    /// The findings, and the steps.
+    /// The recorded invariant violations, and the log lines about the simulation's steps.
     pub(super) fn read(&self) -> (Vec<String>, Vec<String>) {
         let pages = self.0.lock();
         (pages.findings.clone(), pages.notes.clone())

@@ -99,7 +99,7 @@ impl World {
         self.return_soon(node).await;
     }
 
-    /// The process dies in the middle of one of its next changes to the disk.
+    /// Kills a node's process in the middle of one of its next changes to the disk.
     async fn crash_in_write(&mut self) {
         let Some(node) = self.one(true).filter(|node| self.may_die(*node)) else { return };
         let (files, changes) = (self.homes[node].files().clone(), self.random.below(40) as u64);
@@ -144,7 +144,7 @@ impl World {
         }
     }
 
-    /// Whether a node may die without notice.
+    /// Whether it is safe to kill a node abruptly, without risking the last replica of a record.
     pub(super) fn may_die(&mut self, node: usize) -> bool {
         if self.is_whole() {
             self.node_with_loss = None;
@@ -152,7 +152,7 @@ impl World {
         self.node_with_loss.is_none_or(|node_with_loss| node_with_loss == node)
     }
 
-    /// Whether a node may lose records.
+    /// Whether it is safe to let a node lose records, without destroying their last replica.
     pub(super) fn may_lose(&self, node: usize) -> bool {
         !self.site.features.single_node
             && self.node_with_damage.is_none_or(|node_with_damage| node_with_damage == node)
@@ -165,8 +165,8 @@ impl World {
         self.homes.iter().for_each(Home::repair_disks);
     }
 
-    /// Stops a node. It leaves the in-sync sets, which may leave only a replica that has lost its records and still
-    /// counts as alive.
+    /// Stops a node gracefully. It leaves the in-sync sets, which may leave only a replica that has lost its records
+    /// and still counts as alive.
     async fn stop(&mut self) {
         let Some(node) = self.one(true).filter(|node| self.may_die(*node)) else { return };
         self.stop_node(node).await;
@@ -282,7 +282,7 @@ impl World {
             && node.replicas().all().iter().all(|replica| replica.proposal().is_none())
     }
 
-    /// Cuts a node off, or one of its links, in one direction or both. Clients may lose it too.
+    /// Cuts one or all network links of a node, one-way or both ways. Clients may be cut off from it too.
     fn cut(&mut self) {
         let node = self.random.below(self.homes.len());
         let (id, here) = (self.homes[node].id, self.homes[node].ip);

@@ -5,9 +5,9 @@ use std::time::Duration;
 use crate::home::Home;
 use crate::world::World;
 
-/// How long that may take.
+/// How long the cluster may take to recover after all faults have ended.
 const HEALING_MAX: Duration = Duration::from_secs(180);
-/// The interval between two checks.
+/// The interval between two checks whether the cluster has recovered.
 const LOOK: Duration = Duration::from_millis(500);
 /// The number of successful operations that each client needs after the faults have ended.
 const SUCCESSES: u64 = 2;

@@ -159,7 +159,7 @@ pub(super) struct Home {
     dead_disk: Option<&'static str>,
     /// Whether a disk hangs or is slow for the present process.
     has_disk_fault: Cell<bool>,
-    /// Whether a process has died since the compacted topic was read here.
+    /// Whether this node's process has died since its replica of the compacted topic was last checked.
     pub(super) is_audit_due: bool,
     pub(super) node: Option<Node>,
 }
@@ -216,7 +216,7 @@ impl Home {
 
     /// Stops the process gracefully.
     pub(super) async fn stop(&mut self, network: &Network) -> Result<(), Error> {
-        // The stop would otherwise wait for a disk that hangs.
+        // Ends disk hangs first: a graceful stop would otherwise wait for a disk that hangs.
         self.wake_disks();
         let Some(node) = self.node.take() else { return Ok(()) };
         let stopped = node.shut_down().await;
@@ -225,7 +225,7 @@ impl Home {
         stopped
     }
 
-    /// Kills the process. Everything that it has written is there.
+    /// Kills the node's process. Everything that it has written survives, even if it was not synced.
     pub(super) fn kill(&mut self, network: &Network) {
         let left = self.files.after_kill();
         self.end(left);
@@ -293,7 +293,7 @@ impl Home {
         self.id <= NODES
     }
 
-    /// Whether its process runs, and is an active broker by its own metadata.
+    /// Whether the node's process runs, and is an active broker according to its own metadata.
     pub(super) fn serves(&self) -> bool {
         self.node.as_ref().is_some_and(|node| {
             let broker = node.image().cluster.broker(self.id).cloned();
@@ -301,7 +301,7 @@ impl Home {
         })
     }
 
-    /// Its role in the metadata quorum, while it runs.
+    /// The node's role in the metadata quorum; none while it is down.
     pub(super) fn role(&self) -> Option<&'static str> {
         self.node.as_ref().map(|node| node.quorum().role())
     }

@@ -15,7 +15,7 @@ struct Records {
     offsets: BTreeMap<String, Offset>,
     /// Somebody has asked to delete the records below this offset.
     deleted: Offset,
-    /// The records in an object that the store has lost.
+    /// The offsets of the records in an object that the object store has lost. They may be missing.
     excused: Range<Offset>,
 }
 
@@ -37,8 +37,8 @@ impl Known {
         self.decided.insert(value.to_owned());
     }
 
-    /// A consumer of committed records has seen the record, so its transaction cannot be open. If it was aborted, the
-    /// record is missing at the end, and its value is at another offset.
+    /// Notes a record that a `read_committed` consumer has seen, so its transaction cannot be open. If it was aborted,
+    /// the record is missing at the end, and its value is at another offset.
     pub(super) fn learn_committed(
         &mut self,
         place: &TopicPartition,
@@ -133,7 +133,7 @@ impl Known {
         self.partitions.get(place).is_some_and(|records| records.excused.contains(&offset))
     }
 
-    /// The first offset in the lost object, if there is one.
+    /// The first offset in the object that the object store has lost, if it has lost one.
     pub(super) fn first_excused(&self, place: &TopicPartition) -> Option<Offset> {
         self.partitions.get(place)?.excused.clone().next()
     }

@@ -20,9 +20,9 @@ pub(super) struct Ledger {
     event_log: EventLog,
     /// The records of the transactions that a client has asked to commit, each with the number of its transaction.
     entries: BTreeMap<Offset, (Entry, usize)>,
-    /// The offset of the last such record for each key.
+    /// For each key, the offset of its last record in a transaction that a client has asked to commit.
     latest: BTreeMap<u8, Offset>,
-    /// For each of these transactions, whether it is known to be committed.
+    /// For each transaction that a client has asked to commit, whether it is known to be committed.
     committed: Vec<bool>,
 }
 

@@ -9,11 +9,11 @@
 //!    storage, and the tasks of an `operator`.
 //! 2. [`world`] starts three nodes and the clients, and takes the steps: `faults` breaks things and brings them back,
 //!    and `aimed`, `directories` and `compaction` wait for the moments at which that hurts most.
-//! 3. After each step, `replicas` and `metadata` inspect the nodes, and `tiering` the store. `known`, `ledger` and
-//!    `deliveries` record what clients were told.
+//! 3. After each step, `replicas` and `metadata` inspect the nodes, and `tiering` the object store. `known`, `ledger`
+//!    and `deliveries` record what clients were told.
 //! 4. `healing` ends all faults. The cluster must serve every client again within bounded time.
 //! 5. `verdict` reads everything back and compares it with what is known. `counts` says what has really happened.
-//! 6. The operator takes a last backup, and restores one into a new cluster.
+//! 6. The simulated operator takes a last backup, and restores one of the backups into a new cluster.
 //!
 //! # Invariants of a cluster
 //!
@@ -32,7 +32,7 @@
 //! * Every record whose deletion nobody has requested can be read at the end, also after old copies of the disks have
 //!   run against the store. If the store loses an object, only the records in it may be missing, and retention goes on.
 //! * A backup that reports success has every record that it claims, and a restore brings them back.
-//! * No move of the healer raises the largest number of a partition's replicas in one rack.
+//! * No reassignment by the healer raises the largest number of a partition's replicas in one rack.
 //! * A setting whose change was acknowledged keeps its value.
 //! * No process exits by itself while its disks work.
 //!

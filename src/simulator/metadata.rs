@@ -21,7 +21,7 @@ pub(super) struct Metadata {
     published: BTreeMap<Uuid, Offset>,
     /// The first image of each offset that a node has published.
     images: BTreeMap<Offset, Arc<Image>>,
-    /// The offset of the newest image of all, and the state of each partition in it.
+    /// The offset of the newest metadata image of any node, and the state of each partition in it.
     newest: Offset,
     partitions: BTreeMap<TopicIdPartition, String>,
 }
@@ -88,8 +88,8 @@ impl Metadata {
         }
     }
 
-    /// Compares the metadata of a node with what the first one had at the same offset. One of them may have begun with
-    /// a snapshot, and the other with the log.
+    /// Compares a node's metadata with the first image that any node published at the same offset. One of them may have
+    /// been built from a snapshot, and the other from the log.
     fn compare(&mut self, node: NodeId, image: Arc<Image>) {
         let offset = image.provenance.offset;
         let known = self.images.entry(offset).or_insert_with(|| Arc::clone(&image));
@@ -130,7 +130,7 @@ impl Metadata {
         }
     }
 
-    /// A node that forgets its epoch may vote twice in it. On a disk that fails, it may know more than it has written.
+    /// Checks that no node forgets its quorum epoch, and so could vote twice. Skips nodes with a failing disk.
     fn check_epoch(&mut self, home: &Home, node: &Node) {
         if node.quorum().view().is_none() || home.has_bad_disk {
             return;

@@ -146,8 +146,7 @@ impl Replicas {
                     self.event_log.find(format!("node {node} lacks {name}@{offset}"));
                 }
                 let (last, epoch) = (header.last_offset(), header.partition_leader_epoch);
-                // A remote segment has the real batch instead of the reference, and so has a segment that was repaired
-                // from it.
+                // For a diskless reference, uses the real batch's checksum: remote and repaired segments have that.
                 let crc = Reference::of(&batch).ok().flatten().map_or(header.crc, |real| real.crc);
                 let found = (last, epoch, if is_compacted { 0 } else { crc });
                 let known = committed.entry(header.base_offset).or_insert(found);
@@ -177,14 +176,14 @@ impl Replicas {
     /// Each replica that is in sync by the newest metadata may be elected, so it must have all committed records.
     fn check_candidates(&mut self, homes: &[Home], image: &Image) {
         if image.provenance.offset < self.newest {
-            // Only nodes that are down know the current in-sync sets.
+            // The running nodes' metadata is outdated: only nodes that are down know the current in-sync sets.
             return;
         }
         self.newest = image.provenance.offset;
         // A failing disk may lose records, and the controller learns of it a little later.
         for home in homes.iter().filter(|home| !home.has_bad_disk) {
             let Some(node) = &home.node else { continue };
-            // It was an earlier incarnation that was in sync. The controller has not heard of this one yet.
+            // Skips a restarted broker until the controller knows it: only its earlier incarnation was in sync.
             let broker = image.cluster.broker(home.id);
             if broker.is_none_or(|broker| broker.incarnation_id != node.incarnation_id()) {
                 continue;

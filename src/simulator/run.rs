@@ -41,24 +41,22 @@ pub struct Finding {
 
 /// Carries out one run, and returns how often things have happened in it.
 ///
-/// # Errors
-/// The findings.
+/// # Errors The violated invariants.
 pub fn run(plan: Plan) -> Result<Counts, Finding> {
     follow(plan, Course::draw(plan.seed, plan.steps))
 }
 
 /// Like `run`, for a run with two clusters that mirror a topic.
 ///
-/// # Errors
-/// The findings.
+/// # Errors The violated invariants.
 pub fn run_mirrors(plan: Plan) -> Result<Counts, Finding> {
     watch(plan, async move |event_log: EventLog| {
         Regions::new(plan.seed, plan.steps, event_log).live().await;
     })
 }
 
-/// Tries `seeds` one after the other with the mistake of `plan`, in the kind of run that it needs. Returns the first
-/// finding.
+/// Tries `seeds` one after the other with the planted bug of `plan`, in the kind of run that it needs. Returns the
+/// first violation.
 pub fn find_planted(plan: Plan, mut seeds: impl Iterator<Item = u64>) -> Option<Finding> {
     let needs_mirrors = plan.planted.is_some_and(|name| name.starts_with("mirror-"));
     let run = if needs_mirrors { run_mirrors } else { run };
@@ -93,7 +91,7 @@ fn watch(
     loop {
         let looks = event_log.looks();
         match end.recv_timeout(STANDSTILL_MAX) {
-            // The machine is merely slow.
+            // Simulated time still advances, so the host is merely slow: keep waiting.
             Err(RecvTimeoutError::Timeout) if event_log.looks() > looks => {}
             Err(RecvTimeoutError::Timeout) => {
                 event_log.find("simulated time stands still: the cluster is in an endless loop");

@@ -1,4 +1,4 @@
-//! A short run of the simulator, and what it must find. `SEED=n` runs that seed, `SEEDS=n` so many.
+//! Short simulator runs, and the planted bugs that they must find. `SEED=n` runs one seed, `SEEDS=n` n seeds.
 
 use std::collections::BTreeMap;
 
@@ -151,7 +151,7 @@ fn share_groups_moves_and_compaction_survive_their_faults() {
         (Step::LosePowerInCompaction, Event::PowerFailureInCompaction),
         (Step::LosePowerAfterCleanStart, Event::PowerFailureAfterCleanStart),
     ];
-    // A step may miss its moment, so each is repeated until it hits.
+    // A targeted fault may miss its trigger condition, so each is repeated until it hits.
     let mut turns = 0..60;
     let steps = Box::new(move |counts: &Counts| {
         turns.next()?;

@@ -23,7 +23,7 @@ use vltava_protocol::wire::records::split;
 
 /// How long the leaders may take to upload their closed segments after all faults.
 const COPYING_MAX: Duration = Duration::from_secs(180);
-/// The most bytes of references that one check follows.
+/// The most bytes of diskless batch references that one check resolves against the object store.
 const READ_BYTES: usize = 16 << 20;
 const LOOK: Duration = Duration::from_millis(500);
 
@@ -52,14 +52,14 @@ pub(super) const SETTINGS: &[(&str, &str)] = &[
     ("log.retention.check.interval.ms", "3000"),
 ];
 
-/// The store of a run, and how far the replicas were compared with it.
+/// The object store of a run, and how far the replicas were compared with it.
 pub(super) struct Bucket {
     event_log: EventLog,
     pub(super) store: Memory,
     cluster_id: String,
     /// The local log start offset of each replica at its last check, by incarnation of its node.
     checked: BTreeMap<(Uuid, TopicIdPartition), Offset>,
-    /// How far the references of each replica were followed, by incarnation of its node.
+    /// The offset up to which each replica's diskless batch references were checked, by incarnation of its node.
     followed: BTreeMap<(Uuid, TopicIdPartition), Offset>,
 }
 
@@ -82,7 +82,7 @@ impl Bucket {
         format!("diskless/{}/{}", self.cluster_id, object.path())
     }
 
-    /// Whether the store has the batch of a reference.
+    /// Whether the object store has the batch that a diskless log's reference points to.
     fn has(&self, reference: &Reference) -> bool {
         self.store.object(&self.key_of(reference.object)).is_some_and(|object| {
             let bytes = object.get(reference.position as usize..).unwrap_or_default();
@@ -126,8 +126,8 @@ impl Bucket {
         }
     }
 
-    /// Each new committed reference must lead to its batch, unless the records are deleted, in the lost object, or in a
-    /// complete remote segment.
+    /// Checks that each new committed diskless reference leads to its batch, unless the records are deleted, in the
+    /// lost object, or in a complete remote segment.
     fn check_references(&mut self, homes: &[Home], known: &Known, is_end: bool) {
         for node in homes.iter().filter_map(|home| home.node.as_ref()) {
             for replica in node.replicas().all().iter().filter(|replica| replica.is_diskless()) {

@@ -140,7 +140,7 @@ impl World {
             };
             match records::read(&partition, position) {
                 Ok((_, next)) if next == position => {
-                    // Otherwise a transaction is open. Its marker must come soon.
+                    // An empty fetch below the high watermark means an open transaction, whose marker must come soon.
                     is_at_end = position >= partition.high_watermark;
                     if is_at_end && position >= known_end {
                         return Some(found);

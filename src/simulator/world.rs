@@ -140,7 +140,7 @@ impl World {
         self.event_log.count(Event::StartWithoutDisk, usize::from(home.lacks_disk()));
         if let Err(error) = home.start(&self.network) {
             let text = format!("node {} does not start: {error}", home.id);
-            // Only the disks of a cluster stay broken across a restart.
+            // A failed start is a violation only on a single node: a cluster's disks may stay broken.
             match self.site.features.single_node {
                 true => self.event_log.find(text),
                 false => self.event_log.note(text),

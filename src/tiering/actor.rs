@@ -34,7 +34,7 @@ const LASTING_PAUSES: Millis = 10;
 /// How often the catalogs are searched for deleted topics.
 const MISSING_EVERY_MS: Millis = 5_000;
 
-/// The state of a replica. Any change of it schedules the replica at once.
+/// A replica's role in tiered storage. Any change of it schedules the replica's work at once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Role {
     /// The leader epoch, if this node leads.
@@ -53,13 +53,13 @@ pub struct Uploader {
     comparing: Schedule,
     copying: Schedule,
     expiring: Schedule,
-    /// The followers whose comparisons fail.
+    /// The follower replicas whose comparison with their remote segments keeps failing.
     stuck: BTreeMap<TopicIdPartition, Failing>,
     /// The partitions of deleted topics whose remote segments this node deletes.
     deleted: BTreeSet<TopicIdPartition>,
     /// The partitions that have remote segments but no topic, and since when.
     missing: BTreeMap<TopicIdPartition, Millis>,
-    /// The time of the next search for such partitions.
+    /// The time of the next search for partitions that have remote segments but no topic.
     search_at: Millis,
     watch: DeathWatch,
 }
@@ -124,7 +124,7 @@ impl Uploader {
         }
         for (id, role) in before {
             let partition = image.topics.partition_by_id(id.topic_id, id.partition);
-            // The replica of a deleted topic leaves the table before the image is published.
+            // Keeps the role: a deleted topic's replica leaves the partition table before the metadata changes.
             let leads_on =
                 partition.is_some_and(|partition| partition.leader == tiering.node.node_id);
             if leads_on && tiering.node.table.get(&id).is_none() {
@@ -202,7 +202,7 @@ impl Uploader {
         let Some((role, replica)) =
             self.roles.get(&id).copied().zip(self.tiering.node.table.get(&id))
         else {
-            // A replica may be replaced by another in the same role.
+            // Retries soon if the role remains: the missing replica may be replaced by another in the same role.
             let pause_ms = self.roles.contains_key(&id).then(|| self.tick_ms());
             return self.comparing.end(id, pause_ms, now);
         };

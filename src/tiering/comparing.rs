@@ -15,7 +15,7 @@ use vltava_protocol::types::{LeaderEpoch, Offset};
 use vltava_replicas::partition::replica::Replica;
 use vltava_replicas::remote_log::RemoteSegments;
 
-/// The result of a comparison.
+/// The result of comparing a replica's log with its remote segments.
 pub(super) struct Compared {
     pub(super) view: Arc<PartitionView>,
     /// On a leader, the segment to upload next, with the base offset of the one after it.
@@ -33,7 +33,7 @@ impl Tiering {
         if view.highest_remote_offset().is_none() {
             self.restore_epochs(replica, &view, &known).await?;
         }
-        // Look them up in the partition's actor, so that the remote segments are not older than the log's last change.
+        // Reads the remote segments in the partition's actor, so that they are not older than the log's last change.
         let (tier, id) = (self.node.tier.clone(), replica.id);
         let settled =
             replica.with_log(move |log| tier.copies(&id).map(|copies| settle(log, &copies)));
@@ -148,7 +148,7 @@ fn settle(log: &mut Log, copies: &RemoteSegments) -> Result<Option<Offset>, Erro
     }
     let epochs = log.view().epochs();
     if leads_copies {
-        // A former leader has deleted remote segments, or a crash has lost the checkpoint. Followers adopt the result.
+        // Advances the log start if a former leader deleted remote segments or a crash lost it. Followers adopt it.
         let first =
             copies.chain(log.log_start_offset(), &epochs).next().map(|(_, offsets)| offsets.start);
         let start = first.map_or(local_start, |first| first.min(local_start));

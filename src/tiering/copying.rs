@@ -94,7 +94,7 @@ impl Tiering {
             );
             let Err(pause_ms) = self.pace.lock().take(bytes, quota, now) else { return };
             self.tier().metrics.tiering.copy_throttled(pause_ms.min(i32::MAX.into()), now);
-            // The quota may be raised meanwhile.
+            // Sleeps at most a second at a time, because the upload quota may be raised meanwhile.
             sleep(duration(pause_ms.min(1_000))).await;
         }
     }
@@ -180,7 +180,7 @@ impl Tiering {
             }
             Ok(original) => Ok(original),
             Err(error @ Error::Corrupt(_)) => {
-                // Another replica then becomes leader, and uploads its own segment.
+                // Reports the damage, so that another replica becomes leader and uploads its own segment.
                 replica.report_damage(segment.base_offset(), &error);
                 Err(Failure::Lasting(error.to_string()))
             }
@@ -256,12 +256,12 @@ impl Tiering {
             let is_first = log.view().is_leader() && log.log_start_offset() >= base;
             is_first.then(|| log.delete_records(end))
         });
-        // After an error the next attempt comes here again.
+        // Errors are ignored: the next upload attempt tries to expire the segment again.
         drop(expiring.await);
     }
 }
 
-/// The epochs of the records from `start` to `end`. Those before the first known epoch count as its own.
+/// The leader epochs of the records from `start` to `end`. Records before the first known epoch are assigned to it.
 fn epochs_in(epochs: &Epochs, start: Offset, end: Offset) -> Vec<EpochEntry> {
     let entries = epochs.entries();
     let first = entries.partition_point(|entry| entry.start_offset <= start).saturating_sub(1);

@@ -39,7 +39,7 @@ impl Drop for Purging<'_> {
 }
 
 impl Tiering {
-    /// Deletes the `doomed` segments of `copies`. A failure does not stop the others, and is retried in the next round.
+    /// Deletes the `doomed` segments of `copies`. A failure does not stop the others, and is retried in the next run.
     pub(super) async fn delete(
         &self,
         copies: &RemoteSegments,
@@ -82,7 +82,7 @@ impl Tiering {
         };
         self.purging.lock().insert(replica.id);
         let _purging = Purging(self, replica.id);
-        // Wait until the log has the setting: only then does its start move past the remote segments.
+        // Waits until the log has tiering turned off: only then does its start move past the remote segments.
         let is_off = replica.with_log(|log| !log.view().is_tiered()).await == Ok(true);
         if !is_off || !replica.still_leads().await {
             return Ok(());
@@ -118,8 +118,8 @@ impl Tiering {
             partition = id.partition,
             "deleted the remote segments of a deleted topic"
         );
-        // Check for leftovers, since nothing visits this folder again. Only if sweeps are on: nothing else needs the
-        // right to list.
+        // Checks for leftover objects, since nothing visits this folder again. Only if orphan sweeps are on: nothing
+        // else needs the right to list.
         if self.tier().config.load().remote_log_orphan_sweep_interval_ms() >= 0
             && let Ok(listed) = storage.list(topic, id.topic_id, id.partition).await
             && !listed.is_empty()
@@ -151,7 +151,7 @@ impl Tiering {
                 };
                 let ids =
                     catalog.iter().filter(is_missing).filter(is_ours).map(|all| all.partition().1);
-                // Ignore a stray record in the wrong partition: the record that ends it would go to the right one.
+                // Ignores a record in the wrong metadata partition: the record that ends it would go to the right one.
                 let ids = ids.filter(|id| self.tier().catalog_of(id) == number);
                 missing.extend(ids.map(|id| (id, before.get(&id).copied().unwrap_or(now))));
             });

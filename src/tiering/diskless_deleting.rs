@@ -1,10 +1,10 @@
 //! Deletes the shared objects of diskless topics that no replica refers to.
 //!
-//! In each round a broker writes its report into the store, reads those of the others (`machine::census`), and lists
-//! its own objects. An object is deleted if the broker's ledger covers it (`machine::ledger`), and two rounds in a row
-//! find it unneeded. Objects of deleted topics, of failed uploads and of earlier runs need no rule of their own. Those
-//! that the ledger does not cover are only reported. The first live broker also sweeps for brokers that have left the
-//! cluster.
+//! In each sweep a broker writes a report of the objects that it needs into the object store, reads those of the others
+//! (`machine::census`), and lists its own objects. An object is deleted if the broker's ledger covers it
+//! (`machine::ledger`), and two sweeps in a row find it unneeded. So objects of deleted topics, failed uploads and
+//! earlier runs need no special rule. Those outside the ledger are only reported. The first live broker also sweeps for
+//! removed brokers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,44 +22,44 @@ use vltava_metadata::configs::ResourceType;
 use vltava_objects::archive;
 use vltava_protocol::types::{Millis, NodeId, TopicIdPartition, Uuid};
 
-/// The approximate limit of objects that one round finds to delete.
+/// The approximate limit on the shared objects that one sweep selects for deletion.
 const UNNEEDED_MAX: usize = 200_000;
 /// After this many intervals without a sweep, the node's status reports a problem.
 const FAILURES_MAX: u32 = 6;
 /// The initial and the longest interval between two checks for a first diskless replica.
 const EARLY_MS: [Millis; 2] = [100, 1_000];
-/// A crash leaves at most so many uploads of a run without a reference. More are a problem for the node's status.
+/// A crash leaves at most this many unreferenced uploads of one broker run. More are reported in the node's status.
 const CRASH_REMAINS_MAX: u64 = 128;
-/// With more runs in the ledger, those without objects are forgotten.
+/// If the ledger has more broker runs (process incarnations) than this, those without objects are forgotten.
 const RUNS_MAX: usize = 1_000;
-/// The most runs that a message names.
+/// The most broker runs (process incarnations) that one log message lists.
 const NAMED_MAX: usize = 20;
 
 /// A folder in the store, and its first object.
 type Folder = (String, ObjectId);
 
-/// The last report that was read of each broker.
+/// A stamp of the last report that was read from each broker, to detect a changed report.
 type Stamps = BTreeMap<NodeId, Stamp>;
 
-/// The result of a round.
+/// The result of one sweep of the shared objects.
 #[derive(Default)]
 struct Round {
     census: Census,
-    /// The objects that the round has found unneeded, and not deleted.
+    /// The objects that this sweep has found unneeded, but has not deleted yet.
     unneeded: BTreeSet<ObjectId>,
-    /// The number of objects of each run that the ledger does not cover.
+    /// The number of objects that the ledger of own objects does not cover, by broker and process incarnation.
     unknown: BTreeMap<(NodeId, Uuid), u64>,
 }
 
 impl Tiering {
-    /// Sweeps again and again. The first rounds with a diskless replica come soon, so that the ledger learns of the
-    /// references before any is deleted, and the store has a report of each run.
+    /// Sweeps shared objects periodically. The first sweeps with a diskless replica come soon, so that the ledger
+    /// learns of the references before any is deleted, and the store has a report of each broker run.
     pub(super) async fn keep_sweeping(&self) {
         let (mut last, mut failures) = (Round::default(), 0u32);
         let interval_ms = self.tier().config.load().diskless_sweep_interval_ms();
         let (mut pause_ms, mut swept_at) = (EARLY_MS[0], self.passed());
         let (mut has_begun, mut stamps) = (false, Stamps::new());
-        // After an error the first report begins the ledger.
+        // An error is ignored: the ledger is then created with this broker's first report.
         drop(self.begin_ledger().await);
         loop {
             sleep(duration(pause_ms.min(interval_ms))).await;
@@ -98,11 +98,11 @@ impl Tiering {
     /// Runs one sweep. `before` is the result of the last one. Error: the reason why nothing more can be deleted.
     async fn sweep_shared(&self, before: &Round, stamps: &mut Stamps) -> Result<Round, String> {
         let (diskless, storage) = (&self.tier().diskless, &self.tier().storage);
-        // Take this before the logs are read: they then have all references to earlier objects of this run.
+        // Reads the first unsettled upload before the logs, so they have all references to this run's earlier objects.
         let unsettled = diskless.first_unsettled();
         let mut own = self.own_report().await;
         let folders = match self.shared_folders().await {
-            // Tiered storage alone needs no permission to list objects.
+            // Without diskless topics a failed listing is ignored: tiered storage alone needs no permission to list.
             Err(_) if assigned(&self.node.image.load()).is_empty() => Ok(Vec::new()),
             listed => listed.map_err(text),
         };
@@ -111,10 +111,10 @@ impl Tiering {
             return Ok(Round::default());
         }
         own.needs.join(&self.needs_of_strays().await?);
-        // The others need the report even if the list has failed.
+        // Other brokers need this broker's report even if listing the folders has failed.
         self.publish(&mut own, unsettled).await?;
         let folders = folders?;
-        // A broker that has just started may not know all topics yet.
+        // Catches up with the controller: a broker that has just started may not know all topics yet.
         self.confirm_deleted(Vec::new()).await?;
         let image = self.node.image.load_full();
         let assigned = assigned(&image);
@@ -161,7 +161,7 @@ impl Tiering {
         learning.await
     }
 
-    /// Adds the unneeded objects of a folder to the round.
+    /// Adds the unneeded objects of a folder to the sweep's result.
     async fn look_into(
         &self,
         (folder, first): &Folder,
@@ -207,7 +207,7 @@ impl Tiering {
         self.set_problem("unknown objects", is_problem.then_some(text));
     }
 
-    /// Forgets the runs that have no objects any more, if the ledger is long.
+    /// Removes broker runs (process incarnations) without objects from the ledger, if it is long.
     async fn shorten(&self, ledger: &Ledger, own_run: Uuid) -> Result<(), String> {
         if ledger.writers().len() <= RUNS_MAX {
             return Ok(());

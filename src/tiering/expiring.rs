@@ -12,7 +12,7 @@ use vltava_replicas::partition::replica::Replica;
 use vltava_replicas::remote_log::{RemoteSegment, RemoteSegmentState, RemoteSegments};
 
 impl Tiering {
-    /// Runs one round of remote retention for a partition that this node leads.
+    /// Applies remote retention once to a partition that this node leads.
     pub(super) async fn expire(&self, replica: &Replica) -> Result<(), String> {
         let Some((view, copies)) = replica.open_view().zip(self.tier().copies(&replica.id)) else {
             return Ok(());
@@ -76,7 +76,7 @@ impl Tiering {
         let copied = (highest + 1).max(log_start);
         let segments = view.segments();
         let only_local = segments.iter().filter(|segment| segment.base_offset() > highest);
-        // Segments below the log start only wait for their removal.
+        // Skips local segments below the log start: they only wait for their removal.
         let first = segments.iter().rfind(|segment| segment.base_offset() <= log_start);
         let first = first.map_or(0, |first| first.base_offset());
         let given_up = self.progress_table.change(&replica.id, |progress| {

@@ -1,15 +1,15 @@
 //! Tiered storage (KIP-405): uploads closed segments to remote storage, deletes them there, and keeps the remote log
 //! metadata in the topic `__remote_log_metadata`, which brokers of Kafka may share.
 //!
-//! Two actors run on a thread of their own, so that no upload delays a request. They reach the topic as clients do,
-//! through the inter-broker listener. Reading remote segments is the work of `remote_read`.
+//! Two actors run on a thread of their own, so that no upload delays a request. They reach the metadata topic as
+//! clients do, through the inter-broker listener. Reading remote segments is the work of `remote_read`.
 //!
 //! # In which order to read
 //!
 //! 1. `machine` has the decisions: which segment is next, which remote segments expire, when each partition's work
 //!    runs.
-//! 2. [`reader_actor`] follows the topic (`reading`), and keeps what it has read in files (`snapshot`). `writing` adds
-//!    records, and waits until they are read back.
+//! 2. [`reader_actor`] follows `__remote_log_metadata` (`reading`), and keeps what it has read in files (`snapshot`).
+//!    `writing` adds records, and waits until they are read back.
 //! 3. [`actor`] schedules the work of the partitions: `comparing` on every replica, `copying`, `expiring` and
 //!    `rekeying` on leaders, `deleting` for topics that are gone or not tiered any more. It also runs
 //!    `diskless_deleting`, which deletes the shared objects of diskless topics by the reports of `reporting`, with the
@@ -28,13 +28,13 @@
 //!
 //! * A replica deletes a local segment only when it has read that finished remote segments have its records, epoch by
 //!   epoch.
-//! * A record about a remote segment is in the topic before any of its objects exists, and after all are gone.
+//! * A remote segment has a metadata record before any of its objects exists, and until all are gone.
 //! * The log start passes a remote segment before that is deleted.
 //! * A remote segment is deleted for a missing topic only when this broker has replayed the topic's removal, or another
 //!   has marked the segment. Metadata that merely lacks the topic may come from an old disk snapshot.
 //! * No object is deleted that this cluster has not recorded as its own: an old snapshot of the disks knows too little.
-//! * No record is written that would stop a Kafka broker from reading the topic.
-//! * Every wait for the store or the topic has a timeout, and a failure is retried forever, with backoff.
+//! * No record is written that would stop a Kafka broker from reading `__remote_log_metadata`.
+//! * Every wait for the object store or the metadata topic has a timeout. Failures are retried forever, with backoff.
 
 pub mod actor;
 mod comparing;
@@ -80,7 +80,7 @@ pub struct Dependencies {
     pub cluster_id: String,
     /// The store, and the remote log metadata in memory.
     pub tier: Arc<Tier>,
-    /// The settings of the topic.
+    /// The settings of the topic `__remote_log_metadata`.
     pub settings: MetadataSettings,
     /// The node's replicas.
     pub table: Arc<PartitionTable>,
@@ -90,21 +90,21 @@ pub struct Dependencies {
     pub snapshots: (Arc<dyn Files>, PathBuf),
     /// The local files in which the broker records facts about its object store.
     pub notes: Arc<Notes>,
-    /// Connections for reading the topic, where each request waits for records.
+    /// Connections for reading `__remote_log_metadata`, on which each fetch waits for records.
     pub readers: Peers,
-    /// Connections for writing to the topic.
+    /// Connections for writing to `__remote_log_metadata`.
     pub writers: Peers,
     /// Connections for requests that a broker forwards to the controller.
     pub forwarders: Peers,
 }
 
-/// The state that both actors and their tasks share. It outlives a restart of either.
+/// The state that the uploader, the metadata reader and their tasks share. It outlives a restart of either actor.
 pub struct Tiering {
     node: Dependencies,
     progress_table: progress::ProgressTable,
     /// The quota of all uploads.
     pace: Mutex<machine::pace::Pace>,
-    /// The partitions whose remote segments are all being deleted. None of these counts meanwhile.
+    /// The partitions whose remote segments are all being deleted. They are not compared with logs meanwhile.
     purging: Mutex<BTreeSet<TopicIdPartition>>,
     /// When each kind of warning was last logged.
     warned_at: Mutex<BTreeMap<&'static str, Millis>>,

@@ -21,7 +21,7 @@ use vltava_runtime::blocking::spawn_blocking;
 
 const LEDGER: &str = "diskless-runs";
 const PLACE: &str = "remote-storage-place";
-/// How often the note of the location is compared with the replicas.
+/// How often the file that records the objects' location in the store is checked against the replicas.
 const PLACE_EVERY: Duration = Duration::from_millis(500);
 /// The note of the master keys. It is named like the partitions' key files, so that one search finds everything that
 /// needs a master key.
@@ -35,7 +35,7 @@ pub struct Notes {
     dirs: Vec<PathBuf>,
     /// The ledger; none until it is read. The lock is held while it is written.
     ledger: Mutex<Option<Ledger>>,
-    /// The note of the location, as it was last read or written.
+    /// The text of the file that records the objects' location in the store, as last read or written.
     place: Mutex<String>,
     strays: Mutex<Strays>,
 }
@@ -67,7 +67,7 @@ impl Notes {
         self.dirs.iter().filter_map(move |dir| self.files.read(&dir.join(name)).ok())
     }
 
-    /// Writes a note; an empty text removes it. Fails only if no directory accepts it: some may be offline.
+    /// Writes a note file to all log directories; empty text removes it. Fails only if all fail: some may be offline.
     fn write(&self, name: &str, text: &str) -> Result<(), String> {
         let write = |dir: &PathBuf| match text {
             "" => remove_if_there(&*self.files, &dir.join(name)),
@@ -120,7 +120,7 @@ impl Tiering {
         reading.await.map_err(|error| error.to_string())?
     }
 
-    /// Keeps the note of the location up to date. It never ends.
+    /// Keeps the file that records the objects' location in the store up to date. Never returns.
     pub(super) async fn keep_place_note(&self) {
         let (mut copy, mut is_caught_up) = (None, false);
         loop {
@@ -135,12 +135,12 @@ impl Tiering {
                 continue;
             }
             let notes = self.node.notes.clone();
-            // After an error the next check tries again.
+            // A failed write of the location file is retried at the next check.
             drop(spawn_blocking(move || notes.set_place(note)).await);
         }
     }
 
-    /// Keeps the note of the master keys up to date. It ends only if no remote segment is encrypted.
+    /// Keeps the file that lists the needed master keys up to date. Returns only if no remote segment is encrypted.
     pub(super) async fn keep_keys_note(&self) {
         let (mut written, mut is_caught_up) = (None, false);
         while self.tier().storage.is_encrypted() {
@@ -157,7 +157,7 @@ impl Tiering {
         }
     }
 
-    /// Writes the latest facts at a graceful stop. The logs are synced right afterwards.
+    /// Updates the note files at a graceful stop. The logs are synced right afterwards.
     pub(super) fn finish_notes(&self) {
         let (notes, unsettled) = (&self.node.notes, self.tier().diskless.first_unsettled());
         let mut outcome = Ok(());
@@ -174,8 +174,8 @@ impl Tiering {
         }
     }
 
-    /// The location note for the present replicas; none while their remote segments are not known. `copy` is the
-    /// segment that it names, which is kept as long as it exists.
+    /// The text that records where the replicas' objects are stored; none while their remote segments are unknown.
+    /// `copy` is the remote segment that the text names, which stays the same as long as it exists.
     fn place_note(&self, copy: &mut Option<SegmentKey>) -> Option<String> {
         let is_finished = |copy: &&RemoteSegment| copy.state == RemoteSegmentState::Finished;
         copy.take_if(|key| {
@@ -198,7 +198,7 @@ impl Tiering {
     }
 }
 
-/// Ranks remote segments for the note. The best one is located by the prefix in the settings, and expires last.
+/// Ranks remote segments for the location file. The best is under the configured prefix and expires last.
 fn rank(copy: &RemoteSegment) -> (bool, Millis) {
     (copy.custom_metadata().is_none(), copy.changed_at)
 }

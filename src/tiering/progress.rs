@@ -11,8 +11,8 @@ use vltava_protocol::types::{
 };
 use vltava_replicas::remote_log::{RemoteSegment, Tier};
 
-/// With this many failed uploads that cannot even be deleted, the store is down. Each new attempt would add three
-/// records to the topic, so the next one waits this long.
+/// After this many failed uploads that cannot even be deleted, the store counts as down, and the next attempt waits
+/// this many ms: each attempt adds three records to `__remote_log_metadata`.
 const GIVEN_UP_MAX: (usize, Millis) = (3, 10 * 60_000);
 
 /// A number of segments, and their bytes.
@@ -62,7 +62,7 @@ pub(super) struct Progress {
     pub(super) planning_ms: Millis,
     /// The size in percent of `retention.bytes`, and the local size in percent of `local.retention.bytes`.
     pub(super) percents: [u64; 2],
-    /// The time of the next sweep.
+    /// When the store is next searched for this partition's orphaned objects.
     pub(super) sweep_at: Option<Millis>,
 }
 
@@ -112,7 +112,7 @@ const OF_PARTITIONS: &[Column] = &[
 pub(super) struct ProgressTable(Mutex<BTreeMap<TopicIdPartition, (TopicPartition, Progress)>>);
 
 impl ProgressTable {
-    /// Adds a partition that this broker leads, unless it is there.
+    /// Adds a partition that this broker leads, unless it is already in the progress table.
     pub(super) fn add(&self, id: TopicIdPartition, name: &TopicPartition) {
         self.0.lock().entry(id).or_insert_with(|| (name.clone(), Progress::default()));
     }

@@ -26,23 +26,23 @@ use vltava_runtime::supervision::DeathWatch;
 
 /// How often the metadata is checked, and failed requests are retried.
 const TICK: Duration = Duration::from_millis(250);
-/// A request that returned nothing new in less than this time is not repeated at once.
+/// A fetch of remote log metadata that returned nothing new in less than this time is not repeated at once.
 const QUICK_MS: Millis = 100;
 /// How long a partition may be unread before that is a problem, and how often it is logged.
 const PROBLEM_MS: [Millis; 2] = [30_000, 60_000];
-/// How long a catalog is kept that no replica needs. A deleted topic's leader still has work with it.
+/// How long a catalog that no replica needs is kept: it is still used to clean up after a deleted topic.
 const UNWANTED_MS: Millis = 10 * 60_000;
-/// The pause between two attempts to create the topic.
+/// The backoff between attempts to create `__remote_log_metadata`.
 const CREATE_PAUSE_MS: Millis = 1_000;
 /// A catalog is written to its file after this many records, or after as many as it has segments if those are more.
 const SNAPSHOT_RECORDS: Offset = 1_000;
 
-/// A partition that is being read.
+/// A partition of `__remote_log_metadata` that this broker is reading.
 #[derive(Debug)]
 struct Followed {
-    /// When a replica last needed it.
+    /// When a replica last needed this metadata partition.
     wanted_at: Millis,
-    /// When its leader last answered.
+    /// When the leader of this metadata partition last answered.
     read_at: Millis,
     /// The next offset according to the catalog's snapshot file.
     stored_offset: Offset,
@@ -51,16 +51,16 @@ struct Followed {
 /// The actor that reads the remote log metadata.
 pub struct MetadataReader {
     tiering: Arc<Tiering>,
-    /// The topic that the catalogs are of.
+    /// The id of the `__remote_log_metadata` topic from which the catalogs were read.
     topic_id: Option<TopicId>,
-    /// The partitions that are needed, and the image that says so.
+    /// The metadata partitions that this broker must read, and the image from which they were computed.
     wanted: (BTreeSet<PartitionId>, Option<Arc<Image>>),
     followed: BTreeMap<PartitionId, Followed>,
     /// The brokers with a request in flight.
     busy: BTreeSet<NodeId>,
-    /// The time of the next attempt to create the topic.
+    /// The time of the next attempt to create `__remote_log_metadata`.
     create_at: Millis,
-    /// When the topic was last usable, or the actor began.
+    /// When `__remote_log_metadata` was last usable, or else when the actor started.
     usable_at: Millis,
     error: String,
     logged_at: Option<Millis>,
@@ -104,7 +104,7 @@ impl MetadataReader {
         self.report(now);
     }
 
-    /// Asks this broker to create the topic. Every broker does, and the first one succeeds.
+    /// Asks this broker to create `__remote_log_metadata`. Every broker tries, and the first one succeeds.
     fn create(&mut self, image: &Image, now: Millis, ctx: &mut Context<Self>) {
         if !image.cluster.is_alive(self.tiering.node.node_id) {
             self.usable_at = now;
@@ -227,7 +227,7 @@ impl MetadataReader {
         };
         match news {
             News::End(end) => change(&|catalog| *catalog.needed_offset.get_or_insert(end) == end),
-            // The catalog has been reset since the request.
+            // Ignore these records: the catalog has been reset since they were requested.
             News::Records(from, _)
                 if tier.with_catalog(number, |one| one.next_offset) < Some(from) =>
             {
@@ -269,7 +269,7 @@ impl MetadataReader {
         }
     }
 
-    /// Writes a catalog to its file, if enough has happened since the last time.
+    /// Writes a catalog's snapshot file, if enough records were applied since the last snapshot.
     fn store(&mut self, number: PartitionId) {
         let Some((followed, topic_id)) = self.followed.get_mut(&number).zip(self.topic_id) else {
             return;
@@ -320,13 +320,13 @@ fn restart(number: PartitionId, catalog: &mut Catalog, start: Offset) {
         tracing::warn!(number, offset, start, "a partition of {REMOTE_LOG_TOPIC} has lost records");
     }
     if start <= offset {
-        // The partition ends before the offset. Other brokers will never see the records that were read, so start over.
+        // The partition ends before the fetch offset: no other broker will see these records, so start over.
         *catalog = Catalog::default();
     }
     catalog.next_offset = start;
 }
 
-/// The partitions of the topic that this broker leads, or that have the metadata of its replicas.
+/// The partitions of `__remote_log_metadata` that this broker leads, or that have the metadata of its replicas.
 fn needed(tiering: &Tiering, image: &Image, topic: &TopicImage) -> BTreeSet<PartitionId> {
     let me = tiering.node.node_id;
     let led = topic.partitions.iter().filter(|(_, partition)| partition.leader == me);

@@ -13,7 +13,7 @@ use vltava_protocol::wire::codec::DecodeError;
 use vltava_protocol::wire::stored::remote_log::RemoteLogRecord;
 use vltava_replicas::coordinator_runtime::peers::{Peer, Peers};
 
-/// How long a broker waits for records, in ms. A partition that is wanted meanwhile waits as long.
+/// The maximum wait of a fetch, in ms. It also delays the first fetch of a partition that becomes needed meanwhile.
 const WAIT_MS: i32 = 500;
 /// The most bytes of one partition, and of one response.
 const BYTES_MAX: (i32, i32) = (1 << 20, 8 << 20);
@@ -24,10 +24,10 @@ const UNPACKED_MAX: usize = 64 << 20;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ReadRequest {
     pub(super) number: PartitionId,
-    /// The leader epoch, which fences a former leader: that may lack records that this broker has relied on.
+    /// The leader epoch. It fences a former leader, which may lack records that this broker has relied on.
     pub(super) leader_epoch: LeaderEpoch,
     pub(super) offset: Offset,
-    /// Whether its end is not known yet.
+    /// Whether the partition's end offset is still unknown and must be requested.
     pub(super) needs_end: bool,
 }
 
@@ -38,7 +38,7 @@ pub(super) enum News {
     End(Offset),
     /// Batches from this offset on; perhaps none.
     Records(Offset, Bytes),
-    /// The partition does not have the requested offset, and starts here.
+    /// The requested offset is out of range. Holds the partition's start offset.
     OutOfRange(Offset),
     Failed(ErrorCode),
 }

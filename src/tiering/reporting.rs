@@ -1,8 +1,8 @@
 //! Writes a broker's report about the shared objects that its replicas need, and reads those of the others.
 //!
-//! A broker replaces only a report that was written from its own disks. Any other shows that these disks are an old
-//! snapshot, or that another cluster has this id. The broker writes none then, so no broker of its cluster deletes a
-//! shared object, and the evidence stays in the store.
+//! A broker replaces only a report written from its own disks. Any other report shows that its disks are an old
+//! snapshot, or that another cluster has the same id. The broker then writes no report, so no broker of its cluster
+//! deletes a shared object, and the conflicting report stays in the store as evidence.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,8 +21,8 @@ use vltava_runtime::faults;
 const REPORT_BYTES_MAX: usize = 64 << 20;
 
 impl Tiering {
-    /// Begins the ledger of new disks, long before they have references. Otherwise a snapshot from before their first
-    /// report would look like new disks too, and accept the reports of their later state.
+    /// Initialises the ledger on new disks, long before their logs refer to shared objects. Otherwise a disk snapshot
+    /// from before the first report would also look like new disks, and accept reports written after the snapshot.
     pub(super) async fn begin_ledger(&self) -> Result<(), String> {
         if self.change_ledger(|ledger| ledger.has_begun()).await? {
             return Ok(());
@@ -32,7 +32,7 @@ impl Tiering {
         self.change_ledger(move |ledger| ledger.begin(node, found.map(|report| report.stamp))).await
     }
 
-    /// Records the objects before `unsettled` and those that the logs refer to, and writes the report into the store.
+    /// Adds the shared objects before `unsettled`, and the referenced ones, to the ledger; then uploads the report.
     pub(super) async fn publish(
         &self,
         own: &mut Report,
@@ -78,7 +78,7 @@ impl Tiering {
         is_synced
     }
 
-    /// The runs whose objects and reports an operator has declared to be this cluster's.
+    /// The ids of broker runs whose shared objects and reports an operator has declared to belong to this cluster.
     pub(super) fn adopted_runs(&self) -> Vec<Uuid> {
         let config = self.tier().config.load();
         config.diskless_sweep_adopted_runs().iter().filter_map(|run| run.parse().ok()).collect()
@@ -144,7 +144,7 @@ pub(super) fn not_deleted(why: &str) -> String {
 /// The objects that a replica's segments refer to, with the leader epoch and the high watermark. None if the log cannot
 /// be read, or the epoch has changed meanwhile.
 async fn needs_of(replica: &Replica) -> Option<((LeaderEpoch, Offset), Needs)> {
-    // In the partition's actor, so that no append of an earlier epoch is under way.
+    // Read the log's state in the partition's actor, so that no append of an earlier epoch is in progress.
     let seen = replica.with_log(|log| {
         (log.view().leader_epoch(), log.view().high_watermark(), log.view().segments())
     });

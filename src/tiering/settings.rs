@@ -15,7 +15,7 @@ pub(super) fn topic(settings: &MetadataSettings) -> CreatableTopic {
         ("min.insync.replicas", settings.min_isr.to_string()),
         ("remote.storage.enable", "false".to_owned()),
         ("retention.ms", settings.retention_ms.to_string()),
-        // Kafka leaves these to the brokers' defaults. But a lost record here is a lost segment.
+        // Kafka leaves the next two settings to the brokers' defaults, but a lost metadata record is a lost segment.
         ("retention.bytes", "-1".to_owned()),
         ("unclean.leader.election.enable", "false".to_owned()),
     ];

@@ -1,6 +1,6 @@
-//! A catalog in a file of the first log directory, so that a start reads only the end of its partition of the topic.
+//! A snapshot of a remote segment catalog in the first log directory, so that a start reads only the newer records.
 //!
-//! The topic is the truth: the file may be deleted, and a damaged one is ignored. Kafka ignores it too.
+//! `__remote_log_metadata` is authoritative: the file may be deleted, and is ignored if damaged. Kafka ignores it.
 //!
 //! ```text
 //! crc-32c of all behind it u32 │ version u8 │ the topic's id │ next offset i64 │ for each copy: length u32, its record

@@ -11,7 +11,7 @@ use vltava_log::reference::{Needs, Reference};
 use vltava_protocol::types::{METADATA_TOPIC, TopicPartition};
 use vltava_protocol::wire::records::split;
 
-/// A larger segment has no references: a segment with references is closed at half of this size.
+/// A larger segment has no references to shared objects: a segment that has any is closed at half of this size.
 const SEGMENT_BYTES_MAX: u64 = 16 << 20;
 
 /// The shared objects that each stray directory refers to, cached because these directories never change.

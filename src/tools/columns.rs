@@ -58,7 +58,7 @@ impl<'a, R> Table<'a, R> {
         self
     }
 
-    /// The text, with a last column that is not padded.
+    /// Adds a last, unpadded column and returns the table as text.
     pub(crate) fn last<T: ToString>(self, heading: &str, cell: impl Fn(&'a R) -> T) -> String {
         self.fixed(heading, 0, cell).tight().text()
     }

@@ -15,7 +15,7 @@ use vltava_protocol::wire::messages::list_groups::ListedGroup;
 pub(super) struct GroupType {
     /// The name of the type in ListGroups.
     pub(super) name: &'static str,
-    /// The name, capitalised for the beginning of a sentence.
+    /// The name of the group type, capitalised for the beginning of a sentence.
     pub(super) title: &'static str,
     /// The states that such a group can have.
     pub(super) states: &'static [&'static str],
@@ -29,7 +29,7 @@ impl GroupType {
         Ok(groups)
     }
 
-    /// `--list`: the names, or with `--state` a table.
+    /// `--list`: prints the names of the groups, or with `--state` a table that includes their states.
     pub(super) async fn list(&self, cluster: &mut Cluster, given: &Given) -> Result<(), Failure> {
         let states = filter(given, "state", "state", "states", self.states)?;
         let mut groups = self.groups(cluster).await?;
@@ -100,7 +100,7 @@ pub(super) struct Deletion {
     /// The type of the groups.
     name: &'static str,
     pub(super) deleted: Vec<String>,
-    /// A line for each group that is still there.
+    /// An error line for each group that could not be deleted.
     failed: String,
 }
 
@@ -130,7 +130,7 @@ impl Deletion {
         print_error(&format!("Deletion of some {name} groups failed:"));
         say(&self.failed);
         if !self.deleted.is_empty() {
-            // Kafka's tools differ in the full stop.
+            // Of Kafka's tools for groups, only the one for streams groups ends this message with a full stop.
             let end = if name == "streams" { "." } else { "" };
             say(&format!("\nThese {name} groups were deleted successfully: {quoted}{end}\n"));
         }

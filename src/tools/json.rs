@@ -35,7 +35,6 @@ pub(super) fn field<'a>(of: &'a Value, name: &str) -> Result<&'a Value, Exceptio
     optional(of, name)?.ok_or_else(|| mapping(format!("No such field exists: `{name}`")))
 }
 
-/// The elements of an array.
 pub(super) fn array(value: &Value) -> Result<&[Value], Exception> {
     let wrong = || mapping(format!("Expected JSON array, received {value}"));
     Ok(value.as_array().ok_or_else(wrong)?)
@@ -50,7 +49,6 @@ pub(super) fn list<T>(
     elements.iter().map(decode).collect()
 }
 
-/// A JSON string.
 pub(super) fn text(value: &Value) -> Result<String, Exception> {
     Ok(value.as_str().ok_or_else(|| unexpected_type("String", value))?.to_owned())
 }

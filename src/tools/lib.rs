@@ -1,6 +1,6 @@
 //! Kafka's tools, and our own tools for clusters. A tool prints what Kafka's tool prints and ends with its exit code.
 
-// The futures of the consumer are nested deeply.
+// Raised because the consumer's futures are nested deeply.
 #![recursion_limit = "256"]
 
 pub mod argparse;

@@ -19,13 +19,13 @@ enum Takes {
 /// An exception as Kafka's tools report it: its class and its message.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Exception {
-    /// Its class, package included.
+    /// The exception's Java class, package included.
     pub(crate) class: String,
-    /// Its message.
+    /// The exception's message.
     pub message: String,
-    /// Its causes, the nearest first, as `class: message`.
+    /// The exception's causes, the nearest first, as `class: message`.
     pub(crate) causes: Vec<String>,
-    /// Its suppressed exceptions, as `class: message`.
+    /// The suppressed exceptions, as `class: message`.
     pub(crate) suppressed: Vec<String>,
 }
 
@@ -35,12 +35,12 @@ impl Exception {
         Self { class: class.to_owned(), message: message.into(), ..Self::default() }
     }
 
-    /// `IllegalArgumentException`.
+    /// Creates an `IllegalArgumentException`.
     pub(crate) fn illegal_argument(message: impl Into<String>) -> Self {
         Self::new("java.lang.IllegalArgumentException", message)
     }
 
-    /// `NumberFormatException`.
+    /// Creates the `NumberFormatException` for `text`.
     pub(crate) fn not_a_number(text: &str) -> Self {
         Self::new("java.lang.NumberFormatException", format!("For input string: \"{text}\""))
     }
@@ -63,7 +63,7 @@ impl Exception {
         Self { class: "java.lang.RuntimeException".to_owned(), ..self.in_execution() }
     }
 
-    /// `class: message`.
+    /// Formats the exception as `class: message`.
     pub(crate) fn line(&self) -> String {
         if self.message.is_empty() {
             self.class.clone()
@@ -72,7 +72,7 @@ impl Exception {
         }
     }
 
-    /// Its stack trace without the frames. Ends with a newline.
+    /// The exception's stack trace without the frames. Ends with a newline.
     pub(crate) fn trace(&self) -> String {
         let mut text = self.line();
         text.push('\n');
@@ -93,12 +93,12 @@ pub(crate) enum Stop {
     Usage(String),
     /// Print the version.
     Version,
-    /// Report an exception in the way of the tool.
+    /// Report this exception, in the format that the particular tool uses.
     Throw(Exception),
 }
 
 impl Stop {
-    /// Turns an exception into a usage error, for tools that print the table with every error in a command line.
+    /// Turns an exception into a usage error, for tools that print their options with every command-line error.
     pub(super) fn with_table(self) -> Self {
         match self {
             Self::Throw(exception) => Self::Usage(exception.message),
@@ -119,7 +119,7 @@ pub(crate) struct Usage {
 }
 
 impl Usage {
-    /// `text` as Kafka's tool prints it.
+    /// `text` is the help text exactly as Kafka's tool prints it.
     pub(crate) const fn new(text: &'static str) -> Self {
         Self { text }
     }
@@ -226,7 +226,6 @@ pub(crate) struct Given {
 }
 
 impl Given {
-    /// Whether an option was given.
     pub(crate) fn has(&self, name: &str) -> bool {
         self.options.iter().any(|(given, _)| *given == name)
     }

@@ -395,7 +395,7 @@ mod tests {
             assert_eq!(list.includes(topic), Ok(included), "{topic}");
         }
         assert!(IncludeList::new("[").is_err());
-        // The usual way to leave out internal topics.
+        // This pattern is the usual way to leave out internal topics.
         let list = IncludeList::new("(?!_).*").expect("Java's expressions look ahead");
         assert_eq!(list.includes("orders"), Ok(true));
         assert_eq!(list.includes("__consumer_offsets"), Ok(false));

@@ -62,7 +62,7 @@ impl TransactionMachine {
         TransactionReply::AddPartitions(partitions.into_iter().map(judge).collect())
     }
 
-    /// Adds partitions. The first ones begin the transaction.
+    /// Adds partitions to a transaction. Adding the first ones begins the transaction.
     pub(super) fn add(
         &mut self,
         transactional_id: &str,
@@ -73,15 +73,15 @@ impl TransactionMachine {
     ) -> TransactionReply {
         let is_ending = |known: &Transaction| known.status.is_preparing();
         let known = match self.transactions.get(transactional_id) {
-            // This check comes before those of the producer. If its epochs were exhausted, it may already use its next
-            // id, which becomes valid only when all markers are written.
+            // Check for an ending transaction before checking the producer: after epoch exhaustion it may already use
+            // its next id, which becomes valid only when all markers are written.
             Some(known) if is_ending(known) => Err(ErrorCode::ConcurrentTransactions),
             _ => self.open_to(transactional_id, client.producer),
         };
         let added = known.map(|known| {
             let is_open = known.status == Status::Ongoing;
             let is_held = |one: &TopicPartition| known.holds(&one.topic, one.partition);
-            // Known partitions need no record: a producer that sends to one partition adds it once.
+            // Write no record if the open transaction already has all these partitions.
             let is_news = !is_open || !partitions.iter().all(is_held);
             is_news.then(|| with(known, client.version, &partitions, now))
         });

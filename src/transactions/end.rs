@@ -38,7 +38,7 @@ enum Verdict {
 
 /// The result of preparing to end a transaction.
 pub(super) enum Prepared {
-    /// The producer's next identity.
+    /// The producer id and epoch that the producer uses next.
     Producer(Producer),
     /// Nothing is written yet: the epochs are exhausted, and the producer needs another id.
     NeedsProducerId,
@@ -114,7 +114,7 @@ impl TransactionMachine {
             next.client_version = self.level;
         } else {
             next.client_version = 0;
-            // Before version 2 an end does not raise the epoch. This one must, to fence the producer.
+            // Before transaction version 2 an end does not raise the epoch, but this abort must, to fence the producer.
             next.producer_epoch = known.producer_epoch.saturating_add(1);
             next.last_producer_epoch = NO_PRODUCER_EPOCH;
         }
@@ -181,7 +181,7 @@ impl TransactionMachine {
         out
     }
 
-    /// Aborts one of the transactions that waited for a producer id.
+    /// Aborts a timed-out transaction that waited for a new producer id, because its epochs are exhausted.
     pub(super) fn abort_with_fresh_id(
         &mut self,
         fresh_id: i64,
@@ -246,16 +246,16 @@ fn decide_plain(known: &Transaction, end: &End) -> Verdict {
 /// Decides an EndTxn from transaction version 2 on, where each end raises the epoch.
 fn decide_raising(known: &Transaction, end: &End) -> Verdict {
     let (producer_id, producer_epoch) = end.producer;
-    // This check comes first. The next transaction may already use an epoch or an id that becomes valid only when all
-    // markers of the last one are written.
+    // Check for an ending transaction before checking the producer: its next transaction may already use an epoch or an
+    // id that becomes valid only when all markers of the last one are written.
     if known.status.is_preparing() {
         return Verdict::Refused(ErrorCode::ConcurrentTransactions);
     }
-    // The requested end exhausted the epochs, and the producer got another id.
+    // Detects a retry of an EndTxn that exhausted the epochs, so that the producer got a new id.
     let after_rotation = known.previous_producer_id == producer_id
         && producer_epoch == i16::MAX - 1
         && known.producer_epoch == 0;
-    // Only an end of this version raises the epoch. After another end, the previous epoch belongs to another producer.
+    // Only an end with transaction version 2 raises the epoch. Otherwise the previous epoch is another producer's.
     let after_rise = known.client_version >= EPOCH_BUMP
         && producer_epoch.checked_add(1) == Some(known.producer_epoch);
     let is_present = producer_epoch == known.producer_epoch;
@@ -276,8 +276,8 @@ fn decide_raising(known: &Transaction, end: &End) -> Verdict {
         (Status::CompleteCommit, true) | (Status::CompleteAbort, false) if is_again => {
             Verdict::AlreadyDone
         }
-        // The transaction exceeded its time limit and was aborted. Of the two possible errors, this one lets Kafka
-        // Streams start again.
+        // The transaction timed out and was aborted. Return PRODUCER_FENCED, not INVALID_TXN_STATE, because that lets
+        // Kafka Streams start again.
         (Status::CompleteAbort, true) if is_again => Verdict::Refused(ErrorCode::ProducerFenced),
         (Status::CompleteCommit | Status::CompleteAbort, false) if !is_again => {
             Verdict::PrepareEmpty

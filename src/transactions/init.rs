@@ -20,7 +20,7 @@ use vltava_coordinator::Decision;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::Millis;
 
-/// The producer's next identity.
+/// The decision about an InitProducerId request for a known transactional id.
 enum Next {
     /// Another epoch of the same producer id.
     Epoch {
@@ -110,8 +110,8 @@ fn next_producer(known: &Transaction, expected: Option<Producer>) -> Next {
             || producer_id == known.producer_id
             || (producer_id == known.previous_producer_id && is_epoch_exhausted(epoch))
     };
-    // This check comes first. A producer that continues may already use an id that becomes valid only when all markers
-    // are written.
+    // Check for an ending transaction before checking the producer: it may already use an id that becomes valid only
+    // when all markers are written.
     if known.status.is_preparing() {
         return Next::Refused(ErrorCode::ConcurrentTransactions);
     }

@@ -54,7 +54,7 @@
 //! * The epoch of a producer id never goes back.
 //! * A producer learns that its transaction has ended when the decision is committed. The markers follow. The
 //!   producer's next transaction waits for them (`CONCURRENT_TRANSACTIONS`, which clients retry).
-//! * The records hold the whole state, except for the epoch before the latest bump.
+//! * The log records hold the whole state of a transactional id, except for the epoch before the latest bump.
 //!
 //! # What is missing
 //!

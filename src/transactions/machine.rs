@@ -39,7 +39,7 @@ pub struct TransactionMachine {
     pub(super) preparing: BTreeSet<Arc<str>>,
     /// The ending transactions that the marker sender works on.
     pub(super) handed: BTreeSet<Arc<str>>,
-    /// The marker sender's request, while there is nothing to send.
+    /// The marker sender's request for work, which waits here while there are no markers to send.
     pub(super) sender: Option<Ticket>,
     /// The transactions beyond their time limit that need a fresh producer id to be aborted.
     pub(super) wanting_id: BTreeSet<Arc<str>>,
@@ -66,7 +66,7 @@ impl TransactionMachine {
         Self { settings: settings(), settings_now: Some(settings), ..self }
     }
 
-    /// Writes the next state of an id. The epoch that is never written is kept in memory.
+    /// Writes the next state of a transactional id. Its `last_producer_epoch` is only kept in memory.
     pub(super) fn write(
         &mut self,
         transactional_id: &str,
@@ -78,7 +78,7 @@ impl TransactionMachine {
             error!(transactional_id, %cause, "cannot encode the state of a transaction");
             ErrorCode::UnknownServerError
         })?;
-        // Half of the limit, because an end may be two records of one batch.
+        // A record may take only half of the batch limit, because ending a transaction may write two in one batch.
         if record.bytes() > self.settings.batch_bytes_max / 2 {
             error!(transactional_id, "the state of a transaction is too large for a record batch");
             return Err(ErrorCode::UnknownServerError);
@@ -150,7 +150,7 @@ impl TransactionMachine {
         out
     }
 
-    /// Whether a batch is full. The rest of the work then waits for the next batch.
+    /// Whether the record batch in `out` is full, so that further changes must wait for the next batch.
     pub(super) fn is_full(&self, out: &Decision<Self>) -> bool {
         out.records.iter().map(StoredRecord::bytes).sum::<usize>()
             > self.settings.batch_bytes_max / 4

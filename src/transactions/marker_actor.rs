@@ -2,9 +2,9 @@
 //! WriteTxnMarkers to the leaders of their partitions until all have written their marker, and reports that to the
 //! shard.
 //!
-//! The shards hold this work in their logs. If this actor dies, nothing is lost; a shard that is loaded again hands the
-//! work out again. The first request to a shard also loads it after a start of the node, so that decided ends are
-//! carried out, and transactions beyond their time limit are aborted, without a request of a client.
+//! Pending markers are recorded in the coordinator shards' logs, so nothing is lost if this actor dies; a reloaded
+//! shard hands them out again. The first request to a shard also loads it after a node start, so that decided ends are
+//! carried out, and timed-out transactions are aborted, without any client request.
 //!
 //! The actor decides nothing about transactions.
 //!
@@ -47,8 +47,8 @@ use vltava_protocol::wire::messages::write_txn_markers::{
 use vltava_replicas::coordinator_runtime::shards::Shards;
 use vltava_runtime::supervision::DeathWatch;
 
-/// The most transactions of one shard whose markers are on their way. Others wait in the shard. Those that are held up
-/// do not count: that may last for hours, and the others must end meanwhile.
+/// The most transactions of one coordinator shard whose markers are in flight; others wait in the shard. Those blocked
+/// by an unavailable partition do not count: that may last hours, and the others must end meanwhile.
 pub(super) const UNDER_WAY_MAX: usize = if cfg!(test) { 64 } else { 4_096 };
 /// The most transactions in one request.
 const BATCH_MAX: usize = 256;
@@ -56,7 +56,7 @@ const BATCH_MAX: usize = 256;
 const REPORT_MAX: usize = 8;
 /// The backoff before a retry.
 const BACKOFF: Backoff = Backoff::new(20, 1_000);
-/// The round of a delivery after which the operator is warned: about half a minute.
+/// The number of attempts to write markers after which a warning is logged: about half a minute.
 const LASTING_ROUNDS: u64 = 35;
 /// The time limit of a leader's response.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -94,7 +94,7 @@ type ShardKey = (PartitionId, LeaderEpoch);
 /// The state of the requests to one shard.
 #[derive(Default)]
 struct ShardLink {
-    /// Whether a request to the shard is under way, or scheduled after a backoff.
+    /// Whether a request to the coordinator shard is in flight, or scheduled after a backoff.
     has_request: bool,
     /// Whether this actor has asked the shard before. The shard remembers the work that it has handed out.
     has_polled: bool,
@@ -104,8 +104,8 @@ struct ShardLink {
     held_up: Arc<AtomicUsize>,
 }
 
-/// The transactions in progress. A transaction is removed before the shard learns of its end: the producer's next
-/// transaction may have the same identity, and may end before the rest of the request is done.
+/// The transactions whose markers are being written. Each is removed before its shard learns that it is complete: the
+/// producer's next transaction may have the same id and epoch, and may end while others are still in progress.
 type UnderWay = Arc<Mutex<BTreeSet<Written>>>;
 
 /// The actor that sends transaction markers.
@@ -131,8 +131,8 @@ impl MarkerSender {
         self.links.retain(|(partition, epoch), link| {
             let leads = led.get(partition) == Some(epoch);
             link.has_request &= leads;
-            // A shard that kept failing may come back for the same epoch. Nobody else may write its markers meanwhile:
-            // a late one could end the producer's next transaction.
+            // Keep the entry while markers are in flight: a failed shard may restart in the same epoch, and if its
+            // markers were sent twice, a late one could end the producer's next transaction.
             leads || !link.under_way.lock().is_empty()
         });
         for shard in led {
@@ -143,7 +143,7 @@ impl MarkerSender {
 
     /// Waits for changes of this node's shards, for as long as the actor lives.
     fn watch_shards(&mut self, ctx: &mut Context<Self>) {
-        // In this order, or a change in between would be missed.
+        // Subscribe before reading the shards, or a change in between would be missed.
         let mut changes = self.spec.shards.changes();
         self.link_shards(ctx);
         let change = async move { changes.changed().await.is_ok() };
@@ -158,7 +158,7 @@ impl MarkerSender {
     fn poll_shard(&mut self, shard: ShardKey, ctx: &mut Context<Self>) {
         let Some(link) = self.links.get_mut(&shard) else { return };
         let (partition, leader_epoch) = shard;
-        // A shard that has left may never come back. If it does, `link_shards` has it asked again.
+        // Do not poll a shard that has left this node. If it comes back, `link_shards` polls it again.
         if link.has_request || !self.spec.shards.leads_in(partition, leader_epoch) {
             return;
         }
@@ -187,12 +187,12 @@ impl MarkerSender {
         ctx: &mut Context<Self>,
     ) {
         if matches!(answer, Ok(TransactionReply::Done)) {
-            // A later request has replaced this one.
+            // The shard answers `Done` to a request for work that a later request has replaced.
             return;
         }
         let Some(link) = self.links.get_mut(&shard) else { return };
         let Ok(TransactionReply::Markers { markers, needs_producer_id }) = answer else {
-            // The shard is loading, failing or moving. Its successor does not know this actor.
+            // The shard is loading, failing or moving. Its next incarnation does not know what this actor was given.
             link.has_polled = false;
             ctx.run_later(Duration::from_millis(100), move |sender, ctx| {
                 sender.poll_again(shard, ctx);
@@ -205,7 +205,7 @@ impl MarkerSender {
         let (under_way, held_up) = (link.under_way.clone(), link.held_up.clone());
         let delivery = Delivery::new(self.spec.clone(), shard, fresh, under_way, held_up);
         let deliveries = self.deliveries.clone();
-        // The receiver lives as long as this actor.
+        // The send cannot fail: the channel's receiver lives as long as this actor.
         let handing = async move { drop(deliveries.send(delivery).await) };
         ctx.spawn(wrap_future::<_, Self>(handing).map(move |(), sender, ctx| {
             if needs_producer_id {
@@ -242,16 +242,16 @@ const fn room(under_way: usize, held_up: usize) -> usize {
     UNDER_WAY_MAX.saturating_sub(under_way.saturating_sub(held_up))
 }
 
-/// Runs deliveries as long as the actor lives, each on a task of its own: thousands may wait, and the actor polls all
-/// that it has spawned itself whenever one of them goes on.
+/// Runs each delivery of markers on its own task, for as long as the actor lives. Thousands may be waiting, and futures
+/// spawned on the actor itself are all polled whenever one of them wakes.
 async fn run_deliveries(mut receiver: mpsc::Receiver<Delivery>) {
     let mut running = JoinSet::new();
     loop {
         tokio::select! {
-            // The order is fixed, so that a simulation can repeat a run.
+            // Poll the branches in a fixed order, so that a simulation can repeat a run.
             biased;
             Some(ended) = running.join_next() => {
-                // A panic ends the actor. The next one asks the shards for this work again.
+                // A panic in a delivery ends the actor. The restarted actor asks the shards for the markers again.
                 if let Some(panic) = ended.err().and_then(|error| error.try_into_panic().ok()) {
                     resume_unwind(panic);
                 }
@@ -277,7 +277,7 @@ fn written(one: &Markers) -> Written {
     }
 }
 
-/// The shard's answer to a report, and the transactions in it.
+/// The shard's reply to a report of completed transactions, and the transactions that were reported.
 type ReportAnswer = (Result<TransactionReply, ErrorCode>, Vec<Written>);
 
 /// The markers of some transactions of one shard, while they are being written.
@@ -361,7 +361,7 @@ impl Delivery {
         loop {
             let (partition, leader_epoch) = self.shard;
             let leads = self.spec.shards.leads_in(partition, leader_epoch);
-            // As long as a leader may still get a marker, a shard that comes back must not have it written again.
+            // Keep running while a marker is in flight, so that a restarted shard does not have it sent again.
             if self.is_done() || !leads && self.leader_answers.is_empty() {
                 return;
             }
@@ -408,13 +408,13 @@ impl Delivery {
         without_leader
     }
 
-    /// Collects the answers of leaders and of the shard until the backoff is over, so that a silent one delays only its
-    /// own part.
+    /// Collects responses from leaders and the shard until the backoff ends, so that a silent leader delays only its
+    /// own partitions.
     async fn await_answers(&mut self, pause: Duration) {
         let mut pause = pin!(tokio::time::sleep(pause));
         while !self.is_done() {
             tokio::select! {
-                // The order is fixed, so that a simulation can repeat a run.
+                // Poll the branches in a fixed order, so that a simulation can repeat a run.
                 biased;
                 Some(answer) = self.leader_answers.join_next_with_id() => self.leader_answered(answer),
                 Some(answer) = self.reports.join_next() => self.shard_answered(answer),
@@ -441,7 +441,7 @@ impl Delivery {
         }
     }
 
-    /// Counts the transactions that wait for the next round. If it `is_late`, the others wait for a silent leader.
+    /// Counts the transactions that wait for a retry. With `is_late`, those awaiting a response also count as held up.
     fn count_waiting(&mut self, without_leader: usize, is_late: bool) {
         let under_way = self.open.len();
         let waiting = self.open.iter().filter(|one| !one.partitions.is_empty()).count();
@@ -469,7 +469,7 @@ impl Delivery {
     }
 
     fn shard_answered(&mut self, answer: Result<ReportAnswer, JoinError>) {
-        // As a panic anywhere in a delivery, this ends the actor.
+        // A panic in the reporting task ends the actor, like any panic in a delivery.
         let (answer, done) = answer.unwrap_or_else(|error| resume_unwind(error.into_panic()));
         // The shard hands out no transaction twice, so this actor must repeat a report that has failed. But only a
         // failed one: before transaction version 2, a repeated report would complete the producer's next transaction
@@ -486,8 +486,8 @@ impl Delivery {
             }
         };
         tracing::debug!(?self.shard, count = again.len(), "a report to a shard will be repeated");
-        // These are in progress again: if the shard's successor hands them out, their markers must not be written in
-        // parallel.
+        // Mark these transactions as in progress again: if a restarted shard hands them out, their markers must not be
+        // written in parallel.
         self.under_way.lock().extend(again.iter().cloned());
         self.unreported.extend_from_slice(&again);
         self.refused.extend(again);

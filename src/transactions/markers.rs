@@ -18,8 +18,8 @@ use vltava_coordinator::{Decision, Ticket};
 use vltava_protocol::types::Millis;
 
 impl TransactionMachine {
-    /// Handles the sender's request: replies with the work, at once or when there is some. An earlier request that
-    /// still waits is answered, and its sender does not repeat it: the two would replace each other for ever.
+    /// Handles the marker sender's request for work: replies at once, or when a transaction needs markers. An earlier
+    /// waiting request gets `Done` and is not repeated: otherwise the two would replace each other for ever.
     pub(super) fn await_markers(
         &mut self,
         ticket: Ticket,
@@ -84,7 +84,7 @@ impl TransactionMachine {
                 continue;
             }
             let next = complete(known, now);
-            // A transaction that cannot be written must not block the others. The sender will report it again.
+            // A failed write must not block other transactions. The marker sender reports this one again.
             if self.write(&one.transactional_id, &next, out).is_err() {
                 left.push(one.clone());
             }

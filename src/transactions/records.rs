@@ -19,7 +19,7 @@ use vltava_protocol::wire::stored::transaction::{
 /// The longest transactional id in a record, in bytes.
 const ID_LEN_MAX: usize = i16::MAX as usize;
 
-/// Whether an id fits into a record. Every id that the protocol can carry does.
+/// Whether a transactional id fits into a record. Every id that the protocol can carry does.
 pub(super) const fn is_writable(transactional_id: &str) -> bool {
     transactional_id.len() <= ID_LEN_MAX
 }

@@ -21,7 +21,7 @@ pub enum TransactionRequest {
     Init {
         /// The transactional id.
         transactional_id: String,
-        /// The time limit of its transactions.
+        /// The time limit of the producer's transactions.
         timeout_ms: i32,
         /// The producer's current identity, if it is recovering from an error.
         expected: Option<Producer>,
@@ -32,9 +32,9 @@ pub enum TransactionRequest {
     AddPartitions {
         /// The transactional id.
         transactional_id: String,
-        /// The producer.
+        /// The producer id.
         producer_id: i64,
-        /// Its epoch.
+        /// The producer epoch.
         producer_epoch: i16,
         /// The partitions, without duplicates.
         partitions: Vec<TopicPartition>,
@@ -47,9 +47,9 @@ pub enum TransactionRequest {
     End {
         /// The transactional id.
         transactional_id: String,
-        /// The producer.
+        /// The producer id.
         producer_id: i64,
-        /// Its epoch.
+        /// The producer epoch.
         producer_epoch: i16,
         /// Whether to commit or to abort.
         committed: bool,
@@ -65,11 +65,11 @@ pub enum TransactionRequest {
     },
     /// List the ids of this shard that pass the filters.
     List(Arc<Filters>),
-    /// The marker sender waits for work. The reply leaves when there is some.
+    /// The marker sender asks for transactions that need markers. The reply is held back until there are some.
     AwaitMarkers {
-        /// Whether the sender is new, and knows of no earlier work of this shard.
+        /// Whether the marker sender has just started, and so must be given all pending transactions again.
         afresh: bool,
-        /// The most transactions that the sender takes at once.
+        /// The most transactions that the marker sender takes at once.
         max: usize,
     },
     /// All markers of these transactions are written.
@@ -85,11 +85,11 @@ pub enum TransactionRequest {
 pub struct Markers {
     /// The transactional id.
     pub transactional_id: Arc<str>,
-    /// The producer.
+    /// The producer id.
     pub producer_id: i64,
     /// The epoch of the markers.
     pub producer_epoch: i16,
-    /// Whether it commits or aborts.
+    /// Whether the transaction commits or aborts.
     pub committed: bool,
     /// The client's transaction version. From 2 on, the markers' epoch is above the transaction's.
     pub client_version: i16,
@@ -107,7 +107,7 @@ pub struct Markers {
 pub struct Written {
     /// The transactional id.
     pub transactional_id: Arc<str>,
-    /// The producer.
+    /// The producer id.
     pub producer_id: i64,
     /// The epoch of the markers.
     pub producer_epoch: i16,
@@ -167,7 +167,7 @@ impl TransactionReply {
         }
     }
 
-    /// The error of an unexpected reply.
+    /// The error code to return when this is not the kind of reply that the caller expected.
     pub fn error(&self) -> ErrorCode {
         match self {
             Self::Refused(code) => *code,

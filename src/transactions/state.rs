@@ -46,12 +46,12 @@ impl Status {
         Self::ALL.into_iter().find(|status| status.id() == id)
     }
 
-    /// Kafka's number.
+    /// Kafka's number for this state.
     pub(crate) const fn id(self) -> i8 {
         self as i8
     }
 
-    /// Kafka's name.
+    /// Kafka's name for this state.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Empty => "Empty",
@@ -93,7 +93,7 @@ pub struct Transaction {
     pub next_producer_id: i64,
     /// The producer's epoch. While a transaction of version 2 is ending, the epoch of its markers.
     pub producer_epoch: i16,
-    /// The epoch before the latest bump, if a repeated request may still name it. Never written.
+    /// The epoch before the latest bump, if a repeated request may still name it. Not stored in the log.
     pub last_producer_epoch: i16,
     /// The time limit of a transaction; `i32::MAX` for none (KIP-939).
     pub timeout_ms: i32,
@@ -137,7 +137,7 @@ impl Transaction {
         self.timeout_ms == i32::MAX
     }
 
-    /// The next state of the same id. Every change starts here.
+    /// A copy of this state with a new status and update time. Every state change is built from it.
     pub(super) fn next(&self, status: Status, now: Millis) -> Self {
         Self { previous_producer_id: self.producer_id, status, updated_ms: now, ..self.clone() }
     }

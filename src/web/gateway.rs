@@ -25,9 +25,9 @@ use vltava_requests::registry::Caller;
 const CONNECTIONS_MAX: usize = 4_096;
 /// The longest body: the largest schema with its escapes, metadata and rules.
 const BODY_BYTES_MAX: usize = 3 << 20;
-/// How long the body of a request may take, and how long that of a response.
+/// The time limit for receiving a request body, and also for sending a response body.
 const BODY_MAX: Duration = Duration::from_secs(60);
-/// The longest body that is read before a refusal, and the time for it.
+/// The most body bytes that are read and discarded before a request is refused.
 const REFUSED_BYTES_MAX: usize = 16 * 1024;
 const REFUSED_MAX: Duration = Duration::from_secs(4);
 /// The media types of responses, the default first.
@@ -64,7 +64,7 @@ impl Service for Gateway {
                     self.access.in_turns(&caller, self.route(&head, upload, &caller, login)).await
                 }
                 Err(refusal) => {
-                    // A client that gets 401 sends the request again.
+                    // Drain the body before refusing: a client that gets 401 sends the request again.
                     upload.discard(REFUSED_BYTES_MAX, REFUSED_MAX).await;
                     refuse(&head, refusal)
                 }
@@ -78,7 +78,7 @@ impl Service for Gateway {
 }
 
 impl Gateway {
-    /// The sender of a request, if it may be served.
+    /// Authenticates the client of a request; fails if it must not be served.
     async fn admit(&self, head: &Head, visit: &AcceptedConnection) -> Result<Login, Answer> {
         let (access, unauthorized) = (&self.access, |why: &str| Answer::error(40101, why));
         let header = head.header("Authorization").filter(|_| access.has_users());
@@ -105,7 +105,7 @@ impl Gateway {
             visit.has_user.set(true);
             return Ok(login);
         }
-        // Listeners may be added while the broker runs.
+        // Use the current configuration: a listener with authentication may have been added since the start.
         let config = access.spec.registry.context().config.load_full();
         if !access.has_users() && !is_secured(&config) {
             return Ok(login);
@@ -158,12 +158,12 @@ impl Gateway {
             Unread::Busy => busy(),
             Unread::Encoding(why) => Answer::error(400, why),
         })?;
-        // The registry parses the body on a worker thread, after it has checked the rights.
+        // Reserve no memory for JSON values: the registry parses the body itself, after it has checked the rights.
         if !ticket.reserve(cost(body.len(), 0)).await {
             return Err(busy());
         }
         let method = if head.method == "HEAD" { "GET" } else { &head.method };
-        // Only old Java clients fail on fields that they do not know. The newer ones send this header.
+        // Only old Java clients fail on unknown fields. Newer ones send `Confluent-Accept-Unknown-Properties`.
         let is_java = head.header("User-Agent").is_some_and(|agent| agent.starts_with("Java/"));
         let takes_new_fields =
             !is_java || head.header("Confluent-Accept-Unknown-Properties") == Some("true");

@@ -1,6 +1,6 @@
 //! The HTTP servers: the console, and the listener of the schema registry, which also serves records.
 
-// The futures of the consumer are nested deeply.
+// Raised because the consumer's futures are nested deeply.
 #![recursion_limit = "256"]
 
 pub mod access;

@@ -27,7 +27,7 @@ pub(crate) fn schemas(registry: &Registry, caller: &Caller) -> Schemas {
     Catalog::new(Local { registry: registry.clone(), caller: caller.clone() }, CACHE.clone())
 }
 
-/// The header with the id of a part's schema, and the part itself unless it is null.
+/// The header with the schema id of a record's key or value, and that key or value unless it is null.
 pub(crate) fn framed<'a>(record: &Record<'a>, part: Part) -> Option<(Option<&'a [u8]>, &'a [u8])> {
     let data = if part == Part::Key { record.key } else { record.value }?;
     let header = record.headers.filter(|header| header.key == part.header()).last();
@@ -35,7 +35,7 @@ pub(crate) fn framed<'a>(record: &Record<'a>, part: Part) -> Option<(Option<&'a 
 }
 
 impl Local {
-    /// Runs work within the user's share. The work should stop when its job is over.
+    /// Runs `work` within the user's share of the registry's resources. It should stop when its `Job` is over.
     pub(crate) async fn work<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Job) -> T + Send + 'static,

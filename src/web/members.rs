@@ -35,8 +35,8 @@ pub(crate) async fn describe(
         true => groups::describe_classic(cluster, coordinator, name).await?,
         false => groups::describe_consumer(cluster, coordinator, name).await?,
     };
-    // A client has written classic assignments. Count only partitions that exist and that the user may describe,
-    // each for one member.
+    // Classic assignments are written by a client, so they are not trusted. Count only partitions that exist and that
+    // the user may describe, each for one member.
     let mut free: BTreeMap<String, BTreeSet<PartitionId>> = BTreeMap::new();
     if is_classic && with_partitions && !group.members.is_empty() {
         for topic in cluster.metadata(None, false).await?.topics {

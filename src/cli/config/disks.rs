@@ -15,7 +15,7 @@ use vltava_protocol::types::Millis;
 
 /// The free space below which the check warns: a busy node fills this much within hours.
 const FREE_BYTES_MIN: u64 = 1 << 30;
-/// The clock cannot be right before this: 2025-01-01.
+/// A system clock that shows a time before this date, 2025-01-01, is wrong.
 const EARLIEST: Millis = 1_735_689_600_000;
 /// Synchronised clocks differ by less than this.
 const CLOCK_MARGIN_MS: Millis = 60_000;
@@ -175,7 +175,7 @@ fn volume_itself(directory: &Path, volume: &Volume, findings: &mut Findings) {
     }
 }
 
-/// Checks the clock. If it is behind the node's files, it was ahead before, or has stopped.
+/// Checks the system clock. If it is behind the times of the node's files, it was ahead before, or has stopped.
 fn clock(formatted: &[(&PathBuf, MetaProperties)], machine: &dyn Host, findings: &mut Findings) {
     const NEXT: &str = "let the system set its clock (chrony, systemd-timesyncd): retention, sessions and \
                         certificates depend on it";

@@ -79,7 +79,7 @@ impl Host for System {
     }
 
     fn open_files_max(&self) -> u64 {
-        // A node raises its own limit up to this one.
+        // A node raises its soft limit on open files to the hard limit, so the hard limit counts.
         getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX)
     }
 

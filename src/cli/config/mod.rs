@@ -1,7 +1,7 @@
 //! `vltava config`: checks a node's configuration on its machine before the start, and prints the reference of all
 //! settings.
 //!
-//! `host` has all queries to the operating system. The checks are in `network`, `disks` and `protection`.
+//! `host` has all queries to the operating system. The checks are in the modules `network`, `disks` and `protection`.
 
 mod disks;
 mod host;
@@ -143,7 +143,7 @@ fn examine(config: &Config, file: &str, machine: &dyn Host, findings: &mut Findi
     limits(machine, findings);
 }
 
-/// Checks the console, the schema registry, master keys and remote storage, with the node's own checks.
+/// Checks the settings of the console, schema registry, master keys and remote storage, as the node does at startup.
 fn parts(config: &Config, machine: &dyn Host, findings: &mut Findings) {
     let found = rehearse(config, &|host| machine.addresses(host).first().copied());
     for error in found.errors {

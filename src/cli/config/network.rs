@@ -35,7 +35,7 @@ fn overlap(one: &str, other: &str) -> bool {
     one == other || [one, other].iter().any(|host| matches!(*host, "" | "0.0.0.0"))
 }
 
-/// Why a port cannot be bound, and the next step.
+/// Why a port cannot be bound, and what the operator should do about it.
 fn refusal(machine: &dyn Host, host: &str, port: u16) -> Option<(String, String)> {
     let everywhere = [IpAddr::V6(Ipv6Addr::UNSPECIFIED), IpAddr::V4(Ipv4Addr::UNSPECIFIED)];
     let mut addresses = match host {
@@ -52,7 +52,7 @@ fn refusal(machine: &dyn Host, host: &str, port: u16) -> Option<(String, String)
     };
     let mut tried = machine.try_port((*first, port).into());
     if first.is_unspecified() && tried.as_ref().is_err_and(|it| it.kind() != ErrorKind::AddrInUse) {
-        // A machine without IPv6.
+        // The machine may lack IPv6: retry on the IPv4 wildcard address.
         tried = machine.try_port((Ipv4Addr::UNSPECIFIED, port).into());
     }
     let error = tried.err()?;
@@ -97,7 +97,6 @@ fn is_alone(config: &Config) -> bool {
     config.is_broker() && config.is_controller() && voters.max(servers) < 2
 }
 
-/// Checks the advertised addresses.
 pub(super) fn addresses(config: &Config, machine: &dyn Host, findings: &mut Findings) {
     let is_spread = controllers(config).iter().any(|host| !is_loopback(host));
     let is_alone = is_alone(config);

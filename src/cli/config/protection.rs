@@ -31,7 +31,7 @@ pub(super) fn check(config: &Config, machine: &dyn Host, findings: &mut Findings
             }
         }
     }
-    // Skip this if a listener has failed already: the settings are the same, and so would be the message.
+    // Report the outbound security error only if no listener has failed: the same settings give the same message.
     if let Some(why) = Outbound::load(config).err().filter(|_| is_whole) {
         findings.error(
             format!("this node cannot connect to others: {why}"),

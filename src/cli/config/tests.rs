@@ -85,7 +85,7 @@ struct Node {
 }
 
 impl Node {
-    /// Its configuration with changes that were made after formatting.
+    /// The node's configuration, with `settings` changed after formatting.
     fn with(&self, settings: &[(&str, &str)]) -> Config {
         let own = self.config.originals().iter().map(|(name, value)| (&**name, &**value));
         let own = own.filter(|(name, _)| *name != "broker.id");

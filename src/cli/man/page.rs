@@ -24,7 +24,7 @@ impl Page {
         page
     }
 
-    /// The name of its file.
+    /// The file name of the manual page.
     pub(super) fn file(&self) -> &str {
         &self.file
     }

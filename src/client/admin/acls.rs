@@ -10,7 +10,7 @@ use vltava_protocol::wire::messages::describe_acls::DescribeAclsRequest;
 /// The number that matches every resource type, pattern type, operation or permission.
 const ANY: i8 = 1;
 
-/// Conditions on ACLs, for descriptions too. A text that is none matches everything.
+/// An ACL filter, for both DeleteAcls and DescribeAcls. A string field that is `None` matches everything.
 pub type Filter = DeleteAclsFilter;
 
 /// The filter that matches all ACLs.
@@ -23,7 +23,7 @@ pub fn exactly(acl: Acl) -> Filter {
     filter(acl.codes(), [acl.resource_name, acl.principal, acl.host].map(Some))
 }
 
-/// A filter of numbers and texts, in the order of [`Acl::new`].
+/// An ACL filter from protocol `codes` and from `texts` (resource, principal, host), ordered as in [`Acl::new`].
 pub fn filter(codes: [i8; 4], texts: [Option<String>; 3]) -> Filter {
     let [resource_type_filter, pattern_type_filter, operation, permission_type] = codes;
     let [resource_name_filter, principal_filter, host_filter] = texts;
@@ -69,7 +69,7 @@ pub async fn all(cluster: &mut Cluster) -> Result<Option<Vec<Acl>>, ClientError>
     }
 }
 
-/// The request that creates ACLs. The results are in their order.
+/// The request that creates `acls`. The response has the results in the same order.
 pub fn create_request(acls: impl IntoIterator<Item = Acl>) -> CreateAclsRequest {
     let creations = acls.into_iter().map(|acl| AclCreation {
         resource_type: acl.resource_type,
@@ -84,7 +84,7 @@ pub fn create_request(acls: impl IntoIterator<Item = Acl>) -> CreateAclsRequest 
     CreateAclsRequest { creations: creations.collect(), ..Default::default() }
 }
 
-/// Deletes the ACLs that match any of `filters`. Returns each of them, or the error that has kept it.
+/// Deletes the ACLs that match any of `filters`. Returns each matching ACL, or the error that prevented its deletion.
 pub async fn delete(
     cluster: &mut Cluster,
     filters: Vec<Filter>,

@@ -32,32 +32,32 @@ pub type Assignment = BTreeMap<String, Vec<PartitionId>>;
 /// A member of a group of either protocol.
 #[derive(Clone, Debug)]
 pub struct Member {
-    /// The id that the coordinator knows it by.
+    /// The member id that the coordinator uses.
     pub id: String,
     /// The id of a static member.
     pub instance_id: Option<String>,
-    /// The id of its client.
+    /// The member's client id.
     pub client_id: String,
-    /// The address of its client.
+    /// The address of the member's client.
     pub host: String,
-    /// Whether it uses the classic protocol, which a consumer group (KIP-848) allows too.
+    /// Whether the member uses the classic protocol, which a consumer group (KIP-848) allows too.
     pub is_classic: bool,
-    /// Its partitions. In a classic group a client has written them, so they may name anything, any number of times.
+    /// The member's partitions. In a classic group a client wrote them, so they may be unknown or duplicated.
     pub assignment: Assignment,
-    /// Its epoch; none in a classic group.
+    /// The member epoch; none in a classic group.
     pub epoch: Option<i32>,
-    /// The partitions that it is to get; none in a classic group.
+    /// The member's target assignment; none in a classic group.
     pub target: Option<Assignment>,
 }
 
 impl Member {
-    /// Its partitions, in order.
+    /// The member's assigned partitions, in order.
     pub fn partitions(&self) -> impl Iterator<Item = TopicPartition> {
         let topics = self.assignment.iter();
         topics.flat_map(|(topic, all)| all.iter().map(move |one| TopicPartition::new(topic, *one)))
     }
 
-    /// Whether a partition is assigned to it.
+    /// Whether a partition is assigned to this member.
     pub fn owns(&self, place: &TopicPartition) -> bool {
         let own = self.assignment.get(&place.topic);
         own.is_some_and(|own| own.binary_search(&place.partition).is_ok())
@@ -67,21 +67,21 @@ impl Member {
 /// A classic group or a consumer group.
 #[derive(Clone, Debug)]
 pub struct Group {
-    /// Its id.
+    /// The group id.
     pub name: String,
-    /// Its state, such as `Stable`.
+    /// The group's state, such as `Stable`.
     pub state: String,
-    /// The name of its assignor.
+    /// The name of the group's assignor.
     pub assignor: String,
-    /// The broker that has described it.
+    /// The group's coordinator, which returned this description.
     pub coordinator: Node,
-    /// Its members.
+    /// The group's members.
     pub members: Vec<Member>,
     /// The epochs of the group and of its target assignment; none for a classic group.
     pub epochs: Option<(i32, i32)>,
 }
 
-/// The groups of each broker, which is their coordinator.
+/// Lists the groups that each broker coordinates.
 pub async fn listed(
     cluster: &mut Cluster,
 ) -> Result<BTreeMap<NodeId, Vec<ListedGroup>>, ClientError> {
@@ -127,7 +127,7 @@ fn assignment(topics: impl IntoIterator<Item = (String, Vec<PartitionId>)>) -> A
     assignment
 }
 
-/// Asks its coordinator about a classic group.
+/// Describes a classic group by asking the group's coordinator.
 pub async fn describe_classic(
     cluster: &mut Cluster,
     coordinator: Node,
@@ -137,7 +137,7 @@ pub async fn describe_classic(
     let response = cluster.connect(&coordinator.address()).await?.ask(&request).await?;
     let found = only_group(response.checked()?.groups)?;
     let members = found.members.into_iter().map(|member| {
-        // Members of other protocols than the consumers' have assignments that only they can read.
+        // Only the consumer protocol's assignments can be decoded; those of other protocol types are opaque.
         let decoded = ConsumerProtocolAssignment::decode_versioned(member.member_assignment);
         let topics = decoded.into_iter().flat_map(|(decoded, _)| decoded.assigned_partitions);
         Member {
@@ -155,7 +155,7 @@ pub async fn describe_classic(
     Ok(Group { name, state, assignor, coordinator, members: members.collect(), epochs: None })
 }
 
-/// Asks its coordinator about a consumer group (KIP-848). The error for a classic group is GROUP_ID_NOT_FOUND.
+/// Describes a consumer group (KIP-848) by asking its coordinator. A classic group gives GROUP_ID_NOT_FOUND.
 pub async fn describe_consumer(
     cluster: &mut Cluster,
     coordinator: Node,

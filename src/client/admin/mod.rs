@@ -41,7 +41,7 @@ impl Cluster {
     }
 }
 
-/// Implements [`Checked`] by the error of the whole response, or by those `in` a list of its parts.
+/// Implements [`Checked`] from a response's top-level error code, or from the codes `in` a list of its results.
 macro_rules! checked {
     ($($module:ident::$response:ident $(in $parts:ident)?;)*) => {$(
         impl Checked for messages::$module::$response {
@@ -85,7 +85,7 @@ checked! {
     unregister_controller::UnregisterControllerResponse;
 }
 
-/// The only part of a response to a request about one `thing`.
+/// The single result in the response to a request about one `thing`, such as one topic.
 fn only<T>(parts: impl IntoIterator<Item = T>, thing: &str) -> Result<T, ClientError> {
     let lacks = || ClientError::Protocol(format!("the response lacks the {thing}"));
     parts.into_iter().next().ok_or_else(lacks)

@@ -24,7 +24,7 @@ pub struct Moving {
     pub replicas: Vec<NodeId>,
     /// The replicas that the reassignment adds.
     pub adding: Vec<NodeId>,
-    /// The replicas that it removes at its end.
+    /// The replicas that the reassignment removes when it completes.
     pub removing: Vec<NodeId>,
 }
 
@@ -118,7 +118,7 @@ pub async fn elect(
     Ok(outcomes)
 }
 
-/// The offsets of partitions at one time, as [`list_offsets`] finds them. Those that cannot be read are left out.
+/// The offsets of partitions at one timestamp, as [`list_offsets`] finds them. Unreadable partitions are left out.
 pub async fn known_offsets(
     cluster: &mut Cluster,
     partitions: impl IntoIterator<Item = TopicPartition>,

@@ -30,7 +30,7 @@ pub const GROUP: i8 = 32;
 /// A setting with its value and its source.
 pub type Setting = DescribeConfigsResourceResult;
 
-/// The settings that a description has, and its details.
+/// Selects which settings DescribeConfigs returns, and in how much detail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scope<'a> {
     /// The settings with these keys.

@@ -1,4 +1,4 @@
-//! Tests of the administration, against nodes whose responses they choose.
+//! Tests of the admin calls, against mock nodes with scripted responses.
 
 use std::time::Duration;
 

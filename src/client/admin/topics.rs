@@ -34,7 +34,7 @@ pub async fn find(cluster: &mut Cluster, name: &str) -> Result<MetadataResponseT
     ClientError::check(topic.error_code, None).map(|()| topic)
 }
 
-/// A topic to create. For either number, −1 stands for the cluster's default.
+/// A topic to create. −1 as partition count or replication factor means the cluster's default.
 pub fn new(
     name: impl Into<String>,
     num_partitions: i32,

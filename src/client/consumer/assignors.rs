@@ -28,9 +28,9 @@ pub(super) type Subscriptions = BTreeMap<Name, Vec<String>>;
 /// An assignment strategy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Assignor {
-    /// Adjacent partitions of each topic.
+    /// Each member gets a contiguous range of each topic's partitions.
     Range,
-    /// The partitions of all topics in turn.
+    /// The partitions of all topics are dealt to the members one by one.
     RoundRobin,
 }
 

@@ -218,7 +218,7 @@ impl ClassicMember {
         } else if !self.is_removed_by(&error) && !is_transient(&error) {
             return Err(error);
         }
-        // The coordinator may have moved. The group is intact, and the next heartbeat finds it.
+        // A transient error: the coordinator may have moved. The next heartbeat looks it up again.
         Ok(())
     }
 
@@ -238,7 +238,7 @@ impl ClassicMember {
         if self.is_rebalancing || self.is_removed() { Change::Rejoin } else { Change::None }
     }
 
-    /// Whether to rejoin after a metadata change: if the topics differ, or as the leader, which watches partitions.
+    /// Whether to rejoin after a metadata change: if the subscribed topics differ, or if this member is the leader.
     pub(super) fn rejoins_for(&self, topics: &[String]) -> bool {
         self.is_leader || self.topics != topics
     }
@@ -283,8 +283,8 @@ impl ClassicMember {
         self.topics = topics;
     }
 
-    /// A static member does not leave: it keeps its partitions until the session ends, so that a restart causes no
-    /// rebalance.
+    /// Leaves the group. A static member does not: it keeps its partitions until the session ends, so that a restart
+    /// causes no rebalance.
     pub(super) async fn leave(&self, cluster: &mut Cluster) {
         if self.instance.is_some() || self.is_removed() {
             return;

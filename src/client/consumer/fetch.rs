@@ -66,7 +66,7 @@ impl Consumer {
         let wanted = places.into_iter().map(|(place, &(offset, epoch))| {
             let at = self.cluster.target(place).in_epoch(self.cluster.leader_epoch(place));
             let (at, mut partition) = at.read_from(offset, self.settings.partition_bytes);
-            // Only a newer leader can have truncated the log. A re-created topic must respond with "out of range".
+            // Ask for a truncation check only after a leader change. A re-created topic must give "out of range".
             if epoch < at.leader_epoch && version >= LAST_EPOCH_VERSION_MIN {
                 partition.last_fetched_epoch = epoch;
             }

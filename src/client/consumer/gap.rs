@@ -18,14 +18,14 @@ const TAGS_VERSION_MIN: i16 = 12;
 const EARLIEST_LOCAL: (Millis, i16) = (-4, 8);
 const DISKLESS: &str = "diskless.enable";
 
-/// Asks the broker to explain each partition without records.
+/// Adds the tagged field that asks the broker why a partition returns no records.
 pub fn ask(request: &mut FetchRequest, version: i16) {
     if version >= TAGS_VERSION_MIN {
         request.unknown_tags.push(GAP, &[]);
     }
 }
 
-/// Whether a request asks the broker to explain empty partitions.
+/// Whether a fetch request asks the broker why partitions return no records.
 pub fn is_asked(request: &FetchRequest) -> bool {
     request.unknown_tags.get(GAP).is_some()
 }
@@ -43,8 +43,8 @@ fn attached(partition: &PartitionData) -> Option<Offset> {
 /// The offset at which to resume after `answer`, an empty response to a fetch of `wanted`. `wanted.start` means to
 /// fetch again; `wanted.end` is the partition's end for this reader, according to `answer`.
 ///
-/// Kafka and earlier releases do not send the tagged field. They never hold back records on their local disk, so the
-/// gap is skipped if the leader confirms that this offset is in a local log.
+/// Kafka and earlier Vltava releases send no tagged field about gaps. They never hold back records on their local disk,
+/// so the gap is skipped if the leader confirms that the fetch offset is in a local log.
 pub async fn next_offset(
     leader: &Connection,
     at: &TopicPartition,
@@ -77,7 +77,7 @@ async fn is_remote(
     Ok(offset < local_start?)
 }
 
-/// False only if the leader shows the topic's settings, and these do not make it diskless.
+/// Whether the topic may be diskless: false only if the leader returns its settings and they say it is not.
 async fn may_be_diskless(leader: &Connection, at: &TopicPartition) -> Result<bool, ClientError> {
     let request = settings::describe_request(TOPIC, [&at.topic], Scope::Keys(&[DISKLESS]));
     let Ok(configs) = settings::described(leader.ask(&request).await?) else { return Ok(true) };

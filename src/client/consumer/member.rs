@@ -138,7 +138,7 @@ impl Member {
         }
     }
 
-    /// Leaves the group. Errors do not matter any more.
+    /// Leaves the group, ignoring errors.
     pub(super) async fn leave(&self, cluster: &mut Cluster) {
         match self {
             Self::Classic(member) => member.leave(cluster).await,

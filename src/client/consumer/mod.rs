@@ -59,7 +59,7 @@ pub enum Event {
 pub struct Consumer {
     settings: Settings,
     cluster: Cluster,
-    /// None without a group: then all partitions are assigned.
+    /// The group membership; none without a group, and then all partitions are assigned.
     member: Option<Member>,
     /// Whether `positions` are those of the present assignment.
     assigned: bool,
@@ -89,7 +89,7 @@ impl Consumer {
     /// A consumer of `cluster`. Nothing is connected yet.
     pub fn new(settings: Settings, cluster: Cluster) -> Self {
         Self {
-            // The next round tries again.
+            // No retries within a request: the next poll iteration tries again.
             cluster: cluster.within(Duration::ZERO),
             settings,
             member: None,
@@ -130,7 +130,7 @@ impl Consumer {
             if let Some(chunk) = self.buffer.pop_front() {
                 self.buffered_bytes = self.buffered_bytes.saturating_sub(chunk.size());
                 if self.start_fetches().await.is_err() {
-                    // The next round meets the same error and handles it.
+                    // Ignore the prefetch error: the next poll iteration meets it again and handles it.
                     tracing::debug!("a fetch was not started");
                 }
                 return Ok(Some(chunk));
@@ -205,7 +205,7 @@ impl Consumer {
                 () = tokio::time::sleep_until(wake) => {}
             }
             if self.commit_and_heartbeat().await.is_err() {
-                // The next poll meets the same error and returns it.
+                // Ignore the commit or heartbeat error: the next poll meets it again and returns it.
                 return work.await;
             }
         }
@@ -217,13 +217,13 @@ impl Consumer {
         Ok(self.positions.contains_key(place))
     }
 
-    /// Commits, sends a heartbeat and applies changes of the assignment where they are due.
+    /// Commits offsets, sends a heartbeat and applies assignment changes, each only if it is due.
     async fn maintain_membership(&mut self, end: Option<Instant>) -> Result<(), ConsumerError> {
         let outcome = self.receive_changes().await;
         self.handle_outcome(outcome, end).await
     }
 
-    /// Sends a heartbeat if one is due, and applies the changes that heartbeats have brought.
+    /// Sends a heartbeat if one is due, and applies the assignment changes from heartbeat responses.
     async fn receive_changes(&mut self) -> Result<(), ConsumerError> {
         self.commit_and_heartbeat().await?;
         let Some(member) = self.member.as_mut().filter(|_| self.assigned) else { return Ok(()) };
@@ -235,7 +235,7 @@ impl Consumer {
         Ok(())
     }
 
-    /// Commits and sends a heartbeat where they are due.
+    /// Auto-commits offsets and sends a heartbeat, each only if its interval has passed.
     async fn commit_and_heartbeat(&mut self) -> Result<(), ClientError> {
         if !self.assigned {
             return Ok(());
@@ -252,7 +252,7 @@ impl Consumer {
         self.member.as_ref().map_or(commit, |member| member.next_heartbeat().min(commit))
     }
 
-    /// Leaves a transient error to the next round, which starts with fresh metadata. Returns all other errors.
+    /// Swallows a transient error: the next poll iteration retries with fresh metadata. Returns all other errors.
     async fn handle_outcome(
         &mut self,
         outcome: Result<(), ConsumerError>,
@@ -286,7 +286,7 @@ impl Consumer {
         self.find_positions().await
     }
 
-    /// Waits until a fetch is answered or something else is due.
+    /// One iteration of the poll loop: waits for a fetch response, or until periodic work is due.
     async fn round(&mut self, end: Option<Instant>) -> Result<(), ConsumerError> {
         self.prepare().await?;
         if !self.events.is_empty() {
@@ -307,7 +307,7 @@ impl Consumer {
         }
     }
 
-    /// Revokes all partitions. The next poll round rejoins the group.
+    /// Revokes all partitions. The next poll iteration rejoins the group.
     async fn revoke(&mut self) {
         self.commit_before_revoking().await;
         self.events.push_back(Event::Revoked(self.positions.keys().cloned().collect()));
@@ -400,7 +400,7 @@ impl Consumer {
     }
 }
 
-/// Whether the same request may succeed in a later round.
+/// Whether a request that failed with `error` may succeed when retried.
 pub fn is_transient(error: &ClientError) -> bool {
     error.is_retriable() || matches!(error, ClientError::Timeout(_))
 }

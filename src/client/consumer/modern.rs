@@ -147,7 +147,7 @@ impl ModernMember {
                 Err(error)
                     if error.code() == Some(ErrorCode::StaleMemberEpoch) && tries < STALE_MAX =>
                 {
-                    // The next heartbeat returns the present epoch.
+                    // A heartbeat fetches the current member epoch for the retry of the commit.
                     tries += 1;
                     self.send_heartbeat(cluster).await?;
                 }

@@ -16,7 +16,7 @@ use vltava_protocol::types::{LeaderEpoch, Millis, NodeId, Offset, TopicPartition
 /// The start of a partition's next fetch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Position {
-    /// The group's committed offset, or `auto.offset.reset` without one.
+    /// The group's committed offset, or the `auto.offset.reset` position if none is committed.
     Committed,
     /// The first record at or after this timestamp. The offset is looked up at the leader.
     Time(Millis),
@@ -83,7 +83,7 @@ impl Consumer {
                 Ok(found) => {
                     for (place, offset) in found {
                         match offset {
-                            // No record is that recent: start at the end of the log.
+                            // No record is as recent as the requested timestamp: start at the end of the log.
                             Ok(..0) => self.seek(place, Position::Time(LATEST)),
                             Ok(offset) => self.seek(place, Position::At(offset, -1)),
                             Err(error) => self.skip([&place], error)?,

@@ -26,7 +26,7 @@ impl Consumer {
 
     async fn revoke_partitions(&mut self, gone: Vec<TopicPartition>) {
         self.commit_before_revoking().await;
-        // The partition may come back later, with another position than the one of a fetch under way.
+        // Abort fetches in flight: a revoked partition may be assigned again at a different offset.
         self.fetches.abort_all();
         self.fetches = JoinSet::new();
         self.fetching.clear();

@@ -60,7 +60,7 @@ impl Reset {
 pub enum Protocol {
     /// One of the members assigns the partitions.
     Classic,
-    /// The coordinator assigns them (KIP-848).
+    /// The coordinator assigns the partitions (KIP-848).
     Consumer,
 }
 

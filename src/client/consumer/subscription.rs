@@ -42,7 +42,7 @@ fn matching(text: &str, all: &[TopicPartition]) -> Result<Found, ConsumerError> 
 }
 
 impl Consumer {
-    /// Joins the group, if there is one, and begins with the assigned partitions.
+    /// Joins the group, if there is one, and starts reading the assigned partitions.
     pub(super) async fn assign(&mut self) -> Result<(), ConsumerError> {
         self.found = self.find_partitions().await?;
         let settings = &self.settings;
@@ -112,7 +112,7 @@ impl Consumer {
             }
             Subject::Include(text) => {
                 let all = self.partitions_of(None).await?;
-                // A pattern may be slow, and the consumers of HTTP clients share a thread.
+                // Match on a blocking thread: a pattern may be slow, and HTTP consumers share a thread.
                 let failed =
                     |_| ConsumerError::Pattern("The pattern cannot be matched.".to_owned());
                 spawn_blocking(move || matching(&text, &all)).await.map_err(failed)??

@@ -13,7 +13,7 @@ use vltava_protocol::types::PartitionId;
 use vltava_protocol::wire::messages::describe_configs::DescribeConfigsResult;
 use vltava_protocol::wire::messages::incremental_alter_configs::AlterConfigsResource;
 
-/// The most starts or previews that are sent in one request: the broker asks the source about them before it answers.
+/// The most topics per request to start or preview mirroring: the broker queries the source before it responds.
 const STARTS_MAX: usize = 100;
 
 /// The result of each topic.
@@ -36,7 +36,7 @@ pub async fn start(
     send(cluster, resources.collect(), STARTS_MAX).await
 }
 
-/// [`super::preview`] for many topics. Each broker reports the losses of the partitions that it leads.
+/// [`super::preview`] for many topics. Each broker reports the offsets that the partitions it leads would lose.
 pub async fn preview(
     cluster: &mut Cluster,
     link: &str,
@@ -94,7 +94,7 @@ fn add_losses(
     result: DescribeConfigsResult,
 ) -> Result<(), ClientError> {
     ClientError::check(result.error_code, result.error_message)?;
-    // A partition's total loss comes first, then its breakdown.
+    // The entry with a partition's total of truncated offsets comes first, then the entries that break it down.
     for entry in result.configs {
         if let Ok(partition) = entry.name.trim_end_matches(":parts").parse() {
             let (known, told) =

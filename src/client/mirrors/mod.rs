@@ -156,12 +156,12 @@ pub async fn list(cluster: &mut Cluster) -> Result<Vec<Link>, ClientError> {
     Ok(links.into_iter().map(|(name, settings)| Link { name, settings }).collect())
 }
 
-/// The last sync round of a link, for each kind of metadata.
+/// The outcome of a mirror link's latest metadata sync, for each kind of metadata.
 pub async fn copier_status(cluster: &mut Cluster, link: &str) -> Result<SyncStatus, ClientError> {
     require_vltava(cluster).await?;
     let request = question(REPORT, link);
     let mut all = entries(cluster.ask(&request).await?)?;
-    // The sync moves to another broker when brokers join or leave.
+    // Ask every broker: a link's metadata sync moves to another broker when brokers join or leave.
     for id in cluster.node_ids().await? {
         let Ok(connection) = cluster.node(id).await else { continue };
         all.extend(connection.ask(&request).await.and_then(entries).unwrap_or_default());
@@ -229,7 +229,7 @@ pub async fn describe(
             let Some(known) = places.get(&one.topic).and_then(|at| topics.get_mut(*at)) else {
                 continue;
             };
-            // The states of a topic and of its partitions must be of the same time.
+            // Use a leader's partition states only if it reports the same mirror state for the topic.
             let pairs = known.partitions.iter_mut().zip(one.partitions);
             let is_current = known.mirror == one.mirror;
             for (known, led) in pairs.filter(|(_, seen)| is_current && seen.leader.is_some()) {

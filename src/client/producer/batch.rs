@@ -35,7 +35,7 @@ pub(super) struct Batch<T> {
     pub(super) record_bytes_max: usize,
     /// The ratio of the compressed to the plain size.
     pub(super) packed: f64,
-    /// Whether the broker has refused it because records before it are missing.
+    /// Whether the broker has refused the batch because earlier records are missing.
     pub(super) out_of_order: bool,
     /// The size that counts against `batch.size`, in bytes.
     counted: usize,
@@ -113,7 +113,6 @@ impl<T> Batch<T> {
         }
     }
 
-    /// Splits the batch into two.
     pub(super) fn split(mut self) -> [Self; 2] {
         let bytes = self.seal(self.sequence, false);
         let half = self.tags.len() / 2;
@@ -161,9 +160,9 @@ pub(super) struct Queue<T> {
     returned: Vec<Batch<T>>,
     in_flight: usize,
     next_number: u64,
-    /// The number of the record with sequence 0.
+    /// The index, among all records of the partition, of the record that has sequence 0 in the current epoch.
     epoch_start: u64,
-    /// The number of epochs that began for this partition alone.
+    /// The number of producer epoch bumps made for this partition alone.
     epochs: i32,
 }
 
@@ -246,7 +245,7 @@ impl<T> Queue<T> {
         transactional: bool,
     ) -> Option<(Batch<T>, Bytes)> {
         let mut batch = self.ready.pop_front()?;
-        // The missing records will never be sent. In a transaction only the coordinator begins epochs.
+        // Bump the epoch to skip the sequences of a failed batch. In a transaction only the coordinator may do that.
         if std::mem::take(&mut batch.out_of_order) && self.in_flight == 0 && !transactional {
             self.epochs += 1;
             self.epoch_start = batch.number;
@@ -272,7 +271,7 @@ impl<T> Queue<T> {
         self.requeue();
     }
 
-    /// Queues a batch again at its old place, perhaps in parts.
+    /// Requeues an in-flight batch for a retry in its original order; `parts` has several if it was split.
     pub(super) fn return_batch(&mut self, parts: impl IntoIterator<Item = Batch<T>>) {
         self.returned.extend(parts);
         self.in_flight = self.in_flight.saturating_sub(1);

@@ -37,21 +37,21 @@ pub(super) struct Metrics {
 #[derive(Default)]
 pub(super) struct Meters {
     pub(super) metadata_wait_ns: Meter,
-    /// The waits of records for room in the buffer, and the records that found none.
+    /// The time that records waited for buffer space, in nanoseconds.
     pub(super) room_wait_ns: Meter,
     pub(super) exhausted: Meter,
     /// The batches that were too large, and are sent in parts.
     pub(super) splits: Meter,
     pub(super) flush_ns: Meter,
-    /// The handling of responses, and the waits for them.
+    /// The time spent handling responses, in nanoseconds.
     pub(super) looks_ns: Meter,
     pub(super) waits_ns: Meter,
-    /// The steps of transactions.
+    /// The time spent initialising transactions, in nanoseconds.
     pub(super) init_ns: Meter,
     pub(super) commit_ns: Meter,
     pub(super) abort_ns: Meter,
     pub(super) records_of_request: Meter,
-    /// The records that have failed, and those that are retried.
+    /// The number of records that have failed.
     pub(super) failures: Meter,
     pub(super) retries: Meter,
     batch_bytes: Meter,

@@ -37,13 +37,13 @@ const BYTES_BETWEEN_LOOKS: usize = 64 << 10;
 /// A record to send.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Record<'a> {
-    /// Its timestamp.
+    /// The record's timestamp.
     pub timestamp: Millis,
-    /// Its key.
+    /// The record's key.
     pub key: Option<&'a [u8]>,
-    /// Its value.
+    /// The record's value.
     pub value: Option<&'a [u8]>,
-    /// The names and values of its headers.
+    /// The names and values of the record's headers.
     pub headers: &'a [(&'a [u8], Option<&'a [u8]>)],
 }
 
@@ -67,7 +67,7 @@ pub enum ProducerError {
     InvalidTopic {
         /// The producer's client id.
         client_id: String,
-        /// The name.
+        /// The invalid topic name.
         topic: String,
     },
     /// The coordinator rejects `transaction.timeout.ms`.

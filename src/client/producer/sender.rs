@@ -152,8 +152,8 @@ impl<T: Send + 'static> Producer<T> {
                 return;
             }
             Err(error) if again && self.settings.may_retry(&batch, &error) => {
-                // A batch that is out of order has not failed itself: its attempt does not count, and the leader is
-                // right.
+                // An out-of-order batch was refused only because of an earlier one: do not count the attempt, nor
+                // suspect the leader.
                 batch.out_of_order = code == Some(ErrorCode::OutOfOrderSequenceNumber);
                 batch.attempts -= u64::from(batch.out_of_order);
                 self.stale |= !batch.out_of_order || self.settings.transactional_id.is_some();
@@ -162,7 +162,7 @@ impl<T: Send + 'static> Producer<T> {
                 return;
             }
             other => {
-                // The next batch must not fail with the same error.
+                // Refresh metadata after a retriable error, so that the next batch does not fail the same way.
                 self.stale |= other.as_ref().is_err_and(|error| error.is_retriable());
                 other.map_err(ProducerError::from)
             }
@@ -171,7 +171,6 @@ impl<T: Send + 'static> Producer<T> {
         self.finish(batch, outcome);
     }
 
-    /// Reports the outcome of a batch.
     fn finish(&mut self, batch: Batch<T>, outcome: Result<Offset, ProducerError>) {
         let Batch { partition, tags, weight, .. } = batch;
         self.buffered_bytes = self.buffered_bytes.saturating_sub(weight);

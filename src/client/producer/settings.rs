@@ -48,7 +48,7 @@ pub struct Settings {
     pub metadata_max_age: Duration,
     /// `partitioner.class` and `partitioner.ignore.keys`.
     pub partitioning: Partitioning,
-    /// Where it is set, all records are part of transactions.
+    /// `transactional.id`. If it is set, all records are sent in transactions.
     pub transactional_id: Option<String>,
     /// `transaction.timeout.ms`.
     pub transaction_timeout_ms: i32,

@@ -178,7 +178,7 @@ fn settings_that_only_kafka_refuses_get_a_warning() {
 
 #[test]
 fn no_cleaner_thread_at_all_is_refused() {
-    // Kafka fails with a division by zero.
+    // With zero cleaner threads, Kafka fails with a division by zero.
     let refused = changed("log.cleaner.threads=0").expect_err("it is no number of threads");
     assert!(refused.ends_with("Log cleaner threads should be at least 1"), "{refused}");
 }

@@ -33,7 +33,7 @@ pub(super) fn check(config: &Config) -> Checked {
             ),
         )?;
     }
-    // Dynamic changes have their own check, with different messages.
+    // Check local retention only without dynamic settings: those have their own check, with different messages.
     let dynamic = config.overlay_given();
     match dynamic.default.is_empty() && dynamic.broker.is_empty() {
         true => config.check_local_retention(),

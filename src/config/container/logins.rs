@@ -42,7 +42,7 @@ pub(super) fn add(variables: &Map, secret: &str, start: &mut Start) -> Result<()
     let mut settings = start.settings.clone();
     let controllers = setting(&start.settings, "controller.listener.names").to_uppercase();
     let controllers: Vec<&str> = list_items(&controllers).collect();
-    // A broker logs in at the controllers' listener without having it, unless it has a login for all listeners.
+    // A broker also needs a login for the controller listeners, unless it has one JAAS login for all listeners.
     let has_login = settings.contains_key("sasl.jaas.config")
         || value(variables, "KAFKA_OPTS").is_some_and(|switches| switches.contains(JAAS_FILE));
     let is_seen_to = has_login && value(variables, "KAFKA_CONTROLLER_PASSWORD").is_none();
@@ -165,7 +165,7 @@ impl Users<'_> {
             return Ok(self.given(role));
         }
         let name = self.name(role);
-        // A second password would lock the client of that name out.
+        // If a client user has the same name, reuse its password: a second one would lock that client out.
         if let Some(client) = self.clients.iter().find(|(client, _)| *client == name) {
             return Ok(Some(client.clone()));
         }

@@ -115,7 +115,7 @@ pub struct Start {
     pub users: Vec<String>,
     /// Loggers with their levels. `root` is the one for all others.
     pub loggers: Vec<(String, String)>,
-    /// Lines for the operator.
+    /// Warnings to print for the operator.
     pub warnings: Vec<String>,
 }
 
@@ -153,8 +153,7 @@ const OLD_NAMES: [(&str, &str); 6] = [
 /// Derives a node's startup settings from a container's environment and files. `secret` is random, and is the password
 /// of a node that only logs in to itself.
 ///
-/// # Errors
-/// They name the variables that are missing or wrong.
+/// # Errors The message names the variables that are missing or wrong.
 pub fn start(image: Image, variables: &Map, read: Read<'_>, secret: &str) -> Result<Start, String> {
     let variables = &prepared(image, variables, read)?;
     let mut start = Start { loggers: loggers(variables), ..Start::default() };
@@ -254,7 +253,7 @@ fn prepared(image: Image, variables: &Map, read: Read<'_>) -> Result<Map, String
         let bytes = read(path).ok_or_else(|| format!("{name}: {path} cannot be read"))?;
         prepared.insert(base.to_owned(), text(&bytes));
     }
-    // Earlier releases ignored the old name for the folders, and their data must be found again.
+    // Earlier releases ignored `KAFKA_LOGS_DIRS`, so keep ignoring it if data exists in the directories they used.
     let folders = protection::value(variables, "KAFKA_CFG_LOG_DIRS").unwrap_or(image.data());
     let has_data = list_items(folders).any(|it| read(&format!("{it}/meta.properties")).is_some());
     for (old, new) in OLD_NAMES {
@@ -264,7 +263,7 @@ fn prepared(image: Image, variables: &Map, read: Read<'_>) -> Result<Map, String
         prepared.extend(prepared.get(old).cloned().map(|value| (new.to_owned(), value)));
     }
     for (name, value) in prepared.clone() {
-        // The older names without CFG win.
+        // Legacy variable names without `CFG_` take precedence.
         if let Some(short) = name.strip_prefix("KAFKA_CFG_")
             && let Some(value) = variables.get(&format!("KAFKA_{short}"))
         {
@@ -309,7 +308,7 @@ fn mounted(image: Image, variables: &Map, read: Read<'_>) -> Result<Option<Map>,
 fn fill(image: Image, settings: &mut Map) -> Result<(), String> {
     let has = |settings: &Map, name: &str| settings.contains_key(name);
     let prefix = image.prefix();
-    // An empty variable for these means the same as none.
+    // Treat an empty `…listeners` setting as not set.
     settings.retain(|name, value| !value.trim().is_empty() || !name.ends_with("listeners"));
     if !has(settings, "process.roles") && settings.keys().any(|name| name.starts_with("zookeeper."))
     {

@@ -7,7 +7,7 @@ use super::listener_key;
 /// The consequence of setting a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// It does what its documentation says.
+    /// The key does what its documentation says.
     Full,
     /// Every valid value is accepted, and changes nothing, for this reason.
     Nothing(&'static str),
@@ -241,7 +241,7 @@ mod tests {
     /// The text of every source file that may use a setting. Files that only define, describe or check settings are
     /// left out, and so are the tools, which have settings of their own.
     fn users() -> Vec<String> {
-        // Of the tools, only the one that runs a node has its settings.
+        // Include `cli/server.rs`: it is the only command that reads a node's settings.
         let server = std::fs::read_to_string("../cli/server.rs").expect("it is text");
         let (mut texts, mut folders) = (vec![server], vec![PathBuf::from("..")]);
         while let Some(folder) = folders.pop() {

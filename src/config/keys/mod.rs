@@ -33,11 +33,11 @@ pub enum Kind {
     Boolean,
     /// Any text, trimmed.
     String,
-    /// 32 bits.
+    /// A 32-bit integer.
     Int,
-    /// 16 bits.
+    /// A 16-bit integer.
     Short,
-    /// 64 bits.
+    /// A 64-bit integer.
     Long,
     /// A floating point number.
     Double,
@@ -84,11 +84,11 @@ impl Kind {
 /// The value of a key that is not set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fallback {
-    /// It must be set.
+    /// There is no default: the key must be set.
     Required,
     /// No value.
     Null,
-    /// This text, parsed like any other.
+    /// The default value, as text that is parsed like a configured one.
     Value(&'static str),
 }
 
@@ -157,34 +157,34 @@ pub enum UpdateMode {
     ClusterWide,
 }
 
-/// A property of a topic's or a group's key that other features act on. None of them has a list of its own.
+/// A flag on a topic or group key. Features select keys by these flags and keep no key lists of their own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mark {
-    /// Kafka does not have the key, and its nodes would drop it. So it is also stored in a form that they keep.
+    /// A Vltava-only key. Kafka nodes would drop it, so its value is also stored in a form that they keep.
     Own,
-    /// It describes a topic's records, so a mirror syncs it. Other keys belong to a cluster's replicas, disks and keys.
+    /// The key describes a topic's records, so a mirror syncs it, unlike keys on replicas, disks or encryption.
     Mirrored,
-    /// By it a topic could refuse its own old records: these may predate the setting, or their schemas may not be
-    /// restored yet. So a restore from backup sets it after the records are written.
+    /// The key validates records, and could reject the topic's old ones: they may predate it, or their schemas may not
+    /// be restored yet. So a restore from backup sets it after the records are written.
     Guard,
 }
 
 /// One setting.
 #[derive(Clone, Copy, Debug)]
 pub struct Key {
-    /// Its name in files and requests.
+    /// The setting's name in files and requests.
     pub name: &'static str,
-    /// Its type.
+    /// The type of the setting's value.
     pub kind: Kind,
-    /// Its value when it is not set.
+    /// The value that applies when the setting is not set.
     pub default: Fallback,
-    /// The values it may have.
+    /// The allowed values of the setting.
     pub validator: Validator,
     /// The setting's importance to an operator.
     pub importance: Importance,
     /// Whether and how the setting can be changed at run time.
     pub mode: UpdateMode,
-    /// Its properties for other features.
+    /// Flags by which other features, such as mirrors, select this setting.
     pub marks: &'static [Mark],
     /// The description of the setting.
     pub documentation: &'static str,

@@ -1,7 +1,7 @@
 //! The settings that this program has beside Kafka's.
 //!
-//! A table and nothing else, like Kafka's own. DescribeConfigs shows one of these keys only where it is set, so that
-//! its lists stay comparable with Kafka's.
+//! This file holds only a key table. DescribeConfigs shows one of these keys only where it is set, so that its lists
+//! stay comparable with Kafka's.
 
 use super::Validator::{Any, AtLeast, Between, Endpoint, List, OneOf};
 use super::{Key, keys};

@@ -1,6 +1,6 @@
 //! The replication quotas of a broker: settable only while it runs (KIP-73).
 //!
-//! A table and nothing else.
+//! This file holds only the table of these keys.
 
 use super::Validator::AtLeast;
 use super::{Key, keys};

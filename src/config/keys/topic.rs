@@ -126,7 +126,7 @@ pub static TOPIC: &[Key] = keys! {
 pub struct TopicSynonym {
     /// The broker's key.
     pub name: &'static str,
-    /// The unit of its number.
+    /// The unit of the broker key's value.
     pub unit: Unit,
 }
 

@@ -118,8 +118,8 @@ impl<'a> Target<'a> {
     pub(super) fn decide(&self, changes: Changes) -> Result<Vec<VersionedRecord>, ApiError> {
         let after = self.after(&changes)?;
         self.validate(&after)?;
-        // As in Kafka, this check comes after that of the settings; the order decides which error a client gets if both
-        // fail.
+        // As in Kafka, the resource's existence is checked after its settings; the order decides which error a client
+        // gets if both fail.
         self.check_existence()?;
         Ok(self.records(changes, &after))
     }
@@ -129,7 +129,7 @@ impl<'a> Target<'a> {
         let mut after = self.current.clone();
         after.retain(|key, _| self.is_known(key));
         for (key, value) in changes {
-            // A reserved key would change a topic or a mirror without their validation.
+            // Refuse reserved keys: they would change a topic or a mirror while bypassing its validation.
             if self.kind == ResourceType::BROKER
                 && self.name.is_empty()
                 && own_settings::is_reserved(key)
@@ -190,7 +190,7 @@ impl<'a> Target<'a> {
             && min_isr_changes
             && matches!(self.kind, ResourceType::TOPIC | ResourceType::BROKER)
         {
-            // Eligible replicas were determined under the old minimum.
+            // Clear the eligible leader replicas: they were determined under the old `min.insync.replicas`.
             let topic = if self.kind == ResourceType::TOPIC { self.name } else { "" };
             let clear = ClearElrRecord { topic_name: topic.to_owned(), ..Default::default() };
             records.push((MetadataRecord::ClearElr(clear), 0));
@@ -242,7 +242,7 @@ impl<'a> Target<'a> {
         }
     }
 
-    /// Eligible replicas need one minimum for the whole cluster (KIP-966).
+    /// Checks a change of `min.insync.replicas`: eligible leader replicas need one cluster-wide value (KIP-966).
     fn check_min_insync_replicas(&self, value: Option<&String>) -> Result<(), ApiError> {
         match (self.name.is_empty(), value) {
             (false, _) => Err(invalid_config(
@@ -278,7 +278,7 @@ impl<'a> Target<'a> {
         Ok(())
     }
 
-    /// Brokers below this version cannot report cordoned directories (KIP-1066).
+    /// Checks that the metadata version lets brokers report cordoned directories (KIP-1066).
     fn check_can_cordon(&self) -> Result<(), ApiError> {
         if self.image.features.metadata_version().is_cordoned_log_dirs_supported() {
             return Ok(());
@@ -295,7 +295,7 @@ impl<'a> Target<'a> {
         if !self.is_direct || parse_list(wanted).iter().all(|one| current.contains(one)) {
             return Ok(());
         }
-        // The two spaces are Kafka's.
+        // The double space in the message is copied from Kafka.
         Err(invalid_config(
             "When updating cordoned.log.dirs via controllers,  the new value must be a subset of the current \
              configuration value.",

@@ -234,7 +234,7 @@ fn voter_records_are_written_at_the_next_offset() {
         let (answer, ()) = tokio::join!(write("streams.version", 1), async {
             let last = quorum.next().await;
             actor.ask(QuorumEvent::RemovedFromVoters).await.expect("it lives");
-            // Its node may stop at the same time.
+            // The controller's node may shut down while it is being removed from the voters.
             let (stopping, mut may_stop) = oneshot::channel();
             actor.ask(Retire(stopping)).await.expect("it lives");
             assert!(may_stop.try_recv().is_err());

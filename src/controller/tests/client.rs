@@ -144,7 +144,7 @@ fn a_leader_that_hangs_is_not_waited_for_once_another_is_elected() {
         })
         .await;
         quorum.elect(2, &first);
-        // The connection itself would wait for 30 seconds, and then be tried again.
+        // Allow 25 s: the client must switch leaders before the old connection's 30 s timeout.
         let answer =
             tokio::time::timeout(std::time::Duration::from_secs(25), forward(&client, 60_000));
         assert_eq!(answer.await.expect("in time").as_deref(), Ok("second"));

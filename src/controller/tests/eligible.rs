@@ -39,7 +39,7 @@ fn a_leaderless_partition_keeps_its_eligible_replicas_when_min_isr_changes() {
             assert_eq!(partition(&cluster).elr, [1, 2], "{name}");
             assert_eq!(leader_after(&mut cluster, id), id, "{name}");
         }
-        // The first leader would commit records that the other lacks.
+        // With `min.insync.replicas=1` only one replica stays eligible: as leader it would commit alone.
         let mut cluster = offline();
         set_min_insync_replicas(&mut cluster, "t".to_owned(), 2);
         set_min_insync_replicas(&mut cluster, "t".to_owned(), 1);
@@ -64,7 +64,7 @@ fn turning_elr_off_puts_the_last_leader_in_the_isr() {
     assert_eq!((leader_after(&mut cluster, 1), leader_after(&mut cluster, 2)), (NONE, 2));
 }
 
-/// No replica is in sync or eligible, so the last leader is the best choice. But it must be running.
+/// With no in-sync or eligible replica, the last leader is the best choice, but only once it runs again.
 #[test]
 fn the_last_leader_is_not_elected_while_it_is_down() {
     let partition =
@@ -88,7 +88,7 @@ fn a_broker_leads_nothing_in_a_directory_that_fails_before_it_serves() {
     assert_eq!(leader_after(&mut cluster, 2), 2);
 }
 
-/// The broker replaces the log only after the replica has left the set, and producers wait for that.
+/// A broker replaces a lost log only after the replica has left the eligible set, and producers wait for that.
 #[test]
 fn an_eligible_replica_that_is_reported_as_lost_leaves_the_set_if_another_leads() {
     for has_leader in [false, true] {

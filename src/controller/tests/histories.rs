@@ -157,7 +157,7 @@ fn happen(cluster: &mut Cluster, random: &mut Random) {
 }
 
 pub(super) fn set_min_insync_replicas(cluster: &mut Cluster, resource_name: String, count: usize) {
-    // Without a name it is the default of all topics.
+    // An empty resource name means the cluster-wide broker default (type 4); otherwise a topic (type 2).
     let kind = if resource_name.is_empty() { 4 } else { 2 };
     cluster
         .send(set_config(kind, resource_name, "min.insync.replicas", Some(count.to_string())), 1);

@@ -28,9 +28,9 @@ type Record = (LeaderEpoch, u32);
 
 #[derive(Default)]
 struct Broker {
-    /// Whether its process runs.
+    /// Whether the broker's process runs.
     is_up: bool,
-    /// Whether the last process stopped cleanly.
+    /// Whether the broker's last process stopped cleanly.
     is_clean: bool,
     /// Whether the broker has requested a controlled shutdown.
     leaves: bool,
@@ -38,7 +38,7 @@ struct Broker {
     epoch: i64,
     /// The index of the latest image that the broker has seen; none before the one with its registration.
     seen: Option<usize>,
-    /// The index of the first image that contains its registration.
+    /// The index of the first metadata image that contains the broker's registration.
     registered: usize,
     machine: Machine,
     log: Vec<Record>,

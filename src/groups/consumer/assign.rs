@@ -12,7 +12,7 @@ pub enum Assignor {
 }
 
 impl Assignor {
-    /// Its name in requests.
+    /// The assignor's name in requests.
     pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::Uniform => "uniform",

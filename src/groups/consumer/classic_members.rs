@@ -1,7 +1,7 @@
 //! Members of a consumer group that use the classic protocol: JoinGroup, SyncGroup, Heartbeat and LeaveGroup. A
-//! member's epoch is its generation. When it must move, it is told to rejoin.
+//! member's epoch is its generation. When its assignment must change, it is told to rejoin.
 //!
-//! Such a group has no leader: JoinGroup responses list no other members, and assignments in SyncGroup requests are
+//! A consumer group has no leader: JoinGroup responses list no other members, and assignments in SyncGroup requests are
 //! ignored. A classic member takes each step of `reconcile` with a JoinGroup instead of a heartbeat.
 
 use std::collections::HashSet;
@@ -51,7 +51,7 @@ impl GroupMachine {
             Ok(response) => {
                 let is_settled = group.epochs.group == epoch && group.state() == State::Stable;
                 step.reply(ticket, GroupReply::Join(response));
-                // The new member may have replaced the last member of the consumer protocol.
+                // Try a downgrade: the new member may have replaced the last consumer-protocol member.
                 self.downgrade_without(&request.group_id, &[], is_settled, step);
             }
             Err((code, member_id)) => step.refuse_join(ticket, &member_id, code),
@@ -239,7 +239,7 @@ impl ConsumerGroup {
         Ok(member)
     }
 
-    /// Whether the classic members would still have a common protocol with this one.
+    /// Whether the classic members would still share a protocol if the sender of `request` joined.
     fn supports(&self, request: &JoinGroupRequest) -> bool {
         let spoken = || self.members.values().filter_map(|m| m.profile.classic.as_ref());
         let mut common: HashSet<&str> =
@@ -300,7 +300,7 @@ impl ConsumerGroup {
         self.volatile.called.remove(&member_id);
         step.cancel(Timer::ClassicJoin { group: self.id.clone(), member: member_id.clone() });
         step.watch(&self.id, &member_id, Millis::from(request.session_timeout_ms));
-        // Other members may be waiting for partitions that this one revokes with its SyncGroup.
+        // Limit the wait for the member's SyncGroup: others may be waiting for partitions that it revokes then.
         let sync = Timer::ClassicSync { group: self.id.clone(), member: member_id.clone() };
         let timeout_ms = rebalance_timeout_ms(request, context.version);
         step.wake(sync, Millis::from(timeout_ms));

@@ -83,7 +83,7 @@ impl GroupMachine {
         let group = self.group_mut::<Consumer>(&request.group_id)?;
         let inputs = Inputs { image: &image, settings };
         let response = group.heartbeat(heartbeat, &random_id, inputs, idle_ms, step);
-        // The group was created for this member, and has no records yet.
+        // If the group was created for this failed heartbeat, drop it again: it has no records yet.
         if response.is_err() && group.epochs.group == 0 && group.members.is_empty() {
             self.groups.remove(request.group_id.as_str());
         }

@@ -35,13 +35,13 @@ pub(crate) struct Subscription {
     pub(crate) client_id: String,
     /// The client's address, with a leading slash.
     pub(crate) client_host: String,
-    /// The topics that it subscribes to by name.
+    /// The topics that the member subscribes to by name.
     pub(crate) topics: BTreeSet<String>,
-    /// Its regular expression; empty if it has none.
+    /// The member's topic regular expression; empty if it has none.
     pub(crate) regex: String,
     /// The time limit for revoking partitions.
     pub(crate) rebalance_timeout_ms: i32,
-    /// Its preferred assignor.
+    /// The member's preferred assignor.
     pub(crate) assignor: Option<String>,
     /// The classic protocol's JoinGroup fields, if the member uses that protocol.
     pub(crate) classic: Option<ClassicProtocol>,

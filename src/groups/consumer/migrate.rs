@@ -157,7 +157,7 @@ fn upgraded(
         let size_max = step.settings.consumer.common.size_max;
         check_size(GroupKind::Consumer, &classic.members, &newcomer.member_id, size_max)?;
     }
-    // All checks are done. Up to here the classic group is unchanged.
+    // All checks for the upgrade have passed; only now is the classic group changed.
     answer_waiting(classic, step);
     let mut group = ConsumerGroup::new(classic.id.clone());
     let out = &mut step.out.records;
@@ -228,7 +228,7 @@ fn metadata_of(member: &ClassicMember, protocol: &str) -> Bytes {
 
 /// Answers all waiting requests, and starts all sessions.
 fn answer_waiting(classic: &mut ClassicGroup, step: &mut Step) {
-    // These timers belong to the classic protocol.
+    // Cancel the classic protocol's timers, which a consumer group does not use.
     step.cancel(Timer::Join(classic.id.clone()));
     step.cancel(Timer::Sync(classic.id.clone()));
     for pending in &classic.pending_joins {
@@ -252,7 +252,7 @@ fn downgraded(
     step: &Step,
 ) -> ClassicGroup {
     let mut classic = ClassicGroup::new(group.id.clone(), step.now);
-    // The state in the group's record. The caller starts a rebalance, which begins a new generation.
+    // The classic group is recorded as stable. The caller then starts a rebalance, which begins a new generation.
     classic.state = State::Stable;
     classic.generation = group.epochs.group;
     for member in group.members.values().filter(|member| without.binary_search(&member.id).is_err())

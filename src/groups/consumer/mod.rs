@@ -26,8 +26,8 @@
 //!     ≥ member epoch       the assignment epoch that the member has reached, after revoking what it must
 //! ```
 //!
-//! The group is *Assigning* while the first two differ, *Reconciling* while a member's epoch is behind, and *Stable*
-//! when all are equal.
+//! The group is *Assigning* while the group epoch differs from the assignment epoch, *Reconciling* while a member's
+//! epoch is behind, and *Stable* when all are equal.
 //!
 //! # The states of a member
 //!

@@ -1,6 +1,6 @@
 //! The state that only consumer groups have, and how they plug into [`crate::modern`].
 //!
-//! Decides nothing.
+//! This file makes no decisions about groups.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -18,7 +18,7 @@ pub(crate) struct Reconciler<'a> {
     /// The epoch of the target assignment.
     pub(crate) target_epoch: i32,
     pub(crate) target: &'a Target,
-    /// Whether its subscription has just changed.
+    /// Whether the member's subscription has just changed.
     pub(crate) has_subscription_changed: bool,
     /// The topics that the member subscribes to now.
     pub(crate) subscribed: &'a BTreeSet<TopicId>,
@@ -91,7 +91,7 @@ impl Reconciler<'_> {
         if self.owns_any(&revoking) {
             self.moved(epoch, MemberState::Unrevoked, assigned, revoking)
         } else {
-            // The member no longer has them, so it need not revoke them.
+            // The member does not own the unsubscribed topics' partitions, so it need not revoke them.
             let revoking = self.current.revoking.clone();
             self.moved(epoch, self.current.state, assigned, revoking)
         }

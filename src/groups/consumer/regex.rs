@@ -31,7 +31,7 @@ impl Default for TopicFilter {
 pub(crate) struct Resolved {
     /// The matching topics.
     pub(crate) topics: BTreeSet<String>,
-    /// The metadata offset at which it was resolved.
+    /// The metadata offset at which the expression was resolved.
     pub(crate) version: Offset,
     /// The time at which the expression was resolved.
     pub(crate) timestamp: Millis,

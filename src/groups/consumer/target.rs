@@ -1,7 +1,7 @@
 //! Computes the target assignment of a consumer group. Moving the members is for `reconcile`.
 //!
-//! It is computed within the heartbeat that finds it due. It is based on the previous target and not on the members'
-//! current partitions, so that few partitions move even if one rebalance follows another.
+//! The target assignment is computed in the heartbeat that finds it due. It starts from the previous target, not from
+//! the members' current partitions, so that few partitions move even if one rebalance follows another.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;

@@ -150,7 +150,7 @@ impl Builder {
                 }
             };
             let to = balancer.next_least(&self.sizes);
-            // The previous call may have made the loads equal.
+            // The `next_least` call may have made the members' loads equal.
             if balancer.is_balanced() {
                 break;
             }
@@ -172,10 +172,10 @@ impl Builder {
 struct Balancer {
     sorted: Vec<usize>,
     least_end: usize,
-    /// The load of each member in the first range.
+    /// The partition count of each member in the range of least loaded members.
     least_count: isize,
     next_least: usize,
-    /// The second range begins here, and ends before `most_end`.
+    /// The start of the range of most loaded members, which ends before `most_end`.
     most_start: usize,
     most_end: usize,
     most_count: isize,
@@ -241,7 +241,7 @@ impl Balancer {
         Some(self.sorted[at])
     }
 
-    /// Removes the last returned member from the range, because it has nothing to give.
+    /// Removes the last returned member from the most loaded range: it has no partition to give away.
     fn exclude_most(&mut self) {
         let at = (self.next_most + 1).unsigned_abs();
         self.sorted.swap(at, self.most_end - 1);

@@ -26,9 +26,9 @@ pub(crate) struct SpecMember<'a> {
     pub(crate) id: &'a str,
     /// The `group.instance.id` of a static member.
     pub(crate) instance_id: Option<&'a str>,
-    /// The existing topics that it subscribes to.
+    /// The existing topics that the member subscribes to.
     pub(crate) topics: Vec<TopicId>,
-    /// Its previous target.
+    /// The member's previous target assignment.
     pub(crate) current: &'a Target,
 }
 

@@ -15,7 +15,7 @@ pub(crate) struct Sender<'a> {
     pub(crate) group_id: &'a str,
     pub(crate) member_id: &'a str,
     pub(crate) instance_id: Option<&'a str>,
-    /// 0 to join, negative to leave.
+    /// The member epoch in the heartbeat: 0 to join, negative to leave.
     pub(crate) epoch: i32,
 }
 
@@ -104,7 +104,7 @@ impl<P: Protocol> GroupOf<P> {
         let Some(instance) = sender.instance_id else { return Ok(None) };
         match self.static_member(instance) {
             None => Ok(None),
-            // The first response was lost.
+            // The same member joins again, because the response to its first heartbeat was lost.
             Some(owner) if owner.id.as_ref() == member_id => Ok(None),
             Some(owner) if owner.is_classic() || owner.current.epoch == LEFT_TEMPORARILY => {
                 Ok(Some(owner.id.clone()))

@@ -7,7 +7,7 @@ use vltava_protocol::types::Millis;
 pub(crate) struct Epochs {
     /// Raised whenever the group needs a new target assignment.
     pub(crate) group: i32,
-    /// The hash of the group's topics at that time ([`super::hash`]).
+    /// The hash of the group's topics when its epoch was last raised ([`super::hash`]).
     pub(crate) metadata_hash: i64,
     /// The epoch of the target assignment.
     pub(crate) assignment: i32,

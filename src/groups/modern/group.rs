@@ -1,7 +1,7 @@
 //! The state of one group. Members and their assignments change only by a [`Change`], whether it is written or
 //! replayed, so that memory and log never differ.
 //!
-//! Decides nothing.
+//! This file makes no decisions about groups.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -31,7 +31,7 @@ pub(crate) enum State {
 }
 
 impl State {
-    /// Kafka's name.
+    /// Kafka's name of the group state.
     pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::Empty => "Empty",
@@ -199,7 +199,7 @@ impl<P: Protocol> GroupOf<P> {
     }
 
     fn set_current(&mut self, member_id: Arc<str>, current: Current<P>) {
-        // Kafka writes the profile first, but compaction may have removed that record.
+        // Create the member if needed: compaction may have removed its earlier metadata record.
         let member = self.members.entry(member_id).or_insert_with_key(|id| Member::new(id.clone()));
         self.owners.release(member.current.exclusive(), &member.id);
         self.owners.claim(current.exclusive(), &member.id);

@@ -1,7 +1,7 @@
 //! The iteration order of Java's hash maps and sets.
 //!
-//! Kafka's assignors iterate over them, so their results depend on Java's order. It is reproduced here from the bucket
-//! of an element's hash in a table of the size that Java uses.
+//! Kafka's assignors iterate over hash maps and sets, so their results depend on Java's order. It is reproduced here
+//! from the bucket of an element's hash in a table of the size that Java uses.
 
 use super::assign::Target;
 use vltava_protocol::java::{bucket, hash_code, table_capacity};
@@ -45,7 +45,7 @@ pub(crate) fn java_set_of_names<'a>(names: impl Iterator<Item = &'a String>) -> 
     names
 }
 
-/// Kafka compares uuids as two signed numbers.
+/// A topic id as two signed numbers, which is how Kafka compares uuids.
 pub(crate) fn signed(id: &TopicId) -> (i64, i64) {
     let number = u128::from_be_bytes(*id.as_bytes());
     ((number >> 64) as i64, number as i64)

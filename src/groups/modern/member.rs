@@ -13,11 +13,11 @@ pub(crate) const LEAVING: i32 = -1;
 /// The state of a member between two assignments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum MemberState {
-    /// It has the assignment of its epoch.
+    /// The member has the whole assignment of its epoch.
     Stable,
-    /// It must revoke partitions or tasks first.
+    /// The member must revoke partitions or tasks before it can advance.
     Unrevoked,
-    /// It waits for partitions or tasks that other members have not revoked yet.
+    /// The member waits for partitions or tasks that other members have not revoked yet.
     Unreleased,
     /// A state of a later Kafka version.
     Unknown,
@@ -45,14 +45,14 @@ impl MemberState {
 /// The current assignment of a member.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Current<P: Protocol> {
-    /// The epoch of its assignment.
+    /// The member epoch of this assignment.
     pub(crate) epoch: i32,
-    /// The epoch before that one.
+    /// The member's previous epoch.
     pub(crate) previous_epoch: i32,
     pub(crate) state: MemberState,
-    /// Its partitions or tasks.
+    /// The partitions or tasks that are assigned to the member.
     pub(crate) assigned: P::Assigned,
-    /// The partitions or tasks that it must revoke.
+    /// The partitions or tasks that the member must revoke.
     pub(crate) revoking: P::Assigned,
 }
 
@@ -88,12 +88,12 @@ impl<P: Protocol> Member<P> {
         Self { id, profile: Arc::default(), current: Current::default() }
     }
 
-    /// Whether it has its whole assignment of this epoch.
+    /// Whether the member has its whole assignment of `epoch`.
     pub(crate) fn is_reconciled_to(&self, epoch: i32) -> bool {
         self.current.state == MemberState::Stable && self.current.epoch == epoch
     }
 
-    /// Whether it uses the classic protocol.
+    /// Whether the member uses the classic protocol.
     pub(crate) fn is_classic(&self) -> bool {
         P::classic_session_ms(&self.profile).is_some()
     }

@@ -11,8 +11,8 @@
 //! 2. Store the member's profile. A static member that has come back replaces its earlier id first.
 //! 3. Raise the group's epoch if members or topics have changed ([`epochs`], [`hash`]).
 //! 4. Compute the target assignment if one is due, and store it.
-//! 5. Move the member one step towards its target.
-//! 6. Extend its session, and answer.
+//! 5. Move the member one reconciliation step towards its target assignment.
+//! 6. Extend the member's session, and respond.
 //!
 //! # Reading order
 //!

@@ -24,7 +24,7 @@ pub(crate) type Read<'a> = (&'a str, TopicId, PartitionId);
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Reader {
     pub(crate) epoch: i32,
-    /// Whether it uses the classic protocol.
+    /// Whether the member uses the classic protocol.
     pub(crate) is_classic: bool,
 }
 

@@ -1,4 +1,4 @@
-//! The parts in which the protocols differ. A new protocol implements [`Protocol`], and writes its own heartbeat.
+//! [`Protocol`]: how consumer, share and streams groups differ. A new protocol also writes its own heartbeat.
 
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -37,7 +37,7 @@ pub(crate) trait Protocol: Clone + Debug + Default + PartialEq + 'static {
     /// The broker's settings for this protocol.
     fn settings(all: &GroupSettings) -> CommonSettings;
 
-    // Members.
+    // Hooks for members.
 
     /// The `group.instance.id` of a static member.
     fn instance_id(_: &Self::Profile) -> Option<&Arc<str>> {
@@ -54,7 +54,7 @@ pub(crate) trait Protocol: Clone + Debug + Default + PartialEq + 'static {
         None
     }
 
-    /// The parts of an assignment that no other member may have.
+    /// The partitions or tasks of an assignment that no other member may have.
     fn exclusive(_: &Self::Assigned) -> impl Iterator<Item = Self::Part> {
         std::iter::empty()
     }
@@ -65,7 +65,7 @@ pub(crate) trait Protocol: Clone + Debug + Default + PartialEq + 'static {
     /// Changes the assignment that a static member keeps while it is away.
     fn suspend(_: &mut Self::Assigned) {}
 
-    // The group.
+    // Hooks for the whole group.
 
     fn state(group: &GroupOf<Self>) -> State {
         group.progress()
@@ -88,7 +88,7 @@ pub(crate) trait Protocol: Clone + Debug + Default + PartialEq + 'static {
     /// Topics or racks have changed since the image `before`.
     fn topics_changed(_: &mut GroupOf<Self>, _before: &Image, _: &Image, _: &mut Step) {}
 
-    // Records.
+    // Hooks for writing and replaying records.
 
     /// The record of a change.
     fn record(group_id: &str, change: &Change<Self>) -> StoredRecord;

@@ -21,7 +21,7 @@ pub(crate) fn has_changed_recently(changed_at: Millis, now: Millis) -> bool {
 pub struct Bounded<N = i32> {
     /// The value in effect.
     pub value: N,
-    /// Whether the group has overridden it.
+    /// Whether the group has overridden the broker's value.
     pub(crate) is_own: bool,
     min: N,
     max: N,
@@ -78,7 +78,7 @@ impl CommonSettings {
     pub(crate) fn idle_ms(&self, members_on_node: usize) -> i32 {
         const IDLE_MS_MIN: i32 = 200;
         let Bounded { value, is_own, .. } = self.heartbeat_interval_ms;
-        // Three heartbeats per millisecond.
+        // Spread heartbeats so that the node gets at most three per millisecond.
         let fair = i32::try_from(members_on_node / 3).unwrap_or(i32::MAX);
         if is_own { value } else { value.min(fair.max(IDLE_MS_MIN)) }
     }

@@ -26,7 +26,7 @@ impl<P: Protocol> GroupOf<P> {
         let Some(member) = self.members.get(old).cloned() else { return };
         let target = self.target(old).cloned().unwrap_or_default();
         info!(group = %self.id, old = %old, new = %new, "a static member has rejoined with a new member id");
-        // Records follow the order of their dependencies.
+        // Write each record after those that it depends on: removal, profile, target, current assignment.
         let out = &mut step.out.records;
         self.write_removal(old, out);
         self.write(Change::Profile(new.clone(), Some(member.profile)), out);

@@ -37,7 +37,7 @@ pub(crate) fn assign(
             held.filter(|part| wanted.contains(part)).collect()
         });
         let subscribers: Vec<usize> = (0..members.len()).collect();
-        // Java's hash code for a record class with these two fields.
+        // Java's hash code for a record class of topic id and partition.
         let hash =
             |(topic, partition): &Part| uuid_hash(topic).wrapping_mul(31).wrapping_add(*partition);
         let found = spread(&parts, &subscribers, held.collect(), hash);
@@ -73,8 +73,8 @@ fn parts_of(topic: TopicId, assignable: &Partitions) -> impl Iterator<Item = Par
     partitions.map(move |partition| (topic, *partition))
 }
 
-/// Spreads `parts` over the members in `subscribers`. `held` lists each member's current parts in Java's order, as does
-/// the result.
+/// Spreads the partitions `parts` over the members in `subscribers`. `held` lists each member's current partitions in
+/// Java's order, as does the result.
 fn spread<P: Copy + Ord>(
     parts: &[P],
     subscribers: &[usize],
@@ -92,7 +92,7 @@ fn spread<P: Copy + Ord>(
         let before = |at: usize| (each * at as f64).ceil() as usize;
         quotas[*member] = before(at + 1) - before(at);
     }
-    // All parts, in the order in which Kafka inserts them into its hash table.
+    // All partitions, in the order in which Kafka inserts them into its hash table.
     let mut known: Vec<P> = Vec::with_capacity(parts.len());
     let mut sharers: BTreeMap<P, BTreeSet<usize>> = BTreeMap::new();
     let all =
@@ -122,14 +122,14 @@ fn spread<P: Copy + Ord>(
             held[*member].retain(|other| other != part);
         }
     }
-    // Kafka's calls put later elements of a bucket before earlier ones.
+    // In Kafka's hash table, later elements of a bucket come before earlier ones.
     let capacity = sized_capacity(parts.len(), known.len());
     let order = in_java_order(known.into_iter().rev(), capacity, &hash);
     fill(&order, sharing, &quotas, &mut sharers, &mut held);
     held
 }
 
-/// Gives each part that has too few members to further members that have too few parts, round-robin.
+/// Gives each partition that has too few members to further members that have too few partitions, round-robin.
 fn fill<P: Copy + Ord>(
     parts: &[P],
     sharing: usize,
@@ -142,7 +142,7 @@ fn fill<P: Copy + Ord>(
     let mut next = 0;
     for part in parts {
         let members = sharers.entry(*part).or_default();
-        // Each unfilled member is asked once. Those that have the part already are passed over.
+        // Try each member with room once, skipping those that already have the partition.
         let mut asked = 0;
         while members.len() < sharing && asked < unfilled.len() {
             next %= unfilled.len();

@@ -8,7 +8,7 @@
 //! * Only the answer to the latest request counts.
 //! * While a request may be open, no member gets the partition, and offsets are neither set nor deleted.
 //!
-//! None of this is written. A new shard treats its predecessor's requests as still open.
+//! Open requests are tracked only in memory. A new shard treats its predecessor's requests as still open.
 
 use std::collections::BTreeMap;
 
@@ -21,9 +21,9 @@ pub(super) const OPEN_MS: Millis = 30_000;
 /// The latest request to initialize the state of a partition.
 #[derive(Clone, Copy)]
 struct Begin {
-    /// When it was sent; none after its answer.
+    /// When the request was sent; none once it is answered.
     open_since: Option<Millis>,
-    /// Its epoch; none if a former shard has sent it.
+    /// The request's state epoch; none if a previous shard sent it.
     epoch: Option<i32>,
 }
 
@@ -142,7 +142,7 @@ impl Calls {
         self.deletions.values().any(|since| may_be_open(*since, now))
     }
 
-    /// Whether any request may be open.
+    /// Whether any request to the share coordinator may still be in flight.
     pub(super) fn are_open(&self, now: Millis) -> bool {
         let begins = self.begins.values().filter_map(|begin| begin.open_since);
         let mut all = begins.chain(self.deletions.values().copied()).chain(self.replaced);

@@ -100,7 +100,7 @@ impl GroupMachine {
         let idle_ms = settings.common.idle_ms(members_on_node);
         let group = self.group_mut::<Share>(group_id)?;
         let answer = group.heartbeat(heartbeat, Inputs { image: &image, settings }, idle_ms, step);
-        // The group was created for this member, and has no records yet.
+        // If the group was created for this failed heartbeat, drop it again: it has no records yet.
         if is_new && answer.is_err() {
             self.groups.remove(group_id);
         }

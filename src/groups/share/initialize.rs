@@ -1,4 +1,4 @@
-//! Initializes the state of partitions at the share coordinator. Partitions are assigned only when they have it.
+//! Initializes the state of partitions at the share coordinator. Only partitions with such state are assigned.
 
 use std::collections::BTreeMap;
 
@@ -95,7 +95,7 @@ impl ShareGroup {
 impl GroupMachine {
     /// Handles the share coordinator's answer to a request to initialize state.
     pub(super) fn share_initialized(&mut self, group_id: &str, outcome: Outcome, step: &mut Step) {
-        // The group may have been deleted since.
+        // The group may have been deleted while the request was in flight.
         let Ok(group) = self.group_mut::<Share>(group_id) else { return };
         let Outcome { epoch, begun, refused, fenced_by } = outcome;
         let group_epoch = group.epochs.group;

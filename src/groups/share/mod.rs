@@ -10,21 +10,21 @@
 //!                  ╰── the result ── share coordinator
 //! ```
 //!
-//! Never reads a clock, never waits, never does input or output.
+//! The share group code never reads a clock, never waits, and does no I/O.
 //!
 //! # Reading order
 //!
 //! 1. [`request`]: all requests about share groups, and their replies.
 //! 2. [`crate::modern`], then `protocol` and `states`: the state.
-//! 3. `heartbeat`, with the assignor in `assign`. [`initialize`]: state at the share coordinator. `calls`: why a late
-//!    request for it does no harm.
+//! 3. `heartbeat`; `assign`: the assignor; [`initialize`]: creating partition state at the share coordinator; `calls`:
+//!    why late requests to that coordinator do no harm.
 //! 4. `offsets`, `describe`, `records`, [`settings`].
 //!
 //! # Invariants
 //!
 //! * A member's epoch is never ahead of the assignment, and the assignment never ahead of the group.
 //! * Only partitions with state are assigned, and each of them has a member if anybody subscribes to its topic.
-//! * The share coordinator neither initializes nor deletes the state of a partition that a member has.
+//! * The share coordinator neither initializes nor deletes the state of a partition assigned to a member.
 //! * Replaying a group's records gives the same group, except for volatile state.
 
 pub(crate) mod assign;

@@ -33,8 +33,7 @@ impl GroupMachine {
     /// A share group without members and without open requests to the share coordinator, which may reorder requests, so
     /// that a later one would be overwritten.
     ///
-    /// # Errors
-    /// `COORDINATOR_LOAD_IN_PROGRESS`: clients try again after a pause.
+    /// # Errors `COORDINATOR_LOAD_IN_PROGRESS`: clients retry after a backoff.
     fn quiet_share_group(
         &mut self,
         group_id: &str,
@@ -47,7 +46,7 @@ impl GroupMachine {
         Ok(group)
     }
 
-    /// The partitions with state.
+    /// The group's partitions that have state at the share coordinator.
     pub(super) fn share_partitions(&self, group_id: &str) -> Partitions {
         let Some(Group::Share(group)) = self.groups.get(group_id) else { return Partitions::new() };
         let topics = group.own.states.initialized.iter();
@@ -117,7 +116,7 @@ impl GroupMachine {
         ShareReply::AlterOffsets { response, initialize }
     }
 
-    /// Finds the state of the topics whose offsets are to be deleted.
+    /// Finds the share coordinator state to delete for the topics whose offsets are being deleted.
     pub(super) fn delete_share_offsets(
         &mut self,
         request: &DeleteShareGroupOffsetsRequest,
@@ -182,7 +181,7 @@ impl GroupMachine {
         }
     }
 
-    /// Finds the state that must be deleted before the group. Groups of other protocols have none.
+    /// Finds the share coordinator state to delete before the group is deleted. Only share groups have any.
     pub(super) fn prepare_share_deletion(&mut self, group_id: &str, step: &mut Step) -> ShareReply {
         let image = self.image.clone();
         let group = match self.quiet_share_group(group_id, step) {

@@ -1,6 +1,6 @@
 //! The state that only share groups have, and how they plug into [`crate::modern`].
 //!
-//! Decides nothing.
+//! This module only holds state; it makes no decisions.
 
 use std::collections::BTreeSet;
 
@@ -34,7 +34,7 @@ pub(crate) struct Subscription {
     pub(crate) client_id: String,
     /// The client's address, with a leading slash.
     pub(crate) client_host: String,
-    /// The topics that it subscribes to.
+    /// The topics that the member subscribes to.
     pub(crate) topics: BTreeSet<String>,
 }
 
@@ -50,7 +50,7 @@ pub(crate) struct Share {
 /// The in-memory state, never written, that only share groups have.
 #[derive(Clone, Default)]
 pub(crate) struct Volatile {
-    /// The requests to the share coordinator that may be open.
+    /// The requests to the share coordinator that may still be in flight.
     pub(crate) calls: Calls,
     /// No request is sent before this time, because the share coordinator has just refused one.
     pub(crate) paused_until: Millis,
@@ -67,7 +67,7 @@ impl ShareGroup {
     pub(super) fn raise_epoch(&mut self, epoch: i32, step: &mut Step) {
         self.write_epoch(epoch, self.epochs.metadata_hash, &mut step.out.records);
         if self.members.is_empty() {
-            // No member is waiting for a new assignment.
+            // An empty group needs no new assignment, so its target epoch advances at once.
             self.write_target_epoch(0, &mut step.out.records);
         }
     }

@@ -1,7 +1,7 @@
 //! The requests to a shard about share groups, and their replies.
 //!
-//! Some replies name partitions whose state the share coordinator must initialize or delete. The caller asks for that,
-//! and sends the result as another request: a machine never waits.
+//! Some replies name partitions whose state the share coordinator must initialize or delete. The caller sends it that
+//! request and passes the outcome back as a new request, because the group state machine never waits.
 
 use crate::machine::GroupMachine;
 use crate::request::RequestContext;
@@ -27,7 +27,7 @@ use super::states::Partitions;
 /// A ShareGroupHeartbeat request with its client context.
 #[derive(Clone, Debug, Default)]
 pub struct ShareHeartbeat {
-    /// The request.
+    /// The ShareGroupHeartbeat request as received.
     pub request: ShareGroupHeartbeatRequest,
     /// The client's identity and the request version.
     pub context: RequestContext,
@@ -50,12 +50,12 @@ pub enum ShareRequest {
         /// The share coordinator's result for the partitions.
         outcome: Outcome,
     },
-    /// Find the partitions with state.
+    /// Find the group's partitions that have state at the share coordinator.
     Partitions {
         /// The group id.
         group_id: String,
     },
-    /// Set where the group begins to read. The topics exist.
+    /// Set the group's start offsets. The caller has checked that the topics exist.
     AlterOffsets(AlterShareGroupOffsetsRequest),
     /// Delete the group's start offsets.
     DeleteOffsets(DeleteShareGroupOffsetsRequest),
@@ -65,10 +65,10 @@ pub enum ShareRequest {
         group_id: String,
         /// The topics whose state was deleted.
         deleted: Vec<TopicId>,
-        /// The topics whose state may still be there.
+        /// The topics whose state may still exist at the share coordinator.
         kept: Vec<TopicId>,
     },
-    /// Find the state that must be deleted before the group can be deleted.
+    /// Find the share coordinator state that must be deleted before the group can be deleted.
     PrepareDeletion {
         /// The group id.
         group_id: String,
@@ -85,15 +85,15 @@ pub enum ShareReply {
         /// The state that the share coordinator must initialize.
         initialize: Option<InitializeShareGroupStateRequest>,
     },
-    /// To [`ShareRequest::Describe`].
+    /// The reply to [`ShareRequest::Describe`].
     Describe(DescribedGroup),
-    /// To [`ShareRequest::Initialized`] and [`ShareRequest::OffsetsDeleted`].
+    /// The reply to [`ShareRequest::Initialized`] and [`ShareRequest::OffsetsDeleted`].
     Done,
-    /// To [`ShareRequest::Partitions`].
+    /// The reply to [`ShareRequest::Partitions`].
     Partitions(Partitions),
     /// To [`ShareRequest::AlterOffsets`].
     AlterOffsets {
-        /// The response, unless the share coordinator refuses.
+        /// The response for the client, unless the share coordinator refuses to initialize the state.
         response: AlterShareGroupOffsetsResponse,
         /// The state that the share coordinator must initialize.
         initialize: Option<InitializeShareGroupStateRequest>,
@@ -112,7 +112,7 @@ pub enum ShareReply {
 }
 
 impl ShareRequest {
-    /// Whether the request leads to a record.
+    /// Whether handling the request writes a record to the log.
     pub(crate) const fn writes(&self) -> bool {
         matches!(self, Self::AlterOffsets(_) | Self::DeleteOffsets(_))
     }
@@ -126,7 +126,7 @@ impl ShareRequest {
 }
 
 impl GroupMachine {
-    /// Decides on a request about a share group.
+    /// Handles a request about a share group.
     pub(crate) fn share(&mut self, request: ShareRequest, step: &mut Step) -> ShareReply {
         match request {
             ShareRequest::Heartbeat(heartbeat) => self.share_heartbeat(&heartbeat, step),

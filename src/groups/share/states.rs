@@ -7,7 +7,7 @@
 //!       ╰──────────────────────────────── deleting ◀───────────────────────────╯
 //! ```
 //!
-//! Only initialized partitions are assigned. Decides nothing about members.
+//! Only initialized partitions are assigned. This module makes no decisions about members.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -37,7 +37,7 @@ pub(crate) struct States {
 }
 
 impl States {
-    /// The partitions of `topic` that have no state, and do not wait for it.
+    /// The partitions of `topic` that are neither initialized nor initializing.
     pub(crate) fn missing(
         &self,
         topic: &TopicImage,
@@ -103,8 +103,7 @@ impl States {
         before != self.initializing.len() + self.initialized.len() + self.deleting.len()
     }
 
-    /// All partitions that have or may have state, for a group that is deleted. From then on the state is to be
-    /// deleted.
+    /// For a group deletion: marks the state of all partitions as to be deleted, and returns those partitions.
     pub(crate) fn delete_all(&mut self, image: &Image) -> Partitions {
         let mut all = Partitions::new();
         for (id, topic) in self.initialized.iter().chain(&self.initializing) {

@@ -1,5 +1,5 @@
-//! Checks a heartbeat against its group: its sender, its topology and its tasks. Changes nothing, so a refused
-//! request leaves no trace.
+//! Validates a heartbeat's member, topology and tasks against the group. Read-only, so a refused request changes
+//! nothing.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ pub(super) struct Checked {
     pub(super) topology: Arc<Topology>,
     /// The topology, resolved against the current topics.
     pub(super) configured: Arc<ConfiguredTopology>,
-    /// The hash of the topics.
+    /// The hash of the metadata of the topology's topics.
     pub(super) metadata_hash: i64,
     /// The task offsets that the member reports, if this request has any.
     pub(super) offsets: Option<TaskOffsets>,
@@ -58,8 +58,8 @@ impl StreamsGroup {
         self.own.topology.as_ref().is_some_and(|known| Arc::ptr_eq(known, topology))
     }
 
-    /// The group's topology, or that of its first member. If no member runs the old one, a new one may replace it: the
-    /// application has new code.
+    /// The topology to use: the group's, or the request's if the group has none. An empty group also accepts a
+    /// different topology, because the application's code may have changed.
     fn agreed_topology(
         &self,
         request: &StreamsGroupHeartbeatRequest,
@@ -74,7 +74,7 @@ impl StreamsGroup {
                 ApiError::new(ErrorCode::InvalidRequest, "Topology updates are not supported yet."),
             ),
             (Some(known), _) => Ok(known.clone()),
-            // Every group gets its topology with its first member.
+            // Cannot happen: every group gets its topology with its first member.
             (None, None) => Err(ErrorCode::UnknownServerError.into()),
         }
     }

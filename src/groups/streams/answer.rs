@@ -29,7 +29,7 @@ pub(super) struct Outcome<'a> {
     pub(super) delay: Option<&'static str>,
 }
 
-/// Answers a heartbeat. Counts changes of endpoints.
+/// Builds the response to a heartbeat, and raises the endpoint epoch if endpoints have changed.
 pub(super) fn answer(
     group: &mut StreamsGroup,
     heartbeat: &StreamsHeartbeat,
@@ -58,8 +58,8 @@ pub(super) fn answer(
             .then(|| endpoints(group, inputs.image)),
         ..StreamsGroupHeartbeatResponse::default()
     };
-    // A member that joins gets its whole assignment. Others get it after a change. After a lost response a member
-    // reports its tasks, and they are not those of its epoch: it gets its assignment again.
+    // The assignment is sent on a join and after a change. It is also sent again if the member reports tasks that
+    // differ from those of its epoch, which means that a response was lost.
     let assigned = &member.current.assigned;
     let is_behind = owned(request).is_some_and(|reported| !assigned.is(&reported));
     if request.member_epoch == 0 || has_moved || is_behind {
@@ -77,8 +77,8 @@ fn task_ids<'a>(tasks: impl IntoIterator<Item = &'a TaskId>) -> Vec<TaskIds> {
     grouped(tasks).into_iter().map(ids).collect()
 }
 
-/// Members with a pending change, and all members just after a change, get a short interval. Others get the configured
-/// one. So do members of an application whose source topics are missing: they give up after two intervals.
+/// The heartbeat interval: short for a member with a pending change, and for all just after a change; otherwise as
+/// configured. Also as configured while source topics are missing: clients give up after two intervals.
 fn interval_ms(group: &StreamsGroup, member: &Member, inputs: Inputs<'_>, now: Millis) -> i32 {
     const SOON_MS: (i32, i32) = (100, 500);
     let configured_ms = inputs.settings.common.heartbeat_interval_ms.value;

@@ -1,8 +1,8 @@
 //! The assignor `sticky`: balances tasks over processes and their members, and leaves tasks where their state is.
 //!
-//! Active tasks go to the member that had them, else to one with a replica of their state, else to the process with the
-//! least load. No member gets more than its share in the first two steps. Standby tasks follow in the same way, never
-//! on a process that has the task already. Pure: the same input gives the same result.
+//! An active task goes to its previous member, else to one with a replica of its state (both only up to the member's
+//! quota), else to the least loaded process. Standby tasks are placed in the same way, never on a process that already
+//! has the task. Pure: the same input gives the same result.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
@@ -11,12 +11,11 @@ use std::sync::Arc;
 use super::configure::Configured;
 use super::tasks::{AssignedTasks, TaskId, Tasks};
 
-/// Its name in descriptions of groups.
+/// The assignor's name, as shown in group descriptions.
 pub(super) const NAME: &str = "sticky";
 
-/// The input of the assignor.
 pub(crate) struct Spec<'a> {
-    /// The members, by id.
+    /// The group's members, ordered by id.
     pub(crate) members: Vec<SpecMember<'a>>,
     /// The subtopologies with the number of their tasks.
     pub(crate) subtopologies: &'a BTreeMap<Arc<str>, Configured>,
@@ -26,11 +25,11 @@ pub(crate) struct Spec<'a> {
 
 /// A member in the input of the assignor.
 pub(crate) struct SpecMember<'a> {
-    /// Its process. One process may run several members.
+    /// The id of the member's process. One process may run several members.
     pub(crate) process_id: &'a str,
-    /// Its current tasks.
+    /// The member's current tasks.
     pub(crate) current: &'a AssignedTasks,
-    /// How far it has restored the state of tasks, as it reports.
+    /// The offset up to which the member reports having restored each task's state.
     pub(crate) offsets: &'a BTreeMap<TaskId, i64>,
 }
 
@@ -54,12 +53,12 @@ impl Quota {
     }
 }
 
-/// A process with its members.
+/// An application process, with the group members that it runs.
 #[derive(Default)]
 struct Process {
     /// The process's members as (task count, member index), the least loaded first.
     members: BTreeSet<(usize, usize)>,
-    /// Its tasks in any role.
+    /// The process's tasks, in any role.
     tasks: HashSet<TaskId>,
     task_count: usize,
 }
@@ -69,7 +68,7 @@ impl Process {
         self.task_count as f64 / self.members.len().max(1) as f64
     }
 
-    /// The load as a number that can be a key: positive floats are ordered like their bits.
+    /// The process's load as an integer sort key: positive floats are ordered like their bits.
     fn load_key(&self) -> u64 {
         self.load().to_bits()
     }

@@ -126,8 +126,7 @@ pub(super) fn check_tasks(
     Ok(())
 }
 
-/// Reads the offsets that a member reports for tasks. Those of unknown tasks are left out, so that their number is
-/// bounded.
+/// Parses the task offsets that a member reports. Unknown tasks are dropped, to bound the number of entries.
 pub(super) fn read_offsets(
     reported: &[TaskOffset],
     configured: &ConfiguredTopology,

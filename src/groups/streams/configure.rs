@@ -1,7 +1,7 @@
 //! Fits a topology to the topics that exist: checks its source topics, and finds the number of its tasks and its
 //! missing internal topics.
 //!
-//! The checks, their order and their texts are Kafka's, because applications show them. Pure.
+//! The checks, their order and their error texts match Kafka's, because applications display them. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -83,31 +83,30 @@ impl From<ApiError> for Failure {
 /// A subtopology with the number of its tasks.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Configured {
-    /// The number of its tasks: that of the partitions of its largest input topic.
+    /// The subtopology's task count: the partition count of its largest input topic.
     pub(crate) tasks: PartitionId,
-    /// Whether it has state, so that standby tasks make sense.
+    /// Whether the subtopology has state, so that standby tasks make sense.
     pub(crate) is_stateful: bool,
-    /// The topics that it reads.
+    /// The topics that the subtopology reads.
     pub(crate) inputs: BTreeSet<String>,
 }
 
 /// A topology that was resolved against the existing topics.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct ConfiguredTopology {
-    /// The subtopologies; none with a problem other than missing internal topics.
+    /// The subtopologies by id. Empty if there is a problem other than missing internal topics.
     pub(crate) subtopologies: BTreeMap<Arc<str>, Configured>,
     /// The number of partitions of each internal topic.
     pub(crate) internal: BTreeMap<String, PartitionId>,
     /// The internal topics that must be created.
     pub(crate) missing: Vec<CreatableTopic>,
-    /// Set while no tasks can be assigned.
+    /// The reason why no tasks can be assigned, if any.
     pub(crate) problem: Option<Problem>,
 }
 
-/// Fits a topology to the topics of an image.
+/// Resolves a topology against the topics of a metadata image.
 ///
-/// # Errors
-/// `STREAMS_INVALID_TOPOLOGY` if no topics could make it run.
+/// # Errors `STREAMS_INVALID_TOPOLOGY` if the topology cannot run, whichever topics exist.
 pub(crate) fn configure(
     topology: &Topology,
     image: &Image,

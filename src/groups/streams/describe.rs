@@ -50,7 +50,7 @@ fn sorted(names: &[String]) -> Vec<String> {
     names
 }
 
-/// The topology. The numbers of partitions of internal topics are known when all topics are there.
+/// Describes a topology. Partition counts of internal topics are only known once all topics exist.
 fn topology_of(topology: &Topology, configured: Option<&ConfiguredTopology>) -> DescribedTopology {
     let topic = |topic: &StoredTopic| TopicInfo {
         name: topic.name.clone(),

@@ -45,14 +45,14 @@ pub struct StreamsHeartbeat {
 pub struct StreamsAnswer {
     /// The response.
     pub response: StreamsGroupHeartbeatResponse,
-    /// The internal topics of the application that do not exist yet. The response says so too.
+    /// The application's internal topics that do not exist yet. The response also reports them as missing.
     pub missing: Vec<CreatableTopic>,
 }
 
 impl StreamsHeartbeat {
     /// A lower bound of the size of the records that the heartbeat writes.
     pub(crate) fn written_bytes(&self) -> usize {
-        // The lengths of the name and the settings, the numbers of partitions and replicas, and tagged fields.
+        // A topic's minimal encoded size: lengths of name and settings, partition and replica counts, tagged fields.
         const TOPIC_BYTES_MIN: usize = 9;
         let topics = |topics: &[TopicInfo]| -> usize {
             let config = |config: &KeyValue| config.key.len() + config.value.len();
@@ -135,7 +135,7 @@ impl GroupMachine {
             Some(_) => return Err(other_kind(GroupKind::Streams, group_id)),
         }
         let before = step.out.records.len();
-        // An empty classic group of that name is replaced.
+        // An empty classic group with the same id is replaced.
         self.write_tombstones(group_id, step);
         let id: Arc<str> = group_id.into();
         let mut group = StreamsGroup::new(id.clone());
@@ -297,8 +297,7 @@ impl StreamsGroup {
     }
 }
 
-/// The description of the member after this request. Missing fields keep their value, but the endpoint only until
-/// the member joins again.
+/// The member's profile after this request. Omitted fields keep their value, except that a rejoin resets the endpoint.
 fn updated(known: &Profile, heartbeat: &StreamsHeartbeat) -> Profile {
     let StreamsHeartbeat { request, context } = heartbeat;
     let endpoint = request.user_endpoint.as_ref().map(|one| (one.host.clone(), one.port));

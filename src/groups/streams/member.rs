@@ -18,13 +18,13 @@ pub(crate) struct Profile {
     pub(crate) client_id: String,
     /// The client's address, with a leading slash.
     pub(crate) client_host: String,
-    /// The time limit for giving up tasks.
+    /// The time limit for the member to revoke tasks.
     pub(crate) rebalance_timeout_ms: i32,
-    /// The epoch of its topology.
+    /// The epoch of the member's topology.
     pub(crate) topology_epoch: i32,
-    /// The process that runs it, perhaps together with other members.
+    /// The id of the process that runs this member, and perhaps others.
     pub(crate) process_id: Arc<str>,
-    /// The host and port where the application answers queries about its state.
+    /// The host and port where the application serves interactive queries.
     pub(crate) endpoint: Option<(String, u16)>,
     /// The client tags, which describe where the process runs.
     pub(crate) client_tags: BTreeMap<String, String>,

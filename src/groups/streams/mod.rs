@@ -7,7 +7,7 @@
 //! and writes a record (`records`). A new shard replays the records and gets the same group. While the shard runs,
 //! committed records change nothing.
 //!
-//! Never reads a clock, never waits, never does input or output. The API handler creates missing topics.
+//! This module never reads a clock, never waits, and does no I/O. The API handler creates missing topics.
 //!
 //! # Reading order
 //!
@@ -20,8 +20,8 @@
 //!
 //! # The states of a group
 //!
-//! *NotReady* while topics are missing or do not fit; then nobody has tasks. Otherwise as a consumer group:
-//! *Assigning*, *Reconciling*, *Stable*.
+//! A group is *NotReady*, and no member has tasks, while topics are missing or wrongly partitioned. Otherwise it has a
+//! consumer group's states: *Assigning*, *Reconciling*, *Stable*.
 //!
 //! # Invariants
 //!

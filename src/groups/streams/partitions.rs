@@ -1,7 +1,7 @@
 //! Decides how many partitions the internal topics of a topology have.
 //!
-//! A repartition topic without a number of its own gets that of the largest topic whose records it receives, or that of
-//! the topics that it is joined with. A changelog topic gets the number of its subtopology's tasks.
+//! A repartition topic without an explicit partition count gets the count of its largest upstream topic, or of the
+//! topics that it is joined with. A changelog topic gets one partition per task of its subtopology.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -46,8 +46,8 @@ fn repartition_sources(topology: &Topology) -> impl Iterator<Item = &TopicInfo> 
     topology.subtopologies.values().flat_map(|one| &one.repartition_source_topics)
 }
 
-/// Follows the records from the source topics to the repartition topics, in rounds: one subtopology may write what
-/// another reads. A subtopology is done as soon as the number of one of its inputs is known.
+/// Propagates partition counts from source topics to repartition topics, in repeated passes, since a subtopology may
+/// read another's output. A subtopology is done once the count of one of its inputs is known.
 fn repartition_topics(topology: &Topology, image: &Image) -> Result<Counts, Failure> {
     let fixed = repartition_sources(topology).filter(|topic| topic.partitions != 0);
     let mut counts: Counts = fixed.map(|topic| (topic.name.clone(), topic.partitions)).collect();
@@ -94,8 +94,8 @@ fn repartition_topics(topology: &Topology, image: &Image) -> Result<Counts, Fail
     Ok(counts)
 }
 
-/// The subtopologies in the order of Java's hash map. If one reads a topic of users and a repartition topic, the order
-/// decides whether the second one counts.
+/// The subtopologies in Java's hash map order, as in Kafka. If one reads both a user topic and a repartition topic, the
+/// order decides whether the latter's partition count is used.
 fn in_kafkas_order(topology: &Topology) -> Vec<&Subtopology> {
     let capacity = grown_capacity(topology.subtopologies.len());
     let mut ordered: Vec<_> = topology.subtopologies.iter().collect();
@@ -127,7 +127,7 @@ fn enforce_copartitioning(
         topics.into_iter().map(|topic| topic.name.clone()).collect()
     };
     let (flexible, fixed) = (names(flexible), names(fixed));
-    // Kafka compares all topics with a number of their own, whichever subtopology reads them.
+    // Kafka compares all topics with an explicit partition count, whichever subtopology reads them.
     let fixed_counts: BTreeSet<PartitionId> =
         fixed.iter().filter_map(|topic| count(image, decided, topic)).collect();
     for subtopology in topology.subtopologies.values() {

@@ -1,6 +1,6 @@
 //! The state that only streams groups have, and how they plug into [`crate::modern`].
 //!
-//! Decides nothing.
+//! This module only holds state; it makes no decisions.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -33,7 +33,7 @@ pub(crate) type StreamsGroup = GroupOf<Streams>;
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Streams {
     pub(crate) basis: Basis,
-    /// The last record of the group, with fields that only Kafka uses.
+    /// The group's latest metadata record, kept for the fields that only Kafka uses.
     stored: StreamsGroupMetadataValue,
     pub(crate) topology: Option<Arc<Topology>>,
 }
@@ -41,9 +41,9 @@ pub(crate) struct Streams {
 /// The inputs of the group's epoch besides its topics. A change of any of them raises the epoch.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Basis {
-    /// The epoch of the topology if its topics fit, or -1.
+    /// The topology's epoch if its topics passed validation, or -1.
     pub(crate) validated_topology_epoch: i32,
-    /// The settings of the assignment.
+    /// The settings that the assignor uses.
     pub(crate) configs: BTreeMap<String, String>,
 }
 
@@ -65,7 +65,7 @@ pub(crate) struct TaskOffsets {
 pub(crate) struct Volatile {
     /// The topology, resolved against the current topics.
     pub(crate) configured: Option<Arc<ConfiguredTopology>>,
-    /// Whether a group that was empty waits for more members.
+    /// Whether the group is in its initial rebalance delay, waiting for more members.
     pub(crate) is_delayed: bool,
     /// The member that wants the whole application to stop.
     pub(crate) shutdown: Option<Arc<str>>,

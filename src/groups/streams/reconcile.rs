@@ -1,25 +1,25 @@
 //! Moves a member towards its target assignment: first it gives up tasks, then it gets those that are free.
 //!
-//! Kafka's rules. A task has one active owner. A process has one replica of a task's state, so none of its members gets
-//! a task that another of them still has in any role. A member that changes its own role for a task does so in one
-//! step: the state stays where it is. Pure.
+//! The rules are Kafka's. A task has one active owner. A process has one replica of a task's state, so a member never
+//! gets a task that another member of its process still has in any role. A member changes its own role for a task in
+//! one step, since the state does not move. Pure.
 
 use super::member::Current;
 use super::tasks::{AssignedTasks, TaskId, TaskSet, Tasks};
 use crate::modern::member::MemberState;
 use vltava_protocol::error::{ApiError, ErrorCode};
 
-/// The inputs for the next step of one member.
+/// The inputs for one member's next reconciliation step.
 pub(crate) struct Reconciler<'a> {
     pub(crate) current: &'a Current,
     /// The epoch of the target assignment.
     pub(crate) target_epoch: i32,
     pub(crate) target: &'a Tasks,
-    /// The tasks that it reports; none without a report.
+    /// The tasks that the member reports owning; none if it sent no report.
     pub(crate) owned: Option<&'a Tasks>,
     /// For an active task: none if it has no owner, else whether the owner runs in the same process.
     pub(crate) owner: &'a dyn Fn(&TaskId) -> Option<bool>,
-    /// All members of the same process, with this one.
+    /// The current assignments of all members of this member's process, including its own.
     pub(crate) process: &'a [&'a Current],
 }
 
@@ -33,7 +33,7 @@ struct Next {
 }
 
 impl Reconciler<'_> {
-    /// The next assignment; the current one if the member cannot move.
+    /// The member's next assignment; its current one if it cannot advance towards the target.
     ///
     /// # Errors
     /// `FENCED_MEMBER_EPOCH` if the member's state is unknown.
@@ -56,7 +56,7 @@ impl Reconciler<'_> {
         })
     }
 
-    /// Whether the member still has some of these tasks. Without a report it may.
+    /// Whether the member may still own some of these tasks. True if it has not reported its tasks.
     fn may_have(&self, tasks: &AssignedTasks) -> bool {
         self.owned.is_none_or(|owned| tasks.overlaps(owned))
     }

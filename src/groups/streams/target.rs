@@ -1,4 +1,4 @@
-//! Computes the target assignment of a streams group. Moving the members is for `reconcile`.
+//! Computes the target assignment of a streams group. `reconcile` moves the members towards it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,8 +11,8 @@ use crate::step::Step;
 use vltava_protocol::types::Millis;
 
 impl StreamsGroup {
-    /// Computes the target assignment for the current epoch, unless it must wait. Returns the reason to wait, as
-    /// members are told.
+    /// Computes the target assignment for the current epoch, unless it is delayed. Returns the reason for a delay,
+    /// which is sent to the members.
     pub(super) fn assign_if_due(
         &mut self,
         inputs: Inputs<'_>,

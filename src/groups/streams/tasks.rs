@@ -9,9 +9,9 @@ use vltava_protocol::types::PartitionId;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct TaskId {
-    /// The id of its subtopology.
+    /// The id of the task's subtopology.
     pub(crate) subtopology: Arc<str>,
-    /// The partition of its input topics.
+    /// The partition that the task reads in each of its input topics.
     pub(crate) partition: PartitionId,
 }
 
@@ -27,7 +27,7 @@ impl fmt::Display for TaskId {
     }
 }
 
-/// Some tasks, by subtopology and partition.
+/// A set of tasks, ordered by subtopology and partition.
 pub(crate) type TaskSet = BTreeSet<TaskId>;
 
 /// The tasks of a member by role, as a target or as a client reports them.
@@ -50,8 +50,8 @@ impl Tasks {
 /// The tasks that a member has.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct AssignedTasks {
-    /// Its active tasks, each with the group epoch at which it was assigned. Commits of an earlier epoch of the member
-    /// are accepted from there on.
+    /// The member's active tasks, each with the group epoch at which it was assigned. An offset commit with an older
+    /// member epoch is accepted if it is not older than that.
     pub(crate) active: BTreeMap<TaskId, i32>,
     pub(crate) standby: TaskSet,
     pub(crate) warmup: TaskSet,
@@ -81,7 +81,7 @@ impl AssignedTasks {
     }
 }
 
-/// The partitions of each subtopology, as messages and records have them.
+/// Groups tasks into a partition list per subtopology, the form used in messages and records.
 pub(crate) fn grouped<'a>(
     tasks: impl IntoIterator<Item = &'a TaskId>,
 ) -> Vec<(String, Vec<PartitionId>)> {

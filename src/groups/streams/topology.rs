@@ -11,9 +11,9 @@ use vltava_protocol::wire::stored::group::{
 
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Topology {
-    /// The version that the application gives it.
+    /// The topology's version, set by the application.
     pub(crate) epoch: i32,
-    /// Its subtopologies, by id.
+    /// The subtopologies, by id.
     pub(crate) subtopologies: BTreeMap<Arc<str>, Subtopology>,
 }
 
@@ -38,10 +38,9 @@ impl Topology {
         }
     }
 
-    /// The topology of a heartbeat.
+    /// Converts the topology that a heartbeat request carries.
     ///
-    /// # Errors
-    /// `STREAMS_INVALID_TOPOLOGY` if it contradicts itself.
+    /// # Errors `STREAMS_INVALID_TOPOLOGY` if the topology contradicts itself.
     pub(crate) fn of_request(topology: &heartbeat::Topology) -> Result<Self, ApiError> {
         let mut subtopologies = BTreeMap::new();
         for sent in &topology.subtopologies {
@@ -79,13 +78,13 @@ pub(super) fn invalid(text: impl Into<String>) -> ApiError {
     ApiError::new(ErrorCode::StreamsInvalidTopology, text.into())
 }
 
-/// The topics that a subtopology reads: those of users, and repartition topics.
+/// The topics that a subtopology reads: user topics and repartition topics.
 pub(super) fn input_topics(subtopology: &Subtopology) -> impl Iterator<Item = &str> {
     let repartition = subtopology.repartition_source_topics.iter().map(|topic| topic.name.as_str());
     subtopology.source_topics.iter().map(String::as_str).chain(repartition)
 }
 
-/// The topics of a copartition group: their partitions are processed together, so they must have the same number.
+/// The topics of a copartition group. They are processed together, so they need equal partition counts.
 pub(super) fn copartitioned<'a>(
     subtopology: &'a Subtopology,
     group: &'a CopartitionGroup,

@@ -20,7 +20,7 @@ use vltava_protocol::wire::messages::offset_commit::{
 };
 use vltava_protocol::wire::messages::sync_group::{SyncGroupRequest, SyncGroupRequestAssignment};
 
-/// A request of the client `c`.
+/// The request context of the test client `c`.
 pub(super) fn context_of(version: i16) -> RequestContext {
     let (client_id, client_host) = ("c".into(), "/127.0.0.1".into());
     RequestContext { version, client_id, client_host, ..RequestContext::default() }
@@ -84,7 +84,7 @@ pub(super) fn commit_of(
     OffsetCommitRequest { group_id: "g".into(), topics: vec![topic], ..Default::default() }
 }
 
-/// Has the share group `s` begin at offset 7 in the first `count` partitions of a topic.
+/// A request that sets the start offset of share group `s` to 7 in a topic's first `count` partitions.
 pub(super) fn alter_offsets_of(topic: &str, count: PartitionId) -> ShareRequest {
     let partition = |partition_index| AlterShareGroupOffsetsRequestPartition {
         partition_index,

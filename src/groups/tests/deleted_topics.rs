@@ -15,7 +15,7 @@ fn id(number: u8) -> TopicId {
     Uuid::from_bytes([number; 16])
 }
 
-/// A cluster in which `topic` was created for the nth time; 0 for never.
+/// A cluster whose test topic has been created `topic` times; 0 means that it never existed.
 fn cluster(topic: u8) -> Arc<Image> {
     let mut image = Image::default();
     image.topics.insert(TopicImage::new(OFFSETS_TOPIC, id(99)));

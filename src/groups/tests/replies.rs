@@ -26,7 +26,7 @@ fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into()
 }
 
-/// The partitions of a consumer's assignment; other assignments as text.
+/// Formats an assignment: as partitions if it is in the consumer protocol, otherwise as text.
 fn share(bytes: &Bytes) -> String {
     scripting::show_share(bytes).unwrap_or_else(|| format!("{:?}", text(bytes)))
 }
@@ -99,7 +99,7 @@ fn show_one(reply: &GroupReply) -> String {
     }
 }
 
-/// The result for one partition.
+/// Formats a response's result for one partition.
 fn show_result(topic: &str, partition: i32, error_code: i16) -> String {
     format!(" {topic}-{partition}={}", code(error_code))
 }

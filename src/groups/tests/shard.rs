@@ -38,7 +38,7 @@ impl DerefMut for Shard {
 pub(crate) struct Groups {
     pub(super) settings: GroupSettings,
     pub(super) image: Arc<Image>,
-    /// The number of member ids so far.
+    /// The number of member ids generated so far.
     names: Arc<AtomicU64>,
 }
 
@@ -64,7 +64,7 @@ impl Shard {
         shard
     }
 
-    /// Sends a request, and returns its own reply, unless that comes later.
+    /// Sends a request, and returns its reply; none if the reply is deferred.
     pub(super) fn reply_to(&mut self, request: GroupRequest) -> Option<GroupReply> {
         let replies = self.ask(request);
         replies.into_iter().find(|(ticket, _)| *ticket == self.last()).map(|(_, reply)| reply)

@@ -73,7 +73,7 @@ fn offsets_are_forgotten_as_many_at_a_time_as_a_batch_holds() {
     assert_eq!(shard.log.len(), 60);
     let partition =
         |partition_index| OffsetDeleteRequestPartition { partition_index, ..Default::default() };
-    // The same offset many times.
+    // A request that deletes the same partition's offset 1,000 times.
     let topic = OffsetDeleteRequestTopic {
         name: "t".to_owned(),
         partitions: vec![partition(0); 1_000],
@@ -88,7 +88,7 @@ fn offsets_are_forgotten_as_many_at_a_time_as_a_batch_holds() {
     let [(_, GroupReply::Delete(reply))] = &replies[..] else { panic!("{replies:?}") };
     assert_eq!(reply[0].error_code, ErrorCode::UnknownServerError.code());
     assert_eq!(shard.log.len(), 60);
-    // They expire in several batches.
+    // The committed offsets expire, and their tombstones take several batches.
     shard.advance(8 * 24 * 60 * 60 * 1_000);
     assert_eq!(shard.log.len(), 60 + 60 + 1);
     let mut moments: BTreeMap<Millis, usize> = BTreeMap::new();

@@ -20,7 +20,7 @@ use vltava_protocol::types::{NodeId, TopicPartition};
 /// How many of the quietest brokers are tried as targets for traffic.
 const QUIET_MAX: usize = 8;
 
-/// A move, and the replicas after it.
+/// A chosen move, and the partition's replica list after it.
 #[derive(Debug)]
 pub(super) struct Choice {
     pub(super) planned: Move,
@@ -29,7 +29,7 @@ pub(super) struct Choice {
     pub(super) is_handover: bool,
 }
 
-/// Chooses the moves of one step.
+/// Chooses the replica moves of one healer run.
 #[derive(Debug)]
 pub(super) struct Chooser<'a> {
     view: &'a View,
@@ -109,7 +109,7 @@ impl<'a> Chooser<'a> {
         self.disks.has_room(to, partition.bytes) && !self.memory.has_left(place, to)
     }
 
-    /// Whether a new replica would never catch up, even with the whole rate for itself.
+    /// Whether a new replica of the partition would never catch up, even with the whole throttle rate.
     fn is_too_busy(&self, index: usize) -> bool {
         self.view.rate_in(self.partitions[index].0) >= self.settings.bytes_per_second
     }
@@ -170,7 +170,7 @@ impl<'a> Chooser<'a> {
             }
             match self.replacement(index, from) {
                 Ok(to) if self.catches_up(index, to) => self.take(cause, index, from, to),
-                // The move waits until the target has completed other moves.
+                // The move is postponed until the target broker has completed other moves.
                 Ok(_) => {}
                 Err(why) => {
                     let place = self.partitions[index].0;
@@ -213,7 +213,7 @@ impl<'a> Chooser<'a> {
         Ok(to)
     }
 
-    /// Takes replicas off a broker's fullest disk, the largest first. Returns whether to continue in the next step.
+    /// Moves replicas off a broker's fullest disk, largest first. Returns whether to continue in the next run.
     pub(super) fn relieve(&mut self, from: NodeId) -> bool {
         let Some(load) = self.view.loads.get(&from) else { return false };
         let mut indices = self.placement.indices(from);
@@ -249,7 +249,7 @@ impl<'a> Chooser<'a> {
         self.disks.is_settling(from)
     }
 
-    /// Moves replicas to a broker from those with the most. Returns whether there are any to move, now or later.
+    /// Moves replicas to `to` from the brokers that have the most. Returns whether any can move, now or later.
     pub(super) fn fill(&mut self, to: NodeId) -> bool {
         let all: usize = self.open.iter().map(|id| self.placement.held(*id)).sum();
         let (share, before) = (all / self.open.len().max(1), self.choices.len());
@@ -291,7 +291,7 @@ impl<'a> Chooser<'a> {
         goes_on
     }
 
-    /// Takes traffic off the busiest brokers, until their excess over the average is half of the allowed one.
+    /// Moves traffic off the busiest brokers, until their excess over the average is half the allowed excess.
     pub(super) fn even_out(&mut self, mut traffic: Traffic<'_>) {
         while !self.is_spent() {
             let busy = traffic.above(self.settings.imbalance_percent / 2);

@@ -6,8 +6,8 @@ use crate::settings::Settings;
 use crate::view::View;
 use vltava_protocol::types::{NodeId, TopicPartition};
 
-/// A disk takes replicas only up to this many percent below the limit, and a disk above the limit is relieved down to
-/// there. So no move makes another one necessary.
+/// A disk takes replicas only up to this many percent below the usage limit, and a disk above the limit is drained to
+/// that same level. So no move makes another one necessary.
 const MARGIN_PERCENT: u64 = 5;
 
 #[derive(Debug)]
@@ -40,7 +40,7 @@ impl Disks {
         Self { disks: disks.collect(), limit: settings.disk_percent }
     }
 
-    /// Takes a move into account.
+    /// Updates the projected disk usage for a replica move.
     pub(super) fn add(&mut self, view: &View, place: &TopicPartition, from: NodeId, to: NodeId) {
         if let Some(disk) = self.disks.get_mut(&from) {
             disk.leaving += view.bytes(place);
@@ -50,17 +50,17 @@ impl Disks {
         }
     }
 
-    /// Whether the disk is above the limit now.
+    /// Whether the broker's fullest disk is above the usage limit now.
     pub(super) fn is_full(&self, id: NodeId) -> bool {
         self.disks.get(&id).is_some_and(|disk| disk.exceeds(disk.used, self.limit))
     }
 
-    /// Whether it stays above the limit after the moves.
+    /// Whether the broker's fullest disk stays above the usage limit after the moves.
     pub(super) fn stays_full(&self, id: NodeId) -> bool {
         self.stays_above(id, self.limit)
     }
 
-    /// Whether a disk that was above the limit needs more moves.
+    /// Whether a broker's disk that was above the usage limit needs more replicas moved off it.
     pub(super) fn needs_relief(&self, id: NodeId) -> bool {
         self.stays_above(id, self.limit.saturating_sub(MARGIN_PERCENT))
     }

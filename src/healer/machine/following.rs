@@ -70,7 +70,7 @@ impl Healer {
         } else if view.layout.cordoned.contains(&one.to) {
             Some("is cordoned")
         } else if is_stalled && matches!(one.cause, Cause::Empty | Cause::Load) {
-            // A stalled balancing move would take the slot of a repair.
+            // Cancel a stalled balancing move: it would occupy a move slot that a repair may need.
             Some("does not catch up")
         } else if !is_safe(view, one) {
             Some("would put too many replicas into its rack")
@@ -100,7 +100,7 @@ impl Healer {
             && !partition.replicas.contains(&one.from);
         let progress = self.progress.remove(&one.place);
         if has_arrived {
-            // The journal may still list a finished move in later steps.
+            // Record the end only once: the journal may still list a finished move in later runs.
             if self.memory.of(&one.place).last().is_none_or(|past| past.reached != Some(one.to)) {
                 self.finish(one, "moved");
             }

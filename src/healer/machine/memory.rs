@@ -15,7 +15,7 @@ pub(super) struct Past {
     pub(super) at: Millis,
     /// The broker that lost the replica, or that could not take it.
     pub(super) left: NodeId,
-    /// The broker that got it.
+    /// The broker that received the replica, if any.
     pub(super) reached: Option<NodeId>,
 }
 

@@ -24,12 +24,12 @@ use vltava_protocol::types::{Millis, NodeId, TopicPartition};
 
 /// The most moves that are suggested at once, and the most problems that are listed.
 const LISTED_MAX: usize = 100;
-/// The number of past events that the status has.
+/// The number of past events kept in the healer's status.
 const EVENTS_MAX: usize = 50;
-/// The wait after a broker's return: in a rolling restart the next one follows.
+/// How long moves wait after a broker comes back: in a rolling restart the next broker is about to stop.
 const CALM_MS: Millis = 120_000;
 
-/// The outcome of a step. Its parts are carried out in this order, and none after one that has failed.
+/// The actions decided by one healer run. They are carried out in field order, stopping at the first failure.
 #[derive(Debug, Default)]
 pub struct Step {
     /// The new text of the journal, if it changes.
@@ -38,11 +38,11 @@ pub struct Step {
     pub reassign: Vec<(TopicPartition, Option<Vec<NodeId>>)>,
     /// The partitions whose preferred leader is to be elected.
     pub elect: Vec<TopicPartition>,
-    /// Lines for the log.
+    /// Messages for the node's log.
     pub events: Vec<String>,
-    /// The state after the step.
+    /// The healer's status after this run.
     pub status: Status,
-    /// Whether moves are under way, so that the next step should come soon.
+    /// Whether moves are under way, so that the healer should run again soon.
     pub is_busy: bool,
 }
 
@@ -51,12 +51,12 @@ pub struct Step {
 pub struct Healer {
     now: Millis,
     has_begun: bool,
-    /// The brokers that have replicas and do not serve.
+    /// The brokers that have replicas and are down, and since when.
     down_since: BTreeMap<NodeId, Millis>,
     gone: BTreeSet<NodeId>,
-    /// The brokers that serve, and have replicas in a failed log directory.
+    /// The brokers that are up and have replicas in a failed log directory, and since when.
     failed_since: BTreeMap<NodeId, Millis>,
-    /// The broker that has returned last, and when.
+    /// The broker that most recently came back up, and when.
     returned: Option<(NodeId, Millis)>,
     shares: Shares,
     filling: BTreeSet<NodeId>,
@@ -71,7 +71,7 @@ pub struct Healer {
 }
 
 impl Healer {
-    /// Decides on the cluster as it is. The view must show all that earlier steps have changed.
+    /// Decides the healer's next actions. `view` must reflect all changes made by earlier calls.
     pub fn step(&mut self, view: &View, settings: &Settings, now: Millis) -> Step {
         self.now = now;
         self.memory.expire(now);
@@ -111,12 +111,12 @@ impl Healer {
         }
     }
 
-    /// The change of a partition was not sent, since the partition had changed meanwhile. It may be chosen again.
+    /// Records that a move was not requested because its partition changed meanwhile. It may be chosen again.
     pub(crate) fn skipped(&mut self, place: &TopicPartition) {
         self.progress.retain(|known, progress| known != place || progress.is_cancelled);
     }
 
-    /// The moves of a step may not have begun, since the controller did not answer.
+    /// Records that the moves of `step` may not have begun, since the controller did not answer.
     pub(crate) fn interrupted(&mut self, step: &Step) {
         for (place, _) in step.reassign.iter().filter(|(_, replicas)| replicas.is_some()) {
             self.skipped(place);
@@ -144,12 +144,12 @@ impl Healer {
         self.failed_since = offline.filter(|id| layout.serves(**id)).map(noticed).collect();
 
         let takes = |id: &NodeId| layout.serves(*id) && !layout.cordoned.contains(id);
-        // Only a new healer takes `filling` from the journal: later that would re-add a broker that is filled.
+        // Read `filling` from the journal only on the first run: later it would re-add a broker that has enough.
         if !std::mem::replace(&mut self.has_begun, true) {
             self.filling.extend(&view.journal.filling);
         }
         self.filling.extend(self.shares.far_below(layout));
-        // A broker that restarts while it is being filled is filled further afterwards.
+        // A broker that restarts while replicas are being moved to it keeps receiving them afterwards.
         let restarts = |id: &NodeId| self.down_since.contains_key(id) && !self.gone.contains(id);
         self.filling.retain(|id| takes(id) || restarts(id));
     }
@@ -243,12 +243,12 @@ impl Healer {
         let mut chooser = Chooser::new(view, settings, &self.memory, disks, limit);
         chooser.replace_lost(&self.gone, &failed);
         self.relieving.retain(|id| chooser.relieve(*id));
-        // Keep filling while moves run: a partition that is moving now may be the one to take later.
+        // Keep brokers in `filling` while moves run: a partition that is moving now may be a candidate later.
         let is_quiet = running.is_empty() && chooser.choices.is_empty();
         self.filling.retain(|id| chooser.fill(*id) || !is_quiet);
         if is_uneven && chooser.choices.is_empty() {
             chooser.even_out(traffic);
-            // Wait one window, so that the reports show the effect.
+            // Wait one load window, so that the load reports show the effect of these moves.
             if settings.level == Level::On {
                 self.uneven_since = None;
             }

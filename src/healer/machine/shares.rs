@@ -5,17 +5,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use vltava_planner::layout::Layout;
 use vltava_protocol::types::NodeId;
 
-/// The brokers' replica counts at the last step.
+/// The brokers' replica counts at the previous healer run.
 #[derive(Debug, Default)]
 pub(super) struct Shares {
     held: BTreeMap<NodeId, usize>,
-    /// The brokers that have too few because replicas were deliberately moved away. They are not filled until they
-    /// restart.
+    /// The brokers with too few replicas because these were deliberately moved away. The healer moves none to them
+    /// until they restart.
     emptied: BTreeSet<NodeId>,
 }
 
 impl Shares {
-    /// The brokers that take replicas and have less than half of the average.
+    /// The brokers that accept replicas and have less than half the average replica count.
     pub(super) fn far_below(&mut self, layout: &Layout) -> Vec<NodeId> {
         let mut held = BTreeMap::<NodeId, usize>::new();
         for id in layout.partitions.values().flat_map(|partition| &partition.replicas) {

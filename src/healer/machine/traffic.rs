@@ -1,5 +1,5 @@
 //! The traffic of brokers, computed from that of partitions. The preferred leader counts as the leader, since it will
-//! become it.
+//! be elected.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use crate::settings::Settings;
 use crate::view::View;
 use vltava_protocol::types::{NodeId, TopicPartition};
 
-/// Smaller differences between brokers are not worth a move, in bytes a second.
+/// Traffic differences between brokers below this, in bytes a second, are not worth a move.
 const GAP_MIN: u64 = 1 << 20;
 
 /// The traffic of each partition and broker.
@@ -80,7 +80,7 @@ impl<'a> Traffic<'a> {
     }
 }
 
-/// A follower receives the records. The leader also sends them to each follower, and to the consumers.
+/// A replica's traffic: a follower receives the records; the leader also sends them to followers and consumers.
 const fn weight((rate_in, rate_out): (u64, u64), count: usize, leads: bool) -> u64 {
     if leads { rate_in * count as u64 + rate_out } else { rate_in }
 }

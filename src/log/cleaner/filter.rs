@@ -15,7 +15,8 @@ use vltava_protocol::wire::records::{Batch, BatchBuilder, Record, RecordsError, 
 /// The result for one batch.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Kept {
-    /// The unchanged batch.
+    /// Whether to keep the batch header even without records: for its producer's last sequence number, or to mark the
+    /// end of the compacted range.
     Whole,
     /// A rebuilt batch that replaces the original.
     Other(Bytes),
@@ -35,7 +36,7 @@ pub(super) struct Verdict {
     pub(super) idle_marker: bool,
 }
 
-/// The rules for all batches of a round.
+/// The rules for keeping records, for all batches of one compaction run.
 pub(super) struct Rules<'a> {
     pub(super) map: &'a OffsetMap,
     pub(super) now: Millis,
@@ -45,18 +46,18 @@ pub(super) struct Rules<'a> {
 impl Rules<'_> {
     /// Whether a data record is kept. `expired` says that the delete horizon of its batch has passed.
     fn keeps(&self, record: &Record<'_>, expired: bool) -> bool {
-        // The map was full before this offset, so later records of the key are not known.
+        // The offset map filled up before this offset, so later records of the key are not known.
         if record.offset > self.map.latest() {
             return true;
         }
         // A topic that is compacted accepts no records without a key.
         let Some(key) = record.key else { return false };
-        // A key of the clean part without later records is in no map, and stays.
+        // A key with no record in the dirty range is not in the offset map, and its record stays.
         let is_latest = self.map.get(key).is_none_or(|latest| record.offset >= latest);
         is_latest && (record.value.is_some() || !expired)
     }
 
-    /// The kept part of a batch.
+    /// Decides how much of a batch the compaction keeps.
     pub(super) fn filter(&self, batch: &Batch<'_>, verdict: Verdict) -> Result<Kept, RecordsError> {
         let header = batch.header();
         let nothing = || match verdict.keep_head {
@@ -80,7 +81,7 @@ impl Rules<'_> {
         if kept == 0 {
             return Ok(nothing());
         }
-        // The delete horizon is set by the first round that finds the batch. Later rounds keep it.
+        // The first compaction that finds the batch sets its delete horizon. Later ones keep that value.
         let begins = (tombstones || verdict.idle_marker) && !header.has_delete_horizon();
         if kept == seen && !begins {
             return Ok(Kept::Whole);

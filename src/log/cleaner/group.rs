@@ -1,7 +1,7 @@
 //! Groups neighbouring segments that become one: by size, by the size of their indexes, and by the range of offsets.
 //!
-//! Compaction makes segments smaller, so without this a log would consist of ever more small files. The sizes are those
-//! before the compaction: a new segment may be far below the limits, but never above them.
+//! Compaction shrinks segments, so without merging a log would consist of ever more small files. Grouping uses the
+//! sizes before compaction: a new segment may be far below the limits, but never above them.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use std::sync::Arc;
 use crate::segment::Segment;
 use vltava_protocol::types::Offset;
 
-/// The limits for one segment.
+/// The limits for one merged segment.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Bounds {
     pub(super) segment_bytes: u64,
@@ -18,14 +18,14 @@ pub(super) struct Bounds {
     pub(super) end: Offset,
 }
 
-/// Groups of segments, each of which becomes one. `index_bytes` gives the sizes of a segment's two indexes.
+/// Groups segments that will be merged into one. `index_bytes` gives the sizes of a segment's two indexes.
 pub(super) fn group(
     segments: &[Arc<Segment>],
     bounds: Bounds,
     index_bytes: impl Fn(&Segment) -> (u64, u64),
 ) -> VecDeque<Vec<Arc<Segment>>> {
     let mut groups: VecDeque<Vec<Arc<Segment>>> = VecDeque::new();
-    // The sums for the last group, which is being filled.
+    // The log, offset index and time index sizes of the group that is being filled.
     let (mut bytes, mut offsets, mut times) = (0, 0, 0);
     for (at, segment) in segments.iter().enumerate() {
         let (more_offsets, more_times) = index_bytes(segment);

@@ -14,18 +14,18 @@ use vltava_protocol::error::Error;
 use vltava_protocol::types::Offset;
 use vltava_protocol::wire::records::split;
 
-/// A segment that is being written. Its methods wait for the disk. If it is dropped, the next compaction or the next
-/// start removes its files.
+/// A segment that is being rewritten with real batches in place of references. Its methods wait for the disk. If it is
+/// dropped, the next compaction or startup removes its files.
 #[derive(Debug)]
 pub struct Inlining {
     old: Arc<Segment>,
     output: Output,
-    /// The first offset that is not written, and the offset after the segment.
+    /// The offset range still to be written: the next offset, and the offset after the segment.
     rest: (Offset, Offset),
 }
 
 impl Inlining {
-    /// Begins with the first closed segment before the offset `below` that has references; none if there is none.
+    /// Starts rewriting the first closed segment before offset `below` that has references, if there is one.
     pub fn begin(
         view: &PartitionView,
         settings: &LogSettings,
@@ -67,7 +67,7 @@ impl Inlining {
         Ok(())
     }
 
-    /// Completes the files.
+    /// Completes the rewritten segment's files, and returns it as the replacement for the old segment.
     pub fn finish(mut self) -> Result<Replacement, Error> {
         // The new index of aborted transactions will be trusted, so a missing old index must be checked against the
         // batches.

@@ -5,7 +5,7 @@
 //! which the log's owner puts in their place ([`Replacement`]). This module reads no clock and changes no log; it keeps
 //! one batch and the map of keys in memory. A damaged batch ends the work: it would get a correct crc otherwise.
 //!
-//! # A round
+//! # One compaction run
 //!
 //! ```text
 //! offsets   0          first dirty          first uncleanable       active
@@ -16,20 +16,20 @@
 //! 1. `partition::cleaner_actor` picks the open log with the largest dirty share, unless it is moving to another disk.
 //!    [`candidate`] computes the three bounds from the checkpoint of the last round and the settings.
 //!    In a diskless topic, [`Inlining`] then puts the real batches into the segments before the last bound.
-//! 2. [`Work::begin`] reads the dirty part, and adds each key's last offset to the [`OffsetMap`](offset_map). If the
-//!    map is full before the end, the round ends there, and the next one continues: that is correct, only slower.
-//! 3. [`Work::next`] writes group by group: a record of the clean *or* the dirty part stays if the map has no later one
-//!    of its key (`filter`).
+//! 2. [`Work::begin`] reads the dirty range, and adds each key's last offset to the [`OffsetMap`](offset_map). If the
+//!    map fills up, the run ends there, and the next one continues: correct, only slower.
+//! 3. [`Work::next`] rewrites the segments group by group: a record of the clean *or* the dirty range stays if the
+//!    offset map has no later one of its key (`filter`).
 //! 4. The log's owner swaps in the `.cleaned` files (`log::replace`), and checkpoints [`Work::end`].
 //!
 //! # What must stay true
 //!
 //! * A reader that has read up to offset `n` finds the same records after `n` as before, or later ones of their keys:
 //!   offsets and order never change.
-//! * A tombstone (a key without a value) stays for `delete.retention.ms` after the first round that finds it, so that
-//!   slow readers see it. The end of that time is in the batch (its delete horizon, KIP-534), and so does not depend on
-//!   how often rounds run.
-//! * A marker stays as long as any record of its transaction, and then as long as a tombstone.
+//! * A tombstone (a key without a value) stays for `delete.retention.ms` after the first compaction that finds it, so
+//!   that slow readers see it. The deadline is stored in the batch (its delete horizon, KIP-534), and so does not
+//!   depend on how often compaction runs.
+//! * A transaction marker stays as long as any record of its transaction, and then as long as a tombstone.
 //! * The last batch of each active producer stays, without records if necessary: it has the last sequence number
 //!   (KIP-98), which a start without a snapshot needs.
 //! * The batch before the first uncleanable offset stays too, so that the segment's end does not change.

@@ -1,6 +1,6 @@
 //! The last offset of each key, in bounded memory. Keys are stored as digests of 128 bits.
 //!
-//! The digest has a random key, so nobody can produce a collision on purpose. The map never grows.
+//! Record keys are hashed with a random secret, so nobody can force a collision. The map never grows.
 //!
 //! If two keys had the same digest, the record of the older one would be lost. That takes about 2⁶⁴ keys, so it is less
 //! likely than damage that a crc misses; Kafka accepts the same risk with MD5. The map uses open addressing with linear
@@ -22,9 +22,9 @@ pub(super) struct OffsetMap {
     /// The number of keys at which the map is full. It is below the number of slots, or the search for an unknown key
     /// would not end.
     len_max: usize,
-    /// All records up to this offset were seen.
+    /// All records up to this offset have been added to the map.
     latest: Offset,
-    /// One for each half of the digest, with random keys for each map.
+    /// One hasher for each half of a key's digest, seeded randomly for each map.
     hashers: [RandomState; 2],
 }
 
@@ -76,7 +76,7 @@ impl OffsetMap {
         self.slots[at][2].checked_sub(1).map(|offset| offset as Offset)
     }
 
-    /// All records up to this offset were seen; −1 at first.
+    /// The offset up to which all records have been added to the map; −1 at first.
     pub(super) const fn latest(&self) -> Offset {
         self.latest
     }

@@ -8,7 +8,7 @@
 //! The `.log` file is the last to be renamed to `.swap`, and the first to be renamed from it. So after a crash at any
 //! step it is clear which segment is valid.
 //!
-//! The new file gets the time of the last old segment. Retention uses that time if no record has a timestamp.
+//! The new segment file gets the modification time of the last old segment, for retention without timestamps.
 
 use std::io;
 use std::path::PathBuf;
@@ -25,7 +25,7 @@ use vltava_protocol::types::{Millis, Offset};
 use vltava_protocol::wire::records::{BatchHeader, NO_TIMESTAMP};
 use vltava_runtime::faults;
 
-/// Bytes that are collected before a write.
+/// The size of the write buffer, in bytes.
 const BUFFER: usize = 1 << 20;
 
 /// The largest file that Kafka opens. Records may take more room if they are compressed again, because the producer may
@@ -35,7 +35,7 @@ const SIZE_MAX: u64 = i32::MAX as u64;
 /// The limit for encrypted records, which Kafka does not open: the positions in an index have 32 bits.
 const ENCRYPTED_SIZE_MAX: u64 = u32::MAX as u64;
 
-/// The order in which the files become `.swap`.
+/// The suffixes of a segment's files, in the order in which they are renamed to `.swap`.
 const SUFFIXES: [&str; 4] = [TXN_INDEX, TIME_INDEX, INDEX, LOG];
 
 fn path(place: &Place, base_offset: Offset, suffix: &str, stage: &str) -> PathBuf {
@@ -64,7 +64,7 @@ pub(in super::super) struct Output {
 struct Encryption {
     key: Arc<DataKey>,
     nonces: Nonces,
-    /// Keeps the key from being removed as unused.
+    /// Keeps the data key from being removed as unused.
     claim: Arc<()>,
 }
 
@@ -177,7 +177,7 @@ impl Output {
         Ok(())
     }
 
-    /// Writes and syncs everything. `modified` becomes the time of the file.
+    /// Writes and syncs all files of the segment. `modified` becomes the log file's modification time.
     pub(in super::super) fn finish(&mut self, modified: Millis) -> Result<(), Error> {
         self.write()?;
         self.index_newest()?;
@@ -209,7 +209,7 @@ impl Output {
         }
     }
 
-    /// Removes the files.
+    /// Removes the unfinished segment's files.
     pub(in super::super) fn discard(self) {
         remove(&self.place, self.base_offset, CLEANED);
     }
@@ -237,7 +237,7 @@ pub struct Replacement {
     /// Whether the aborted transactions come from a damaged segment, whose batches could not confirm them.
     is_repair: bool,
     segments: Vec<Arc<Segment>>,
-    /// Keeps the data key until the segment is in its place.
+    /// Keeps the data key from being removed until the new segment is part of the log.
     _claim: Option<Arc<()>>,
 }
 
@@ -248,12 +248,12 @@ impl Replacement {
         Self { is_repair: true, ..self }
     }
 
-    /// The segments that it replaces.
+    /// The old segments that the new one replaces.
     pub(crate) fn segments(&self) -> &[Arc<Segment>] {
         &self.segments
     }
 
-    /// Whether its files are in this directory.
+    /// Whether the new segment's files are in the log directory `place`.
     pub(in super::super) fn is_in(&self, place: &Arc<Place>) -> bool {
         Arc::ptr_eq(&self.place, place)
     }
@@ -288,7 +288,7 @@ impl Replacement {
     fn rename(&self, suffix: &str, from: &str, to: &str) -> Result<(), Error> {
         let path = |stage| path(&self.place, self.base_offset, suffix, stage);
         match self.place.files.rename(&path(from), &path(to)) {
-            // Few segments have aborted transactions.
+            // A missing transaction index is normal: few segments have aborted transactions.
             Err(error) if suffix == TXN_INDEX && error.kind() == io::ErrorKind::NotFound => Ok(()),
             other => other.map_err(Error::io(path(from).display())),
         }
@@ -300,7 +300,7 @@ impl Replacement {
         self.place.files.fsync_dir(&dir).map_err(Error::io(dir.display()))
     }
 
-    /// Removes the files. Not to be called once they have become the segment.
+    /// Removes the replacement's files. Must not be called once they have become a segment of the log.
     pub fn discard(&self) {
         [SWAP, CLEANED].into_iter().for_each(|stage| remove(&self.place, self.base_offset, stage));
     }

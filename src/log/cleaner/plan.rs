@@ -25,7 +25,7 @@ pub struct Candidate {
     pub cleanable_bytes: u64,
     /// The time in ms since something should have been compacted (`max.compaction.lag.ms`).
     pub overdue_ms: Millis,
-    /// Whether the checkpoint is wrong, and should be `first_dirty`.
+    /// Whether the log's cleaner checkpoint is invalid, and should be reset to `first_dirty`.
     pub reset: bool,
 }
 
@@ -114,7 +114,7 @@ fn overdue(
 ) -> Result<Millis, Error> {
     let until = now.saturating_sub(settings.max_compaction_lag_ms.max(0));
     let mut earliest = Millis::MAX;
-    // Most topics have no such limit, and then `until` is not above 0.
+    // Without a `max.compaction.lag.ms` limit, as in most topics, `until` is not above 0: nothing is read.
     for segment in segments.iter().filter(|_| until > 0) {
         let first = segment.locate(segment.base_offset(), segment.size())?;
         let first = first.map(|first| first.header.max_timestamp).filter(|time| *time > 0);

@@ -451,7 +451,7 @@ fn truncated_records_do_not_come_back_with_compacted_ones() {
     let replacement = work.next(pace).unwrap().unwrap();
     assert!(log.begin_replacing(&replacement).unwrap());
     replacement.sync_names().unwrap();
-    // A new leader lacks the records, and has others.
+    // A new leader lacks the compacted records, so the log is truncated and gets different ones.
     log.truncate_to(0, NOW).unwrap();
     append(&mut log, large(b"new", 2), Origin::Client, NOW);
     let found = consume(&reopen(&files.after_kill(), 0), "killed");

@@ -22,7 +22,7 @@ struct Aborting {
 pub(super) struct Control {
     /// Whether the marker can be dropped, because no records of its transaction are left.
     pub(super) discard: bool,
-    /// The aborted transaction that readers still have to skip.
+    /// The aborted transaction that this marker ends, if readers still have to skip its records.
     pub(super) aborted: Option<AbortedTxn>,
 }
 
@@ -69,7 +69,7 @@ impl Transactions {
         false
     }
 
-    /// The meaning of a control batch of this type; none if it has no record.
+    /// Decides whether to keep a control batch. `kind` is none if the batch has no record.
     pub(super) fn control(&mut self, header: &BatchHeader, kind: Option<ControlType>) -> Control {
         self.advance(header.last_offset());
         match kind {
@@ -84,7 +84,7 @@ impl Transactions {
             }
             // A change of leader or the mark of a snapshot, in the metadata log. The cleaner keeps these.
             Some(_) => Control::default(),
-            // An earlier round has removed its record, and kept the header for its producer.
+            // An earlier compaction removed the control record, and kept the header for its producer.
             None => Control { discard: true, aborted: None },
         }
     }

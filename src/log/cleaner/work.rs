@@ -1,7 +1,7 @@
-//! The compaction of one log: first the map of its dirty part, then one group of segments after the other.
+//! The compaction of one log: builds the offset map of the dirty range, then rewrites segments group by group.
 //!
-//! Everything is read through the view, so the writer continues meanwhile. Its new records lie beyond the range being
-//! compacted. If it deletes segments, the replacement for them is discarded.
+//! Compaction reads through the log's shared view, so the writer continues meanwhile; new records lie beyond the range
+//! being compacted. If the writer deletes segments, their replacement is discarded.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, OnceLock};
@@ -26,7 +26,7 @@ use vltava_runtime::faults;
 /// The last records of a producer.
 #[derive(Clone, Copy, Debug)]
 pub(in super::super) struct LastRecord {
-    /// The last offset of its last data batch, if that is known.
+    /// The last offset of the producer's last data batch, if known.
     pub(in super::super) data_offset: Option<Offset>,
     pub(in super::super) epoch: i16,
 }
@@ -69,7 +69,7 @@ pub struct Stats {
     pub written_bytes: u64,
     /// The number of old segments that were read to be compacted.
     pub segments: usize,
-    /// The share of the map that was in use, from 0 to 1.
+    /// The fraction of the offset map's slots that was in use, from 0 to 1.
     pub map_utilization: f64,
 }
 
@@ -80,14 +80,14 @@ pub struct Work {
     map: OffsetMap,
     /// The segments that are still to be compacted, from the log's beginning.
     groups: VecDeque<Vec<Arc<Segment>>>,
-    /// For the map, the transactions of the dirty part; then those of the whole log.
+    /// The transactions of the dirty range while the offset map is built; then those of the whole log.
     transactions: Transactions,
     now: Millis,
     stats: Stats,
 }
 
 impl Work {
-    /// Adds the dirty part of the log to the map, or as much of it as fits. Reads the disk.
+    /// Builds the offset map from the log's dirty range, or from as much of it as fits. Reads the disk.
     pub fn begin(
         basis: Basis,
         candidate: &Candidate,
@@ -99,7 +99,7 @@ impl Work {
         let (from, end) = (candidate.first_dirty, candidate.first_uncleanable);
         let keys_max = u64::try_from(end - from).unwrap_or(0);
         let map = OffsetMap::new(keys_max, limits.map_bytes, limits.load_factor);
-        // With a lost index of aborted transactions, their records would replace committed ones.
+        // Check the indexes of aborted transactions: if one is lost, aborted records would replace committed ones.
         let segments = basis.view.segments();
         segments.iter().filter(|one| one.base_offset() < end).for_each(|one| one.suspect_no_file());
         let transactions = Transactions::new(basis.view.aborted_transactions(from, end)?);
@@ -146,7 +146,7 @@ impl Work {
         Ok(())
     }
 
-    /// Adds the keys of one segment. False if the map is full.
+    /// Adds the keys of one segment to the offset map. False if the map is full.
     fn map_segment(
         &mut self,
         segment: &Arc<Segment>,
@@ -202,12 +202,12 @@ impl Work {
         });
         let from = segments.first().map_or(end, |first| first.base_offset());
         let until = self.first_uncleanable;
-        // From the log's beginning again, now with the clean part.
+        // Restart the transaction tracking at the log's beginning: rewriting also covers the clean range.
         self.transactions = Transactions::new(self.basis.view.aborted_transactions(from, until)?);
         Ok(())
     }
 
-    /// Compacts the next group; none if all are done. Reads and writes the disk.
+    /// Compacts the next group of segments; none if all are done. Reads and writes the disk.
     pub fn next(&mut self, pace: Pace<'_>) -> Result<Option<Replacement>, Error> {
         let Some(segments) = self.groups.pop_front() else { return Ok(None) };
         let (Some(first), Some(last)) = (segments.first(), segments.last()) else {
@@ -272,7 +272,7 @@ fn judge(
     output: &Output,
 ) -> Result<Verdict, Fault> {
     let header = batch.header();
-    // If the producer's last data batch is not known, the marker of its present epoch is kept for it.
+    // If the producer's last data batch is unknown, its marker of the current epoch is kept instead.
     let is_last =
         basis.producers.get(&header.producer_id).is_some_and(|last| match last.data_offset {
             Some(offset) => header.last_offset() == offset,
@@ -352,8 +352,8 @@ fn walk(
     Ok(())
 }
 
-/// Removes the files of an interrupted compaction. No other one runs for this log, and a new start must not take the
-/// files for complete ones.
+/// Removes the files of an interrupted compaction, so that a restart does not take them for complete ones. No other
+/// compaction runs for this log.
 pub(in super::super) fn remove_leftovers(place: &Place) -> Result<(), Error> {
     let dir = place.dir();
     for entry in place.files.list(&dir).map_err(Error::io(dir.display()))? {

@@ -49,7 +49,7 @@ use vltava_protocol::wire::records::{Batch, BatchHeader, checksum, split};
 
 /// The prefix of each line: the format version, of which there is only one.
 const FORMAT: &str = "1 ";
-/// Unwrapped keys that are kept for readers. Beyond that all are unwrapped again.
+/// The most unwrapped data keys cached for readers. Beyond that, all must be unwrapped again.
 const OPEN_MAX: usize = 64;
 
 /// A wrapped data key.
@@ -67,7 +67,7 @@ struct Line {
 impl Line {
     fn parse(text: &str) -> Option<Self> {
         let (crc, rest) = text.strip_prefix(FORMAT)?.split_once(' ')?;
-        // A power loss may leave any part of a line.
+        // Check the crc: a power loss may leave a partly written line in the key file.
         if u32::from_str_radix(crc, 16).ok()? != checksum(rest.as_bytes()) {
             return None;
         }
@@ -88,7 +88,7 @@ impl Line {
     }
 }
 
-/// The content of the file.
+/// The parsed content of a log's `encryption-keys` file.
 #[derive(Debug, Default)]
 struct Table {
     lines: Vec<Line>,
@@ -98,9 +98,9 @@ struct Table {
     /// The length of the file, and whether its last line is whole.
     len: u64,
     is_whole: bool,
-    /// Counts changes of the lines.
+    /// Counts changes to the lines of the key file.
     changes: u64,
-    /// Keys that are unwrapped.
+    /// The cache of unwrapped data keys, by id.
     open: HashMap<u32, Arc<DataKey>>,
 }
 
@@ -158,9 +158,9 @@ pub(crate) struct DataKeys {
     partition: String,
     /// Whether the log may have encrypted batches.
     in_use: AtomicBool,
-    /// None until the file is needed. Boxed, because most logs never need it.
+    /// The parsed key file; none until it is needed. Boxed, because most logs never need it.
     table: Mutex<Option<Box<Table>>>,
-    /// Held while the file is rewritten.
+    /// Held while the key file is rewritten.
     storing: Mutex<()>,
 }
 
@@ -284,7 +284,7 @@ impl Place {
         let written = file.and_then(|file| {
             let written = file.write_at(text.as_bytes(), table.len);
             if written.is_err() {
-                // The next line is written there. If the rest of this one stays, it is skipped as damaged.
+                // Cut off the partial line; if that fails, it is overwritten or skipped as damaged.
                 let _ = file.truncate(table.len);
             }
             written
@@ -295,8 +295,8 @@ impl Place {
         Ok(self.add(&mut table, key, line))
     }
 
-    /// Makes a data key for a compacted segment, and makes it durable. The caller keeps the second value until the
-    /// segment has replaced others, or is given up. Waits for the disk.
+    /// Creates a durable data key for a compacted segment. The caller holds the returned claim until the segment has
+    /// replaced the old ones, or is abandoned. Waits for the disk.
     pub(crate) fn claim_data_key(
         &self,
         base_offset: Offset,

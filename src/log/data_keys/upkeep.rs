@@ -1,7 +1,7 @@
 //! Periodic maintenance of a log's data keys: removes those of deleted segments, and rewraps the others with the
 //! topic's current master key.
 //!
-//! The log's actor prepares the work, and any thread does it. Keys that are made meanwhile are left alone.
+//! The log's actor prepares the maintenance task, and any thread runs it. Keys created meanwhile are left alone.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -86,7 +86,7 @@ impl KeysTask {
             return Ok(());
         }
         if table.lines.is_empty() && table.others.is_empty() {
-            // From now on the log is read like any plain one.
+            // No data keys are left: remove the key file, so that the log is read like an unencrypted one.
             remove_if_there(&*self.place.files, &self.place.keys_path())?;
             *table = Table { changes: table.changes + 1, ..Table::default() };
             self.place.data_keys.in_use.store(false, Ordering::Release);
@@ -96,7 +96,7 @@ impl KeysTask {
         self.place.store_keys()
     }
 
-    /// Wraps the keys of other master keys with the present one, as far as both exist.
+    /// Rewraps data keys with the topic's current master key, where both the old and the new master key exist.
     fn rewrap(&self, table: &mut Table) {
         let Some(master) = &self.master else { return };
         let keys = &self.place.data_keys;

@@ -27,7 +27,7 @@ const CODEC: i16 = 0x07;
 const TAG_BYTES: usize = 16;
 const NONCE_AT: usize = BatchHeader::SIZE + 4;
 const RECORDS_AT: usize = NONCE_AT + NONCE_LEN;
-/// The plain batch's attributes and crc.
+/// The size of the plain batch's attributes and crc, which are encrypted with the records.
 const OWN_BYTES: usize = 6;
 
 /// The number of bytes that encryption adds to a batch.

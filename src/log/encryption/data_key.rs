@@ -63,7 +63,7 @@ impl DataKey {
         self.id
     }
 
-    /// The name of the master key that wraps it.
+    /// The name of the master key that wraps this data key.
     pub(crate) const fn master(&self) -> &Arc<str> {
         &self.master
     }

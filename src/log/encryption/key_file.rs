@@ -5,9 +5,9 @@
 //! orders-2026 = 8pZ0hTZ4o6bYb1k0m2CqQ4yR9c7f0lWn3xUuKpVtE1A=
 //! ```
 //!
-//! The file is read again when it changes. A new key takes effect at once. A missing or different key takes effect only
-//! when the next read confirms it, because an editor may be writing the file. If the file cannot be read, the old keys
-//! stay in use.
+//! The key file is read again when it changes. A new key takes effect at once. A missing or different key takes effect
+//! only when the next read confirms it, because an editor may be writing the file. If the file cannot be read, the old
+//! keys stay in use.
 
 use std::collections::BTreeMap;
 use std::fmt;

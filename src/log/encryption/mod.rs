@@ -14,7 +14,7 @@
 //!
 //! * A nonce is never used twice with a key: it is random, and not counted from anything that a crash, a truncation or
 //!   a copied directory could turn back.
-//! * No key is in a log, an error or the output of `Debug`.
+//! * No key appears in a log message, an error or the output of `Debug`.
 //! * Everything in an encrypted batch is authenticated, its header too.
 
 mod batch;

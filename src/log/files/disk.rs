@@ -19,8 +19,8 @@ use vltava_runtime::blocking::DropAside;
 /// The most slices that one call of `pwritev` takes (`IOV_MAX`).
 const SLICES_MAX: usize = 1_024;
 
-/// A file may occupy this many bytes more than its length without having reserved room: the rest of its last block, and
-/// the blocks with its layout.
+/// A file may occupy this many bytes more than its length without counting as preallocated: the rest of its last block,
+/// and its extent metadata.
 const OVERHEAD: u64 = 64 << 10;
 
 /// The real file system.
@@ -39,8 +39,8 @@ impl Disk {
 struct DiskFile(DropAside<fs::File>);
 
 fn opened(file: fs::File) -> Arc<dyn File> {
-    // Otherwise each read after a write updates the inode's access time, and that waits for the file system's journal.
-    // Only the file's owner may set this flag.
+    // Without `O_NOATIME`, each read after a write updates the inode's access time, which waits for the file system's
+    // journal. Only the file's owner may set this flag.
     let _ = rustix::fs::fcntl_setfl(&file, OFlags::NOATIME);
     Arc::new(DiskFile(DropAside::new(file)))
 }
@@ -132,7 +132,7 @@ impl Files for Disk {
         fs::OpenOptions::new().read(true).write(true).open(path).map(opened)
     }
 
-    /// Needs no right to write, so that tools can read the files of a node.
+    /// Reads a whole file. Needs no write permission, so that tools can read the files of a node.
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
         fs::read(path)
     }
@@ -171,7 +171,7 @@ impl Files for Disk {
         let mut entries = Vec::new();
         for entry in fs::read_dir(dir)? {
             let entry = entry?;
-            // The node creates no names that are not UTF-8.
+            // Skip names that are not UTF-8: the node never creates any.
             let Ok(name) = entry.file_name().into_string() else { continue };
             entries.push(Entry { name, is_dir: entry.file_type()?.is_dir() });
         }

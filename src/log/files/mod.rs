@@ -1,6 +1,6 @@
 //! The file system as the log sees it: a trait with two implementations, the disk, and memory with faults for tests.
 //!
-//! The code above does not know which one it uses. There are no decisions about Kafka here.
+//! Code that uses the trait does not know whether it runs on disk or in memory. Nothing here is Kafka-specific.
 //!
 //! # The promises of a disk that the log relies on
 //!
@@ -36,7 +36,7 @@ pub struct Entry {
 /// The size of a file system.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Volume {
-    /// All its bytes.
+    /// The total size of the file system, in bytes.
     pub total: u64,
     /// The bytes that this process may still use.
     pub free: u64,
@@ -131,8 +131,7 @@ pub trait Files: Send + Sync + fmt::Debug {
     /// The file system with the directory `dir`; none if its size is unknown.
     fn volume(&self, dir: &Path) -> Option<Volume>;
 
-    /// Closes a directory to other users. A group that may write keeps its rights: containers share their files that
-    /// way.
+    /// Denies other users access to a directory. A group with write access keeps it: containers share files that way.
     fn make_private(&self, _dir: &Path) -> io::Result<()> {
         Ok(())
     }

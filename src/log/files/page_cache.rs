@@ -1,7 +1,7 @@
 //! Tells whether records are in the page cache or need a disk read, and loads the latter.
 //!
-//! A thread that serves sockets reads within [`cached_only`]. There every call that could wait fails instead, and the
-//! caller has another thread [`load`] the records.
+//! A thread that serves sockets reads within [`cached_only`], where any call that could wait for the disk fails
+//! instead. The caller then has another thread [`load`] the records.
 
 use std::cell::Cell;
 use std::io;
@@ -38,7 +38,7 @@ thread_local! {
 
 /// Runs `read` without waiting for a disk. None if it needed the disk, even if `read` ignored that error.
 pub fn cached_only<T>(read: impl FnOnce() -> T) -> Option<T> {
-    /// Restores the mode even after a panic.
+    /// Restores the thread's cached-only mode on drop, even after a panic.
     struct Restore(Mode);
     impl Drop for Restore {
         fn drop(&mut self) {
@@ -55,15 +55,14 @@ pub(crate) fn is_cached_only() -> bool {
     MODE.get() != Mode::MayWait
 }
 
-/// Whether the present [`cached_only`] has failed already.
+/// Whether the current [`cached_only`] call has already needed the disk.
 pub(crate) fn has_missed() -> bool {
     MODE.get() == Mode::Missed
 }
 
 /// Called before an operation that may block on the disk.
 ///
-/// # Errors
-/// `WouldBlock` within [`cached_only`].
+/// # Errors `WouldBlock` if this thread is within [`cached_only`].
 pub(crate) fn may_wait() -> io::Result<()> {
     if !is_cached_only() {
         return Ok(());
@@ -92,7 +91,7 @@ pub fn load(file: &dyn File, position: u64, len: usize) -> io::Result<bool> {
         .read_cached_at(&mut [0], ahead)
         .is_err_and(|it| it.kind() == io::ErrorKind::WouldBlock);
     if let Some(file) = file.as_std().filter(|_| is_old) {
-        // A hint that fails costs only time or memory.
+        // Errors are ignored: a failed page cache hint costs only time or memory.
         for from in (position..ahead).step_by(STEP_BYTES as usize) {
             let _ = fadvise(file, from, NonZeroU64::new(STEP_BYTES), Advice::WillNeed);
         }

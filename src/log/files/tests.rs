@@ -125,7 +125,7 @@ fn a_synced_removal_lasts_whatever_else_is_undone() {
     let [root, old, new] = ["/", "/d", "/e"].map(Path::new);
     files.fsync_dir(root).unwrap();
     files.fsync_dir(old).unwrap();
-    // The directory has a new name that is not synced when its file is removed.
+    // The directory is renamed, and its file is removed before the rename is synced.
     files.rename(old, new).unwrap();
     files.remove(Path::new("/e/f")).unwrap();
     files.fsync_dir(new).unwrap();

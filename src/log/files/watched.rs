@@ -1,8 +1,8 @@
 //! Files that report a broken device: its log directory goes offline at once, as with Kafka's `LogDirFailureChannel`,
 //! whichever part of the node read or wrote.
 //!
-//! Only errors of the device count. Too many open files or a missing file concern the caller alone. A full disk is
-//! reported to the directory's [`Room`], and records are refused while that is full. This layer never repeats a call.
+//! Only device errors take a directory offline, not too many open files or a missing file. A full disk is reported to
+//! the directory's [`Room`], which refuses records while full. This layer never retries a call.
 //!
 //! Each call is registered with the directory's [`Device`] while it runs, so that a disk which hangs is noticed.
 
@@ -44,9 +44,8 @@ impl fmt::Debug for Failures {
     }
 }
 
-/// Errors that only a broken device or a broken file system causes. The second line: Linux reports failures of the
-/// medium, the target and the transport by these (`blk_errors` in block/blk-core.c), and some file systems pass them on
-/// as they are.
+/// Errors that only a broken device or file system causes. They include those by which Linux reports failures of the
+/// medium, the target and the transport (`blk_errors` in block/blk-core.c), which some file systems pass on unchanged.
 const BROKEN: [Errno; 13] = [
     Errno::IO,
     Errno::NXIO,
@@ -101,7 +100,7 @@ impl Failures {
         &self.devices
     }
 
-    /// Registers a call in the directory `at`, unless this thread must not wait.
+    /// Registers an I/O call with the hang detection of directory `at`. Fails if this thread must not block.
     fn begin(&self, at: Option<usize>, call: Call) -> io::Result<Option<Running<'_>>> {
         page_cache::may_wait()?;
         Ok(at.map(|at| self.devices[at].begin(call)))
@@ -127,7 +126,6 @@ impl Failures {
     /// Registers `told` as the callback for a failed directory; it runs on the thread that notices. Only the first
     /// registration counts.
     pub(crate) fn on_failure(&self, told: impl Fn() + Send + Sync + 'static) {
-        // Only the first function is kept.
         let _ = self.told.set(Box::new(told));
     }
 
@@ -329,7 +327,7 @@ impl File for WatchedFile {
         let _running = self.begin(Call::Long)?;
         let (synced, failures) = (self.file.fdatasync(), &self.failures);
         if let (Err(error), Some(at)) = (&synced, self.holder) {
-            // The marker file may need the reserved space, and must exist before the failure ends the process.
+            // The `.sync-failed` marker may need the reserved space, and must exist before the process ends.
             if is_disk_full(error) {
                 failures.room(at).ran_out(0);
             }

@@ -15,13 +15,12 @@ impl LogManager {
         }
     }
 
-    /// Writes a checkpoint file if it has changed. If that fails, the log directory goes offline, except for a
-    /// shortage.
+    /// Writes a checkpoint file if it has changed. Any error but a resource shortage takes the log directory offline.
     pub fn write_checkpoint(&self, log_dir: usize, name: &'static str) {
         let Some(dir) = self.dirs.get(log_dir).filter(|dir| !dir.is_offline()) else { return };
         match self.write_checkpoint_of(dir, name) {
             Ok(()) => {}
-            // The old file still exists, and the next attempt is soon.
+            // A resource shortage is harmless: the old checkpoint file stays, and the write is soon retried.
             Err(error) if error.is_shortage() => {
                 tracing::warn!(path = %dir.path.display(), name, %error, "cannot write a checkpoint file; will retry");
             }

@@ -8,9 +8,9 @@
 //! 1. [`LogManager::open`] takes the locks, and reads the checkpoints and the markers of a clean stop.
 //!    [`LogManager::begin`] removes the markers durably, so that a later crash is noticed.
 //! 2. [`LogManager::discover`] lists the partitions by the names of their directories.
-//! 3. [`LogManager::open_log`] opens a log when its partition is first used. The marker only covers the last process:
-//!    if an actor dies and its log is opened a second time, the log is checked. If a deleted log had the same name, the
-//!    new one is created after the checkpoint files were written without the old one.
+//! 3. [`LogManager::open_log`] opens a log when its partition is first used. The clean shutdown marker only covers the
+//!    last process: if an actor dies and its log is reopened, the log is checked. If a deleted log had the same name,
+//!    the new one is created after the checkpoint files were written without the old one.
 //! 4. [`LogManager::note`] is called now and then, [`LogManager::write_checkpoints`] every few seconds, and
 //!    [`LogManager::truncated`] after each truncation.
 //! 5. [`LogManager::closed`] is called for every log, then [`LogManager::clean_shutdown`]. It writes the checkpoints
@@ -45,11 +45,11 @@ use vltava_runtime::device::Device;
 /// A subdirectory found in a log directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Discovered {
-    /// The index of its log directory.
+    /// The index of the log directory that contains the subdirectory.
     pub log_dir: usize,
-    /// Its path.
+    /// The subdirectory's path.
     pub path: PathBuf,
-    /// The meaning of its name; never [`Directory::Other`].
+    /// The kind of subdirectory, according to its name; never [`Directory::Other`].
     pub kind: Directory,
 }
 
@@ -126,7 +126,7 @@ impl LogManager {
     fn store_directory_ids(&self) {
         let Some(ids) = self.present_ids().filter(|ids| ids.len() > 1) else { return };
         for dir in self.dirs.iter().filter(|dir| dir.earlier_ids != ids && !dir.is_offline()) {
-            // Not fatal: without the file, a later start merely mistakes a returning disk for a new one.
+            // Not fatal: without `.directory-ids`, a later start merely mistakes a returning disk for a new one.
             if let Err(error) = directory_ids::write(&*self.files, &dir.path, &ids) {
                 tracing::warn!(path = %dir.path.display(), %error, "cannot store the ids of the log directories");
             }
@@ -205,9 +205,8 @@ impl LogManager {
         Ok(found)
     }
 
-    /// The log directory for a new partition, given the number of partitions in each: the one with the fewest that
-    /// works and is not cordoned. If all are cordoned, the first that works, because the partition was assigned to this
-    /// node.
+    /// The log directory for a new partition: the working, uncordoned one with the fewest partitions. If all
+    /// directories are cordoned, the first working one, because the partition was assigned to this node.
     pub fn pick_dir(
         &self,
         partitions: &[usize],
@@ -301,7 +300,7 @@ impl LogManager {
         self.dirs.get(log_dir)?.properties()?.directory_id
     }
 
-    /// The ids of all log directories, also of those that could not be opened, if the others know them.
+    /// The ids of all log directories, including unopened ones whose ids the working directories have recorded.
     pub fn directory_ids(&self) -> Option<BTreeSet<Uuid>> {
         let fits = |ids: &&BTreeSet<Uuid>| {
             let mut present = (0..self.dirs.len()).filter_map(|at| self.directory_id(at));
@@ -337,9 +336,9 @@ impl LogManager {
         self.write_checkpoint_of(dir, checkpoint::LOG_START_OFFSETS)
     }
 
-    /// Sets a log's offsets after a truncation. If the file may have a higher recovery point, it is written at once:
-    /// the next start would trust records that are appended now and not synced. So is a higher log start offset, below
-    /// which they would count as deleted. After an error the caller tries again before the next append.
+    /// Sets a log's offsets after a truncation. A checkpoint file that may have a higher recovery point is written at
+    /// once, or the next start would trust new, unsynced records. Likewise for a higher log start offset, below which
+    /// they would count as deleted. After an error the caller retries before the next append.
     pub fn truncated(
         &self,
         log_dir: usize,
@@ -398,7 +397,7 @@ impl LogManager {
         }
     }
 
-    /// Removes a log that is no longer in the directory.
+    /// Removes the checkpoint entries of a log that has left the log directory.
     pub fn forget(&self, log_dir: usize, at: &TopicPartition) {
         if let Some(dir) = self.dirs.get(log_dir) {
             dir.checkpointed.lock().forget(at);
@@ -560,7 +559,7 @@ impl LogManager {
         }
         let Ok(entries) = self.files.list(&dir.path) else { return false };
         let unchecked = entries.iter().find(|entry| match names::directory(&entry.name) {
-            // The metadata log is always checked.
+            // The metadata log does not count here, because it is checked at every start.
             Directory::Partition(at) if at.topic != METADATA_TOPIC && !opened.contains(&at) => {
                 self.has_records(log_dir, &at).unwrap_or(true)
             }

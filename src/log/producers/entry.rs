@@ -16,23 +16,23 @@ use vltava_protocol::wire::records::{
 /// A batch that a producer appended.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct AppendedBatch {
-    /// The sequence number of its last record.
+    /// The sequence number of the batch's last record.
     pub last_sequence: i32,
-    /// The offset of its last record.
+    /// The offset of the batch's last record.
     pub last_offset: Offset,
-    /// Its last offset, relative to its first.
+    /// The batch's last offset, relative to its first.
     pub offset_delta: i32,
-    /// Its newest timestamp.
+    /// The batch's newest timestamp.
     pub timestamp: Millis,
 }
 
 impl AppendedBatch {
-    /// The sequence number of its first record.
+    /// The sequence number of the batch's first record.
     pub(crate) const fn first_sequence(&self) -> i32 {
         decrement_sequence(self.last_sequence, self.offset_delta)
     }
 
-    /// The offset of its first record.
+    /// The offset of the batch's first record.
     pub(crate) const fn first_offset(&self) -> Offset {
         self.last_offset - self.offset_delta as Offset
     }
@@ -41,17 +41,17 @@ impl AppendedBatch {
 /// The state of one producer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProducerEntry {
-    /// Its epoch; −1 if none is known.
+    /// The producer's epoch; −1 if none is known.
     pub epoch: i16,
-    /// The epoch of the coordinator that wrote its last marker; −1 if there is none.
+    /// The epoch of the coordinator that wrote the producer's last marker; −1 if there is none.
     pub coordinator_epoch: i32,
-    /// The timestamp of its last batch or marker.
+    /// The timestamp of the producer's last batch or marker.
     pub last_timestamp: Millis,
-    /// The first offset of its open transaction.
+    /// The first offset of the producer's open transaction.
     pub txn_first_offset: Option<Offset>,
     /// The last batches of the present epoch, oldest first. Stored inline, so that a producer needs no allocation.
     batches: [AppendedBatch; BATCHES_MAX],
-    /// The number of batches.
+    /// The number of entries of `batches` that are in use.
     count: u8,
 }
 
@@ -89,7 +89,7 @@ impl ProducerEntry {
         self.last_batch().map_or(NO_SEQUENCE, |batch| batch.last_sequence)
     }
 
-    /// The batch that `header` repeats.
+    /// The producer's earlier batch of which `header` is a duplicate, if any.
     ///
     /// For a transactional batch, only batches of the same transaction count. Early idempotent clients reuse the
     /// sequence number of an unacknowledged batch for other records after an abort. Those would be acknowledged but
@@ -107,7 +107,7 @@ impl ProducerEntry {
         self.batches().iter().find(same).copied()
     }
 
-    /// Sequence numbers begin again with each epoch, so the batches of the old one are removed.
+    /// Sets the producer's epoch. A new epoch restarts the sequence numbers, so the old batches are forgotten.
     fn set_epoch(&mut self, epoch: i16) {
         if self.epoch != epoch {
             self.epoch = epoch;
@@ -115,7 +115,7 @@ impl ProducerEntry {
         }
     }
 
-    /// Removes the batches before `offset`. False if the entry had no others, and has no open transaction.
+    /// Forgets the batches before `offset`. False if the last batch was forgotten and no transaction is open.
     pub(super) fn keep_from(&mut self, offset: Offset) -> bool {
         let gone = self.batches().iter().take_while(|batch| batch.last_offset < offset).count();
         self.batches.rotate_left(gone);
@@ -208,7 +208,7 @@ impl ProducerEntry {
         Ok(())
     }
 
-    /// While a transaction is being verified, its first batch must come before the others.
+    /// Checks that the first batch of a transaction under verification is appended before its later ones.
     fn check_verified_sequence(
         &self,
         header: &BatchHeader,

@@ -17,9 +17,9 @@
 //!
 //! # The lifecycle of a transaction
 //!
-//! The first batch sets the first offset in the producer's entry, and adds the transaction to the *ongoing* ones. The
-//! marker removes both, and adds the transaction to the *unreplicated* ones until the marker is committed. The last
-//! stable offset is the lowest first offset of both. A producer with an open transaction is never removed.
+//! A transaction's first batch sets the first offset in the producer's entry, and makes the transaction *ongoing*. Its
+//! marker clears that offset, and makes it *unreplicated* until the marker is committed. The last stable offset is the
+//! lowest first offset in both sets. A producer with an open transaction is never removed.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -59,20 +59,20 @@ pub enum Origin {
 pub struct CompletedTxn {
     /// The producer's id.
     pub producer_id: i64,
-    /// Its first offset.
+    /// The transaction's first offset.
     pub first_offset: Offset,
-    /// The offset of its marker.
+    /// The offset of the transaction's marker.
     pub last_offset: Offset,
-    /// Whether it was aborted.
+    /// Whether the transaction was aborted.
     pub aborted: bool,
 }
 
 /// The content of a transaction marker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Marker {
-    /// The epoch of the coordinator that wrote it.
+    /// The epoch of the coordinator that wrote the marker.
     pub coordinator_epoch: i32,
-    /// Whether it aborts.
+    /// Whether the marker aborts the transaction.
     pub aborted: bool,
 }
 
@@ -97,14 +97,14 @@ pub fn marker(batch: &Batch<'_>) -> Option<Marker> {
 pub enum Staged {
     /// The batch is new, and may be appended.
     Fresh,
-    /// It is a duplicate of this batch.
+    /// The staged batch is a duplicate of this earlier batch.
     Duplicate(AppendedBatch),
 }
 
 /// A batch to be staged.
 #[derive(Clone, Copy, Debug)]
 pub struct Candidate<'a> {
-    /// Its header, with its new offsets.
+    /// The batch's header, with its newly assigned offsets.
     pub header: &'a BatchHeader,
     /// The marker, if the batch is one.
     pub marker: Option<Marker>,
@@ -132,7 +132,7 @@ pub struct Producers {
     undo: Vec<(i64, Option<ProducerEntry>)>,
     /// The number of completed transactions before the present append.
     completed_before: usize,
-    /// The offset of the last record of all producers at the last [`Producers::expire`].
+    /// The highest offset written by any producer, as of the last [`Producers::expire`].
     latest: Option<Offset>,
     /// The leader epoch of the last [`Producers::forget_before`].
     forgotten_in: Option<LeaderEpoch>,
@@ -147,7 +147,7 @@ impl Producers {
         self.completed_before = self.completed.len();
     }
 
-    /// Removes the batches since [`Producers::begin`].
+    /// Unstages the batches that were staged since [`Producers::begin`].
     pub(crate) fn undo(&mut self) {
         while let Some((id, before)) = self.undo.pop() {
             match before {
@@ -260,8 +260,8 @@ impl Producers {
             self.entries.insert(id, entry);
         }
         self.undo.clear();
-        // A transaction that began and ended in one write is not in the map yet, and the entry of an ended one has no
-        // first offset any more. So both are added here, and `complete` finds them.
+        // A transaction that began and ended in one write is not in `ongoing` yet, and its producer's entry has no
+        // first offset any more. So completed transactions are added here, where `complete` finds them.
         for txn in &self.completed {
             self.ongoing.insert(txn.first_offset, txn.producer_id);
         }
@@ -272,7 +272,7 @@ impl Producers {
     fn complete(&mut self, txn: &CompletedTxn) -> Offset {
         self.ongoing.remove(&txn.first_offset);
         self.unreplicated.insert(txn.first_offset, txn.last_offset);
-        // The producer's next transaction may have begun in the same write. It is after the marker.
+        // The producer's next transaction may have begun in the same write, after the marker.
         let mut others = self.ongoing.iter().filter(|(_, id)| **id != txn.producer_id);
         others.next().map_or(Offset::MAX, |(first, _)| *first).min(txn.last_offset + 1)
     }
@@ -310,7 +310,7 @@ impl Producers {
         self.entries.insert(id, entry);
     }
 
-    /// Removes everything.
+    /// Removes all producer and transaction state.
     pub(crate) fn clear(&mut self) {
         *self = Self::default();
     }
@@ -378,12 +378,10 @@ impl Producers {
         self.get(id).map_or(NONE, |entry| entry.coordinator_epoch)
     }
 
-    /// The number of producers.
     pub(crate) fn len(&self) -> usize {
         self.entries.len()
     }
 
-    /// Whether there are no producers.
     pub(crate) fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }

@@ -15,7 +15,7 @@ use super::entry::{AppendedBatch, ProducerEntry};
 use vltava_protocol::wire::records::checksum;
 
 const VERSION: i16 = 1;
-/// The first byte that the crc covers.
+/// The position of the first byte that the snapshot's crc covers.
 const ENTRIES_AT: usize = 6;
 const ENTRY_SIZE: usize = 46;
 

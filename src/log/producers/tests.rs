@@ -251,7 +251,7 @@ fn epochs_separate_transactions() {
     let guard = producers.verify(&beginning(0, 0, true), 0).unwrap().unwrap();
     let batch = in_transaction(0, 0, 0);
     assert_eq!(begin(&mut producers, &batch, VerificationGuard::Guard(guard)), Ok(Staged::Fresh));
-    // A marker with the transaction's own epoch is a late one.
+    // A marker with the transaction's own epoch is a delayed one from an earlier transaction.
     assert_eq!(end(&mut producers, 0, 2), Err(ErrorCode::InvalidProducerEpoch));
     // The first batch of the next transaction may arrive before the marker of the last one.
     let next = producers.verify(&beginning(1, 0, true), 0).unwrap().unwrap();

@@ -10,7 +10,7 @@
 //!                                        ╰── meanwhile a marker is written: Guard(7) is void, the append is refused
 //! ```
 //!
-//! Kafka's `VerificationGuard` and `VerificationStateEntry`.
+//! This corresponds to Kafka's `VerificationGuard` and `VerificationStateEntry`.
 
 use std::collections::HashMap;
 
@@ -41,7 +41,7 @@ pub struct Beginning {
     pub producer_id: i64,
     /// The producer's epoch.
     pub producer_epoch: i16,
-    /// The sequence number of its first record; −1 for a coordinator's batch, which has none.
+    /// The sequence number of the batch's first record; −1 for a coordinator's batch, which has none.
     pub base_sequence: i32,
     /// Whether the producer's epoch is above that of its last transaction (transaction version 2).
     pub supports_epoch_bump: bool,
@@ -54,7 +54,7 @@ pub(super) struct Verification {
     guard: Guard,
     /// The producer's epoch in the last verification request.
     epoch: i16,
-    /// The lowest sequence number so far. No later batch may be appended first, or that one would be refused.
+    /// The lowest sequence number seen. That batch must be appended first, or it would be refused later.
     lowest_sequence: i32,
     supports_epoch_bump: bool,
     /// The time of the first verification request.
@@ -114,8 +114,8 @@ impl Verifications {
         }
     }
 
-    /// Ends the verification when a transactional batch is staged. Only a verification for the producer's next
-    /// transaction stays valid beyond the marker of the last one, if the epoch tells them apart.
+    /// Ends a producer's verification when a transactional batch is staged. A marker leaves the verification of the
+    /// producer's next transaction valid, if the epoch tells the two transactions apart.
     pub(super) fn settle(&mut self, header: &BatchHeader) {
         let Some(open) = self.open.get(&header.producer_id) else { return };
         let is_of_next =

@@ -1,4 +1,4 @@
-//! The aborted transactions of a segment, from their index file. If that may be wrong, they follow from the batches.
+//! The aborted transactions of a segment, from their index file, or from the batches if that file may be wrong.
 
 use std::io;
 use std::path::Path;
@@ -34,7 +34,7 @@ impl Segment {
             };
             let mut evidence = self.find_aborted(false)?;
             if !self.aborted.agrees_with(&evidence) {
-                // Damaged batches are not trusted more than the file.
+                // Scan again with crc checks, so that damaged batches cannot override the index file.
                 evidence = self.find_aborted(true)?;
             }
             // The name of a removed segment's file may belong to its compacted successor.
@@ -115,7 +115,7 @@ impl Segment {
             let (found, marker) = match next_batch(&mut scanner, checks) {
                 Ok(Some(next)) => next,
                 Ok(None) => {
-                    // Otherwise transactions that have ended would count too.
+                    // Treat all markers as committed, or transactions that have ended would count as open.
                     producers.high_watermark_moved(Offset::MAX);
                     let first_open = producers.first_unstable_offset().unwrap_or(Offset::MAX);
                     self.first_open.store(first_open, Ordering::Release);
@@ -144,7 +144,7 @@ impl Segment {
         self.aborted.append(&*self.place.files, &self.path(names::TXN_INDEX), entry)
     }
 
-    /// Replaces the transactions that ended at `offset` or later by `new`.
+    /// Replaces the aborted transactions that ended at `offset` or later by `new`.
     pub(crate) fn replace_aborted(&self, offset: Offset, new: &[AbortedTxn]) -> io::Result<()> {
         self.load_aborted()?;
         let from = (offset, offset <= self.base_offset);

@@ -62,7 +62,6 @@ impl Place {
         Arc::new(Self { files, cache, sync_failures, data_keys, log_dir, dir })
     }
 
-    /// The directory's path.
     pub(crate) fn dir(&self) -> Arc<PathBuf> {
         self.dir.load_full()
     }
@@ -108,11 +107,11 @@ pub struct Segment {
     aborted: TxnIndex,
     /// Held while the aborted transactions are compared with the batches, so that one reader does it for all.
     comparing: Mutex<()>,
-    /// The lowest first offset of the transactions that the comparison found open at the segment's end.
+    /// The lowest first offset of the transactions that a scan of the batches found open at the segment's end.
     first_open: AtomicI64,
     newest: Mutex<Option<Newest>>,
     verified: Verified,
-    /// The totals of its references to shared objects; none until they are needed.
+    /// The totals of the segment's references to shared objects; none until they are needed.
     referred: Mutex<Option<Box<referred::Referred>>>,
     /// Whether records were written since the last sync.
     unsynced: AtomicBool,
@@ -157,7 +156,7 @@ impl Segment {
         Arc::new(Self { newest, aborted, ..Self::resting(place, base_offset, size) })
     }
 
-    /// A checked segment with nothing in memory.
+    /// A segment that counts as verified, with no open file and no loaded indexes.
     fn resting(place: &Arc<Place>, base_offset: Offset, size: u64) -> Self {
         Self {
             place: place.clone(),
@@ -188,7 +187,7 @@ impl Segment {
         self.base_offset
     }
 
-    /// The length of its published records in bytes.
+    /// The length of the segment's published records, in bytes.
     pub fn size(&self) -> u64 {
         self.size.load(Ordering::Acquire)
     }
@@ -206,7 +205,7 @@ impl Segment {
         &self.verified
     }
 
-    /// The present path of its file with `suffix`.
+    /// The current path of the segment's file with `suffix`.
     pub(crate) fn path(&self, suffix: &str) -> PathBuf {
         let mut name = names::file(self.base_offset, suffix);
         if self.deleted.load(Ordering::Acquire) {
@@ -239,7 +238,7 @@ impl Segment {
                 continue;
             }
             match opened {
-                // In between, the file may have been renamed to `.deleted`, or its directory may have been renamed.
+                // The file or its directory may have been renamed since the path was read, such as to `.deleted`.
                 Err(error) if error.kind() == io::ErrorKind::NotFound && !deleted => {
                     let _renaming = self.renaming.lock();
                     return self.place.files.open(&self.path(names::LOG));
@@ -335,7 +334,7 @@ impl Segment {
             }
             (found.end() >= limit).then_some(())
         })?;
-        // The batch between two entries may reach beyond `limit`. Then the wanted batch is before the entry.
+        // The batch at an index entry may reach beyond `limit`. Then the wanted batch is before that entry.
         match (last, hint) {
             (None, Some(hint)) if first.is_some() => {
                 self.last_before(from, u64::from(hint.position))

@@ -35,12 +35,12 @@ impl Segment {
         })
     }
 
-    /// The newest timestamp of all batches, if one of the last ones is newer than `indexed`.
+    /// The newest timestamp of all batches, if one of the last ones is newer than the time index's `indexed`.
     fn newer_than(&self, indexed: Millis) -> Result<Option<Newest>, Error> {
         let hint = self.offsets.peek_last(&*self.place.files, &self.path(names::INDEX))?;
         // The file is not kept open: most segments are needed for nothing else.
         let file = self.open_file()?;
-        // An index has no entry for the time 0.
+        // Ignore the timestamp 0, which never gets a time index entry.
         let Some(late) = self.newest_from(&*file, hint, indexed.max(0))? else { return Ok(None) };
         tracing::warn!(path = %self.path(names::TIME_INDEX).display(), "the time index is incomplete: scanning the batches");
         Ok(Some(self.newest_from(&*file, None, late.timestamp - 1)?.unwrap_or(late)))
@@ -61,7 +61,7 @@ impl Segment {
             }
             None::<()>
         });
-        // Readers report damaged batches. Retention must be able to delete them.
+        // Only I/O errors fail here: readers report damaged batches, and retention must be able to delete them.
         if let Err(error @ Error::Io(_)) = walked {
             return Err(error);
         }

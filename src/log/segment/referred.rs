@@ -1,6 +1,6 @@
 //! The references in a segment of a diskless topic, summed up: the real size, and the objects that they need.
 //!
-//! The totals are not stored. They are computed from the batches when first needed, and then updated from new batches.
+//! The reference totals are not stored. They are computed when first needed, then updated from new batches.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use vltava_protocol::error::Error;
 pub(super) struct Referred {
     /// The byte position after the batches counted so far.
     position: u64,
-    /// The size of those batches, with references counted at their real size.
+    /// The size of the batches counted so far, with references counted at their real size.
     bytes: u64,
     needs: Needs,
 }
@@ -25,7 +25,7 @@ impl Segment {
     pub(crate) fn real_size(self: &Arc<Self>) -> u64 {
         let mut referred = self.referred.lock();
         let sum = referred.get_or_insert_default();
-        // Readers report the damage.
+        // Errors are ignored here: readers report damaged batches.
         drop(self.sum_up(sum));
         sum.bytes + self.size().saturating_sub(sum.position)
     }

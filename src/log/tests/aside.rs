@@ -1,4 +1,4 @@
-//! Records that are kept aside before a cut.
+//! Tests of the records that are saved to a side folder before a truncation.
 
 use std::fs;
 
@@ -59,7 +59,7 @@ fn a_full_disk_leaves_no_partial_copy() {
 #[test]
 fn encrypted_records_stay_encrypted_and_no_later_write_reaches_them() {
     encrypt(Some("one"));
-    // At the beginning of the log, at that of a segment, and within one.
+    // Truncate at the beginning of the log, at the beginning of a segment, and within a segment.
     for tail in [0, 6, 8] {
         let root = tempfile::tempdir().unwrap();
         let masters = || MasterKeys::of(master_keys());

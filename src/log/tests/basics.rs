@@ -16,7 +16,7 @@ fn appended_batches_can_be_read() {
     let before = files.changes();
     let summary = log.append_as_leader(&mut appends, EPOCH, NOW).unwrap();
     assert_eq!((summary.log_end_offset, summary.rolled), (15, false));
-    // One write for the records; the others replace the leader epochs.
+    // One file change writes the records; the other three replace the leader epoch file.
     assert_eq!(files.changes() - before, 1 + 3);
     let results: Vec<_> =
         appends.iter().map(|append| *append.result.as_ref().unwrap().as_ref().unwrap()).collect();
@@ -209,7 +209,7 @@ fn a_truncation_keeps_the_times_of_the_records_that_stay() {
     }
     for end in (1..20).rev() {
         assert!(log.truncate_to(end, NOW).unwrap());
-        // Retention goes by this time, too.
+        // The segment's newest timestamp, which retention uses, must follow the truncation.
         assert_eq!(log.view().segments()[0].newest().unwrap().timestamp, time(end - 1));
         let found = log.view().offset_for_timestamp(time(end - 1)).unwrap();
         assert_eq!(found.map(|found| found.offset), Some(end - 1));
@@ -298,7 +298,7 @@ fn a_log_is_blank_until_it_has_state_to_lose() {
         base_sequence: 0,
         supports_epoch_bump: true,
     };
-    // A batch that waits for its coordinator has this guard.
+    // A pending transaction verification makes the log non-blank.
     assert!(log.verify(&beginning, NOW).unwrap().is_some());
     assert!(!log.is_blank());
     let mut log = open(&files, LogSettings::default());
@@ -380,7 +380,7 @@ fn a_directory_belongs_to_one_topic() {
     let path = log.rename_for_delete(vltava_protocol::types::Uuid::from_bytes([0xab; 16])).unwrap();
     assert_eq!(path, Path::new("/logs/t-0.abababababababababababababababab-delete"));
     assert_eq!(offsets(&log, 0), [(0, 0)]);
-    // If Apache Kafka takes the directory over before it is removed, it complains about missing files.
+    // Closing completes the files: if Apache Kafka took the directory over, it would report missing ones.
     log.close(NOW).unwrap();
     assert!(files.open(&path.join("00000000000000000000.index")).is_ok());
     files.remove_dir(&path).unwrap();
@@ -467,14 +467,14 @@ fn an_index_of_an_older_kafka_is_used() {
         append(&mut log, batch(1, 10, NOW + n)).unwrap();
     }
     log.close(NOW).unwrap();
-    // Ten batches of one write: the entry has the last offset of all, and the position of the first.
+    // An old Kafka's index entry for ten batches of one write: the last one's offset, the first one's position.
     let entry = [29, 20 * batch(1, 10, NOW).len() as u32].map(u32::to_be_bytes).concat();
     let index = files.open(&dir().join(names::file(0, names::INDEX))).unwrap();
     index.write_at(&entry, 0).unwrap();
     let entry = [&(NOW + 29).to_be_bytes()[..], &29_u32.to_be_bytes()].concat();
     let times = files.open(&dir().join(names::file(0, names::TIME_INDEX))).unwrap();
     times.write_at(&entry, 0).unwrap();
-    // The headers from the beginning on cannot be read, and the records there cannot be checked.
+    // Damage the first batch, so that any scan from the segment's beginning would fail.
     for (clean_shutdown, damaged_at) in [(true, 0), (false, 61)] {
         let files = files.after_kill();
         let records = files.open(&dir().join(names::file(0, names::LOG))).unwrap();
@@ -496,7 +496,7 @@ fn the_epoch_of_a_leader_that_never_wrote_ends_where_the_next_begins() {
     assert_eq!(log.view().end_offset_for_epoch(EPOCH + 5), None);
 }
 
-/// A follower that bootstraps from remote storage looks up the last record's epoch in this way.
+/// A follower that bootstraps from remote storage relies on this lookup of the last record's epoch.
 #[test]
 fn an_epoch_whose_batches_were_all_refused_is_not_that_of_the_last_record() {
     let mut log = open(&memory(), LogSettings::default());
@@ -516,7 +516,7 @@ fn a_copy_of_a_compacted_log_keeps_the_starts_of_its_epochs() {
         bytes[12..16].copy_from_slice(&epoch.to_be_bytes());
         let bytes = Bytes::from(bytes);
         source.append_as_follower(&bytes, 1, NOW).unwrap();
-        // Compaction has removed the first batch of epoch 1 when the copy comes to it.
+        // Compaction removes the first batch of epoch 1 before the copy of the log reaches it.
         if offset != 1 {
             copy.append_as_follower(&bytes, 1, NOW).unwrap();
         }

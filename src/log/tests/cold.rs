@@ -56,7 +56,7 @@ fn batches_found_on_disk_are_checked_once_and_appended_ones_never() {
     assert!(!needs_disk(&log, 0) && !needs_disk(&log, BATCHES * 2 - 1));
     let at = append(&mut log, batch(2, 20, NOW)).unwrap().base_offset;
     assert!(!needs_disk(&log, at));
-    // Damage after the first check is not searched for again: it would come from memory, not from the disk.
+    // Records are checked only once: later damage would come from memory, not from the disk.
     files.flip_bit(&dir().join(names::file(0, names::LOG)), 8 * 70).unwrap();
     assert_eq!(served(&log).expect("not checked again").len(), batches.len() + 1);
 }
@@ -104,7 +104,7 @@ fn a_read_that_begins_after_the_damage_is_served() {
     let from = log.view().read(2, usize::MAX, true, Offset::MAX).unwrap().to_vec().unwrap();
     let rest: Vec<u8> = batches[1..].iter().flat_map(|batch| batch.1.clone()).collect();
     assert_eq!(from, rest);
-    // This is the remedy that the error message suggests.
+    // Deleting the damaged records is the remedy that the error message suggests.
     log.delete_records(2).unwrap();
     assert_eq!(served(&log).expect("sound"), batches[1..]);
 }
@@ -114,7 +114,7 @@ fn offsets_out_of_sequence_are_damage_too() {
     let (files, batches) = closed();
     for bit in 0..64 {
         let broken = files.after_kill();
-        // The second batch's base offset.
+        // The byte position of the second batch's base offset.
         let position = batches[0].1.len() as u64;
         broken.flip_bit(&dir().join(names::file(0, names::LOG)), position * 8 + bit).unwrap();
         let log = reopened(&broken);
@@ -138,7 +138,7 @@ fn bases(log: &Log) -> Vec<Offset> {
 fn a_crash_during_a_repair_leaves_the_old_or_the_repaired_segment() {
     let (closed, batches) = closed();
     let bases = bases(&reopened(&closed));
-    // A closed segment, and the one that is written to.
+    // Damage a closed segment, and then the active one.
     for base_offset in [bases[0], bases[bases.len() - 1]] {
         let files = closed.after_kill();
         let mut log = damaged(&files, base_offset);

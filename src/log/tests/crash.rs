@@ -15,7 +15,7 @@ struct Tally {
     deaths: usize,
     errors: usize,
     damages: usize,
-    /// The steps after which some records were only in remote segments.
+    /// The number of script steps after which some records were only in remote segments.
     remote: usize,
 }
 
@@ -182,7 +182,7 @@ fn records_appended_after_a_truncation_do_not_count_as_synced() {
     let files = memory();
     let mut process = with_synced_records(&files);
     process.log.truncate_to(2, NOW).unwrap();
-    // One process notes the truncation, and another dies before that.
+    // Test two processes: one that checkpoints the truncation, and the successor of one that died before.
     let dead = files.after_kill();
     process.manager.truncated(0, &TopicPartition::new("t", 0), process.log.offsets()).unwrap();
     let successor = Process::start(&dead).unwrap();
@@ -221,7 +221,7 @@ fn a_checkpoint_does_not_hide_a_truncation() {
                     before
                 });
             } else {
-                // The regular checkpoint has the new offsets, and has not written them yet.
+                // The periodic checkpoint knows the new offsets, but has not written them yet.
                 manager.note(0, at, || offsets);
                 note();
             }

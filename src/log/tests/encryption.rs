@@ -298,7 +298,7 @@ fn keys_lost_in_a_power_loss_cost_only_unsynced_records() {
         let options = OpenOptions { recovery_point: 5, now: NOW, ..OpenOptions::default() };
         let log = open_with(&lost, settings(Some("two")), &options);
         let end = log.log_end_offset();
-        // A power loss may leave a gap between two segments, which the log knows of.
+        // A power loss may leave a gap between two segments, which the log must report.
         let found = count(&log, 0);
         assert!(end >= 5 && count(&log, 0) >= 5, "seed {seed}");
         assert!(found == end as usize || log.gap().is_some(), "seed {seed}: {found} of {end}");
@@ -313,7 +313,7 @@ fn a_log_stays_encrypted_when_its_setting_is_missing() {
     write(&mut log, 5);
     compact(&mut log);
     assert_eq!(leaks(&files), [""; 0]);
-    // Also when it has no records left, and after a start.
+    // The log also stays encrypted when it has no records left, and after a restart.
     log.retention(NOW).unwrap();
     log.roll(None, NOW).unwrap();
     log.delete_records(10).unwrap();

@@ -32,7 +32,7 @@ fn the_next_flush_syncs_the_files_of_a_flush_that_never_ran() {
             assert_eq!(offsets(&log, 0), [(0, 0), (1, 1), (2, 2)], "seed {seed}");
         }
         if first_runs_late {
-            // Changes after the preparation are left to a later flush.
+            // Changes made after a flush task was prepared are left to a later flush.
             log.roll(None, NOW).unwrap();
             append(&mut log, batch(1, 10, NOW)).unwrap();
             first.run().unwrap();
@@ -214,7 +214,7 @@ fn truncated_aborted_transactions_do_not_reappear() {
     append_as(&mut log, abort, Origin::Coordinator).unwrap();
     log.flush(2, NOW).unwrap();
     assert!(log.truncate_to(1, NOW).unwrap());
-    // The segment is closed at the cut, and never synced again.
+    // The segment is closed at the truncation point, and never synced again.
     log.roll(None, NOW).unwrap();
     let commit = marker_batch(7, 0, ControlType::Commit, 1);
     append_as(&mut log, commit, Origin::Coordinator).unwrap();
@@ -298,7 +298,7 @@ fn a_sync_does_not_cover_records_written_after_a_truncation() {
     let task = log.prepare_flush(3).unwrap().unwrap();
     task.run().unwrap();
     log.truncate_to(1, NOW).unwrap();
-    // The log ends where it did.
+    // New appends bring the log back to its end offset from before the truncation.
     append_many(&mut log, 2, &batch(1, 10, NOW));
     log.flushed(&task, NOW);
     assert_eq!((log.recovery_point(), log.log_end_offset()), (0, 3));

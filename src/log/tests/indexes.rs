@@ -91,7 +91,7 @@ fn an_emptied_index_is_not_trusted_after_a_read_error() {
 #[test]
 fn an_emptied_index_is_not_trusted_for_lack_of_a_snapshot() {
     let (files, mut log) = new_log(large());
-    // As a new replica of a partition whose first records are deleted.
+    // Start the log at offset 100, like a new replica of a partition whose first records are deleted.
     log.truncate_fully_and_start_at(100, NOW).unwrap();
     abort(&mut log, 0..2);
     log.close(NOW).unwrap();
@@ -129,7 +129,7 @@ fn aborted_transactions_come_back_when_all_files_but_the_records_are_removed() {
 #[test]
 fn a_closed_segment_that_has_lost_only_its_index_keeps_its_aborted_transactions() {
     let (files, mut log) = new_log(large());
-    // One transaction ends two segments later, and one in its own.
+    // One transaction ends two segments later, and another in the segment where it began.
     append(&mut log, producer_batch(99, 0, 0, 1, true)).unwrap();
     log.roll(None, NOW).unwrap();
     abort(&mut log, 0..1);
@@ -184,7 +184,7 @@ fn epochs_that_a_check_has_found_outlive_the_next_crash() {
     follow(&mut log, 1);
     let old = log.view().epochs();
     (0..10).for_each(|_| follow(&mut log, 2));
-    // A power failure has undone the last change of the file.
+    // Simulate a power failure that has undone the last change of the leader epoch file.
     epochs::write(&files, dir(), &old).unwrap();
     let mut again = open(&files, large());
     again.roll(None, NOW).unwrap();

@@ -15,7 +15,7 @@ fn closed(files: &MemoryFiles) -> Log {
     log
 }
 
-/// Whether that snapshot may be there after a power loss.
+/// Whether the producer snapshot written at the log's close may still exist after a power loss.
 fn may_have_snapshot(files: &MemoryFiles) -> bool {
     let path = dir().join(names::file(3, names::SNAPSHOT));
     (0..32).any(|seed| files.after_power_loss(seed).read(&path).is_ok())
@@ -68,7 +68,7 @@ fn records_appended_after_a_truncation_do_not_get_the_epoch_of_the_removed_ones(
     log.flush(1, NOW).unwrap();
     log.truncate_to(0, NOW).unwrap();
     log.append_as_follower(&of_epoch(4), -1, NOW).unwrap();
-    // The system has written the record, and perhaps not the epochs.
+    // The record has reached the disk, but the leader epoch file may not have.
     files.open(&dir().join(names::file(0, names::LOG))).unwrap().fdatasync().unwrap();
     for seed in 0..64 {
         let log = open(&files.after_power_loss(seed), small());

@@ -25,7 +25,7 @@ fn number(value: &Value, key: &str) -> i64 {
     value[key].as_i64().unwrap_or_else(|| panic!("{key} of {value}"))
 }
 
-/// Whether the step tests the log itself, and not a check that runs before a batch reaches it.
+/// Whether a test vector exercises the log itself, and not a check that runs before a batch reaches it.
 fn is_the_logs(step: &Value) -> bool {
     let scenario = step["scenario"].as_str().unwrap();
     let kinds = ["idempotent", "transaction", "marker of"];

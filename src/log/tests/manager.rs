@@ -148,7 +148,7 @@ fn a_stop_is_not_clean_without_its_checkpoints() {
         log.close(NOW).unwrap();
         first.closed(at, &log.topic_partition().clone(), log.offsets());
     }
-    // The second of the four files in the first directory, after those of the first kind in both.
+    // Fail the third file creation, which is the second checkpoint file of the first directory.
     files.fail_after(2, Call::Create, Errno::MFILE);
     first.clean_shutdown(1);
     assert_eq!(clean_after(&files), [false, true]);

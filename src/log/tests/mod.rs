@@ -52,7 +52,7 @@ pub(super) fn memory() -> MemoryFiles {
     files
 }
 
-/// Lets a later call fail, or the disk be nearly full.
+/// Injects a random fault: a later file system call fails, or the disk is nearly full.
 pub(super) fn break_something(files: &MemoryFiles, random: &mut Random) {
     const CALLS: [Call; 9] = [
         Call::Open,

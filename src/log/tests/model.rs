@@ -14,13 +14,13 @@ use vltava_protocol::random::Random;
 /// An appended batch: first and last offset, and the crc, which is unique.
 pub(super) type Written = (Offset, Offset, u32);
 
-/// The expected content of a log, and the possible changes of the present step.
+/// The expected content of a log, and the changes that the current operation may make.
 #[derive(Clone, Default)]
 pub(super) struct Model {
     pub(super) batches: Vec<Written>,
-    /// The batches that the step appends.
+    /// The batches that the current operation appends.
     pub(super) pending: Vec<Written>,
-    /// The local start.
+    /// The log's local start offset.
     pub(super) start: Offset,
     /// The highest offset that the log start was asked to move to.
     deleted: Offset,
@@ -31,9 +31,9 @@ pub(super) struct Model {
     pub(super) synced: Offset,
     /// The log start offset in the checkpoint file.
     pub(super) start_synced: Offset,
-    /// The offset at which the current step truncates the log.
+    /// The offset at which the current operation truncates the log.
     cutting: Option<Offset>,
-    /// The highest offset to which the current step may move the log start.
+    /// The highest offset to which the current operation may move the log start.
     starting: Offset,
     epoch: i32,
     sequence: [i32; 3],
@@ -97,7 +97,7 @@ impl Process {
             return Err(Error::Io(std::io::Error::other("the checkpoint failed")));
         }
         let path = Path::new("/logs").join(checkpoint::LOG_START_OFFSETS);
-        // Read from a copy, because the failures that are planned for the script must stay.
+        // Read from a copy of the file system, so as not to use up the failures planned for the test.
         let starts = checkpoint::read(&files.after_kill(), &path)?;
         let start = starts.get(&at()).copied().unwrap_or(0);
         let capacity = files.set_capacity(None);
@@ -267,7 +267,7 @@ impl Model {
         Ok(())
     }
 
-    /// Makes one step. Its possible changes stay in the model until [`Model::settle`].
+    /// Runs one random operation. Its possible changes stay in the model until [`Model::settle`].
     pub(super) fn step(
         &mut self,
         process: &mut Process,
@@ -297,7 +297,7 @@ impl Model {
         }
     }
 
-    /// Ends a successful step.
+    /// Applies the pending changes of a successful operation to the model.
     pub(super) fn settle(&mut self) {
         self.pending.clear();
         // Deleted batches are not needed, and a long script has many.
@@ -306,7 +306,7 @@ impl Model {
         self.starting = self.start;
     }
 
-    /// The model before a step, with the possible changes of that step.
+    /// This model from before an operation, plus the changes that the operation may have made.
     pub(super) fn with_intentions_of(&self, step: &Self, appended: &[Written]) -> Self {
         Self {
             pending: appended.to_vec(),
@@ -362,7 +362,7 @@ impl Model {
         for batch in expected {
             assert!(found.contains(batch), "{what}: {batch:?} of {must_end} is lost: {found:?}");
         }
-        // The script leaves no gaps, so a power loss must have made them. The log must know of the first.
+        // The test leaves no offset gaps, so a power loss must have made them. The log must report the first.
         let ends = [start].into_iter().chain(found.iter().map(|batch| batch.1 + 1));
         let gap = ends.zip(&found).find(|(end, next)| next.0 > *end).map(|(end, _)| end);
         assert!(

@@ -28,7 +28,7 @@ fn a_sync_that_finds_no_room_is_repeated_and_loses_nothing() {
     assert_eq!(offsets(&log, 0).len(), 20);
     append(&mut log, producer_batch(7, 0, 20, 1, false)).unwrap();
 
-    // There is no room for the second attempt either.
+    // The retry of the write finds no room either.
     files.fail_next(Call::Write, Errno::DQUOT);
     assert!(log.rewrite_unsynced().unwrap_err().is_shortage());
     assert!(log.needs_rewriting() && !log.is_failed());
@@ -197,7 +197,7 @@ fn the_preallocated_space_of_a_failed_log_is_not_released() {
 fn a_file_at_its_largest_size_is_followed_by_another_segment() {
     let (files, mut log) = new_log(LogSettings::default());
     let mut appends = [PendingAppend::new(batch(1, 10, NOW), Origin::Client)];
-    // For the first batch another segment would not help. The leader epochs are written before it.
+    // Rolling would not help an empty segment, so the append fails. The first write is the epoch file's.
     files.fail_after(1, Call::Write, Errno::FBIG);
     assert!(log.append_as_leader(&mut appends, EPOCH, NOW).is_err() && !log.is_failed());
     append(&mut log, producer_batch(7, 0, 0, 1, false)).unwrap();

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::*;
 
-/// Producer, first offset, offset of the marker.
+/// A transaction: its producer id, its first offset, and the offset of its marker.
 type Range = (i64, Offset, Offset);
 
 #[derive(Default)]

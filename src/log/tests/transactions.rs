@@ -59,7 +59,7 @@ fn transactions_hold_the_stable_offset_back() {
 fn the_view_has_the_time_of_the_oldest_open_transaction() {
     let (files, mut log) = new_log(LogSettings::default());
     two_transactions(&mut log);
-    // The batch has two records.
+    // The transaction's batch has two records, so its newest timestamp is `NOW + 1`.
     assert_eq!(log.view().oldest_transaction(), Some(NOW + 1));
     let mut again = open(&files.after_kill(), LogSettings::default());
     assert_eq!(again.view().oldest_transaction(), Some(NOW + 1));
@@ -103,7 +103,7 @@ fn duplicates_get_the_result_of_the_first_append() {
     let mut clean = open_with(&files, small(), &options);
     assert!(append(&mut clean, producer_batch(9, 1, 44, 2, false)).unwrap().duplicate);
     assert!(!append(&mut clean, producer_batch(9, 1, 46, 2, false)).unwrap().duplicate);
-    // The first pass keeps the producer, which counts as having written since the start.
+    // The first expiry pass keeps the producer, which counts as having written since the restart.
     clean.expire_producers(NOW + 100_000_000);
     assert_eq!(clean.active_producers().len(), 1);
     clean.expire_producers(NOW + 100_000_000);
@@ -220,7 +220,7 @@ fn aborted_transactions_of_a_log_at_rest_are_read_once() {
     let closed = OpenOptions { clean_shutdown: true, now: NOW, ..OpenOptions::default() };
     let log = open_with(&files, small(), &closed);
     let found = read(&log);
-    // The records were checked already, but this call would read them again.
+    // The records are cached and checked, but finding their aborted transactions still needs the disk.
     assert!(!needs_disk(&log, 0) && found.known_aborted_transactions(0).is_none());
     assert_eq!(found.aborted_transactions(0).unwrap().len(), 1);
     assert_eq!(read(&log).known_aborted_transactions(0).unwrap().len(), 1);

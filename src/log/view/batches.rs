@@ -1,4 +1,4 @@
-//! The single batches of a read, by their headers: for readers that take some of them and leave others out.
+//! Splits the result of a read into batches, by their headers, for readers that keep only some of them.
 
 use super::RecordsSlice;
 use super::reading::Form;
@@ -9,11 +9,11 @@ use vltava_protocol::wire::records::BatchHeader;
 /// A batch within the result of a read: its header and location.
 #[derive(Clone, Copy, Debug)]
 pub struct PlacedBatch {
-    /// Its header.
+    /// The batch's header.
     pub header: BatchHeader,
-    /// The index of its slice.
+    /// The index of the slice that contains the batch.
     slice: usize,
-    /// Where it begins in the slice, in bytes.
+    /// The batch's byte position in its slice.
     from: usize,
 }
 
@@ -75,7 +75,7 @@ impl<'a> BatchWalk<'a> {
     }
 }
 
-/// The slices of the given batches, which are in their order. Neighbours share a slice.
+/// The slices that cover the given batches, which must be in order. Adjacent batches share a slice.
 pub fn slices_of(slices: &[RecordsSlice], batches: &[PlacedBatch]) -> Vec<RecordsSlice> {
     let mut picked = Vec::new();
     let mut runs = batches.chunk_by(|one, next| one.slice == next.slice && one.end() == next.from);

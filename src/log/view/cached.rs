@@ -9,7 +9,7 @@ use vltava_protocol::types::Offset;
 /// The arguments of [`PartitionView::read`].
 #[derive(Clone, Copy, Debug)]
 pub struct ReadRange {
-    /// The first offset.
+    /// The first offset to read.
     pub from: Offset,
     /// No batch from this offset on is read.
     pub up_to: Offset,

@@ -37,14 +37,14 @@ pub(crate) struct End {
     pub(crate) position: u64,
 }
 
-/// How many recent ends a log remembers: consumers at the end of the log ask for the batches between two of them.
+/// How many recent log end positions are remembered: consumers at the tail ask for the batches between two of them.
 const ENDS_MAX: usize = 32;
 
-/// The log's end, and some ends before it. At each of them a batch begins, so no index is needed to find it.
+/// The current log end and some recent ones. A batch begins at each, so no index is needed to find it.
 #[derive(Debug, Default)]
 struct Ends {
     now: End,
-    /// Oldest first. Empty while nothing is appended, because most partitions of a node are idle.
+    /// The earlier log ends, oldest first. Empty while nothing is appended, because most partitions are idle.
     before: VecDeque<End>,
 }
 
@@ -103,7 +103,7 @@ pub struct PartitionView {
     /// See [`PartitionView::highest_remote_offset`]; `i64::MIN` while it is unknown.
     highest_remote_offset: AtomicI64,
     high_watermark: AtomicI64,
-    /// The first offset that is not stable; `i64::MAX` if all are.
+    /// The first offset that is not stable; `i64::MAX` if all offsets are stable.
     first_unstable_offset: AtomicI64,
     log_end_offset: AtomicI64,
     recovery_point: AtomicI64,
@@ -146,7 +146,7 @@ impl PartitionView {
         })
     }
 
-    /// The partition.
+    /// The topic and partition that this view belongs to.
     pub const fn topic_partition(&self) -> &TopicPartition {
         &self.topic_partition
     }
@@ -190,7 +190,7 @@ impl PartitionView {
 
     /// The offset after the last record that is committed and in no open transaction.
     pub fn last_stable_offset(&self) -> Offset {
-        // In this order: a transaction is known as open before its first record is committed.
+        // Read the high watermark first: a transaction is published as open before its first record is committed.
         let committed = self.high_watermark();
         self.first_unstable_offset.load(Ordering::SeqCst).min(committed)
     }
@@ -265,7 +265,7 @@ impl PartitionView {
     /// Whether this node leads the partition, and in which epoch.
     pub fn leadership(&self) -> (bool, LeaderEpoch) {
         let packed = self.leadership.load(Ordering::SeqCst);
-        // The epoch had 32 bits before it was packed.
+        // The cast is lossless: the epoch had 32 bits before it was packed.
         (packed & 1 == 1, (packed >> 1) as LeaderEpoch)
     }
 
@@ -451,7 +451,7 @@ impl PartitionView {
             return later.end_offset_for(epoch, self.log_end_offset());
         }
         epochs.end_offset_for(epoch, self.log_end_offset()).or_else(|| {
-            // A leader of `epoch` that has not written anything either: it ended where the present one begins.
+            // The leader of `epoch` wrote nothing either: its epoch ended where the current leader's begins.
             let unwritten = unwritten.filter(|unwritten| (0..unwritten.epoch).contains(&epoch))?;
             let known = epochs.latest().map_or(epoch, |known| known.epoch);
             Some((known, unwritten.start_offset))

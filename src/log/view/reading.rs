@@ -119,7 +119,7 @@ pub fn decrypt(slices: Vec<RecordsSlice>) -> Result<Vec<RecordsSlice>, Error> {
         }
         match decrypted {
             Ok(()) => {}
-            // The next read begins with that batch.
+            // Return the batches so far; the next read begins with the undecryptable one, and gets the error.
             Err(Error::Corrupt(_)) if has_some => break,
             Err(error) => return Err(error),
         }
@@ -163,7 +163,7 @@ impl FetchData {
         self.slices.is_empty()
     }
 
-    /// Adds the batches at `position`, up to the first damaged one. False if there is one.
+    /// Adds the batches at `position`, up to the first damaged one. False if a batch is damaged.
     fn push(
         &mut self,
         segment: &Arc<Segment>,
@@ -209,7 +209,7 @@ impl PartitionView {
         let end = ends.now;
         let up_to = up_to_offset.min(end.offset);
         let (begin, stop) = (ends.find(start_offset), ends.find(up_to));
-        // Under the lock on `ends`, because the cleaner and an opening of the log change both at once.
+        // Load the segments under the `ends` lock: the cleaner and a log reopening change both together.
         let segments = self.segments.load();
         drop(ends);
         // Read before the log start offset: when tiering is switched off, the start moves past the remote segments
@@ -291,7 +291,7 @@ fn aborted_in<E>(
         let is_read = segment.base_offset() < to_offset && segment.verified().has_transactions();
         let may_end_one = match at > first {
             true => segments[at - 1].leaves_open_below(to_offset),
-            // The records came from remote storage.
+            // The read began before the first local segment, so its records came from remote storage.
             false => segment.base_offset() >= to_offset,
         };
         if (is_read || may_end_one) && at + 1 < segments.len() {
@@ -408,7 +408,7 @@ fn whole_batches(
         return Ok(None);
     }
     let last = match segment.last_before(first.position, first.position + room as u64) {
-        // The batches before the damage can be read.
+        // Ignore damage further on: the first batch can still be read.
         Err(Error::Corrupt(_)) => *first,
         last => last?.unwrap_or(*first),
     };

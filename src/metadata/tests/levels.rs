@@ -67,14 +67,14 @@ fn a_new_cluster_begins_with_kafkas_levels() {
     let old = files.create(&dir.join(bootstrap::BOOTSTRAP_CHECKPOINT)).unwrap();
     old.write_at(&checkpoint(&records[..1]), 0).unwrap();
     assert_eq!(bootstrap::read(&files, dir).unwrap(), records[..1]);
-    // A snapshot that has only voters leaves the old file in force.
+    // If the bootstrap snapshot has only voters, `bootstrap.checkpoint` is still used.
     let log = dir.join("__cluster_metadata-0");
     files.create_dir(&log).unwrap();
     snapshot::write(&files, &log, SnapshotId::BOOTSTRAP, &checkpoint(&[])).unwrap();
     assert_eq!(bootstrap::read(&files, dir).unwrap(), records[..1]);
     snapshot::write(&files, &log, SnapshotId::BOOTSTRAP, &checkpoint(&records[..2])).unwrap();
     assert_eq!(bootstrap::read(&files, dir).unwrap(), records[..2]);
-    // Damage matters only until the log has begun.
+    // A damaged bootstrap snapshot is an error only until the metadata log has records.
     files.flip_bit(&log.join(SnapshotId::BOOTSTRAP.file_name()), 800).unwrap();
     assert!(bootstrap::read(&files, dir).is_err());
     files.create(&log.join("00000000000000000000.log")).unwrap().write_at(b"records", 0).unwrap();

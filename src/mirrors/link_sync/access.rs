@@ -8,7 +8,7 @@ use vltava_metadata::quotas::QuotaEntity;
 use vltava_protocol::acl::Acl;
 
 const DENY: i8 = 2;
-/// The most comparisons of grants with denials in a round.
+/// The most pairs of an ALLOW and a DENY ACL that one sync round compares.
 const PAIRS_MAX: usize = 10_000_000;
 
 /// The source's ACLs that this cluster lacks: those to copy, and the denials that the filter excludes.
@@ -31,7 +31,7 @@ pub(super) async fn copy_acls(round: &mut Round<'_>) -> Ended {
     let (missing, left_out) = missing_acls(round).await.map_err(at_source)?;
     let (denials, mut grants): (Vec<_>, Vec<_>) =
         missing.into_iter().partition(|acl| acl.permission_type == DENY);
-    // A grant without the denial that narrows it would allow more than the source does.
+    // Creates DENY ACLs first: an ALLOW without the DENY that narrows it would allow more than the source does.
     create_acls(round, &denials).await?;
     if round.outcome.problem.is_some() {
         return Ok(());

@@ -128,7 +128,7 @@ pub(super) async fn read(
     Ok(each.collect())
 }
 
-/// Asks each coordinator once. The groups of one that cannot be reached are left out.
+/// Reads the offsets of many groups, with one request per coordinator. Unreachable coordinators' groups are omitted.
 async fn read_many(
     cluster: &mut Cluster,
     names: &[String],

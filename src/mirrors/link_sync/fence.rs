@@ -17,12 +17,12 @@ use vltava_protocol::mirrors::resource_with;
 use vltava_protocol::types::TopicId;
 use vltava_requests::api::context::Context;
 
-/// How long a confirmation is valid. Far less than the time until another broker becomes the link coordinator.
+/// How long the controller's confirmation is valid. Far less than it takes to replace the link coordinator.
 const LEASE: Duration = Duration::from_millis(500);
-/// The time limit for the controller.
+/// The timeout for the controller's confirmation.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
 
-/// Whether this broker's metadata still has the topic in the same state as at the start of the round.
+/// Whether this broker's metadata has the topic in the same mirror state as at the start of the sync round.
 pub(super) fn is_current(context: &Context, (topic, mirror): &Mirrored) -> bool {
     mirrors::mirror_of(&context.image(), topic.id).as_ref() == Some(mirror)
 }
@@ -36,7 +36,7 @@ pub(super) struct Fence {
 }
 
 impl Fence {
-    /// Fails unless the controller has all `topics` in the same states as at the start of the round.
+    /// Fails unless the controller has all `topics` in the same mirror states as at the start of the sync round.
     pub(super) async fn pass(&mut self, context: &Context, topics: &[&Mirrored]) -> Ended {
         let (now, mut due) = (Instant::now(), BTreeMap::new());
         for (topic, mirror) in topics.iter().copied() {

@@ -68,7 +68,7 @@ fn ceilings(image: &Image, topics: &[Mirrored]) -> BTreeMap<TopicPartition, Ceil
             continue;
         }
         for (number, stored) in mirrors::all_stored(image, topic) {
-            // A failover may come before the truncation, or while only some replicas have truncated.
+            // A truncation point counts only once all replicas have truncated; a failover may come before that.
             let cut = mirrors::cut(image, topic.id, number).filter(|_| stored.keep.is_none());
             let stop = stored.stop.filter(|_| is_sealing).map(|stop| stop.at.offset);
             ceilings.insert(TopicPartition::new(&*topic.name, number), Ceiling { stop, cut });
@@ -163,7 +163,7 @@ async fn arrived(
                         "The partition's last records are not committed yet.",
                     );
                 }
-                // The abort markers of a stop have advanced the last stable offset.
+                // Caps the offset at the mirror's stop, whose abort markers have advanced the last stable offset.
                 let firsts = stop.aborted.iter().map(|(_, first)| *first);
                 end = firsts.fold(end.min(stop.at.offset), Offset::min);
             }
@@ -196,8 +196,7 @@ pub(super) async fn copy(round: &mut Round<'_>, all: &[Mirrored], written: &mut 
     let mut outcome =
         coordinators::list(&mut round.source, &filter, &mut listed).await.map_err(at_source);
     if is_stable {
-        // A group whose coordinator is moving may be missing from the source's lists. Earlier rounds have created it
-        // here.
+        // A group whose coordinator is moving may be missing from the source's list, so local groups are listed too.
         let mut known = Listed::new();
         let here = coordinators::list(&mut round.here, &filter, &mut known).await;
         outcome = outcome.and(here.map_err(in_this_cluster));

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use vltava_protocol::types::TopicId;
 
-/// The number of partitions that each such topic had, and the controller's reason.
+/// For each topic that the controller refused to grow: its partition count at that time, and the reason.
 #[derive(Default)]
 pub(super) struct Refused(BTreeMap<TopicId, (usize, String)>);
 
@@ -19,7 +19,7 @@ impl Refused {
         self.0.retain(|topic, _| is_mirrored(*topic));
     }
 
-    /// The reason for the refusal; none if the topic has grown since, because a duplicate report is refused too.
+    /// Why the controller refused to add partitions; none if the topic has grown since, as duplicates are refused too.
     pub(super) fn reason(&self, topic: TopicId, partitions: usize) -> Option<&str> {
         self.0.get(&topic).filter(|(had, _)| *had == partitions).map(|(_, why)| why.as_str())
     }

@@ -21,7 +21,7 @@ const WRITTEN_MAX: usize = 500_000;
 /// The part of a partition that is mirrored and committed.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Arrived {
-    /// Its last stable offset.
+    /// The partition's last stable offset in this cluster.
     pub(super) end: Offset,
     /// The partition's leader epoch here, which is above those of all mirrored records.
     pub(super) leader_epoch: LeaderEpoch,
@@ -89,7 +89,7 @@ impl Written {
         offset: Offset,
     ) {
         if self.0.len() >= WRITTEN_MAX {
-            // The next round records again all offsets that are equal in both clusters.
+            // Safe to forget: the next sync round records again all offsets that are equal in both clusters.
             self.0.clear();
         }
         self.0.insert(Self::key(group, place, generation), offset);

@@ -1,12 +1,12 @@
 //! The sync of a mirror link: replicates everything except records. It runs on the live broker with the lowest id.
 //!
-//! A round has independent parts: `groups` (by the requests of `coordinators`), `schemas`, `topics` and `access`.
-//! `machine` has their comparisons, and `owner` the identity with which they write.
+//! A sync round has independent parts: `groups` (offsets, using `coordinators`), `schemas`, `topics` and `access`.
+//! `machine` computes the differences between the clusters, and `owner` is the identity that writes them.
 //!
 //! # Invariants
 //!
 //! * All changes are made as requests of the link's owner. So a link gives nobody additional permissions.
-//! * A graceful stop is sealed only after a round that has compared the offsets of all groups with the final logs.
+//! * A graceful stop becomes final only after a sync round has compared all groups' offsets with the final logs.
 //! * No offset is written for a topic whose phase has changed since the round began. `fence` asks the controller.
 //! * A topic never gets settings with which it retains less than its source. While it is paused, has failed or fails
 //!   over, it gets none with which it retains less than before.
@@ -44,21 +44,21 @@ use vltava_protocol::types::Millis;
 use vltava_requests::api::context::Context;
 use vltava_requests::registry::Registry;
 
-/// The time limit for one part of a round. The next round continues with the rest.
+/// The time limit for one part of a sync round, such as offsets or ACLs. The next round does the remaining work.
 const PART_MAX: Duration = Duration::from_secs(120);
 /// How long a failover waits for the source, and for this cluster's coordinators.
 const FAIL_OVER_MAX: Duration = Duration::from_secs(5);
 /// After this long without contact, a source gets only [`GREETING_MAX`] to accept a connection during a failover.
 const SILENT_MS: Millis = 3_000;
 const GREETING_MAX: Duration = Duration::from_secs(1);
-/// The interval between checks whether a round is due.
+/// The interval between checks whether a sync round is due.
 const TICK: Duration = Duration::from_secs(1);
 /// The most groups, topics, ACLs or quotas in one request.
 const BATCH: usize = 100;
 
-/// A topic of the link, as it was when a round began.
+/// A mirrored topic of the link, as it was when a sync round began.
 pub(super) type Mirrored = (Arc<TopicImage>, Mirror);
-/// The last outcome and the number of failed rounds, by link and part.
+/// The last outcome and the number of failed sync rounds, by link and by what is synced (offsets, ACLs and so on).
 pub(super) type Outcomes = BTreeMap<(String, Part), (Outcome, u64)>;
 
 /// The reason for a sync round.
@@ -71,7 +71,7 @@ enum RoundReason {
     FailOver,
 }
 
-/// The two clusters of a round, and the counts of its current part.
+/// One sync round: its two clusters, and the counts for the kind of data that it is syncing now.
 struct Round<'a> {
     context: &'a Arc<Context>,
     link: &'a Link,
@@ -82,7 +82,7 @@ struct Round<'a> {
     outcome: Outcome,
 }
 
-/// The result of one part of a round. The error is why it ended early.
+/// The result of one part of a sync round, such as offsets or ACLs. The error says why the part ended early.
 type Ended = Result<(), String>;
 
 fn at_source(error: ClientError) -> String {
@@ -94,7 +94,7 @@ fn in_this_cluster(error: ClientError) -> String {
 }
 
 impl Round<'_> {
-    /// Records the failure of one item. The part continues with the others.
+    /// Records that one item (a group, topic or ACL) failed to sync. The sync continues with the other items.
     fn fail(&mut self, name: &str, why: impl Display) {
         self.outcome.problem.get_or_insert_with(|| format!("'{name}': {why}"));
     }
@@ -184,7 +184,7 @@ impl<'a> LinkSync<'a> {
         refused.retain(|id| mirrors::mirror_of(&image, id).is_some());
     }
 
-    /// Reports source partitions that cannot be mirrored as a problem of the round's current part.
+    /// Records source partitions that cannot be mirrored as a problem in the sync round's outcome.
     fn name_missing_partitions(&self, round: &mut Round<'_>, topics: &[Mirrored]) {
         let refused = self.refused.lock();
         for (topic, _) in topics {
@@ -222,7 +222,7 @@ impl<'a> LinkSync<'a> {
                 self.round(RoundReason::Interval, &topics).await;
                 last = Some(Instant::now());
             } else if !cut.is_empty() {
-                // A round that holds the lock rewinds by itself, and its work must not be undone.
+                // Skips the rewind if a sync round holds the lock: it rewinds by itself, and must not be undone.
                 if let Ok(written) = self.written.try_lock() {
                     self.rewind(&cut, &written).await;
                 }
@@ -231,7 +231,7 @@ impl<'a> LinkSync<'a> {
         }
     }
 
-    /// The final round for drained topics. Returns whether their graceful stop may proceed.
+    /// The last sync round for topics that have all source records. Returns whether they may stop gracefully.
     pub(super) async fn before_seal(&self, topics: &[Mirrored]) -> bool {
         self.round(RoundReason::GracefulStop, topics).await
     }
@@ -240,7 +240,7 @@ impl<'a> LinkSync<'a> {
     /// be finished: not while offsets are beyond the stop only because the controller was unavailable.
     pub(super) async fn before_fail_over(&self, topics: &[Mirrored]) -> bool {
         if !topics.is_empty() {
-            // A round that waits for a dead source may have the lock. It writes nothing more for these topics.
+            // A sync round stuck on a dead source may hold the lock. It writes no more offsets for these topics.
             let (written, none) = (self.written.try_lock().ok(), machine::Written::default());
             if !self.rewind(topics, written.as_deref().unwrap_or(&none)).await {
                 return false;
@@ -254,17 +254,17 @@ impl<'a> LinkSync<'a> {
     /// Whether no partition of `topics` that this broker leads has heard from the source lately.
     fn is_silent(&self, topics: &[Mirrored]) -> bool {
         let since = self.context.clock.now() - SILENT_MS;
-        let all = Mirrors::of(&self.context).progress.lock();
+        let all = Mirrors::of(self.context).progress.lock();
         let ids = topics.iter().flat_map(|(topic, _)| topic.registrations().map(|(id, _)| id));
         let last = ids.filter_map(|id| all.get(&id)?.lock().contact_at).max();
         last.is_none_or(|last| last < since)
     }
 
-    /// Connects to the source for a round.
+    /// Connects to the source cluster for a sync round.
     async fn source(&self, occasion: RoundReason, topics: &[Mirrored]) -> Result<Cluster, String> {
         let settings = source::settings(self.context, self.link).await?;
         if occasion == RoundReason::FailOver {
-            // A lack of contact proves nothing: the topics may have been paused, or have other leaders.
+            // Tries the source even if it has been silent: the topics may have been paused, or have other leaders.
             let limit = if self.is_silent(topics) { GREETING_MAX } else { FAIL_OVER_MAX };
             let greeting = Box::pin(source::greeted(self.link, settings));
             let greeted = timeout_at(Instant::now() + limit, greeting).await;
@@ -273,7 +273,7 @@ impl<'a> LinkSync<'a> {
                 .map_err(at_source);
         }
         let mut source = source::cluster(self.link, settings);
-        // Without topics, perhaps no part would contact the source, and a wrong address or password would go unnoticed.
+        // Without topics, the sync may never contact the source, and a wrong address or password would go unnoticed.
         let is_used = mirrors::mirrors(&self.context.image()).any(|it| it.1.link == self.link.name);
         if !is_used && let Err(error) = Box::pin(source.node_ids()).await {
             return Err(at_source(source.with_cause(error)));
@@ -286,7 +286,7 @@ impl<'a> LinkSync<'a> {
         Registry::of(self.context.clone()).cluster(&owner::of(self.link), client_id)
     }
 
-    /// Rewinds offsets that are beyond a truncation or a stop. Needs no source. False if the fence has blocked it.
+    /// Rewinds group offsets beyond a truncation or a stop. Needs no source. False unless the controller confirms.
     async fn rewind(&self, topics: &[Mirrored], written: &machine::Written) -> bool {
         let (mut here, mut fence) = (self.here(), Fence::default());
         let home = (&mut here, &mut fence);
@@ -355,7 +355,7 @@ impl<'a> LinkSync<'a> {
         outcome.problem = outcome.problem.as_deref().map(plain_reason);
         outcome.at = self.context.clock.now();
         let (links, name) = (mirrors::links(&self.context.image()), &self.link.name);
-        let mut all = Mirrors::of(&self.context).copied.lock();
+        let mut all = Mirrors::of(self.context).copied.lock();
         all.retain(|(known, _), _| links.iter().any(|link| link.name == *known));
         let (last, failures) = all.entry((name.clone(), part)).or_default();
         if let Some(why) = outcome.problem.as_ref().filter(|_| last.problem != outcome.problem) {

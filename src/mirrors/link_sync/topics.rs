@@ -59,7 +59,7 @@ pub(super) async fn copy_settings(round: &mut Round<'_>, topics: &[Mirrored]) ->
     let (context, rules) = (round.context, Rules::new(&round.context.config.load(), round.link));
     for some in confirmed.chunks(BATCH) {
         let (image, mut resources, mut touched) = (context.image(), Vec::new(), Vec::new());
-        // A topic may have been stopped since.
+        // Skips topics whose mirror state has changed since the sync round began, such as by a stop.
         for one in some.iter().filter(|one| is_current(context, one)) {
             let name = &*one.0.name;
             round.outcome.seen += 1;

@@ -32,12 +32,12 @@ pub(super) const TIMESTAMP_DIFFERENCE: &str = "message.timestamp.difference.max.
 pub(crate) struct Setting {
     /// The value in force.
     pub(crate) value: String,
-    /// Its `config_source` in DescribeConfigs.
+    /// The setting's `config_source` in DescribeConfigs.
     pub(super) origin: i8,
 }
 
 impl Setting {
-    /// Whether it is set on the topic, and so the same on all brokers.
+    /// Whether the setting is set on the topic, and so the same on all brokers.
     pub(super) const fn is_own(&self) -> bool {
         self.origin == ConfigSource::DynamicTopic.code()
     }
@@ -51,11 +51,11 @@ pub(crate) type Changes = Vec<(String, Option<String>)>;
 /// How far a topic's settings follow its source's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Extent {
-    /// All settings follow.
+    /// All of the source topic's settings are applied to the mirrored topic.
     All,
-    /// All settings follow, except where the topic would retain less than now.
+    /// All of the source's settings are applied, except where the topic would retain less than now.
     NoLoss,
-    /// Only the settings with which the source retains more follow.
+    /// Only those of the source's settings are applied with which the topic retains more.
     KeepMore,
 }
 
@@ -107,7 +107,7 @@ impl Rules {
         theirs.iter().filter(move |(key, _)| is_known(key) && self.filter.matches(key))
     }
 
-    /// The first of the source's values that this cluster refuses. It does not block the others.
+    /// The first of the source's topic settings that this cluster refuses. The other settings are still synced.
     pub(crate) fn refused(&self, theirs: &Theirs) -> Option<String> {
         self.copied(theirs).find_map(|(key, setting)| refusal(key, &setting.value))
     }

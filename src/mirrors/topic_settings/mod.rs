@@ -21,7 +21,7 @@ use vltava_protocol::wire::messages::describe_configs::{
 
 /// The most topics in one request.
 const BATCH: usize = 100;
-/// The time limit for the defaults of all brokers of the source.
+/// The timeout for reading the default topic settings from all brokers of the source.
 const DEFAULTS_MAX: Duration = Duration::from_secs(5);
 
 /// The source's settings of some topics.
@@ -50,8 +50,8 @@ fn read(result: DescribeConfigsResult) -> Result<Theirs, ClientError> {
     Ok(theirs)
 }
 
-/// Asks a source whose brokers are known from its metadata. Where these have different defaults, a topic gets those
-/// that keep the most: any of them may lead its partitions.
+/// Reads the settings of the topics `names` from the source. Where its brokers have different defaults, a topic gets
+/// those that retain the most: any broker may lead its partitions.
 pub(super) async fn ask(source: &mut Cluster, names: &[String]) -> Result<Answer, ClientError> {
     let mut topics = BTreeMap::new();
     for some in names.chunks(BATCH) {

@@ -16,9 +16,9 @@ use crate::tls;
 /// log in.
 const UNAUTHENTICATED_MIN: usize = 64;
 
-/// One connection.
+/// One accepted HTTP connection.
 pub struct AcceptedConnection {
-    /// The address of its client.
+    /// The client's IP address.
     pub address: IpAddr,
     /// Whether a user has logged in on the connection, or it is exempt from eviction for another reason.
     pub has_user: Cell<bool>,
@@ -28,7 +28,7 @@ pub struct AcceptedConnection {
 }
 
 impl AcceptedConnection {
-    /// The certificate of its client, if that has shown one.
+    /// The client's TLS certificate, if it has presented one.
     pub fn certified(&self) -> Option<Rc<Certified>> {
         self.certified.get().cloned()
     }
@@ -77,7 +77,7 @@ impl UnauthenticatedConnections {
         visit
     }
 
-    /// Ends the oldest connection of the address that has the most.
+    /// Closes the oldest unauthenticated connection of the IP address that has the most of them.
     pub(super) fn dismiss_one(&mut self) {
         self.tidy();
         let all: Vec<Rc<AcceptedConnection>> = self.0.iter().filter_map(Weak::upgrade).collect();

@@ -64,8 +64,8 @@ impl Head {
         let Some(name) = self.origin() else { return true };
         let whole = self.header("Origin").and_then(|origin| origin.split_once("://"));
         let host = self.header("Host").unwrap_or_default();
-        // A proxy may put its own target into `Host`, or drop the port. Then the page must have a listed name, or an
-        // address for which the browser says that the call goes to the page's own origin.
+        // A proxy may rewrite `Host`, or drop the port. Then the page's `Origin` must have a listed host name, or an IP
+        // address for which the browser marks the request as same-origin.
         whole.is_some_and(|(_, from)| from.eq_ignore_ascii_case(host))
             || is_listed(name, names)
             || site.is_some() && is_own_name(name, names)

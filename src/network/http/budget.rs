@@ -52,7 +52,7 @@ impl Budget {
         let scale = (memory / UNIT_BYTES).clamp(1, SCALE_MAX);
         let bytes = |share: usize| Pool::new(share * scale, 2).with_free(FREE_BYTES);
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
-        // Each job's memory grows with the scale too, so few run at once.
+        // Few worker threads, even with much memory: each job's memory limit grows with `scale` too.
         let threads = if scale == SCALE_MAX { (cores / 2).clamp(1, 4) } else { 1 };
         Self(Arc::new(Pools {
             memory,
@@ -112,7 +112,7 @@ impl Share {
         self.budget.0.answers.empty(&self.user)
     }
 
-    /// Runs `work` when the user's thread is free. None if it has panicked.
+    /// Runs `work` on a worker thread once the user's share has one free. None if `work` panicked.
     pub async fn work<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Job) -> T + Send + 'static,

@@ -31,7 +31,7 @@ const ANSWER_MAX: usize = 1 << 20;
 const RESERVE_MAX: usize = 8 << 20;
 /// The most redirects that are followed, as in Java.
 const REDIRECTIONS_MAX: usize = 20;
-/// The default headers of each request. Firewalls reject requests without the first two.
+/// The default headers of each request. Firewalls reject requests that lack the first two headers.
 const USUAL_HEADERS: [(&str, &str); 4] = [
     ("User-Agent", concat!("vltava/", env!("CARGO_PKG_VERSION"))),
     ("Accept", "*/*"),
@@ -203,12 +203,12 @@ impl Endpoint {
         message: &Message<'_>,
         [connect, answer]: [Duration; 2],
     ) -> Result<Response, String> {
-        // In a tunnel the request is for the server alone.
+        // HTTPS goes through a proxy tunnel, so the request is addressed to the server, not to the proxy.
         let request = || outgoing(url, message, proxy.filter(|_| !url.is_secure));
         let kept = self.kept.as_ref().filter(|_| *url == self.url);
         if let Some(ends) = kept.and_then(IdleConnections::take) {
             let again = exchange(ends, request()?, message.answer_max, kept);
-            // The server may have closed the connection while it was idle.
+            // On failure, falls through to a new connection: the server may have closed the idle one.
             if let Ok(response) = timeout(answer, again).await.map_err(|_| "no answer in time")? {
                 return Ok(response);
             }
@@ -234,7 +234,7 @@ impl Endpoint {
             exchange(begin(stream).await?, request, message.answer_max, kept).await
         };
         let response = timeout(answer, answered).await.map_err(|_| "no answer in time")??;
-        // After a server error, another address of the host may do better.
+        // After a 5xx status, this address is tried last next time: another one of the host may do better.
         if response.status < 500 {
             attempt.answered();
         }
@@ -328,7 +328,7 @@ async fn exchange(
         Ok(Response { status: head.status.as_u16(), body, headers: head.headers })
     };
     let driving = async {
-        // Every error that matters is also reported by the request or its response.
+        // Ignores the connection's error: the request or its response reports every error that matters.
         if let Some(open) = &mut connection {
             let _ = open.await;
         }
@@ -340,7 +340,7 @@ async fn exchange(
         answer = asking => answer,
         never = driving => never,
     };
-    // After an error the server may not have read the whole request, and another one of its addresses may do better.
+    // No reuse after an error: the server may not have read the whole request, and another address may do better.
     let is_fit = response.as_ref().is_ok_and(|one| one.status < 300 || one.status == 404);
     if let (Some(kept), Some(connection), true) = (kept, connection, is_fit) {
         kept.put((sender, connection));

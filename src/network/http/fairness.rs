@@ -18,12 +18,12 @@ const LONG_STEP: Duration = Duration::from_millis(1);
 #[derive(Default)]
 pub struct FairScheduler {
     users: PerKey<Turn>,
-    /// Each user with requests has a clone, so its count tells whether there are others.
+    /// Each user with requests holds a clone, so the reference count tells whether other users are active.
     present: Arc<()>,
 }
 
 struct Turn {
-    /// The time before which the user's next step does not begin.
+    /// The earliest time at which the user's requests are polled again.
     next: Mutex<Instant>,
     _present: Arc<()>,
 }

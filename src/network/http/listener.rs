@@ -58,7 +58,7 @@ pub struct Listener {
     pub limits: Limits,
 }
 
-/// The parts that all connections share.
+/// The state that all connections of a listener share.
 struct Shared {
     listener: Listener,
     service: Rc<dyn Service>,
@@ -120,7 +120,7 @@ impl Shared {
     }
 
     async fn serve(&self, stream: TcpStream, visit: &AcceptedConnection) -> Result<(), String> {
-        // A body must not wait until its head has been acknowledged.
+        // Disables Nagle's algorithm: a response body must not wait for the ACK of its headers.
         stream.set_nodelay(true).map_err(|error| error.to_string())?;
         let stream: Box<dyn Stream> = match &self.listener.tls {
             None => Box::new(stream),
@@ -135,7 +135,7 @@ impl Shared {
     async fn revocation(&self, visit: &AcceptedConnection) -> String {
         let mut reloads = self.reloads.subscribe();
         loop {
-            // It cannot fail: the sender is a part of this listener.
+            // `changed` cannot fail: this listener owns the sender of the `reloads` channel.
             let _ = reloads.changed().await;
             if let Some(Err(why)) = visit.certified().map(|certified| certified.check()) {
                 return why;

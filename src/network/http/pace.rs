@@ -17,7 +17,7 @@ use super::{Held, Limits, Stream};
 const READ_BYTES: usize = 8_000;
 
 enum Phase {
-    /// Between two requests, since this time.
+    /// The connection has been idle between two requests since this time.
     Idle(Instant),
     /// A request head is arriving: the times of its first and its latest bytes.
     Head(Instant, Instant),
@@ -47,7 +47,7 @@ impl Pace {
         Self { limits, phase, stall_max: limits.piece_max, stalled: None, head_bytes: 0 }
     }
 
-    /// The time at which the connection is given up, unless something happens before.
+    /// The time at which the connection is closed, unless it makes progress before.
     pub(super) fn deadline(&self) -> Option<Instant> {
         let Limits { idle_max, head_max, piece_max, .. } = self.limits;
         let of_phase = match self.phase {
@@ -133,7 +133,7 @@ impl Peer {
 pub(super) struct Paced {
     pub(super) peer: Peer,
     pub(super) pace: Arc<Mutex<Pace>>,
-    /// The slot that a connection holds once its buffer has grown for a long request head.
+    /// The permit that a connection holds once its buffer has grown for a long request head.
     pub(super) long_head: Held,
 }
 

@@ -9,7 +9,7 @@ use std::sync::{Arc, Weak};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
-/// One value for each key that is in use. It is forgotten with its last user.
+/// A map with one shared value for each key in use. A value is dropped with its last `Arc`.
 pub struct PerKey<T>(Mutex<HashMap<String, Weak<T>>>);
 
 impl<T> Default for PerKey<T> {
@@ -115,7 +115,7 @@ impl Held {
         true
     }
 
-    /// Gives back all but `amount`.
+    /// Shrinks the reservation to `amount`, and returns the remainder to the pool.
     pub fn shrink_to(&mut self, amount: usize) {
         let spare = self.taken.saturating_sub(amount.saturating_sub(self.free));
         self.taken -= spare;

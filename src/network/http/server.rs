@@ -175,7 +175,7 @@ pub(super) async fn serve_within(
         Box::new(Paced { peer: peer.clone(), pace: pace.clone(), long_head });
     let service = service_fn(|request| respond(request, limits, handler, &pace, &peer));
     let mut builder = Builder::new();
-    // A peer may close its side after the request, as `nc` does.
+    // Allows half-close: a peer may close its side after the request, as `nc` does.
     builder.half_close(true).keep_alive(limits.idle_max.is_some()).title_case_headers(true);
     builder.header_read_timeout(None).max_buf_size(limits.head_bytes_max);
     let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), service));
@@ -205,7 +205,7 @@ async fn respond(
     let target = parts.uri.path_and_query().map_or("", |target| target.as_str());
     let mut head = Head::new(parts.method.as_str(), target);
     for (name, value) in &parts.headers {
-        // The cookies of other programs on this host need not be ASCII.
+        // Decodes header values lossily: the cookies of other programs on this host need not be ASCII.
         head = head.with(&[(name.as_str(), &*String::from_utf8_lossy(value.as_bytes()))]);
     }
     drop(parts);

@@ -12,7 +12,7 @@ use super::Head;
 use super::pace::Peer;
 use super::pool::{Held, Pool};
 
-/// The most bytes that one step decompresses.
+/// The most bytes that are decompressed at a time.
 const UNPACKED_BYTES: usize = 32 << 10;
 /// How long a slightly oversized body is drained before it is rejected.
 const REFUSED_MAX: Duration = Duration::from_secs(2);
@@ -38,7 +38,7 @@ struct Gzip {
     /// The decompressor of the current gzip member; none between two members.
     member: Option<Decompress>,
     packed: Bytes,
-    /// Whether the last step filled the output buffer, so that `member` may hold more output.
+    /// Whether the last decompression call filled the output buffer, so that `member` may hold more output.
     was_full: bool,
 }
 
@@ -64,7 +64,7 @@ impl Upload {
     pub(super) fn new(head: &Head, incoming: Incoming, piece_max: Duration, peer: Peer) -> Self {
         let named = head.header("Content-Encoding").map(str::to_ascii_lowercase);
         let coding = match named.as_deref().unwrap_or_default().trim() {
-            // Some clients name their character set here.
+            // Some clients wrongly put their character set into `Content-Encoding`.
             "" | "identity" | "utf-8" | "utf8" => Coding::Plain,
             "gzip" | "x-gzip" => Coding::Gzip(Gzip::default()),
             _ => Coding::Unknown,
@@ -93,7 +93,7 @@ impl Upload {
                 None => return if gzip.member.is_none() { Ok(None) } else { Err(NOT_GZIP) },
             }
         }
-        // A few bytes can take a long time to decompress.
+        // Yields to other tasks, because a few bytes can take a long time to decompress.
         tokio::task::yield_now().await;
         gzip.unpack().map(Some)
     }

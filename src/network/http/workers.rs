@@ -1,7 +1,7 @@
 //! Threads for the long computations of requests.
 //!
-//! They are not those of the blocking pool: the allocator keeps the largest heap that each thread has had, so a few
-//! large jobs would take their memory once for every thread of that pool.
+//! The workers are separate from the blocking pool: the allocator keeps the largest heap that each thread has had, so a
+//! few large jobs would take their memory once for every thread of that pool.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, mpsc};
@@ -28,7 +28,7 @@ impl Job {
         Self { is_dropped: Arc::default(), end: Instant::now() + time }
     }
 
-    /// Whether its time is up, or nobody waits for its result any more.
+    /// Whether the job's time is up, or nobody waits for its result any more.
     pub fn is_over(&self) -> bool {
         self.is_dropped.load(Ordering::Relaxed) || Instant::now() >= self.end
     }
@@ -60,7 +60,7 @@ impl Workers {
         let job = Job::lasting(time);
         let _waiter = Waiter(job.is_dropped.clone());
         if random::seeded(|_| ()).is_some() {
-            // A simulation has one thread.
+            // The deterministic simulation has only one thread, so no worker thread is started.
             return blocking::spawn_blocking(move || (work(&job), place).0).await.ok();
         }
         let known = self.idle.lock().pop();
@@ -78,7 +78,7 @@ impl Workers {
     }
 }
 
-/// Starts a worker thread, which ends when its sender is dropped or a task panics.
+/// Starts a worker thread, which ends when the returned sender is dropped or a task panics.
 fn start() -> Option<mpsc::SyncSender<Task>> {
     let (sender, tasks) = mpsc::sync_channel::<Task>(1);
     let thread = std::thread::Builder::new().name("http-worker".to_owned());

@@ -104,7 +104,7 @@ pub enum Step {
 /// The reason why a client is refused. It is only logged, never sent.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Rejection {
-    /// The cause.
+    /// Why the client was refused, for the log.
     pub cause: String,
     /// Whether the same client may succeed at its next attempt.
     pub is_temporary: bool,
@@ -134,7 +134,7 @@ enum State {
 /// The security context of a client with a valid ticket.
 struct Context {
     client: Principal,
-    /// The key for wrapped messages, and whether this service made it.
+    /// The key for GSS-API wrapped messages. `is_own_key` tells whether this service generated it.
     key: Key,
     is_own_key: bool,
     sequence: u64,
@@ -186,7 +186,7 @@ impl AcceptorExchange {
     fn last(&self, context: &Context, message: &[u8]) -> Result<Step, String> {
         let chosen = gss::unwrap(&context.key, Sender::Initiator, message)
             .ok_or("the choice of security layer is not protected with the client's key")?;
-        // The name that may follow is ignored, as in Kafka: the ticket tells who the client is.
+        // An authorization id after the layer is ignored, as in Kafka: the ticket identifies the client.
         let [layer, _, _, _, ..] = chosen[..] else {
             return Err("the choice of security layer is malformed".to_owned());
         };
@@ -283,7 +283,7 @@ impl Service {
         if ticket.ends_at_ms < now_ms - skew_ms {
             return Err(format!("the ticket of {client} has expired").into());
         }
-        // A timestamp that is ahead by the allowed skew stays valid for twice the skew.
+        // Remembers the request for twice the clock skew: a timestamp ahead by the skew stays valid that long.
         let seen = self.replays.lock().check(
             &client.to_string(),
             request.authenticator.bytes,

@@ -47,7 +47,7 @@ pub(super) fn parse_cache(bytes: &[u8]) -> Result<Credential, String> {
     let damaged = || "it is damaged".to_owned();
     match rest.take(2).unwrap_or_default() {
         [5, 4] => {
-            // A header, which tells how far the KDC's clock is ahead.
+            // Skips the cache file's header, which holds the KDC's clock offset.
             rest.counted16().ok_or_else(damaged)?;
         }
         [5, 3] => {}

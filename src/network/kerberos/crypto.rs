@@ -31,7 +31,7 @@ impl Encryption {
     pub(super) const ALL: [Self; 4] =
         [Self::Aes256Sha1, Self::Aes128Sha1, Self::Aes256Sha384, Self::Aes128Sha256];
 
-    /// The type with this number in messages.
+    /// The encryption type with this etype number.
     pub(super) fn from_number(number: i64) -> Result<Self, String> {
         let found = Self::ALL.into_iter().find(|encryption| encryption.number() == number);
         found.ok_or_else(|| {
@@ -272,7 +272,7 @@ impl Cipher {
         let mut previous = [0; BLOCK];
         let mut blocks: Vec<[u8; BLOCK]> = Vec::with_capacity(plain.len().div_ceil(BLOCK));
         for chunk in plain.chunks(BLOCK) {
-            // The last chunk counts as if zeros followed it.
+            // The last plaintext block is padded with zeros for the XOR.
             previous = self.encrypt(xor(previous, chunk));
             blocks.push(previous);
         }

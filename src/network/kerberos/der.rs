@@ -38,7 +38,7 @@ impl<'a> Reader<'a> {
         self.0.read(tag).ok_or(Malformed)
     }
 
-    /// The next value, which has this tag, if there is one.
+    /// Reads the next value if it has this tag.
     pub(super) fn optional(&mut self, tag: u8) -> Result<Option<Self>> {
         if self.rest().first() == Some(&tag) { self.value(tag).map(Some) } else { Ok(None) }
     }
@@ -116,7 +116,7 @@ pub(super) fn sequence(parts: &[Vec<u8>]) -> Vec<u8> {
 
 pub(super) fn integer(number: i64) -> Vec<u8> {
     let digits = number.to_be_bytes();
-    // A leading byte is left out if the next one has the same sign.
+    // Minimal DER integer: drops a leading 0x00 or 0xff byte that only repeats the sign of the next byte.
     let is_extra = |pair: &[u8]| matches!((pair[0], pair[1] & 0x80), (0, 0) | (0xff, 0x80));
     let extra = digits.windows(2).take_while(|pair| is_extra(pair)).count();
     value(INTEGER, &digits[extra..])

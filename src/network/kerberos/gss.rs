@@ -70,7 +70,7 @@ pub(super) fn wrap(
     if is_acceptors_key {
         flags |= WITH_ACCEPTORS_KEY;
     }
-    // The checksum covers the header as it is before the length of the checksum is known.
+    // The checksum covers the token header before the checksum's length is written into it.
     let mut header = [0; HEADER];
     header[..4].copy_from_slice(&[5, 4, flags, 0xff]);
     header[8..].copy_from_slice(&sequence.to_be_bytes());

@@ -18,7 +18,7 @@ pub struct InitiatorExchange {
 
 enum State {
     First,
-    /// The request is sent. The service must echo its timestamp.
+    /// The AP-REQ is sent. The service must echo its timestamp.
     Asked {
         microseconds: i64,
         subkey: Key,
@@ -30,7 +30,7 @@ enum State {
         is_acceptors_key: bool,
         sequence: u32,
     },
-    /// The layer is chosen. The service's last message is empty.
+    /// The client has chosen the SASL security layer. The service's last message is empty.
     Chosen,
     Over,
 }

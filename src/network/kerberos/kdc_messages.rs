@@ -92,13 +92,13 @@ impl std::fmt::Display for Refusal {
     }
 }
 
-/// The content of a request.
+/// The content of a ticket request to a KDC.
 pub(super) struct TicketRequest<'a> {
     pub(super) client: &'a Principal,
     pub(super) server: &'a Principal,
     pub(super) encryptions: &'a [Encryption],
     pub(super) ends_at_ms: Millis,
-    /// Whether it renews a renewable ticket.
+    /// Whether the request renews a renewable ticket.
     pub(super) is_renewal: bool,
 }
 

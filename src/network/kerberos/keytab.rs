@@ -57,7 +57,7 @@ fn parse_entry(mut rest: Fields<'_>) -> Option<Entry> {
     let mut text = || String::from_utf8(rest.counted16()?.to_vec()).ok();
     let realm = text()?;
     let parts = (0..count).map(|_| text()).collect::<Option<Vec<_>>>()?;
-    // The type of the name and the time are of no use.
+    // Skips the entry's name type and timestamp, which are not needed.
     rest.take(8)?;
     let short_version = rest.take(1)?[0];
     let (encryption, bytes) = (i64::from(rest.number16()?), rest.counted16()?);

@@ -23,7 +23,7 @@ impl Krb5Conf {
         let switch = |name: &str| settings(name).or_else(|| java_switch(name));
         let named = switch("java.security.krb5.conf");
         let mut conf = Self::default();
-        // As in Java, these two system properties override the file, which is then optional.
+        // As in Java, the properties `java.security.krb5.realm` and `.kdc` override the file, which is then optional.
         let given = switch("java.security.krb5.realm").zip(switch("java.security.krb5.kdc"));
         if let Some((realm, kdcs)) = &given {
             conf.add(&["libdefaults", "default_realm"], realm);
@@ -44,8 +44,8 @@ impl Krb5Conf {
         Ok(conf)
     }
 
-    /// Reads the files of `KRB5_CONFIG`, with colons between them. As for MIT's library, missing ones are left out.
-    /// Java does not know the variable: if it leads nowhere, the system's file counts.
+    /// Reads the colon-separated files of `KRB5_CONFIG`, skipping missing ones as MIT's library does. Java ignores that
+    /// variable, so the system's `krb5.conf` is used if none of the files exists.
     fn read_list(&mut self, list: &str) -> Result<(), String> {
         let mut paths: Vec<_> = list.split(':').map(Path::new).filter(|it| it.exists()).collect();
         if paths.is_empty() {
@@ -114,7 +114,7 @@ impl Krb5Conf {
                 let (section, _) = section.split_once(']').ok_or_else(wrong)?;
                 names = vec![section.trim().to_lowercase()];
             } else if names.is_empty() {
-                // Java and MIT's library skip all before the first section.
+                // Lines before the first section are skipped, as in Java and MIT's library.
             } else if line.starts_with('}') {
                 if names.len() < 2 {
                     return Err(wrong());

@@ -333,7 +333,7 @@ impl Login {
                 false => self.ticket_towards(&granting, &service.realm, &way, now_ms).await?,
             };
             match ticket.granting_realm() {
-                // The KDC knows that the service belongs to another realm.
+                // A referral: the KDC says that the service belongs to another realm.
                 Some(other) if is_there => service.realm = other.to_owned(),
                 Some(_) => {}
                 None => return Ok(ticket),

@@ -145,11 +145,11 @@ impl TicketContent {
     }
 }
 
-/// The time and the sequence number that prove that somebody has the key of a ticket.
+/// A Kerberos authenticator: a time and a sequence number that prove that the client has the ticket's key.
 #[derive(Debug)]
 pub(super) struct Authenticator {
     pub(super) client: Principal,
-    /// The type of the checksum and its bytes. In GSS-API it has flags instead.
+    /// The checksum's type and bytes. In GSS-API the bytes hold flags instead of a checksum.
     pub(super) checksum: Option<(i64, Vec<u8>)>,
     pub(super) time_ms: Millis,
     /// The part of the time below a second.

@@ -22,19 +22,19 @@
 //! `sspi` 0.23.1 is the nearest: it has both sides of an exchange, wrapped messages, and referrals between realms. This
 //! verdict comes from its source and its resolved dependencies; it was not built. It cannot replace this module:
 //!
-//! * Its acceptor reports `kafka/host@REALM` as `kafka@realm`. Kafka's rules for names need all parts, and the realm's
-//!   case.
-//! * It lacks AES with SHA-2 (RFC 8009), which some sites have as their only type, and it accepts triple DES.
-//! * It reads neither keytabs nor ticket caches, and renews no ticket. It takes one raw key for each principal, so
-//!   tickets for the previous key would fail after a change of keys.
-//! * Its replay cache belongs to one exchange, and nothing in it expires.
-//! * Of a realm in `krb5.conf` it uses only the first KDC, and it follows no `include`. Its own variables
-//!   `SSPI_KDC_URL…` come first, and DNS last: by default on macOS, and on Linux with a feature.
-//! * It has no SASL, and its acceptor reads the system's clock and randomness.
-//! * It needs Rust 1.93 and about a hundred more crates, of which three are release candidates.
+//! * `sspi`'s acceptor reports `kafka/host@REALM` as `kafka@realm`. Kafka's principal mapping rules need all parts, and
+//!   the realm's case.
+//! * `sspi` lacks AES with SHA-2 (RFC 8009), some sites' only encryption type, and it accepts triple DES.
+//! * `sspi` reads neither keytabs nor ticket caches, and renews no ticket. It takes one raw key for each principal, so
+//!   tickets for the previous key would fail after a key rotation.
+//! * `sspi`'s replay cache belongs to one exchange, and its entries never expire.
+//! * `sspi` uses only a realm's first KDC in `krb5.conf`, and follows no `include`. It looks for a KDC in its own
+//!   variables `SSPI_KDC_URL…` first, and in DNS last: by default on macOS, and on Linux with a feature.
+//! * `sspi` has no SASL, and its acceptor reads the system's clock and randomness.
+//! * `sspi` needs Rust 1.93 and about a hundred more crates, of which three are release candidates.
 //!
-//! `picky-krb` 0.13.1, below it, has messages and ciphers. It lacks RFC 8009 too, so `crypto` would stay, and its
-//! messages would bring over 30 crates, among them second versions of our ciphers.
+//! `picky-krb` 0.13.1, which `sspi` builds on, has messages and ciphers. It lacks RFC 8009 too, so `crypto` would stay,
+//! and its messages would bring over 30 crates, among them second versions of our ciphers.
 
 mod acceptor;
 mod credential;

@@ -17,7 +17,7 @@ pub(super) struct ShortNamer {
 #[derive(Debug)]
 struct Rule {
     text: String,
-    /// None is `DEFAULT`: the first part of a principal of the default realm.
+    /// The rule's transformation. None for `DEFAULT`, which maps a default-realm principal to its first part.
     change: Option<Change>,
 }
 

@@ -73,8 +73,8 @@ impl Principal {
         self.write_as(if self.parts.len() == 2 { SERVICE } else { USER })
     }
 
-    /// Writes the name with the type of a user, for a login. There a node is a user too, and Active Directory looks
-    /// names up by their type.
+    /// Encodes the principal with the name type of a user, for an AS-REQ. A node logs in as a user too, and Active
+    /// Directory looks names up by their type.
     pub(super) fn write_as_user(&self) -> Vec<u8> {
         self.write_as(USER)
     }

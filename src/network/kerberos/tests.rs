@@ -16,7 +16,7 @@ const PRINCIPAL: &str = "kafka/localhost@TEST.VLTAVA";
 struct Login {
     name: String,
     keytab: Vec<u8>,
-    /// The time, the client's message, and the answer; the last one has none.
+    /// Each step of the recorded login: its time, the client's message, and the response (none in the last step).
     steps: Vec<(Millis, Vec<u8>, Option<Vec<u8>>)>,
     user: String,
 }

@@ -20,9 +20,9 @@ use vltava_protocol::encoding;
 const MODULES: [&str; 4] = [PLAIN_MODULE, SCRAM_MODULE, OAUTHBEARER_MODULE, KERBEROS_MODULE];
 
 pub(super) struct Module {
-    /// The name of its Java class.
+    /// The name of the login module's Java class.
     pub(super) class: String,
-    /// Its options. Some are passwords.
+    /// The login module's options. Some are passwords.
     pub(super) options: BTreeMap<String, String>,
 }
 
@@ -81,7 +81,7 @@ pub(super) fn load(
         None => load_file(mechanism, settings, side)?,
     };
     match modules.iter().position(|module| !MODULES.contains(&&*module.class)) {
-        // The name is not shown: with a stray quote, a password can be parsed as a module name.
+        // The error omits the module's name: with a stray quote, a password can be parsed as a module name.
         Some(at) => {
             Err(format!("No LoginModule found for number {} of {}", at + 1, mechanism.name()))
         }
@@ -398,7 +398,7 @@ fn section(tokens: &mut Tokens<'_>) -> Result<Vec<Module>, String> {
 mod tests {
     use super::*;
 
-    /// `None` in place of the modules is an error.
+    /// Parses `text` as the options of one login module.
     fn options(text: &str) -> Result<Vec<(String, String)>, String> {
         let modules = parse(&format!("a.b.Module required {text}"))?;
         Ok(modules.into_iter().flat_map(|module| module.options).collect())

@@ -1,4 +1,4 @@
-//! The client's side: a tool, or a node that connects to another.
+//! The client's side of SASL, for a tool or for a node that connects to another node.
 
 use std::sync::Arc;
 

@@ -7,11 +7,11 @@
 //! An outsider cannot learn which users exist: the messages, steps, work and error are the same for every name. No
 //! secret appears in an error or in the log.
 //!
-//! The crate `sasl` does the client's side of PLAIN and SCRAM. Its server's side is not used, because it
+//! The crate `sasl` does the client's side of PLAIN and SCRAM. Its server's side is not used, for three reasons:
 //!
-//! * needs the salted password, where Kafka stores only the keys that follow from it;
-//! * refuses clients that do not know channel binding (`n,,`), which all of Kafka's clients are;
-//! * does not compare proofs in constant time, and reveals whether the user or the password was wrong.
+//! * the `sasl` crate needs the salted password, but Kafka stores only the keys derived from it;
+//! * the `sasl` crate refuses clients without channel binding (`n,,`), which includes all of Kafka's clients;
+//! * the `sasl` crate does not compare proofs in constant time, and reveals whether user or password was wrong.
 
 mod change;
 mod jaas;
@@ -130,9 +130,9 @@ pub trait Users {
 /// A delegation token.
 #[derive(Clone)]
 pub struct Token {
-    /// The principal that it stands for, such as `User:alice`.
+    /// The principal that the token authenticates as, such as `User:alice`.
     pub owner: String,
-    /// The time at which it expires.
+    /// The time at which the delegation token expires.
     pub expires_at_ms: Millis,
 }
 
@@ -186,7 +186,7 @@ struct Refusal {
     /// The text for the client, if Kafka has a special one.
     told: Option<String>,
     logged: String,
-    /// See [`Failure`].
+    /// Whether the client should retry; see [`Failure`].
     is_temporary: bool,
 }
 
@@ -316,7 +316,7 @@ impl Exchange {
         Self { is_again: true, ..self }
     }
 
-    /// The wait that must come before [`step`](Self::step), if the message has a token with an unknown key.
+    /// If the message's OAuth token has an unknown key: the key refresh to await before [`step`](Self::step).
     pub fn key_wait(&self, message: &[u8]) -> Option<KeyWait> {
         let State::OAuth(validator) = &self.state else { return None };
         validator.key_wait(message)

@@ -12,7 +12,7 @@ use super::{Identity, PLAIN_MODULE, Refusal};
 
 /// The users of one listener.
 pub(super) struct Accounts {
-    /// The key of the digests. It differs from one start to the next.
+    /// The HMAC key for the password digests. It differs from one start to the next.
     key: hmac::Key,
     /// The digests of the passwords, by user.
     digests: HashMap<String, hmac::Tag>,
@@ -36,7 +36,7 @@ impl Accounts {
     /// Verifies the only PLAIN message: `[authorization id] NUL user NUL password`.
     pub(super) fn check(&self, message: &[u8]) -> Result<Identity, Refusal> {
         let text = String::from_utf8_lossy(message);
-        // Any number of parts above four is reported as four.
+        // For the error text, a message with more than four NUL-separated fields counts as having four.
         let parts: Vec<&str> = text.splitn(5, '\0').take(4).collect();
         let [asked, user, password] = parts[..] else {
             let count = parts.len();

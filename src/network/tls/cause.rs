@@ -81,8 +81,8 @@ impl Cause {
 
 /// The refusal of a peer's certificate.
 ///
-/// Kafka sends the same alert for all of them (`certificate_unknown`), so that clients show what they show with Kafka.
-/// The log of this side has the reason.
+/// Kafka sends the same TLS alert (`certificate_unknown`) for every refused certificate, so clients show the same error
+/// here as with Kafka. The local log has the actual reason.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("{text}")]
 pub(super) struct Refusal {

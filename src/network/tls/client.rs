@@ -74,7 +74,7 @@ impl Client {
         let bare = bare.split_once('%').map_or(bare, |(address, _)| address).trim_end_matches('.');
         match ServerName::try_from(bare.to_owned()) {
             Ok(name) => Ok(name),
-            // Any address works here: it is neither verified nor sent.
+            // Without host name checks, a placeholder IP address works: it is neither verified nor sent.
             Err(_) if !self.checks_names => Ok(IpAddr::V4(Ipv4Addr::UNSPECIFIED).into()),
             Err(_) => Err(format!("{host} is not a name that a certificate can have")),
         }

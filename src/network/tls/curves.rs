@@ -1,6 +1,6 @@
 //! The signatures of ECDSA that Java knows and *ring* does not: all by the curve P-521, and those with SHA-512.
 //!
-//! They are several times slower than those of *ring*, which does all others.
+//! These signatures are several times slower than those of *ring*, which handles all others.
 
 use std::fmt;
 
@@ -39,7 +39,7 @@ impl Curve {
 
     /// Verifies a signature of `hash` by the public key `point`. The signature is two full-length numbers.
     fn has_signed(self, point: &[u8], hash: &[u8], signature: &[u8]) -> bool {
-        // The crates refuse a hash that is much shorter than a number.
+        // Pads the hash: the ECDSA crates refuse one that is much shorter than the curve's field size.
         let hash = padded(hash, self.bytes()).unwrap_or_else(|| hash.to_vec());
         macro_rules! by {
             ($curve:ident) => {
@@ -120,7 +120,7 @@ impl P521Key {
         let mut parts = Reader::new(key.secret_der()).read(der::SEQUENCE)?.inside();
         parts.read(der::INTEGER)?;
         let mut private = parts.read(der::OCTET_STRING);
-        // PKCS #8 has the curve first, and then a key in the older form, which has its curve behind it.
+        // PKCS #8 names the curve and then wraps a SEC1 key. A bare SEC1 key names its curve after the private key.
         let is_p521 = match parts.next()? {
             curve if private.is_some() => {
                 !curve.content.is_empty() && alg_id::ECDSA_P521.ends_with(curve.content)

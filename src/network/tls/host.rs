@@ -1,7 +1,7 @@
 //! Whether a certificate was made for a host. The rules are those of Java's `HTTPS`, which Kafka's clients use:
 //!
-//! * An address must be among the certificate's addresses.
-//! * A name must be among its names of hosts. The common name counts only if there are none.
+//! * An IP address must be among the certificate's IP alternative names.
+//! * A host name must be among the certificate's DNS names. The common name counts only if there are none.
 //! * `*` stands for any letters within one part of a name: `*.example.com`, `kafka-*.example.com`.
 
 use rustls::pki_types::{IpAddr, ServerName};
@@ -40,7 +40,7 @@ const NAMES_SHOWN_MAX: usize = 10;
 
 fn fits(host: &str, pattern: &str) -> bool {
     let (host, pattern) = (host.trim_end_matches('.'), pattern.trim_end_matches('.'));
-    // A wildcard in the last part would stand for whole top-level domains.
+    // A wildcard in the last label of a host name would match whole top-level domains.
     let is_wide = pattern.rfind('*').is_some_and(|last| !pattern[last..].contains('.'));
     let mut parts = pattern.split('.');
     !is_wide

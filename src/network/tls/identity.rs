@@ -64,8 +64,8 @@ impl Identities {
             .filter(|key| key.key.choose_scheme(schemes).is_some())
     }
 
-    /// Refuses `newer` if its names differ from these, unless that is allowed: a certificate for other hosts, or for
-    /// another user, is more often a mistake than a renewal. It may have further alternative names.
+    /// Refuses `newer` if its subject or alternative names differ from the current certificates', unless allowed: that
+    /// is more often a mistake than a renewal. Additional alternative names are accepted.
     pub(super) fn allow(
         &self,
         newer: &Self,

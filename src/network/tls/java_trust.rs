@@ -10,7 +10,7 @@ use super::{Lookup, store};
 
 const SWITCH: &str = "javax.net.ssl.trustStore";
 
-/// The certificates of that store. None if the property is not set or, as in Java, the file is missing.
+/// The certificates of the store that `javax.net.ssl.trustStore` names. None if it is unset or the file is missing.
 pub(super) fn trusted(
     switch: Lookup<'_>,
     files: &mut Files,

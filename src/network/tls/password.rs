@@ -223,7 +223,7 @@ pub(super) fn derive(
             out.truncate(length);
             return out;
         }
-        // Adds the repeated result, plus one, to each block of the input.
+        // RFC 7292, B.2: adds this iteration's hash (repeated to block length), plus one, to each block of the input.
         for chunk in input.chunks_mut(block) {
             let mut carry = 1_u16;
             for (at, byte) in chunk.iter_mut().enumerate().rev() {

@@ -34,7 +34,7 @@ pub(super) fn check_own(peer: Peer, own: &Certificate<'_>, now: i64) -> Result<(
     Ok(())
 }
 
-/// Checks the rest of a path: a certificate of the trust store, authorities, and last the peer's own.
+/// Checks a path's authorities and their constraints. `path` is: trust anchor, intermediates, peer certificate.
 pub(super) fn check(peer: Peer, path: &[Certificate<'_>], now: i64) -> Result<(), Refusal> {
     let [_, between @ .., own] = path else {
         return Err(Refusal::new(Cause::UnknownAuthority, "the peer has no certificate"));

@@ -197,7 +197,7 @@ struct Attributes {
     alias: String,
     /// Whether Java has marked the certificate as trusted.
     is_trusted: bool,
-    /// Whether it belongs to a key of the store.
+    /// Whether the bag belongs to a private key of the store.
     has_key: bool,
 }
 

@@ -1,7 +1,7 @@
 //! Certificate policies (RFC 5280, 6.1). As in Java, no particular policy is required, but an authority may demand that
 //! all certificates of a path share one.
 //!
-//! Only the lowest level of the RFC's tree of policies decides that, so nothing else is kept.
+//! Only the lowest level of RFC 5280's policy tree decides if a path is valid, so only that level is kept.
 
 use std::collections::BTreeSet;
 

@@ -18,7 +18,7 @@ const DISTRIBUTION_POINT: &[u8] = &[0x55, 0x1d, 28];
 /// The field of a distribution point that says: the list has certificates of other authorities.
 const INDIRECT: u8 = 0x84;
 
-/// The lists of all authorities.
+/// The certificate revocation lists of all authorities.
 #[derive(Debug, Default)]
 pub(super) struct Revocations(Vec<List>);
 

@@ -36,7 +36,7 @@ impl Rules {
                 let (replacement, rule) = until_slash(rule)?;
                 Some((expression, replacement, rule))
             });
-            // The end of a rule is looked for behind its two slashes.
+            // Looks for the comma that ends a rule only after the rule's two slashes.
             let parsed_bytes = parsed.map_or(0, |(_, _, behind)| rest.len() - behind.len());
             let end =
                 rest[parsed_bytes..].find(',').map_or(rest.len(), |comma| parsed_bytes + comma);

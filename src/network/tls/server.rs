@@ -200,8 +200,8 @@ impl Loaded {
                 }
             };
         let mut config = builder.with_cert_resolver(identities.clone());
-        // Sessions live in tickets; this node keeps only the ticket key. Each load creates a new key, so no client can
-        // resume with a certificate that has lost its trust.
+        // TLS sessions are kept in session tickets; this node keeps only their key. Each load creates a new key, so no
+        // client can resume with a certificate that is not trusted any more.
         config.ticketer = Ticketer::new().map_err(|error| error.to_string())?;
         config.send_tls13_tickets = 1;
         config.session_storage = Arc::new(NoServerSessionStorage {});
@@ -217,7 +217,7 @@ impl Loaded {
 
     /// Checks whether `settings` allow `newer` to replace this configuration.
     fn check_change(&self, newer: &Self, settings: &Settings) -> Result<(), String> {
-        // The change does no harm if nodes cannot connect anyway, because a certificate has expired.
+        // Allows the change if nodes cannot connect with the old settings either, as after a certificate's expiry.
         if self.node.as_ref().is_some_and(|node| self.try_with(node).is_err()) {
             return Ok(());
         }

@@ -28,7 +28,7 @@ pub(super) static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> = LazyLock::ne
         };
         (*scheme, algorithms.iter().copied().chain(more).collect::<Vec<_>>())
     });
-    // The slow scheme is the last choice.
+    // ECDSA with P-521 is slow, so it is the last choice.
     let mapping = mapping.chain([(SignatureScheme::ECDSA_NISTP521_SHA512, with_sha512.to_vec())]);
     let mapping: Vec<_> = mapping.map(|(scheme, all)| (scheme, &*all.leak())).collect();
     let others: [Algorithm; 2] = [&P521_SHA256, &P521_SHA384];
@@ -47,7 +47,7 @@ pub(super) fn provider() -> CryptoProvider {
 pub(super) fn is_valid(algorithm: Algorithm, key: &[u8], message: &[u8], signature: &[u8]) -> bool {
     let parts = Reader::new(key).read(der::SEQUENCE).and_then(|key| key.parts());
     let Some([kind, bits]) = parts.as_deref() else { return false };
-    // A key for PSS alone is a key of RSA.
+    // Treats a key that is restricted to RSASSA-PSS as an ordinary RSA key.
     let is_for_pss = kind.content.starts_with(PSS) && algorithm.signature_alg_id().starts_with(PSS);
     let rsa = alg_id::RSA_ENCRYPTION;
     let kind = if is_for_pss { rsa.as_ref() } else { kind.content };

@@ -24,9 +24,11 @@ const VERSIONS: [(&str, Option<&SupportedProtocolVersion>); 6] = [
     ("SSLv2Hello", None),
 ];
 
+type Begin<S> = fn(Arc<CryptoProvider>, Arc<dyn TimeProvider>) -> ConfigBuilder<S, WantsVersions>;
+
 /// Begins the configuration of either side, with the suites and versions of the settings.
 pub(super) fn builder<S: ConfigSide>(
-    begin: fn(Arc<CryptoProvider>, Arc<dyn TimeProvider>) -> ConfigBuilder<S, WantsVersions>,
+    begin: Begin<S>,
     settings: &Settings,
     clock: &Clock,
 ) -> Result<ConfigBuilder<S, WantsVerifier>, String> {

@@ -15,7 +15,7 @@ pub(super) fn handshake(
     client: &Arc<ClientConfig>,
     host: ServerName<'static>,
 ) -> Result<(), rustls::Error> {
-    // A resumed session would say nothing of the certificates.
+    // Disables session resumption, which would skip the certificate checks.
     let mut client = ClientConfig::clone(client);
     client.resumption = Resumption::disabled();
     connect(server, &Arc::new(client), host).map(drop)
@@ -41,7 +41,7 @@ pub(super) fn connect(
         }
         carry(client.read_tls(&mut bytes.as_slice()));
         client.process_new_packets()?;
-        // With TLS 1.3 the client is ready before the server has seen its certificate.
+        // Waits for both sides: with TLS 1.3 the client finishes before the server has seen the client certificate.
         if !client.is_handshaking()
             && !server.is_handshaking()
             && !client.wants_write()

@@ -4,8 +4,8 @@
 //! directory name constraints, old certificates and more.
 //!
 //! * A certificate that is itself in the trust store is accepted as it is, whatever its dates say.
-//! * A certificate in the trust store vouches for others only if it is an authority. Else every client with a
-//!   certificate of its own there could make certificates for other names.
+//! * A certificate in the trust store may sign others only if it is an authority. Otherwise any client whose own
+//!   certificate is in the store could issue certificates for other names.
 //!
 //! The search starts at the trust store, so no signature is ever verified with an untrusted key.
 
@@ -135,7 +135,7 @@ struct Search<'a> {
     sent: &'a [(Name, Certificate<'a>)],
     /// The number of signatures verified so far.
     signatures: usize,
-    /// The fault of the last whole path, or else the first wrong signature.
+    /// Why the last complete certificate path was refused, or else the first wrong signature.
     refusal: Option<Refusal>,
 }
 

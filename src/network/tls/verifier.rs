@@ -47,7 +47,7 @@ impl ClientCheck {
     }
 }
 
-/// The methods that the two traits have in common.
+/// The handshake signature methods that rustls's client and server certificate verifiers have in common.
 macro_rules! signature_checks {
     () => {
         fn verify_tls12_signature(
@@ -135,7 +135,7 @@ fn check_tls12(
     let key = key(certificate)?;
     let wrong =
         || Refusal::new(Cause::BadCertificate, "the peer does not have the key of its certificate");
-    // A scheme of version 1.2 leaves the curve open, so there are several algorithms for it.
+    // A TLS 1.2 signature scheme does not fix the curve, so several algorithms may match it.
     let mut algorithms =
         ALGORITHMS.mapping.iter().filter(|(scheme, _)| *scheme == signature.scheme);
     let has_key = algorithms.any(|(_, algorithms)| {

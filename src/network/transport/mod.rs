@@ -74,7 +74,7 @@ impl Handle {
     /// may arrive after the bytes of a later connection.
     pub fn discard_unsent(&self) {
         if let Some(socket) = &self.0 {
-            // It fails if the peer has closed the connection.
+            // Ignores the error: `set_linger` fails if the peer has closed the connection.
             let _ = socket.set_linger(Some(Duration::ZERO));
         }
     }
@@ -91,7 +91,7 @@ impl Stream {
         Handle(SockRef::from(socket).try_clone().ok())
     }
 
-    /// The two sides, each for a task of its own.
+    /// Splits the connection into its read half and its write half, for separate tasks.
     pub fn into_split(self) -> (ReadHalf, WriteHalf) {
         match self {
             Self::Tcp(stream) => {
@@ -110,7 +110,7 @@ impl Stream {
     pub fn poll_read_ready(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self {
             Self::Tcp(stream) => stream.poll_read_ready(cx),
-            // Only a read can tell: a part of a TLS record may have come.
+            // TLS always reports ready: only a read can tell whether a whole TLS record has arrived.
             Self::Tls(_) => Poll::Ready(Ok(())),
             Self::Memory(stream) => stream.reader.poll_ready(cx),
         }
@@ -199,7 +199,7 @@ impl Detached {
     }
 }
 
-/// The way in which a listener treats new connections, in the order in which a node starts.
+/// How a listener treats new connections. A starting node goes through the variants in this order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Admission {
     /// The port is closed: clients turn to another broker at once.
@@ -235,7 +235,7 @@ impl Listener {
     /// Refuses connections, including those in the backlog, until it is opened again.
     pub fn close(&self) {
         if let Self::Tcp(socket, _) = self {
-            // It fails if the socket does not listen.
+            // Ignores the error: `shutdown` fails if the socket is not listening.
             let _ = SockRef::from(&**socket).shutdown(Shutdown::Read);
         }
     }

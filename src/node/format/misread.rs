@@ -16,7 +16,7 @@ pub fn advice(files: &dyn Files, directory: &Path) -> Option<String> {
         return None;
     }
     let (wanted, found) = (directory.display(), misread.to_string_lossy());
-    // Some letters of the misread name are control characters.
+    // Replaces the control characters that the Latin-1 reading of the directory name may contain.
     let shown: String =
         found.chars().map(|one| if one.is_control() { '\u{fffd}' } else { one }).collect();
     let is_in_the_way = files.list(directory).is_ok();

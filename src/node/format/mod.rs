@@ -199,8 +199,8 @@ impl Request {
         }
     }
 
-    /// The directories that are not formatted. Fails for a directory of another cluster or node, and for a formatted
-    /// one where none may be. One that cannot be read is passed over: a node starts without it, too.
+    /// The directories that are not formatted. Fails for one of another cluster or node, and for a formatted one unless
+    /// `ignore_formatted` is set. Unreadable directories are skipped: a node starts without them, too.
     fn empty_directories(
         &self,
         files: &dyn Files,
@@ -378,8 +378,8 @@ fn java_bytes(bytes: &[u8]) -> String {
     format!("{:?}", bytes.iter().map(|&byte| byte.cast_signed()).collect::<Vec<_>>())
 }
 
-/// The cluster that the log directories of a node belong to; none if they are new. One that cannot be read is passed
-/// over, unless there is no other: the node would seem to be new.
+/// The cluster id in a node's log directories; none if they are new. An unreadable directory is skipped, but is an
+/// error if no other has the id: the node would seem to be new.
 pub fn stored_cluster(config: &Config) -> Result<Option<String>, Error> {
     let (mut stored, mut failed) = (None, None);
     for directory in config.log_dirs().into_iter().chain([config.metadata_log_dir()]) {
@@ -394,8 +394,8 @@ pub fn stored_cluster(config: &Config) -> Result<Option<String>, Error> {
     }
 }
 
-/// Formats the directories of a node that are not formatted yet, without output: for a new cluster if none is, else for
-/// the cluster of the others. Returns the cluster's id: `cluster_id`, or the one that was found, or a new one.
+/// Silently formats a node's unformatted directories: for a new cluster if none is formatted, else for the cluster of
+/// the formatted ones. Returns the cluster id: `cluster_id`, the one that was found, or a new one.
 pub fn format_if_new(
     config: &Config,
     cluster_id: Option<&str>,

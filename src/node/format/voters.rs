@@ -11,13 +11,13 @@ use vltava_protocol::wire::stored::raft::{Endpoint, KRaftVersionFeature, Voter, 
 /// One of the first voters of a quorum.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct InitialVoter {
-    /// Its node id.
+    /// The voter's node id.
     pub id: NodeId,
-    /// The id of its metadata log's directory.
+    /// The id of the voter's metadata log directory.
     pub directory_id: Uuid,
-    /// The host of its controller listener.
+    /// The host of the voter's controller listener.
     pub host: String,
-    /// The port of its controller listener.
+    /// The port of the voter's controller listener.
     pub port: u16,
 }
 
@@ -49,7 +49,7 @@ fn parse_one(text: &str) -> Result<InitialVoter, Failure> {
     if id < 0 {
         return Err(wrong(&format!("Invalid negative node id {id} in dynamic voter string.")));
     }
-    // The directory follows the port, and Kafka has a message for each missing part.
+    // Parses `host:port:directory` by hand, to give Kafka's error message for each missing field.
     let rest = rest.split_once("://").map_or(rest, |(_, address)| address);
     let (host, rest) = match rest.strip_prefix('[') {
         Some(rest) => {

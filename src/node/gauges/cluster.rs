@@ -126,8 +126,8 @@ pub(super) struct Reporter {
 }
 
 impl Reporter {
-    /// The series without an owner go to the serving broker with the lowest id; if there is none, to the active
-    /// controller.
+    /// Series that belong to no partition leader are reported by the live broker with the lowest id, or if there is
+    /// none, by the active controller.
     pub(super) fn new(image: &Image, quorum: &Quorum, node_id: NodeId) -> Self {
         let first = image.cluster.alive_brokers().map(|broker| broker.id).min();
         Self { node_id, has_rest: first.or(quorum.leader_and_epoch().leader_id) == Some(node_id) }
@@ -143,7 +143,7 @@ impl Reporter {
 /// The series of kafka_exporter. A partition is reported by its leader, if it has one.
 pub(super) fn topics(here: &Here<'_>, image: &Image, reporter: Reporter) -> Page {
     let (node_id, mut table) = (reporter.node_id, Table::new(PARTITIONS));
-    // A replica leads a moment before the published metadata says so.
+    // Checks the metadata too: a replica becomes leader a moment before the published metadata says so.
     for One { known, view, end, .. } in here.led().filter(|one| one.known.leader == node_id) {
         table.add_text(
             &[&known.labels],

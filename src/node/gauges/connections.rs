@@ -17,7 +17,7 @@ struct Listener {
     name: String,
     count: usize,
     accepted: u64,
-    /// How long a limit has kept it from accepting connections, in ns.
+    /// How long a connection limit has kept the listener from accepting connections, in ns.
     paused_ns: u64,
     rates: [f64; 2],
     /// When the listener's certificate expires, in seconds since 1970; none without TLS.

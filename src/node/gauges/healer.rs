@@ -1,4 +1,4 @@
-//! Series of the healer. They are 0 on controllers that are not active.
+//! Series of the healer, which rebalances replicas automatically. They are 0 on inactive controllers.
 
 use crate::parts::NodeParts;
 use vltava_metrics::Family;

@@ -36,7 +36,7 @@ use vltava_transactions::request::{TransactionReply, TransactionRequest};
 /// How long after its longest timeout a transaction counts as late, in ms.
 const LATE_MS: Millis = 5 * 60_000;
 
-/// Registers the collectors that read the parts at each scrape.
+/// Registers the collectors that read the node's state at each scrape.
 pub(super) fn install(metrics: &Metrics, parts: &Arc<NodeParts>) {
     let (quotas, clock) = (parts.context.quotas.clone(), parts.clock.clone());
     metrics.on_scrape(move || quotas.families(clock.monotonic()));
@@ -62,7 +62,7 @@ pub(super) fn install(metrics: &Metrics, parts: &Arc<NodeParts>) {
     mailboxes::install(metrics, parts);
 }
 
-/// A collector that reads the node's parts through a weak reference, because the parts own the metrics.
+/// Wraps a collector so that it holds `NodeParts` by a weak reference, because `NodeParts` owns the metrics.
 fn reading<P: Default, F: Fn(&NodeParts) -> P>(
     parts: &Arc<NodeParts>,
     read: F,
@@ -78,7 +78,7 @@ fn partitions(parts: &NodeParts, replica_list: &Mutex<replica_list::ReplicaList>
     replica_list.update(&parts.table, &image.topics);
     let here = replicas::Here::read(&replica_list, &parts.logs, &parts.clock);
     let timeout_ms = Millis::from(parts.config.transaction_max_timeout_ms());
-    // Dashboards count brokers as the nodes that expose these series.
+    // Only brokers expose the replica series: dashboards count the nodes that have them as brokers.
     let mut page = match parts.config.is_broker() {
         true => here.page(node_id, parts.clock.now() - timeout_ms - LATE_MS),
         false => Page::default(),

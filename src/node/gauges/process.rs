@@ -44,7 +44,7 @@ fn process() -> Vec<Family> {
         families.push(Family::gauge("process_threads", "Threads.", *threads));
     }
     if let Some(ticks) = fields.get(19) {
-        // The fallback moves by a second between two readings, which would look like a restart.
+        // Cached: the fallback boot time can vary by a second between readings, which would look like a restart.
         static BOOT: OnceLock<f64> = OnceLock::new();
         let boot = BOOT.get_or_init(|| {
             boot_seconds(&std::fs::read_to_string("/proc/stat").unwrap_or_default())

@@ -5,7 +5,7 @@ use crate::parts::NodeParts;
 use vltava_metrics::{Family, QuorumMetrics, Sample};
 use vltava_protocol::types::{Millis, NONE};
 
-/// A name without its prefix, its meaning, and its value.
+/// One quorum series: its name without the prefix, its help text, and its value.
 type Row = (&'static str, &'static str, f64);
 
 pub(super) fn families(parts: &NodeParts) -> Vec<Family> {

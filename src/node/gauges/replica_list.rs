@@ -55,7 +55,7 @@ impl Known {
         }
     }
 
-    /// The same labels as KMinion calls them: `topic_name` and `partition_id`.
+    /// The replica's labels under KMinion's names: `topic_name` and `partition_id`.
     pub(super) fn kminion_labels(&self) -> [&str; 4] {
         let (topic, partition) = self.labels.split_at(self.topic_bytes);
         let (topic, partition) = (&topic["topic".len()..], &partition[",partition".len()..]);
@@ -68,7 +68,7 @@ impl Known {
 pub(super) struct ReplicaList {
     /// The topics image from which the replicas were read.
     topics: TopicsImage,
-    /// The node's replica count at that time, including replicas that the metadata does not have.
+    /// The node's replica count when the list was built, including replicas that the metadata does not have.
     pub(super) count: usize,
     pub(super) known: Vec<Known>,
 }
@@ -94,7 +94,7 @@ impl ReplicaList {
     }
 }
 
-/// Reads the sizes of closed logs during one scrape. They do not change, so each is read once.
+/// Reads the sizes of closed logs during one scrape. A closed log's size does not change, so each is read once.
 pub(super) struct Sizes<'a> {
     logs: &'a LogManager,
     clock: &'a Clock,

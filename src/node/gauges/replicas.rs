@@ -79,7 +79,7 @@ impl<'a> Here<'a> {
         self.all.iter().filter(|one| one.replica.leads())
     }
 
-    /// Kafka's series. A transaction is late if its producer has not written since `late_before`.
+    /// Kafka's replica series. A transaction is late if its producer has not written since `late_before`.
     pub(super) fn page(&self, node_id: NodeId, late_before: Millis) -> Page {
         let (mut logs, mut sync, mut sums) = (Table::new(LOGS), Table::new(SYNC), [0usize; 4]);
         for One { known, replica, view, size, .. } in &self.all {
@@ -98,7 +98,7 @@ impl<'a> Here<'a> {
                 continue;
             }
             let (replicas, in_sync) = (known.replicas, known.in_sync);
-            // As in the check of a produce request, no more replicas are required than there are.
+            // Caps `min.insync.replicas` at the number of replicas, as the check of a produce request does.
             let least = min_isr(replica).min(replicas);
             let told =
                 [in_sync < replicas, in_sync < least, in_sync == least, known.is_reassigning];

@@ -29,7 +29,7 @@ impl Threads {
             // Starts the measurement, so that the first scrape covers the time from now.
             watched[at].busy_ns.of(0, clock.monotonic());
             let watched = watched.clone();
-            // False if the thread has ended, and then there is nothing to measure.
+            // Ignores the result: `spawn_fn` fails only if the thread has ended, which leaves nothing to measure.
             thread.spawn_fn(move || drop(watched[at].runtime.set(Handle::current().metrics())));
         }
         Self(watched)

@@ -55,7 +55,7 @@ impl Notifier {
             manager.ok()
         });
         let number = |name: &str| variable(name)?.to_str()?.parse::<u64>().ok();
-        // The watchdog may be meant for a parent process.
+        // `WATCHDOG_PID` tells whether systemd's watchdog is meant for this process or for a parent process.
         let is_ours = number("WATCHDOG_PID").is_none_or(|id| id == u64::from(process_id));
         let watchdog = number("WATCHDOG_USEC").filter(|_| is_ours).map(Duration::from_micros);
         Self { manager, watchdog, phase: Cell::new(Phase::Starting) }
@@ -83,7 +83,7 @@ impl Notifier {
 
     /// Notifies the service manager that the node is exiting with an error.
     pub(super) fn failed(&self, why: &str) {
-        // A line break would begin another assignment.
+        // Replaces line breaks, which would begin another `KEY=VALUE` line of the notification.
         self.send(&format!("STATUS={}", why.replace('\n', " ")));
     }
 

@@ -1,8 +1,8 @@
 //! Sends watchdog keep-alives to the service manager, for as long as the supervision tree and all threads of the node
 //! respond.
 //!
-//! The tree restarts actors that die, and ends the process when that does not help. It cannot repair a thread that
-//! hangs: then the keep-alives stop, and the service manager restarts the node. Each keep-alive also extends the
+//! The supervision tree restarts actors that die, and ends the process when that does not help. It cannot repair a hung
+//! thread: then the keep-alives stop, and the service manager restarts the node. Each keep-alive also extends the
 //! timeout of a slow start or stop (logs are recovered or closed, controllers are not there yet).
 
 use std::rc::Rc;
@@ -17,7 +17,7 @@ use crate::parts::NodeParts;
 use vltava_requests::broker::lifecycle::State;
 use vltava_runtime::supervision::{Settle, Supervisor};
 
-/// Runs until the tree has ended.
+/// Sends keep-alives to the service manager until the supervision tree has ended.
 pub(crate) async fn attend(notifier: Rc<Notifier>, parts: Arc<NodeParts>, root: Addr<Supervisor>) {
     let Some(pause) = notifier.pause() else { return };
     while root.send(Settle).await.is_ok() && all_answer(&parts.threads).await {
@@ -26,7 +26,7 @@ pub(crate) async fn attend(notifier: Rc<Notifier>, parts: Arc<NodeParts>, root: 
     }
 }
 
-/// Waits until every thread has done a piece of work. False if one has ended.
+/// Waits until every thread has run a ping task. False if a thread has ended.
 async fn all_answer(threads: &[ArbiterHandle]) -> bool {
     for thread in threads {
         let (answer, answered) = oneshot::channel();

@@ -44,7 +44,7 @@ fn an_empty_group_id_is_refused() {
     });
 }
 
-/// A move copies the replica into a directory whose name is 40 characters longer.
+/// Moving a replica between log directories copies it into a directory whose name is 40 characters longer.
 #[test]
 fn a_move_is_refused_if_the_topic_name_is_too_long() {
     with_node(&TWO_DISKS, async |node| {

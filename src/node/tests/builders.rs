@@ -93,7 +93,7 @@ pub(super) fn set_configs(
     IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() }
 }
 
-/// Sets something for broker 1.
+/// A request that sets one dynamic setting of broker 1.
 pub(super) fn setting(name: &str, value: &str) -> IncrementalAlterConfigsRequest {
     set_configs(ResourceType::BROKER, "1", &[(name, value)])
 }

@@ -14,7 +14,7 @@ async fn cordon(node: &Node, dirs: &str) {
     assert_eq!(node.configure("cordoned.log.dirs", dirs).await, None);
 }
 
-/// Creates a topic of four partitions, once the controller knows of `cordoned` cordoned directories.
+/// Creates a topic of four partitions, once the number of cordoned directories at the controller is `cordoned`.
 async fn created(node: &Node, topic: &str, cordoned: usize) -> i16 {
     let known = || {
         let image = node.parts.image.load();

@@ -7,13 +7,13 @@ use super::harness::{Node, with_node};
 use super::peer::Peer;
 use super::requests::{FETCH, PRODUCE, batch, fetch, fetched, produce, produced};
 use vltava_metadata::configs::ResourceType;
-use vltava_share::partition::partition::{AcknowledgementBatch, AcquireOrder, FetchedBatch};
+use vltava_share::partition::handle::{AcknowledgementBatch, AcquireOrder, FetchedBatch};
 use vltava_testing::eventually;
 
 pub(super) const GROUP: &str = "packers";
 const REJECT: i8 = 3;
 
-/// Gives the group a queue that has copies of the records.
+/// Gives the share group a dead-letter queue that stores copies of the records.
 async fn name_queue(node: &Node) {
     let settings = [
         ("errors.deadletterqueue.topic.name", "dlq.packers"),

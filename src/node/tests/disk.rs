@@ -34,7 +34,7 @@ async fn start() -> (Node, MemoryFiles, Connection) {
     (node, files, client)
 }
 
-/// A connection, after it has created the topic `topic` with one record.
+/// Creates the topic `topic` with one record, and returns the connection.
 async fn with_topic(node: &Node) -> Connection {
     let client = node.connect("client").await;
     client.create_topic("topic", 1).await;
@@ -91,7 +91,7 @@ fn a_full_disk_is_reported_and_deletions_free_space_at_once() {
         assert_eq!(client.send(&request, 5).await.expect("answered").responses[0].error_code, 0);
         let entries = || files.list(Path::new("/data")).expect("it is there");
         let gone = until(|| entries().iter().all(|entry| !entry.name.starts_with("topic")));
-        // Sooner than `file.delete.delay.ms`. Files in memory keep their room when they are removed.
+        // The timeout is below `file.delete.delay.ms`. In-memory files free no space when they are removed.
         tokio::time::timeout(Duration::from_secs(50), gone).await.expect("it is removed at once");
         files.set_capacity(None);
         until(|| unready(&node.parts).is_empty()).await;
@@ -126,7 +126,7 @@ fn a_sync_on_a_full_disk_delays_the_response_until_there_is_space() {
             actix_rt::spawn(async move { waiting.try_append("synced", 0, "second").await.0 });
         let replica =
             node.parts.table.find(&TopicPartition::new("synced", 0)).expect("it is there");
-        // Longer than a partition that keeps failing needs to go offline.
+        // Waits longer than it takes a repeatedly failing partition to go offline.
         tokio::time::sleep(Duration::from_millis(3_500)).await;
         assert!(!answer.is_finished() && !replica.is_offline());
         let read = client.send(&fetch("synced", 0, 0), FETCH).await.expect("answered");
@@ -183,7 +183,7 @@ fn a_log_that_fails_while_idle_is_reopened() {
     run(async {
         let (node, _, client) = start().await;
         let replica = node.parts.table.find(&TopicPartition::new("topic", 0)).expect("it is there");
-        // As after a sync in the background that the disk has refused.
+        // Marks the log as failed, as a background sync that the disk refuses would.
         replica.with_log(Log::fail).await.expect("the log is open");
         node.until(&["broker", "partitions", "topic-0"], |status| status.restarts > 0).await;
         let deleted = replica.with_log(|log| log.delete_records(1).map_err(|error| error.code()));
@@ -253,7 +253,7 @@ fn a_broken_device_takes_its_directory_offline_at_once_and_no_other() {
         // The controller learns of the failure, and the directory's partitions have no leader.
         until(|| !has_leader_of(&node, in_more[1])).await;
         node.try_stop().await;
-        // After a restart, the node does not create empty logs in their place either.
+        // After a restart, the node does not replace the failed directory's partitions with empty logs.
         let node = Node::start(config(&TWO_DISKS), environment(&files)).await;
         let client = node.connect("client").await;
         client.append_value("topic", healthy, "third").await;

@@ -36,7 +36,7 @@ async fn create_on(node: &Node, topic: &str, replicas: &[&[NodeId]]) {
     until(|| node.image().topics.id(topic).is_some()).await;
 }
 
-/// Writes with `acks=all`, and gives the error.
+/// Produces a record with `acks=all`, and returns the error code.
 async fn write(node: &Node, partition: i32) -> i16 {
     write_to(node, "t", partition).await
 }
@@ -99,7 +99,7 @@ fn the_replicas_of_a_hung_disk_give_up_leadership_and_return() {
     });
 }
 
-/// Otherwise the broker would keep leading by stale metadata, and never start the partitions that it is given.
+/// Unless fenced, the broker would keep leading by stale metadata, and never start its new partitions.
 #[test]
 fn a_broker_whose_metadata_disk_hangs_is_fenced_until_it_answers() {
     actix_rt::System::new().block_on(async {
@@ -134,7 +134,7 @@ fn old_records_on_a_hung_disk_do_not_hold_up_the_rest_of_a_session() {
             let cold =
                 (0..2).find(|at| replica(node, "t", *at).is_some_and(|one| one.log_dir() == 1));
             let cold = cold.expect("each disk has one");
-            // With a fault, no read finds its records in the page cache.
+            // While a disk fault is injected, no read of that disk is served from the page cache.
             node.set_disk_fault(Path::new("/more"), Fault::Hang);
             (request.session_id, request.session_epoch, request.max_wait_ms) =
                 (session_id, 1, 60_000);

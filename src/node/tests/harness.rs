@@ -141,7 +141,7 @@ impl Node {
         TopicIdPartition { topic_id, partition }
     }
 
-    /// The address of its `n`th listener.
+    /// The address of the node's `n`th listener.
     pub(super) fn address(&self, n: usize) -> String {
         self.parts.addresses()[n].1.to_string()
     }
@@ -182,7 +182,7 @@ impl Node {
 
     /// Stops the node, and ignores errors: a failing disk may prevent a clean stop.
     pub(super) async fn try_stop(self) {
-        // The test looks for the records that this may lose.
+        // Ignores a failed shutdown: the calling test checks for lost records itself.
         let _ = self.shut_down().await;
     }
 

@@ -30,7 +30,7 @@ struct Member {
 impl Member {
     async fn of(node: &Node, group: &str) -> Self {
         let connection = node.connect("member").await;
-        // This makes the topic of groups, where it is not there yet.
+        // FindCoordinator creates the offsets topic if it does not exist yet.
         let find = FindCoordinatorRequest {
             coordinator_keys: vec![group.to_owned()],
             ..Default::default()
@@ -38,7 +38,7 @@ impl Member {
         let mut joined = JoinGroupResponse { error_code: -1, ..Default::default() };
         for _ in 0..12_000 {
             connection.send(&find, FIND_COORDINATOR).await.expect("an answer");
-            // The first attempt only returns the member id.
+            // The first JoinGroup only returns the member id, so the member joins again.
             let request = join(group, &joined.member_id);
             joined = connection.send(&request, JOIN).await.expect("an answer");
             if joined.error_code == ErrorCode::None.code() {
@@ -79,7 +79,7 @@ impl Member {
 #[test]
 fn heartbeats_are_answered_at_once_and_announce_a_rebalance() {
     actix_rt::System::new().block_on(async {
-        // Accepted from older configurations, without effect.
+        // This setting is accepted for compatibility, and has no effect.
         let node = Node::fresh(&[("group.classic.heartbeat.wait.max.ms", "2500")]).await;
         let member = Member::of(&node, "g").await;
         let began = Instant::now();

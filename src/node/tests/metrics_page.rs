@@ -218,7 +218,7 @@ fn the_page_has_the_series_of_a_node() {
         let source = mirror(&node).await;
         use_everything(&node).await;
         let mut all = metrics.read(0, series).await;
-        // A scrape has little time for the disk, and a busy machine may use it up.
+        // Retries: a scrape has a short time budget for disk reads, which a busy machine may use up.
         for _ in 0..100 {
             if all.values().any(|(labels, _)| labels.is_none()) {
                 all = metrics.read(0, series).await;

@@ -1,4 +1,4 @@
-//! Connections that end at another node than the client means (KIP-1242).
+//! Tests of connections that reach another node than the client intended (KIP-1242).
 
 use super::harness::{session, with_node};
 use vltava_protocol::error::ErrorCode;

@@ -35,7 +35,7 @@ fn places(files: &MemoryFiles) -> Vec<&'static str> {
     ["/data", "/more"].into_iter().filter(holds).collect()
 }
 
-/// Starts a node without the disk `/more`: it has failed, or was replaced. The records are all there, or nobody leads.
+/// Starts a node whose disk `/more` has failed or was replaced. The partition must have all records, or no leader.
 async fn check_without_disk(files: MemoryFiles, is_replaced: bool, n: usize) {
     let config = match is_replaced {
         true => config(&[]),
@@ -110,7 +110,7 @@ fn no_log_begins_empty_if_one_disk_of_a_move_dies_with_the_node() {
             let held = hold("swap", "topic");
             node.move_replica("topic", ["/more", "/data"][from]).await;
             held.reached().await;
-            // The controller knows of the new directory before the copy takes over.
+            // The controller learns of the new log directory before the moved replica replaces the old one.
             until(|| is_in(1 - from)).await;
             deaths.extend([files.after_kill(), files.after_kill()]);
             drop(held);

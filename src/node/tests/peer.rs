@@ -1,4 +1,4 @@
-//! The steps of a client, which a test takes directly at a node or through a connection.
+//! Client operations for tests, sent directly to a node or through a connection.
 
 use std::time::Duration;
 
@@ -32,7 +32,7 @@ pub(super) async fn retry<T>(attempt: impl AsyncFn() -> (ErrorCode, T)) -> T {
     .await
 }
 
-/// The other end of a test's requests.
+/// The target of a test's requests: a node, or a connection to one.
 pub(super) trait Peer {
     /// Sends a request that must get a response.
     async fn answer<R: Request>(&self, request: &R, version: i16) -> R::Response;

@@ -123,7 +123,7 @@ fn followers_get_the_records_of_their_leaders() {
         let one = Node::start(config, environment(&files)).await;
         compare([&one, &other], "a", 15).await;
 
-        // It comes back with an empty disk, and copies everything again.
+        // The broker comes back with an empty disk, and replicates everything again.
         one.stop().await;
         let one = split.broker("2", &SMALL_SEGMENTS).await;
         compare([&one, &other], "a", 15).await;
@@ -154,7 +154,7 @@ fn followers_have_deleted_records_before_the_client_gets_its_response() {
     });
 }
 
-/// Otherwise clients would have to ask for metadata after each move of a partition.
+/// Without the leader in the error response, clients would need a Metadata request after each partition move.
 #[test]
 fn a_broker_without_the_partition_names_its_leader() {
     with_brokers(async |[one, other]| {
@@ -189,7 +189,7 @@ fn metadata_has_the_leader_epoch_that_the_leader_expects() {
         write_one(&nodes, "a", 0, "one".to_owned()).await;
         let (id, leader) = if leads(nodes[0], "a", 0) { (2, nodes[0]) } else { (3, nodes[1]) };
 
-        // The leader stays. The new epoch tells the other one that it has no replica any more.
+        // Reassigns to the leader alone. The new leader epoch tells the follower that its replica is removed.
         let partition = ReassignablePartition { replicas: Some(vec![id]), ..Default::default() };
         let (name, partitions) = ("a".to_owned(), vec![partition]);
         let topics = vec![ReassignableTopic { name, partitions, ..Default::default() }];
@@ -244,7 +244,7 @@ fn a_broker_that_stops_sends_its_clients_to_the_new_leaders() {
     });
 }
 
-/// Otherwise the controller would treat the broker's replicas as incomplete, and might elect one that really is.
+/// Without its old broker epoch, its replicas would count as incomplete, and a truly incomplete one might lead.
 #[test]
 fn a_broker_that_has_not_registered_keeps_the_epoch_of_its_last_clean_stop() {
     actix_rt::System::new().block_on(async {

@@ -59,7 +59,7 @@ pub(super) fn allow(
     entry(PermissionType::Allow, kind, name, principal, operation)
 }
 
-/// The right of the nodes. Without any ACL on the cluster, everybody may delete topics and change settings.
+/// An ACL that lets nodes replicate. Without any cluster ACL, everybody may delete topics and change settings.
 pub(super) fn nodes_may_replicate() -> AclCreation {
     allow(ResourceType::Cluster, "kafka-cluster", "User:ANONYMOUS", Operation::ClusterAction)
 }
@@ -132,7 +132,7 @@ fn the_right_to_describe_does_not_delete_a_topic_unknown_to_the_broker() {
             let topics = vec![topic];
             let request = DeleteTopicsRequest { topics, timeout_ms: 20_000, ..Default::default() };
             let mut told = ErrorCode::TopicAuthorizationFailed.code();
-            // Retries: this error comes if the node learns of the topic again before the request is handled.
+            // Retries: authorization fails if the node learns of the topic again before the request is handled.
             while told == ErrorCode::TopicAuthorizationFailed.code() {
                 node.parts.context.image.store(old.clone());
                 let answer = node.ask_as(&who, &request, 6).await.expect("an answer");
@@ -149,7 +149,7 @@ fn a_node_that_has_no_acls_yet_refuses_nobody_in_the_quorum() {
         let who = session(ListenerKind::Controller, "User:b");
         let image = &node.parts.context.image;
         let mut told = ErrorCode::InvalidRequest.code();
-        // This error means that newer metadata, with the ACLs, came just before the request.
+        // Retries on INVALID_REQUEST, which means that metadata with the ACLs arrived just before the request.
         while told == ErrorCode::InvalidRequest.code() {
             let loaded = image.swap(Arc::default());
             let answer = node.ask_as(&who, &VoteRequest::default(), 2).await.expect("an answer");

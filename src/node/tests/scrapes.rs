@@ -1,4 +1,4 @@
-//! The series of partitions follow the metadata from scrape to scrape, and others have the names of Kafka's dashboards.
+//! Tests that partition series follow the metadata between scrapes, and that series have Kafka's dashboard names.
 
 use std::time::Duration;
 

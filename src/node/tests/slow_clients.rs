@@ -75,7 +75,7 @@ fn a_client_that_reads_no_responses_gets_few_requests_started() {
         stream.write_all(&frame.repeat(200)).await.expect("sent");
         let other = node.connect("other").await;
         let (mut before, mut begun) = (0, 0);
-        // Ends when another client has made many requests, during which none of this client's was started.
+        // Loops until this client's requests stall: none is started while another client makes many requests.
         while begun == 0 || begun > before {
             for _ in 0..50 {
                 other.send(&MetadataRequest::default(), 9).await.expect("an answer");

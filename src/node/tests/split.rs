@@ -26,7 +26,7 @@ use vltava_protocol::wire::messages::find_coordinator::FindCoordinatorRequest;
 use vltava_security::vocabulary::{self, Operation};
 use vltava_testing::until;
 
-/// Nobody else listens on this address, nor connects from it: a port that was free there stays so.
+/// A loopback address that nothing else listens on or connects from, so a port found free on it stays free.
 const HOST: &str = "127.9.9.9";
 
 /// A cluster whose only controller, node 1, is no broker.

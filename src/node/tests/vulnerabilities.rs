@@ -51,12 +51,12 @@ fn a_claimed_length_is_no_reason_to_reserve_memory() {
                 let mut other = connect(port).await;
                 let topics =
                     [0, 0, 0, 14, 0, 3, 0, 0, 0, 0, 0, 1, 0xff, 0xff, 0x3f, 0xff, 0xff, 0xff];
-                // The node may have closed it already.
+                // Ignores write errors: the node may have closed the connection already.
                 let _ = other.write_all(&topics).await;
                 open.extend([stream, other]);
             }
         }
-        // Others are served meanwhile, after all of these were read.
+        // Other clients are still served after the node has read all the oversized length claims.
         let client = node.connect("other").await;
         for _ in 0..20 {
             let answer = client.send(&fetch("t", 0, 0), FETCH).await.expect("an answer");
@@ -139,7 +139,7 @@ fn dynamic_settings_load_no_login_modules() {
         let protocol = "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,LOGIN:PLAINTEXT";
         let why = node.configure("listener.security.protocol.map", protocol).await;
         assert!(why.expect("it is refused").contains("cannot be updated for existing listener"));
-        // Later changes have been applied.
+        // Waits until a later setting change is applied, so the earlier ones must have been too.
         assert_eq!(node.configure("message.max.bytes", "1000").await, None);
         until(|| node.parts.current.load().message_max_bytes() == 1000).await;
         assert!(socket.accept().is_err(), "somebody has asked");

@@ -33,7 +33,7 @@ fn a_waiting_fetch_looks_only_at_the_partitions_with_records() {
             assert_eq!(fetched(&answer), (0, vec![(0, partition.to_string())]));
             request.topics = fetch("t", partition, 1).topics;
         }
-        // Each partition is reviewed once in five seconds, and once after its log was opened.
+        // An idle partition is rechecked once in five seconds, and once after its log was opened.
         let others = PARTITIONS * (2 + begun.elapsed().as_secs() / 5);
         let looks = looks() - before;
         assert!(looks <= 4 * RECORDS as u64 + others, "{looks} looks");

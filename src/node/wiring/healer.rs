@@ -1,4 +1,4 @@
-//! The healer: its actor on each controller, and the actor that measures each broker for it.
+//! Wiring of the healer (automatic replica balancing): its actor on each controller, and each broker's load reporter.
 
 use std::sync::Arc;
 

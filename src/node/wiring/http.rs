@@ -17,7 +17,7 @@ pub(crate) struct Endpoint {
 }
 
 impl Endpoint {
-    /// Its address for a client on this machine.
+    /// The endpoint's URL for a client on this machine.
     pub(crate) fn url(&self) -> Option<String> {
         let address = self.socket.local_addr().ok()?;
         let host = match address.ip() {
@@ -28,7 +28,7 @@ impl Endpoint {
         Some(format!("{scheme}://{}", host_port(&host, address.port())))
     }
 
-    /// The parts of a listener here that accepts the users of the broker listener `users_of`.
+    /// The specification of an HTTP listener that accepts the users of the broker listener `users_of`.
     pub(super) fn spec(
         &self,
         parts: &NodeParts,

@@ -42,10 +42,10 @@ use vltava_runtime::supervision::{Child, DeathWatch, Handle, Stop};
 use vltava_share::coordinator::machine::ShareMachine;
 use vltava_transactions::machine::TransactionMachine;
 
-/// The mailbox capacity of an actor that receives every image.
+/// The mailbox capacity of an actor that receives every metadata image.
 const MAILBOX: usize = 4096;
 
-/// The parts that belong to one feature each. Those that handlers use are in the [`Context`].
+/// The node's state that belongs to one feature each. State that request handlers use is in the [`Context`].
 pub(crate) struct Features {
     pub(crate) controller: controller::Parts,
     pub(crate) broker: broker::Parts,
@@ -104,7 +104,7 @@ where
     Child::new(name, mailbox, handle, move |watch| new(spec.clone(), watch))
 }
 
-/// A seed that is unique to this node and this run.
+/// A random seed that is unique to this node and this process run.
 fn seed() -> u64 {
     let random = u128::from_be_bytes(*Uuid::random().as_bytes());
     (random >> 64) as u64 ^ random as u64

@@ -77,7 +77,7 @@ fn fetch_sessions_port(parts: &NodeParts) -> Port<Published> {
     })
 }
 
-/// Withholds the images from before the registration of this process, for which the node starts no replicas.
+/// Wraps `to` so that it gets no metadata images from before this process registered: those start no replicas.
 fn with_replicas(parts: &NodeParts, to: Port<Published>) -> Port<Published> {
     let (node_id, incarnation_id) = (parts.config.node_id(), parts.incarnation_id);
     let table = parts.table.clone();
@@ -90,7 +90,7 @@ fn with_replicas(parts: &NodeParts, to: Port<Published>) -> Port<Published> {
     })
 }
 
-/// The port of an actor that receives only the image of what is published.
+/// A subscriber port that forwards only the metadata image of each publication to the actor `to`.
 fn images<A, M>(to: &Handle<A>, message: fn(Arc<Image>) -> M) -> Port<Published>
 where
     M: Message + Send + 'static,
@@ -117,7 +117,7 @@ fn reconfigured(parts: &NodeParts) -> Vec<Reconfigured> {
     vec![
         Arc::new(move |config| updater.update(config)),
         Arc::new(move |_| {
-            // It fails if the node is stopping, or if an earlier message waits that has the same effect.
+            // Sending fails only if the node is stopping, or if an earlier `Rebind` is still queued.
             let _ = listeners.try_send(Rebind);
         }),
     ]

@@ -25,7 +25,7 @@ pub(crate) fn actor(parts: &Arc<NodeParts>, name: &str) -> Child {
         let voters = voters.iter().map(|voter| (voter.id, voter.host.as_str(), voter.port));
         vltava_raft::voters::VoterSet::fixed(&listener, voters)
     });
-    // Kafka ignores unknown files in this directory, but would not start with an unknown directory beside it.
+    // Snapshot backups go inside the metadata partition's directory: Kafka would not start with one beside it.
     let metadata_dir = TopicPartition::new(METADATA_TOPIC, 0).to_string();
     let backup =
         vltava_metadata::store::SnapshotBackup::new(&config.metadata_log_dir().join(metadata_dir));

@@ -102,6 +102,6 @@ pub(crate) fn mover(parts: &Arc<NodeParts>, name: &str) -> Child {
         clock: parts.clock.clone(),
         placed: parts.features.broker.assignments.port(),
     };
-    // A large mailbox, because after a start all interrupted moves arrive at once.
+    // A large mailbox, because after a start all interrupted log directory moves arrive at once.
     child(name, 65_536, &parts.context.mover, spec, Mover::new)
 }

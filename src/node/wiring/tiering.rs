@@ -38,7 +38,7 @@ pub(crate) fn store_settings(config: &Config) -> Result<archive::Settings, Strin
     archive::Settings::parse(class, prefix, &config.remote_storage_settings())
 }
 
-/// The store with the settings of the remote log metadata.
+/// The opened object store of tiered storage, with the settings of the remote log metadata.
 pub(crate) struct Opened {
     storage: Archive,
     settings: MetadataSettings,
@@ -75,7 +75,7 @@ impl Opened {
         Ok(Some(Self { storage, settings, files: files.clone(), notes }))
     }
 
-    /// The handle for the node's replicas.
+    /// The tiered storage handle that the node's replicas use.
     pub(super) fn tier(
         &self,
         cluster_id: &str,
@@ -94,7 +94,7 @@ impl Opened {
         ))
     }
 
-    /// The parts of the actors, which run on `thread`.
+    /// The shared state of the tiered storage actors, which run on `thread`.
     pub(super) fn parts(
         self,
         context: &Context,
@@ -120,7 +120,7 @@ impl Opened {
     }
 }
 
-/// The parts of the two tiered storage actors.
+/// The shared state of the two tiered storage actors.
 pub(crate) struct Parts {
     pub(crate) shared: Arc<Tiering>,
     thread: ArbiterHandle,

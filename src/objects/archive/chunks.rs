@@ -34,7 +34,7 @@ enum Stored {
 pub(super) struct Chunks {
     pub(super) size: u64,
     chunk_bytes: u64,
-    /// A multiple of `chunk_bytes`.
+    /// The size of one download unit: a multiple of `chunk_bytes`.
     pub(super) piece_bytes: u64,
     stored: Stored,
 }
@@ -45,7 +45,7 @@ impl Chunks {
         Self { size, chunk_bytes: piece_bytes, piece_bytes, stored: Stored::Longer(0) }
     }
 
-    /// A segment that is sealed, or compressed to `sizes`. Pieces have at most `piece_bytes`, or one chunk.
+    /// The layout of a segment that is encrypted, or compressed to `sizes`. `piece_bytes` is the download size.
     pub(super) fn changed(
         (size, chunk_bytes): (u64, u64),
         sizes: Option<&[u32]>,
@@ -76,7 +76,7 @@ impl Chunks {
         Ok(Self { size, chunk_bytes, piece_bytes, stored })
     }
 
-    /// The memory that this takes, besides its own size.
+    /// The heap memory of this chunk layout, in bytes.
     pub(super) const fn heap_bytes(&self) -> usize {
         match &self.stored {
             Stored::Longer(_) => 0,
@@ -97,7 +97,7 @@ impl Chunks {
         number * self.piece_bytes..self.size.min((number + 1) * self.piece_bytes)
     }
 
-    /// The place in the object of a range of whole chunks.
+    /// The byte range in the stored object that holds a range of whole chunks of the segment.
     pub(super) fn in_object(&self, range: &Range<u64>) -> Range<u64> {
         let at = |position: u64| match (&self.stored, position.div_ceil(self.chunk_bytes)) {
             (Stored::Longer(by), before) => position + before * by,
@@ -147,7 +147,7 @@ pub(super) fn pack(chunk: &[u8], compresses: bool, key: Option<&DataKey>) -> Vec
     }
 }
 
-/// One frame that states the size of its content, as the plug-in's reader demands.
+/// Compresses into one zstd frame that states its content size, as the reader of Aiven's plug-in requires.
 fn compressed(bytes: &[u8]) -> Vec<u8> {
     zstd::bulk::compress(bytes, LEVEL).expect("the buffer has room for the worst case")
 }

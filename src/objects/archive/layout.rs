@@ -15,7 +15,7 @@ use vltava_protocol::wire::varint::write_varlong;
 pub(super) const LOG: &str = ".log";
 pub(super) const INDEXES: &str = ".indexes";
 pub(super) const MANIFEST: &str = ".rsm-manifest";
-/// The endings in Kafka's layout: those of the indexes in their order, then that of the log.
+/// The object key suffixes in Kafka's layout: those of the indexes in their order, then that of the log.
 const FILES: [&str; 6] =
     [".index", ".timeindex", ".snapshot", ".leader_epoch_checkpoint", ".txnindex", LOG];
 /// The length of an id in characters.
@@ -27,16 +27,16 @@ pub(super) const FIELDS: [&str; 3] = ["REMOTE_SIZE", "OBJECT_PREFIX", "OBJECT_KE
 /// The tag of Vltava's own field: the names of master keys, each on a line.
 const MASTERS: u32 = 100;
 
-/// The arrangement of objects.
+/// The naming and format of a remote segment's objects in the store.
 #[derive(Clone, Debug)]
 pub(super) enum Layout {
     /// Three objects for each remote segment, under this prefix.
     Aiven(String),
-    /// The files of the segment as they are.
+    /// The layout of Kafka's test plug-in: each file of the segment is stored unchanged as one object.
     Kafka,
 }
 
-/// The ending of an index in Kafka's layout.
+/// The object key suffix of an index in Kafka's layout.
 pub(super) const fn ending_of(kind: IndexKind) -> &'static str {
     FILES[kind as usize]
 }
@@ -49,7 +49,7 @@ impl Layout {
         }
     }
 
-    /// The endings of all objects that a remote segment may have.
+    /// The key suffixes of all objects that a remote segment may have.
     pub(super) const fn endings(&self) -> &'static [&'static str] {
         match self {
             Self::Aiven(_) => &[MANIFEST, INDEXES, LOG],
@@ -71,8 +71,7 @@ impl Layout {
         format!("{folder}{:020}-{}", key.start_offset, key.id)
     }
 
-    /// The keys of a remote segment without their ending: where its custom metadata says, or else where the settings
-    /// do.
+    /// The common stem of a remote segment's object keys: from its custom metadata, or else from the settings.
     pub(super) fn stem(&self, key: &SegmentKey) -> Result<String, Error> {
         let (prefix, name) = match (self, &key.custom_metadata) {
             (Self::Aiven(_), Some(bytes)) if !bytes.is_empty() => {
@@ -155,7 +154,7 @@ fn compact(text: &str) -> Bytes {
     writer.freeze()
 }
 
-/// The prefix and the name in custom metadata.
+/// The object key prefix and the object name that a remote segment's custom metadata holds.
 fn place_in(bytes: &Bytes) -> Option<(Option<String>, Option<String>)> {
     let text = |field: Bytes| {
         let mut reader = Reader::new(field);

@@ -23,12 +23,12 @@ const INDEXES: [&str; 5] =
 /// The data needed to read a remote segment.
 pub(super) struct Manifest {
     pub(super) chunks: Chunks,
-    /// The byte ranges of the indexes in their object, in their order.
+    /// The byte range of each index within the segment's index object, in the order of `IndexKind`.
     pub(super) indexes: [Option<Range<u64>>; 5],
     pub(super) key: Option<DataKey>,
-    /// The last offset, if it is stated.
+    /// The segment's last offset, if the manifest states it.
     pub(super) end_offset: Option<Offset>,
-    /// If the key needs a master key: the change counter of the master keys before it was unwrapped.
+    /// If the segment's data key needs a master key: the master keys' change counter before it was unwrapped.
     pub(super) master_changes: Option<u64>,
 }
 

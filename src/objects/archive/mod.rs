@@ -9,7 +9,7 @@
 //!   all its objects.
 //! * Bytes from a store are untrusted: they cause no panic, and no size in them is accepted beyond a limit. Batches and
 //!   the content of indexes are not checked here: the reader does that.
-//! * One download serves all readers of its bytes, and goes on when they have left.
+//! * One download serves all readers of the same bytes, and continues even if they all give up.
 //! * No error of the cache's disk fails a read.
 //! * No error or log line has a secret, or the prefix of the keys.
 
@@ -124,7 +124,7 @@ pub struct SegmentUpload {
 pub struct Copied {
     /// The bytes to keep with the remote segment's metadata, if the settings ask for any.
     pub custom_metadata: Option<Bytes>,
-    /// The size of all its objects.
+    /// The total size of the uploaded segment's objects, in bytes.
     pub stored_bytes: u64,
 }
 
@@ -133,11 +133,11 @@ pub struct Copied {
 pub struct Listed {
     /// The remote segment's key.
     pub key: SegmentKey,
-    /// Whether it has all its objects.
+    /// Whether the store has all objects of the remote segment.
     pub is_complete: bool,
-    /// The time of its newest object, by the store's clock.
+    /// The modification time of the remote segment's newest object, by the store's clock.
     pub modified: Millis,
-    /// The size of all its objects.
+    /// The total size of the remote segment's objects, in bytes.
     pub stored_bytes: u64,
 }
 
@@ -152,15 +152,15 @@ pub struct Statistics {
     pub downloads_running: u64,
     /// Downloads that wait for a permit.
     pub downloads_waiting: u64,
-    /// The bytes in memory.
+    /// The bytes that the cache holds in memory.
     pub memory_bytes: u64,
-    /// The bytes on the disk.
+    /// The bytes that the cache holds on disk.
     pub disk_bytes: u64,
     /// Failed reads and writes of the disk.
     pub disk_errors: u64,
     /// Attempts at requests to the store.
     pub requests: u64,
-    /// The attempts that were retries.
+    /// The requests to the store that were retries.
     pub retries: u64,
 }
 
@@ -173,7 +173,7 @@ pub struct Dependencies {
     pub cache_dir: Option<PathBuf>,
     /// The clock for the age of the cache's entries.
     pub clock: Clock,
-    /// A store in the place of that of the settings. Transfers then run on the caller's runtime, as a simulation needs.
+    /// A store that overrides the configured one. Transfers then run on the caller's runtime, as a simulation needs.
     pub store: Option<Store>,
 }
 
@@ -186,7 +186,7 @@ struct Shared {
     store: Store,
     /// The store's address as configured, before any response has corrected it.
     address: String,
-    /// None unless the settings switch encryption on.
+    /// The RSA key pairs that wrap the segments' data keys. None unless encryption is enabled.
     keys: Option<KeyRing>,
     masters: Mutex<MasterKeys>,
     cache: Arc<Cache>,

@@ -1,7 +1,7 @@
 //! A stored note of where a node's objects are, and the check that changed settings still lead to them.
 //!
-//! A changed prefix, bucket or endpoint would hide the stored records, and split the new ones from them. But the same
-//! store may get another address, and objects may be moved. So the note names objects that must be found.
+//! A changed prefix, bucket or endpoint would hide the stored records, and split the new ones from them. But a store
+//! may get another address, and objects may be moved. So the node records objects that must still be found.
 //!
 //! ```text
 //! place ADDRESS AND PREFIX
@@ -20,8 +20,8 @@ use crate::object_store::Found;
 const WAIT_MAX: Duration = Duration::from_secs(20);
 
 impl Archive {
-    /// The note of a node that needs the shared objects of a cluster, a remote segment, or both. Empty if it needs
-    /// neither.
+    /// A note of the store's location, and of the diskless objects and remote segment that the node needs to find
+    /// there. Empty if it needs neither.
     pub fn place_note(&self, cluster_id: Option<&str>, copy: Option<&SegmentKey>) -> String {
         let layout = &self.0.settings.layout;
         let copy = copy.and_then(|key| match layout.has_own_prefix(key) {

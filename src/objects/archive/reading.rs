@@ -13,7 +13,7 @@ use super::{Archive, Error, IndexKind, SegmentKey, Shared};
 use crate::object_store::aside;
 use vltava_protocol::types::Offset;
 
-/// The most pieces ahead of a reader.
+/// The most download units (pieces) that are read ahead of a reader.
 const AHEAD_MAX: u64 = 64;
 
 impl Archive {
@@ -84,7 +84,7 @@ impl Archive {
         self.0.worker.spawn(async move {
             if let Ok(manifest) = archive.manifest(&key).await {
                 archive.read_ahead(&key, &manifest, 0, AHEAD_MAX);
-                // The reader gets the error later, if it persists.
+                // Ignores a prefetch error: if it persists, the reader gets it later.
                 let _ = archive.index(&key, IndexKind::Offset).await;
             }
             drop(turn);
@@ -103,7 +103,7 @@ impl Archive {
         if manifest.master_changes.is_none_or(|seen| seen == self.0.masters().changes()) {
             return Ok(manifest);
         }
-        // Its master key may be destroyed. Cached records are reached only through a manifest.
+        // Drops the cached manifest, since its master key may be destroyed. No cached record is read without it.
         self.forget(key, 0..0);
         read().await
     }

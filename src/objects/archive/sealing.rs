@@ -133,7 +133,7 @@ impl KeyRing {
         self.open(wrapped, masters).map(|(key, aad)| DataKey::new(&key, aad))
     }
 
-    /// The key and the additional data. Without its master key a remote segment counts as damaged, as a segment does.
+    /// Unwraps a data key and its AAD. Without its master key, a remote segment counts as damaged, like a local one.
     fn open(&self, wrapped: &Wrapped, masters: &MasterKeys) -> Result<([u8; 32], Vec<u8>), Error> {
         let parts = wrapped.data_key.split_once(':').and_then(|(id, key)| {
             let id = if wrapped.master.is_some() { id.strip_suffix(SPLIT)? } else { id };

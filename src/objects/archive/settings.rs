@@ -20,7 +20,7 @@ const CACHES: &str = "io.aiven.kafka.tieredstorage.fetch.cache.";
 const PROVIDERS: &str = "software.amazon.awssdk.auth.credentials.";
 
 const INT_MAX: i64 = i32::MAX as i64;
-/// Longer times count as this one, so that no deadline overflows.
+/// The cap on configured durations, so that no deadline overflows.
 const TIME_MAX_MS: i64 = 24 * 3_600_000;
 /// The suffixes of keys that tune threads and metrics of the plug-ins. They are ignored without a warning.
 const IDLE: [&str; 11] = [
@@ -69,7 +69,7 @@ pub struct Settings {
     warnings: Vec<String>,
 }
 
-/// The keys that are not read yet. An error never quotes a secret.
+/// The plug-in's setting keys that are not parsed yet. An error never quotes a secret.
 struct Unread<'a> {
     prefix: &'a str,
     keys: BTreeMap<String, String>,
@@ -148,7 +148,7 @@ impl Settings {
         Ok(Self { warnings: keys.warnings, ..settings })
     }
 
-    /// The keys that have no effect, each with the reason.
+    /// The configured setting keys that have no effect, each with the reason.
     pub fn warnings(&self) -> &[String] {
         &self.warnings
     }
@@ -364,7 +364,7 @@ fn read_key_pairs(keys: &mut Unread<'_>) -> Result<Option<KeyFiles>, String> {
 }
 
 fn read_cache(keys: &mut Unread<'_>, limits: &mut Limits) -> Result<(), String> {
-    // The names of the plug-in's first releases.
+    // Also accepts the setting names of the first releases of Aiven's plug-in.
     for (old, new) in [
         ("chunk.cache.", "fetch.chunk.cache."),
         ("segment.manifest.cache.", "fetch.manifest.cache."),

@@ -12,7 +12,7 @@ use super::Error;
 /// The most helper threads that the worker starts for files, checksums and compression.
 const HELPERS_MAX: usize = 32;
 
-/// Runs tasks. The thread ends with the last clone.
+/// Runs object store transfers on a dedicated thread, which ends with the last clone.
 #[derive(Clone)]
 pub(super) struct Worker(Option<(Handle, Arc<oneshot::Sender<()>>)>);
 

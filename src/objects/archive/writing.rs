@@ -102,7 +102,7 @@ impl Shared {
         feed: Option<Feed>,
         master: Option<Arc<str>>,
     ) -> Result<u64, Error> {
-        // Nothing is written that could not be read again.
+        // Refuses a segment or an index that is too large to be read back.
         let is_large = |index: &Bytes| index.len() >= INDEX_BYTES_MAX - 64;
         if i32::try_from(copy.size).is_err() || copy.indexes().into_iter().flatten().any(is_large) {
             return Err(Error::Refused(

@@ -33,7 +33,7 @@ pub enum Found {
     Object(Bytes),
     /// There is no such object.
     Missing,
-    /// This user may not read the object, or it is missing: S3 does not tell that to users who may not list the bucket.
+    /// Access is denied, or the object is missing: S3 reports both alike to users who may not list the bucket.
     Denied(String),
     /// The store has moved the object to an archive class, from which it cannot be read at once.
     Archived(String),
@@ -63,7 +63,7 @@ pub(super) struct Begun {
     pub(super) id: String,
     /// The ETag of each part that the store has accepted.
     pub(super) tags: Vec<String>,
-    /// The bytes of these parts.
+    /// The total size of the parts uploaded so far, in bytes.
     pub(super) size: u64,
 }
 
@@ -94,7 +94,7 @@ pub(super) trait Backend: Send + Sync {
     /// Writes the next part.
     fn part<'a>(&'a self, upload: &'a Begun, body: Bytes) -> Attempt<'a, Receipt>;
 
-    /// Makes the object of the parts. [`Error::NotFound`] if the upload has ended.
+    /// Completes a multipart upload. [`Error::NotFound`] if the upload has already ended.
     fn complete<'a>(&'a self, upload: &'a Begun) -> Attempt<'a, ()>;
 
     fn abort<'a>(&'a self, upload: &'a Begun) -> Attempt<'a, ()>;

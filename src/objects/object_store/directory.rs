@@ -76,17 +76,17 @@ fn make_folder(folder: &Path) -> io::Result<()> {
     make_folder(folder_of(folder))?;
     fs::create_dir_all(folder)?;
     match File::open(folder_of(folder)) {
-        // A user may write to a folder without reading it.
+        // Skips the sync of the parent folder if it is writable but not readable.
         Err(error) if error.kind() == ErrorKind::PermissionDenied => Ok(()),
         above => above?.sync_all(),
     }
 }
 
-/// Makes the unfinished file of a path, and returns its id.
+/// Creates the temporary `.part` file for `path`, and returns its id.
 fn begin(path: &Path) -> Result<String, Error> {
     let id = Uuid::random().to_string();
     let create = || make_folder(folder_of(path)).and_then(|()| File::create(unfinished(path, &id)));
-    // A deletion may have removed the folder while it was empty.
+    // Retries once: a concurrent deletion may have removed the folder while it was empty.
     create().or_else(|_| create()).map_err(failed)?;
     Ok(id)
 }

@@ -46,7 +46,7 @@ pub struct Memory {
 struct Content {
     clock: Clock,
     objects: BTreeMap<String, (Bytes, Millis)>,
-    /// The parts of unfinished uploads, by the ids of these.
+    /// The parts of unfinished multipart uploads, by upload id.
     uploads: BTreeMap<String, Vec<Bytes>>,
     requests: u64,
 }

@@ -74,7 +74,7 @@ impl Receipt {
         Ok(match tag.trim_matches('"').eq_ignore_ascii_case(&md5) {
             true => Proof::Complete,
             false if self.is_encrypted => Proof::NeedsSize,
-            // Some stores compute ETags differently, and so do web servers for their pages.
+            // An ETag mismatch proves nothing: some stores and web servers compute ETags differently.
             false => Proof::NeedsReading,
         })
     }
@@ -143,7 +143,7 @@ pub(super) fn check_range<'a>(
         let Some(stored) = read_back(backend, key, range.clone()).await? else { return Ok(()) };
         match hashing(&stored, sha256).await? == *hash {
             true => Ok(()),
-            // The upload has ended, so another attempt would find the same.
+            // Not retriable: the upload has ended, so reading again would find the same wrong bytes.
             false => {
                 Err(Error::Refused("the stored bytes differ from those uploaded".to_owned()).into())
             }
@@ -157,7 +157,7 @@ async fn read_back(
     key: &str,
     range: Range<u64>,
 ) -> Result<Option<Bytes>, Failure> {
-    // A store may ignore the range.
+    // The size limit covers the object up to the range's end, because a store may ignore the range.
     let bytes_max = usize::try_from(range.end).unwrap_or(usize::MAX);
     let error = match backend.get(key, Some(range), bytes_max).await {
         Ok(Found::Object(bytes)) => return Ok(Some(bytes)),

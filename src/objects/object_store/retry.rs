@@ -33,7 +33,7 @@ pub struct RetryPolicy {
 }
 
 impl RetryPolicy {
-    /// The retry policy of a node. Its callers try again in their next round.
+    /// The retry policy for a node's background work, which tries a failed request again at its next run.
     pub(crate) const NODE: Self = Self {
         total: Duration::from_secs(60),
         attempt: Duration::from_secs(10),

@@ -20,7 +20,7 @@ const ENTRIES_MAX: usize = 3_000_000;
 const PAGES_MAX: usize = 100_000;
 /// How deep folders are searched for an object.
 const DEPTH_MAX: usize = 8;
-/// How often the deletion is retried for objects that a busy store has left.
+/// How often a bulk delete is retried for the objects that a busy store failed to delete.
 const DELETION_ROUNDS: u32 = 6;
 
 /// A store. Clones share its connections.
@@ -159,7 +159,7 @@ impl Store {
         }
     }
 
-    /// Whether an object below `bare` is also found with a slash in front. Such a store may list it only without.
+    /// Whether the store drops leading slashes in listings: probes an object below `bare` with a slash in front.
     async fn drops_slashes(&self, bare: &str) -> Result<bool, Error> {
         let mut folder = bare.to_owned();
         for _ in 0..DEPTH_MAX {
@@ -174,7 +174,7 @@ impl Store {
         Ok(false)
     }
 
-    /// All pages of the list of `asked`, with keys that begin with `prefix`.
+    /// Lists all pages for the prefix `asked`, and makes the returned keys begin with `prefix`.
     async fn list_as(&self, asked: &str, prefix: &str) -> Result<Page, Error> {
         let mut all = Page::default();
         for _ in 0..PAGES_MAX {
@@ -205,7 +205,7 @@ impl Store {
                 let (some, later) = rest.split_at(rest.len().min(self.0.backend.deletions_max()));
                 let failed = match self.0.repeat(first, 0, &|| self.0.backend.delete(some)).await {
                     Ok(failed) => failed,
-                    // Each further request would wait as long.
+                    // The store is unavailable, so give up: each further request would time out too.
                     Err(error @ Error::Unavailable(_)) => {
                         again.extend_from_slice(rest);
                         left.extend(again.into_iter().map(|key| (key, error.clone())));

@@ -16,7 +16,7 @@ pub(crate) struct Upload {
     part_bytes: usize,
     buffer: Vec<u8>,
     begun: Option<Begun>,
-    /// The parts whose receipts prove nothing, with their SHA-256. They are read back at the end.
+    /// The uploaded parts that the store's response did not verify, with their SHA-256. Read back at the end.
     unproven: Vec<(Range<u64>, Vec<u8>)>,
 }
 
@@ -59,7 +59,7 @@ impl Upload {
         }
         begun.tags.push(tag);
         begun.size += size;
-        // The next part takes the same memory, whose pages are there already.
+        // Reuse the buffer for the upload's next part: its pages are already mapped.
         self.buffer = body.into();
         self.buffer.clear();
         Ok(())
@@ -88,7 +88,7 @@ impl Upload {
     }
 }
 
-/// One attempt to write the next part. Gives its tag.
+/// One attempt to upload the next part of a multipart upload. Returns its ETag.
 fn part<'a>(
     backend: &'a dyn Backend,
     begun: &'a Begun,

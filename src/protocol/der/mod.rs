@@ -1,6 +1,6 @@
 //! Reads and writes DER (ITU-T X.690), the encoding of certificates, of keys, and of Kerberos. Reading is in place.
 //!
-//! A damaged element ends its reader. Nothing here recurses, or allocates on the basis of an unchecked length.
+//! A malformed element ends the reader's iteration. Nothing recurses, or allocates by an unchecked length.
 
 pub mod time;
 
@@ -51,7 +51,7 @@ pub const fn application(number: u8) -> u8 {
 /// An element: its tag, its content, and all its bytes.
 #[derive(Clone, Copy, Debug)]
 pub struct Element<'a> {
-    /// The first byte.
+    /// The element's first byte, which gives its type.
     pub tag: u8,
     /// The bytes behind the tag and the length.
     pub content: &'a [u8],
@@ -172,7 +172,7 @@ fn convert(rest: &mut &[u8], depth: usize) -> Option<Vec<u8>> {
     Some(element(tag, &[&parts.concat()]))
 }
 
-/// The contents of some strings, one after the other.
+/// Concatenates the contents of the DER string elements in `pieces`.
 pub fn joined(pieces: &[u8]) -> Vec<u8> {
     Reader::new(pieces).flat_map(|piece| piece.content).copied().collect()
 }

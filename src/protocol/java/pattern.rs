@@ -41,7 +41,7 @@ const POSIX_CLASSES: [(&str, &str); 13] = [
 /// A compiled expression.
 #[derive(Debug)]
 pub struct Pattern {
-    /// Matches a whole text.
+    /// The expression anchored at both ends, to match a whole text.
     whole: Regex,
     /// Finds the expression anywhere in a text.
     pub(super) part: Regex,
@@ -94,7 +94,7 @@ fn translate(expression: &str) -> Option<String> {
                     out.push('^');
                     rest = behind;
                 }
-                // A bracket at the beginning is a character.
+                // A `]` at the start of a character class is a literal.
                 if let Some(behind) = rest.strip_prefix(']') {
                     out.push_str("\\]");
                     rest = behind;
@@ -140,7 +140,7 @@ fn escape<'a>(rest: &'a str, out: &mut String) -> Option<&'a str> {
         }
         '0' => {
             let is_octal = |byte: &u8| matches!(byte, b'0'..=b'7');
-            // Three digits at most, and no more than `\0377`.
+            // An octal escape has at most three digits, and is at most `\0377`.
             let most = if behind.starts_with(['0', '1', '2', '3']) { 3 } else { 2 };
             let count = behind.bytes().take(most).take_while(is_octal).count();
             let (digits, behind) = behind.split_at(count);

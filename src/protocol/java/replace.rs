@@ -42,7 +42,7 @@ impl Pattern {
                         out.push_str(&group.to_string());
                         continue;
                     }
-                    // Digits belong to the number as long as there is such a group.
+                    // Further digits extend the group number after `$` as long as such a group exists.
                     while let Some(digit) = rest.peek().and_then(|next| next.to_digit(10)) {
                         let longer = group * 10 + digit as usize;
                         if longer > groups {

@@ -81,9 +81,9 @@ const VALUE_BYTES_MAX: usize = 32_767;
 /// A mirror link: how to connect to a source cluster, and what to mirror from it.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Link {
-    /// Its name, by the rules for names of topics.
+    /// The link's name, which follows the rules for topic names.
     pub name: String,
-    /// Its settings. In a description, the values of secrets are empty.
+    /// The link's settings. When a link is described, the values of secrets are empty.
     pub settings: BTreeMap<String, String>,
 }
 
@@ -132,7 +132,7 @@ fn expressions(list: &str) -> Vec<&str> {
                 at += ["]", "^]"].iter().find(|it| rest.starts_with(**it)).map_or(0, |it| it.len());
             }
             '(' => open.push(')'),
-            // Any other brace stands for itself.
+            // Skip a repetition such as `{2,3}`. Any other brace is a literal.
             '{' if rest
                 .trim_start_matches(|it: char| it.is_ascii_digit() || it == ',')
                 .starts_with('}') =>
@@ -157,7 +157,7 @@ pub struct Filter {
 }
 
 impl Filter {
-    /// Whether it includes nothing.
+    /// Whether the filter includes nothing.
     pub fn is_empty(&self) -> bool {
         self.include.is_empty()
     }

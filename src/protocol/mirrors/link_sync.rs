@@ -23,7 +23,7 @@ pub enum Part {
 }
 
 impl Part {
-    /// All, in the order of a round: the most urgent first.
+    /// All kinds of metadata, in the order in which they are synced: the most urgent first.
     pub const ALL: [Self; 6] =
         [Self::Groups, Self::Schemas, Self::Settings, Self::Acls, Self::Quotas, Self::Topics];
 
@@ -36,7 +36,7 @@ impl Part {
 /// The result of one sync round for one kind of metadata.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Outcome {
-    /// The wall-clock time at which the round ended.
+    /// The wall-clock time at which this metadata sync ended.
     pub at: Millis,
     /// The number of items compared.
     pub seen: u64,
@@ -44,7 +44,7 @@ pub struct Outcome {
     pub copied: u64,
     /// The number of items skipped on purpose, such as groups with members in this cluster.
     pub skipped: u64,
-    /// The round's first failure.
+    /// The first failure of this metadata sync.
     pub problem: Option<String>,
 }
 
@@ -73,7 +73,7 @@ impl Outcome {
 pub struct SyncStatus {
     /// The principal whose rights the sync uses to write.
     pub owner: String,
-    /// The last round of each kind that is enabled and has run.
+    /// The latest sync outcome for each kind of metadata that is enabled and has been synced.
     pub parts: BTreeMap<Part, Outcome>,
 }
 

@@ -10,9 +10,9 @@ pub mod state;
 use crate::extensions::mirror_resource::{LINK, PREVIEW};
 use crate::wire::messages::incremental_alter_configs::{AlterConfigsResource, AlterableConfig};
 
-/// The entry that names the change.
+/// The config entry that names the action of a mirror request.
 pub const ACTION: &str = "action";
-/// The entry that allows the removal of records.
+/// The config entry by which a mirror request allows records to be truncated.
 pub const TRUNCATE: &str = "truncate";
 /// The entry of a sync status that holds the link's user name at the source.
 pub const SOURCE_USER: &str = "source.user";

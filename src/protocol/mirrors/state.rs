@@ -63,9 +63,9 @@ impl Phase {
 /// A topic that is mirrored, or was.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Mirror {
-    /// The name of its link.
+    /// The name of the topic's mirror link.
     pub link: String,
-    /// Its phase.
+    /// The topic's mirroring phase.
     pub phase: Phase,
     /// The id of the source's cluster.
     pub source_cluster: String,
@@ -80,7 +80,7 @@ pub struct Mirror {
 }
 
 impl Mirror {
-    /// Encodes it as `name=value` lines.
+    /// Encodes the topic's mirror state as `name=value` lines.
     pub fn encode(&self) -> String {
         let mut text = String::new();
         put(&mut text, "link", Some(&self.link));
@@ -112,9 +112,9 @@ impl Mirror {
 /// The end of a log prefix: an offset and a leader epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Point {
-    /// The offset after its last record.
+    /// The offset after the last record of the log prefix.
     pub offset: Offset,
-    /// The leader epoch of that record; −1 without records.
+    /// The leader epoch of the log prefix's last record; −1 without records.
     pub epoch: LeaderEpoch,
 }
 
@@ -144,7 +144,7 @@ pub struct Stop {
     pub source_end: Option<Offset>,
     /// The producer id and the first offset of transactions that the stop aborts: at most [`ABORTED_LISTED_MAX`].
     pub aborted: Vec<(i64, Offset)>,
-    /// The number of all these transactions.
+    /// The total number of transactions that stopping the mirror aborts, listed or not.
     pub aborted_count: usize,
     /// Whether the control markers written by the stop are committed.
     pub is_sealed: bool,
@@ -153,11 +153,11 @@ pub struct Stop {
 /// Where the records of a partition's last truncation are set aside.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Aside {
-    /// The wall-clock time at which they will be deleted.
+    /// The wall-clock time at which the set-aside truncated records will be deleted.
     pub until: Millis,
-    /// The broker that has them.
+    /// The broker that holds the set-aside truncated records.
     pub broker: NodeId,
-    /// The directory on that broker that holds the records.
+    /// The directory that holds the set-aside truncated records.
     pub path: String,
 }
 
@@ -177,9 +177,9 @@ impl Aside {
 /// The number of offsets that a truncation removes from a partition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Loss {
-    /// The offsets before the source's log start offset.
+    /// The number of offsets removed because they precede the source's log start offset.
     pub head: i64,
-    /// The offsets at the end of the log.
+    /// The number of offsets removed from the end of the log.
     pub tail: i64,
     /// Whether the tail is the whole log, which is then copied again.
     pub is_whole: bool,
@@ -191,13 +191,12 @@ impl Loss {
         self.head.saturating_add(self.tail)
     }
 
-    /// Encodes it as text.
+    /// Encodes the numbers of removed offsets as text.
     pub fn encode(self) -> String {
         format!("head={}\ntail={}\nwhole={}\n", self.head, self.tail, self.is_whole)
     }
 
-    /// Reads a text, or the plain total that earlier releases answer with.
-    /// Reads the text of [`Self::encode`].
+    /// Parses the text of [`Self::encode`], or the plain total that earlier releases respond with.
     pub fn decode(text: &str) -> Option<Self> {
         if let Ok(tail) = text.parse() {
             return Some(Self { tail, ..Self::default() });
@@ -212,14 +211,14 @@ impl Loss {
 pub struct Stored {
     /// The end of the part of the log that may be kept; none once all replicas have truncated the rest.
     pub keep: Option<Point>,
-    /// The first offset of that part, if the source starts later and the link follows its retention.
+    /// The first offset to keep, if the source's log starts later and the link follows its retention.
     pub keep_from: Option<Offset>,
-    /// Whether the link's settings allow this one truncation.
+    /// Whether the link's settings allow the partition's pending truncation.
     pub may_cut: bool,
     /// The point from which a failed partition could continue. Only a recovery with truncation makes it
     /// [`Stored::keep`].
     pub proposed: Option<Point>,
-    /// The reason why it has failed.
+    /// The reason why mirroring of the partition has failed.
     pub failure: Option<String>,
     /// The partition's stop position, set once it accepts no more mirrored records.
     pub stop: Option<Stop>,
@@ -228,7 +227,7 @@ pub struct Stored {
     /// For a compacted topic: a wall-clock time up to which all records had arrived. It may not be the latest such
     /// time.
     pub caught_up_at: Option<Millis>,
-    /// Where the records of its last truncation are set aside.
+    /// Where the records of the partition's last truncation are set aside.
     pub aside: Option<Aside>,
 }
 
@@ -244,7 +243,7 @@ impl Stored {
         Self { keep, proposed: None, failure: None, ..self }
     }
 
-    /// Encodes it as `name=value` lines.
+    /// Encodes the partition's stored state as `name=value` lines.
     pub fn encode(&self) -> String {
         let mut text = String::new();
         put(&mut text, "keep", self.keep.map(Point::text));
@@ -302,19 +301,19 @@ impl Stored {
 /// The state of a partition, by the names of KIP-1279.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum State {
-    /// Its replicas truncate the records that the source does not have.
+    /// The partition's replicas truncate the records that the source does not have.
     LogAlignment,
-    /// Its leader epoch must first rise above the source's.
+    /// The partition's leader epoch must first rise above the source's.
     EpochFencing,
-    /// It copies records.
+    /// The partition copies records from the source.
     Mirroring,
-    /// It waits to be resumed.
+    /// Mirroring of the partition waits to be resumed.
     Paused,
-    /// It is on its way to [`State::Stopped`].
+    /// The partition is on its way to [`State::Stopped`].
     Stopping,
-    /// It accepts writes.
+    /// Mirroring has ended, and the partition accepts writes.
     Stopped,
-    /// It waits for a recovery or a failover.
+    /// Mirroring of the partition has failed, and waits for a recovery or a failover.
     Failed,
 }
 
@@ -336,23 +335,23 @@ impl State {
 /// A mirrored partition at one moment. Only its leader knows the optional parts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Status {
-    /// Its number.
+    /// The partition's number.
     pub partition: PartitionId,
-    /// Its state in the metadata.
+    /// The partition's mirror state in the cluster metadata.
     pub stored: Stored,
-    /// Its leader, if that has answered.
+    /// The partition's leader, if it has responded.
     pub leader: Option<NodeId>,
-    /// Its high watermark.
+    /// The mirrored partition's high watermark.
     pub end: Option<Offset>,
     /// The source's high watermark at the last contact.
     pub source_end: Option<Offset>,
-    /// The time since it last had all records of the source.
+    /// The time since the partition last had all records of the source.
     pub lag_ms: Option<Millis>,
     /// The wall-clock time of the last successful response from the source.
     pub contact_at: Option<Millis>,
     /// The reason why the partition makes no progress. It retries by itself.
     pub problem: Option<String>,
-    /// Whether its leader epoch is not above the source's yet.
+    /// Whether the partition's leader epoch is not above the source's yet.
     pub is_fencing: bool,
     /// The bytes that this leader has mirrored.
     pub bytes: u64,
@@ -363,7 +362,7 @@ pub struct Status {
 }
 
 impl Status {
-    /// Its state while its topic is in `phase`.
+    /// The partition's state while its topic is in `phase`.
     pub const fn state(&self, phase: Phase) -> State {
         match phase {
             Phase::Stopped => State::Stopped,
@@ -382,7 +381,7 @@ impl Status {
         Some(self.source_end?.saturating_sub(self.end?).max(0))
     }
 
-    /// Encodes it as `name=value` lines, without the partition number.
+    /// Encodes the status as `name=value` lines, without the partition number.
     pub fn encode(&self) -> String {
         let mut text = self.stored.encode();
         put(&mut text, "leader", self.leader);
@@ -420,11 +419,11 @@ impl Status {
 /// A mirrored topic with its partitions, in their order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Described {
-    /// Its name, which is the same in both clusters.
+    /// The topic's name, which is the same in both clusters.
     pub topic: String,
-    /// Its state.
+    /// The topic's mirror state.
     pub mirror: Mirror,
-    /// Its partitions.
+    /// The status of each partition of the topic.
     pub partitions: Vec<Status>,
 }
 

@@ -1,6 +1,6 @@
 //! Translates RE2/J's syntax to that of the `regex` crate. Anything that RE2/J refuses is refused with its message.
 //!
-//! Balanced parentheses and operators without an operand are left to the crate: both judge them alike.
+//! Unbalanced parentheses and operators without an operand are left to the `regex` crate, which agrees with RE2/J.
 //!
 //! | in RE2/J | translated to |
 //! |---|---|
@@ -173,7 +173,7 @@ impl<'a> Translator<'a> {
         if !are_known || inner.ends_with('-') {
             return Err(BAD_FLAGS);
         }
-        // The crate takes each flag once, and no list without flags.
+        // The `regex` crate accepts each flag only once, and no empty list of flags.
         let on: String = FLAGS.chars().filter(|f| on.contains(*f) && !off.contains(*f)).collect();
         let off: String = FLAGS.chars().filter(|f| off.contains(*f)).collect();
         let dash = if off.is_empty() { "" } else { "-" };

@@ -22,7 +22,7 @@ pub struct Address<'a> {
 /// The reason why a text is not an address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BadAddress {
-    /// It is not `host:port`.
+    /// The text is not `host:port`.
     Form,
     /// The port is above 65535.
     Port,

@@ -44,7 +44,7 @@ macro_rules! api_keys {
             properties: &'static [&'static str],
         }
 
-        /// The table: row `n` is the API with number `n`.
+        /// The table of APIs: row `n` is the API with number `n`.
         const ROWS: &[Row] = &[$(Row {
             key: ApiKey::$name,
             name: stringify!($name),
@@ -209,7 +209,7 @@ impl ApiKey {
         i16::from(self.is_flexible(version) && self != Self::ApiVersions)
     }
 
-    /// Whether listeners of this kind serve it.
+    /// Whether listeners of this kind serve the API.
     pub fn is_served_by(self, kind: ListenerKind) -> bool {
         self.has(match kind {
             ListenerKind::Broker => "broker",
@@ -217,12 +217,12 @@ impl ApiKey {
         })
     }
 
-    /// Whether only members of the cluster may send it.
+    /// Whether only members of the cluster may send requests of this API.
     pub fn is_cluster_action(self) -> bool {
         self.has("cluster_action")
     }
 
-    /// Whether a broker forwards it to the controller.
+    /// Whether a broker forwards requests of this API to the controller.
     pub fn is_forwardable(self) -> bool {
         self.has("forwardable")
     }

@@ -15,7 +15,7 @@ pub struct RequestHeader {
     pub request_api_key: i16,
     /// The version of the API.
     pub request_api_version: i16,
-    /// The response carries the same number.
+    /// The request's id, which its response repeats.
     pub correlation_id: i32,
     /// The client's name for itself.
     pub client_id: Option<String>,

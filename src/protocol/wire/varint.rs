@@ -13,7 +13,7 @@ pub(super) enum VarintError {
 #[inline(always)]
 pub(super) fn read_varint(bytes: &[u8]) -> Result<(i32, usize), VarintError> {
     let (raw, length) = match *bytes {
-        // lengths and deltas of ordinary records
+        // Fast path: the lengths and deltas of ordinary records are short.
         [a, ..] if a < 0x80 => (u32::from(a), 1),
         [a, b, ..] if b < 0x80 => (u32::from(a & 0x7f) | u32::from(b) << 7, 2),
         _ => read_raw(bytes, 5).map(|(raw, length)| (raw as u32, length))?,

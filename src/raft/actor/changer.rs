@@ -1,5 +1,5 @@
 //! Changes the voters of a running quorum (KIP-853): the entry points for requests and for the active controller, and
-//! the actor's own requests to the leader and to future voters. The machine decides.
+//! the actor's own requests to the leader and to future voters. The Raft state machine decides.
 
 use std::sync::Arc;
 
@@ -50,8 +50,8 @@ impl Quorum {
         outcome.map_err(ApiError::from)?
     }
 
-    /// Writes the voters that are due, or with `upgrade` those of the configuration, as [`Self::propose`] writes
-    /// metadata. They take up [`voters_len`](crate::control::voters_len) offsets.
+    /// Appends the pending voter set, or with `upgrade` the configured one, as [`Self::propose`] appends metadata. It
+    /// takes up [`voters_len`](crate::control::voters_len) offsets.
     pub fn write_voters(
         &self,
         epoch: LeaderEpoch,
@@ -70,7 +70,7 @@ impl Quorum {
 
     /// Whether the voters of the configuration can move into the log, with `level` of `kraft.version`.
     ///
-    /// Errors: `INVALID_UPDATE_VERSION` while this leader does not know the directories and versions of all of them.
+    /// Errors: `INVALID_UPDATE_VERSION` while this leader does not know the directories and versions of all voters.
     pub fn check_upgrade(&self, level: i16) -> Result<(), ApiError> {
         let known = self.0.known_voters.load_full();
         known.unwrap_or_else(|| self.voters()).check_upgrade(level)
@@ -91,7 +91,7 @@ impl Handler<ChangeVoters> for QuorumActor {
 
     fn handle(&mut self, ChangeVoters { change, answer }: ChangeVoters, ctx: &mut Context<Self>) {
         let ticket = self.next_ticket();
-        // While the files are closed the reply channel is dropped, which means that this node is unavailable.
+        // While the log is closed, the reply channel is dropped, which tells the caller that the node is unavailable.
         let Some(core) = &mut self.core else { return };
         core.changes.insert(ticket, answer);
         self.step(Event::ChangeVoters { ticket, change }, ctx);
@@ -136,7 +136,7 @@ impl QuorumActor {
         }));
     }
 
-    /// Sends this node's voter report to the leader. The machine retries after any failure.
+    /// Sends this node's voter report to the leader. The Raft state machine retries after any failure.
     pub(crate) fn report(
         &mut self,
         to: NodeId,
@@ -224,7 +224,7 @@ impl QuorumActor {
             voter_id: spec.me.id,
             voter_directory_id: spec.me.directory_id,
             listeners: listeners.collect(),
-            // Do not wait for the commit: it needs this node's fetches, which also tell this node the result.
+            // Do not await the voter change's commit: it needs this node's fetches, which also show the result.
             ack_when_committed: false,
             ..Default::default()
         }

@@ -1,5 +1,5 @@
-//! The state of the quorum's actor while its files are open: the machine, the log, and the batches between the two. It
-//! is rebuilt at every restart of the actor.
+//! The state of the quorum's actor while its files are open: the Raft state machine, the log, and the batches between
+//! the two. It is rebuilt at every restart of the actor.
 //!
 //! Never blocks: the actor syncs the writes, and notifies the subscribers.
 //!
@@ -32,10 +32,10 @@ use vltava_protocol::wire::records::{Batch, split};
 const TAIL_BATCHES_MAX: usize = 4_096;
 /// How many bytes of proposals may wait to be written. Beyond, proposals are refused.
 const UNWRITTEN_BYTES_MAX: usize = 256 << 20;
-/// How far the log may have moved on for a loaded state to be given to another subscriber too.
+/// How many offsets a cached metadata image may lag behind the log and still be reused for another subscriber.
 const LOADED_LAG_MAX: Offset = 1_000;
 
-/// A proposal that the machine has not yet accepted or refused.
+/// A proposal that the Raft state machine has not yet accepted or refused.
 pub(crate) struct Proposal {
     pub(crate) encoded: Vec<Vec<Bytes>>,
     pub(crate) batches: Vec<Vec<VersionedRecord>>,
@@ -49,7 +49,7 @@ pub(crate) struct Core {
     /// damaged local log, may be older than the metadata that this node and its partitions had before the restart.
     pub(crate) is_current: bool,
     proposal: Option<Proposal>,
-    /// The reply channels of uncommitted proposals, by ticket. Dropped with the core, which refuses them.
+    /// The reply channels of uncommitted proposals, by request id. Dropping them refuses the proposals.
     pub(crate) answers: BTreeMap<u64, oneshot::Sender<Result<Offset, ErrorCode>>>,
     /// The reply channels of requests that change the voters.
     pub(crate) changes: BTreeMap<u64, oneshot::Sender<Result<(), ApiError>>>,
@@ -82,7 +82,7 @@ impl Core {
         }
     }
 
-    /// Holds a proposal until the machine handles it, and its reply channel until the commit.
+    /// Holds a proposal until the Raft state machine handles it, and its reply channel until the commit.
     pub(crate) fn propose(
         &mut self,
         ticket: u64,
@@ -210,7 +210,7 @@ impl Core {
         self.store.truncate(to, now)
     }
 
-    /// Clears the tail when another node leads, because fetched batches bypass it.
+    /// Clears the cache of recent batches when another node leads, because fetched batches bypass it.
     pub(crate) fn forget_tail(&mut self) {
         self.tail.clear();
     }
@@ -222,7 +222,7 @@ impl Core {
         self.uncovered_bytes = 0;
     }
 
-    /// Drops the batches of the tail that all subscribers have received, and committed ones beyond the limit.
+    /// Drops the cached recent batches that all subscribers have received, and committed ones beyond the limit.
     pub(crate) fn forget_told<'a>(&mut self, subscribers: impl Iterator<Item = &'a Subscriber>) {
         let committed = self.machine.high_watermark().unwrap_or(0);
         let told =
@@ -266,7 +266,7 @@ impl Source for Core {
     }
 
     fn load(&mut self) -> Result<(Arc<Image>, u64), Error> {
-        // The log must still have the records that follow.
+        // Reuse the cached image only if the log still has the records that follow it.
         let start = self.start();
         let known = self.loaded.take().filter(|known| known.provenance.snapshot_offset() >= start);
         let image = match known {

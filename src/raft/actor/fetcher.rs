@@ -38,13 +38,13 @@ const MAX_BYTES: i32 = 1 << 20;
 /// The most distinct failure reasons that are logged until a fetch succeeds.
 const COMPLAINTS_MAX: usize = 16;
 
-/// The event for an unusable response.
+/// The Raft event for an unusable fetch response.
 const FAILED: Event = Event::FetchFailed { disconnected: false };
 
 /// The state of this node's fetches from the leader.
 #[derive(Default)]
 pub(crate) struct Following {
-    /// The one request under way.
+    /// The task of the only fetch request in flight.
     task: Option<SpawnHandle>,
     /// The sequence number of the request under way.
     number: u64,
@@ -54,7 +54,7 @@ pub(crate) struct Following {
     fetched: Bytes,
     /// The snapshot that is being fetched, kept across failures of single pieces.
     part: Option<Part>,
-    /// The reasons for failures since the last success: each is logged once.
+    /// The reasons why fetches have failed since the last success: each is logged once.
     complaints: BTreeSet<String>,
 }
 
@@ -76,7 +76,7 @@ fn error_of(code: i16) -> Option<ErrorCode> {
 }
 
 impl QuorumActor {
-    /// The address of a target.
+    /// The address of the node to fetch from.
     pub(crate) fn address(&mut self, target: FetchTarget) -> Option<Address> {
         let voters = Arc::clone(self.core.as_ref()?.machine.voters());
         let listener = self.quorum.listener().to_owned();
@@ -161,8 +161,8 @@ impl QuorumActor {
         let number = self.following.number;
         let task =
             ctx.spawn(answer.into_actor(self).map(move |answered, actor: &mut Self, ctx| {
-                // Actix may still run a cancelled future whose answer has come. Two chains of fetches would go on side
-                // by side, and a snapshot of one would replace the records of the other.
+                // Actix may still run a cancelled future whose response has come. Ignore it: two fetch loops would run
+                // side by side, and one's snapshot would replace the other's records.
                 if actor.following.number != number {
                     return;
                 }
@@ -332,7 +332,7 @@ impl QuorumActor {
             .as_ref()
             .map(|part| OffsetAndEpoch::new(part.id.offset, part.id.epoch));
         if wanted != id {
-            // The leader has changed meanwhile. A late answer must not replace the log.
+            // The leader has changed during the snapshot fetch. A late response must not replace the log.
             self.following.part = None;
             return Ok(());
         }
@@ -375,7 +375,7 @@ impl QuorumActor {
         let now = self.now();
         let Some(core) = self.core.as_mut() else { return Ok(()) };
         let control = match core.store.finish_snapshot(id, now) {
-            // The snapshot is fetched again. The leader may have a newer one by then.
+            // A corrupt snapshot is fetched again. The leader may have a newer one by then.
             Err(Error::Corrupt(why)) => {
                 let end = core.store.log().log_end_offset();
                 self.complain(format!("the leader has sent a damaged snapshot: {why}"));

@@ -49,14 +49,14 @@ impl Handler<Election> for QuorumActor {
     type Result = ();
 
     fn handle(&mut self, Election { request, answer }: Election, ctx: &mut Context<Self>) {
-        // If the reply is dropped, the handle reports this node as unavailable.
+        // If the reply channel is dropped, the caller reports this node as unavailable.
         if let Some(elected) = self.query(ctx, |machine, now| machine.elect(&request, now)) {
             tracing::debug!(
                 ?request,
                 ?elected,
                 "handled an election request of the metadata quorum"
             );
-            // The sender may have gone.
+            // The node that sent the election request may have gone.
             let _ = answer.send(elected);
         }
     }
@@ -85,7 +85,7 @@ impl Handler<LatestSnapshot> for QuorumActor {
 impl Handler<ReadSnapshot> for QuorumActor {
     type Result = ();
 
-    /// Finds the file and has it read on the blocking pool, so that nobody else waits for the disk.
+    /// Finds the snapshot's file and reads it on the blocking pool, so that the actor does not wait for the disk.
     fn handle(&mut self, ReadSnapshot { query, answer }: ReadSnapshot, _: &mut Context<Self>) {
         let now = self.spec.clock.monotonic();
         let found = self.core.as_mut().map(|core| core.find_snapshot(&query, now));

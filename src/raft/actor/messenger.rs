@@ -14,7 +14,7 @@ use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{LeaderEpoch, METADATA_TOPIC, NONE, NodeId, Uuid};
 use vltava_protocol::wire::messages::{begin_quorum_epoch, end_quorum_epoch, vote};
 
-/// The leader that a response names; none in epoch 0 for a response that was refused as a whole.
+/// The leader and epoch that a response names; no leader and epoch 0 if the whole request was refused.
 macro_rules! named_leader {
     ($response:expr) => {
         $response
@@ -40,7 +40,7 @@ impl QuorumActor {
         Some((voter.key, (at.host.clone(), at.port)))
     }
 
-    /// Waits for a response in the background, and passes it to the machine, however late it is.
+    /// Waits for an election response in the background, and passes it to the Raft state machine, however late.
     fn pass_on<T: 'static>(
         &self,
         answer: Answer<T>,

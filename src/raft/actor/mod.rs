@@ -1,4 +1,4 @@
-//! The quorum's actor: passes events to the machine, and carries out the effects. Decides nothing.
+//! The quorum's actor: passes events to the Raft state machine, and carries out its effects. Decides nothing.
 //!
 //! Proposals that arrive while a sync is under way are appended and synced together after it. Syncing and the writing
 //! of snapshots happen on the blocking pool, so that a slow disk holds up no other actor of the thread. A failing disk
@@ -89,7 +89,7 @@ pub struct QuorumSpec {
     pub peers: Arc<dyn Peers>,
     /// The backup of the latest snapshot, if one is kept.
     pub backup: Option<SnapshotBackup>,
-    /// The seed of election timeouts, another for each node.
+    /// The random seed for election timeouts, different on each node.
     pub seed: u64,
     /// The clock for deadlines and record timestamps.
     pub clock: Clock,
@@ -131,7 +131,7 @@ pub(super) struct Flush;
 vltava_runtime::without_reply!(Flush);
 
 impl QuorumActor {
-    /// The actor behind `quorum`.
+    /// Creates the actor that serves the handle `quorum`.
     pub(crate) fn new(spec: QuorumSpec, quorum: Quorum, watch: DeathWatch) -> Self {
         Self {
             spec,
@@ -161,7 +161,7 @@ impl QuorumActor {
         Child::on("quorum", move || host.clone(), crate::MAILBOX, &handle, make)
     }
 
-    /// The wall clock's time, for timestamps of records. The machine uses the monotonic clock.
+    /// The wall-clock time, for timestamps of records. The Raft state machine uses the monotonic clock.
     pub(super) fn now(&self) -> Millis {
         self.spec.clock.now()
     }
@@ -238,7 +238,7 @@ impl QuorumActor {
         }
     }
 
-    /// Passes an event to the machine and carries out the effects.
+    /// Passes an event to the Raft state machine and carries out the effects.
     pub(super) fn step(&mut self, event: Event, ctx: &mut Context<Self>) {
         if let Err(error) = self.take_in(event, ctx) {
             self.fail(&error, ctx);
@@ -250,8 +250,8 @@ impl QuorumActor {
         changed.map(drop)
     }
 
-    /// Lets the machine answer another node's query. The answer follows the effects that it depends on; there is none
-    /// if the files are closed or fail.
+    /// Lets the Raft state machine answer another node's request. Its effects are carried out before the answer is
+    /// returned; no answer if the log is closed or fails.
     pub(super) fn query<T>(
         &mut self,
         ctx: &mut Context<Self>,
@@ -384,7 +384,7 @@ impl QuorumActor {
                 to,
                 "the leader has lost metadata that a local snapshot contains; discarding the snapshot"
             );
-            // The voters were known from that snapshot, so the files are read again.
+            // The voter set came from the discarded snapshot, so reopen the files to read it again.
             self.core = None;
             ctx.run_later(Duration::ZERO, Self::begin);
             return Ok(());
@@ -392,13 +392,13 @@ impl QuorumActor {
         self.sync(ctx)
     }
 
-    /// Allocates the ticket that identifies a request.
+    /// Allocates the next request id.
     pub(super) const fn next_ticket(&mut self) -> u64 {
         self.next_ticket += 1;
         self.next_ticket
     }
 
-    /// Sets a timer for the machine's next deadline. An early tick is harmless.
+    /// Sets a timer for the Raft state machine's next deadline. An early tick is harmless.
     fn wake(&mut self, ctx: &mut Context<Self>) {
         let Some(at) = self.core.as_ref().and_then(|core| core.machine.next_wake()) else { return };
         if self.wake.as_ref().is_some_and(|(due, _)| *due <= at) {
@@ -497,7 +497,7 @@ impl Handler<Stop> for QuorumActor {
         if self.unacknowledged_resignations == 0 {
             return ctx.stop();
         }
-        // The other voters elect a new leader at once if they hear that this one stops.
+        // The other voters elect a new leader at once if they hear that this node is stopping.
         self.is_stopping = true;
         ctx.run_later(RESIGNATION_TIMEOUT, |_, ctx| ctx.stop());
     }

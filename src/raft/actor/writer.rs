@@ -22,7 +22,7 @@ const fn stall_max_ms(fetch_timeout_ms: Millis, is_syncing: bool) -> Millis {
 }
 
 impl QuorumActor {
-    /// Messages that are in the mailbox already are handled before the flush, and share its write and sync.
+    /// Queues a flush behind the messages in the mailbox, so that they all share one write and sync.
     pub(crate) fn flush_soon(&mut self, ctx: &mut Context<Self>) {
         if !self.flush_due && !self.syncing {
             self.flush_due = true;
@@ -38,8 +38,8 @@ impl QuorumActor {
         }
     }
 
-    /// Resigns if nothing could be written for long, or if a sync hangs. The others still hear this leader, so none
-    /// would take over by itself, and the cluster would stand still. The only voter goes on waiting.
+    /// Resigns if the log has been unwritable for long, or a sync hangs. The other voters still hear this leader, so
+    /// none would take over, and the cluster would stall. A sole voter goes on waiting.
     pub(crate) fn resign_if_stalled(&mut self, ctx: &mut Context<Self>) {
         let now = self.spec.clock.monotonic();
         let max_ms = stall_max_ms(self.spec.fetch_timeout_ms, self.syncing);
@@ -61,10 +61,10 @@ impl QuorumActor {
         }
     }
 
-    /// Writes and syncs again after a while. Until then, new proposals wait too.
+    /// Schedules a retry of a failed log write or sync. Until then, new proposals wait too.
     fn flush_later(&mut self, error: &Error, ctx: &mut Context<Self>) {
         let now = self.spec.clock.monotonic();
-        // Log once, not at each attempt.
+        // Log the stall once, not at each retry.
         if now - *self.stalled_since.get_or_insert(now) < SHORTAGE_RETRY.as_millis() as Millis {
             tracing::warn!(%error, "cannot write the metadata log: out of disk space, file descriptors or memory; retrying");
         }
@@ -123,7 +123,7 @@ impl QuorumActor {
     pub(crate) fn sync(&mut self, ctx: &mut Context<Self>) -> Result<(), Error> {
         let Some(core) = self.core.as_mut() else { return Ok(()) };
         let Some(task) = core.store.prepare_flush()? else {
-            // An earlier sync may still hang.
+            // Nothing needs a sync, but the stall is not over while an earlier sync still hangs.
             if !self.syncing {
                 self.stalled_since = None;
             }

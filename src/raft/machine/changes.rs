@@ -44,12 +44,12 @@ enum Stage {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Change {
     id: u64,
-    /// The request, until it is answered.
+    /// The id of the request for this voter change, until it is answered.
     ticket: Option<u64>,
-    /// Whether the answer waits for the commit.
+    /// Whether the response to the voter change waits for its commit.
     ack_when_committed: bool,
     stage: Stage,
-    /// When the request times out; none if it cannot any more.
+    /// When the voter change request times out; none once it cannot time out.
     pub(crate) expires_at: Option<Millis>,
 }
 
@@ -59,7 +59,7 @@ impl Change {
     }
 }
 
-/// Aborts the change, because the leadership ends.
+/// Aborts the pending voter change, because the leadership ends.
 pub(crate) fn abandon(change: Option<Change>) -> Option<Effect> {
     change.and_then(|mut change| change.answer(Err(ErrorCode::NotLeaderOrFollower.into())))
 }
@@ -133,7 +133,7 @@ impl Machine {
         Ok(vec![effect])
     }
 
-    /// The first stage of a change; none if there is nothing to change.
+    /// The first stage of a voter change; none if there is nothing to change.
     fn first_stage(&self, change: &VoterChange) -> Result<Option<Stage>, ApiError> {
         let voters = self.history.voters();
         match change {
@@ -213,7 +213,7 @@ fn unsupported(what: &str, level: i16) -> ApiError {
     ApiError::new(ErrorCode::UnsupportedVersion, why)
 }
 
-/// Moving a change through its stages.
+/// Moving a voter change through its stages.
 impl Machine {
     /// Handles the new voter's supported levels of `kraft.version`, or its failure to answer.
     pub(crate) fn versions_known(
@@ -254,7 +254,7 @@ impl Machine {
             .collect()
     }
 
-    /// Advances the change once the new voter has caught up.
+    /// Advances the pending voter change once the new voter has caught up.
     pub(crate) fn catch_up(&mut self, now: Millis) -> Vec<Effect> {
         let Role::Leader(leader) = &mut self.role else { return Vec::new() };
         let Some(Change { stage: Stage::CatchingUp(voter), .. }) = &leader.change else {
@@ -270,15 +270,15 @@ impl Machine {
         vec![Effect::VotersDue]
     }
 
-    /// The leader's requests to the active controller: the number of the change to write, and whether this node should
-    /// resign.
+    /// The leader's requests to the active controller: the id of the voter change to write, and whether this node
+    /// should resign.
     pub(crate) fn requested(&self) -> (Option<u64>, bool) {
         let Role::Leader(leader) = &self.role else { return (None, false) };
         let due = leader.change.as_ref().filter(|change| matches!(change.stage, Stage::Due(_)));
         (due.map(|change| change.id), leader.leaves_at.is_some())
     }
 
-    /// The active controller writes the voters that are due, or with `upgrade` those of the configuration, at `first`.
+    /// Writes the pending voter set, or with `upgrade` the configured one, at the active controller's offset `first`.
     pub(crate) fn write_voters(
         &mut self,
         ticket: u64,
@@ -348,7 +348,7 @@ impl Machine {
         effects
     }
 
-    /// Answers a request that has waited too long. Voters that are written may be committed all the same.
+    /// Fails a voter change that has timed out. A voter set that is already written may still be committed.
     pub(crate) fn expire_change(&mut self, now: Millis) -> Option<Vec<Effect>> {
         let Role::Leader(leader) = &mut self.role else { return None };
         let change = leader

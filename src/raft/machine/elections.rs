@@ -128,7 +128,7 @@ impl Machine {
             return (false, effects);
         }
         let end = self.shape.end();
-        // The epoch decides; the offset counts only between equal epochs.
+        // When comparing logs, the last epoch decides; the end offset only breaks a tie.
         let is_complete =
             (last.epoch, last.offset) >= (end.epoch, end.offset) && self.may_lead_from(last);
         let granted = is_complete && (is_later || self.may_vote(candidate, pre_vote));
@@ -196,7 +196,7 @@ impl Machine {
         let is_other = known.leader_id.is_some_and(|known| known != leader_id);
         let is_unknown =
             self.history.kraft_version() == 0 && self.voters().get(leader_id).is_none();
-        // No candidate wins without the vote of a sole voter. But that voter's leader may just have left the voters.
+        // A sole voter refuses any other leader, except the one it follows, which may just have left the voter set.
         let is_followed = known == LeaderAndEpoch { leader_id: Some(leader_id), epoch };
         let me = self.settings.me;
         let is_impossible = self.voters().is_only(me) && leader_id != me.id && !is_followed;
@@ -460,7 +460,7 @@ impl Machine {
         effects
     }
 
-    /// Stops the machine, in any role. Proposals that wait for their commit are refused, but may still be committed, as
+    /// Stops the Raft state machine, in any role. Uncommitted proposals are refused, but may still be committed, as
     /// after any lost response.
     pub(crate) fn stop(&mut self) -> Vec<Effect> {
         let epoch = self.epoch();

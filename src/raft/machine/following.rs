@@ -42,7 +42,7 @@ impl Machine {
         self.fetch_now().into_iter().collect()
     }
 
-    /// Schedules the next fetch after `controller.quorum.retry.backoff.ms`, because this one was useless.
+    /// Schedules the next fetch after `controller.quorum.retry.backoff.ms`, because the last fetch was useless.
     fn back_off(&mut self, now: Millis) -> Vec<Effect> {
         self.fetch_at(now + self.settings.retry_backoff_ms)
     }
@@ -118,7 +118,7 @@ impl Machine {
             }
             leader.snapshot = Some(snapshot);
         } else if fetched.diverging.is_none() {
-            // Only now is this log known to be a prefix of the leader's.
+            // Only a fetch without divergence proves that this log is a prefix of the leader's.
             leader.high_watermark = fetched.high_watermark.or(leader.high_watermark);
         }
         if let Role::Follower(follower) = &mut self.role {
@@ -137,8 +137,7 @@ impl Machine {
 
     /// Cuts the part of the log that the leader does not have. Committed records are never among it.
     fn diverged(&mut self, diverging: OffsetAndEpoch, now: Millis) -> Vec<Effect> {
-        // The leader names the end of an epoch in *its* log. Later epochs of this log, which the leader never had, go
-        // first.
+        // The leader names an epoch's end in *its* log. Local epochs that it never had are truncated first.
         let mut to = diverging.offset;
         if let Some(&(_, start)) =
             self.shape.epochs.iter().find(|&&(epoch, _)| epoch > diverging.epoch)
@@ -190,8 +189,8 @@ impl Machine {
     pub(crate) fn follow_high_watermark(&mut self) -> Vec<Effect> {
         let Some(leader) = self.role.known_leader() else { return Vec::new() };
         let Some(high_watermark) = leader.high_watermark else { return Vec::new() };
-        // Only up to the synced offset: after a power loss this node must not have less than it has delivered to its
-        // subscribers.
+        // Commit only up to the synced offset: after a power loss this node must not have less than it has delivered to
+        // its subscribers.
         let held = high_watermark.min(self.shape.synced);
         if held <= 0 || self.committed.is_some_and(|old| old >= held) {
             return Vec::new();

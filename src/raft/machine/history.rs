@@ -64,7 +64,7 @@ impl History {
         self.sets.get(at).map(|(_, voters)| &**voters)
     }
 
-    /// The level and the voters that the log named before `end`.
+    /// The `kraft.version` level and the voters in effect just before offset `end`.
     pub(crate) fn at(&self, end: Offset) -> (i16, Option<&VoterSet>) {
         let version = before(&self.versions, end).copied().unwrap_or(0);
         let voters = before(&self.sets, end).filter(|_| version > 0);

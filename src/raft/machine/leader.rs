@@ -78,27 +78,27 @@ impl Described {
 /// A proposal that waits for its last record to be committed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Waiting {
-    /// The proposal.
+    /// The proposal's request id.
     pub ticket: u64,
-    /// The offset of its last record.
+    /// The offset of the proposal's last record.
     pub last: Offset,
 }
 
 /// The state of a leader in one epoch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Leader {
-    /// Its epoch.
+    /// The leader's epoch.
     pub epoch: LeaderEpoch,
-    /// The offset of its first record: nothing is committed before that one is.
+    /// The offset of the epoch's first record. The high watermark moves only once that record is committed.
     pub epoch_start: Offset,
     /// The high watermark; none until a record of this epoch is committed.
     pub high_watermark: Option<Offset>,
-    /// Proposals in the order of the log.
+    /// The proposals that wait for their commit, in log order.
     pub waiting: VecDeque<Waiting>,
     /// The voters that have fetched, and the observers that have lately, by node *and* directory: a replaced disk
     /// counts as a new replica.
     replicas: BTreeMap<ReplicaKey, Progress>,
-    /// The voters that have fetched since the last time that a majority was reached.
+    /// The voters that have fetched since the check-quorum timer was last reset.
     heard: BTreeSet<NodeId>,
     /// When the leader resigns, unless a majority fetches before; none for the only voter.
     check_quorum_at: Option<Millis>,
@@ -140,7 +140,7 @@ impl Leader {
         }
     }
 
-    /// The voters have changed: from now on `others` must fetch, if there are any.
+    /// Updates the check-quorum timer after a voter change. `others` says whether there are other voters.
     pub(crate) fn follow_voters(&mut self, others: bool, now: Millis, settings: &Settings) {
         if !others {
             (self.check_quorum_at, self.announce_at) = (None, None);

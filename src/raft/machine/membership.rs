@@ -1,5 +1,5 @@
-//! The place of this node among the voters in effect: whether it votes, and its reports to the leader. Pure, as all
-//! of [`machine`](crate::machine).
+//! This node's membership in the voter set: whether it votes, and its reports to the leader. Pure, as all of
+//! [`machine`](crate::machine).
 //!
 //! A controller that is not a voter can become one at any moment. So it follows a voter's rules: it fetches only from
 //! the end of its synced log, and answers vote requests by comparing logs, because a candidate may know a newer voter
@@ -71,7 +71,7 @@ impl Machine {
         let retry_at = self.retry_at;
         let fetches = !matches!(self.role, Role::Prospective(_) | Role::Candidate(_));
         let mut effects = self.enter(role);
-        // A fetch that is under way, or due, goes on.
+        // Keep the fetch that is in flight or scheduled across the role change.
         self.retry_at = retry_at;
         if !fetches {
             effects.extend(self.fetch_now());
@@ -79,7 +79,7 @@ impl Machine {
         effects
     }
 
-    /// The report that this node owes the leader, if any.
+    /// The request about its own voter entry (update, join or replace) that this node must send the leader, if any.
     fn report(&self) -> Option<Report> {
         let settings = &self.settings;
         let leader = self.role.known_leader().filter(|_| settings.is_controller())?;
@@ -99,12 +99,12 @@ impl Machine {
         }
     }
 
-    /// The time of the node's next report to its leader.
+    /// When this node next asks the leader to add or update its voter entry.
     pub(crate) fn report_at(&self) -> Option<Millis> {
         self.report().and_then(|_| self.role.known_leader()).map(|leader| leader.report_at)
     }
 
-    /// Sends this node's report to the leader, periodically until it takes effect.
+    /// Asks the leader to add or update this node's voter entry, periodically until that takes effect.
     pub(crate) fn report_when_due(&mut self, now: Millis) -> Option<Effect> {
         let report = self.report()?;
         let (epoch, timeout_ms) = (self.epoch(), self.settings.fetch_timeout_ms);
@@ -113,7 +113,7 @@ impl Machine {
         Some(Effect::Report { to: leader.id, epoch, report })
     }
 
-    /// Records that the leader has accepted this node's report.
+    /// Records that the leader has accepted this node's request about its own voter entry.
     pub(crate) fn reported(&mut self) {
         if let Some(leader) = self.role.known_leader_mut() {
             leader.knows_me = true;

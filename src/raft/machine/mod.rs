@@ -68,7 +68,7 @@ pub struct Settings {
     pub request_timeout_ms: Millis,
 }
 
-/// One node's part in the quorum.
+/// The Raft state machine of one node of the metadata quorum.
 #[derive(Clone, Debug)]
 pub struct Machine {
     pub(super) settings: Settings,
@@ -77,7 +77,7 @@ pub struct Machine {
     pub(super) role: Role,
     /// Everything before this offset is committed, and in the local log.
     pub(super) committed: Option<Offset>,
-    /// The end of the committed records that this log has lost by damage. A leader needs them.
+    /// The end of the committed records that this log has lost by damage. A candidate needs them to get its vote.
     pub(super) lost: OffsetAndEpoch,
     /// When to fetch again, during the backoff after a failed fetch.
     pub(super) retry_at: Option<Millis>,
@@ -104,7 +104,7 @@ impl Machine {
         machine
     }
 
-    /// The same node, whose log has lost the committed records before `lost` by damage.
+    /// Marks that the log has lost the committed records before `lost` by damage.
     pub(super) fn with_lost(self, lost: OffsetAndEpoch) -> Self {
         Self { lost, ..self }
     }
@@ -131,17 +131,15 @@ impl Machine {
         }
     }
 
-    /// The node's role.
     pub(crate) const fn role(&self) -> &Role {
         &self.role
     }
 
-    /// The outline of the log.
+    /// The log's start, end and epochs.
     pub(crate) const fn shape(&self) -> &Shape {
         &self.shape
     }
 
-    /// The current voters.
     pub(crate) fn voters(&self) -> &Arc<VoterSet> {
         self.history.voters()
     }
@@ -164,7 +162,6 @@ impl Machine {
         self.settings.me
     }
 
-    /// The current epoch.
     pub(crate) const fn epoch(&self) -> LeaderEpoch {
         self.role.epoch()
     }
@@ -207,7 +204,7 @@ impl Machine {
         leader.is_none_or(|leader| leader.goal.is_some() && self.committed >= leader.goal)
     }
 
-    /// The machine's next deadline.
+    /// The Raft state machine's next deadline.
     pub(crate) fn next_wake(&self) -> Option<Millis> {
         let deadline = match &self.role {
             Role::Unattached(Unattached { election_at, .. })
@@ -325,7 +322,7 @@ impl Machine {
         }
         let mut effects = vec![Effect::Publish(self.leader())];
         if let Role::Resigned(Resigned { epoch, .. }) = self.role {
-            // Voters that did not notice the restart would wait for this node.
+            // Tell the other voters of the resignation: those that missed the restart would wait for this node.
             let to = self.other_voters();
             effects.push(Effect::EndEpoch { epoch, to });
         }
@@ -396,7 +393,7 @@ impl Machine {
         let Role::Leader(leader) = &mut self.role else { return refuse(ErrorCode::NotController) };
         let is_stale = leader.epoch != epoch || first.is_some_and(|first| first != self.shape.end);
         if is_stale {
-            // A proposer that is wrong about the log decided on an outdated state: it must begin again.
+            // The proposer expects another epoch or offset, so its state is outdated: it must reload and retry.
             return refuse(ErrorCode::NotController);
         }
         if count <= 0 {
@@ -483,7 +480,7 @@ impl Machine {
         Ok(())
     }
 
-    /// Whether this node leads in the epoch that a request names.
+    /// Checks that this node leads in the epoch that a request names.
     pub(super) fn check_leader(&self, epoch: LeaderEpoch) -> Result<(), ErrorCode> {
         match (&self.role, epoch.cmp(&self.epoch())) {
             (Role::Resigned(Resigned { election_at: None, .. }), _) => {

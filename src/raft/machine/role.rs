@@ -76,7 +76,7 @@ pub(crate) struct KnownLeader {
     pub snapshot: Option<OffsetAndEpoch>,
     /// Whether a fetch from the leader has succeeded, and it has not resigned since: then no election is needed.
     pub is_live: bool,
-    /// When this node next sends its report to the leader.
+    /// When this node next asks the leader to add or update its voter entry.
     pub report_at: Millis,
     /// Whether the leader knows this node's directory and endpoints.
     pub knows_me: bool,
@@ -103,7 +103,7 @@ impl KnownLeader {
 pub(crate) struct Unattached {
     /// The latest epoch heard of.
     pub epoch: LeaderEpoch,
-    /// The vote in this epoch.
+    /// The candidate that this node voted for in this epoch.
     pub voted: Option<ReplicaKey>,
     /// When the node stands for election.
     pub election_at: Millis,
@@ -116,7 +116,7 @@ pub(crate) struct Prospective {
     pub epoch: LeaderEpoch,
     /// The leader of the epoch, from which nothing is heard any more.
     pub leader_id: Option<NodeId>,
-    /// The vote in this epoch.
+    /// The candidate that this node voted for in this epoch.
     pub voted: Option<ReplicaKey>,
     /// The pre-votes received so far.
     pub ballot: Ballot,
@@ -129,7 +129,7 @@ pub(crate) struct Prospective {
 /// A voter that stands for election in an epoch of its own.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Candidate {
-    /// Its epoch.
+    /// The epoch in which the candidate stands.
     pub epoch: LeaderEpoch,
     /// The votes.
     pub ballot: Ballot,
@@ -148,7 +148,7 @@ pub(crate) struct Follower {
     pub epoch: LeaderEpoch,
     /// The leader.
     pub leader: KnownLeader,
-    /// The vote in this epoch.
+    /// The candidate that this node voted for in this epoch.
     pub voted: Option<ReplicaKey>,
     /// How many elections in a row were tried since the leader was last heard.
     pub retries: u32,
@@ -157,9 +157,9 @@ pub(crate) struct Follower {
 /// A voter that leads no longer and must not lead again in this epoch, or a node that is about to stop.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Resigned {
-    /// The epoch that it led.
+    /// The epoch that this node led.
     pub epoch: LeaderEpoch,
-    /// When it takes part in elections again; never for a node that stops.
+    /// When this node takes part in elections again; never if it is stopping.
     pub election_at: Option<Millis>,
 }
 
@@ -170,7 +170,7 @@ pub(crate) struct Observer {
     pub epoch: LeaderEpoch,
     /// The leader, if known.
     pub leader: Option<KnownLeader>,
-    /// The vote in this epoch: a candidate may know that this node votes before the node does.
+    /// This node's vote in this epoch: a candidate may know that this node is a voter before the node does.
     pub voted: Option<ReplicaKey>,
     /// Whether the leader cannot be reached, and others are asked for its successor.
     pub is_leader_lost: bool,
@@ -268,7 +268,6 @@ impl Resigned {
 }
 
 impl Role {
-    /// The current epoch.
     pub(crate) const fn epoch(&self) -> LeaderEpoch {
         match self {
             Self::Unattached(role) => role.epoch,

@@ -14,9 +14,9 @@ use vltava_protocol::types::{LeaderEpoch, Offset};
 /// A position with the epoch of the record before it: names a snapshot, or the end of a log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct OffsetAndEpoch {
-    /// The offset that comes next.
+    /// The offset after the last record.
     pub offset: Offset,
-    /// The epoch of the last record before it.
+    /// The epoch of the last record before `offset`.
     pub epoch: LeaderEpoch,
 }
 
@@ -32,13 +32,13 @@ impl OffsetAndEpoch {
 pub enum Compared {
     /// The leader's log holds everything that the fetcher's does.
     Same,
-    /// The fetcher must cut its log to here.
+    /// The fetcher must truncate its log to this position.
     Diverging(OffsetAndEpoch),
     /// The records that the fetcher lacks are only in this snapshot.
     Snapshot(OffsetAndEpoch),
 }
 
-/// The outline of one log.
+/// The metadata log's start, end, epochs and snapshots, without its records.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Shape {
     /// The log start offset.

@@ -1,4 +1,4 @@
-//! The interface of the machine: the events that it takes in, the effects that it asks for, and the queries that it
+//! The interface of the Raft state machine: its input events, the effects that it asks for, and the queries that it
 //! answers at once. Only values.
 //!
 //! Bytes stay outside: the actor keeps the records of a proposal or a fetch while the machine decides by offsets and
@@ -15,19 +15,19 @@ use vltava_protocol::types::{LeaderEpoch, NodeId, Offset};
 /// The response to a fetch of the log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Fetched {
-    /// The partition's error.
+    /// The error code for the metadata partition in the fetch response.
     pub code: Option<ErrorCode>,
     /// The leader, as the answering node knows it.
     pub leader: LeaderAndEpoch,
     /// The leader's high watermark; none if unknown.
     pub high_watermark: Option<Offset>,
-    /// The end of the common part of both logs.
+    /// Where this log diverges from the leader's: the end of their common prefix.
     pub diverging: Option<OffsetAndEpoch>,
-    /// The snapshot to fetch instead.
+    /// The snapshot that the leader says to fetch instead of records.
     pub snapshot: Option<OffsetAndEpoch>,
     /// The epoch, first and last offset of each batch that came along, in order.
     pub batches: Vec<(LeaderEpoch, Offset, Offset)>,
-    /// The control records in those batches, by offset.
+    /// The control records in the fetched batches, by offset.
     pub control: Vec<(Offset, Control)>,
 }
 
@@ -69,7 +69,7 @@ pub enum ElectionRequest {
     EndEpoch {
         /// The former leader.
         leader_id: NodeId,
-        /// The epoch that it led.
+        /// The epoch that the resigning leader led.
         epoch: LeaderEpoch,
         /// The other voters, those with the longest logs first.
         successors: Vec<ReplicaKey>,
@@ -109,11 +109,11 @@ pub enum VoterChange {
 /// A request about itself that a node sends to the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Report {
-    /// Reports its endpoints and versions, with UpdateRaftVoter.
+    /// Reports this node's endpoints and versions, with UpdateRaftVoter.
     Update,
     /// Asks to become a voter (KIP-1186), with AddRaftVoter.
     Join,
-    /// Asks to remove the voter with its earlier directory, with RemoveRaftVoter. It joins afterwards.
+    /// Asks to remove this node's voter entry with its old directory id (RemoveRaftVoter). The node then joins again.
     Replace(ReplicaKey),
 }
 
@@ -126,7 +126,7 @@ pub enum Event {
     Tick,
     /// Append `count` records as the leader of `epoch`, the first at `first`.
     Propose {
-        /// Names the proposal in the effects.
+        /// The request id that names the proposal in the effects.
         ticket: u64,
         /// The epoch the proposer believes it leads.
         epoch: LeaderEpoch,
@@ -171,7 +171,7 @@ pub enum Event {
         voter: NodeId,
         /// The epoch of the vote request.
         epoch: LeaderEpoch,
-        /// Whether it was a pre-vote.
+        /// Whether the request was for a pre-vote.
         pre_vote: bool,
         /// The response; none if there was none.
         vote: Option<Voted>,
@@ -180,21 +180,21 @@ pub enum Event {
     LeaderNamed(LeaderAndEpoch),
     /// A request to change the voters.
     ChangeVoters {
-        /// Names the request in the effects.
+        /// The id that names the voter change request in the effects.
         ticket: u64,
         /// The requested voter change.
         change: VoterChange,
     },
-    /// The future voter of `ticket` has said which levels of `kraft.version` it supports.
+    /// The voter that request `ticket` adds has said which levels of `kraft.version` it supports.
     VersionsOf {
-        /// The ticket of the request to add the voter.
+        /// The id of the request to add the voter.
         ticket: u64,
-        /// The lowest and the highest level, or the reason why they are not known.
+        /// The lowest and highest supported `kraft.version`, or why they are not known.
         versions: Result<(i16, i16), ErrorCode>,
     },
     /// The active controller has chosen the offset for the pending voter change.
     WriteVoters {
-        /// Names the proposal in the effects.
+        /// The request id that names the proposal in the effects.
         ticket: u64,
         /// The epoch the controller believes it leads.
         epoch: LeaderEpoch,
@@ -203,7 +203,7 @@ pub enum Event {
         /// Whether the voters of the configuration move into the log, with level 1 of `kraft.version`.
         upgrade: bool,
     },
-    /// The leader has accepted this node's report.
+    /// The leader has accepted this node's request about its own voter entry.
     Reported,
     /// The node will stop soon, and still answers: another voter should lead.
     Resign,
@@ -229,7 +229,7 @@ pub enum Effect {
     AppendLeaderChange {
         /// The epoch that begins.
         epoch: LeaderEpoch,
-        /// Its first offset.
+        /// The epoch's first offset.
         first: Offset,
         /// The voters that elected the leader.
         granting: Vec<NodeId>,
@@ -242,7 +242,7 @@ pub enum Effect {
         epoch: LeaderEpoch,
         /// The first offset.
         first: Offset,
-        /// The new level of `kraft.version`, which is written before them.
+        /// The new level of `kraft.version`, which is written before the voters.
         version: Option<i16>,
     },
     /// Tell the active controller that voters are to be written.
@@ -251,46 +251,46 @@ pub enum Effect {
     RemovedFromVoters,
     /// Ask a future voter which levels of `kraft.version` it supports.
     AskVersions {
-        /// The ticket of the request to add the voter.
+        /// The id of the request to add the voter.
         ticket: u64,
         /// The future voter to ask.
         voter: Voter,
     },
     /// Answer a request to change the voters.
     Changed {
-        /// The ticket of the request.
+        /// The id of the voter change request.
         ticket: u64,
-        /// The reason if nothing was changed.
+        /// Success, or the reason why the voters were not changed.
         outcome: Result<(), ApiError>,
     },
-    /// Tell the leader about this node.
+    /// Ask the leader to add, update or replace this node's voter entry.
     Report {
         /// The leader to report to.
         to: NodeId,
         /// The leader's epoch.
         epoch: LeaderEpoch,
-        /// The report to send.
+        /// The request about this node's voter entry.
         report: Report,
     },
-    /// Append the proposal of `ticket`.
+    /// Append the proposal with the request id `ticket`.
     Append {
-        /// The ticket of the proposal.
+        /// The proposal's request id.
         ticket: u64,
-        /// The epoch of its records.
+        /// The epoch of the proposal's records.
         epoch: LeaderEpoch,
         /// The first record's offset.
         first: Offset,
     },
-    /// The proposal of `ticket` is committed up to its last record.
+    /// The proposal with the request id `ticket` is committed up to its last record.
     Committed {
-        /// The ticket of the proposal.
+        /// The proposal's request id.
         ticket: u64,
         /// The last record's offset.
         last: Offset,
     },
-    /// The proposal of `ticket` is not committed, and may never be.
+    /// The proposal with the request id `ticket` is not committed, and may never be.
     Refuse {
-        /// The ticket of the proposal.
+        /// The proposal's request id.
         ticket: u64,
         /// The error code for the proposer.
         code: ErrorCode,

@@ -15,11 +15,11 @@ use vltava_protocol::types::{LeaderEpoch, Millis, NodeId, Offset, Uuid};
 
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Entry {
-    /// The epoch that wrote it.
+    /// The epoch in which the record was written.
     pub(super) epoch: LeaderEpoch,
     /// A value that is unique to this record.
     pub(super) tag: u64,
-    /// Its meaning for the quorum.
+    /// The record's meaning for the quorum.
     pub(super) control: Control,
 }
 
@@ -33,7 +33,7 @@ pub(super) struct Node {
     pub(super) formatted: Option<VoterSet>,
     pub(super) state: ElectionState,
     pub(super) log: Vec<Entry>,
-    /// Everything before this was deleted, and is in a snapshot.
+    /// The log start offset: earlier records were deleted, and are in a snapshot.
     pub(super) start: Offset,
     pub(super) synced: Offset,
     /// How often the log was truncated. A sync that began before a truncation is ignored.
@@ -42,7 +42,7 @@ pub(super) struct Node {
     pub(super) fetch: u64,
     /// The records of the response that is being handled.
     pub(super) fetched: Vec<Entry>,
-    /// When its machine is woken next.
+    /// When the node's state machine is woken next.
     pub(super) wake: Option<Millis>,
 }
 
@@ -54,7 +54,7 @@ pub(super) fn at(offset: Offset) -> usize {
     usize::try_from(offset).expect("a log offset is not negative")
 }
 
-/// The replica of a node on one of its disks; the first has no id, as with fixed voters.
+/// The replica key of a node on disk number `directory`. Disk 0 has the zero id, as with fixed voters.
 pub(super) fn key(id: NodeId, directory: u8) -> ReplicaKey {
     ReplicaKey::new(id, Uuid::from_bytes([directory; 16]))
 }
@@ -84,7 +84,7 @@ impl Node {
         shape
     }
 
-    /// The voters that its disk names.
+    /// The voter history on this node's disk.
     pub(super) fn history(&self) -> History {
         let mut history = History::default();
         if let Some(voters) = &self.formatted {
@@ -100,7 +100,7 @@ impl Node {
         history
     }
 
-    /// Everything before this is committed, as far as the node knows.
+    /// The offset before which all records are committed, as far as the node knows.
     pub(super) fn high_watermark(&self) -> Offset {
         self.machine.as_ref().and_then(Machine::high_watermark).unwrap_or(0)
     }

@@ -24,7 +24,7 @@ impl World {
         self.later(10, 5_000, Happening::Restart(id));
     }
 
-    /// Crashes, cuts, snapshots, resignations and lost disks, at random.
+    /// Injects a random fault: a crash, network cut, snapshot, resignation or lost disk.
     pub(super) fn fault(&mut self) {
         if !self.faulty {
             return;

@@ -349,7 +349,7 @@ impl World {
         }
     }
 
-    /// A voter's key, as another node knows it.
+    /// The key of voter `id`, as node `by` knows it.
     fn key_of(&self, by: NodeId, id: NodeId) -> ReplicaKey {
         let machine = self.nodes[&by].machine.as_ref();
         let known = machine.and_then(|machine| machine.voters().get(id)).map(|voter| voter.key);

@@ -23,7 +23,7 @@ impl World {
     /// Adds controllers, and moves the voters from the configuration into the log.
     pub(super) fn make_dynamic(&mut self) {
         let count = NodeId::try_from(self.nodes.len()).expect("a few");
-        // The first voters may be few, so that the smallest quorums are seen, too.
+        // The initial voter set may be small, so that the smallest quorums are tested too.
         let first = 1 + NodeId::try_from(self.random.below(usize::try_from(count).expect("a few")))
             .expect("a few");
         let voters = VoterSet::new((1..=first).map(|id| voter(key(id, 1))));
@@ -44,7 +44,7 @@ impl World {
         }
     }
 
-    /// Has some leader add or remove someone, itself included.
+    /// Has a leader add or remove a voter, possibly itself.
     pub(super) fn change_voters(&mut self) {
         if self.faulty {
             let leads = |node: &Node| {

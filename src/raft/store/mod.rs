@@ -52,12 +52,12 @@ pub struct StoreSettings {
     pub retention_ms: Millis,
 }
 
-/// The contents of the files at the start.
+/// The state read from the metadata log's files when they are opened.
 #[derive(Clone, Debug)]
 pub struct Opened {
     /// The election state.
     pub state: ElectionState,
-    /// The outline of the log.
+    /// The log's start, end and epochs.
     pub shape: Shape,
     /// The voters, as the latest snapshot and the log since name them.
     pub history: History,
@@ -167,12 +167,10 @@ impl Store {
         &self.log
     }
 
-    /// The directory.
     pub(crate) fn dir(&self) -> &Path {
         &self.dir
     }
 
-    /// The file system.
     pub(crate) const fn files(&self) -> &Arc<dyn Files> {
         &self.files
     }
@@ -225,7 +223,7 @@ impl Store {
         let (mut from, end) = (self.log.log_start_offset(), self.log.log_end_offset());
         if let Some(&latest) = self.snapshots.last() {
             let contents = match self.snapshot_contents(latest) {
-                // The first leader has written the same voters to the log.
+                // A corrupt bootstrap snapshot is harmless: the first leader has copied its voters to the log.
                 Err(Error::Corrupt(_)) if latest == SnapshotId::BOOTSTRAP && end > 0 => {
                     snapshot::Contents::default()
                 }
@@ -249,7 +247,7 @@ impl Store {
         Ok(history)
     }
 
-    /// The contents of a snapshot beside its records.
+    /// A snapshot's contents other than its metadata records.
     fn snapshot_contents(&self, id: SnapshotId) -> Result<snapshot::Contents, Error> {
         let bytes = snapshot::read(&*self.files, &self.dir, id)?;
         snapshot::decode(&bytes, |_| Ok(()))
@@ -426,7 +424,7 @@ impl Store {
             Ok(contents) => {
                 Ok(now - contents.last_contained_log_timestamp > self.settings.retention_ms)
             }
-            // This snapshot is damaged, and there is a later one.
+            // A damaged snapshot counts as expired, since there is a later one.
             Err(Error::Corrupt(_)) => Ok(true),
             Err(error) => Err(error),
         }
@@ -434,7 +432,7 @@ impl Store {
 
     /// A file that a snapshot is fetched into, piece by piece.
     pub(crate) fn begin_snapshot(&self, id: SnapshotId) -> Result<Arc<dyn File>, Error> {
-        // Earlier fetches may have been given up, and the node may run for years.
+        // Delete the partial files of abandoned snapshot fetches: the node may run for years without a restart.
         for entry in self.files.list(&self.dir)? {
             if entry.name.ends_with(".checkpoint.part") {
                 remove_if_there(&*self.files, &self.dir.join(&entry.name))?;
@@ -472,7 +470,7 @@ impl Store {
     }
 }
 
-/// The quorum's own records in a snapshot.
+/// The control records in a snapshot.
 pub(super) fn control_of(contents: snapshot::Contents) -> Vec<Control> {
     let version = Control::KraftVersion(contents.kraft_version);
     let voters = contents.voters.map(|record| Control::Voters(voters_of(record)));

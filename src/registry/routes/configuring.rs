@@ -73,7 +73,7 @@ fn delete_settings(call: &mut Call<'_>, owner: String) -> Result<Value, Fault> {
 fn change_mode(call: &mut Call<'_>, owner: String) -> Result<Value, Fault> {
     names::check(&owner, false)?;
     let body = call.body()?;
-    // A misspelt field would remove the mode.
+    // Refuse unknown fields: a misspelt `mode` would remove the mode.
     if let Some((name, _)) = body.iter().find(|(name, value)| *name != "mode" && !value.is_null()) {
         return Err(unknown(name));
     }
@@ -97,7 +97,7 @@ fn change_mode(call: &mut Call<'_>, owner: String) -> Result<Value, Fault> {
                 "Cannot import since found existing subjects: delete them, or set force=true",
             ));
         }
-        // Softly deleted versions would stand in the way of the import.
+        // Entering import mode erases softly deleted versions, which would conflict with the import.
         present.iter().try_for_each(|version| call.need(Need::Delete, &version.subject))?;
         deleting::check_unreferenced(call, &present, true)?;
         deleting::erase(call, &present);

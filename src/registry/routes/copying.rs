@@ -24,7 +24,7 @@ fn lacks(state: &State, version: &Version) -> Result<bool, String> {
     if state.with_id(id).iter().any(is_rival) {
         return Err(format!("Conflict: the id {id} belongs to another schema here"));
     }
-    // A record may name its own guid, by which consumers find a schema as well.
+    // A schema record may state its own guid, which consumers also use to find the schema.
     let is_known = || state.version(&version.subject, number, true).is_some();
     let namesake = state.with_guid(&version.guid).first();
     if namesake.is_some_and(|other| other.content.text != version.content.text) && !is_known() {
@@ -48,7 +48,7 @@ fn copy_alias(state: &State, name: &str, subject: &str) -> Result<Option<Request
         return Err(format!("Conflict: it is an alias of '{meant}' here, not of '{subject}'"));
     }
     let (context, bare) = names::split(subject);
-    // The source may have versions that its alias hides, but here they may be in use.
+    // An alias would hide the subject's versions. The source may allow that, but here they may be in use.
     if state.has_subject(name, false) {
         return Err(format!(
             "Conflict: it is an alias of '{subject}' at the source, and has versions here"
@@ -69,7 +69,7 @@ impl State {
         all.sort_by_key(|version| version.id);
         let versions =
             all.into_iter().map(move |version| (&*version.subject, self.copy_for(other, version)));
-        // Such an alias decides in which context the ids in a topic's records are resolved.
+        // An alias into another context decides where the schema ids in a topic's records are resolved.
         let aliases =
             self.aliases().filter(|(name, to)| names::context_of(name) != names::context_of(to));
         versions.chain(aliases.map(move |(name, to)| (name, copy_alias(other, name, &to))))

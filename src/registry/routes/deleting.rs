@@ -28,8 +28,8 @@ pub(super) fn subject(call: &mut Call<'_>, name: &str) -> Result<Value, Fault> {
     let gone = if is_permanent { all.iter().collect() } else { live.clone() };
     check_unreferenced(call, &gone, is_permanent)?;
     if !is_permanent {
-        // Compaction replaces the previous record of this key with this one, so it must cover that record's versions
-        // too.
+        // Compaction keeps only the subject's latest deletion record, so it must also cover the versions of the
+        // previous one.
         let value = json!({"subject": subject, "version": highest});
         call.write(&Key::DeleteSubject(subject), Some(value));
         call.deleted += gone.len() as u64;

@@ -1,4 +1,4 @@
-//! The routes that answer with lists. They leave out the subjects that the sender may not read.
+//! The routes that answer with lists. They leave out the subjects that the client may not read.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -129,7 +129,7 @@ pub(super) fn referrers(call: &Call<'_>, name: &str, number: &str) -> Result<Val
     Ok(call.target.page(ids.into_iter(), ALL)?.collect())
 }
 
-/// Lists the default context, and each context in which the sender may read at least a subject or the whole context.
+/// Lists the default context, and each context in which the client may read a subject or the whole context.
 pub(super) fn contexts(call: &Call<'_>) -> Result<Value, Fault> {
     let prefix = call.target.value("contextPrefix").unwrap_or_default();
     let mut visible = BTreeSet::from([names::DEFAULT]);

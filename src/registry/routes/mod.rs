@@ -40,9 +40,9 @@ pub enum Need {
     Configure,
 }
 
-/// The permissions of a request's sender, and the work that it may cause.
+/// The permissions of the requesting client, and the limits on the work that it may cause.
 pub trait Rights {
-    /// Whether the sender has the permission on `subject` (none: on the whole registry). A denial fails the request.
+    /// Whether the client has the permission on `subject` (none: on the whole registry). A denial fails the request.
     fn may(&self, need: Need, subject: Option<&str>) -> bool;
     /// Whether a list may show the subject.
     fn sees(&self, subject: &str) -> bool;
@@ -52,7 +52,7 @@ pub trait Rights {
         usize::MAX
     }
 
-    /// Whether the request may go on with a step that parses schemas of this weight.
+    /// Whether the request's work budget allows parsing schemas that take this many bytes of memory.
     fn may_spend(&self, _weight: usize) -> bool {
         true
     }
@@ -65,14 +65,14 @@ pub struct Setup<'a> {
     pub cluster_id: &'a str,
     /// The default compatibility level.
     pub level: &'a str,
-    /// The memory limit of the state, beyond which nothing more is stored. Every broker keeps the whole state.
+    /// The memory limit of the registry's state, which every broker holds whole. Beyond it nothing more is stored.
     pub bytes_max: usize,
 }
 
 /// The result of a request.
 #[derive(Debug)]
 pub struct Outcome {
-    /// The answer. It may be sent when the records are committed.
+    /// The response. It may be sent once `records` are committed.
     pub answer: Answer,
     /// The records to write, in one batch.
     pub records: Vec<Record>,
@@ -100,7 +100,7 @@ pub fn answer(state: &State, setup: Setup<'_>, rights: &dyn Rights, request: &Re
         let Call { records, registered, deleted, .. } = call;
         Ok(Outcome { answer, records, is_miss: false, is_cut_short: false, registered, deleted })
     });
-    // A search that was cut short has found nothing, and must not be taken for an answer.
+    // A search that ran out of work budget is incomplete, so its result must not be returned.
     let is_cut_short = scope.is_cut_short();
     let outcome = if is_cut_short { Err(Fault::cut_short()) } else { outcome };
     outcome.unwrap_or_else(|fault| {
@@ -210,11 +210,11 @@ impl Call<'_> {
         Err(Fault::denied(need, &of))
     }
 
-    /// Resolves a subject name from the URL path, and checks the sender's permission on it.
+    /// Resolves a subject name from the URL path, and checks the client's permission on it.
     fn subject(&self, name: &str, need: Need) -> Result<String, Fault> {
         let asked = self.target.name(name);
         let subject = self.state.unaliased(asked.clone());
-        // The usual message would tell where an alias leads.
+        // Name the subject as requested: the standard denial would reveal an alias's target.
         let denied = |_| Fault::denied(need, &format!("the subject '{asked}'"));
         self.need(need, &subject).map_err(denied)?;
         Ok(subject)
@@ -263,7 +263,7 @@ impl Call<'_> {
         }
     }
 
-    /// Gives a key a value, or deletes it.
+    /// Adds a record that sets `key` to `value`, or a tombstone if there is no value.
     fn write(&mut self, key: &Key, value: Option<Value>) {
         self.records.extend(self.state.records_for(key, value));
     }

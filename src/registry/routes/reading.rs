@@ -10,7 +10,7 @@ use crate::fault::Fault;
 use crate::{json, names};
 use vltava_schemas::framing::read_guid;
 
-/// The first of `holders`, which are versions with the same schema, that the sender may read.
+/// The first of `holders`, which are versions with the same schema, that the client may read.
 fn readable<'a>(
     call: &Call<'_>,
     mut holders: impl Iterator<Item = &'a Arc<Version>> + Clone,
@@ -18,7 +18,7 @@ fn readable<'a>(
 ) -> Result<&'a Arc<Version>, Fault> {
     let visible = holders.clone().find(|version| call.rights.sees(&version.subject));
     let version = visible.or_else(|| holders.next()).ok_or_else(|| Fault::no_schema(name))?;
-    // The usual message would name the subject.
+    // Use a custom denial: the standard message would reveal the subject's name.
     let denied = |_| Fault::denied(Need::Read, &format!("the schema {name}"));
     call.need(Need::Read, &version.subject).map_err(denied)?;
     Ok(version)
@@ -62,7 +62,7 @@ pub(super) fn find_id<'a>(call: &Call<'a>, id: &str) -> Result<&'a Arc<Version>,
     if let Some(own) = of_subject(holders, &subject) {
         return readable(call, with_equals(own, holders), id);
     }
-    // A consumer knows only the topic, and the strategy of the producer may have chosen another subject.
+    // Fall back to any subject: a consumer knows only the topic, and the producer's naming strategy may differ.
     let holders = holders.iter().filter(|one| one.context() == context);
     let is_elsewhere = context != names::DEFAULT && !bare.is_empty();
     readable(call, holders.filter(|_| !is_elsewhere), id)

@@ -118,7 +118,7 @@ fn look_up_in<'a>(
     if let Some(found) = find(&draft) {
         return Ok(Some(found));
     }
-    // The registration may have added metadata and rules.
+    // Look up again with the metadata and rules that a registration would have added.
     let latest = state.version(subject, LATEST, false).map(|version| &*version.content);
     complete(&mut draft.content, &settings, latest)?;
     Ok(find(&draft))
@@ -252,7 +252,7 @@ fn check_compatible(
 fn choose_id(call: &Call<'_>, subject: &str, sent: &Sent, draft: &Draft) -> Result<i32, Fault> {
     let (state, context) = (call.state, names::context_of(subject));
     if let Some(id) = sent.id {
-        // The owner of one subject could otherwise use up the ids of all, for good.
+        // Limit imported ids: otherwise one subject's owner could use up the schema ids of all subjects for good.
         if id > IMPORTED_ID_MAX.max(state.highest_id(context)) {
             return Err(Fault::not_permitted(format!(
                 "The id {id} would leave too few for new schemas: an import has at most {IMPORTED_ID_MAX}"
@@ -290,7 +290,7 @@ fn add(call: &mut Call<'_>, version: &Version) -> Result<(), Fault> {
         let value = json!({"tenant": "default", "context": context});
         call.write(&Key::Context(context.to_owned()), Some(value));
     }
-    // Written first, so that a reader of a partial batch does not miss the id.
+    // The new version precedes the tombstones, so that a reader of a partial batch does not miss the id.
     call.write(&Key::Schema(subject.clone(), version.number), Some(version_value(version)));
     let older = state.versions(subject).iter().filter(|old| old.number < version.number);
     for old in

@@ -24,7 +24,7 @@ fn copies_keep_their_ids_and_replace_nothing() {
     assert_eq!(here.ask("GET /subjects/a/versions/1")["id"], 3);
     assert!(source.state.copies_for(&here.state).all(|(_, step)| !matches!(step, Ok(Some(_)))));
 
-    // The writer decides by its own state.
+    // The target registry checks a sync request against its own state, even if it was planned for another.
     let first = source.state.copies_for(&Registry::default().state).next().unwrap().1;
     assert_eq!(here.send(&first.unwrap().unwrap())["error_code"], 409);
 }

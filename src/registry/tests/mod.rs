@@ -33,7 +33,7 @@ impl Rights for Owns {
 struct Registry {
     topic: Vec<Record>,
     state: State,
-    /// The prefix of the subjects that the sender owns.
+    /// The prefix of the subjects that the client owns.
     owns: &'static str,
     bytes_max: Option<usize>,
 }

@@ -1,4 +1,4 @@
-//! A request shows only the schemas that its sender may read, and does only the work that it may.
+//! A request shows only the schemas that its client may read, and stays within its work budget.
 
 use std::cell::Cell;
 
@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::{Need, Registry, Request, Rights, Setup, and, answer, record, referring};
 use crate::Outcome;
 
-/// `MyEvent` uses `MyPart`, which uses `Pay`. The sender owns only the first two.
+/// `MyEvent` uses `MyPart`, which uses `Pay`. The client owns only the first two.
 fn with_a_denied_schema_two_deep() -> Registry {
     let mut registry = Registry::default();
     registry.register("Pay", &record("Pay", &["bonus"]));
@@ -32,7 +32,7 @@ fn no_route_shows_a_denied_schema_through_references() {
         assert_eq!(registry.code(&format!("GET {path}?format=resolved")), 40301, "{path}");
         assert_eq!(registry.code(&format!("GET {path}")), Value::Null, "{path}");
     }
-    // The reasons of a comparison name the fields of the stored version's references.
+    // Incompatibility messages would name the fields of the stored version's references.
     let inner = json!({"type": "record", "name": "Pay", "fields": []});
     let part =
         json!({"type": "record", "name": "MyPart", "fields": [{"name": "f", "type": inner}]});

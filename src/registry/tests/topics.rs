@@ -141,7 +141,7 @@ fn confluents_guids() {
     for kind in ["AVRO", "PROTOBUF", "JSON"] {
         let hashes = data["expectedHashes"][kind].as_object().unwrap();
         assert_eq!(hashes.len(), 8);
-        // Each digit of a name says whether the schema has one of these parts.
+        // The three digits of a test vector's name say whether the schema has references, metadata and rules.
         for (name, hash) in hashes {
             let mut body = json!({"schema": data["schemas"][kind.to_lowercase()]});
             let parts =

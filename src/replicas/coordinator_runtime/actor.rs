@@ -1,4 +1,4 @@
-//! The actor of one shard: one partition of an internal topic with its machine.
+//! The actor of one coordinator shard: one partition of an internal topic with its state machine.
 //!
 //! The first request makes the shard replay its partition. From then on it passes requests and timers to its machine,
 //! appends the records of the machine's decisions, and holds replies back until the records are committed. When an
@@ -38,13 +38,13 @@ const STORAGE_PAUSE: Duration = Duration::from_secs(7);
 
 pub(super) const MAILBOX: usize = 4096;
 
-/// A request for the machine of a shard.
+/// A request for the state machine of a coordinator shard.
 pub struct Ask<M: Machine> {
     /// The request.
     pub request: M::Request,
     /// Receives the reply.
     pub reply: oneshot::Sender<M::Reply>,
-    /// Counts the request while it waits.
+    /// Counts the request in the queue metrics while it waits.
     pub queued: Counted,
 }
 
@@ -57,13 +57,13 @@ pub struct ImageChanged(pub Arc<Image>);
 
 vltava_runtime::without_reply!(ImageChanged);
 
-/// The shard's configuration and its links to other parts.
+/// A coordinator shard's configuration and dependencies.
 pub struct ShardSpec<M: Machine> {
     /// The partition that holds the shard's records.
     pub replica: Arc<Replica>,
     /// The leader epoch in which this node leads the partition.
     pub leader_epoch: LeaderEpoch,
-    /// Makes an empty machine.
+    /// Creates an empty coordinator state machine.
     pub machine: MakeMachine<M>,
     /// The current metadata.
     pub image: Arc<arc_swap::ArcSwap<Image>>,
@@ -103,7 +103,7 @@ pub(super) enum Deferred<M: Machine> {
 }
 
 struct Parked<M: Machine> {
-    /// All records before this offset must be committed first.
+    /// The offset up to which records must be committed before the deferred reply or deletion proceeds.
     after: Offset,
     held: Deferred<M>,
 }
@@ -146,16 +146,16 @@ pub struct Shard<M: Machine> {
     parked: VecDeque<Parked<M>>,
     /// Open requests: their replies are held back or not decided yet.
     waiting: HashMap<Ticket, oneshot::Sender<M::Reply>>,
-    /// The next ticket number of this incarnation; no ticket is used twice.
+    /// The next request id of this incarnation; no id is used twice.
     next_ticket: u64,
     timers: Timers<M::Timer>,
-    /// The runtime's one timer, set for the earliest of them.
+    /// The single actix timer, set for the state machine's earliest timer.
     alarm: Option<(Millis, SpawnHandle)>,
     watch: DeathWatch,
 }
 
 impl<M: Machine> Shard<M> {
-    /// The single actix timer, set for the machine's earliest timer.
+    /// Creates an idle shard. Its first request starts the replay of its partition.
     pub fn new(spec: ShardSpec<M>, watch: DeathWatch) -> Self {
         Self {
             phase: ShardPhase::AtRest(spec.image.load_full()),
@@ -237,7 +237,7 @@ impl<M: Machine> Shard<M> {
         }
     }
 
-    /// Does the waiting work, up to the next transactional append.
+    /// Processes the backlog of requests, up to the next transactional append.
     pub(super) fn go_on(&mut self, ctx: &mut Context<Self>) {
         while !self.is_waiting
             && matches!(self.phase, ShardPhase::Ready(_))
@@ -250,7 +250,7 @@ impl<M: Machine> Shard<M> {
         }
     }
 
-    /// The machine, if the shard is loaded.
+    /// The coordinator's state machine, if the shard is loaded.
     pub(super) const fn machine(&mut self) -> Option<&mut M> {
         match &mut self.phase {
             ShardPhase::Ready(machine) => Some(machine),
@@ -284,7 +284,7 @@ impl<M: Machine> Shard<M> {
             "{}: a request would get a second reply",
             self.spec.replica.name
         );
-        // The machine uses the timestamps of its records, and the wall clock may jump before the timer is due.
+        // Convert timers from wall-clock time to monotonic time: the wall clock may jump before they are due.
         let ahead_ms = self.spec.clock.ahead_ms();
         for (timer, at) in timers {
             self.timers.set(timer, at.map(|at| at.saturating_sub(ahead_ms)));
@@ -299,14 +299,14 @@ impl<M: Machine> Shard<M> {
         if !records.is_empty() && !self.append(&records, ctx) {
             return;
         }
-        // This includes decisions without records: their replies may depend on records that are not committed yet.
+        // Hold replies even if no records were written: they may depend on records that are not committed yet.
         if !replies.is_empty() {
             self.hold(Deferred::Replies(replies));
         }
         self.set_alarm(ctx);
     }
 
-    /// Holds something back until everything that is written so far is committed.
+    /// Defers a reply or deletion until all records written so far are committed.
     pub(super) fn hold(&mut self, held: Deferred<M>) {
         if self.committed >= self.next_offset {
             return self.release(held);
@@ -393,7 +393,7 @@ impl<M: Machine> Shard<M> {
         }
     }
 
-    /// Sets the runtime's timer for the earliest timer of the machine.
+    /// Sets the actix timer for the earliest timer of the state machine.
     fn set_alarm(&mut self, ctx: &mut Context<Self>) {
         match (self.timers.earliest(), &self.alarm) {
             (None, _) => {}
@@ -405,7 +405,7 @@ impl<M: Machine> Shard<M> {
                 let delay_ms = (at - self.spec.clock.monotonic()).max(0);
                 let delay = Duration::from_millis(delay_ms.unsigned_abs());
                 let alarm = ctx.run_later(delay, move |shard, ctx| {
-                    // Actix may still run a cancelled timer. It would begin a second chain of alarms.
+                    // Actix may still run a cancelled timer. Ignore it, or it would start a second timer loop.
                     if shard.alarm.as_ref().is_some_and(|(set, _)| *set == at) {
                         shard.ring(ctx);
                     }

@@ -390,7 +390,7 @@ fn a_partition_that_ends_in_a_gap_is_loaded_and_committed() {
         skipped.expect("the partition is up").expect("the log takes it");
         crate::partition::testing::lead_with_follower(&replica, 1);
         let view = replica.view().await.expect("it is open");
-        // The follower has all records, and no batch tells it of the gap.
+        // The follower has all records, and no batch tells it of the skipped offsets.
         vltava_testing::until(|| {
             crate::partition::testing::follower_has(&replica, 1);
             view.high_watermark() == 50

@@ -70,7 +70,7 @@ impl<T: BatchItem> BrokerBatches<T> {
             let service = Service { batches: self.clone(), node, is_over: false };
             actix_rt::spawn(service.run());
         }
-        // The sender is dropped if the task panics.
+        // The reply channel is dropped if the sending task panics.
         result.await.unwrap_or(Err(ErrorCode::NetworkException))
     }
 

@@ -113,7 +113,7 @@ impl<M: Machine> Shard<M> {
         let Some(all) = self.end_load(ShardPhase::AtRest(since), ctx) else { return };
         self.standing = Some(self.spec.metrics.count_shard(ShardState::Failed));
         let partition = &self.spec.replica.name;
-        // Each request tries again, so one warning is enough for one cause.
+        // Each request retries the load, so warn only when the error changes.
         if self.load_error.replace(code) != Some(code) && self.spec.leads() {
             tracing::warn!(%partition, %code, "a coordinator shard cannot be loaded: its clients wait");
         } else {
@@ -153,7 +153,7 @@ async fn replay<M: Machine>(spec: &ShardSpec<M>, machine: &mut M) -> Result<Offs
         check(spec)?;
         tokio::time::sleep(backoff.next_delay()).await;
     }
-    // The log may have been truncated and filled again under another leader.
+    // Check the leadership again: the log may have been truncated and refilled under another leader.
     check(spec)?;
     Ok(end)
 }

@@ -38,7 +38,7 @@ struct GivenUp(PartitionId);
 
 vltava_runtime::without_reply!(ImageChanged, GivenUp);
 
-/// The manager's configuration and its links to other parts.
+/// The shard manager's configuration and dependencies.
 pub struct ManagerSpec<M: Machine> {
     /// This node.
     pub node_id: NodeId,
@@ -46,7 +46,7 @@ pub struct ManagerSpec<M: Machine> {
     pub incarnation_id: Uuid,
     /// The topic that the coordinator keeps its records in.
     pub topic: &'static str,
-    /// Makes an empty machine.
+    /// Creates an empty coordinator state machine.
     pub machine: MakeMachine<M>,
     /// The registry in which requests find the shards.
     pub shards: Shards<M>,
@@ -144,7 +144,7 @@ impl<M: Machine> ShardManager<M> {
         let adding = supervisor.send(AddChild(self.child(replica, &shard, ctx.address())));
         self.led.insert(partition, Led { replica: replica.clone(), shard });
         ctx.spawn(wrap_future::<_, Self>(adding).map(move |added, manager, ctx| {
-            // A manager that died left this shard behind, and no request would find it through the new handle.
+            // A crashed manager left this shard behind, and no request would find it through the new handle.
             if matches!(added, Ok(Err(NotAdded::Exists))) {
                 manager.remove(partition, ctx);
             }

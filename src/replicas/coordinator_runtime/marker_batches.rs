@@ -7,10 +7,10 @@ use vltava_protocol::wire::messages::write_txn_markers::{
 
 impl BatchItem for WritableTxnMarker {
     type Request = WriteTxnMarkersRequest;
-    /// None if the response does not mention the producer.
+    /// The result for this marker's producer; none if the response does not mention the producer.
     type Result = Option<WritableTxnMarkerResult>;
 
-    /// The results are grouped by producer id.
+    /// Markers of one producer need separate requests, because results are grouped by producer id.
     fn conflicts(&self, other: &Self) -> bool {
         self.producer_id == other.producer_id
     }

@@ -1,4 +1,4 @@
-//! The runtime of all coordinators: a pure machine, and the actor that drives one shard of it.
+//! The runtime of all coordinators: a pure state machine, and the actor that drives one shard of it.
 //!
 //! # In which order to read
 //!
@@ -27,7 +27,7 @@
 //! * A shard works for one leader epoch. After that its appends are refused, and its replies are never sent: another
 //!   node may be the coordinator already.
 //! * Replies leave in the order of the log, and only after their records are committed.
-//! * A panic in a machine ends one shard, not the node.
+//! * A panic in a coordinator's state machine ends one shard, not the node.
 
 pub mod actor;
 pub mod broker_batches;

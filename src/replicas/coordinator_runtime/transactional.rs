@@ -1,11 +1,11 @@
 //! Transactions in a shard's partition: transactional records, and the markers that end a transaction.
 //!
-//! The partition may refuse both, because the producer is fenced or has no permission to begin. The shard therefore
-//! waits until the partition has written or refused them before it does anything else. Refused records were never
-//! applied, and the offsets of later records stay right.
+//! The partition may refuse transactional records and markers: the producer is fenced, or may not begin. So the shard
+//! waits until they are written or refused before it does anything else. Refused records were never applied, and the
+//! offsets of later records stay right.
 //!
-//! These are the only requests that block a shard for the time of a write. It does not wait for other replicas: as for
-//! all records, only the replies do.
+//! Only transactional appends and markers block a shard for the time of a write. The shard does not wait for other
+//! replicas: as for all records, only the replies do.
 
 use actix::fut::{ActorFutureExt, wrap_future};
 use actix::{AsyncContext, Context, Handler};

@@ -25,7 +25,7 @@ const ENTRY_COST: usize = 256;
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Looked {
     Here(Bytes),
-    /// The caller must download it, and call [`Cache::downloaded`].
+    /// The object is not cached: the caller must download it, and call [`Cache::downloaded`].
     Download,
     /// The object is being downloaded, or there is no capacity for a download now.
     Later,
@@ -40,7 +40,7 @@ pub(super) struct Cache {
     objects: BTreeMap<ObjectId, Bytes>,
     /// The cached objects, oldest first, each with the time from which it may be evicted.
     order: VecDeque<(ObjectId, Instant)>,
-    /// The cost of each download.
+    /// The memory reserved for each object that is being downloaded.
     loading: BTreeMap<ObjectId, usize>,
     failed: BTreeMap<ObjectId, (Error, Instant)>,
 }

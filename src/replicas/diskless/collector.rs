@@ -38,7 +38,7 @@ pub(crate) trait PendingBatch: Send {
     fn records(&mut self) -> &mut Bytes;
     /// Tells the producer to try again.
     fn refuse(self: Box<Self>);
-    /// Hands the bytes to the log; none if it does not take them.
+    /// Hands the batch's reference to the partition's log; none if the partition does not take it.
     fn append(self: Box<Self>) -> Option<IsLanding>;
 }
 
@@ -58,7 +58,7 @@ struct Load {
 
 #[derive(Default)]
 pub(super) struct Collected {
-    /// The object that is being filled with new batches, and its number.
+    /// The object that is being filled with new batches.
     open: Load,
     number: u64,
     /// The objects whose uploads have ended, and whether the store has them.

@@ -12,9 +12,9 @@ use tokio::time::Instant;
 use vltava_protocol::types::{LeaderEpoch, TopicIdPartition};
 use vltava_protocol::wire::records::BatchHeader;
 
-/// The most gaps that are remembered. The oldest is forgotten first.
+/// The most sequence gaps (lost batches of producers) that are remembered. The oldest is forgotten first.
 const GAPS_MAX: usize = 65_536;
-/// How long a gap lasts. The lost batch may be a late retry, which its producer never sends again.
+/// How long a lost batch blocks its producer's later ones. It may be a late retry that is never sent again.
 const GAP_MAX: Duration = Duration::from_secs(30);
 
 /// A partition, with the leader epoch in which this node took over the leadership from another node. A gap outlasts a

@@ -121,12 +121,12 @@ impl Diskless {
         count(&self.counts.deleted, objects);
     }
 
-    /// Sets the number of objects that stay because the cluster has not recorded them.
+    /// Sets the metric of shared objects that are not deleted because the cluster has no record of them.
     pub fn set_unknown(&self, objects: u64) {
         self.counts.unknown.store(objects, Ordering::Relaxed);
     }
 
-    /// Its metrics.
+    /// The metrics of diskless topics.
     pub fn families(&self) -> Vec<Family> {
         let (counts, buffered) = (&self.counts, self.collected.lock().bytes());
         let counters = [

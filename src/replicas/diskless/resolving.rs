@@ -47,7 +47,7 @@ pub struct Resolved {
     pub is_loading: bool,
 }
 
-/// A stored batch, and the place of the real one if it is a reference.
+/// A batch from the log and, if it is a reference, the real batch's location in a shared object.
 type Stored<'a> = (Batch<'a>, Option<Reference>);
 
 fn parse(stored: &[u8]) -> impl Iterator<Item = Result<Stored<'_>, Error>> {
@@ -270,7 +270,7 @@ impl Diskless {
             tracing::warn!(partition = %view.topic_partition(), %error, "an offset lookup by timestamp failed");
             ErrorCode::KafkaStorageError
         };
-        // More than one batch is read only if the log starts after the wanted records of the first.
+        // More than one batch is read only if the matching records of the first batch precede the log start.
         let (mut from, end) = (found.offset.max(view.log_start_offset()), view.log_end_offset());
         let mut max_bytes = 1;
         while from < end {

@@ -68,7 +68,7 @@ pub type Verify = Box<dyn FnOnce(LeaderEpoch) -> Verified + Send>;
 pub struct Transactional {
     /// The transaction that the batch may begin.
     pub beginning: Beginning,
-    /// Asks the coordinator. Only called if the transaction does begin.
+    /// Verifies the transaction with its coordinator. Only called if the batch begins the transaction.
     pub verify: Verify,
 }
 

@@ -1,6 +1,6 @@
 //! Decides which log is compacted next, at what speed, and when a failed compaction is repeated. Pure.
 //!
-//! The state outlives the actor. So the next actor does not touch a log that a thread of the last one still works on,
+//! The cleaner's state outlives its actor. So a restarted actor does not touch a log that an old thread still compacts,
 //! and knows the partitions that could not be compacted.
 
 use std::collections::{HashMap, HashSet};

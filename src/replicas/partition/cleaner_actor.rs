@@ -9,8 +9,8 @@
 //!   ╰────────────────────────────────────────────────────────────────────────────────────────────────────────────╯
 //! ```
 //!
-//! The checkpoint is written last. If the node stops before that, it compacts the same records again, and finds nothing
-//! to remove.
+//! The cleaner's checkpoint is written last. If the node stops before that, it compacts the same records again, and
+//! finds nothing to remove.
 //!
 //! A log that is moving to another log directory is not compacted. The copy has some of its records already, and would
 //! miss tombstones and markers that are removed from the rest.
@@ -53,7 +53,7 @@ pub struct CleanerSpec {
     pub clock: Clock,
     /// The metrics.
     pub metrics: Arc<Metrics>,
-    /// The state that outlives the actor.
+    /// The cleaner's state, which outlives its actor.
     pub state: Arc<CleanerState>,
 }
 
@@ -219,7 +219,7 @@ impl Look {
     }
 }
 
-/// The logs among these that should be compacted. Reads the disk.
+/// The compaction candidates among the given replicas' logs. Reads the disk.
 fn find(
     spec: &CleanerSpec,
     replicas: Vec<Arc<Replica>>,

@@ -29,7 +29,7 @@ pub(super) struct Compaction {
     pub(super) spec: CleanerSpec,
     pub(super) replica: Arc<Replica>,
     pub(super) candidate: Candidate,
-    /// Cleared when the cleaner ends.
+    /// Whether the compaction should go on. Cleared when the cleaner ends.
     pub(super) wanted: Arc<AtomicBool>,
     pub(super) taken: Taken,
 }
@@ -99,8 +99,8 @@ impl Compaction {
         }
         let damaged_at = basis.damaged_at();
         let done = self.compact(basis, truncations, now).await;
-        // Consumers report damage too, but perhaps none reads these records, and the log would grow for ever. Where the
-        // records cannot be fetched again from another replica, a leader would resign after each attempt.
+        // Report damage, because no consumer may ever read it and the log would grow for ever. But only if another
+        // replica can supply the records: otherwise the leader would resign after each compaction attempt.
         if let (Err(Early::Failed(error)), Some(offset)) = (&done, damaged_at.get())
             && self.replica.may_recopy()
             // A truncation during the compaction looks like damage.
@@ -111,7 +111,7 @@ impl Compaction {
         done
     }
 
-    /// Puts the real batches in the place of the references, in all segments that may be compacted.
+    /// Replaces diskless references with the real batches, in all segments that may be compacted.
     async fn inline(&self) -> Result<(), Early> {
         let diskless = self.spec.table.diskless().ok_or(ErrorCode::KafkaStorageError)?;
         let (view, below) = (self.replica.view().await?, self.candidate.first_uncleanable);
@@ -125,8 +125,7 @@ impl Compaction {
             while let Some(offsets) = inlining.rest() {
                 let real = match diskless.read_real(&view, offsets, INLINING_BYTES).await {
                     Ok(real) => real,
-                    // The object store is unavailable, or retention has deleted the segment. The next round tries
-                    // again.
+                    // The object store is down, or retention has deleted the segment. A later compaction retries.
                     Err(Error::Api(refusal)) => return Err(refusal.code.into()),
                     Err(error) => return Err(error.into()),
                 };
@@ -171,8 +170,8 @@ impl Compaction {
             }
         }
         let (logs, replica, end) = (self.spec.logs.clone(), self.replica.clone(), work.end());
-        // In the log's own actor, so that the offset is not set for another log of the same name, or for records that
-        // have replaced the compacted ones.
+        // Record the cleaned offset in the log's own actor, so that it is not set for another log of the same name, or
+        // for records that have replaced the compacted ones.
         let note = move |log: &mut Log| {
             if log.truncations() == truncations {
                 logs.note_cleaned(replica.log_dir(), &replica.name, end);
@@ -209,7 +208,7 @@ impl Compaction {
             marked??;
             return Err(Early::Moot(ErrorCode::None));
         }
-        // Between the two steps, so that the partition's actor does not wait for the sync.
+        // Sync the new file names outside the partition's actor, so that the actor does not wait for the disk.
         if let Err(error) = sync_names(replacement.clone()).await {
             let new = replacement.clone();
             self.replica.with_log(move |log| log.abandon_replacing(&new)).await?;
@@ -218,8 +217,8 @@ impl Compaction {
         let (new, now) = (replacement.clone(), self.spec.clock.now());
         let (table, id) = (self.spec.table.clone(), self.replica.id);
         let finish = move |log: &mut Log| {
-            // The log's own actor checks this. The mover sends it a message too before it copies anything, so one of
-            // them sees the other.
+            // Check for a move to another log directory inside the log's actor. The mover also messages that actor
+            // before it copies, so either the move or the compaction sees the other.
             if table.moving(&id).is_some() {
                 log.abandon_replacing(&new);
                 return Ok(false);

@@ -49,7 +49,7 @@ impl PartitionManager {
             (None, None) => true,
             _ => false,
         };
-        // A setting may have come and gone between the two images.
+        // Compare former master keys too: a key may have been set and removed between the two images.
         let same_former_key = |topic: &str| {
             own_settings::former_master_key(before, topic)
                 == own_settings::former_master_key(image, topic)

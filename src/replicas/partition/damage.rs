@@ -10,9 +10,9 @@
 //! [`OTHERS_MIN`] others must be in sync meanwhile: one of them may be damaged at another place, where this log has the
 //! last intact copy of a batch.
 //!
-//! Either way `min.insync.replicas` others must be in sync, or writers would wait until it is done. With fewer, a
-//! repair ends, a leader only lets another one lead, and the log stays as it is. The log of a replica that is in sync
-//! or an eligible leader (KIP-966) is never truncated: it may be elected, and consumers would lose committed records.
+//! Both repair methods need `min.insync.replicas` other replicas in sync, or writers would stall. With fewer, a repair
+//! ends, a leader only lets another one lead, and the log stays as it is. The log of a replica that is in sync or an
+//! eligible leader (KIP-966) is never truncated: it may be elected, and consumers would lose committed records.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -45,9 +45,9 @@ const OTHERS_MIN: usize = 2;
 /// How a follower with damaged records is restored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Cure {
-    /// It rewrites its damaged segments. This is the base offset of one of them.
+    /// The follower rewrites its damaged segments. Holds the base offset of one of them.
     Repair(Offset),
-    /// It deletes everything from this offset on, and fetches it again.
+    /// The follower deletes all records from this offset on, and fetches them again.
     Recopy(Offset),
 }
 
@@ -56,9 +56,9 @@ pub(crate) enum Cure {
 pub(super) struct Damage {
     /// The beginning of the first damaged segment.
     from: Offset,
-    /// The leader epoch in which it was found.
+    /// The leader epoch in which the damage was found.
     epoch: LeaderEpoch,
-    /// When this replica has resigned because of it.
+    /// When this replica resigned because of the damage.
     resigned_at: Option<Instant>,
     /// The leader epoch and the time of the last failed repair. It may succeed with another leader.
     unrepaired: Option<(LeaderEpoch, Instant)>,
@@ -141,7 +141,7 @@ impl Replica {
         let segments = self.shared_view().segments();
         let segment = segments.iter().rfind(|segment| segment.base_offset() <= offset);
         if segment.is_some_and(|segment| segment.is_old()) {
-            // The other replicas have the same records. They would resign one after the other, and repair nothing.
+            // All replicas have these old-format records. They would resign in turn, and repair nothing.
             tracing::error!(partition = %self.name, %error, "cannot read records of format 0 or 1");
             return error.code();
         }
@@ -167,7 +167,7 @@ impl Replica {
             known.resigned_at = Some(Instant::now());
         }
         *damage = Some(known);
-        // The client then looks up the leader again. The other error would be fatal for a consumer.
+        // `NOT_LEADER_OR_FOLLOWER` makes the client find the new leader; a corruption error is fatal to consumers.
         match known.is_resigning() || is_under_repair {
             true => ErrorCode::NotLeaderOrFollower,
             false => error.code(),
@@ -231,13 +231,13 @@ impl Handler<Resign> for PartitionActor {
         let replica = &self.spec.replica;
         let since = self.spec.clock.monotonic() - SILENCE_MAX_MS;
         if replica.leads() && !replica.hears_others(since) {
-            // If the others are gone, nobody could lead any more.
+            // Do not resign while no other replica fetches: the partition would have no leader.
             return replica.resign_later();
         }
         tracing::warn!(partition = %replica.name, "damaged records: the replica leaves the in-sync set");
         // Makes the fetcher check for damage before it fetches again.
         self.spec.table.count_log_failure();
-        // The manager reports the true directory as soon as the metadata shows this one.
+        // The manager reports the true directory again as soon as the metadata shows `DIRECTORY_LOST`.
         if self.spec.placed.try_send(Placed { id: replica.id, directory: DIRECTORY_LOST }).is_err()
         {
             replica.resign_later();
@@ -337,7 +337,7 @@ mod tests {
             lead(&replica, 1, 4, &[1, 2]);
             let has_resigned = async || {
                 assert_eq!(replica.report_damage(7, &error), ErrorCode::NotLeaderOrFollower);
-                // The actor has handled the message before this one.
+                // A round trip through the actor ensures that it has handled `Resign`.
                 replica.with_log(|_| ()).await.unwrap();
                 replica.damage.lock().is_some_and(|damage| damage.resigned_at.is_some())
             };
@@ -387,7 +387,7 @@ mod tests {
             lead(&replica, 2, 4, &[2]);
             assert_eq!(replica.take_damage(), Ok(Some(Cure::Repair(0))));
             assert!(replica.is_under_repair());
-            // The others fail. The replica rejoins unrepaired, and leaves again later.
+            // The other replicas fail. This replica rejoins the ISR unrepaired, and leaves again later.
             lead(&replica, 2, 4, &[]);
             assert!(!replica.is_under_repair());
             assert_eq!(replica.take_damage(), Ok(None));

@@ -31,7 +31,7 @@ impl Replica {
             let log_start = self.shared_view().log_start_offset();
             self.machine.lock().low_watermark(log_start, &is_alive)
         };
-        // Fetches that wait for records are answered at once meanwhile.
+        // While this guard lives, fetches that wait for records are answered at once.
         let _running = Running::new(&self.leadership_checks);
         if low_watermark() < offset {
             self.machine.lock().await_fetches();

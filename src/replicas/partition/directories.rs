@@ -134,9 +134,9 @@ pub(super) async fn remove_replica(
     let named = if fate == Fate::Kept { names::stray } else { names::deleted };
     let new_name = named(&replica.name, Uuid::random());
     let wanted = new_name.clone();
-    // This comes first: if the process dies now, the next start finds a deleted directory and not a partition.
+    // Rename first: if the process dies now, the next start finds a deleted directory and not a partition.
     let renamed = replica.with_log(move |log| log.rename_dir(&wanted)).await;
-    // The answer only says whether the child existed.
+    // The supervisor's reply only says whether the child existed.
     let _ = supervisor.send(RemoveChild(replica.name.to_string().into())).await;
     let renamed = match renamed {
         Ok(renamed) => {

@@ -31,9 +31,9 @@ use vltava_protocol::error::{ApiError, Error, ErrorCode};
 use vltava_protocol::types::{Millis, NONE, Offset, Uuid};
 use vltava_protocol::wire::records::split;
 
-/// The size of one step in bytes, that of `replica.fetch.max.bytes`.
+/// The bytes copied to the future log at a time; equals the default `replica.fetch.max.bytes`.
 const CHUNK: usize = 1 << 20;
-/// The most that is copied while writers wait, in bytes.
+/// The most bytes that a move copies in its final phase, while appends are blocked.
 const LAST: usize = 4 << 20;
 /// The copy is synced after this many bytes, so that little is left for the end.
 const SYNC_EVERY: u64 = 64 << 20;
@@ -49,17 +49,17 @@ pub struct Move {
     pub(super) name: String,
     /// Whether the copy was begun by an earlier process.
     pub(super) resumed: bool,
-    /// Checked between two steps, and once more while writers wait. Never reset.
+    /// Whether the move is cancelled. Checked between chunks, and again before the swap. Never reset.
     cancelled: AtomicBool,
     /// Wakes the move's task when it is cancelled.
     cancellation: Notify,
     /// Whether the controller should record the replica in the new log directory, although the log is not there yet.
     is_announced: AtomicBool,
-    /// Whether the move was ever announced, perhaps by an earlier process. Never reset.
+    /// Whether the new log directory was ever reported to the controller, even by an earlier process. Never reset.
     was_announced: AtomicBool,
-    /// Whether the copy was opened before. A sync of it may have failed then.
+    /// Whether the future log was opened before, in which case an fsync of it may have failed.
     is_reopened: AtomicBool,
-    /// The view of the copy. Each attempt has its own.
+    /// The view of the future log. Each attempt at the move has its own.
     view: Mutex<Arc<PartitionView>>,
     /// The old directory of the replica, once the copy has taken over.
     source: Mutex<Option<PathBuf>>,
@@ -86,7 +86,7 @@ impl Move {
         }
     }
 
-    /// The view of the copy.
+    /// The view of the future log.
     pub fn view(&self) -> Arc<PartitionView> {
         self.view.lock().clone()
     }
@@ -137,7 +137,6 @@ impl Move {
 /// The copy of a log.
 pub(super) struct FutureLog {
     pub(super) log: Log,
-    /// The replica that moves.
     replica: Arc<Replica>,
     /// Bytes copied since the last sync.
     unsynced: u64,
@@ -175,7 +174,7 @@ pub(super) fn open(
     now: Millis,
 ) -> Result<FutureLog, Error> {
     let is_reopened = moving.is_reopened.swap(true, Ordering::AcqRel);
-    // An earlier attempt has synced the records below: they are not read and written again.
+    // An earlier attempt has synced the records below this offset, so they are not copied again.
     let recovery_point = moving.view().recovery_point();
     let fresh = || {
         let view = PartitionView::new(moving.replica.name.clone());
@@ -199,7 +198,7 @@ pub(super) fn open(
     clear_away(logs, moving)?;
     let mut log = fresh()?;
     if let Some(gap) = log.gap() {
-        // A power loss has lost records of the copy. The log still has them.
+        // A power loss has left a gap in the future log. The source log still has those records.
         log.truncate_to(gap, now)?;
     }
     let source = moving.replica.shared_view();
@@ -210,8 +209,8 @@ pub(super) fn open(
     Ok(FutureLog { log, replica: moving.replica.clone(), unsynced: 0, truncations })
 }
 
-/// Renames a directory with the partition's name in the new log directory. An earlier process has left it there, and
-/// the log has new records since.
+/// Renames away a stale directory with the partition's name in the move's target log directory. An earlier process left
+/// it there, and the replica's log has received records since.
 fn clear_away(logs: &LogManager, moving: &Move) -> Result<(), Error> {
     let name = &moving.replica.name;
     match logs.set_aside(moving.to, name, |name| names::deleted(name, Uuid::random())) {
@@ -241,7 +240,7 @@ pub(super) fn copy(
     source: &PartitionView,
     now: Millis,
 ) -> Result<usize, Error> {
-    // Read first, so that no record is copied with older settings than it was written with.
+    // Read the high watermark first, so that no record is copied with older settings than it was written with.
     let committed = source.high_watermark();
     future.update_settings();
     let copied = append(&mut future.log, source, CHUNK, committed, now)?;
@@ -303,7 +302,7 @@ pub(super) fn swap(
         Err(error) => return Ok((source, Swapped::Failed(error))),
     }
     let (replica, from) = (&moving.replica, moving.replica.log_dir());
-    // Before the copy gets the name: otherwise the next start would not know that some of its records are deleted.
+    // Store the copy's log start before the rename, or the next start would not know that records are deleted.
     let noted = logs.note_start(moving.to, &replica.name, future.log.offsets());
     let exchanged = noted.and_then(|()| exchange_names(logs, moving, &mut source, &mut future.log));
     if let Err(error) = exchanged {
@@ -346,7 +345,7 @@ fn finish(
         return Ok(false);
     }
     if let Some(gap) = source.gap().filter(|_| !source.view().is_leader()) {
-        // The copy would treat the log as complete, and its leader would never send the missing records again.
+        // After the swap, the gap would be forgotten, and the leader would never resend the missing records.
         let text =
             format!("records from offset {gap} on may be missing until a leader has answered");
         return Err(ApiError::new(ErrorCode::KafkaStorageError, text).into());
@@ -363,7 +362,7 @@ fn finish(
     future.log.close(now)?;
     #[cfg(debug_assertions)]
     vltava_runtime::faults::pass("swap", &moving.replica.name.topic);
-    // Syncing may have taken long.
+    // Check again for cancellation, because syncing may have taken long.
     Ok(!moving.is_cancelled())
 }
 
@@ -383,7 +382,7 @@ fn exchange_names(
     let Err(error) = exchanged else { return Ok(()) };
     let mut undone = Ok(());
     if !source.dir().ends_with(&own) {
-        // The rename has worked, but may not be durable. If the log cannot get its name back, the copy replaces it.
+        // The old log was renamed, perhaps not durably. If that cannot be undone, the future log replaces it.
         if let Err(error) = source.rename_dir(&own) {
             tracing::error!(partition = %name, %error, "the rename of a moved replica's old directory may not be durable: it may reappear after a power loss");
             return Ok(());
@@ -391,7 +390,7 @@ fn exchange_names(
         undone = sync_parent(logs, &source.dir());
     }
     if let Err(error) = undone.and_then(|()| rename(logs, copy, &moving.name)) {
-        // The metadata names the directory of the copy, so the next start would use that one.
+        // The metadata names the future log's directory, so the next start would use the unfinished copy.
         tracing::error!(partition = %name, %error, "an unfinished copy may have the partition's directory name: taking the replica offline");
         moving.replica.set_offline();
     }

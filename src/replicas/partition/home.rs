@@ -20,7 +20,7 @@ use vltava_protocol::types::{TopicIdPartition, TopicPartition, Uuid};
 pub(super) enum Home {
     /// The log directory that the metadata names, unless the log was found in another.
     Named(usize),
-    /// The log directory in which the log was found; any for a new log.
+    /// The log directory in which the log was found; any log directory for a new log.
     Any,
     /// No log directory: the replica may have had records, and its log is missing.
     Missing,
@@ -32,9 +32,9 @@ pub(super) enum Home {
 /// The prefix of each [`unknown_directory`].
 const UNKNOWN: &[u8] = b"vltava";
 
-/// The id that the metadata gets for a replica whose home is [`Home::Unknown`]. No directory has it, so the replica
-/// counts as offline. Unlike `LOST`, it does not tell later starts that there was a log: they would wait for ever for
-/// one that was never made. It follows from the ids of the node's directories, so it changes with any disk.
+/// The placeholder directory id stored in the metadata for a replica in [`Home::Unknown`]. No directory has it, so the
+/// replica counts as offline. Unlike `LOST`, it does not tell later starts that a log existed: they would wait for ever
+/// for one never created. It is derived from the node's directory ids, so it changes with any disk.
 pub(super) fn unknown_directory(logs: &LogManager) -> Uuid {
     let ids = logs.directory_ids().unwrap_or_default();
     let mixed = ids.iter().fold(0, |mixed, id| mixed ^ u128::from_be_bytes(*id.as_bytes()));
@@ -43,7 +43,7 @@ pub(super) fn unknown_directory(logs: &LogManager) -> Uuid {
     Uuid::from_bytes(bytes)
 }
 
-/// Whether this is an [`unknown_directory`], of the present disks or of others.
+/// Whether the id is an [`unknown_directory`] placeholder, for the present set of disks or another.
 pub(super) fn is_unknown_directory(directory: Uuid) -> bool {
     directory.as_bytes().starts_with(UNKNOWN)
 }
@@ -72,7 +72,7 @@ impl PartitionManager {
             Some(_) => working.is_none(),
             None => directory == Some(DIRECTORY_LOST),
         };
-        // Replicas that come after the first image are new.
+        // Replicas that appear after the first applied metadata image are newly created.
         let is_old = !self.has_started;
         if is_directory_gone || is_old && self.has_trace_of_log(name, id, registration) {
             return Home::Missing;
@@ -100,7 +100,7 @@ impl PartitionManager {
         registration: &PartitionRegistration,
     ) -> bool {
         let logs = &self.spec.logs;
-        // The metadata names the directory of a copy shortly before the copy takes over.
+        // During a move, the metadata names the future log's directory shortly before the swap.
         let has_copy = self.places.copy_path(name).is_some_and(|path| {
             let owner = partition_metadata::read(&**logs.files(), path);
             owner.is_ok_and(|owner| owner == Some(id.topic_id))
@@ -114,7 +114,7 @@ impl PartitionManager {
         self.places.found_in(name).iter().any(|at| self.is_own(*at, name, id))
     }
 
-    /// Whether the directory with the partition's name is its own, and not that of a deleted topic.
+    /// Whether the directory with the partition's name belongs to this topic id, and not to a deleted topic.
     pub(super) fn is_own(
         &self,
         log_dir: usize,
@@ -147,8 +147,8 @@ impl PartitionManager {
         image: &Image,
         registration: &PartitionRegistration,
     ) -> bool {
-        // Before the metadata shows the failure, the leader may be about to bring this replica in sync. Before metadata
-        // version 3.7 it has no directories, and never shows the failure.
+        // Until the metadata shows the log as lost, the leader may be about to add this replica to the ISR. Below
+        // metadata version 3.7, the metadata has no directories and never shows the loss.
         let directory = registration.directory(self.spec.node_id);
         let is_known = matches!(directory, Some(DIRECTORY_LOST | DIRECTORY_MIGRATING));
         let is_unusable =

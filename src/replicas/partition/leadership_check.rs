@@ -1,7 +1,7 @@
-//! Lets a leader make sure that it still leads, before it gives an answer that would be wrong from a former one.
+//! Lets a leader confirm that it still leads, before it sends a response that a deposed leader would get wrong.
 //!
-//! The machine decides by the followers' fetches, which wait at the leader for new records. During a check they are
-//! answered at once, without records, and the followers fetch again at once. So a check takes two round trips.
+//! The leader's state machine decides from the followers' fetches, which normally wait for records. During a check they
+//! get an empty response at once, and the followers fetch again. So a check takes two round trips.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -19,7 +19,7 @@ const CHECK_MAX: Duration = Duration::from_secs(3);
 /// The backoff between two checks of the followers.
 const BACKOFF: Backoff = Backoff::new(1, 16);
 
-/// Counts a check as running until it is dropped.
+/// Counts a leadership check as running until this guard is dropped.
 pub(super) struct Running<'a>(&'a AtomicUsize);
 
 impl<'a> Running<'a> {
@@ -58,7 +58,7 @@ impl Replica {
         }
     }
 
-    /// Whether the fetch of a follower should be answered at once, because a check waits for the next one.
+    /// Whether a follower's fetch should be answered at once, because a leadership check awaits its next fetch.
     pub fn awaits_fetch_of(&self, follower: NodeId) -> bool {
         self.leadership_checks.load(Ordering::SeqCst) > 0
             && self.machine.lock().awaits_fetch_of(follower)

@@ -1,4 +1,4 @@
-//! The replica of a leader, as followers, the controller and the partition's actor see it: a lock around the machine.
+//! The leader side of a replica, for followers, controller and partition actor: a lock around its state machine.
 //!
 //! The fetches of followers arrive on all threads, and most bring no progress, so they only take the lock. The actor
 //! gets a message when the high watermark can move.
@@ -17,14 +17,14 @@ use vltava_protocol::types::{LeaderEpoch, Millis, NodeId, Offset};
 impl Replica {
     /// Applies the partition's state from newer metadata. `now` is monotonic, as are all times here.
     pub(super) fn update(&self, me: NodeId, now: Millis, partition: &PartitionRegistration) {
-        // Before the leadership: the machine must know the epoch in which this node begins to lead.
+        // Update the state machine before `set_leadership`: it must know the epoch in which this node begins to lead.
         self.machine.lock().update(me, now, partition);
         let is_alone = partition.replicas == [me];
         let was_alone = self.is_alone.swap(is_alone, Ordering::SeqCst);
         self.update_isr(me, partition);
         self.set_leadership(partition.leader, partition.leader == me, partition.leader_epoch);
         self.shared_view().waiters().changed();
-        // Appends may wait for replicas that are gone.
+        // Recheck the high watermark: pending appends may be waiting for replicas that were removed.
         if !is_alone || !was_alone {
             self.tell_commit();
         }
@@ -47,7 +47,7 @@ impl Replica {
     /// `UNKNOWN_LEADER_EPOCH`, `NOT_LEADER_OR_FOLLOWER`: see `Machine::fetched`.
     pub fn follower_fetched(&self, progress: &Progress, now: Millis) -> Result<bool, ErrorCode> {
         let limits = self.settings().replication;
-        // Otherwise no batch would take the follower to the end of a log that ends in a gap, and it would never be in
+        // Skip a gap at the log's end: no batch would take the follower across it, so the follower would never be in
         // sync.
         let log_end = self.shared_view().behind_gap(progress.log_end);
         let progress = &Progress { log_end, ..*progress };
@@ -67,7 +67,7 @@ impl Replica {
     pub fn is_settled(&self, follower: NodeId, log_end: Offset, now: Millis) -> bool {
         let (view, limits) = (self.shared_view(), self.settings().replication);
         let machine = self.machine.lock();
-        // If the actor could not be notified, the next report does that.
+        // Not settled if the partition's actor missed a commit message: the follower's next fetch resends it.
         machine.is_settled(follower, view.behind_gap(log_end))
             && (self.commit_due.load(Ordering::SeqCst)
                 || !machine.can_commit(view.log_end_offset(), now, limits))
@@ -96,7 +96,7 @@ impl Replica {
         machine.check_lag(end, now, limits)
     }
 
-    /// The in-sync set that the controller has not answered yet.
+    /// The ISR proposal that the controller has not answered yet.
     pub fn proposal(&self) -> Option<Proposal> {
         self.machine.lock().proposal()
     }
@@ -105,7 +105,7 @@ impl Replica {
     pub fn altered(&self, sent: &Proposal, answer: Result<Altered, ErrorCode>) -> bool {
         let again = self.machine.lock().altered(sent, answer);
         self.shared_view().waiters().changed();
-        // Without a replica that lags, the high watermark may move.
+        // The high watermark may move now that a lagging replica has left the ISR.
         self.tell_commit();
         again
     }
@@ -176,8 +176,8 @@ impl Replica {
         let machine = self.machine.lock();
         match leads && !machine.needs_begin(epoch) {
             true => machine.has_lost(epoch, end, end_before),
-            // The follower has told a leader that it has these records, and they may be committed. If it merely left
-            // the in-sync set, it could become an eligible leader (KIP-966).
+            // As a follower, this replica has reported the lost records to a leader, so they may be committed. If it
+            // merely left the in-sync set, it could become an eligible leader (KIP-966).
             false => self.may_be_elected() && end < end_before,
         }
     }
@@ -185,7 +185,7 @@ impl Replica {
     /// Tells the actor to move the high watermark. At most one such message is pending.
     pub(super) fn tell_commit(&self) {
         if !self.commit_due.swap(true, Ordering::SeqCst) {
-            // It fails if the mailbox is full or the actor is starting. The next fetch of a follower tells it again.
+            // Sending fails if the mailbox is full or the actor is starting. The next follower fetch sends again.
             let _ = self.actor().try_send(Commit::new(self.commit_due.clone()));
         }
     }

@@ -123,7 +123,7 @@ pub struct Proposal {
     pub leader_epoch: LeaderEpoch,
     /// The partition epoch that the proposal changes.
     pub partition_epoch: i32,
-    /// The brokers with their epochs; −1 if the epoch is unknown, or the leader's own.
+    /// The proposed in-sync brokers with their broker epochs; −1 if unknown, and for the leader itself.
     pub isr: Vec<(NodeId, i64)>,
 }
 
@@ -149,7 +149,7 @@ pub struct Machine {
     is_unclean: bool,
     /// The replicas in sync by the newest metadata, this one among them.
     isr: Vec<NodeId>,
-    /// The replicas that an answer of the controller has taken out of the set, until the metadata show that here. By a
+    /// The replicas that a controller response has removed from the ISR, until the local metadata shows that. Under a
     /// `min.insync.replicas` that this leader does not know yet, they may still be elected (KIP-966).
     leaving: Vec<NodeId>,
     /// All other replicas. Empty while this node does not lead.
@@ -168,7 +168,7 @@ impl Machine {
         let is_same_incarnation =
             leads && self.leader_epoch == partition.leader_epoch && !self.isr.is_empty();
         if is_same_incarnation && partition.partition_epoch < self.partition_epoch {
-            // The controller has already answered with a newer state.
+            // Ignore this metadata: a controller response has already brought a newer partition state.
             return;
         }
         if !leads {
@@ -188,8 +188,8 @@ impl Machine {
         let has_left =
             |id: &NodeId| !partition.isr.contains(id) && (isr.contains(id) || leaving.contains(id));
         for follower in self.followers.iter_mut().filter(|follower| has_left(&follower.id)) {
-            // When the follower returns, it lacks the records written meanwhile. Producers do not wait until it has
-            // caught up.
+            // A follower that left the ISR lacks the records written meanwhile. Reset its progress, so that producers
+            // do not wait while it catches up.
             (follower.caught_up, follower.last_fetch) = (Millis::MIN, (Millis::MIN, Offset::MAX));
         }
         if self.followers.is_empty() {
@@ -316,7 +316,7 @@ impl Machine {
                 (self.proposed, self.is_recovering) = (None, false);
                 false
             }
-            // The partition has changed. The metadata will say how. Until then the proposed set may hold.
+            // The partition has changed; new metadata will say how. Until then the proposed ISR may be in effect.
             Ok(_)
             | Err(
                 ErrorCode::UnknownTopicOrPartition
@@ -332,7 +332,7 @@ impl Machine {
                 self.forget_outsiders();
                 false
             }
-            // The controller may have accepted it without our knowledge.
+            // The controller may have accepted the proposal without our knowledge, so send it again.
             Err(_) => true,
         }
     }
@@ -342,8 +342,8 @@ impl Machine {
     /// everything up to `end_before`, and has not told so yet. With other records at these offsets and in this epoch,
     /// no comparison would find the difference.
     ///
-    /// A follower that is not in sync is behind, or gone. If all are, nobody else could lead, and the partition would
-    /// be offline for records that were never committed.
+    /// Followers outside the ISR do not count: they lag or are gone. With no follower in sync, nobody else could lead,
+    /// and the partition would be offline because of records that were never committed.
     pub(super) fn has_lost(
         &self,
         leader_epoch: LeaderEpoch,
@@ -410,7 +410,7 @@ impl Machine {
         self.isr.contains(&id)
     }
 
-    /// Whether the follower is in sync, has reported `log_end`, and no check waits for its next fetch.
+    /// Whether the follower is in sync, has reported `log_end`, and no leadership check awaits its next fetch.
     pub(super) fn is_settled(&self, id: NodeId, log_end: Offset) -> bool {
         let follower = self.followers.iter().find(|follower| follower.id == id);
         self.is_in_sync(id)
@@ -429,8 +429,7 @@ impl Machine {
         found.into_iter().map(|follower| follower.id).collect()
     }
 
-    /// The first offset that a replica may have: this leader, whose log begins at `log_start`, or a follower on a live
-    /// node.
+    /// The lowest log start offset among this leader, whose log begins at `log_start`, and the followers on live nodes.
     pub(super) fn low_watermark(
         &self,
         log_start: Offset,
@@ -459,7 +458,7 @@ impl Machine {
 
     /// Whether another replica in sync has fetched since this time. Those that are gone leave the in-sync set soon.
     pub(super) fn hears_others(&mut self, since: Millis) -> bool {
-        // Otherwise silent replicas would stay in the set while nothing is written.
+        // Demand new fetches, or silent replicas would stay in the ISR while nothing is written.
         self.await_fetches();
         let mut members = self.followers.iter().filter(|follower| self.isr.contains(&follower.id));
         members.any(|follower| follower.last_fetch.0 >= since)

@@ -4,7 +4,7 @@
 //! has one from the start; its log is opened when it is needed. The directories of new replicas are created in the
 //! background, even if nobody writes to them. The manager itself reads and writes no log.
 //!
-//! Its other files: `home` and `reports` (log directories), `configs` (settings), `starting` (actors).
+//! The manager's other files: `home` and `reports` (log directories), `configs` (settings), `starting` (actors).
 //!
 //! # The effects of an image
 //!
@@ -55,7 +55,7 @@ use vltava_protocol::types::{
 };
 use vltava_runtime::supervision::{DeathWatch, Handle, Port, Settle};
 
-/// How long a replica may delay the publication of the metadata, if it waits for a deleted one of the same name.
+/// How long publishing metadata may wait for a new replica that waits for a deleted replica of the same name.
 const LATE_MAX: Duration = Duration::from_millis(500);
 
 /// How often the manager looks for logs that have failed, and for directories that the controller must learn of.
@@ -78,7 +78,7 @@ pub struct ManagerSpec {
     pub config: Arc<ArcSwap<Config>>,
     /// The log directories.
     pub logs: Arc<LogManager>,
-    /// The table for look-ups by requests.
+    /// The table in which requests look up this node's replicas.
     pub table: Arc<PartitionTable>,
     /// The threads for the partitions' actors.
     pub writers: Writers,
@@ -88,7 +88,7 @@ pub struct ManagerSpec {
     pub metrics: Arc<Metrics>,
     /// The mover, which resumes the directory moves of an earlier process.
     pub mover: Handle<Mover>,
-    /// Receives the log directory of replicas for which the metadata names another one.
+    /// Receives a replica's actual log directory when the metadata names another one.
     pub placed: Port<Placed>,
     /// Orders the replicas of one name, if a topic is deleted and created again.
     pub names: Arc<Mutex<NameQueue>>,
@@ -101,7 +101,7 @@ pub struct PartitionManager {
     pub(super) closing: Arc<Opening>,
     /// The partitions that were found at the start, and the number of replicas in each log directory.
     pub(super) places: Places,
-    /// Whether an image with the registration of this process was applied, and unknown directories were set aside.
+    /// Whether a metadata image with this process's registration was applied, and stray directories were set aside.
     pub(super) has_started: bool,
     image: Arc<Image>,
     pub(super) settings: TopicSettings,
@@ -118,7 +118,7 @@ pub struct PartitionManager {
     pub(super) unknown: HashSet<TopicIdPartition>,
     /// The number of log failures at the manager's last check.
     log_failures: u64,
-    /// The topics at the last comparison, if all replicas were online and where the metadata has them.
+    /// The topic metadata at the last log directory check, if all replicas were online and in the right directory.
     pub(super) agreed: Option<TopicsImage>,
     pub(super) watch: DeathWatch,
 }
@@ -165,7 +165,7 @@ impl PartitionManager {
     }
 
     pub(super) fn apply_image(&mut self, image: Arc<Image>) {
-        // A restarted manager has replicas, and they need every image.
+        // Skip images from before registration, unless the manager has restarted and already has replicas.
         if !self.has_started && !self.is_registered_in(&image) && self.spec.table.is_empty() {
             return self.spec.table.set_applied_offset(image.provenance.offset);
         }
@@ -297,7 +297,7 @@ impl PartitionManager {
         }
     }
 
-    /// Applies a topic, except for the working replicas whose partitions are as in `old`.
+    /// Applies a topic's new metadata to its replicas, except online ones whose partition is unchanged from `old`.
     fn topic_changed(&mut self, image: &Image, topic: &TopicImage, old: Option<&Arc<TopicImage>>) {
         let traffic = self.spec.metrics.topics.of(&topic.name);
         let mut settings = None;
@@ -369,7 +369,7 @@ impl PartitionManager {
         id: TopicIdPartition,
         wanted: Option<usize>,
     ) -> usize {
-        // Of two directories that the metadata does not name, one may belong to a deleted topic of the same name.
+        // If the log was found in several directories, pick by topic id: one may belong to a deleted topic.
         let wanted = wanted.or_else(|| match &*self.places.found_in(name) {
             [] | [_] => None,
             several => several.iter().copied().find(|at| self.is_own(*at, name, id)),
@@ -414,7 +414,7 @@ impl PartitionManager {
             moving.cancel();
         }
         replica.set_leadership(-1, false, replica.leader_epoch());
-        // Consumers may read from a follower too.
+        // Wake waiting fetches even on a follower, because consumers may read from it too.
         replica.shared_view().waiters().wake_all();
         let Some(supervisor) = self.watch.supervisor() else { return };
         let ticket = self.spec.names.lock().join(&replica.name);
@@ -433,7 +433,7 @@ impl Actor for PartitionManager {
 
     fn started(&mut self, ctx: &mut Self::Context) {
         if let Err(error) = self.discover() {
-            // Otherwise logs that were not found would be recreated, empty.
+            // Stop the manager: otherwise logs that were not found would be recreated, empty.
             tracing::error!(%error, "the log directories cannot be listed");
             self.watch.fail();
             return ctx.stop();

@@ -19,8 +19,7 @@
 //! 5. Three actors work on all partitions: [`upkeep_actor`] (retention, syncs, checkpoints; scheduled by `upkeep`),
 //!    [`cleaner_actor`] (`cleaner` picks the logs, `compaction` compacts one), [`mover_actor`] (moves to other log
 //!    directories; [`future_log`] is the copy).
-//! 6. [`writers`] are the threads of each log directory. [`disk_health`] has the replicas of a disk that hangs step
-//!    aside.
+//! 6. [`writers`] are the threads of each log directory. [`disk_health`] takes a hung disk's replicas out of the ISR.
 //!
 //! # The lifecycle of a replica
 //!

@@ -7,10 +7,10 @@
 //!
 //! KIP-113: `AlterReplicaLogDirs` starts a move, DescribeLogDirs shows it as a future replica with its lag.
 //!
-//! The controller gets the new log directory when the copy has caught up, and the copy takes over when the controller
-//! has stored that (KIP-858). Otherwise a start without the new disk would look for the log in the old directory, and
-//! make an empty one. In between, the log is not where the metadata has it. A start without the old disk knows that by
-//! the copy (`home`), so a cancelled copy stays until the controller has the old directory again.
+//! The controller is told the new log directory when the future log has caught up, and the swap follows once it has
+//! stored that (KIP-858). Otherwise a start without the new disk would look in the old directory and create an empty
+//! log. In between, the log is not where the metadata says. A start without the old disk detects that from the future
+//! log (`home`), so a cancelled one stays until the controller has the old directory again.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -41,7 +41,7 @@ use vltava_runtime::supervision::{DeathWatch, Port};
 const BACKOFF: Duration = Duration::from_secs(10);
 /// The longest sleep for the throttle: a cancelled move ends after that.
 const SLEEP_MAX_MS: Millis = 500;
-/// The time before a report that the controller has not stored is repeated.
+/// The delay before a log directory report that the controller has not stored is sent again.
 const REPORT_AGAIN: Duration = Duration::from_secs(1);
 
 /// The dependencies of the mover.
@@ -71,7 +71,7 @@ impl Message for AlterLogDir {
     type Result = Result<(), ErrorCode>;
 }
 
-/// Continues a copy that an earlier process has begun.
+/// Resumes a move to another log directory that an earlier process has begun.
 pub(super) struct Resume {
     pub(super) replica: Arc<Replica>,
     /// The log directory of the copy.
@@ -141,7 +141,7 @@ impl Mover {
             return Ok(());
         }
         if replica.log_dir() != to && logs.dirs().iter().any(|dir| dir.is_offline()) {
-            // The missing directory might have a copy.
+            // The offline log directory might already hold a copy of this partition.
             return Err(ErrorCode::KafkaStorageError);
         }
         self.begin(Move::new(replica, to, None), ctx);
@@ -173,11 +173,11 @@ impl Mover {
     }
 }
 
-/// One move, as a task.
+/// The task that moves one replica to another log directory.
 struct Copying {
     spec: MoverSpec,
     turns: Arc<Semaphore>,
-    /// The permits for the last phase, after the controller's response, which must not wait behind long copies.
+    /// Permits for a move's last phase, after the controller's response, which must not wait behind long copies.
     last_turns: Arc<Semaphore>,
     /// Held while the directory of a copy is created, before the move gets its permit.
     making: Arc<Semaphore>,
@@ -204,7 +204,7 @@ impl Copying {
         }
         loop {
             let turn = tokio::select! {
-                // The order is fixed, so that a simulation can repeat a run.
+                // Poll the branches in a fixed order, so that a simulation can repeat a run.
                 biased;
                 () = self.moving.until_cancelled() => return self.called_off().await,
                 turn = self.turns.acquire() => turn,
@@ -220,12 +220,12 @@ impl Copying {
                     tracing::warn!(partition = %name, %error, "the replica has moved, but its log failed: reopening it");
                     return self.done(old);
                 }
-                // Its topic was deleted meanwhile.
+                // The move was cancelled, or the replica's topic was deleted meanwhile.
                 Err(_) if self.is_over() => return self.called_off().await,
                 Err(error) if self.moving.replica.is_offline() => {
                     tracing::error!(partition = %name, %error, "cannot move the replica: its log has failed");
-                    // The copy stays, because it may be the only one left, and the next start finds it. It is removed
-                    // when a new replica takes the place of this one, whose log may differ from it.
+                    // Keep the future log for the next start: it may be the only copy left. It is removed when a new
+                    // replica, whose log may differ from it, replaces the failed one.
                     self.moving.until_cancelled().await;
                     return self.called_off().await;
                 }
@@ -347,7 +347,7 @@ impl Copying {
     async fn report(&self, directory: Uuid) -> bool {
         let (stored, answer) = oneshot::channel();
         let placed = Placed { id: self.moving.replica.id, directory };
-        // A message that is refused closes the channel.
+        // If the send fails, the reply channel closes, and the report counts as not stored.
         drop(self.spec.placed.try_send(Announce { placed, stored }));
         let end = tokio::time::Instant::now() + REPORT_AGAIN;
         let is_stored = matches!(tokio::time::timeout_at(end, answer).await, Ok(Ok(())));
@@ -401,7 +401,7 @@ impl Copying {
         let (reply, answer) = oneshot::channel();
         let work = move |source| {
             let (log, swapped) = future_log::swap(&logs, &moving, source, copy, now)?;
-            // An error means that the task is gone. The log has moved all the same.
+            // An error means that the move's task is gone. The log has moved all the same.
             let _ = reply.send(swapped);
             Ok(log)
         };
@@ -461,10 +461,10 @@ async fn aside<T: Send + 'static>(
 impl Actor for Mover {
     type Context = Context<Self>;
 
-    /// Continues the moves of the last actor.
+    /// Restarts the moves that were running when the previous mover actor died.
     fn started(&mut self, ctx: &mut Self::Context) {
         for moving in self.spec.table.moves() {
-            // The old task may still use its copy, so a new copy is made.
+            // The previous mover's task may still use its future log, so begin a new one.
             moving.cancel();
             self.spec.table.end_move(&moving);
             self.begin(Move::new(moving.replica.clone(), moving.to, None), ctx);

@@ -15,11 +15,11 @@ use tokio::sync::oneshot::{self, error::TryRecvError};
 
 use vltava_protocol::types::TopicPartition;
 
-/// For each name, a channel that closes when the last ticket is dropped.
+/// For each partition name, a channel that closes when the last entry of its queue is dropped.
 #[derive(Debug, Default)]
 pub struct NameQueue(HashMap<TopicPartition, oneshot::Receiver<()>>);
 
-/// A position in the queue of one partition name. Dropping it lets the next ticket proceed.
+/// A position in the queue of one partition name. Dropping it lets the next in the queue proceed.
 #[derive(Debug)]
 pub(super) struct Ticket {
     before: Option<oneshot::Receiver<()>>,
@@ -27,7 +27,7 @@ pub(super) struct Ticket {
 }
 
 impl NameQueue {
-    /// Takes a ticket at the end of this name's queue.
+    /// Takes a position at the end of the queue for this partition name.
     pub(super) fn join(&mut self, name: &TopicPartition) -> Ticket {
         let (done, last) = oneshot::channel();
         Ticket { before: self.0.insert(name.clone(), last), _done: done }
@@ -39,17 +39,17 @@ impl NameQueue {
         matches!(last.try_recv(), Err(TryRecvError::Empty)).then(|| self.join(name))
     }
 
-    /// Removes the names that are free.
+    /// Removes the partition names whose queues are empty.
     pub(super) fn forget_free(&mut self) {
         self.0.retain(|_, last| matches!(last.try_recv(), Err(TryRecvError::Empty)));
     }
 }
 
 impl Ticket {
-    /// Waits until the tickets before this one are dropped.
+    /// Waits until all earlier entries in this partition name's queue are dropped.
     pub(super) async fn comes(&mut self) {
         if let Some(before) = self.before.take() {
-            // Nothing is ever sent: the channel closes when the ticket before is dropped.
+            // Nothing is ever sent: the channel closes when the previous queue entry is dropped.
             let _ = before.await;
         }
     }

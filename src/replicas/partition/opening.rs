@@ -12,7 +12,7 @@ pub(super) struct Opening {
     dirs: Vec<Arc<Semaphore>>,
     /// The number of permits for each directory.
     each: Mutex<usize>,
-    /// Taken while a new partition's directory is created that no request needs yet.
+    /// Held while creating the directory of a new partition that no request needs yet.
     making: Semaphore,
 }
 

@@ -19,7 +19,7 @@ pub(super) struct Places {
     doubles: Vec<(TopicPartition, usize)>,
     /// Unfinished copies that were found at the start: their log directories and paths.
     copies: HashMap<TopicPartition, (usize, PathBuf)>,
-    /// The unfinished copies of replicas that are offline.
+    /// The paths of unfinished future logs of offline replicas.
     kept: HashMap<TopicPartition, PathBuf>,
     /// The number of replicas in each log directory.
     counts: Vec<usize>,
@@ -37,7 +37,7 @@ impl Places {
         }
     }
 
-    /// Adds the directories that were found, and gives those that should be removed.
+    /// Records the partition directories found at startup, and returns those that should be removed.
     pub(super) fn take_in(&mut self, discovered: Vec<Discovered>) -> Vec<PathBuf> {
         let mut deleted = Vec::new();
         for directory in discovered {
@@ -91,8 +91,8 @@ impl Places {
         log_dir
     }
 
-    /// Removes a replica, and gives the copy that was kept for it. A later replica of the same name may use another log
-    /// directory.
+    /// Removes a replica, and returns the path of the unfinished future log kept for it. A later replica of the same
+    /// name may use another log directory.
     pub(super) fn forget(&mut self, name: &TopicPartition, log_dir: usize) -> Option<PathBuf> {
         self.found.remove(name);
         self.copies.remove(name);
@@ -102,8 +102,8 @@ impl Places {
         self.kept.remove(name)
     }
 
-    /// Keeps the unfinished copy of a replica that is offline, because it may be the only one left. The next start
-    /// finds it. But a new replica in its place compacts other records than the copy has: the two must never be joined.
+    /// Keeps an offline replica's unfinished future log for the next start: it may be the only copy left. A replacement
+    /// replica compacts different records, so it must never continue that future log.
     pub(super) fn keep_copy(&mut self, name: &TopicPartition, path: PathBuf) {
         self.kept.insert(name.clone(), path);
     }

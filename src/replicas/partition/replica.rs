@@ -43,7 +43,7 @@ pub struct Replica {
     devices: Arc<[Arc<Device>]>,
     /// The leader in the metadata; −1 for none.
     leader: AtomicI32,
-    /// The last node that has led, and the first epoch in which it has led since another one did.
+    /// The latest leader, and the first leader epoch of its uninterrupted leadership.
     last_leader: Mutex<(NodeId, LeaderEpoch)>,
     /// Whether the log is open. Otherwise the view is empty or out of date.
     open: AtomicBool,
@@ -65,7 +65,7 @@ pub struct Replica {
     pub(super) commit_due: Arc<AtomicBool>,
     /// Whether the published metadata has the partition.
     is_published: AtomicBool,
-    /// The damage that readers have found.
+    /// The log corruption that readers have found.
     pub(super) damage: Mutex<Option<Damage>>,
     /// See [`Replica::may_be_elected`].
     pub(super) may_be_elected: AtomicBool,
@@ -175,7 +175,7 @@ impl Replica {
         self.view.set_leader(here, leader_epoch);
     }
 
-    /// The epoch since which no other node than the last leader has led, as far as this node has seen.
+    /// The leader epoch since which only the latest leader has led, as far as this node has seen.
     pub(super) fn led_since(&self) -> LeaderEpoch {
         self.last_leader.lock().1
     }
@@ -238,7 +238,7 @@ impl Replica {
         &self.view
     }
 
-    /// The waiters for its changes, even if the log is not open.
+    /// The requests that wait for changes of this replica; available even if the log is not open.
     pub fn waiters(&self) -> &Arc<Waiters> {
         self.view.waiters()
     }
@@ -276,8 +276,8 @@ impl Replica {
     /// The log's topic id, leader epoch and replication according to the metadata.
     pub(crate) fn owner(&self) -> Owner {
         let (leads, epoch) = self.view.leadership();
-        // The log records this epoch. A mirror's source may use the same number, which would hide where two replicas
-        // diverge.
+        // No epoch for a mirrored topic: the source cluster may use the same number, which would hide where two
+        // replicas diverge.
         let leader_epoch = (leads && !self.settings().is_mirrored).then_some(epoch);
         Owner { topic_id: Some(self.id.topic_id), leader_epoch, is_alone: self.is_alone() }
     }

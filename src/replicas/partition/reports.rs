@@ -27,7 +27,7 @@ pub struct Placed {
 /// A report of a replica's log directory, whose sender waits until the controller has committed it.
 #[derive(Debug)]
 pub struct Announce {
-    /// The report.
+    /// The replica and the log directory to report.
     pub placed: Placed,
     /// Answered when the controller has committed the directory, after all earlier reports. Dropped if it refuses, or
     /// if a report of another directory takes the place of this one.
@@ -36,7 +36,7 @@ pub struct Announce {
 
 vltava_runtime::without_reply!(Placed, Announce);
 
-/// The directory that the metadata must name for a working replica: that of its copy during the last part of a move,
+/// The directory id that the metadata must have for an online replica: its future log's in the last phase of a move,
 /// else its own. None if the directory has no id.
 pub(super) fn directory_to_report(
     table: &PartitionTable,
@@ -52,7 +52,7 @@ impl PartitionManager {
     /// Reports each replica whose log directory differs from the one in the metadata.
     pub(super) fn report_directories(&mut self, image: &Image) {
         let table = &self.spec.table;
-        // Only these two can make a replica differ from metadata that it has agreed with.
+        // Only a move or going offline can make a replica's directory differ from unchanged metadata.
         let mut agrees = table.move_count() == 0 && table.filtered(Replica::is_offline).is_empty();
         if agrees && self.agreed.as_ref().is_some_and(|topics| topics.is_same(&image.topics)) {
             return;
@@ -106,10 +106,10 @@ impl PartitionManager {
         let is_for_good =
             replica.is_log_unusable() || replica.is_homeless() && !self.misses_directories();
         let counts_as_working = is_reserved(&named) || self.working_dir(named).is_some();
-        // All disks work, and one of them has been replaced.
+        // All disks work and one was replaced, so the log of unknown location now counts as lost.
         let is_known_now = is_for_good && is_unknown_directory(named);
-        // The first report takes the replica out of the in-sync set, perhaps into the eligible leader set. It cannot be
-        // replaced while it is there.
+        // The first loss report takes the replica out of the ISR, perhaps into the eligible leader set, where it cannot
+        // be replaced. So report again.
         is_for_good && registration.is_eligible_beside_leader(me)
             || named != DIRECTORY_LOST
                 && (counts_as_working || is_known_now || replica.is_log_unusable())

@@ -56,7 +56,7 @@ impl ReplicaSettings {
     /// These settings, adjusted for the topic `topic`: internal topics are never tiered.
     pub(super) fn for_topic(self, topic: &str) -> Self {
         let log = match topic {
-            // Local segments are deleted because of these records, so a power failure must not lose them.
+            // Sync every record of this topic: local segments are deleted on the strength of them.
             REMOTE_LOG_TOPIC => {
                 LogSettings { tier: None, flush_messages: 1, ..(*self.log).clone() }
             }

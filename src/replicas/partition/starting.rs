@@ -49,7 +49,7 @@ impl PartitionManager {
         self.started.extend(replicas);
     }
 
-    /// Continues the copies of these replicas that an earlier process has begun.
+    /// Resumes the log directory moves of these replicas that an earlier process has begun.
     fn resume_moves(&mut self, replicas: &[Arc<Replica>]) {
         let mut over = Vec::new();
         for replica in replicas {
@@ -101,7 +101,7 @@ impl PartitionManager {
         let logs = self.spec.logs.clone();
         Arc::new(move |replica, log| match log.gap() {
             None => logs.closed(replica.log_dir(), &replica.name, log.offsets()),
-            // The next start checks the log again, and finds the gap.
+            // A log with a gap is not marked as cleanly closed, so the next start checks it and finds the gap.
             Some(_) => logs.note(replica.log_dir(), &replica.name, || log.offsets()),
         })
     }

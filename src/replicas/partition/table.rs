@@ -53,11 +53,11 @@ type Ids =
     GenericHashMap<TopicIdPartition, Arc<Replica>, BuildHasherDefault<Fold>, DefaultSharedPtr>;
 type Names = GenericHashMap<TopicPartition, Arc<Replica>, RandomState, DefaultSharedPtr>;
 
-/// One version of the table.
+/// One snapshot of the node's replica table.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Replicas {
     by_id: Ids,
-    /// The same replicas by topic name. If a topic was deleted and created again, this has the new one.
+    /// The node's replicas by topic name. If a topic was deleted and created again, this has the new one.
     by_name: Names,
 }
 
@@ -83,8 +83,8 @@ pub struct PartitionTable {
     moves: Mutex<BTreeMap<TopicIdPartition, Arc<Move>>>,
     /// The offset of the newest metadata image that all replicas have applied.
     applied_offset: watch::Sender<Offset>,
-    /// The offset of the newest metadata that this node has taken from a snapshot, and not record by record. It has not
-    /// seen why anything is missing there: the controllers may have lost their disks, or run on old copies.
+    /// The offset of the newest metadata that this node has loaded from a snapshot instead of replaying it. Why a
+    /// replica is absent from a snapshot is unknown: the controllers may have lost their disks, or run on old backups.
     loaded_offset: AtomicI64,
     /// See [`PartitionTable::log_failures`].
     log_failures: AtomicU64,
@@ -157,7 +157,7 @@ impl PartitionTable {
         self.log_failures.load(Ordering::SeqCst)
     }
 
-    /// Counts a failure. Called before the controller is told: the fetchers read the number before each request, and
+    /// Counts a log failure. Called before the controller is told: the fetchers read the count before each request, and
     /// would otherwise bring the replica back in sync.
     pub(super) fn count_log_failure(&self) {
         self.log_failures.fetch_add(1, Ordering::SeqCst);
@@ -208,7 +208,7 @@ impl PartitionTable {
 
     /// Changes the table atomically.
     pub(super) fn change(&self, change: impl FnOnce(&mut Replicas)) {
-        // Only the manager calls this, so there are no concurrent changes.
+        // Only the partition manager changes the table, so there are no concurrent changes.
         let mut replicas = Replicas::clone(&self.replicas.load());
         change(&mut replicas);
         self.replicas.store(Arc::new(replicas));

@@ -321,7 +321,7 @@ fn records_deleted_during_a_move_stay_deleted_after_any_crash() {
     }
 }
 
-/// Checks that every directory with the partition's name has all records.
+/// Checks that, in the files `left` by a crash, every directory with the partition's name has all records.
 fn check_left(left: MemoryFiles, end: Offset, n: usize) {
     let fixture = Fixture::new(left);
     let here = Directory::Partition(TopicPartition::new("t", 0));
@@ -504,7 +504,7 @@ fn logs_of_one_thread_are_closed_together() {
         let spec = |replica: &Arc<Replica>| {
             let (closed, both) = (logs.clone(), both.clone());
             let closed = move |replica: &Replica, log: &Log| {
-                // As on a slow disk: neither ends before the other has begun.
+                // Simulates a slow disk: neither log finishes closing before the other has begun.
                 both.wait();
                 closed.closed(0, &replica.name, log.offsets());
             };

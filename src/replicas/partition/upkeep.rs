@@ -108,7 +108,7 @@ impl Schedule {
         Self { due: Task::ALL.into_iter().map(first).collect() }
     }
 
-    /// The work that is due at `now`. The next time is an interval after `now`, even if this one was late.
+    /// The tasks due at `now`. Each is rescheduled for one interval after `now`, even if this run was late.
     pub(super) fn take(&mut self, config: &Config, now: Millis) -> Vec<Task> {
         let mut taken = Vec::new();
         for (task, due) in &mut self.due {

@@ -3,11 +3,11 @@
 //! A log is only changed by its own actor, and work that waits for the disk runs on the blocking pool. A partition that
 //! fails or does not respond is logged and skipped. The log decides which records are deleted, by its topic's settings.
 //!
-//! There is one round at a time, partition by partition in each log directory, so that ten thousand logs never use a
-//! disk at once. It leaves out a disk that is stuck. Work that becomes due during a round is left to the next one.
-//! Checkpoints only read the views, and need no round.
+//! One round (a pass over all partitions) runs at a time, partition by partition in each log directory, so that ten
+//! thousand logs never use a disk at once. A round skips stuck disks. Work that becomes due during a round is left to
+//! the next one. Checkpoints only read the views, and need no round.
 //!
-//! A full log directory waits for no interval and no delay: records that were deleted there free their room at once.
+//! In a full log directory, intervals and deletion delays are ignored: deleted records free their space at once.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -42,13 +42,13 @@ use vltava_protocol::types::{Millis, TopicIdPartition};
 use vltava_runtime::supervision::DeathWatch;
 use vltava_runtime::together::together;
 
-/// The timeout for one partition in a round.
+/// The timeout for the upkeep of one partition.
 const TIME_LIMIT: Duration = Duration::from_secs(30);
 /// The longest sleep, so that a clock that was set forward is noticed.
 const SLEEP_MAX_MS: Millis = 60_000;
-/// How often a full log directory gets a round.
+/// How often upkeep tries to free space in a full log directory.
 const ROOM_EVERY: Duration = Duration::from_secs(1);
-/// A round yields to other tasks on the thread after this many partitions.
+/// An upkeep pass yields to other tasks on the thread after this many partitions.
 const TURN: usize = 256;
 
 /// The dependencies of the upkeep actor.
@@ -71,13 +71,13 @@ pub struct Upkeep {
     spec: UpkeepSpec,
     /// The next time of each kind of work.
     schedule: Schedule,
-    /// The work for the next round.
+    /// The tasks for the next upkeep pass over all partitions.
     pending: BTreeSet<Task>,
     /// The times when files of partitions can be removed from the disk.
     removals: BTreeMap<TopicIdPartition, Millis>,
     /// Directories of deleted partitions, and when each was first found.
     marked: HashMap<(usize, PathBuf), Millis>,
-    /// Whether a round is under way.
+    /// Whether an upkeep pass over all partitions is running.
     running: bool,
     watch: DeathWatch,
 }
@@ -98,7 +98,7 @@ impl Upkeep {
     }
 
     fn tick(&mut self, ctx: &mut Context<Self>) {
-        // The removal of files depends on the wall clock, which the logs use; the rounds depend on the monotonic one.
+        // File removal uses the wall clock, as the logs do; the upkeep schedule uses the monotonic clock.
         let (now, passed) = (self.spec.clock.now(), self.spec.clock.monotonic());
         for task in self.schedule.take(&self.spec.config.load(), passed) {
             match task {
@@ -147,7 +147,7 @@ impl Upkeep {
     /// Sets the offsets of open logs, and writes the checkpoint `name`. No replica leaves the table meanwhile, because
     /// the manager runs on this thread.
     fn checkpoint(&self, name: &'static str) {
-        // High watermarks are written every few seconds, so idle logs must cost little there.
+        // High watermarks are checkpointed every few seconds, so skip logs whose high watermark has not moved.
         let is_due = |one: &Replica| name != HIGH_WATERMARKS || one.take_high_watermark_change();
         for replica in self.spec.table.filtered(is_due) {
             let Some(view) = replica.open_view() else { continue };
@@ -161,13 +161,13 @@ impl Upkeep {
         for log_dir in 0..self.spec.logs.dirs().len() {
             self.in_background(log_dir, move |logs| {
                 logs.write_checkpoint(log_dir, name);
-                // If no log is compacted, this is the only place that removes deleted logs from this file.
+                // If no log is compacted, nothing else removes deleted logs from the cleaner's checkpoint.
                 logs.write_checkpoint(log_dir, CLEANER_OFFSETS);
             });
         }
     }
 
-    /// Begins a round, unless one is under way or no work is due.
+    /// Begins an upkeep pass over all partitions, unless one is running or no work is due.
     fn begin_round(&mut self, now: Millis, ctx: &mut Context<Self>) {
         let is_due = |due: &Millis| *due <= now;
         if self.running || self.pending.is_empty() && !self.removals.values().any(is_due) {
@@ -218,11 +218,11 @@ impl Upkeep {
     }
 }
 
-/// One round through all partitions.
+/// One upkeep pass over all partitions.
 struct Round {
     spec: UpkeepSpec,
     tasks: BTreeSet<Task>,
-    /// The log directories that were full when the round began. All their partitions free room, not only the first.
+    /// The log directories that were full when this pass began. All their partitions free space, not only the first.
     full: Vec<usize>,
     /// Partitions with files that can be removed from the disk.
     due: BTreeSet<TopicIdPartition>,
@@ -259,7 +259,7 @@ impl Round {
                 continue;
             }
             let (round, own) = (self.clone(), replica.clone());
-            // This runs to its end even if the round stops waiting: the log hands out each file for removal only once.
+            // The upkeep task finishes even after a timeout: the log hands out each file for removal only once.
             let keeping = replica.device().unless_stuck(async move {
                 let kept = actix_rt::spawn(async move { round.keep(&own).await }).await;
                 kept.unwrap_or(Err(ErrorCode::UnknownServerError))
@@ -267,7 +267,7 @@ impl Round {
             match tokio::time::timeout(TIME_LIMIT, keeping).await {
                 // A stuck disk has already been reported.
                 Ok(Ok(Ok(())) | Err(_)) => {}
-                // These rounds run every second, and a log that does not open has already been reported.
+                // A full directory gets upkeep every second, and a log that does not open was already reported.
                 Ok(Ok(Err(_))) if self.full.contains(&replica.log_dir()) => {}
                 Ok(Ok(Err(code))) => {
                     tracing::warn!(partition = %replica.name, %code, "log maintenance failed");
@@ -328,7 +328,7 @@ impl Round {
         }
         if !turn.remove.is_empty() {
             let logs = self.spec.logs.clone();
-            // One removal at a time.
+            // Await the file removal, so that only one runs at a time.
             let _ =
                 vltava_runtime::blocking::spawn_blocking(move || logs.remove_files(&turn.remove))
                     .await;
@@ -346,7 +346,7 @@ impl Round {
                 flush(replica.clone(), task, metrics, clock).await
             }
             Ok(None) => Ok(()),
-            // The next round syncs the files that are written again now.
+            // Rewrite the unsynced files now; the next upkeep pass syncs them.
             Err(error) if error.is_shortage() => replica.exchange_log(rewrite_unsynced()).await,
             Err(error) => {
                 tracing::error!(partition = %replica.name, %error, "the log cannot be synced");
@@ -387,8 +387,8 @@ async fn flush(
     }
 }
 
-/// Computes the real sizes of a diskless log's segments, if retention needs them. After a start that reads them all,
-/// which must not hold up the partition's thread.
+/// Computes the real sizes of a diskless log's segments, if retention needs them. After a restart this reads all
+/// segments, which must not block the partition's thread.
 async fn measure_segments(replica: &Replica) -> Result<(), ErrorCode> {
     let settings = replica.settings().log.clone();
     if settings.retention_bytes < 0
@@ -408,8 +408,8 @@ async fn measure_segments(replica: &Replica) -> Result<(), ErrorCode> {
 /// Runs the upkeep tasks on one log, inside the partition's actor.
 fn take_turn(log: &mut Log, tasks: &BTreeSet<Task>, needs_room: bool, now: Millis) -> Turn {
     if needs_room && log.log_start_offset() == log.log_end_offset() {
-        // All records are deleted, but the active segment is only removed when another one follows. After an error the
-        // earlier ones are deleted, which frees space for the next attempt.
+        // All records are deleted, but the active segment can only be removed after a roll. If the roll fails, the
+        // earlier segments are still deleted, which frees space for the next attempt.
         drop(log.roll(None, now));
     }
     let retained = match needs_room || tasks.contains(&Task::Retention) {
@@ -444,7 +444,7 @@ impl Actor for Upkeep {
     }
 }
 
-/// The first step of the schedule.
+/// The message that starts the upkeep schedule.
 struct Tick;
 
 vltava_runtime::without_reply!(Tick);

@@ -1,7 +1,7 @@
 //! The remote segments that one partition of `__remote_log_metadata` describes. Pure.
 //!
-//! It has those of all topic partitions that map to it, not only of this broker's replicas: a replica that is added
-//! later needs no second read. Deleted segments leave nothing behind.
+//! A catalog has the remote segments of all topic partitions that map to it, not only of this broker's replicas: a
+//! replica that is added later needs no second read. Deleted segments leave nothing behind.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -35,7 +35,7 @@ impl RemoteSegmentState {
             .find(|state| *state as i8 == code)
     }
 
-    /// Whether an update may lead from this state to `next`. Kafka drops the others too.
+    /// Whether an update may lead from this state to `next`. Kafka drops invalid transitions too.
     pub(super) fn may_become(self, next: Self) -> bool {
         match next {
             Self::Started => false,
@@ -49,7 +49,7 @@ impl RemoteSegmentState {
 /// The fields that few remote segments have.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Rare {
-    /// Empty for one epoch that begins with the segment.
+    /// The segment's leader epochs; empty if there is only one and it begins with the segment.
     epochs: Vec<EpochEntry>,
     custom_metadata: Option<Bytes>,
 }
@@ -181,7 +181,7 @@ impl RemoteSegment {
         RemoteLogSegmentIdEntry { topic_id_partition, id: self.id, ..Default::default() }
     }
 
-    /// The metadata record that fully describes this segment. Only that of a started one may be written to the topic.
+    /// The metadata record that fully describes this segment. May be written to the topic only in state `Started`.
     pub fn record(
         &self,
         (topic, id): (&str, TopicIdPartition),

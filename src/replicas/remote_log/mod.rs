@@ -4,9 +4,9 @@
 //! # In which order to read
 //!
 //! 1. `copy` is one remote segment, with its records in the topic.
-//! 2. `copies` has those of one partition, and finds them by offset and leader epoch.
-//! 3. `catalog` has those of one partition of the topic, and applies its records.
-//! 4. `tier` is the shared handle.
+//! 2. `copies` has the remote segments of one partition, and finds them by offset and leader epoch.
+//! 3. `catalog` has the remote segments of one `__remote_log_metadata` partition, and applies its records.
+//! 4. `tier` is the node's shared handle to tiered storage.
 //!
 //! # The lifecycle of a remote segment
 //!
@@ -17,10 +17,10 @@
 //!
 //! # What must stay true
 //!
-//! * Only a finished remote segment is ever found.
+//! * Lookups return only remote segments whose upload has finished.
 //! * A remote segment has a record of a log only if offset and leader epoch both match. After an unclean election there
 //!   are remote segments with other records at the same offsets.
-//! * Nobody sees a partition's remote segments before the topic is read up to where it ended when reading began.
+//! * A partition's remote segments are hidden until `__remote_log_metadata` is read up to its initial end offset.
 
 mod catalog;
 mod copies;

@@ -91,7 +91,7 @@ impl Tier {
         self.catalogs.read().get(&number).map(look)
     }
 
-    /// Changes the catalogs, by their partitions of the topic.
+    /// Changes the catalogs, which are keyed by partition of `__remote_log_metadata`.
     pub fn change_catalogs<T>(
         &self,
         change: impl FnOnce(&mut BTreeMap<PartitionId, Catalog>) -> T,

@@ -20,12 +20,12 @@ use vltava_protocol::wire::records::split;
 struct Wanted {
     from: Offset,
     to: Offset,
-    /// Whether all their transactions end within these batches.
+    /// Whether every transaction in the fetched batches also ends within them.
     are_ended: bool,
 }
 
 impl Wanted {
-    /// None if no batch belongs to a transaction.
+    /// The offset range of the transactional batches; none if no batch belongs to a transaction.
     fn of(batches: &[u8]) -> Option<Self> {
         let (mut offsets, mut open) = (None, BTreeSet::new());
         let headers = split(batches).flatten().map(|batch| *batch.header());
@@ -96,7 +96,7 @@ impl Remote {
             if next >= self.view.local_start_offset() {
                 let view = self.view.clone();
                 let local = aside(move || view.aborted_transactions(next, wanted.to)).await?;
-                // Otherwise a segment may have been deleted before it was searched.
+                // Trust the local result only if no local segment was deleted during the search.
                 if next >= self.view.local_start_offset() {
                     aborted.extend(local);
                     break;
@@ -154,7 +154,7 @@ impl Remote {
         let (index, offsets) =
             (self.index(piece, IndexKind::Transactions).await?, piece.offsets.clone());
         aside(move || aborted_in_index(&index, offsets)).await.map_err(|error| {
-            // The damage may be in the cache alone.
+            // Evict the segment's cached data: only the cached copy may be corrupt.
             self.tier.storage.forget(&piece.key, 0..0);
             piece.damaged(error)
         })

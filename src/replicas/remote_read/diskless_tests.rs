@@ -34,7 +34,7 @@ fn broker(memory: &Memory, time_limit: Duration) -> Arc<Diskless> {
     tier(memory, time_limit).diskless
 }
 
-/// The tiered storage of such a broker.
+/// The tiered storage of a test broker whose store requests time out after `time_limit`.
 fn tier(memory: &Memory, time_limit: Duration) -> Tier {
     let keys = [
         ("chunk.size", "1000"),

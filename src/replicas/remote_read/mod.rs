@@ -17,7 +17,7 @@
 //!   have records that the log has not.
 //! * `OFFSET_OUT_OF_RANGE` means that the records are gone, with all before them. An unavailable store, a missing
 //!   remote segment, and metadata that is not read yet give errors after which clients try again at the same offset.
-//! * Nothing waits on a thread that serves requests, and nothing asks the partition's actor but a repair.
+//! * No remote read blocks a thread that serves requests, and only a repair involves the partition's actor.
 
 mod aborted;
 pub mod readers;

@@ -21,7 +21,7 @@ use vltava_metrics::RemoteEvent;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{LeaderEpoch, Millis, Offset, TopicIdPartition};
 
-/// How long a result waits for a request.
+/// How long the result of a remote read is kept for a fetch request to collect it.
 const KEPT: Duration = Duration::from_secs(5);
 /// The timeout of a read, so that a store that never responds does not hold all permits for ever.
 const READ_MAX: Duration = Duration::from_secs(60);
@@ -104,7 +104,7 @@ pub struct RemoteRead {
 impl RemoteRead {
     /// The result; none while the read runs.
     pub fn result(&self) -> Outcome {
-        // In this order: a task that has ended has sent its result, if it has one.
+        // Check the task's end before reading its result: a task that has ended has sent any result it has.
         let has_ended = self.outcome.has_changed().is_err();
         let outcome = self.outcome.borrow().clone();
         outcome.or(has_ended.then_some(Err(ErrorCode::ReplicaNotAvailable)))
@@ -112,7 +112,7 @@ impl RemoteRead {
 
     /// Waits for the result.
     pub async fn ended(&self) {
-        // An error means that the task has ended without one.
+        // An error means that the read task has ended without a result.
         let _ = self.outcome.clone().wait_for(Option::is_some).await;
     }
 
@@ -189,7 +189,7 @@ impl Readers {
             self.turns.add_permits(turns - state.turns);
             state.turns = turns;
         } else {
-            // Permits in use are taken away by later calls.
+            // Only free permits can be removed now; later calls remove those that are in use.
             state.turns -= self.turns.forget_permits(state.turns - turns);
         }
         if state.admitted >= turns + waiting {
@@ -264,7 +264,7 @@ impl Task {
         if let Some(result) = outcome {
             self.reserve_for(result.as_ref().map_or(0, |records| records.bytes.len()));
             sender.send_replace(Some(result));
-            // The timeout frees the result too.
+            // Keep the read's result until a request takes it or the timeout expires.
             let _ = timeout(KEPT, sender.closed()).await;
         }
     }

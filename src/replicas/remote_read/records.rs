@@ -27,7 +27,7 @@ const NEXT_COPY_BYTES: u64 = 16 << 20;
 pub struct Records {
     /// The batches.
     pub bytes: Bytes,
-    /// The aborted transactions among them, for a reader that has asked for those.
+    /// The aborted transactions among the batches, if the reader has asked for them.
     pub aborted: Vec<AbortedTxn>,
 }
 
@@ -57,7 +57,7 @@ struct Span {
     position: u64,
     /// No batch in them may begin before this offset.
     lowest: Offset,
-    /// The position and the size of the wanted batch.
+    /// No batch in this byte range may begin before this offset.
     wanted: (u64, usize),
 }
 
@@ -103,7 +103,7 @@ impl Remote {
                 })
                 .await;
             }
-            // A remote segment takes precedence: the shared objects of its records may be gone.
+            // Read diskless objects only if no remote segment has the offset: otherwise they may be gone.
             if self.piece(from).is_err() {
                 return self.tier.diskless.read_real(&self.view, (from, up_to), max_bytes).await;
             }
@@ -163,7 +163,7 @@ impl Remote {
             let sound = bytes.slice(skipped..checked.len);
             let len = fitting(&sound, up_to, max_bytes, true);
             if parts.len() > 1 && len >= bytes.len() / 8 * 7 {
-                // Joining the parts has already copied the bytes.
+                // Joining the downloaded chunks has already copied the bytes, so a slice pins no cache chunk.
                 return Ok(sound.slice(..len));
             }
             // A slice would keep a whole chunk of the cache in memory, which no limit counts.

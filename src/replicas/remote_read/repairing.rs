@@ -1,6 +1,6 @@
 //! Repairs a damaged local segment, with batches from remote segments in place of the damaged ones.
 //!
-//! The replica keeps its role and goes on with its work: its actor is needed only at the beginning and at the end. No
+//! During the repair the replica keeps its role and keeps working: its actor is needed only at the start and end. No
 //! other replica is needed. If the repair fails, `partition::damage` takes over for a while.
 
 use std::collections::BTreeMap;

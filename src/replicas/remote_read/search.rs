@@ -27,7 +27,7 @@ pub async fn first_since(
     timestamp: Millis,
     failed: impl Fn(&SearchError) -> ErrorCode,
 ) -> Result<Option<TimedOffset>, ErrorCode> {
-    // All records below this offset are older.
+    // All records below this offset are older than `timestamp`.
     let mut next = 0;
     loop {
         next = view.log_start_offset().max(next);
@@ -44,7 +44,7 @@ pub async fn first_since(
         }
         let local = view.clone();
         let found = replica.device().run(move || local.offset_for_timestamp(timestamp)).await?;
-        // Otherwise a segment may have been deleted before it was searched.
+        // Trust the local result only if no local segment was deleted during the search.
         if !replica.is_tiered() || next.max(view.log_start_offset()) >= view.local_start_offset() {
             return match found.map_err(|error| failed(&error))? {
                 Some(batch) if replica.is_diskless() => {

@@ -28,7 +28,7 @@ pub(super) async fn find_damage(
     let Ok((view, false)) = asked else { return Vec::new() };
     let (mut damaged, end) = (Vec::new(), clock.monotonic() + SEARCH_MAX_MS);
     for segment in view.segments().iter() {
-        // A new leader gets a scan by another task, and without enough other replicas in sync there is no repair.
+        // Stop scanning if the leader changed (another task scans then), or too few replicas are in sync to repair.
         let is_wanted = replica.follows(leader_epoch) && replica.is_under_repair();
         if !is_wanted || clock.monotonic() >= end {
             break;
@@ -65,7 +65,7 @@ pub(super) fn take_damage(
         replica.repaired(false);
         cure = replica.take_damage().map_err(Failure::Refused)?;
     }
-    // A replica that is in sync again must ask for new records.
+    // End the repair: a replica that is in sync again must fetch new records.
     log.stop_repair();
     if let Some(Cure::Recopy(offset)) = cure
         // Retention may have deleted the segment.

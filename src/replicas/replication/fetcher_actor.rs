@@ -44,7 +44,7 @@ use vltava_runtime::supervision::DeathWatch;
 
 /// How often the metrics of the partitions are updated, at most.
 const REPORT_MS: Millis = 1_000;
-/// A fetcher of many partitions updates them less often: no more than this many in a second.
+/// The most partitions whose metrics a fetcher updates per second; with more, it updates less often.
 const REPORTED_PER_S: Millis = 2_000;
 
 /// The longest pause of a throttled replica before it checks the quota again: the rate may have been raised.
@@ -122,7 +122,7 @@ enum Done {
     Ranges(Vec<(TopicIdPartition, LeaderEpoch, Result<LeaderRange, ErrorCode>)>),
     /// The leader has reported where to continue for partitions whose next records are in remote storage.
     Targets(Vec<(Moved, Result<tiered::Target, ErrorCode>)>),
-    /// Remote storage has responded for one such partition.
+    /// Remote storage has responded for a partition whose next records the leader has only there.
     Resumed(Moved, Result<Task, ErrorCode>),
 }
 
@@ -164,7 +164,7 @@ impl Fetching {
     async fn run(mut self) {
         let mut target = self.spec.target.subscribe();
         target.mark_changed();
-        // A timer for each request would cost a system call. This one only moves forwards when it has fired.
+        // Reuse one timer: one per request would cost a system call. It is only moved later after it has fired.
         let (mut timer, mut timer_at) = (pin!(tokio::time::sleep(Duration::ZERO)), None);
         loop {
             // The sender is in `spec`, so the channel is open.
@@ -173,7 +173,7 @@ impl Fetching {
                 self.link.turn_to(&target.address, &mut self.machine);
                 self.machine.assign(&target.partitions, self.now());
             }
-            // Checked before each request, because a request tells the leader how far the logs are.
+            // Check for log failures before each fetch, because a fetch tells the leader where the logs end.
             let failures = self.spec.table.log_failures();
             if std::mem::replace(&mut self.log_failures, failures) != failures {
                 self.machine.locate_all(self.now());
@@ -192,7 +192,7 @@ impl Fetching {
                 timer_at = Some(at);
             }
             tokio::select! {
-                // The order is fixed, so that a simulation can repeat a run.
+                // Poll the branches in a fixed order, so that a simulation can repeat a run.
                 biased;
                 // The next iteration of the loop reads the new target.
                 _ = target.changed() => target.mark_changed(),
@@ -225,7 +225,7 @@ impl Fetching {
         self.machine.is_full().then_some(now + RECOUNT_MS)
     }
 
-    /// Starts the jobs of the machine.
+    /// Starts the log jobs that the fetcher's state machine has queued.
     fn begin_work(&mut self) {
         for job in self.machine.take_jobs() {
             self.working.spawn_local(work(self.spec.clone(), self.counts.clone(), job));
@@ -288,7 +288,7 @@ impl Fetching {
                 }
             }
             Ok(Done::Resumed(moved, task)) => self.machine.resume(&moved, task, now),
-            // A panic in one of these tasks is a panic of this actor. Nothing else ends them early.
+            // Propagate a subtask's panic to the fetcher actor. Nothing else ends a subtask early.
             Err(error) => {
                 if let Ok(panic) = error.try_into_panic() {
                     std::panic::resume_unwind(panic);
@@ -324,11 +324,11 @@ async fn work(spec: Rc<FetcherSpec>, counts: Arc<FetcherCounts>, job: Job) -> Do
         let result = Err(Failure::Refused(ErrorCode::KafkaStorageError));
         return Done::Job { id, epoch, result, pause: 0 };
     }
-    // Otherwise the records would stay in memory until the disk responds. They are fetched again then.
+    // On a stalled disk, drop the fetched records instead of holding them in memory. They are fetched again later.
     let task = if replica.device().is_stalled() { Task::Locate } else { task };
     let bytes = match &task {
         Task::Append { records, .. } if !records.is_empty() => Some(records.len()),
-        // This task may follow a throttle pause, and the quota may still be exceeded.
+        // `Locate` may follow a throttle pause, and the quota may still be exceeded.
         Task::Locate => Some(0),
         _ => None,
     };
@@ -351,7 +351,7 @@ fn pause_after(spec: &FetcherSpec, replica: &Replica, bytes: usize) -> Millis {
     let settings = replica.settings();
     let throttled = &settings.config.follower_replication_throttled_replicas;
     let config = spec.config.load();
-    // Both lists are empty almost always.
+    // The topic's throttled replicas and the healer's list of moves are almost always empty.
     let named = quota::names(throttled, replica.name.partition, config.node_id())
         .then(|| config.follower_replication_throttled_rate());
     let moves = config.healer_journal();
@@ -443,7 +443,7 @@ fn carry_out(
 ) -> Result<Position, Error> {
     let (truncations, repairs) = (log.truncations(), log.repair_offset().is_some());
     let (truncates, committed) = (task.truncates() && !repairs, log.view().high_watermark());
-    // The first task, and the next one after an error: the directory may not know of the last truncation.
+    // `Locate` comes first and after each error, when the log directory may not know of the last truncation.
     let is_first = matches!(task, Task::Locate);
     let done = match follower_log::carry_out(log, task, leader_epoch, now) {
         Err(error @ Error::Corrupt(_)) if truncates => truncate_damaged(replica, log, error, now),

@@ -82,7 +82,7 @@ pub(crate) fn carry_out(
             if is_expected && before.is_doubtful {
                 tracing::warn!(partition = %log.topic_partition(), offset = before.end, end = log.log_end_offset(),
                     "records are damaged or missing: fetching everything from there again");
-                // Retention may have removed them all in the meantime.
+                // Retention may have removed all records from the damaged offset on in the meantime.
                 if before.end < log.log_end_offset() {
                     match before.end == before.start {
                         // Avoids searching for the start offset in a batch that may be damaged.
@@ -97,7 +97,7 @@ pub(crate) fn carry_out(
                 return cut_unproven_tail(log, now);
             }
             if is_expected && !records.is_empty() {
-                // On a full disk, only deleting records makes space for these.
+                // If the append fails, still adopt the leader's log start: on a full disk only deletion frees space.
                 append(log, &records, leader_epoch, now)
                     .inspect_err(|_| drop(adopt_start(log, leader.start)))?;
                 if log.log_end_offset() == before.end {
@@ -154,7 +154,7 @@ fn has_unproven_tail(
     if !log.settings().compact && !skips_offsets {
         return false;
     }
-    // A later batch of the same epoch shows that the leader has had all of this one.
+    // If the leader's next batch has the follower's last epoch, the leader has had all the follower's records.
     let next_epoch = first.map_or(leader_epoch, |batch| batch.header().partition_leader_epoch);
     next_epoch != last_epoch(log, end)
 }
@@ -181,7 +181,7 @@ fn repair(log: &mut Log, task: Task, before: &Position, now: Millis) -> Result<(
                 false => Ok(()),
             }
         }
-        // The leader may have deleted the next records.
+        // The leader may have deleted the records that the repair needs next.
         Task::Realign(leader) => {
             adopt_start(log, leader.start)?;
             match position(log).end > before.end {
@@ -456,7 +456,7 @@ mod tests {
     fn an_epoch_without_records_is_forgotten_though_no_record_is_cut() {
         let mut log = open(&MemoryFiles::new());
         log.append_as_follower(&pair(0), 4, 0).unwrap();
-        // This node has led for a moment, and has written nothing.
+        // This node was the leader for a moment, and has written nothing.
         log.assign_epoch(6, 2).unwrap();
         let found = carry_out(&mut log, Task::Locate, 7, 0).unwrap();
         assert_eq!((found.end, found.epoch), (2, 6));

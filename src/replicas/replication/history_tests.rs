@@ -186,8 +186,8 @@ impl Cluster {
         }
     }
 
-    /// Runs only fetches, until all logs end where the leader's does. They may do so by chance before they are
-    /// compared, so they must stay like that for longer than any backoff.
+    /// Runs only fetches, until all logs end where the leader's does. The ends may match by chance before the logs are
+    /// compared, so they must keep matching for longer than any backoff.
     fn settle(&mut self) {
         let (leader, end) = (self.leader, self.brokers[self.leader].log.log_end_offset());
         let mut equal_rounds = 0;
@@ -273,7 +273,7 @@ fn an_epoch_that_never_existed_is_truncated() {
 /// The leader has copied a compacted log, so its epoch 2 seems to begin at offset 4 and not at 2.
 #[test]
 fn uncommitted_records_do_not_stay_in_a_gap_that_compaction_has_left() {
-    // The follower's log ends in the gap, at its end, and after it.
+    // The follower's log ends within the compaction gap, at the gap's end, and after it.
     for end in 3..6 {
         let mut cluster = Cluster::new();
         let tail = (0..end).map(|offset| (offset, 1)).collect();

@@ -101,7 +101,7 @@ impl Link {
         self.connection.as_ref()
     }
 
-    /// The time of the next call to [`Link::proceed`]; none if only the end of the step under way can lead to another.
+    /// When [`Link::proceed`] must be called next; none if the link only waits for its pending operation.
     pub(crate) fn deadline(&self, machine: &Machine) -> Option<Millis> {
         match self.stepping {
             Some(_) => self.overtaken_at(machine),
@@ -114,7 +114,7 @@ impl Link {
         self.asked_at.filter(|_| machine.has_new()).map(|asked_at| asked_at + OVERTAKEN_MS)
     }
 
-    /// Begins the next step, if there is one and none is under way.
+    /// Begins the link's next operation (connect, fetch or backoff), unless one is pending.
     pub(crate) fn proceed(&mut self, machine: &mut Machine, now: Millis) {
         if self.overtaken_at(machine).is_some_and(|deadline| deadline <= now) {
             self.disconnect(machine);
@@ -158,7 +158,7 @@ impl Link {
             connect_timeout_ms: CONNECT_MS,
             request_timeout_ms: u64::try_from(timeout_ms).unwrap_or(30_000),
             buffers: Buffers {
-                // Kafka's default of 64 KiB allows 64 MB/s at a round trip of 1 ms. The system's buffer grows.
+                // Unless configured, let the OS size the buffer: Kafka's 64 KiB allows only 64 MB/s at 1 ms RTT.
                 receive: u32::try_from(config.replica_socket_receive_buffer_bytes()).ok().filter(
                     |_| config.originals().contains_key("replica.socket.receive.buffer.bytes"),
                 ),
@@ -189,7 +189,7 @@ impl Link {
         self.failures += 1;
     }
 
-    /// Waits for the end of the step under way; for ever without one. Cancellation safe.
+    /// Waits for the pending connect, fetch or backoff to end; for ever if there is none. Cancellation safe.
     pub(crate) async fn step(&mut self) -> Step {
         match &mut self.stepping {
             Some(step) => step.await,
@@ -197,7 +197,7 @@ impl Link {
         }
     }
 
-    /// Handles the end of a step. True if the leader has answered a request.
+    /// Handles the end of a connect, fetch or backoff. True if the leader has answered a request.
     pub(crate) fn stepped(&mut self, step: Step, machine: &mut Machine, now: Millis) -> bool {
         (self.stepping, self.asked_at) = (None, None);
         match step {

@@ -15,10 +15,10 @@
 //!
 //! # What must stay true
 //!
-//! - A request asks for the log's own end, as the last job has reported it. After an error the log is asked again.
+//! - A fetch starts at the log end that the last job reported. After an error the log is asked for its end again.
 //! - Each request carries the epoch of the last record, so that the leader compares both logs before it sends more.
 //! - A partition has one job at a time. The answer to a request is void if the partition has changed since.
-//! - A partition whose log takes long holds up the others once, for at most [`GRACE_MS`].
+//! - A partition whose log is slow delays the fetcher's other partitions once, for at most [`GRACE_MS`].
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -57,7 +57,7 @@ const LASTING_ERRORS: u32 = 35;
 /// The number of requests that had been sent when a partition became busy.
 type Round = u64;
 
-/// The state of a partition, as in the module's picture.
+/// The state of a partition in a fetcher, as in the module's diagram.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
     /// A job on the partition's log, or a query to the leader about it, is running.
@@ -105,15 +105,15 @@ pub(super) struct Machine {
     /// The partitions whose next records are in remote storage.
     moved: Vec<Moved>,
     round: Round,
-    /// The number of partitions that are busy or writing, and of those that have become so in this round.
+    /// The number of busy or writing partitions. `awaited` counts those that became so since the last fetch request.
     busy: usize,
     awaited: usize,
-    /// The number of partitions that are writing, by round.
+    /// The number of partitions that are appending records, by the fetch request that brought the records.
     writing: BTreeMap<Round, usize>,
     ready: usize,
-    /// The time of the last answer, or of the first job if there were none: the next fetch waits from then on.
+    /// Start of the next fetch's wait for busy partitions: the last response, or the first job if none was running.
     busy_since: Millis,
-    /// The value of `busy_since` for the last round whose request was sent without one of the busy partitions.
+    /// The value of `busy_since` when a fetch was last sent without one of the busy partitions.
     late_since: Millis,
     next_turn: u64,
     /// `replica.fetch.backoff.ms`: the maximum backoff after an error.
@@ -249,7 +249,7 @@ impl Machine {
         ready.into_iter().for_each(|id| self.hand_out(id, Task::Locate, now));
     }
 
-    /// The jobs since the last call.
+    /// Takes the log jobs queued since the last call.
     pub(crate) fn take_jobs(&mut self) -> Vec<Job> {
         std::mem::take(&mut self.jobs)
     }
@@ -281,7 +281,7 @@ impl Machine {
         self.writing.len() > WRITING_MAX
     }
 
-    /// Stops counting the records on the way to logs whose disk is stuck. Those get no more, so memory is bounded.
+    /// Stops counting the pending appends of logs whose disk is stuck. These get no more records, so memory is bounded.
     pub(crate) fn discount(&mut self, is_stuck: impl Fn(&TopicIdPartition) -> bool) {
         let stuck = self.partitions.iter().filter_map(|(id, partition)| match partition.phase {
             Phase::Writing(round) if is_stuck(id) => Some((*id, round)),

@@ -203,7 +203,7 @@ impl Handler<GivenUp> for FetcherManager {
 
     fn handle(&mut self, GivenUp(id): GivenUp, ctx: &mut Self::Context) {
         ctx.run_later(GIVEN_UP_PAUSE, move |manager, ctx| {
-            // It may have been stopped and started again meanwhile. Then one more start does no harm.
+            // The fetcher may have been restarted meanwhile; one more restart does no harm.
             if manager.fetchers.contains_key(&id) {
                 manager.remove(id, ctx);
             }

@@ -10,10 +10,10 @@
 //!
 //! 1. [`targets`]: from the metadata to the work of each fetcher.
 //! 2. [`machine`]: the partitions of one fetcher, their errors and backoffs. [`session`] tracks the leader's fetch
-//!    session, [`position`] the values, [`messages`] the requests.
+//!    session, [`position`] has the offset and task types, [`messages`] the requests.
 //! 3. [`follower_log`]: appends, truncations and offsets in a follower's log. [`quota`]: the rate of throttled
 //!    replicas. `tiered`: a follower whose next records are in remote storage.
-//! 4. [`fetcher_actor`] carries that out for one leader, over its [`link`], and [`manager_actor`] starts and stops the
+//! 4. [`fetcher_actor`] fetches from one leader, over its [`link`], and [`manager_actor`] starts and stops the
 //!    fetchers.
 //!
 //! # What must stay true

@@ -28,9 +28,9 @@ pub(super) struct Position {
     pub epoch: LeaderEpoch,
     /// The high watermark that the follower knows.
     pub high_watermark: Offset,
-    /// Whether the log has more records after `end`, of which some may be damaged, or missing since a crash. They are
-    /// kept until a leader has answered: this replica may be the only one that has them, and be elected. A repair keeps
-    /// them for good.
+    /// Whether the log has more records after `end`, some of which may be damaged, or missing since a crash. They are
+    /// kept until a leader has answered: this replica may be the only one that has them, and be elected. A segment
+    /// repair keeps them permanently.
     pub is_doubtful: bool,
 }
 
@@ -38,8 +38,8 @@ impl Position {
     /// Whether the log has no records, and begins after records that the leader has. A truncation has left it so, after
     /// the election of a replica that lacked all its records. It must restart where the leader's log begins.
     ///
-    /// Retention may empty a log before the leader's. But then its last epoch is known, and it must keep its end: the
-    /// replica may be in sync.
+    /// A log that retention emptied before the leader's does not count: its last epoch is known, and it must keep its
+    /// end offset, because the replica may be in sync.
     pub(crate) fn is_apart(&self, leader: &LeaderOffsets) -> bool {
         let is_empty = self.start == self.end && self.epoch == NONE;
         is_empty && (0..self.start).contains(&leader.start)

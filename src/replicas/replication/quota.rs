@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use crate::partition::throttle::Throttle;
 use vltava_protocol::types::{Millis, NodeId, PartitionId};
 
-/// The quota of the throttled replicas on one side: their bytes are a debt that the rate pays off.
+/// The quota of throttled replicas, as leader or as follower: their bytes are a debt that the rate pays off.
 #[derive(Debug, Default)]
 pub struct ReplicationQuota(Mutex<Throttle>);
 

@@ -102,7 +102,7 @@ impl Session {
         };
     }
 
-    /// The leader has refused the request, or has not answered. The next one ends this session, if it still exists.
+    /// Records that the leader refused or did not answer a fetch. The next fetch ends this session, if it still exists.
     pub fn failed(&mut self, code: Option<ErrorCode>) {
         self.epoch = 0;
         if code == Some(ErrorCode::FetchSessionIdNotFound) {

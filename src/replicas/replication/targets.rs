@@ -28,7 +28,7 @@ pub(super) struct Target {
 /// The number of the fetcher for a partition, out of `fetchers`.
 fn number(topic: &str, partition: PartitionId, fetchers: usize) -> usize {
     let hash = java::hash_code(topic).wrapping_mul(31).wrapping_add(partition);
-    // Kafka takes the smallest number as 0, because it has no positive counterpart.
+    // Like Kafka, map `i32::MIN` to 0, because it has no positive counterpart.
     hash.checked_abs().unwrap_or(0).unsigned_abs() as usize % fetchers.max(1)
 }
 

@@ -128,7 +128,7 @@ impl Fetcher {
                     responses: std::mem::take(&mut self.answer),
                     ..Default::default()
                 };
-                // The error is a part of the script.
+                // Ignore the error: the golden script causes it on purpose.
                 let _ = self.machine.answered(response, self.now);
             }
             "unanswered" => self.machine.unanswered(),
@@ -226,7 +226,7 @@ fn a_partition_that_waits_for_remote_storage_holds_up_no_other() {
     assert!(machine.may_fetch(0));
     let asked: Vec<_> = machine.request().asked.into_iter().map(|(id, _)| id).collect();
     assert_eq!(asked, [live]);
-    // The store answers after a change of leaders.
+    // Remote storage answers only after the leader has changed.
     machine.assign(&assignment(6), 0);
     machine.take_jobs();
     machine.resume(waiting, Ok(Task::Locate), 0);
@@ -248,7 +248,7 @@ fn a_failed_log_is_left_out_of_fetches() {
     assert!(machine.may_fetch(0));
     machine.locate_all(0);
     assert!(!machine.may_fetch(0));
-    // Another log fails while this one is asked.
+    // Another partition's log fails while this partition's log is being asked for its position.
     machine.locate_all(0);
     located(&mut machine, Ok(position));
     assert!(!machine.may_fetch(0), "the answer may be from before");

@@ -1,6 +1,6 @@
 //! A follower whose next records the leader has only in remote storage (`OFFSET_MOVED_TO_TIERED_STORAGE`).
 //!
-//! It asks the leader where its local log begins, and finds the remote segment with the record before that. Then its
+//! The follower asks where the leader's local log begins, and finds the remote segment with the record before that. Its
 //! own log restarts after that segment, with the segment's leader epochs and producers. With KIP-1023 an empty log
 //! begins after the last remote segment instead. A follower that repairs a segment keeps its log, and takes the batches
 //! from remote segments.
@@ -43,7 +43,7 @@ pub(super) struct Target {
     log_start: Offset,
     /// The offset, and its leader epoch.
     at: EpochEntry,
-    /// The leader epoch of the record before it.
+    /// The leader epoch of the record before the target offset.
     epoch_before: LeaderEpoch,
     /// The end of the offset's epoch, if the leader has told it.
     epoch_end: Option<Offset>,
@@ -63,7 +63,7 @@ pub(super) async fn ask_targets(
     };
     let pending =
         async { if skips_copied { Some(ask(EARLIEST_PENDING_UPLOAD).await) } else { None } };
-    // Sent together, because each response may wait behind a fetch.
+    // Send the ListOffsets requests together, because each response may wait behind a fetch.
     let (start, local, pending) = tokio::join!(biased; ask(EARLIEST), ask(EARLIEST_LOCAL), pending);
     let target_of = |one: &Moved| {
         let found = |response: &Result<ListOffsetsResponse, ErrorCode>| {
@@ -224,7 +224,7 @@ async fn beginning(tier: &Tier, id: &TopicIdPartition, target: Target) -> Result
             }
         });
     let epochs = checked.map_err(|why| {
-        // The damage may be in the cache alone.
+        // Evict the segment's cached data: only the cached copy may be corrupt.
         tier.storage.forget(&key, 0..0);
         Error::Corrupt(format!("the remote segment {} is damaged: {why}", key.id))
     })?;

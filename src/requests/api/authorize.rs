@@ -67,7 +67,7 @@ impl Call {
         // Kafka checks for a grant to all resources with a name that no rule is made for.
         const UNMATCHED_NAME: &str = "hardcode";
         let Some(authorizer) = &self.context.authorizer else { return true };
-        // Neither check is the final decision, so a denial is not logged as one.
+        // These checks only probe and are not the final decision, so a denial is not logged as one.
         let probe = Permission { audit: AuditLevel::Probe, ..*permission };
         self.may_all(&probe, UNMATCHED_NAME, 0) || {
             let image = self.context.image.load();

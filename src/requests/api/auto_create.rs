@@ -19,7 +19,7 @@ use vltava_protocol::wire::messages::create_topics::{CreateTopicsRequest, Create
 use vltava_quotas::Mutations;
 use vltava_runtime::logging::LogRateLimit;
 
-/// The time limit for the controller, and for this node's metadata to include the topic.
+/// The timeout for the controller to create a topic, and for this node's metadata to include it.
 const CREATE_TIMEOUT_MS: i64 = 5_000;
 const CREATE_TIMEOUT: Duration = Duration::from_millis(CREATE_TIMEOUT_MS as u64);
 /// The version of the CreateTopics request.

@@ -40,7 +40,7 @@ pub(super) fn invalid_request(why: impl Into<String>) -> ApiError {
     ApiError::new(ErrorCode::InvalidRequest, why)
 }
 
-/// The identity of a resource in both requests: its type and its name.
+/// The identity of a resource in AlterConfigs and IncrementalAlterConfigs: its type and its name.
 type Id<'a> = (i8, &'a str);
 
 /// A resource's identity in normalized form: `01` and `1` both name broker 1.
@@ -73,8 +73,8 @@ pub(super) fn validate_all<'a, R>(
             return check_granted(call, [ask; 3], own).and(once).and_then(|()| judge(resource));
         }
         if kind == ResourceType::BROKER {
-            // Validation compares new passwords with those in use. Its error would tell an unauthorized caller which
-            // guess is right.
+            // Check the permission first: validation compares new passwords with those in use, so its error would tell
+            // an unauthorized caller which guess is right.
             return once
                 .and_then(|()| check_granted(call, rows, own))
                 .and_then(|()| judge(resource));
@@ -93,7 +93,7 @@ pub(super) async fn pass_on<R: Clone, A>(
     refused: impl Fn(&R, &ApiError) -> A,
 ) -> Vec<A> {
     let waits = |(_, judgement): &(&R, &Result<Option<A>, ApiError>)| matches!(judgement, Ok(None));
-    // The controller's results have the order of its request, so they fill the gaps.
+    // The controller's results are in request order, so they fill in the forwarded resources one by one.
     let passed_on: Vec<R> =
         resources.iter().zip(&judged).filter(waits).map(|(r, _)| r.clone()).collect();
     let answers = if passed_on.is_empty() { Ok(Vec::new()) } else { ask(passed_on).await };
@@ -127,7 +127,7 @@ pub(super) fn check_granted(
     granted.map_err(|code| ApiError::new(code, code.message()))
 }
 
-/// One change of a key, in both requests.
+/// One change of a setting, in AlterConfigs or IncrementalAlterConfigs.
 pub(super) struct Change<'a> {
     pub(super) name: &'a str,
     pub(super) operation: Operation,

@@ -111,7 +111,7 @@ const CLIENT_ID_KEPT_MAX: usize = 256;
 /// The time for which a client over a quota is not read from (KIP-219). A client within its quotas costs one atomic
 /// load.
 ///
-/// Handlers set it and the connection ends it on the same thread, so the lock is never contended.
+/// Handlers set the mute and the connection ends it on the same thread, so the lock is never contended.
 #[derive(Debug, Default)]
 pub struct Mute {
     /// Whether the connection is muted. Checked before every frame.
@@ -177,7 +177,7 @@ impl Session {
         }
         let copied: Arc<str> = replace_invalid_utf8(client_id)?.into();
         if client_id.len() <= CLIENT_ID_KEPT_MAX {
-            // Fails if there is one already: only the first is kept.
+            // Fails if a client id is already cached: only the first is kept.
             let _ = self.client_id.set(copied.clone());
         }
         Ok(copied)
@@ -192,7 +192,7 @@ pub struct Call {
     pub session: Arc<Session>,
     /// The version of the request and of its response.
     pub version: i16,
-    /// The client uses it to match responses with requests.
+    /// The id by which the client matches responses with requests.
     pub correlation_id: i32,
     /// The client id.
     pub client_id: Option<Arc<str>>,
@@ -231,7 +231,7 @@ impl Call {
             && protocols.iter().any(|protocol| protocol.eq_ignore_ascii_case("streams"))
     }
 
-    /// The request as the controller sees it.
+    /// The context of this client request, in the form that the controller takes.
     pub(crate) fn controller_context(&self, timeout_ms: Option<i32>) -> RequestContext {
         let deadline =
             timeout_ms.map(|timeout_ms| self.context.clock.monotonic() + Millis::from(timeout_ms));
@@ -267,7 +267,7 @@ pub type Answering<'a, R> = Pin<Box<dyn Future<Output = R> + 'a>>;
 
 /// Answers the requests for the resources of cluster mirrors. `src/mirrors` implements it, above this crate.
 pub trait MirrorService: Any + Send + Sync {
-    /// Describes links, mirrored topics, or the effect of a start.
+    /// Describes mirror links, mirrored topics, or the effect that starting a mirror would have.
     fn describe<'a>(
         &self,
         call: &'a Call,

@@ -20,9 +20,9 @@ thread_local! {
 /// The deadlines of this thread, and the task that sleeps until the first.
 #[derive(Default)]
 struct Alarms {
-    /// The wakers, ordered by deadline. Ticket numbers distinguish equal deadlines.
+    /// The wakers, ordered by deadline. A sequence number distinguishes equal deadlines.
     waiting: BTreeMap<(Instant, u64), Waker>,
-    /// The next ticket number. Never reused, so that a dropped alarm cannot remove another.
+    /// The next alarm's sequence number. Never reused, so that a dropped alarm cannot remove another.
     next_ticket: u64,
     /// The timer task and its wake-up time: never later than the first deadline, earlier if an earlier one was dropped.
     sleeper: Option<(Instant, JoinHandle<()>)>,
@@ -33,7 +33,7 @@ impl Alarms {
     fn arm(&mut self) {
         let Some((&(first, _), _)) = self.waiting.first_key_value() else { return };
         if let Some((at, sleeper)) = &self.sleeper {
-            // A sleeping task is finished without waking anybody only if its runtime has ended.
+            // The timer task can have finished without waking anybody only if its runtime has ended.
             if *at <= first && !sleeper.is_finished() {
                 return;
             }
@@ -60,7 +60,7 @@ impl Alarms {
 /// One deadline. Dropping it removes it.
 struct Alarm {
     at: Instant,
-    /// The deadline's ticket number in the thread's queue; none before the first poll.
+    /// The alarm's sequence number in the thread's deadline queue; none before the first poll.
     ticket: Option<u64>,
 }
 

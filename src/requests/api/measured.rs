@@ -20,7 +20,7 @@ use vltava_metrics::{ApiSlot, Metrics, Took};
 pub(crate) struct Moment(Option<Instant>);
 
 impl Moment {
-    /// The time.
+    /// The current time, read from the clock only at the first call.
     pub(crate) fn now(&mut self) -> Instant {
         *self.0.get_or_insert_with(Instant::now)
     }

@@ -119,8 +119,8 @@ const ARRAYS_BYTES_MAX: usize = 64 << 20;
 
 /// Whether the frame that begins with these bytes may be started before earlier requests are answered.
 ///
-/// Only Produce may. Its effects are ordered by the partitions' inboxes, not by the answers, and a producer with five
-/// requests in flight would otherwise wait for one disk write after the other.
+/// Only Produce is pipelined. Its effects are ordered by the partitions' inboxes, not by the responses, and a producer
+/// with five requests in flight would otherwise wait for one disk write after the other.
 pub(crate) fn is_pipelined(frame: &[u8]) -> bool {
     frame.starts_with(&(ApiKey::Produce as i16).to_be_bytes())
 }

@@ -54,7 +54,7 @@ macro_rules! permissions {
             audit: AuditLevel::$audit,
         };)*
 
-        /// Every row.
+        /// Every permission in the table.
         #[cfg(test)]
         pub(crate) const ALL: &[Permission] = &[$($name),*];
     };

@@ -24,7 +24,7 @@ const TIMEOUT_MS: i32 = 30_000;
 /// While this node starts it has no ACLs and cannot decide, so the sender must retry: an authorization error would
 /// terminate an Apache Kafka node.
 pub(super) fn check_sender(call: &Call, permission: &Permission) -> Result<(), ErrorCode> {
-    // Looked up before the permission is checked: the ACLs may be loaded between the two steps.
+    // Check for loaded metadata before the permission: the ACLs may be loaded between the two checks.
     let is_loaded = call.context.image.load().provenance.offset >= 0;
     call.check_cluster(permission)
         .map_err(|code| if is_loaded { code } else { ErrorCode::BrokerNotAvailable })
@@ -139,7 +139,7 @@ pub(super) fn leader_endpoint(call: &Call) -> Option<(NodeId, String, u16)> {
     let leader_id = call.context.quorum.leader_and_epoch().leader_id?;
     let voters = call.context.quorum.voters();
     let Some(endpoints) = voters.get(leader_id).map(|voter| &voter.endpoints) else {
-        // A leader that was removed leads until that is committed.
+        // A leader that was removed from the voters leads until its removal is committed.
         let (host, port) = call.context.quorum.leader_address()?;
         return Some((leader_id, host, port));
     };

@@ -26,7 +26,7 @@ fn release(context: &Context, member: &Member, partitions: &[TopicIdPartition]) 
     let shares =
         partitions.iter().filter_map(|id| context.share_partitions.get(&member.group, *id));
     shares.for_each(|share| share.release(&member.id));
-    // A new member needs the lock for its session before it opens a share partition.
+    // Holding the sessions lock keeps a new member from opening a share partition meanwhile.
     let sessions = context.share_sessions.lock();
     if !sessions.has_group(&member.group) {
         context.share_partitions.forget_group(&member.group);

@@ -107,7 +107,7 @@ impl Call {
     /// Mutes the client for the partitions it has created and deleted, and sets `response_ms`, the throttle time of the
     /// response. A remote controller may have put its own throttle time there already.
     pub(crate) fn charge_mutations(&self, mutations: Option<&Mutations>, response_ms: &mut i32) {
-        // A remote controller counts the same client by itself: the longer time holds.
+        // A remote controller tracks the same client's quota separately: the longer throttle time applies.
         let own =
             mutations.map_or(0, |mutations| mutations.throttle_ms(self.context.clock.monotonic()));
         let throttle_ms = own.max(Millis::from(*response_ms));

@@ -7,7 +7,7 @@ use tokio::time::Instant;
 /// The length of a time slice.
 pub(crate) const TIME_SLICE_MAX: Duration = Duration::from_millis(2);
 
-/// The time slice of a request with several pieces of work.
+/// The thread time that a request with several pieces of work may use before it yields.
 #[derive(Debug, Default)]
 pub(super) struct TimeSlice {
     has_begun: bool,
@@ -39,7 +39,7 @@ impl TimeSlice {
         self.is_over = true;
     }
 
-    /// Whether any piece had to wait.
+    /// Whether any piece of the request's work had to wait for a later time slice.
     pub(super) const fn is_over(&self) -> bool {
         self.is_over
     }

@@ -23,7 +23,7 @@ pub(crate) async fn ask(
     transactional_id: &str,
     request: impl Fn(Option<i64>) -> TransactionRequest,
 ) -> Result<TransactionReply, ErrorCode> {
-    // One round for a new transactional id, and more if another request has used up the epochs.
+    // One retry to supply a producer id for a new transactional id, more if another request exhausts the epochs.
     const ROUNDS: usize = 3;
     let mut fresh_id = None;
     for _ in 0..ROUNDS {

@@ -1,9 +1,9 @@
 //! Asks a transaction's coordinator to add a partition, or whether it was added (KIP-890), before the first batch of a
 //! transaction is appended to the partition.
 //!
-//! Otherwise a delayed batch could open a transaction after the coordinator has ended it. It would never end, and
-//! `read_committed` consumers would be stuck. So the first batch of a transaction in each partition waits for the
-//! coordinator:
+//! Without verification, a delayed batch could open a transaction after the coordinator has ended it. It would never
+//! end, and `read_committed` consumers would be stuck. So the first batch of a transaction in each partition waits for
+//! the coordinator:
 //!
 //! ```text
 //! batch ─► is the producer in a transaction in this partition? ── yes ─► appended
@@ -98,7 +98,7 @@ pub(crate) async fn add_or_verify(
     context.metrics.transactions.verified(took_us, code == ErrorCode::None);
     match code {
         ErrorCode::None => Ok(()),
-        // The partition's leader knows epochs and no transactional ids, so this is its error for a fenced producer.
+        // Partition leaders know epochs but no transactional ids, so they report fencing as an invalid epoch.
         ErrorCode::ProducerFenced => Err(ErrorCode::InvalidProducerEpoch),
         ErrorCode::TransactionAbortable if supports == Supports::OldErrors => {
             Err(ErrorCode::InvalidTxnState)
@@ -176,7 +176,7 @@ impl BatchItem for PartitionOfTransaction {
     type Request = AddPartitionsToTxnRequest;
     type Result = ErrorCode;
 
-    /// Whether the two cannot share a request, which has one entry, with one producer, for each transactional id.
+    /// Whether `self` and `other` cannot share a request, which has only one producer for each transactional id.
     fn conflicts(&self, other: &Self) -> bool {
         self.transactional_id == other.transactional_id
             && (self.producer != other.producer || self.verify_only != other.verify_only)
@@ -227,7 +227,7 @@ impl BatchItem for PartitionOfTransaction {
             code => Some(code),
         };
         match code.and_then(ErrorCode::from_code).unwrap_or(ErrorCode::UnknownServerError) {
-            // This broker lacks the permission, not its client.
+            // This broker lacks the cluster permission, not the producer, so report another error.
             ErrorCode::ClusterAuthorizationFailed => ErrorCode::InvalidTxnState,
             code => code,
         }

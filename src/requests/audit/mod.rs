@@ -17,9 +17,9 @@ use vltava_protocol::types::Millis;
 
 /// How many events wait at most.
 const WAITING_MAX: usize = 10_000;
-/// The longest text of an event, in bytes. Clients choose most of them.
+/// The size limit for each text field of an audit event, in bytes. Clients control most of these fields.
 const TEXT_BYTES_MAX: usize = 1_024;
-/// The most bytes of the events that are taken together. By default a topic takes a batch of 1,048,588.
+/// The most bytes of audit events in one batch. By default a topic accepts a batch of 1,048,588 bytes.
 const TAKEN_BYTES_MAX: usize = 1_000_000;
 
 /// An authentication or authorization decision about a peer.
@@ -57,7 +57,7 @@ pub struct Event {
 }
 
 impl Event {
-    /// The result of a decision.
+    /// The audit event's `result` text for a decision: `allowed` or `denied`.
     pub(crate) const fn result(is_allowed: bool) -> &'static str {
         if is_allowed { "allowed" } else { "denied" }
     }

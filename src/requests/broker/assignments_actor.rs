@@ -51,7 +51,7 @@ pub struct AssignmentsSpec {
 struct Pending {
     /// The lost replicas. They are reported first: each must leave the in-sync set, even if it has a directory again.
     lost: BTreeSet<TopicIdPartition>,
-    /// The latest directory of each of the others.
+    /// The latest log directory to report for each replica that is not lost.
     placed: BTreeMap<TopicIdPartition, Uuid>,
     /// The moves that wait until the controller has the directory in `placed`.
     waiting: BTreeMap<TopicIdPartition, Vec<oneshot::Sender<()>>>,
@@ -103,7 +103,7 @@ impl Pending {
 
     fn retain(&mut self, is_news: impl Fn(&TopicIdPartition, Uuid) -> bool) {
         self.lost.retain(|id| is_news(id, DIRECTORY_LOST));
-        // The metadata here may be behind a report that the controller has accepted, so a move waits for an answer.
+        // Keep reports that a move waits for: the local metadata may lag behind a report that was accepted.
         self.placed
             .retain(|id, directory| self.waiting.contains_key(id) || is_news(id, *directory));
     }
@@ -161,7 +161,7 @@ impl Assignments {
         let (state, broker_epoch) = *self.spec.standing.borrow();
         let supported = self.spec.image.load().features.metadata_version();
         if !supported.is_directory_assignment_supported() {
-            // The metadata has no directories, so none of them is wrong.
+            // This metadata version stores no log directories, so confirm all waiting moves at once.
             let waiting = std::mem::take(&mut self.pending).waiting;
             return waiting.into_values().flatten().for_each(confirm);
         }
@@ -196,7 +196,7 @@ impl Assignments {
         }));
     }
 
-    /// Refused replicas are dropped: the next metadata will explain the refusal.
+    /// Handles the controller's response. Refused replicas are dropped: the next metadata will explain why.
     fn answered(
         &mut self,
         sent: &[(TopicIdPartition, Uuid)],

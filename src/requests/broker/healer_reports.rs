@@ -27,7 +27,7 @@ pub struct HealerReports {
     /// This broker's report, until a heartbeat takes it.
     outgoing: Mutex<Option<Arc<str>>>,
     reports: Mutex<BTreeMap<NodeId, Report>>,
-    /// The outcome of the latest step; none unless this node is the active controller.
+    /// The outcome of the healer's latest run; none unless this node is the active controller.
     pub status: Mutex<Option<Status>>,
 }
 
@@ -58,8 +58,8 @@ impl HealerReports {
         }
     }
 
-    /// The reports that have arrived since `oldest`, from the current incarnation of each broker: the next one may have
-    /// another disk, or run Apache Kafka. Forgets the others.
+    /// The load reports that have arrived since `oldest`, from the current incarnation of each broker: a restarted
+    /// broker may have another disk, or run Apache Kafka. Drops all other reports.
     pub fn reports_since(
         &self,
         oldest: Millis,

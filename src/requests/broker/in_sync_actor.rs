@@ -58,7 +58,7 @@ pub struct InSyncSpec {
 /// The actor that sends in-sync set proposals to the controller.
 pub struct InSync {
     spec: InSyncSpec,
-    /// The leaders with a proposal.
+    /// The leader replicas with an ISR proposal to send.
     pending: BTreeMap<TopicIdPartition, Arc<Replica>>,
     /// Whether a request is under way or scheduled.
     busy: bool,

@@ -33,7 +33,7 @@ pub enum State {
     Running,
     /// Waits for the controller to move its leaderships.
     PendingControlledShutdown,
-    /// May stop.
+    /// The broker may stop now.
     ShuttingDown,
 }
 
@@ -91,7 +91,7 @@ pub enum Event {
         /// Whether to wait until the leaderships have moved (`controlled.shutdown.enable`).
         controlled: bool,
     },
-    /// Time has passed.
+    /// Time has passed, so the next request or a deadline may be due.
     Tick,
 }
 
@@ -286,7 +286,7 @@ impl Lifecycle {
         if self.state == State::Recovery && !standing.fenced {
             self.enter(State::Running, effects);
         }
-        // This response belongs to a heartbeat from before the shutdown request, and says nothing about it.
+        // If `urgent` is set, the heartbeat predates the shutdown request, so its response says nothing about it.
         if self.state == State::PendingControlledShutdown && !self.urgent {
             self.stops_alone_at = now + self.settings.heartbeat_timeout_ms();
             if standing.should_shut_down {
@@ -303,7 +303,7 @@ impl Lifecycle {
         self.in_flight = false;
         self.last_error = code;
         let first = if code.is_some() { BACKOFF_MS } else { UNANSWERED_BACKOFF_MS };
-        // Heartbeats without a response keep the session alive too, if they continue.
+        // Cap the backoff at the heartbeat interval: even unanswered heartbeats may keep the session alive.
         let longest = match self.registered {
             true => self.settings.heartbeat_interval_ms,
             false => REGISTRATION_BACKOFF_MAX_MS,
@@ -338,7 +338,7 @@ impl Lifecycle {
             effects.push(Effect::Fail(error));
             return;
         }
-        // When a whole cluster stops, nobody moves the last leaderships.
+        // Stop without permission after the deadline: when a whole cluster stops, nobody takes the last leaderships.
         if self.state == State::PendingControlledShutdown && now >= self.stops_alone_at {
             self.enter(State::ShuttingDown, effects);
             return;
@@ -359,7 +359,7 @@ impl Lifecycle {
                 want_fence: !self.ready,
                 want_shut_down: self.state == State::PendingControlledShutdown,
                 offline_dirs: self.offline_dirs.clone(),
-                // Until the metadata includes the registration, the settings may be out of date.
+                // Report no cordoned directories before the metadata has the registration: they may be stale.
                 cordoned_dirs: self.cordoned_dirs.clone().filter(|_| self.is_read_back()),
             }
         } else {

@@ -290,7 +290,7 @@ impl Actor for LifecycleActor {
 impl Handler<Published> for LifecycleActor {
     type Result = ();
 
-    /// The partitions have already applied the image. Logs that are still closed open with their first request.
+    /// Handles a published metadata image. The partitions have applied it; closed logs open at their first request.
     fn handle(&mut self, published: Published, ctx: &mut Self::Context) {
         // Dynamic settings take effect before the image that contains them is published.
         self.step(Event::DirsCordoned((self.spec.cordoned_dirs)(&published.image)), ctx);

@@ -28,8 +28,8 @@
 //! ShuttingDown                it may stop
 //! ```
 //!
-//! This is Kafka's `BrokerLifecycleManager`. Clients rely on the order: a broker that accepts connections has all its
-//! partitions, and no client is sent to a broker that is stopping.
+//! The lifecycle follows Kafka's `BrokerLifecycleManager`. Clients rely on the order: a broker that accepts connections
+//! has all its partitions, and no client is sent to a broker that is stopping.
 //!
 //! # Invariants
 //!

@@ -349,7 +349,7 @@ impl Handler<QuorumEvent> for Publisher {
                     ctx.notify(Publish);
                 }
             }
-            // The other messages concern only the active controller.
+            // The quorum's other notifications concern only the active controller.
             _ => {}
         }
     }

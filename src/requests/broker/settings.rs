@@ -30,7 +30,7 @@ pub(super) fn put_into_effect(
 ) {
     let before = current.load_full();
     let Some(config) = with_dynamic_settings(&before, configs) else { return };
-    // The warnings about the file were logged when the node started.
+    // Logs only new warnings: those about the configuration file were logged when the node started.
     for warning in config.warnings().iter().filter(|one| !before.warnings().contains(one)) {
         tracing::warn!("{warning}");
     }

@@ -15,7 +15,7 @@ pub(super) struct SnapshotSchedule {
 }
 
 impl SnapshotSchedule {
-    /// A schedule that begins at `now`, with the values of the two settings. An interval of 0 turns it off.
+    /// Starts a snapshot schedule at `now`. An `interval_ms` of 0 turns off snapshots by time.
     pub(crate) fn new(bytes_max: i64, interval_ms: Millis, now: Millis) -> Self {
         let bytes_max = u64::try_from(bytes_max).unwrap_or(0).max(1);
         Self {

@@ -1,4 +1,4 @@
-//! Tests the lifecycle with golden scripts, and its actor against a mock controller.
+//! Tests the broker lifecycle state machine with golden scripts, and its actor against a mock controller.
 
 use std::fmt::Write as _;
 use std::sync::Arc;
@@ -108,9 +108,9 @@ const EPOCH: i64 = 7;
 struct Controller {
     registrations: AtomicUsize,
     heartbeats: AtomicUsize,
-    /// Whether heartbeats get no response, because its log takes no writes.
+    /// Whether the mock controller leaves heartbeats unanswered, as if its log took no writes.
     is_stalled: bool,
-    /// The response to registrations.
+    /// The error code with which the mock controller refuses registrations, if any.
     refusal: Option<ErrorCode>,
 }
 
@@ -201,7 +201,7 @@ fn a_broker_that_cannot_register_in_time_ends_the_process() {
         let lost = spec.lost.clone();
         let _actor = LifecycleActor::new(spec, DeathWatch::nobody()).start();
         until(|| {
-            // The second attempt proves that the first was refused.
+            // A second registration attempt proves that the first was refused.
             let is_refused = controller.registrations.load(Ordering::Relaxed) > 1;
             clock.advance(if is_refused { 60_000 } else { 1 });
             lost.borrow().is_some()

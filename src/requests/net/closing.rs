@@ -10,7 +10,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use vltava_network::transport::Stream;
 
-/// How long the peer of a refused request has to close its side. Clients do so as soon as they see the end.
+/// How long a peer has to close its side after a refused request. Clients do so as soon as they read EOF.
 pub(super) const DRAIN_MAX: Duration = Duration::from_secs(1);
 
 /// How many bytes the peer may still send during [`DRAIN_MAX`].
@@ -20,11 +20,11 @@ const DRAIN_BYTES_MAX: u64 = 16 << 20;
 /// have arrived already are dropped.
 pub(super) async fn close(mut stream: Stream, drain_max: Duration) {
     let drained = async {
-        // With TLS this flushes the session's buffered bytes, which may wait for the peer.
+        // With TLS the shutdown flushes the session's buffered bytes, which may wait for the peer.
         stream.shutdown().await?;
         let mut rest = stream.take(DRAIN_BYTES_MAX);
         tokio::io::copy(&mut rest, &mut tokio::io::sink()).await
     };
-    // However this ends, the socket is closed now.
+    // The socket is closed afterwards, whether draining succeeds, fails or times out.
     let _ = tokio::time::timeout(drain_max, drained).await;
 }

@@ -50,7 +50,7 @@ const UNREAD_BYTES_MAX: usize = 64 << 10;
 
 /// The clock is read again after this many requests in a row, to check the time slice.
 const CLOCKLESS_REQUESTS_MAX: usize = 8;
-/// The clock is also read after each request of this many bytes: compressed ones can take long.
+/// The time slice is also checked after each request of this many bytes: compressed ones can take long.
 const CLOCKLESS_BYTES_MAX: usize = 64 << 10;
 
 /// The settings that a listener gives its connections.
@@ -102,9 +102,9 @@ impl std::fmt::Display for Closed {
 
 struct InFlight {
     answer: Measured,
-    /// Whether the next request must wait for this answer.
+    /// Whether the next request must not start until this request is answered.
     barrier: bool,
-    /// Whether the next request must wait until this one has passed all its batches on ([`Session::is_long`]).
+    /// Whether the next request waits until this one has handed its batches to partitions ([`Session::is_long`]).
     is_starting: bool,
     /// The response, if it was ready before those of earlier requests.
     early: Option<Box<Answer>>,
@@ -122,7 +122,7 @@ pub(crate) struct Connection {
     input: Input,
     /// Answers that are not sent yet.
     output: Output,
-    /// Tracks the unsent responses for the metrics.
+    /// An error means that the listener is gone, which also counts as a shutdown.
     unsent: Unsent,
     /// Requests without an answer, in the order of arrival.
     in_flight: VecDeque<InFlight>,
@@ -210,7 +210,7 @@ impl Connection {
         self.stream
     }
 
-    /// Does everything that is possible now. Ready when the connection ends.
+    /// Reads, starts and answers requests as far as possible without waiting. Ready when the connection ends.
     fn poll_work(&mut self, cx: &mut Context<'_>, stopping: bool) -> Poll<Closed> {
         match self.work(cx, stopping) {
             Ok(()) => Poll::Pending,
@@ -247,7 +247,7 @@ impl Connection {
                     return Err(Closed::Io(error));
                 }
                 self.unsent.sent(self.output.queued_bytes(), &mut moment);
-                // A slow reader is not idle.
+                // Sending counts as activity, so a client that reads slowly is not closed as idle.
                 if self.output.queued_bytes() < unsent {
                     self.last_active = moment.now();
                     progress = true;
@@ -263,7 +263,7 @@ impl Connection {
                 }
             } else if self.may_read() {
                 progress |= match self.poll_read(&mut moment, cx) {
-                    // The peer may have closed only its sending side.
+                    // Pending requests are still answered: the peer may have closed only its sending side.
                     Err(Closed::ByPeer) => self.close_when_answered(Closed::ByPeer),
                     read => read?,
                 };
@@ -302,13 +302,13 @@ impl Connection {
             };
             let Poll::Ready(answer) = polled else { break };
             let slot = front.answer.slot();
-            // Only the first may be sent. A later one that is ready keeps its place.
+            // Responses leave in request order, so only the oldest request is removed from the queue.
             if let Some(answered) = self.in_flight.pop_front() {
                 self.in_flight_bytes -= answered.bytes;
                 self.charged_bytes -= answered.charged;
             }
             if let Err(closed) = self.give(answer, slot, moment) {
-                // Without this answer the client could not match the later ones.
+                // Drops the later requests: with one response missing, the client could not match theirs.
                 self.in_flight.clear();
                 (self.in_flight_bytes, self.charged_bytes) = (0, 0);
                 return self.close_when_answered(closed);
@@ -324,8 +324,8 @@ impl Connection {
         progress
     }
 
-    /// Lets the last request keep handing its batches to partitions, even behind other requests. True once it has
-    /// finished that.
+    /// Polls the newest Produce request so that it hands its batches to partitions, even behind other requests. True
+    /// once all are handed over.
     fn poll_starting(&mut self, moment: &mut Moment, cx: &mut Context<'_>) -> bool {
         let Some(last) = self.in_flight.back_mut().filter(|last| last.is_starting) else {
             return false;
@@ -511,7 +511,7 @@ impl Connection {
         while timer.as_mut().poll(cx).is_ready() {
             let now = Instant::now();
             if heard_at.is_some_and(|at| now >= at) {
-                // The requests that have arrived in the meantime are read in the next round.
+                // Wakes this task, so that the next poll reads the requests that have arrived meanwhile.
                 cx.waker().wake_by_ref();
                 timer.as_mut().reset(now + self.settings.idle_max);
                 return Poll::Pending;

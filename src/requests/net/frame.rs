@@ -70,7 +70,7 @@ mod tests {
     fn an_announced_size_allocates_nothing() {
         let input = BytesMut::from(&b"\x05\xff\xff\xff\0"[..]);
         assert_eq!(room_wanted(&input, 4096, 0), 4096);
-        // A connection that has sent as much before gets that much room.
+        // A connection that has sent 10,000 bytes in an earlier frame gets that much buffer at once.
         assert_eq!(room_wanted(&input, 4096, 10_000), 10_000);
         let input = BytesMut::from(&b"\0\x01\0\0\0"[..]);
         assert_eq!(room_wanted(&input, 4096, 1 << 20), (1 << 16) - 1);

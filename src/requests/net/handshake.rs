@@ -72,8 +72,8 @@ async fn protect(stream: Stream, tls: &tls::Server, limit: Duration) -> io::Resu
 
 type Turn = Pin<Box<dyn Future<Output = Result<OwnedSemaphorePermit, AcquireError>>>>;
 
-/// Polls `work` only while no other work of this kind is polled on this thread. The next in line gets its turn after
-/// everything else that is ready.
+/// Polls `work` (a TLS handshake) only while no other handshake is polled on this thread. The next waiting handshake
+/// runs after all other ready tasks.
 async fn in_turn<T>(work: impl Future<Output = T>) -> T {
     thread_local! {
         static TURNS: OnceCell<Arc<Semaphore>> = const { OnceCell::new() };

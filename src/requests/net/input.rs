@@ -32,7 +32,7 @@ struct Large {
 /// Received bytes that were not taken yet.
 #[derive(Default)]
 pub(super) struct Input {
-    /// Whole frames, and the beginning of another.
+    /// The shared buffer for small frames: whole frames, and the beginning of another.
     small: BytesMut,
     /// A large frame in its own buffer. `small` is empty then.
     large: Option<Large>,

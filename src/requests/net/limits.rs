@@ -59,30 +59,30 @@ impl ListenerBounds {
         Self { max: usize::MAX, creation_rate: usize::MAX, is_for_nodes: false };
 }
 
-/// The counters that all listeners of a node share.
+/// The connection counters and limits that all listeners of a node share.
 #[derive(Debug)]
 pub struct ConnectionLimits {
     bounds: ArcSwap<Bounds>,
-    /// All connections. Outside the lock, because metrics read it.
+    /// The number of open connections of the node. Outside the lock, because metrics read it.
     count: AtomicUsize,
     counts: Mutex<Counts>,
     memory: Arc<RequestMemory>,
-    /// Separate request memory for peers that have not logged in, so that they cannot use up that of the others.
+    /// Separate request memory for peers that have not logged in, so that they cannot starve logged-in ones.
     login_memory: Arc<RequestMemory>,
 }
 
 #[derive(Debug, Default)]
 struct Counts {
-    /// Addresses without connections are removed, so that the map does not grow for ever.
+    /// The connection count of each address. Addresses without connections are removed, to bound the map.
     per_ip: HashMap<IpAddr, usize>,
     per_listener: HashMap<Arc<str>, usize>,
     totals: HashMap<Arc<str>, ListenerTotals>,
-    /// Recent connections, of the node and of each listener.
+    /// The token buckets that limit the connection creation rate, of the node and of each listener.
     arrivals: Arrivals,
     arrivals_per_listener: HashMap<Arc<str>, Arrivals>,
 }
 
-/// The totals of one listener.
+/// The cumulative connection statistics of one listener.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ListenerTotals {
     /// Connections that were accepted.
@@ -124,7 +124,7 @@ impl Arrivals {
 }
 
 impl ConnectionLimits {
-    /// Starts without connections.
+    /// Creates the connection limits, with all counters at zero.
     pub fn new(bounds: Bounds) -> Arc<Self> {
         let memory = RequestMemory::new(bounds.request_bytes);
         Arc::new(Self {
@@ -178,7 +178,7 @@ impl ConnectionLimits {
         self.counts.lock().per_listener.get(listener).copied().unwrap_or(0)
     }
 
-    /// The totals of a listener.
+    /// The cumulative connection statistics of a listener.
     pub fn totals_of(&self, listener: &str) -> ListenerTotals {
         self.counts.lock().totals.get(listener).copied().unwrap_or_default()
     }
@@ -202,8 +202,8 @@ impl ConnectionLimits {
         let is_node = bounds.listeners.get(&**listener).is_some_and(|own| own.is_for_nodes);
         let mut counts = self.counts.lock();
         if !is_node {
-            // Nodes are not counted in the node-wide rate: they do not wait for it, so after a restart clients would
-            // wait for all of them.
+            // Connections between nodes do not count in the node-wide rate: they are not throttled by it, so after a
+            // restart they would delay clients.
             counts.arrivals.take();
         }
         counts.arrivals_per_listener.entry(listener.clone()).or_default().take();

@@ -32,7 +32,7 @@ use vltava_runtime::supervision::{DeathWatch, Stop};
 /// The backoff before accepting again if there is no free file descriptor.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// The largest number of held connections.
+/// The most connections that are held unread at a time because their address exceeds its connection rate.
 const HELD_MAX: usize = 1_024;
 
 /// The dependencies of a listener's actor.
@@ -44,19 +44,19 @@ pub struct ListenerSpec {
     pub kind: ListenerKind,
     /// The bound socket.
     pub socket: Listener,
-    /// TLS and logins.
+    /// The listener's current TLS and SASL settings.
     pub security: CurrentSecurity,
-    /// The parts of the node for request handlers.
+    /// The node's components that request handlers use.
     pub context: Arc<ApiContext>,
     /// The threads that serve the listener's connections, assigned round-robin.
     pub threads: Arc<[ArbiterHandle]>,
-    /// Shared by all listeners of the node.
+    /// The connection limits, shared by all listeners of the node.
     pub limits: Arc<ConnectionLimits>,
     /// `socket.request.max.bytes`.
     pub request_bytes_max: usize,
     /// `connections.max.idle.ms`.
     pub idle_max: Duration,
-    /// The treatment of new connections.
+    /// Whether new connections are refused, left in the socket's backlog, or served.
     pub admission: watch::Receiver<Admission>,
 }
 
@@ -64,7 +64,7 @@ pub struct ListenerSpec {
 pub struct ListenerActor {
     spec: ListenerSpec,
     shutdown: watch::Sender<bool>,
-    /// Each connection has a clone. When all are dropped, all connections are closed.
+    /// Each connection holds a clone of this sender, so the channel closes when the last connection has ended.
     alive: Option<mpsc::Sender<()>>,
     gone: Option<mpsc::Receiver<()>>,
     /// The last field, so that the supervisor is notified after everything else is dropped.
@@ -104,7 +104,7 @@ impl Actor for ListenerActor {
 impl Handler<Stop> for ListenerActor {
     type Result = ();
 
-    /// Lets the requests in flight be answered. The supervisor's deadline ends the rest.
+    /// Stops the listener once the requests in flight are answered, or else at the supervisor's stop deadline.
     fn handle(&mut self, _: Stop, ctx: &mut Self::Context) {
         self.shutdown.send_replace(true);
         self.alive = None;
@@ -173,7 +173,7 @@ async fn accept(
 async fn may(spec: &ListenerSpec, wanted: Admission, stopping: &mut watch::Receiver<bool>) -> bool {
     let mut admission = spec.admission.clone();
     tokio::select! {
-        // An error means that this level is never reached, because the node stops.
+        // An error means that the wanted admission level is never reached, because the node stops.
         admitted = admission.wait_for(|admission| *admission >= wanted) => admitted.is_ok(),
         _ = stopping.wait_for(|stopping| *stopping) => false,
     }

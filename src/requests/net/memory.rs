@@ -37,18 +37,17 @@ pub(crate) struct RequestMemory {
     max: usize,
     /// The bytes in use.
     held: AtomicUsize,
-    /// Whether a connection exceeds the limit.
+    /// Whether one connection is currently allowed to exceed the request memory limit.
     overdrawn: AtomicBool,
     /// Connections that have stopped reading. All are woken when memory is released.
     waiting: Mutex<Vec<Waker>>,
-    /// Recycled buffers.
     spare: Mutex<Spare>,
 }
 
 /// Buffers for the next large requests.
 #[derive(Debug, Default)]
 struct Spare {
-    /// The buffers, the most recently used one last.
+    /// The recycled buffers, the most recently used one last.
     buffers: Vec<Vec<u8>>,
     /// The number of open connections that have used a buffer. The last of them frees all buffers.
     users: usize,
@@ -97,7 +96,7 @@ impl RequestMemory {
     }
 }
 
-/// One connection's share. Dropping it releases the memory.
+/// One connection's share of the request memory. Dropping it releases the memory.
 #[derive(Debug)]
 pub(crate) struct Share {
     memory: Arc<RequestMemory>,
@@ -133,7 +132,7 @@ impl Share {
             return true;
         }
         self.memory.waiting.lock().push(cx.waker().clone());
-        // Memory that was released before the waker was stored woke nobody.
+        // Tries again: memory that was released before the waker was stored woke nobody.
         self.try_hold(bytes)
     }
 
@@ -156,8 +155,8 @@ impl Share {
         self.memory.buffer(bytes)
     }
 
-    /// Attaches the frame's part of the share to the frame. It is released when the last reference to the frame is
-    /// dropped.
+    /// Moves the frame's memory charge from the connection to the frame. The memory is released when the last reference
+    /// to the frame is dropped.
     pub(crate) fn hand_over(&mut self, frame: Bytes) -> Bytes {
         let held = self.held.min(frame.len());
         self.held -= held;
@@ -166,7 +165,7 @@ impl Share {
         Bytes::from_owner(Paid { frame, _share: share })
     }
 
-    /// Releases everything beyond `bytes`.
+    /// Releases the request memory that this connection holds beyond `bytes`.
     pub(crate) fn keep(&mut self, bytes: usize) {
         let bytes = if bytes <= FREE_BYTES { 0 } else { bytes };
         let more = bytes.saturating_sub(self.held);
@@ -187,10 +186,10 @@ impl Share {
     }
 }
 
-/// A frame with its share of the memory.
+/// A frame together with its charge against the request memory limit.
 struct Paid {
     frame: Bytes,
-    /// Declared after the frame, so that it is dropped after it.
+    /// The frame's memory charge. Declared after the frame, so that it is released after the frame is freed.
     _share: Share,
 }
 

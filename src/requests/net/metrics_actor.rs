@@ -90,7 +90,7 @@ struct Scrapers {
     served: Arc<Semaphore>,
 }
 
-/// The actor of the endpoint.
+/// The actor of the HTTP endpoint for metrics and health checks.
 pub struct MetricsActor {
     spec: MetricsSpec,
     watch: DeathWatch,
@@ -258,7 +258,8 @@ async fn health(check: &Check, is_text: bool) -> Answer {
 
 async fn status(tree: &StatusTree, is_text: bool) -> Answer {
     let tree = tree.clone();
-    // A node may have tens of thousands of partitions, and the thread has others to serve.
+    // Renders on the blocking pool: a node may have tens of thousands of partitions, and this thread serves other
+    // connections.
     let rendering = vltava_runtime::blocking::spawn_blocking(move || match is_text {
         true => tree.snapshot().to_string(),
         false => format!("{}\n", tree.snapshot().to_json()),

@@ -28,7 +28,7 @@ enum Chunk {
 /// A queue of bytes and file pieces, sent in order.
 #[derive(Default)]
 pub(crate) struct Output {
-    /// In order; none is empty.
+    /// The queued bytes and file pieces, in sending order. No chunk is empty.
     chunks: VecDeque<Chunk>,
     /// The remaining size of all chunks.
     queued_bytes: usize,
@@ -73,8 +73,7 @@ impl Output {
         }
     }
 
-    /// Skips empty chunks: there may be nothing between two pieces of files, and a write of zero bytes looks like an
-    /// error.
+    /// Queues a chunk unless it is empty, as between two file pieces: a write of zero bytes looks like an error.
     fn push_chunk(&mut self, len: usize, chunk: Chunk) {
         if len > 0 {
             self.queued_bytes += len;

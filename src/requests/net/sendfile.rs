@@ -49,8 +49,8 @@ pub(super) enum Sent {
     Read(BytesMut),
 }
 
-/// Keeps a connection whose client reads slowly from waiting for the disk: its records may have left the page cache
-/// since the fetch.
+/// Tracks whether queued file ranges are still in the page cache. With a slow client they may have been evicted since
+/// the fetch, and sending would block.
 #[derive(Default)]
 pub(super) struct Residence {
     /// When the oldest piece of a file was queued.
@@ -89,7 +89,7 @@ impl Residence {
     }
 }
 
-/// Sends a part of `left` bytes of `file` from `position`, or reads it.
+/// Sends up to `left` bytes of `file` from `position`, or reads them if `sendfile` cannot be used.
 pub(super) fn poll_send(
     stream: &TcpStream,
     records: &dyn files::File,
@@ -152,7 +152,7 @@ fn remember(file: &File, error: &io::Error) {
     }
 }
 
-/// Reads a part of `left` bytes of `file` from `position`.
+/// Reads up to `left` bytes of `file` from `position`.
 pub(super) fn read(file: &dyn files::File, position: u64, left: usize) -> io::Result<Sent> {
     let mut bytes = BytesMut::zeroed(left.min(READ_BYTES_MAX));
     let read = file.read_at(&mut bytes, position)?;

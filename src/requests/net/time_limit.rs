@@ -11,7 +11,7 @@ pub(super) const STALL_MAX: Duration = Duration::from_secs(30);
 /// A partly received request.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Unfinished {
-    /// When its first byte arrived, if it did not come together with an earlier request.
+    /// When the request's first byte arrived, unless it came together with an earlier request.
     pub(super) began: Option<Instant>,
     /// When something was last received or sent.
     pub(super) last_active: Instant,

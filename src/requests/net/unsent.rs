@@ -50,7 +50,7 @@ impl Unsent {
         let (now, taken) = (moment.now(), self.bytes - left_bytes as u64);
         let gone = self.responses.iter().take_while(|response| response.end <= taken).count();
         for response in self.responses.drain(..gone) {
-            // The first responses may have been accepted at once.
+            // Skips the timing of responses that the socket accepted at once.
             let Some(since) = self.first_since else { continue };
             let us = |from: Instant, to: Instant| {
                 u64::try_from(to.saturating_duration_since(from).as_micros()).unwrap_or(u64::MAX)

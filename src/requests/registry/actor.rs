@@ -30,7 +30,7 @@ const BACKOFF: Backoff = Backoff::new(25, 250);
 /// compaction would keep.
 const REPAIR_EVERY: Duration = Duration::from_secs(1);
 
-/// The actor's work. It waits until `admission` says that the broker serves, since old metadata may lack the topic.
+/// Runs the registry actor once `admission` says that the broker serves: old metadata may lack the schemas topic.
 pub async fn run(context: Arc<Context>, mut admission: watch::Receiver<Admission>) {
     let (store, has_listener) =
         (&context.schemas, context.config.load().schema_registry_listener().is_some());
@@ -55,7 +55,7 @@ pub async fn run(context: Arc<Context>, mut admission: watch::Receiver<Admission
         pool,
         asked: Cell::new(None),
     });
-    // Without a listener this broker may only validate, beside another registry that writes the topic.
+    // A broker without a registry listener repairs nothing: another registry may be writing the schemas topic.
     let repairing = async {
         if has_listener {
             changes.repair().await;
@@ -93,10 +93,10 @@ impl Changes {
         }
     }
 
-    /// Retries a change until it has a result, and waits until this broker's state includes it.
+    /// Retries a registry change until it has a result, and waits until this broker's registry state includes it.
     async fn change(&self, call: &Arc<Asked>, may_forward: bool) -> Written {
         let (store, deadline) = (&self.context.schemas, Instant::now() + CHANGE_MAX);
-        // A second deletion of the latest version would delete another one.
+        // A DELETE with an unknown outcome is not retried: deleting the latest version twice would delete two.
         let may_repeat = call.request.method != "DELETE";
         let (mut was_uncertain, mut backoff) = (false, BACKOFF);
         loop {
@@ -127,7 +127,7 @@ impl Changes {
             return Err(ApiError::new(ErrorCode::LeaderNotAvailable, why).into());
         }
         if may_forward && Place::of(context).is_none() {
-            // Only a change that will be written creates the topic: a restore from backup needs the name to be free.
+            // Only a change that will be written creates the schemas topic: a restore from backup needs the name free.
             let outcome = call.work_out(context, Arc::default()).await.ok();
             if let Some(outcome) = outcome.filter(|outcome| outcome.records.is_empty()) {
                 return Ok((outcome.answer, 0));
@@ -168,7 +168,7 @@ impl Changes {
         }
     }
 
-    /// Refuses to forward to a node of Kafka. It would close the connection, and log an error each time.
+    /// Refuses to forward a change to an Apache Kafka broker, which would close the connection and log an error.
     async fn check_software(&self, place: Place) -> Result<(), ApiError> {
         let is_vltava = match self.asked.get() {
             Some((known, is_vltava)) if known == place => is_vltava,
@@ -188,7 +188,7 @@ impl Changes {
         Err(ApiError::new(ErrorCode::UnsupportedVersion, why))
     }
 
-    /// Periodically has the writer make its repairs, even if no change is requested.
+    /// Periodically has the writer repair the schemas topic, even if no change is requested.
     async fn repair(&self) {
         let context = &self.context;
         loop {
@@ -199,7 +199,7 @@ impl Changes {
                 Place::of(context).filter(|it| is_due && it.leader == context.node_id)
             {
                 let repairing = async { self.writer.lock().await.prepare(context, place).await };
-                // After a failure it is tried again.
+                // A repair that fails or times out is retried in the next iteration.
                 let _ = timeout(CHANGE_MAX, repairing).await;
             }
         }

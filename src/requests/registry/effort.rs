@@ -66,7 +66,7 @@ impl Caller {
 }
 
 impl Asked {
-    /// Evaluates the request against this state, within the caller's share of the resources.
+    /// Evaluates the request against the given registry state, within the caller's share of the resources.
     pub(super) async fn work_out(
         self: &Arc<Self>,
         context: &Arc<Context>,

@@ -14,10 +14,10 @@
 //!
 //! # Invariants
 //!
-//! - The state has only committed records. No request is answered from it before it has reached the end of the topic,
-//!   also when the topic is read again.
-//! - Only the leader of the topic writes, in its leader epoch, one change at a time, based on a state that includes its
-//!   whole log.
+//! - The in-memory registry state has only committed records. No request is answered from it before it has reached the
+//!   end of the schemas topic, also when that is read again.
+//! - Only the leader of the schemas topic writes, in its leader epoch, one change at a time, based on a registry state
+//!   that includes its whole log.
 //! - A broker that has acknowledged a change includes it in later reads. Every broker catches up before it reports that
 //!   something is missing.
 //! - Schemas are parsed within their user's share of threads, and only while somebody waits for the answer. The writer
@@ -48,14 +48,14 @@ use vltava_network::http::{self, Budget, Share};
 use vltava_protocol::principal::Principal;
 use vltava_registry::{Answer, Outcome, Request, Setup, State};
 
-/// The memory limit of the state, or an eighth of the node's memory if that is less. Above it, changes that add to the
-/// state are refused.
+/// The memory limit of the registry's state, or an eighth of the node's memory if that is less. Above it, changes that
+/// add to the state are refused.
 const STATE_BYTES_MAX: usize = 512 << 20;
 /// How long the requests of a [`Registry::cluster`] are retried.
 const CLUSTER_TIMEOUT: Duration = Duration::from_secs(8);
 
 impl Asked {
-    /// Decides the request against this state. Unless the request is quick, this must run on a worker thread.
+    /// Evaluates the request against the registry `state`. Must run on a worker thread, unless the request is quick.
     fn decide(&self, context: &Context, state: &State, effort: Effort<'_>) -> Outcome {
         let config = context.config.load_full();
         let level = config.schema_registry_compatibility_level();
@@ -94,13 +94,13 @@ impl Registry {
         &self.0.cluster_id
     }
 
-    /// Whether this broker has the listener, or the cluster has the topic.
+    /// Whether this broker has a registry listener, or the cluster has the schemas topic.
     pub fn is_used(&self) -> bool {
         let has_listener = self.0.config.load().schema_registry_listener().is_some();
         has_listener || topic::Place::of(&self.0).is_some()
     }
 
-    /// A state with all that is committed now. None if that takes too long.
+    /// The registry's state with all changes committed so far. None if catching up takes too long.
     pub async fn state(&self) -> Option<State> {
         self.0.schemas.latest().await.map(|loaded| loaded.state.clone())
     }
@@ -191,7 +191,7 @@ impl Registry {
     pub fn cluster(&self, caller: &Caller, client_id: String) -> Cluster {
         let config = self.0.config.load();
         let protocol = config.security_protocol(&config.inter_broker_listener_name());
-        // Then the connection already has the caller's identity. It needs no envelope, so Kafka nodes serve it too.
+        // True if the connection has the caller's identity already: without an envelope Kafka nodes serve it too.
         let is_same = caller.principal == Principal::anonymous()
             && self.0.authorizer.is_none()
             && self.0.audit.is_none()

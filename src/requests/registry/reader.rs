@@ -37,13 +37,13 @@ const BACKOFF: Backoff = Backoff::new(5, 500);
 const QUERY_INTERVAL: Duration = Duration::from_millis(1);
 /// The minimum duration of an empty fetch. A leader that throttles it, for example, responds at once.
 const EMPTY_FETCH_MIN: Duration = Duration::from_millis(20);
-/// After this time the end of the topic is asked for again: the topic may be another one by now.
+/// After this time the end offset of the schemas topic is queried again: the topic may have been re-created.
 const REACH_MAX: Duration = Duration::from_secs(1);
 
 static FAILED: LogRateLimit = LogRateLimit::new();
 static SKIPPED: LogRateLimit = LogRateLimit::new();
 
-/// Applies the records of the topic to the state, for ever.
+/// Applies the records of the schemas topic to the registry's in-memory state, for ever.
 pub(super) async fn follow(context: &Arc<Context>) {
     let (pool, mut backoff) = (topic::pool(context), BACKOFF);
     loop {
@@ -65,7 +65,7 @@ pub(super) async fn follow(context: &Arc<Context>) {
     }
 }
 
-/// Waits after an error, but only while the leader stays the same.
+/// Waits after a failed read, but only while the schemas topic's leader stays the same.
 async fn back_off(context: &Context, place: Option<Place>, backoff: &mut Backoff) {
     if timeout(backoff.next_delay(), Place::changed(context, place)).await.is_ok() {
         backoff.reset();
@@ -94,7 +94,7 @@ async fn step(context: &Arc<Context>, pool: &Pool, place: Place) -> Result<(), A
             let applied = applying.await.map_err(|_| ErrorCode::UnknownServerError)?;
             applied.map_err(|error| ApiError::new(error.code(), error.to_string()))?
         }
-        // The topic was re-created, or has lost records that the state has.
+        // The schemas topic was re-created, or has lost records that were already applied.
         Read::OutOfRange(start) => {
             store.reset(topic, start);
             return Ok(());
@@ -148,7 +148,7 @@ async fn read_here(context: &Context, place: Place, from: Offset) -> Result<Byte
     Ok(batches.into())
 }
 
-/// Another broker, for as long as it leads the topic.
+/// A remote broker, for as long as it leads the schemas topic.
 struct Leader<'a> {
     context: &'a Context,
     pool: &'a Pool,
@@ -184,13 +184,13 @@ impl Leader<'_> {
     }
 }
 
-/// The result for the only partition.
+/// Extracts the result for the schemas topic's only partition from a response's per-partition results.
 fn only<T>(mut results: Results<T>) -> Result<T, ApiError> {
     let (_, result) = results.pop().ok_or(ErrorCode::UnknownServerError)?;
     result.map_err(|error| ApiError { message: Some(error.to_string()), code: error.into() })
 }
 
-/// The start of the topic, or the end of its committed records.
+/// The start offset of the schemas topic, or the end offset of its committed records.
 async fn offset(
     context: &Context,
     pool: &Pool,
@@ -201,7 +201,7 @@ async fn offset(
         let replica = context.replica(&place.id)?;
         replica.check_leader(place.epoch)?;
         let view = replica.view().await?;
-        // A replaced leader lacks the changes that the new leader has written.
+        // Confirms the leadership: a replaced leader lacks the changes that the new leader has written.
         if timestamp != EARLIEST && !replica.still_leads().await {
             return Err(ErrorCode::NotLeaderOrFollower.into());
         }
@@ -216,7 +216,7 @@ async fn offset(
     only(internal_topic::offsets(&leader, &wanted, timestamp).await)
 }
 
-/// Serves the requests to catch up, for ever.
+/// Serves requests to catch up with the end of the schemas topic, for ever.
 pub(super) async fn serve_catch_up_requests(context: &Context) {
     let (store, pool, mut backoff) = (&context.schemas, topic::pool(context), BACKOFF);
     let mut catch_up_requests = store.catch_up_requests.subscribe();

@@ -11,7 +11,7 @@ use vltava_controller::internal_topics::schemas_topic;
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::types::{LeaderEpoch, NodeId, TopicIdPartition, host_port};
 
-/// The only partition of the topic, with its leader.
+/// The only partition of the schemas topic, with its leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Place {
     pub(super) id: TopicIdPartition,
@@ -21,7 +21,7 @@ pub(super) struct Place {
 }
 
 impl Place {
-    /// The partition and its leader in this broker's metadata; none while there is no topic.
+    /// The schemas partition and its leader in this broker's metadata; none while the topic does not exist.
     pub(super) fn of(context: &Context) -> Option<Self> {
         let (image, config) = (context.image.load(), context.config.load());
         let topic = image.topics.by_name(config.schema_registry_topic())?;
@@ -30,14 +30,14 @@ impl Place {
         Some(Self { id, leader: partition.leader, epoch: partition.leader_epoch })
     }
 
-    /// Waits until the topic or its leader in the metadata differs from `known`.
+    /// Waits until the schemas topic or its leader in the metadata differs from `known`.
     pub(super) async fn changed(context: &Context, known: Option<Self>) {
         let mut shown = context.shown.subscribe();
         // Cannot fail: the context owns the channel's sender.
         let _ = shown.wait_for(|_| Self::of(context) != known).await;
     }
 
-    /// Asks the leader, for as long as it leads.
+    /// Sends a request to the schemas topic's leader, and waits only as long as that broker leads.
     ///
     /// # Errors
     /// `LEADER_NOT_AVAILABLE` if nothing was sent.
@@ -89,7 +89,7 @@ pub(super) fn pool(context: &Context) -> Pool {
     })
 }
 
-/// Creates the topic, and waits for the metadata to have it.
+/// Creates the schemas topic, and waits until the metadata has it.
 pub(super) async fn create(context: &Context) -> Result<(), ApiError> {
     let mut topic = schemas_topic(&context.config.load());
     // Brokers that are down count too, because the replication factor is permanent.

@@ -25,9 +25,9 @@ use vltava_replicas::partition::replica::Replica;
 
 /// The result of one attempt to write a change.
 pub(super) enum Step {
-    /// The response, with the offset after its records.
+    /// The response to the change, with the end offset of the records that it wrote.
     Done(Answer, Offset),
-    /// The change would block others. It must first be decided against this state, without holding the writer.
+    /// The change is too slow to evaluate while holding the writer. Evaluate it first against this registry state.
     Heavy(Arc<Loaded>),
 }
 
@@ -71,7 +71,7 @@ impl Writer {
             }
         };
         if outcome.records.is_empty() {
-            // A replaced leader lacks the changes that the new leader has written.
+            // Confirms the leadership: a replaced leader lacks the changes that the new leader has written.
             return match replica.still_leads().await {
                 true => Ok(Step::Done(outcome.answer, end)),
                 false => Err(ErrorCode::NotLeaderOrFollower.into()),
@@ -91,8 +91,8 @@ impl Writer {
         Ok(Step::Done(outcome.answer, end))
     }
 
-    /// Makes sure that the state has the whole log, and that nothing deleted can come back. Returns that state: the
-    /// store may have another one a moment later.
+    /// Makes sure that the registry state includes the whole log, and that no deleted record can come back. Returns
+    /// that state: the store may have another one a moment later.
     pub(super) async fn prepare(
         &mut self,
         context: &Context,
@@ -148,7 +148,7 @@ impl Writer {
     }
 }
 
-/// Refuses a topic that would lose schemas. Somebody else may have created it.
+/// Refuses a schemas topic whose settings would lose schemas. Somebody else may have created it.
 fn check_topic(context: &Context, replica: &Replica) -> Result<(), ApiError> {
     let (image, settings, name) = (context.image.load(), replica.settings(), &replica.name.topic);
     let why = if !settings.config.compact || settings.config.delete {
@@ -165,7 +165,7 @@ fn check_topic(context: &Context, replica: &Replica) -> Result<(), ApiError> {
     Err(ApiError::new(ErrorCode::InvalidConfig, why))
 }
 
-/// The records as one batch, by the settings of the topic. So a change is committed whole or not at all.
+/// Encodes the records as one batch, by the schemas topic's settings, so that a change commits atomically.
 fn batch(context: &Context, replica: &Replica, records: &[Record]) -> Result<Bytes, ApiError> {
     let (mut batch, now) = (BatchBuilder::new(), context.clock.now());
     for record in records {

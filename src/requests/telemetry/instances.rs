@@ -14,16 +14,16 @@ const KEPT_MS: Millis = 60_000;
 #[derive(Debug)]
 pub(super) struct Instance {
     pub(super) subscription: Subscription,
-    /// Whether it has sent its last push.
+    /// Whether the client has sent its final (terminating) push.
     pub(super) terminating: bool,
     /// Whether the client's last push was refused for an outdated subscription, so that it may ask again at once.
     pub(super) must_ask: bool,
     version: u64,
-    /// The time of its last request for subscriptions.
+    /// The time of the client's last request for its subscription.
     asked: Option<Millis>,
-    /// The time of its last push.
+    /// The time of the client's last push.
     pushed: Option<Millis>,
-    /// The time of its last request.
+    /// The time of the client's last request of either kind.
     used: Millis,
 }
 
@@ -98,7 +98,7 @@ impl Instances {
         self.0.len()
     }
 
-    /// Removes clients that are gone; if there are none, the one that was silent for the longest time.
+    /// Removes expired clients; if none has expired, removes the client that was silent for the longest time.
     fn make_room(&mut self, now: Millis) {
         if self.len(now) < INSTANCES_MAX {
             return;

@@ -66,7 +66,6 @@ struct State {
     subscriptions: Subscriptions,
     /// The clients with a subscription.
     instances: Instances,
-    /// The pushed metrics.
     series: Series,
 }
 
@@ -135,7 +134,7 @@ impl Telemetry {
         let unpacked = decompress(codec, &push.metrics, self.push_bytes_max)
             .map_err(|_| ErrorCode::InvalidRecord)?;
         let points = otlp::decode(&unpacked).ok_or(ErrorCode::InvalidRecord)?;
-        // Kept for as long as Kafka remembers a client.
+        // The pushed series are kept for as long as Kafka remembers a client.
         let keep_until = now + (3 * interval_ms).max(60_000);
         self.state.lock().series.store(client, points, keep_until);
         Ok(())

@@ -103,7 +103,7 @@ fn metric(bytes: &[u8], points: &mut Vec<Point>) -> Option<()> {
         _ => Some(()),
     })?;
     for one in found {
-        // The rest is dropped: a client whose push is refused as a whole never pushes again.
+        // Points beyond the limit are dropped: a client whose push is refused as a whole never pushes again.
         if points.len() >= POINTS_MAX {
             break;
         }

@@ -24,11 +24,11 @@ pub struct Client<'a> {
     pub instance: Uuid,
     /// The client id.
     pub client_id: &'a str,
-    /// Its software's name and version.
+    /// The name and version of the client's software.
     pub software: (&'a str, &'a str),
-    /// The address, as Java writes it.
+    /// The client's IP address, as Java formats it.
     pub host: &'a str,
-    /// The address and port.
+    /// The client's address and port.
     pub peer: SocketAddr,
 }
 

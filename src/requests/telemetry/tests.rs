@@ -95,7 +95,7 @@ fn subscriptions_match_clients() {
     let other = Client { client_id: "d", ..client(2) };
     let told = telemetry.subscribe(&configs, &other, 0).expect("a subscription");
     assert_eq!(told.metrics, ["a."]);
-    // A change takes effect at once.
+    // A changed subscription takes effect at once.
     let changed = subscribed(&[("x", "metrics", "y")]);
     let told = telemetry.subscribe(&changed, &other, 1).expect("a subscription");
     assert_eq!((told.metrics.join(" ").as_str(), told.interval_ms), ("y", 300_000));

@@ -73,11 +73,11 @@ impl Exporter {
         }
     }
 
-    /// Waits until everything is sent, but not for long.
+    /// Waits until all queued spans are sent, for at most `FLUSH_MAX`.
     pub(super) fn flush(&self) {
         let (done, sent) = sync_channel(0);
         if self.queue.try_send(Item::Flush(done)).is_ok() {
-            // The channel closes without a message.
+            // The exporter thread signals the end of the flush by closing the channel, without a message.
             let _ = sent.recv_timeout(FLUSH_MAX);
         }
     }

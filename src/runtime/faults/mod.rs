@@ -1,8 +1,8 @@
 //! Faults that are planted in this program on purpose. A released binary has none.
 //!
-//! [`is_planted`] asks for one of [`PLANTED`], mistakes that the simulator must find: without them, nobody would know
-//! whether it can find any. `points` has panics and delays for the tests of single nodes. Debug builds have both
-//! kinds; the feature `faults` brings the mistakes into an optimised build.
+//! [`is_planted`] checks for one of [`PLANTED`], deliberate bugs that the simulator must find, to prove that it can
+//! find any. `points` has panics and delays for the tests of single nodes. Debug builds have both kinds; the feature
+//! `faults` brings the bugs into an optimised build.
 
 mod points;
 
@@ -11,7 +11,7 @@ use std::cell::Cell;
 
 pub use points::{Held, hold, pass, plant};
 
-/// Every mistake that can be planted. Those that begin with `mirror-` need a run with two clusters.
+/// Every deliberate bug that tests can enable. Those that begin with `mirror-` need a run with two clusters.
 #[cfg(any(debug_assertions, feature = "faults"))]
 pub const PLANTED: [&str; 34] = [
     "acknowledged-before-replicated",
@@ -50,33 +50,33 @@ pub const PLANTED: [&str; 34] = [
     "mirror-outlasts-tombstones",
 ];
 
-/// No mistake can be planted in a released binary.
+/// Empty: a released binary has no deliberate bugs.
 #[cfg(not(any(debug_assertions, feature = "faults")))]
 pub(crate) const PLANTED: [&str; 0] = [];
 
 #[cfg(any(debug_assertions, feature = "faults"))]
 thread_local! {
-    /// The mistake planted in this thread. Simulations have their own threads, so no other test is affected.
+    /// The deliberate bug enabled in this thread. Simulations have their own threads, so no other test is affected.
     static HERE: Cell<Option<&'static str>> = const { Cell::new(None) };
 }
 
-/// Plants the mistake `name` in everything that runs in this thread; none removes it.
+/// Enables the deliberate bug `name` for all code that runs in this thread; `None` disables it.
 #[cfg(any(debug_assertions, feature = "faults"))]
 pub fn plant_here(name: Option<&'static str>) {
     HERE.set(name);
 }
 
-/// Whether the mistake `name` is planted in this thread.
+/// Whether the deliberate bug `name` is enabled in this thread.
 #[cfg(any(debug_assertions, feature = "faults"))]
 pub fn is_planted(name: &str) -> bool {
     HERE.get() == Some(name)
 }
 
-/// Nothing can be planted in a released binary.
+/// Does nothing: a released binary has no deliberate bugs.
 #[cfg(not(any(debug_assertions, feature = "faults")))]
 pub(crate) fn plant_here(_: Option<&'static str>) {}
 
-/// Nothing is planted in a released binary.
+/// Always false: a released binary has no deliberate bugs.
 #[cfg(not(any(debug_assertions, feature = "faults")))]
 #[inline(always)]
 pub(crate) const fn is_planted(_: &str) -> bool {

@@ -34,7 +34,7 @@ pub fn hold(point: &'static str, name: &'static str) -> Held {
 }
 
 impl Held {
-    /// Waits until the actor has reached the point.
+    /// Waits until the held actor has reached its hold point.
     pub async fn reached(&self) {
         while !HELD.lock().contains(&(self.point, self.name, true)) {
             tokio::time::sleep(Duration::from_millis(1)).await;
@@ -49,7 +49,7 @@ impl Drop for Held {
     }
 }
 
-/// A point where a panic may be planted, or a wait.
+/// A fault injection point: panics or blocks if a test has planted that for `point` and the actor `name`.
 pub fn pass(point: &str, name: &str) {
     let mut held = HELD.lock();
     while let Some(one) = held.iter_mut().find(|one| (one.0, one.1) == (point, name)) {

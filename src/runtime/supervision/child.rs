@@ -14,11 +14,11 @@ use crate::device::Device;
 /// The reaction of a supervisor to the death of a child.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Restart {
-    /// Start it again, whatever the cause.
+    /// Restart the child, whatever the cause of its death.
     Always,
-    /// Start it again only after a panic or a failure that it has reported; a normal end is final.
+    /// Restart the child only after a panic or a failure that it has reported; a normal end is final.
     OnPanic,
-    /// Give up as soon as it dies.
+    /// The supervisor gives up as soon as the child dies.
     Never,
 }
 
@@ -27,7 +27,7 @@ pub enum Restart {
 pub struct Intensity {
     /// How many restarts are accepted.
     pub restarts: usize,
-    /// The period in which they are counted.
+    /// The period in which restarts are counted.
     pub window: Duration,
 }
 
@@ -72,7 +72,7 @@ macro_rules! without_reply {
 /// The thread on which a child runs, and the disk that it uses.
 #[derive(Clone, Debug, Default)]
 pub struct Host {
-    /// Its thread; none for the supervisor's own.
+    /// The child's thread; none for the supervisor's own.
     pub thread: Option<ArbiterHandle>,
     /// The disk that the child may wait for on that thread.
     pub device: Option<Arc<Device>>,
@@ -80,7 +80,7 @@ pub struct Host {
 
 /// A type-erased handle to a running child.
 pub(super) struct Incarnation {
-    /// The address for asking it to stop.
+    /// The address for asking the child to stop.
     pub(super) stop: Recipient<Stop>,
 }
 
@@ -93,17 +93,17 @@ pub struct Child {
     pub(super) name: Arc<str>,
     /// The restart policy.
     pub(super) restart: Restart,
-    /// Its own restart limit; none if its restarts count together with its siblings'.
+    /// The child's own restart limit; none if its restarts count together with its siblings'.
     pub(super) intensity: Option<Intensity>,
-    /// Called with its name when it stays down; without this the supervisor gives up instead.
+    /// Called with the child's name when it is left down; without this callback the supervisor gives up instead.
     pub(super) on_give_up: Option<Arc<OnGiveUp>>,
-    /// How long the supervisor waits for its stop.
+    /// How long the supervisor waits for the child to stop.
     pub(super) stop_within: Duration,
-    /// Whether it may stop at the same time as its neighbours that have this set too.
+    /// Whether the child may stop concurrently with adjacent children that have this set too.
     pub(super) together: bool,
     /// Starts the actor and points its handle to it.
     pub(super) start: Arc<Start>,
-    /// Clears its handle.
+    /// Clears the child's handle, so that it points to no actor.
     pub(super) clear: Arc<dyn Fn() + Send + Sync>,
 }
 
@@ -143,7 +143,7 @@ impl Child {
         Self::on(name, host, mailbox, handle, make)
     }
 
-    /// Like `new`, but wherever `host` says for each start.
+    /// Like `new`, but on the thread that `host` returns at each start.
     pub fn on<A>(
         name: impl Into<Arc<str>>,
         host: impl Fn() -> Host + Send + Sync + 'static,
@@ -199,7 +199,7 @@ impl Child {
         self
     }
 
-    /// Sets how long its stop may take before the supervisor goes on without it.
+    /// Sets how long the child may take to stop before the supervisor goes on without it.
     pub fn stop_within(mut self, deadline: Duration) -> Self {
         self.stop_within = deadline;
         self
@@ -230,7 +230,7 @@ where
         };
     };
     match thread {
-        // An arbiter that has ended drops the closure and with it the watch, which reports a death like any other.
+        // An ended arbiter drops the closure and with it the `DeathWatch`, which reports the child's death.
         Some(arbiter) => drop(arbiter.spawn_fn(run)),
         None => drop(actix_rt::spawn(async move { run() })),
     }

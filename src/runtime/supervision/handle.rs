@@ -27,7 +27,7 @@ pub struct Down;
 
 /// A stable address: it follows the actor across restarts.
 ///
-/// It exists before the actor, so that two actors can know each other's handles and may start in any order.
+/// A handle exists before its actor, so that two actors can know each other's handles and start in any order.
 pub struct Handle<A: Actor>(Arc<ArcSwapOption<Addr<A>>>);
 
 impl<A: Actor> Clone for Handle<A> {
@@ -153,7 +153,7 @@ impl<M> Port<M> {
 /// A supervised actor keeps this as its *last* field. Dropping it, by a stop or a panic, tells the supervisor that the
 /// actor and everything it held are gone.
 pub struct DeathWatch {
-    /// The supervisor's number of the child.
+    /// The id that the supervisor gave the child.
     pub(super) child: u64,
     /// The child's incarnation number.
     pub(super) incarnation: u64,
@@ -210,7 +210,7 @@ impl Drop for DeathWatch {
     fn drop(&mut self) {
         let failed = self.failed || std::thread::panicking();
         if let Some(parent) = self.parent.take() {
-            // The mailbox has room for it: there are at most as many death notices as children.
+            // The supervisor's mailbox has room: there are at most as many death notices as children.
             let moves = self.moves && !failed;
             parent.do_send(ChildDown {
                 child: self.child,

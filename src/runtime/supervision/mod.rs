@@ -33,8 +33,8 @@
 //!   needs. Neighbours that are marked as independent stop together.
 //! - A [`Handle`] points to a dead actor only until its death is reported. A request in that time fails with [`Down`]
 //!   and never hangs.
-//! - The watch is an actor's last field: when the supervisor is notified, the actor has released everything else that
-//!   it held (files, locks, ports), and its next incarnation can take that.
+//! - The `DeathWatch` is an actor's last field: when the supervisor is notified, the actor has released everything else
+//!   that it held (files, locks, ports), so its next incarnation can take them.
 //! - A factory runs on the child's own task: a panic in it is a death like any other, and never the supervisor's.
 //!
 //! # What is deliberately missing

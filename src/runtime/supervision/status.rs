@@ -43,11 +43,11 @@ impl State {
 pub struct Status {
     /// The child's name in its supervisor.
     pub name: String,
-    /// Whether it runs.
+    /// Whether the actor is running, stopping or down.
     pub state: State,
-    /// How often it was started again.
+    /// How often the actor was restarted.
     pub restarts: u64,
-    /// How long its current incarnation has run; none for an actor that is down.
+    /// How long the actor's current incarnation has run; none for an actor that is down.
     pub uptime_ms: Option<Millis>,
     /// A status line that the actor has set itself.
     pub detail: String,
@@ -73,7 +73,7 @@ impl Status {
         })
     }
 
-    /// One row for each actor: its name with the branches of the tree before it, and the rest of the line.
+    /// Adds one row for each actor: its name after the tree-drawing prefix, and its status text.
     fn rows(&self, lead: &str, below: &str, rows: &mut Vec<(String, String)>) {
         let mut words = vec![self.state.name().to_owned()];
         words.extend(self.uptime_ms.map(|ms| format!("for {}", duration(ms))));
@@ -94,7 +94,7 @@ impl Status {
 }
 
 impl fmt::Display for Status {
-    /// Formats the tree as text, with one line for each actor.
+    /// Formats the supervision tree as text, with one line for each actor.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut rows = Vec::new();
         self.rows("", "", &mut rows);
@@ -126,11 +126,10 @@ struct Node {
 #[derive(Debug)]
 struct Now {
     state: State,
-    /// When its current incarnation started, in monotonic time.
+    /// When the actor's current incarnation started, in monotonic time.
     started: Millis,
     restarts: u64,
-    /// How often any of its children was started again, those that are gone included; none for an actor that
-    /// supervises nobody.
+    /// The total restarts of this actor's children, removed ones included; none for an actor that is not a supervisor.
     child_restarts: Option<u64>,
     detail: String,
     /// The children by the number that their supervisor gave them, which is their start order.
@@ -160,7 +159,7 @@ impl StatusTree {
         &self.0.name
     }
 
-    /// A snapshot of the whole tree.
+    /// A snapshot of this actor's status and that of all actors below it.
     pub fn snapshot(&self) -> Status {
         let now = self.0.now.lock();
         let is_alive = matches!(now.state, State::Running | State::Stopping);

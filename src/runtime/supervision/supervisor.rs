@@ -25,7 +25,7 @@ const TOGETHER_MAX: usize = 64;
 /// The reason why a supervisor ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum End {
-    /// It was asked to stop.
+    /// The supervisor was asked to stop.
     Stopped,
     /// This child died too often, or must not die at all.
     GaveUp(String),
@@ -61,7 +61,7 @@ impl Message for RemoveChild {
 #[derive(Clone, Copy, Debug)]
 pub struct Settle;
 
-/// A child's watch was dropped.
+/// The notice that a child has ended, sent when its `DeathWatch` is dropped.
 pub(super) struct ChildDown {
     pub(super) child: u64,
     pub(super) incarnation: u64,
@@ -78,17 +78,17 @@ struct Slot {
     incarnation: u64,
     /// The running child; taken when it is asked to stop, so that it is asked once.
     stop: Option<Incarnation>,
-    /// The timer that ends the wait for its stop.
+    /// The timer that ends the wait for the child to stop.
     overdue: Option<SpawnHandle>,
     recent: VecDeque<Millis>,
     status: StatusTree,
-    /// Set when the child is to be forgotten; receives a message when it is gone.
+    /// Set when the child is being removed: the callers to notify when it is gone.
     removal: Option<Vec<oneshot::Sender<()>>>,
 }
 
 type OnEnd = dyn FnOnce(End) + Send;
 
-/// Runs children.
+/// The actor that starts, restarts and stops child actors.
 pub struct Supervisor {
     name: Arc<str>,
     intensity: Intensity,
@@ -100,7 +100,7 @@ pub struct Supervisor {
     next_id: u64,
     /// The times of the recent restarts of children without an intensity of their own.
     recent: VecDeque<Millis>,
-    /// Set once. From then on no child is started, and all children stop.
+    /// The reason why the supervisor is ending, set once. From then on no child starts, and all children stop.
     ending: Option<End>,
     on_end: Option<Box<OnEnd>>,
     status: StatusTree,
@@ -148,7 +148,7 @@ impl Supervisor {
         self
     }
 
-    /// Calls `told` when the supervisor has ended and all children are gone: for the top of a tree.
+    /// Calls `told` when the supervisor has ended and all children are gone. For the root supervisor.
     pub fn on_end(mut self, told: impl FnOnce(End) + Send + 'static) -> Self {
         self.on_end = Some(Box::new(told));
         self
@@ -195,7 +195,7 @@ impl Supervisor {
             1 => self.status.add(id, slot.status.clone()),
             _ => self.status.child_restarted(&slot.status),
         }
-        // The factory owns the watch from here: a panic in it drops the watch, which ends this incarnation.
+        // The factory owns the `DeathWatch` from here: a panic in it drops the watch, which reports the death.
         let watch = DeathWatch {
             child: id,
             incarnation: slot.incarnation,
@@ -213,7 +213,7 @@ impl Supervisor {
         slot.state = State::Stopping;
         slot.status.set_state(State::Stopping);
         if let Some(incarnation) = slot.stop.take() {
-            // The mailbox has room for it: there is one stop for each incarnation.
+            // Bypasses the mailbox limit, which is safe: each incarnation gets only one `Stop`.
             incarnation.stop.do_send(Stop);
         }
         let incarnation = slot.incarnation;

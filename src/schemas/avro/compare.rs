@@ -58,7 +58,7 @@ impl Rules<'_> {
         }
     }
 
-    /// Each type that the writer may write needs a branch of the reader. Named branches are found by their names.
+    /// Checks that a reader union has a branch for each type of the writer. Named branches are matched by name.
     fn union(&self, branches: &[Id], writer: Id, run: &mut Comparison) {
         let mut by_name: HashMap<Option<&str>, Vec<Id>> = HashMap::new();
         for branch in branches {

@@ -18,7 +18,7 @@ pub(super) enum Form {
     Readable,
 }
 
-/// Bytes behind the record are ignored, as Java ignores them.
+/// Decodes an Avro payload. Bytes after the record are ignored, as Java ignores them.
 pub(super) fn decode(
     schema: &AvroSchema,
     payload: &[u8],
@@ -133,7 +133,7 @@ impl<'a> Decoder<'a> {
         Ok(Value::Object(values))
     }
 
-    /// Elements come in blocks that begin with their count. A negative count is followed by the size in bytes.
+    /// Whether an array or map has another element. Blocks begin with a count; a negative one is followed by a size.
     fn has_next(&mut self, left: &mut u64) -> Result<bool, Mismatch> {
         if *left == 0 {
             let count = self.long()?;

@@ -192,7 +192,7 @@ impl Encoder<'_> {
         result.map_err(|error| error.within(&field.name))
     }
 
-    /// Takes the branch that a wrapper names, or else the first that fits.
+    /// Encodes a union value with the branch that its JSON wrapper names, or else the first branch that fits.
     fn union(&mut self, branches: &[Id], value: &Value, depth: usize) -> Result<(), Mismatch> {
         let types = self.types;
         let wrapper = value.as_object().filter(|wrapper| wrapper.len() == 1 && !self.is_default);
@@ -202,7 +202,7 @@ impl Encoder<'_> {
             let named = branches.iter().position(|id| types[*id].label() == label)?;
             Some((named, inner))
         });
-        // A float would round a number that a later branch keeps.
+        // Float branches are tried last: a float would round a number that a later branch keeps exactly.
         let is_late =
             |position: &usize| !self.is_default && types[branches[*position]].is(Primitive::Float);
         let (late, early): (Vec<_>, Vec<_>) = (0..branches.len()).partition(is_late);
@@ -215,7 +215,7 @@ impl Encoder<'_> {
             if error.is_fatal() {
                 return Err(error);
             }
-            // The error of the branch that was most likely meant helps most.
+            // Keeps the error of the union branch that the user most likely meant.
             let is_only = branches.len() == 2 && types[branches[1 - position]].is(Primitive::Null);
             let is_meant = is_only || (attempt == 0 && wrapped.is_some()) || error.depth() > 0;
             if is_meant && best.is_none() {
@@ -247,7 +247,7 @@ impl Encoder<'_> {
     }
 }
 
-/// `1.0` is an integer too, as long as a double holds it exactly.
+/// The value as an integer. `1.0` counts too, as long as a double holds it exactly.
 fn integer(value: &Value) -> Option<i64> {
     let is_whole = |number: &f64| number.fract() == 0.0 && number.abs() < 2_f64.powi(53);
     value.as_i64().or_else(|| value.as_f64().filter(is_whole).map(|number| number as i64))

@@ -11,7 +11,7 @@ use crate::document::Json;
 use crate::framing::{read_guid, show_guid};
 use crate::spelling::Rounded;
 
-/// A JSON number with more digits does not survive a reader that makes it a double.
+/// The most digits of a decimal shown as a JSON number: more would be lost by a reader that uses doubles.
 const NUMBER_DIGITS_MAX: usize = 15;
 
 /// A logical type. `digits` is the number of fractional digits of the seconds.
@@ -135,7 +135,7 @@ impl Logical {
             (Self::Decimal { precision, scale }, Value::Number(number)) => {
                 (precision, scale, number.to_string())
             }
-            // In Avro's JSON encoding a string holds the bytes. It is a number only if it cannot be that.
+            // In Avro's JSON a string holds a decimal's bytes. It is read as a number only if those don't fit.
             (Self::Decimal { precision, scale }, Value::String(text))
                 if size.is_some_and(|size| size != text.len())
                     || !unscaled(text.as_bytes())
@@ -146,7 +146,7 @@ impl Logical {
             _ => return Ok(None),
         };
         let Some(decimal) = Decimal::parse(&text) else { return Ok(None) };
-        // A long number may have been rounded to a short one.
+        // JSON parsing may have rounded a number with many digits to one with few.
         let was_long = value.as_f64().is_some_and(|number| rounded.contains(&number.to_bits()));
         if value.is_f64() && (was_long || decimal.significant_digits() > NUMBER_DIGITS_MAX) {
             return Err(format!(
@@ -195,7 +195,7 @@ fn read_date(text: &str) -> Option<i64> {
     calendar::days(read_digits(year, 4)?, read_digits(month, 2)?, read_digits(day, 2)?)
 }
 
-/// `HH:MM`, `HH:MM:SS` or `HH:MM:SS.fff`. A fraction that would be rounded is refused.
+/// Parses `HH:MM`, `HH:MM:SS` or `HH:MM:SS.fff`. A fraction that would be rounded is refused.
 fn read_time(text: &str, digits: u32) -> Option<i64> {
     let (clock, fraction) = text.split_once('.').unwrap_or((text, ""));
     let (hour, rest) = clock.split_once(':')?;

@@ -37,7 +37,7 @@ type Properties = Vec<(String, Json)>;
 pub(super) struct AvroSchema {
     types: Vec<Type>,
     root: Id,
-    /// The outermost types of the references. The canonical text only names them.
+    /// The top-level types of the referenced schemas. The canonical text prints only their names.
     referenced: HashSet<Id>,
     canonical: String,
 }
@@ -179,7 +179,7 @@ impl AvroSchema {
             print::print(&schema, Style::Resolved)?;
         }
         schema.canonical = print::print(&schema, Style::Canonical)?;
-        // A text that is stored must be readable again.
+        // The canonical text gets stored, so it must be parsable again.
         if strictness == Strictness::Strict && schema.canonical != text {
             parse::parse(&schema.canonical, references, Strictness::Lenient)?;
         }
@@ -229,7 +229,7 @@ impl AvroSchema {
         encode::encode(self, value, rounded, out)
     }
 
-    /// Confluent's serializers write a record whose whole schema is `bytes` without a length.
+    /// Whether the whole schema is `bytes`. Confluent's serializers write such a record without a length.
     fn is_bare_bytes(&self) -> bool {
         self.types[self.root].is(Primitive::Bytes)
     }

@@ -10,7 +10,7 @@ use crate::limits::{DEPTH_MAX, too_deep};
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Style {
     Canonical,
-    /// The types of references are defined too.
+    /// The types of referenced schemas are printed in full too, not only by name.
     Resolved,
     /// Attributes and aliases are sorted, and defaults have a canonical spelling.
     Normalized,
@@ -138,7 +138,7 @@ impl Printer<'_> {
         Json::Object(object)
     }
 
-    /// The default `0` of a double becomes `0.0`.
+    /// Normalizes the numbers in a default value: the default `0` of a double becomes `0.0`.
     fn normalize_numbers(&self, id: Id, value: &mut Json) {
         let number = value.as_number().and_then(|number| number.as_f64());
         match (&self.types[id].kind, number, &mut *value) {

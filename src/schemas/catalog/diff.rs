@@ -4,24 +4,25 @@ use serde_json::Value;
 
 use crate::indented;
 
-/// Longer texts are not indented, which could make them a hundred times as long.
+/// The size limit for pretty-printing a schema text. Indentation could make a text a hundred times as long.
 const INDENTED_BYTES_MAX: usize = 256 << 10;
-/// The maximum size of the diff table. Beyond it, all lines between the first and the last difference count as changed.
+/// The most cells of the longest-common-subsequence table. Beyond it, all lines between the first and the last
+/// difference count as changed.
 const CELLS_MAX: usize = 4 << 20;
 
 /// The status of a line in a diff.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// Both texts have it.
+    /// The line is in both texts.
     Kept,
-    /// Only the old text has it.
+    /// The line is only in the old text.
     Removed,
-    /// Only the new text has it.
+    /// The line is only in the new text.
     Added,
 }
 
 impl Change {
-    /// Its mark in a unified diff.
+    /// The prefix character of such a line in a unified diff.
     pub const fn mark(self) -> char {
         match self {
             Self::Kept => ' ',

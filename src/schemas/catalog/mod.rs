@@ -1,7 +1,7 @@
 //! The client's side of a registry: finds schemas with their references, and writes and reads records with them.
 //!
-//! The tools, the console and the HTTP interface for records share it. Each brings a [`Source`], which carries the
-//! calls. Read this file, then `writer` and `readers`. `diff` shows schemas to people.
+//! The tools, the console and the HTTP interface for records share this module. Each brings a [`Source`], which carries
+//! the calls. Read this file, then `writer` and `readers`. `diff` shows schemas to people.
 //!
 //! Invariants:
 //! * Every schema comes from the source with the rights of its user. [`Cache`] saves only the parsing.
@@ -126,9 +126,9 @@ pub fn referred_subject(referrer: &str, subject: &str) -> String {
 /// The part of a record that has a schema.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Part {
-    /// Its key.
+    /// The record's key.
     Key,
-    /// Its value.
+    /// The record's value.
     Value,
 }
 
@@ -146,7 +146,7 @@ impl Part {
         format!("{topic}-{}", self.name())
     }
 
-    /// The name of the header that may have the id of its schema.
+    /// The name of the record header that may carry the schema id of the key or value.
     pub const fn header(self) -> &'static [u8] {
         match self {
             Self::Key => KEY_HEADER.as_bytes(),
@@ -247,7 +247,7 @@ impl<S: Source> Catalog<S> {
                 .call("GET", &format!("{path}{joint}subject={}", escaped(subject)), None)
                 .await
             {
-                // Below `/contexts/NAME` only that very subject is searched, and the producer may have used another.
+                // Below `/contexts/NAME` only the given subject is searched, but the producer may have used another.
                 Err(refusal) if refusal.is_missing() && !subject.starts_with(":.") => {}
                 found => return found,
             }

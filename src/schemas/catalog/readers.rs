@@ -22,13 +22,13 @@ pub enum Style {
 /// A decoded key or value.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Decoded {
-    /// The id of its schema.
+    /// The id of the schema that decoded the key or value.
     pub id: SchemaId,
     /// A subject of the schema, if its id belongs to a context other than the default one.
     pub qualified_subject: Option<Arc<str>>,
-    /// The format of its schema.
+    /// The format of the schema.
     pub format: Format,
-    /// Its content.
+    /// The decoded content, as JSON.
     pub value: JsonText,
 }
 
@@ -73,7 +73,7 @@ impl Readers {
         self.0.get(topic)?.get(&(part, id))
     }
 
-    /// Whether its schemas take so much memory that no more should be fetched. The two of one record always fit.
+    /// Whether the fetched schemas take too much memory to fetch more. One record's key and value schemas always fit.
     pub fn is_full(&self) -> bool {
         let all = || self.0.values().flat_map(HashMap::values);
         let mut seen = HashSet::new();

@@ -32,7 +32,7 @@ pub enum Choice {
     Given {
         /// `schema`, and perhaps `schemaType` and `references`, as in the registry's interface.
         described: Value,
-        /// Whether it is registered if the subject does not have it.
+        /// Whether to register the schema if the subject does not have it.
         registers: bool,
         /// The registry's option `normalize`.
         normalizes: bool,
@@ -42,11 +42,11 @@ pub enum Choice {
 /// A registered schema that encodes keys or values.
 #[derive(Debug)]
 pub struct Writer {
-    /// Its id.
+    /// The schema's id.
     pub id: i32,
-    /// Its subject.
+    /// The subject under which the schema is registered.
     pub subject: String,
-    /// Its version in the subject.
+    /// The schema's version in the subject.
     pub version: Option<i64>,
     schema: Arc<Schema>,
     /// The index path of the Protobuf message in its file.
@@ -54,12 +54,12 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// The format of its schema.
+    /// The format of the writer's schema.
     pub fn format(&self) -> Format {
         self.schema.format()
     }
 
-    /// About the most memory that its schema takes while it encodes.
+    /// The approximate peak memory of the writer's schema while it encodes.
     pub fn bytes_max(&self) -> usize {
         self.schema.parsed_bytes() + self.schema.grown_bytes_max()
     }
@@ -77,7 +77,7 @@ impl Writer {
 }
 
 impl Naming {
-    /// The subject. Only two strategies need `record`, the full name of the record.
+    /// The subject name by this strategy. Only `Record` and `TopicRecord` need `record`, the record's full name.
     fn subject(&self, topic: &str, part: Part, record: Option<String>) -> Result<String, Refusal> {
         let record = record.ok_or_else(|| {
             Refusal::invalid("a subject by the record's name needs a schema with a name, or its id")
@@ -144,7 +144,7 @@ impl<S: Source> Catalog<S> {
         Ok(Writer { id, subject, version: stored["version"].as_i64(), schema, indexes })
     }
 
-    /// Adds its id, and its version in `subject`, to the description of a schema.
+    /// Adds the schema's id, and its version in `subject`, to the schema's description.
     async fn under_subject(
         &self,
         mut described: Value,
@@ -180,7 +180,7 @@ impl<S: Source> Catalog<S> {
         }
         let register = format!("{path}/versions{query}");
         let registered = self.source.call("POST", &register, Some(described)).await?;
-        // The answer may have only the id, and the registry may have added the subject's rules.
+        // Looks the schema up: registering may return only the id, and may have added the subject's rules.
         Ok(self.source.call("POST", &look_up, Some(described)).await.unwrap_or(registered))
     }
 }

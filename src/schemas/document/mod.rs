@@ -117,7 +117,7 @@ impl Json {
         }
     }
 
-    /// Sorts the keys of all objects in it, as Java sorts strings.
+    /// Sorts the keys of all objects in this value, as Java sorts strings.
     pub(super) fn sort(&mut self) {
         match self {
             Self::Array(items) => items.iter_mut().for_each(Self::sort),

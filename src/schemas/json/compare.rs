@@ -1,7 +1,7 @@
 //! Whether one JSON Schema accepts all that another does, by the rules and with the kinds of Confluent's registry.
 //!
-//! The rules compare keywords. They refuse some changes that are harmless, and do not look at `if`, `contains`,
-//! `propertyNames` and `format`. This file has all but the contents of objects and arrays.
+//! The compatibility rules compare keywords. They refuse some harmless changes, and do not look at `if`, `contains`,
+//! `propertyNames` and `format`. This file has all rules but those for the contents of objects and arrays.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 

@@ -49,7 +49,7 @@ const KEY_BYTES_MAX: usize = 32 << 20;
 
 type Loaded<T> = Result<T, SchemaError>;
 
-/// Returns the nodes, the root and the patterns.
+/// Loads a JSON Schema. Returns its nodes, its root node and its patterns.
 pub(super) fn load(
     root: &Json,
     references: &[(&str, Json)],
@@ -263,7 +263,7 @@ impl<'a> Loader<'a> {
         Ok(())
     }
 
-    /// Adds a part for each type that `type` names, then for each type that is only implied by its keywords.
+    /// Adds a branch for each type that `type` names, then for each type that is only implied by its keywords.
     fn types(&mut self, json: &'a Json, parts: &mut Vec<Branch>) -> Loaded<()> {
         let read = |value: &'a Json| {
             let names = value.as_str().map(|name| vec![name]).or_else(|| value.as_strings())?;

@@ -16,10 +16,10 @@ pub(super) type Id = usize;
 pub(super) struct Node {
     pub(super) kind: Kind,
     pub(super) has_default: bool,
-    /// Whether it has `"connect.type": "bytes"`. The JSON type of Kafka Connect's decimals differs between its
+    /// Whether the node has `"connect.type": "bytes"`. The JSON type of Kafka Connect's decimals differs between its
     /// releases.
     pub(super) is_connect_bytes: bool,
-    /// `unevaluatedProperties` and `unevaluatedItems` see all the keywords beside them, so they are checked here.
+    /// The schemas of `unevaluatedProperties` and `unevaluatedItems`. On the node, as they see all sibling keywords.
     pub(super) unevaluated_properties: Option<Id>,
     pub(super) unevaluated_items: Option<Id>,
 }

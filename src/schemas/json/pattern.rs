@@ -11,7 +11,7 @@ use crate::mismatch::short;
 /// The size limits to try in order. A pattern is charged for the first one at which it compiles.
 const SIZES: [usize; 3] = [32 << 10, 512 << 10, 8 << 20];
 const ALL_SIZES_MAX: usize = 32 << 20;
-/// The cost of a wide class under `(?i)`. It takes little memory, but its compilation may visit all of Unicode.
+/// The budget charged for a wide character class under `(?i)`: it is small, but compiling may visit all of Unicode.
 const FOLD_COST: usize = 256 << 10;
 const BACKTRACKS_MAX: usize = 20_000;
 /// The length limit of a pattern, whose classes take memory before its compiled size is known.
@@ -33,12 +33,12 @@ struct Compiled {
     work: (usize, usize),
     /// The number of automaton states. At worst all are visited for each byte, and 64 such visits count as 1.
     states: usize,
-    /// Whether it may rescan the text from each position.
+    /// Whether matching the pattern may rescan the text from each position.
     rereads: bool,
 }
 
 impl Compiled {
-    /// The most work for a text of this length.
+    /// The worst-case work of matching this pattern against a text of this length.
     fn work_for(&self, bytes: usize) -> usize {
         let passes = if self.rereads { bytes } else { 1 };
         let rate = self.work.1.max(self.states.saturating_mul(passes));
@@ -87,7 +87,7 @@ impl Patterns {
 
     fn compile(&self, source: &str) -> Option<Box<Compiled>> {
         let source = (source.len() <= SOURCE_BYTES_MAX).then(|| translate(source))?;
-        // Such a pattern is cut into pieces, each with an automaton of its own, and is matched by backtracking.
+        // A pattern with look-around or back references is split into several automata, and matched by backtracking.
         let tree = Expr::parse_tree(&source).ok()?;
         let pieces = backtracking_parts(&tree.expr);
         let folding = wide_folds(&tree.expr).saturating_mul(FOLD_COST);

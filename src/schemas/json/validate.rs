@@ -43,7 +43,7 @@ fn demand(is_met: bool, message: impl FnOnce() -> String) -> Checked {
     if is_met { Ok(()) } else { Err(Mismatch::new(message())) }
 }
 
-/// Whether a check passed. An error that ends all work is passed on.
+/// Whether a check passed. A fatal error, which aborts the whole validation, is passed on.
 fn passed(result: Checked) -> Result<bool, Mismatch> {
     match result {
         Err(error) if error.is_fatal() => Err(error),
@@ -92,7 +92,7 @@ impl Validator<'_> {
         result
     }
 
-    /// Checks without counting anything as evaluated.
+    /// Validates `value` without marking properties or items as evaluated for the `unevaluated…` keywords.
     fn check_apart(&mut self, id: Id, value: &Value) -> Checked {
         let start = self.evaluated.len();
         let result = self.check(id, value);

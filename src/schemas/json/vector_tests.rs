@@ -35,7 +35,7 @@ fn confluents_pairs_of_json_schemas_get_its_verdicts() {
             results.push((file, case, new.incompatibilities(&old, Policy::Strict), fits_leniently));
         }
     }
-    // The files list the harmless changes too.
+    // Confluent's test files also list compatible changes, which are filtered out here.
     let harmful: BTreeSet<_> =
         results.iter().flat_map(|result| &result.2).map(|found| found.kind).collect();
     let mut wrong = Vec::new();

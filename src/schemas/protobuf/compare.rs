@@ -75,10 +75,10 @@ struct Finding {
 
 struct Comparer<'a> {
     files: Pair<&'a File>,
-    /// The two packages, and then the pairs of messages of which one at least is in a reference.
+    /// The scopes to compare: the two packages, then message pairs with at least one side in a referenced schema.
     pairs: Vec<Pair<Scope<'a>>>,
     places: HashMap<(Id, Id), usize>,
-    /// The pair that is being compared.
+    /// The index in `pairs` of the message pair that is being compared.
     current: usize,
     findings: Vec<Finding>,
     work: usize,
@@ -135,7 +135,7 @@ impl<'a> Comparer<'a> {
         self.work += FIELD_WORK * (declared.writer.len() + declared.reader.len());
         let mut kept: HashSet<&String> =
             declared.reader.iter().map(|message| &message.name).collect();
-        // A descriptor has the body of a group as a message.
+        // Group bodies count as declared messages, because a descriptor stores them as such.
         let fields = scopes.reader.message().into_iter().flat_map(|message| &message.fields);
         kept.extend(fields.filter_map(Field::group).map(|body| &body.name));
         let mut seen = HashSet::new();

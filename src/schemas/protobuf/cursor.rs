@@ -54,7 +54,7 @@ impl<'a> Cursor<'a> {
         }
     }
 
-    /// Counts a declaration or a value. Each takes far more memory than its text.
+    /// Counts a declaration or a value towards the parser's limit. Each takes far more memory than its text.
     pub(super) fn count(&mut self) -> Result<()> {
         self.elements += 1;
         if self.elements > self.elements_max {
@@ -113,7 +113,7 @@ impl<'a> Cursor<'a> {
         Ok(&rest[..length])
     }
 
-    /// A string, together with those that follow it. The cursor stays behind the last quote.
+    /// Reads a string literal, joined with adjacent literals. The cursor stops after the last quote.
     pub(super) fn string(&mut self) -> Result<String> {
         Ok(self.string_and_bytes()?.0)
     }
@@ -128,7 +128,7 @@ impl<'a> Cursor<'a> {
         })
     }
 
-    /// The string with a character for each escaped byte, and its bytes.
+    /// Reads a string literal both as text, with one character for each escaped byte, and as raw bytes.
     fn string_and_bytes(&mut self) -> Result<(String, Vec<u8>)> {
         let (mut result, mut bytes, mut end) = (String::new(), Vec::new(), self.at);
         while let Some(quote @ (b'"' | b'\'')) = self.peek()? {
@@ -205,7 +205,7 @@ impl<'a> Cursor<'a> {
         let mut path = Vec::new();
         while self.eat(b'.')? {
             self.count()?;
-            // The normal form nests a map for each name, also around an empty list, which has no element to check.
+            // Checks the depth now: normalizing nests a map for each name, even around a list without elements.
             self.check_depth(path.len() + 1)?;
             if self.eat(b'(')? {
                 path.push(format!("({})", self.word()?));

@@ -108,7 +108,7 @@ fn any(scope: Scope<'_>, object: &Map<String, Value>, depth: usize) -> Result<Ve
     Ok(out)
 }
 
-/// Writes the members of an object in the order of their numbers.
+/// Encodes the members of a JSON object in the order of their Protobuf field numbers.
 fn fields(scope: Scope<'_>, members: Vec<(&str, &Value)>, depth: usize) -> Result<Vec<u8>> {
     let table = scope.table();
     let (mut given, mut chosen) = (BTreeMap::new(), HashMap::new());
@@ -236,7 +236,7 @@ fn scalar<'a>(scalar: Scalar, value: &'a Value, buffer: &'a mut Vec<u8>) -> Resu
         Scalar::Fixed64 => uint64().map(Raw::Fixed64),
         Scalar::Sfixed32 => int32().map(|number| Raw::Fixed32(number as u32)),
         Scalar::Sfixed64 => int64().map(|number| Raw::Fixed64(number as u64)),
-        // The key of a map is always a string.
+        // A bool may also be given as a string, because map keys in JSON are always strings.
         Scalar::Bool => {
             let truth = value.as_bool().or_else(|| value.as_str()?.parse().ok());
             truth.map(|truth| Raw::int(truth.into()))

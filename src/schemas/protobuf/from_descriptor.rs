@@ -1,7 +1,7 @@
-//! From the bytes of a `FileDescriptorProto` to a tree. The numbers are those of its fields in `bundled.txt`.
+//! Converts the bytes of a `FileDescriptorProto` to a syntax tree. The field numbers are from `bundled.txt`.
 //!
-//! The tree is the one that Confluent's registry makes: the entries of maps stay messages, so that the indexes of a
-//! client's records stay true, and a file with an edition is read as proto2. Only groups differ: Confluent's registry
+//! The syntax tree matches that of Confluent's registry: map entries stay messages, so that the message indexes in a
+//! client's records stay valid, and a file with an edition is read as proto2. Only groups differ: Confluent's registry
 //! makes plain messages of them, which are encoded in another way.
 
 use std::collections::HashMap;
@@ -79,7 +79,7 @@ fn each<T>(
     fields.all(list).map(|value| read(&Fields::read(value.bytes())?)).collect()
 }
 
-/// A name, which may have dots. It becomes part of a text, so it must not hold more than a name.
+/// Reads a name, which may have dots. It is printed into a `.proto` text, so other characters are refused.
 fn name(fields: &Fields<'_>, number: i32) -> Result<String> {
     let name = fields.text(number)?.unwrap_or_default();
     let belongs = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_' || byte == b'.';
@@ -100,7 +100,7 @@ fn message(
         return invalid(format!("messages are nested more than {NESTING_MAX} deep"));
     }
     let own_name = name(fields, 1)?;
-    // A longer name is refused later, and must not be copied for each nested message.
+    // Truncates the names: an overlong one is refused later, and must not be copied for each nested message.
     let scope = format!("{scope:.600}.{own_name:.600}");
     let mut message = Message {
         name: own_name,
@@ -141,7 +141,7 @@ fn restore_groups(message: &mut Message, scope: &str, is_group: &[bool]) {
     let mut entries = Vec::new();
     while let Some(body) = message.messages.pop() {
         let field = places.get(&format!("{scope}.{}", body.name)).map(|at| &mut groups[*at]);
-        // A text derives the name of the field from that of the group.
+        // In a `.proto` text, a group field's name is derived from the group's name.
         let is_capital = body.name.starts_with(|first: char| first.is_ascii_uppercase());
         match field.filter(|field| is_capital && field.name == body.name.to_ascii_lowercase()) {
             Some(field) => field.kind = Type::Group(body),
@@ -173,7 +173,7 @@ fn field(fields: &Fields<'_>, is_proto3: bool) -> Result<Field> {
             }
             _ => Literal::Text(default),
         };
-        // Bytes are printed with escapes, which mean the same in both readings.
+        // A `bytes` default is printed with escapes, which `protoc` and Confluent's registry read in the same way.
         let default = match (&kind, default) {
             (Type::Scalar(Scalar::Bytes), Literal::Text(text)) => Literal::Bytes(text.into_bytes()),
             (_, default) => default,

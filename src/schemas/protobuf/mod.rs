@@ -9,9 +9,9 @@
 //! 5. Records: `wire`, `table`, `decode`, `encode`, `time`.
 //!
 //! Invariants:
-//! * Every tree comes from a text that `outline` has bounded; a descriptor is printed and read again. So code may
-//!   recurse along the nesting of a tree. It never recurses along imports or the types of fields without a limit.
-//! * The canonical text reads back to itself.
+//! * Every syntax tree comes from a text whose size and depth `outline` has checked; a descriptor is printed and
+//!   reparsed. So code may recurse along the nesting, but never along imports or field types without a limit.
+//! * Parsing and printing the canonical text gives the same text again.
 //! * Messages keep their order in every form, because records name a message by its position.
 
 mod bundled;
@@ -75,7 +75,7 @@ pub(super) struct ProtobufSchema {
     names: Names,
     canonical: String,
     is_descriptor: bool,
-    /// The given text, if [`Reading::Former`] may make another tree of it.
+    /// The original schema text, kept only if [`Reading::Former`] may parse it differently.
     source: Option<String>,
 }
 
@@ -268,7 +268,7 @@ fn read(text: &str, strictness: Strictness, reading: Reading) -> Result<File> {
     })
 }
 
-/// The bytes of a text in base64. A text with a declaration is never that, because it has a semicolon or a brace.
+/// Decodes a base64 descriptor. A `.proto` text with a declaration is never base64: it has a semicolon or a brace.
 fn descriptor(text: &str) -> Option<Vec<u8>> {
     let is_base64 = |byte: u8| byte.is_ascii_alphanumeric() || b"+/=\r\n".contains(&byte);
     let trimmed = text.trim();

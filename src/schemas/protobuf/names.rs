@@ -274,7 +274,7 @@ impl<'a> Scope<'a> {
         }
     }
 
-    /// The shape of a field of this message.
+    /// Resolves the type of a field of this message, with its key type if it is a map.
     pub(super) fn shape(self, field: &'a Field) -> Shape<'a> {
         let kind = self.kind(&field.kind);
         if let Type::Map(key, written) = &field.kind {

@@ -40,7 +40,7 @@ fn messages(scope: Scope<'_>, declared: &[Arc<Message>]) -> Vec<Arc<Message>> {
 fn message(scope: Scope<'_>, declared: &Message) -> Arc<Message> {
     let mut fields: Vec<Field> = declared.fields.iter().map(|own| field(scope, own)).collect();
     fields.sort_by_key(|field| field.number);
-    // Oneofs come in the order of their lowest numbers.
+    // Oneofs are sorted by their lowest field numbers.
     let (mut oneofs, mut places) = (Vec::new(), HashMap::new());
     for index in fields.iter_mut().filter_map(|field| field.oneof.as_mut()) {
         let Some(oneof) = declared.oneofs.get(*index) else { continue };

@@ -9,9 +9,9 @@ use super::tree::{Literal, Scalar, Setting};
 use super::wire::{self, Fields, Raw};
 use super::{Result, bundled, normalize};
 
-/// The number of each of Confluent's extensions.
+/// The field number of Confluent's `Meta` extension in each options message.
 const META: i32 = 1088;
-/// Confluent's registry does not know these, so they are not part of the text that it stores for a descriptor.
+/// Options that Confluent's registry does not know, and so leaves out of the text that it stores for a descriptor.
 const UNKNOWN_TO_CONFLUENT: [&str; 5] =
     ["lazy", "unverified_lazy", "weak", "message_set_wire_format", "uninterpreted_option"];
 
@@ -129,7 +129,7 @@ pub(super) fn write(owner: Owner, scope: Scope<'_>, options: &[Setting]) -> Vec<
             Raw::Bytes(&write_message(bundled::scope("confluent.Meta"), &value))
                 .put(META, &mut out);
         } else if !is_extension && name != "features" {
-            // Libraries refuse features in a file without an edition.
+            // `features` is left out: Protobuf libraries refuse it in a file without an edition.
             write_entry(message, &name, &value, &mut out);
         }
     }

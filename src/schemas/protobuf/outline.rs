@@ -1,7 +1,7 @@
-//! The pass over a text before the library's parser. It bounds the text, and takes comments, options and strings out.
+//! A pass over a `.proto` text before `protox-parse`: checks limits, and strips comments, options and strings.
 //!
-//! The library knows the grammar of declarations. It forgets how an option was spelled, which the canonical text must
-//! show, and it refuses options and comments that Confluent's registry has stored, such as a list as a value.
+//! `protox-parse` knows the grammar of declarations. It forgets how an option was spelled, which the canonical text
+//! must show, and it refuses options and comments that Confluent's registry has stored, such as a list as a value.
 
 use super::cursor::{Cursor, is_word_byte};
 use super::tree::Setting;
@@ -19,14 +19,14 @@ const RANGES_WITH_OPTIONS_MAX: usize = 16;
 
 #[derive(Default)]
 pub(super) struct Outline {
-    /// The declarations in one line. Every token is at the same offset as in the text.
+    /// The stripped text for the parser, in one line. Every token is at the same offset as in the original.
     pub(super) skeleton: String,
     /// The statements, in the order of the text.
     pub(super) statements: Vec<Statement>,
     pub(super) options: Vec<Setting>,
 }
 
-/// A declaration, with the parts that were taken out of it.
+/// A declaration, with the options and strings that were stripped from it.
 #[derive(Default)]
 pub(super) struct Statement {
     pub(super) start: usize,
@@ -34,7 +34,7 @@ pub(super) struct Statement {
     pub(super) parent: Option<usize>,
     /// The options in brackets.
     pub(super) options: Vec<Setting>,
-    /// The `option` statements in its braces.
+    /// The `option` statements within this statement's braces.
     pub(super) inner_options: Vec<Setting>,
     pub(super) strings: Vec<String>,
     is_oneof: bool,
@@ -65,7 +65,7 @@ pub(super) fn read(text: &str, strictness: Strictness, reading: Reading) -> Resu
         }
         match reader.cursor.word()? {
             "option" => reader.option()?,
-            // Some clients print the oneof that a descriptor has for proto3's `optional`, and the label too.
+            // Skips `optional` in a oneof: some clients print both the label and proto3's synthetic oneof.
             "optional" if is_lenient && reader.open_oneof().is_some() => {}
             "edition" if reader.outline.statements.is_empty() => {
                 reader.cursor.at = start;
@@ -174,7 +174,7 @@ impl Reader<'_> {
                 return self.cursor.fail(&message);
             }
         }
-        // The innermost message may hold an enum or a oneof. The library counts the messages themselves.
+        // One extra level, since the innermost message may hold an enum or a oneof. `protox-parse` limits messages.
         if self.blocks.len() > NESTING_MAX + 1 {
             return self.cursor.fail(&format!("messages are nested more than {NESTING_MAX} deep"));
         }
@@ -182,7 +182,7 @@ impl Reader<'_> {
         Ok(())
     }
 
-    /// Reads a string. The library gets a short one in its place, except for the syntax.
+    /// Reads a string literal. `protox-parse` gets a short placeholder instead, except in `syntax`.
     fn string(&mut self, keyword: &str) -> Result<String> {
         let start = self.cursor.at;
         let string = self.cursor.string()?;

@@ -1,7 +1,7 @@
-//! From a tree to the text that Confluent's registry stores. Every blank counts, since ids are found by its hash.
+//! Prints a syntax tree as the text that Confluent's registry stores. Blanks matter: ids are found by its hash.
 //!
-//! It differs where `protoc` refuses Confluent's text: a default of bytes has quotes, NUL is escaped, a very large
-//! number has a point, and a normalised enum of proto3 begins with 0.
+//! The output differs where `protoc` refuses Confluent's text: a default of bytes has quotes, NUL is escaped, a very
+//! large number has a point, and a normalised enum of proto3 begins with 0.
 
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ pub(super) enum Extensions {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Spelling {
     Valid,
-    /// Like `Valid`, and each enum begins with its constant 0.
+    /// Prints a text that `protoc` accepts, in which each enum also begins with its constant 0.
     ZeroFirst,
     /// Exactly the text that Confluent's registry prints.
     Former,
@@ -31,7 +31,7 @@ pub(super) fn file(file: &File, extensions: Extensions) -> String {
     spelled(file, extensions, Spelling::Valid)
 }
 
-/// The text of a normal form, whose constants are sorted.
+/// Prints a normalized file, whose enum constants are sorted.
 pub(super) fn normalized(file: &File) -> String {
     spelled(
         file,
@@ -294,7 +294,7 @@ impl Printer {
             Literal::Word(word) => self.put(word),
             Literal::Text(text) if self.spelling == Spelling::Former => self.put(&quoted(text)),
             Literal::Text(text) => self.put(&quoted(text).replace('\0', "\\000")),
-            // Confluent's registry prints such a default without quotes, which reads back only if it is a word.
+            // Confluent's registry prints a `bytes` default without quotes, which parses again only if it is a word.
             Literal::Bytes(bytes)
                 if self.spelling == Spelling::Former
                     && !bytes.is_empty()
@@ -315,7 +315,7 @@ impl Printer {
 fn range(Range { first, last }: Range) -> String {
     match last {
         None => first.to_string(),
-        // Enums and message sets reach further than fields.
+        // Prints `max`, which is a higher number for enums and message sets than for fields.
         Some(last) if last == NUMBER_MAX || last >= i32::MAX - 1 => format!("{first} to max"),
         Some(last) => format!("{first} to {last}"),
     }

@@ -10,7 +10,7 @@ use super::wire::Raw;
 pub(super) struct Table {
     /// The fields, in the order of their declarations. An enum has none.
     pub(super) columns: Vec<Column>,
-    /// The columns that JSON shows even if a record lacks them.
+    /// The indexes of the fields that the JSON output shows even if a record lacks them.
     pub(super) always_shown: Vec<usize>,
     pub(super) required: Vec<usize>,
     pub(super) special: Option<Special>,

@@ -1,4 +1,4 @@
-//! From a tree to the bytes of a `FileDescriptorProto`. The numbers are those of its fields in `bundled.txt`.
+//! Encodes a syntax tree as a `FileDescriptorProto`. The field numbers are from `bundled.txt`.
 
 use std::collections::HashSet;
 
@@ -65,7 +65,7 @@ pub(super) fn file(schema: &ProtobufSchema) -> Vec<u8> {
     if !file.package.is_empty() {
         out.text(2, &file.package);
     }
-    // A client would fail on an import that has no reference. Such a file can only have declared options.
+    // Omits imports without a reference: a client would fail on them, and they can only have declared options.
     let imports = file.imports.iter().map(|path| (path, false));
     let imports = imports.chain(file.public_imports.iter().map(|path| (path, true)));
     let mut seen = HashSet::new();
@@ -131,7 +131,7 @@ impl Writer {
             }
             out.message(2, &own);
         }
-        // The messages that the text does not show come last, so that the others keep their indexes.
+        // Generated messages (groups, map entries) come last, so that the declared ones keep their indexes.
         let groups = message.fields.iter().chain(extension_fields(&message.extends));
         for nested in message.messages.iter().chain(groups.filter_map(Field::group)) {
             out.message(3, &self.message(scope.child(&nested.name), nested));

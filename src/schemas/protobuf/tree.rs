@@ -149,7 +149,7 @@ pub(super) enum Type {
 }
 
 impl Type {
-    /// The type as a text has it.
+    /// The type as it is written in a `.proto` text.
     pub(super) fn text(&self) -> String {
         match self {
             Self::Scalar(scalar) => scalar.name().to_owned(),
@@ -347,7 +347,7 @@ pub(super) fn option<'a>(options: &'a [Setting], name: &str) -> Option<&'a Liter
     options.iter().rev().find(|setting| setting.is(name)).map(|setting| &setting.value)
 }
 
-/// As [`option`], for a word or a text.
+/// As [`option`], but only for a value that is a word or a string.
 pub(super) fn word<'a>(options: &'a [Setting], name: &str) -> Option<&'a str> {
     option(options, name)?.as_str()
 }

@@ -8,9 +8,9 @@ use vltava_protocol::types::{NONE, Offset};
 /// Records with the same delivery state and count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Batch {
-    /// The first record.
+    /// The offset of the first record.
     pub first: Offset,
-    /// The last record, included.
+    /// The offset of the last record, inclusive.
     pub last: Offset,
     /// Kafka's number of the state: 0 is available, 2 acknowledged, 4 archived.
     pub state: i8,

@@ -1,6 +1,6 @@
 //! One shard of the share coordinator: the share partitions whose keys hash to one partition of `__share_group_state`.
 //!
-//! The records hold the whole state.
+//! The records in that topic hold the shard's whole state.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ use vltava_protocol::wire::codec::EncodeError;
 pub enum Timer {
     /// The next deletion of redundant records.
     Prune,
-    /// The next search for old snapshots.
+    /// The next search for old snapshots, which are rewritten so that the log can be pruned.
     Cold,
     /// The next batch of tombstones for partitions of deleted topics.
     DeletedTopics,
@@ -66,7 +66,7 @@ impl ShareMachine {
         Self { metrics, ..self }
     }
 
-    /// Adds a record to a decision, if it fits into a batch.
+    /// Adds a record to the batch that `out` will write, if it fits.
     pub(super) fn put(
         &self,
         record: Result<StoredRecord, EncodeError>,
@@ -84,7 +84,7 @@ impl ShareMachine {
         Ok(())
     }
 
-    /// Whether a batch is full. The rest of the work then waits for the next batch.
+    /// Whether the batch in `out` is full. Further records must then wait for the next batch.
     pub(super) fn is_full(&self, out: &Decision<Self>) -> bool {
         out.records.iter().map(StoredRecord::bytes).sum::<usize>()
             > self.settings.batch_bytes_max / 4
@@ -139,7 +139,8 @@ impl Machine for ShareMachine {
         match records::parse(record) {
             Ok(Entry::Snapshot(of, state)) => self.apply_snapshot(of, state, offset),
             Ok(Entry::Update(of, update)) => {
-                // Every update should follow a snapshot. If none is there, the update is the whole state.
+                // An update record should follow a snapshot. Without one, it is taken as the share partition's whole
+                // state.
                 let unknown = || {
                     let (start_offset, complete_count) = (Offset::from(NONE), NONE);
                     let snapshot_epoch = update.snapshot_epoch;

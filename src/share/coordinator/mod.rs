@@ -11,13 +11,13 @@
 //! # In which order to read
 //!
 //! 1. [`state`]: the state of one share partition. [`batches`]: the records in flight, as ranges.
-//! 2. [`request`], then [`machine`]. `operations`: the five operations. `upkeep`: how the topic stays small.
+//! 2. [`request`], then [`machine`]. `operations`: the five operations. `upkeep`: how the state topic stays small.
 //! 3. [`service`]: requests to the shards of this node. [`by_partition`]: the shape that all requests have.
 //! 4. [`persister`], and `network` behind it: requests to all coordinators.
 //!
 //! # What must stay true
 //!
-//! * A leader that has read the state fences all earlier leaders: their writes are refused.
+//! * A partition leader that has read a share partition's state fences all earlier leaders: their writes are refused.
 //! * A group that initializes a partition again fences all earlier states of it, by the state epoch.
 //! * Writing the same change twice is the same as writing it once, so a leader may always try again.
 //! * The start offset of a partition goes back only when its state is initialized again.

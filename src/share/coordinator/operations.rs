@@ -111,7 +111,7 @@ impl ShareMachine {
         require(known.state_epoch_max <= change.state_epoch, ErrorCode::FencedStateEpoch)?;
         self.require_topic(of)?;
         let now_known = &known.now;
-        // The start offset never goes back, and a count is valid only with the start offset that it was sent with.
+        // The start offset never goes back, and a completed-record count is valid only with its own start offset.
         let complete_count = match change.start_offset.cmp(&now_known.start_offset) {
             std::cmp::Ordering::Less => now_known.complete_count,
             std::cmp::Ordering::Equal => {

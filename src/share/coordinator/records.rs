@@ -24,9 +24,9 @@ const UPDATE: i16 = 1;
 /// The content of one record.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Entry {
-    /// The whole state; none for a tombstone.
+    /// A share partition's whole state; none for a tombstone.
     Snapshot(SharePartition, Option<Snapshot>),
-    /// A change of the state.
+    /// An incremental change of a share partition's state.
     Update(SharePartition, Update),
     /// A type of record that Kafka 4.4 does not know.
     Unknown,

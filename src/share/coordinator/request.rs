@@ -20,15 +20,15 @@ pub struct ShareRequest {
 /// The operation of a request. The partition numbers inside it are ignored.
 #[derive(Clone, Debug)]
 pub enum Operation {
-    /// Initializes the state, or replaces it.
+    /// Initializes the share partition's state, or replaces it.
     Initialize(initialize::PartitionData),
-    /// Reads the state, and fences earlier leaders of the partition.
+    /// Reads the share partition's state, and fences earlier leaders of the partition.
     Read(read::PartitionData),
-    /// Changes the state.
+    /// Changes the share partition's state.
     Write(write::PartitionData),
-    /// Deletes the state.
+    /// Deletes the share partition's state.
     Delete(delete::PartitionData),
-    /// Reads where the partition starts.
+    /// Reads the share partition's start offset.
     Summary(summary::PartitionData),
 }
 

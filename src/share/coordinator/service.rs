@@ -21,9 +21,9 @@ use vltava_replicas::coordinator_runtime::shards::Shards;
 /// The share coordinator of this node. Cheap to clone.
 #[derive(Clone)]
 pub struct ShareCoordinator {
-    /// Its shards.
+    /// The share coordinator shards of this node.
     pub shards: Shards<ShareMachine>,
-    /// Its settings.
+    /// The share coordinator's current settings.
     pub settings: SettingsNow<ShareStateSettings>,
     /// The clock, for the metrics.
     pub clock: Clock,
@@ -42,7 +42,7 @@ impl ShareCoordinator {
         }
         let (group_id, began) = (Arc::from(group_id), self.clock.monotonic());
         let deadline = Instant::now() + (self.settings)().write_timeout;
-        // All are sent before the first is awaited.
+        // Sends the requests of all partitions to their shards before awaiting the first reply.
         let send = |(topic_id, partitions): (TopicId, Vec<R::Partition>)| {
             let one = |one| (R::partition(&one), self.send::<R>(&group_id, topic_id, one));
             (topic_id, partitions.into_iter().map(one).collect::<Vec<_>>())
@@ -81,7 +81,7 @@ impl ShareCoordinator {
 async fn finish(sent: Sent, deadline: Instant) -> Result<ShareReply, Refusal> {
     match timeout_at(deadline, sent?).await {
         Ok(reply) => reply.map_err(|_| ErrorCode::NotCoordinator.into()),
-        // The record may still be committed. The leader tries again, which does no harm.
+        // The write may still be committed. The partition's leader retries it, which does no harm.
         Err(_) => Err(ErrorCode::CoordinatorNotAvailable.into()),
     }
 }

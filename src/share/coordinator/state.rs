@@ -88,7 +88,7 @@ pub struct ShareState {
     pub leader_epoch_max: LeaderEpoch,
     /// The highest state epoch that was ever written.
     pub state_epoch_max: i32,
-    /// The updates since a snapshot was due.
+    /// The number of update records that count towards the next snapshot.
     pub updates: i32,
     /// The offset of the latest snapshot. Earlier records about the partition are redundant.
     pub snapshot_at: Offset,

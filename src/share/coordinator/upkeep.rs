@@ -1,7 +1,7 @@
-//! Keeps the topic small: deletes redundant records, renews old snapshots, and forgets deleted topics.
+//! Keeps `__share_group_state` small: deletes redundant records, renews old snapshots, and forgets deleted topics.
 //!
-//! The topic is not compacted. Its records before the oldest current snapshot are redundant. So a rarely used partition
-//! would hold back the deletion for all others, and its snapshot is written again from time to time.
+//! The state topic is not compacted. Its records before the oldest current snapshot are redundant. A rarely used share
+//! partition would hold back their deletion, so its snapshot is written again from time to time.
 
 use tracing::info;
 
@@ -12,7 +12,7 @@ use vltava_coordinator::Decision;
 use vltava_protocol::types::{Millis, Offset};
 
 impl ShareMachine {
-    /// The first offset that is still needed.
+    /// The first offset of this shard's log that is still needed.
     fn first_needed(&self) -> Offset {
         let oldest = self.states.values().map(|state| state.snapshot_at).min();
         oldest.unwrap_or(self.last_whole)

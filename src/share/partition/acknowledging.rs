@@ -82,7 +82,7 @@ impl Machine {
         if records.last >= self.next {
             return Err(ErrorCode::InvalidRequest);
         }
-        // Records before the start are done already.
+        // Skips records before the share partition's start offset: they are done already.
         let held = records.and(Span::new(self.start, records.last));
         for (part, run) in self.copies(held) {
             for (part, word) in alike(part, &words, records.first) {
@@ -92,12 +92,12 @@ impl Machine {
         Ok(())
     }
 
-    /// Copies of the runs, or their parts, within `records`.
+    /// Clones the record ranges with their delivery states, clipped to `records`.
     fn copies(&self, records: Span) -> Vec<(Span, Run)> {
         self.runs.overlapping(records).map(|(part, run)| (part, run.clone())).collect()
     }
 
-    /// Applies one acknowledgement type to records of one run.
+    /// Applies one acknowledgement type to consecutive records that have the same delivery state.
     fn apply(
         &mut self,
         member: &str,
@@ -146,7 +146,7 @@ fn alike(records: Span, words: &[AckType], from: Offset) -> Vec<(Span, AckType)>
         return vec![(records, *word)];
     }
     let mut parts: Vec<(Span, AckType)> = Vec::new();
-    // Both are within the request's range, so the difference is a valid index.
+    // Both offsets are within the acknowledged range, so their difference is a valid index.
     let skipped = usize::try_from(records.first - from).unwrap_or(usize::MAX);
     for (offset, word) in (records.first..=records.last).zip(words.iter().skip(skipped)) {
         match parts.last_mut() {

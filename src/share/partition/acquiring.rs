@@ -111,7 +111,7 @@ impl Machine {
         if self.runs.is_empty() && within.first > self.next {
             (self.start, self.next) = (within.first, within.first);
         } else if within.first > self.next {
-            // The log has no records between the two.
+            // The log has no records between the last tracked offset and the first fetched one.
             self.push(Span::new(self.next, within.first - 1), State::Archived, 0);
         }
         let first = self.next;
@@ -144,7 +144,7 @@ impl Machine {
         {
             let (records, run) = (records.and(within), run.clone());
             if run.batch != acquisition.portion.batch {
-                // The first batch is taken in any case, so it need not be searched.
+                // The first batch is acquired in any case, so it is not searched for often-delivered records.
                 let is_often = acquisition.taken > 0
                     && self.was_delivered_often(run.batch.and(within), acquisition.settings);
                 acquisition.enter(run.batch, is_often);
@@ -153,7 +153,7 @@ impl Machine {
                 }
             }
             let (last, verdict) = acquisition.rule.judge(records, run.deliveries);
-            // Clamp the rule's answer: one that does not cover the first record would make this loop endless.
+            // Clamps the end offset: a range that does not cover the first record would make this loop endless.
             let records = Span::new(records.first, last.clamp(records.first, records.last));
             from = records.last + 1;
             match verdict {
@@ -223,7 +223,7 @@ impl<'a> Acquisition<'a> {
             self.taken >= self.wanted || had_often || was_delivered_often && self.taken > 0;
     }
 
-    /// Takes available records of one run, from the first one on. None if it takes none of them.
+    /// Acquires available records of one same-state range, from its first record on. None if it acquires none.
     fn acquire_from(&mut self, records: Span, run: &Run) -> Option<Span> {
         let deliveries_max = self.settings.deliveries_max;
         let mut count = records.len();
@@ -254,7 +254,7 @@ impl<'a> Acquisition<'a> {
         Some(taken)
     }
 
-    /// Adds the records to the result, extending the last range if that is from the same batch.
+    /// Adds the records to the acquired ranges, extending the last range if that is from the same batch.
     fn note(&mut self, taken: Span, run: &Run) {
         let deliveries = run.deliveries.saturating_add(1);
         match self.ranges.last_mut() {

@@ -17,7 +17,7 @@ use vltava_protocol::types::{Millis, Offset};
 /// The verdicts about available records.
 #[derive(Debug, Default)]
 pub(super) struct Choice {
-    /// In the order of offsets. Nobody gets the records between them at present.
+    /// The verdict for each decided record, in offset order. Records without one are not delivered for now.
     verdicts: Vec<(Offset, Verdict)>,
 }
 
@@ -34,7 +34,7 @@ impl Choice {
             let seen = Span::new(records.first, records.last.min(within.last));
             for (offset, fact) in facts.within(seen) {
                 let Some(fact) = fact.filter(|fact| !is_available || fact.is_wanted) else {
-                    // The log has no such record, or the group does not get it.
+                    // The record is missing from the log, or the group's filter excludes it.
                     if is_available {
                         verdicts.push((offset, Verdict::Archive));
                     }

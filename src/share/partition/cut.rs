@@ -24,7 +24,7 @@ pub(super) fn cut_at(
 ) -> Option<Offset> {
     let last = stored.state_batches.last().map(|batch| batch.last_offset);
     let end = view.offset(Watch::LogEnd);
-    // The records of this leader are new to the group.
+    // Records that the current leader has written are new to the group.
     let began =
         view.end_offset_for_epoch(leader_epoch - 1).map_or(end, |(_, began)| began.min(end));
     let known_end = if is_older { began } else { end };

@@ -6,8 +6,8 @@
 use std::sync::Arc;
 
 use super::dependencies::DeadLetters;
+use super::handle::{SharePartition, SharedState};
 use super::machine::DeadLetter;
-use super::partition::{SharePartition, SharedState};
 use super::writes::Write;
 
 impl SharePartition {

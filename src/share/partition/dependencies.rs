@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 
+use super::handle::SharePartition;
 use super::machine::DeadLetter;
-use super::partition::SharePartition;
 use super::runs::Cause;
 use crate::coordinator::persister::Persister;
 use vltava_config::Config;
@@ -33,9 +33,9 @@ pub struct DeadLetters {
 /// Consecutive records that go to the dead-letter queue for the same reason.
 #[derive(Clone, Copy, Debug)]
 pub struct GivenUp {
-    /// The first record.
+    /// The offset of the first record.
     pub first: Offset,
-    /// The last record.
+    /// The offset of the last record.
     pub last: Offset,
     /// How often the records were delivered.
     pub deliveries: i16,

@@ -27,7 +27,7 @@ impl Original {
 }
 
 impl DeadLetters {
-    /// The headers of the letter for the first of `records`, in Kafka's order.
+    /// The headers of the dead letter for the first of `records`, in Kafka's order.
     fn headers(&self, records: &GivenUp) -> [(&'static str, String); 6] {
         [
             ("__dlq.errors.topic", self.name.topic.clone()),

@@ -1,10 +1,10 @@
 //! The requests that wait for records of a share partition.
 //!
-//! Thousands may wait, and a record is for one of them. So an event wakes only the request that has waited longest. It
-//! wakes the next one if it leaves records behind ([`SharePartition::pass_on`]). If it is dropped after it was woken,
-//! the next one is woken in its place.
+//! Thousands of requests may wait, but a record goes to only one. So an event wakes only the longest waiter, which
+//! wakes the next if it leaves records behind ([`SharePartition::pass_on`]). If a request is dropped after it was
+//! woken, the next one is woken in its place.
 //!
-//! [`SharePartition::pass_on`]: super::partition::SharePartition::pass_on
+//! [`SharePartition::pass_on`]: super::handle::SharePartition::pass_on
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -24,11 +24,11 @@ pub(super) struct WaitingRequests {
 
 #[derive(Default)]
 struct Queues {
-    /// Requests that any single record satisfies.
+    /// Wakes one of the waiting requests that a single record satisfies.
     eager: Notify,
     /// Requests that wait for more data. Each event wakes all of them, because it is not known which has enough.
     patient: Notify,
-    /// The number of waiting requests of both kinds.
+    /// The number of waiting requests, on `eager` and `patient` together.
     waiting: AtomicUsize,
     /// Whether new records cannot be acquired, because the in-flight limit is reached.
     is_full: AtomicBool,
@@ -80,7 +80,7 @@ impl WaitingRequests {
         }
         let queues = self.queues.clone();
         let wake = Wake::Call(Box::new(move |end| {
-            // The end is negative after a change of the leader.
+            // The watched end offset is negative after a leader change.
             match end {
                 0.. if queues.is_full.load(Ordering::SeqCst) => {}
                 0.. => queues.wake(),

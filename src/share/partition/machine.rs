@@ -4,7 +4,7 @@
 //! is acknowledged, archived, or available again. An acknowledgement is final only when the share coordinator has
 //! stored it: [`Machine::stored`] completes the change, or rolls it back.
 //!
-//! `acquiring` and `acknowledging` have the requests of members.
+//! The modules `acquiring` and `acknowledging` handle the members' fetches and acknowledgements.
 
 use super::runs::{Cause, Lock, Outcome, Run, Runs, Span, State};
 use super::settings::DeliverySettings;
@@ -21,10 +21,10 @@ pub(super) struct DeadLetter {
     pub(super) cause: Cause,
 }
 
-/// The result of releasing records without an acknowledgement. It is final at once.
+/// The result of releasing records without an acknowledgement. Unlike one, it is never rolled back.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Freed {
-    /// The changes to store.
+    /// The state changes to write to the share coordinator.
     pub(super) changes: Vec<StateBatch>,
     /// The records for the dead-letter queue.
     pub(super) letters: Vec<DeadLetter>,
@@ -37,7 +37,7 @@ pub(super) struct Machine {
     pub(super) start: Offset,
     /// The offset after the last record that was ever acquired.
     pub(super) next: Offset,
-    /// The records from `start` up to `next`.
+    /// The delivery states of the records from `start` up to `next`, as offset ranges.
     pub(super) runs: Runs,
 }
 
@@ -59,7 +59,7 @@ impl Machine {
             if records.first < machine.next || records.is_empty() || records.last == Offset::MAX {
                 return Err(ErrorCode::UnknownServerError);
             }
-            // Members acquired these under a former leader, and their outcome is not known.
+            // Records missing from the stored state were acquired under a former leader, with an unknown outcome.
             let unknown = Span::new(machine.next, records.first - 1);
             if !unknown.is_empty() {
                 machine.push(unknown, State::Available, 0);
@@ -112,7 +112,7 @@ impl Machine {
         count
     }
 
-    /// Whether the stored state has finished a record that a member holds here, or may still get.
+    /// Whether the share coordinator's state has finished a record that this leader's state has not.
     pub(super) fn is_behind(&self, start: Offset, stored: &[StoredBatch]) -> bool {
         let is_open = |(_, run): (Span, &Run)| {
             matches!(run.state, State::Available | State::Delayed(_) | State::Acquired(_))
@@ -165,7 +165,7 @@ impl Machine {
     /// Completes members' changes after the share coordinator has stored them (`is_stored`), or rolls them back.
     /// Returns the records for the dead-letter queue.
     ///
-    /// After a failure the members hold the records as before; locks that have ended since then end with the next
+    /// If storing fails, the members hold the records as before; locks that have expired meanwhile end with the next
     /// [`Machine::expire`].
     pub(super) fn stored(&mut self, changes: &[StateBatch], is_stored: bool) -> Vec<DeadLetter> {
         let mut letters = Vec::new();

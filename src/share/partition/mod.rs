@@ -3,10 +3,10 @@
 //!
 //! # Reading order
 //!
-//! 1. [`partition`] is a share partition as the handlers of requests see it, and [`registry`] finds it.
+//! 1. [`handle`] is a share partition as the handlers of requests see it, and [`registry`] finds it.
 //! 2. `timing`, `writes` and `dead_lettering` are its tasks, and `line` has the requests that wait for records.
 //! 3. `machine` has the state and its changes, `acquiring` and `acknowledging` the requests of members. `runs` keeps
-//!    the records. `rule` holds records back.
+//!    record states as offset ranges. `rule` holds records back.
 //! 4. `selection` has the group settings that go beyond Kafka, `choice` decides by them, and `selecting` acquires.
 //!
 //! # Invariants
@@ -25,11 +25,11 @@ mod choice;
 mod cut;
 mod dead_lettering;
 mod dependencies;
+pub mod handle;
 mod letters;
 mod line;
 mod machine;
 mod opening;
-pub mod partition;
 pub mod registry;
 mod request;
 mod rule;

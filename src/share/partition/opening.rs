@@ -10,8 +10,8 @@ use tokio::time::Instant;
 
 use super::cut::{cut, cut_at};
 use super::dependencies::Dependencies;
+use super::handle::{SharePartition, SharedState};
 use super::machine::Machine;
-use super::partition::{SharePartition, SharedState};
 use super::settings::LiveSettings;
 use super::writes::{Stored, Write, Writes, result_for_members};
 use vltava_groups::share::settings::{OffsetReset, ShareSettings};
@@ -33,8 +33,8 @@ const COMMIT_WAIT: Duration = Duration::from_secs(5);
 /// The interval between two checks of the high watermark.
 const COMMIT_CHECK: Duration = Duration::from_millis(20);
 
-/// Opens the share partition of `group` for the leader of `leader_epoch`. `former` is the one that this broker has had
-/// last.
+/// Opens the share partition of `group` for the leader of `leader_epoch`. `former` is its previous instance on this
+/// broker.
 pub(super) async fn open(
     node: &Arc<Dependencies>,
     group: &str,
@@ -89,7 +89,7 @@ pub(super) async fn open(
     if stored.start_offset == UNDECIDED {
         partition.write_start();
     }
-    // This is repeated until the share coordinator has it. Otherwise accepted records would be delivered again.
+    // The write is retried until the share coordinator has it, or accepted records would be delivered again.
     partition.write(&mut partition.state.lock(), Write::of_past(again));
     partition.give_up(&mut partition.state.lock(), letters);
     Ok(partition)
@@ -115,7 +115,7 @@ async fn may_continue(
         return Ok(false);
     }
     let found = look(&former.node, &former.group, &former.replica, leader_epoch).await?;
-    // A write may be in flight. The state of a group that was deleted and created again has another start offset.
+    // Compares start offsets, allowing for a write in flight. A deleted and re-created group has another one.
     let now = former.state.lock().writes.stored;
     let is_same = (before.start..=now.start).contains(&found.start_offset)
         || former.is_busy() && found.start_offset >= before.start;
@@ -127,8 +127,9 @@ async fn may_continue(
     Ok(has_no_gap || fence_others(former, leader_epoch).await?)
 }
 
-/// Fences the leaders between `former` and this one. Such a leader may be cut off, and read the state much later. It
-/// would fence this one, and rewind the state to the end of its own log. False if it has already changed the state.
+/// Fences the partition leaders between `former`'s epoch and the current one. Such a leader, if cut off, could read the
+/// share state much later, fence this broker, and rewind the state to its log's end. False if one has already changed
+/// the state.
 async fn fence_others(
     former: &SharePartition,
     leader_epoch: LeaderEpoch,
@@ -159,7 +160,7 @@ async fn older_state(
     Ok(is_older.then_some(found.state_epoch))
 }
 
-/// Asks the share coordinator about the state, without fencing anybody.
+/// Reads a summary of the share partition's state from the share coordinator, without fencing any leader.
 async fn look(
     node: &Dependencies,
     group: &str,
@@ -202,7 +203,7 @@ async fn first_start(
         OffsetReset::Latest => None,
         OffsetReset::Since(span) => Some(node.clock.now().saturating_sub(span)),
     };
-    // Otherwise members would get records that are older than the group.
+    // Waits for the high watermark: otherwise members would get records that are older than the group.
     until_committed_is_known(replica, leader_epoch).await?;
     let end = view.high_watermark();
     let Some(since) = since else { return Ok(end) };
@@ -215,7 +216,7 @@ async fn first_start(
         }
         code => code,
     })?;
-    // Without such a record the group begins with the next one that is written.
+    // If no record is that recent, the group begins with the next one that is written.
     Ok(found.map_or(end, |found| found.offset.min(end)))
 }
 
@@ -238,7 +239,7 @@ async fn until_committed_is_known(
     Ok(())
 }
 
-/// The state in the share coordinator.
+/// Reads the share partition's state from the share coordinator.
 async fn read(
     node: &Dependencies,
     group: &str,
@@ -261,7 +262,7 @@ async fn read(
     let found = response.results.into_iter().flat_map(|topic| topic.partitions).next();
     let found = found.ok_or(ErrorCode::UnknownServerError)?;
     result_for_members(found.error_code)?;
-    // The leadership may have moved during the call. Then the share coordinator may not know it yet.
+    // The leadership may have moved during the read, without the share coordinator knowing it yet.
     if replica.check_reader(NONE, false) != Ok(leader_epoch) {
         return Err(ErrorCode::NotLeaderOrFollower);
     }

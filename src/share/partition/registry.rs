@@ -10,9 +10,9 @@ use parking_lot::RwLock;
 use tokio::sync::OnceCell;
 
 pub use super::dependencies::{DeadLetters, Dependencies, GivenUp, WriteLetters};
+use super::handle::SharePartition;
 pub use super::letters::Original;
 use super::opening;
-use super::partition::SharePartition;
 pub use super::settings::DEAD_LETTER_TOPIC;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{LeaderEpoch, NONE, TopicIdPartition};
@@ -48,7 +48,7 @@ impl RegistryEntry {
         self.opened().or(self.former.as_ref()).filter(|partition| partition.leads())
     }
 
-    /// Whether it is in use, is being opened, or has unfinished work.
+    /// Whether this entry's share partition is in use, is being opened, or has unfinished work.
     fn is_needed(&self) -> bool {
         let is_being_opened = self.cell.get().is_none() && Arc::strong_count(&self.cell) > 1;
         let is_open = self.opened().is_some_and(|partition| partition.leads());
@@ -96,13 +96,13 @@ pub struct SharePartitions {
 }
 
 impl SharePartitions {
-    /// No share partition is open yet.
+    /// Creates an empty registry of share partitions.
     pub fn new(node: Dependencies) -> Self {
         Self { node: Arc::new(node), places: Arc::default() }
     }
 
-    /// The share partition. If it is used for the first time in this leader epoch, its state is read from the share
-    /// coordinator. That goes on if the caller does not wait for it.
+    /// Returns the share partition. At its first use in a leader epoch, its state is read from the share coordinator.
+    /// That read continues even if the caller stops waiting.
     ///
     /// # Errors
     /// `NOT_LEADER_OR_FOLLOWER`, `UNKNOWN_TOPIC_OR_PARTITION`, and errors of the share coordinator.

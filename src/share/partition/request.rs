@@ -6,11 +6,11 @@ use vltava_protocol::wire::messages::{share_acknowledge, share_fetch};
 /// A record batch that was read from the log for a share group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FetchedBatch {
-    /// The offset of its first record.
+    /// The offset of the batch's first record.
     pub base: Offset,
-    /// The offset of its last record.
+    /// The offset of the batch's last record.
     pub last: Offset,
-    /// Whether its transaction was aborted, and the group reads only committed records: nobody gets it.
+    /// Whether the batch is skipped: its transaction was aborted, and the group reads only committed records.
     pub is_aborted: bool,
 }
 

@@ -7,16 +7,16 @@ use super::request::FetchedBatch;
 use super::runs::Span;
 use vltava_protocol::types::Millis;
 
-/// Delays are rounded up to this many milliseconds. So neighbouring records that are due nearly together form one run,
-/// and wake a member once.
+/// Delays are rounded up to this many milliseconds. So neighbouring records that are due nearly together share one
+/// state range, and wake a member once.
 const STEP_MS: Millis = 10;
 
-/// `due`, rounded up to the next step.
+/// `due`, rounded up to a multiple of `STEP_MS`.
 pub(super) fn pause_end(due: Millis) -> Millis {
     due.saturating_add(STEP_MS - 1) / STEP_MS * STEP_MS
 }
 
-/// The decision about neighbouring records.
+/// The decision whether and when a range of records is delivered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
     /// The member gets the records.
@@ -29,7 +29,7 @@ pub(super) enum Verdict {
     Wait,
 }
 
-/// Decides about available records.
+/// Decides whether and when available records are delivered to a member.
 pub(super) trait Rule {
     /// The verdict about the first of `records`, and the last record for which it holds. `deliveries` counts the
     /// earlier deliveries of all of them.

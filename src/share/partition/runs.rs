@@ -46,9 +46,9 @@ pub(super) struct Lock {
 /// The reason why a record goes to the dead-letter queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Cause {
-    /// A member has rejected it.
+    /// A member has rejected the record.
     Rejected,
-    /// It has reached the delivery count limit.
+    /// The record has reached the delivery count limit.
     DeliveredTooOften,
 }
 
@@ -58,26 +58,26 @@ pub(super) enum Outcome {
     Available,
     Acknowledged,
     Archived,
-    /// A dead letter is written first.
+    /// The records are written to the dead-letter queue, then archived.
     Archiving(Cause),
 }
 
 /// The state of a record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum State {
-    /// A member may acquire it.
+    /// A member may acquire the record.
     Available,
-    /// A member may acquire it from this time on.
+    /// A member may acquire the record from this time on.
     Delayed(Millis),
-    /// A member holds it.
+    /// A member holds the record's lock.
     Acquired(Lock),
-    /// A member has acknowledged it, and the outcome is being persisted.
+    /// A member has acknowledged the record, and the outcome is being persisted.
     Settling(Lock, Outcome),
-    /// Its dead letter is being written.
+    /// The record is being written to the dead-letter queue.
     Archiving,
-    /// A member has accepted it.
+    /// A member has accepted the record.
     Acknowledged,
-    /// Nobody gets it any more.
+    /// The record is never delivered again.
     Archived,
 }
 
@@ -134,7 +134,7 @@ impl Run {
     }
 }
 
-/// All runs by their first offsets.
+/// The runs (ranges of records in the same delivery state) of a share partition, by their first offsets.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Runs {
     runs: BTreeMap<Offset, Run>,
@@ -157,7 +157,7 @@ impl Runs {
         self.complete
     }
 
-    /// The number of batches that have records here.
+    /// The number of record batches that have records in these runs.
     pub(super) fn batches(&self) -> u64 {
         let mut last = None;
         let is_new = |run: &&Run| last.replace(run.batch) != Some(run.batch);

@@ -1,6 +1,6 @@
 //! Acquisition for a group whose [`Selection`](super::selection::Selection) holds records back.
 //!
-//! All records that were read become known at once, so that a later one may come before an earlier one.
+//! All fetched records enter the in-flight state at once, so that a later one can be delivered before an earlier one.
 
 use super::acquiring::Acquisition;
 use super::choice::Choice;
@@ -14,11 +14,11 @@ use vltava_protocol::types::Millis;
 use vltava_protocol::wire::messages::share_fetch::AcquiredRecords;
 use vltava_protocol::wire::messages::write_share_group_state::StateBatch;
 
-/// The number of this state in `__share_group_state`.
+/// The code of the state "available" in `__share_group_state`.
 const AVAILABLE: i8 = 0;
 
 impl Machine {
-    /// As [`Machine::acquire`], but guided by the inspected facts about the records.
+    /// As [`Machine::acquire`], but honours each record's due time, key, priority and filter result.
     pub(super) fn select(
         &mut self,
         member: &str,
@@ -72,7 +72,7 @@ impl Machine {
                 self.start = self.start.max(batch.base);
                 self.next = self.start;
             } else if batch.base > self.next {
-                // The log has no records between the two.
+                // The log has no records between the last tracked offset and this batch.
                 self.push(Span::new(self.next, batch.base - 1), State::Archived, 0);
             }
             let state = if batch.is_aborted { State::Archived } else { State::Available };

@@ -42,7 +42,7 @@ pub(super) struct Fact {
     pub(super) is_wanted: bool,
 }
 
-/// The facts about the records of one batch. Compaction may have removed some of them.
+/// The due times, keys, priorities and filter results of one batch's records. Compaction may have removed some.
 #[derive(Clone, Debug)]
 pub struct BatchFacts {
     pub(super) batch: Span,
@@ -57,7 +57,7 @@ impl BatchFacts {
 }
 
 impl Selection {
-    /// The selection of a group; none if it gets its records as in Kafka.
+    /// Parses a group's delay, ordering and filter settings; none if it gets its records as in Kafka.
     pub(super) fn of(own: &ConfigMap) -> Option<Self> {
         let value = |name: &str| own.get(name).map(|value| value.trim());
         let header = value("share.priority.header").filter(|header| !header.is_empty());
@@ -66,7 +66,7 @@ impl Selection {
             has_key_order: value("share.key.order")
                 .is_some_and(|is| is.eq_ignore_ascii_case("true")),
             priority_header: header.map(str::to_owned),
-            // The controller has checked it.
+            // Parsing should not fail: the controller has validated the filter.
             filter: value("share.filter").and_then(|text| RecordFilter::parse(text).ok()?),
         };
         let is_plain = selection.delay_ms <= 0
@@ -76,7 +76,7 @@ impl Selection {
         (!is_plain).then_some(selection)
     }
 
-    /// Looks at the records of a batch.
+    /// Extracts the due time, key hash, priority and filter result of each record of a batch.
     ///
     /// Errors: the batch cannot be unpacked.
     pub fn look_at(&self, batch: &Batch<'_>, clock: &Clock) -> Result<BatchFacts, RecordsError> {
@@ -113,10 +113,10 @@ impl Selection {
     }
 }
 
-/// The facts about the records in flight.
+/// The due times, keys, priorities and filter results of the records in flight.
 #[derive(Debug, Default)]
 pub(super) struct Facts {
-    /// The facts of each batch, by its first offset.
+    /// The per-record delivery properties of each batch, by its first offset.
     batches: BTreeMap<Offset, BatchFacts>,
 }
 
@@ -125,7 +125,7 @@ impl Facts {
         self.batches.extend(facts.into_iter().map(|facts| (facts.batch.first, facts)));
     }
 
-    /// Whether the batch that begins at `base` was looked at.
+    /// Whether the records of the batch that begins at `base` were inspected.
     pub(super) fn have(&self, base: Offset) -> bool {
         self.batches.contains_key(&base)
     }

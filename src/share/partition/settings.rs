@@ -82,7 +82,7 @@ impl Default for DeliverySettings {
     }
 }
 
-/// The sources of settings, and the settings that were made of them.
+/// A group's delivery settings, cached with the configuration and metadata that they were derived from.
 struct CachedSettings {
     config: Arc<Config>,
     own: Option<Arc<ConfigMap>>,

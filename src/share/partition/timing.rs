@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use super::handle::{SharePartition, SharedState};
 use super::machine::Freed;
-use super::partition::{SharePartition, SharedState};
 use super::settings::DeliverySettings;
 use super::writes::Write;
 use vltava_protocol::types::Millis;
@@ -63,7 +63,7 @@ impl SharePartition {
     async fn end_locks(self: Arc<Self>) {
         while let Some(wait_ms) = self.until_next_end() {
             let wait = Duration::from_millis(u64::try_from(wait_ms).unwrap_or(0).max(1));
-            // It does not matter which of the two comes first.
+            // Wakes at the next expiry, or when an earlier one is added, whichever comes first.
             let _ = tokio::time::timeout(wait, self.sooner.notified()).await;
         }
     }

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 
-use super::partition::{SharePartition, SharedState};
+use super::handle::{SharePartition, SharedState};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::Offset;
 use vltava_protocol::wire::messages::write_share_group_state::{
@@ -27,7 +27,8 @@ const LATER: Duration = Duration::from_secs(5);
 /// Changes that are stored together.
 pub(super) struct Write {
     changes: Vec<StateBatch>,
-    /// Receives the result, for changes that a member has made: they are final only then. Others have happened already.
+    /// Receives the write's result, for a member's changes, which are final only once stored. None for other changes,
+    /// which are final already.
     reply: Option<oneshot::Sender<Result<(), ErrorCode>>>,
 }
 
@@ -46,9 +47,9 @@ pub(super) struct Writes {
     is_served: bool,
     /// Changes that have happened, but could not be stored.
     missed: Vec<StateBatch>,
-    /// Whether a request follows after [`LATER`].
+    /// Whether a write to the share coordinator is scheduled after the delay [`LATER`].
     is_later: bool,
-    /// The latest values that the share coordinator has.
+    /// The start offset and the count of finished records that the share coordinator last stored.
     pub(super) stored: Stored,
 }
 
@@ -94,7 +95,7 @@ impl SharePartition {
         let result = result.filter(|_| !faults::is_planted("accepted-before-stored"));
         async move {
             let Some(result) = result else { return Ok(()) };
-            // The sender is dropped when the share partition ends.
+            // The reply channel closes without a result when the share partition ends.
             result.await.unwrap_or(Err(ErrorCode::NotLeaderOrFollower))
         }
     }
@@ -297,7 +298,7 @@ fn ends_share_partition(code: i16) -> bool {
                 | ErrorCode::FencedStateEpoch
                 | ErrorCode::GroupIdNotFound
                 | ErrorCode::UnknownTopicOrPartition
-                // There is no state.
+                // `INVALID_REQUEST` means that the share coordinator has no state for the share partition.
                 | ErrorCode::InvalidRequest
         )
     )

@@ -118,7 +118,7 @@ async fn elect(client: &mut Client) -> Result<(), ClientError> {
     }
 }
 
-/// Removes one of the voters, the leader too. It joins again by itself.
+/// Removes a voter of the metadata quorum, which may be the leader. The voter rejoins by itself.
 async fn remove_voter(client: &mut Client) -> Result<(), ClientError> {
     let answer = client.cluster.ask(&quorum::request()).await?;
     ClientError::check(answer.error_code, None)?;

@@ -32,7 +32,7 @@ pub(super) async fn run(mut client: Client) {
     }
 }
 
-/// One transaction. Returns the id and the epoch of the next one.
+/// Runs one transaction. Returns the producer id and epoch for the next one.
 async fn book(
     client: &mut Client,
     producer: Producer,
@@ -48,7 +48,7 @@ async fn book(
     let number = commits.then(|| client.shared.ledger.borrow_mut().decide(entries));
     let next = match commits || client.random.below(4) > 0 {
         true => transactions::end(client, &transactions::ending(client, producer, commits)).await?,
-        // As after a restart of the client: the coordinator aborts.
+        // Initializes the producer again, as after a client restart, so the coordinator aborts the transaction.
         false => transactions::begin(client).await?,
     };
     if let Some(number) = number {

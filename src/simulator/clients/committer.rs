@@ -15,11 +15,11 @@ const PAUSE_MS: usize = 1_000;
 /// A group, and what is known of its offset.
 struct Group {
     name: String,
-    /// The last offset that was acknowledged or seen. It may not go back.
+    /// The last committed offset that was acknowledged or read back. The group's offset must never fall below it.
     acknowledged: Offset,
     /// The last offset that was sent.
     tried: Offset,
-    /// Whether a member may have joined. While it is there, only it may commit.
+    /// Whether a member may have joined the group. While one is in it, only that member may commit.
     had_member: bool,
 }
 
@@ -73,7 +73,7 @@ impl Group {
         }
     }
 
-    /// Reads the offset back. False without an answer.
+    /// Reads the group's committed offset back. False if there is no response.
     async fn read(&mut self, client: &mut Client) -> bool {
         let Ok(answer) = client.committed(&self.name, "apples").await else { return false };
         if answer.error_code != 0 {

@@ -54,7 +54,7 @@ pub(super) async fn run(mut client: Client) {
     }
 }
 
-/// The committed offset of the input.
+/// The group's committed offset in the input topic.
 async fn position(client: &mut Client) -> Result<Offset, ClientError> {
     let group = client.committed(ID, INPUT).await?;
     ClientError::check(group.error_code, None)?;
@@ -75,7 +75,7 @@ async fn copy(
     let partition = client.fetch(&input, from, true).await?;
     let read = records::read(&partition, from).map_err(ClientError::Protocol)?;
     let (mut found, _) = read;
-    // At the end of a run there are no faults, so the rest is copied in large steps.
+    // At the end of a run there are no faults, so the remaining records are copied in large transactions.
     found.truncate(if client.is_over() { 100 } else { 1 + client.random.below(5) });
     let Some((last, _)) = found.last() else { return Ok(None) };
     let next = last + 1;
@@ -102,7 +102,7 @@ async fn copy(
     Ok(Some((position, successor)))
 }
 
-/// Adds the offset to the transaction.
+/// Adds the consumer group's offset commit to the transaction.
 async fn commit_offset(
     client: &mut Client,
     (producer_id, producer_epoch): Producer,

@@ -21,7 +21,7 @@ pub(super) async fn join_once(client: &mut Client, group: &str) {
     let power_failures = || event_log.counts().of(Event::PowerFailure);
     let before = power_failures();
     let done = tokio::time::timeout(Duration::from_millis(TIME_LIMIT_MS), rebalance(client, group));
-    // A machine without power does not close its connections.
+    // A hang is a failure only without a power failure: a machine without power does not close connections.
     if done.await.is_err() && power_failures() == before {
         event_log.find(format!("a member of {group} gets no response"));
     }

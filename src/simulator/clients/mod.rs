@@ -158,7 +158,7 @@ impl Client {
         *self.shared.progress.borrow_mut().entry(self.name).or_default() += 1;
     }
 
-    /// A single node loses and deletes no records, so none of its errors may end a client's attempts.
+    /// On a single node, reports a non-retriable error as a violation: that node loses and deletes no records.
     fn expect_retriable(&self, subject: impl Display, code: i16) {
         let code = ErrorCode::from_code(code);
         if self.shared.site.features.single_node && !code.is_some_and(ErrorCode::is_retriable) {
@@ -288,7 +288,7 @@ impl Client {
 pub(super) struct Running {
     /// The clients that end when they are told that the run is over.
     pub(super) first: Vec<JoinHandle<()>>,
-    /// The client that copies the records that the first ones have written.
+    /// The client that transactionally copies the records that the clients in `first` have written.
     pub(super) copier: JoinHandle<()>,
     /// The members of the share group, which also read the copied records.
     pub(super) workers: Vec<JoinHandle<()>>,

@@ -10,8 +10,8 @@ const PAUSE_MS: usize = 3_000;
 /// The topics of the coordinators, with one partition each.
 const INTERNAL: [&str; 3] = ["__consumer_offsets", "__transaction_state", "__share_group_state"];
 
-/// Moves one replica after the other until the run is over. Some are in the target directory already, or are moving
-/// elsewhere.
+/// Moves replicas between log directories until the run is over. Some are in the target directory already, or are
+/// moving elsewhere.
 pub(super) async fn run(mut client: Client) {
     let mut places = topics::partitions(&client.shared.site);
     places.extend(INTERNAL.map(|topic| TopicPartition::new(topic, 0)));

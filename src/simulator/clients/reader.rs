@@ -14,7 +14,7 @@ pub(super) async fn run(mut client: Client, place: TopicPartition, committed: bo
         client.rest(PAUSE_MS).await;
         position = position.max(client.shared.known.borrow().deleted(&place));
         let Ok(partition) = client.fetch(&place, position, committed).await else {
-            // Skips the records of a lost object. Those after it must be readable again.
+            // Skips the records of a lost object-store object. Those after it must be readable again.
             position = client.shared.known.borrow().next_readable(&place, position);
             continue;
         };

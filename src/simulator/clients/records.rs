@@ -9,8 +9,8 @@ use vltava_protocol::types::{Millis, Offset};
 use vltava_protocol::wire::messages::fetch::PartitionData;
 use vltava_protocol::wire::records::{BatchBuilder, split};
 
-/// One batch, with the present time: brokers forget producers whose records are old. Each record has `key`, which
-/// nobody reads.
+/// Encodes one batch, with the current time: brokers forget producers whose records are old. Each record has `key`,
+/// which nobody reads.
 pub(super) fn write(
     key: &[u8],
     values: impl IntoIterator<Item = impl AsRef<[u8]>>,

@@ -74,7 +74,7 @@ pub(crate) async fn set_up(shared: &Shared, seed: u64) {
         set(&mut client, ResourceType::GROUP, worker::GROUP, &settings).await;
     }
     if shared.site.features.directories && client.random.below(2) == 0 {
-        // With this throttle, moves of long logs take seconds, and meet more faults.
+        // With this throttle, moving a long log between directories takes seconds, and so meets more faults.
         let settings = [("replica.alter.log.dirs.io.max.bytes.per.second", "500000")];
         set(&mut client, ResourceType::BROKER, "", &settings).await;
     }
@@ -88,7 +88,7 @@ fn creation(
         LEDGER => &[
             ("cleanup.policy", "compact"),
             ("segment.ms", *client.random.one(&["1500", "4000", "12000"])),
-            // As in Kafka, a replica that is away for longer misses tombstones and markers.
+            // Keeps tombstones and markers for a day: as in Kafka, a replica that is away for longer misses them.
             ("delete.retention.ms", "86400000"),
         ],
         PLUMS => &[("flush.messages", "1"), ("min.insync.replicas", "1")],
@@ -101,7 +101,7 @@ fn creation(
             *client.random.one(&[("local.retention.bytes", "1"), ("local.retention.ms", "4000")]);
         settings.extend([("remote.storage.enable", "true"), ("segment.ms", "5000"), local]);
     }
-    // The transactions read a diskless topic. In half of the runs they write to one, and one moves between nodes.
+    // With tiering, the input topic is diskless; the output and the reassigned topic each are in half of the runs.
     if client.shared.site.features.tiering
         && (topic == INPUT || [PEARS, OUTPUT].contains(&topic) && client.random.below(2) == 0)
     {

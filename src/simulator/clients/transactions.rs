@@ -21,7 +21,7 @@ const ATTEMPTS: usize = 20;
 /// A producer's id and epoch.
 pub(super) type Producer = (i64, i16);
 
-/// Fences earlier attempts, and ends their transactions.
+/// Sends InitProducerId, which fences the client's earlier epochs and ends their transactions.
 pub(super) async fn begin(client: &mut Client) -> Result<Producer, ClientError> {
     let request = InitProducerIdRequest {
         transactional_id: Some(client.name.to_owned()),
@@ -63,7 +63,7 @@ pub(super) fn ending(client: &Client, producer: Producer, committed: bool) -> En
     }
 }
 
-/// Commits or aborts the transaction. Returns the id and the epoch of the next one.
+/// Commits or aborts the transaction. Returns the producer id and epoch for the next one.
 pub(super) async fn end(
     client: &mut Client,
     request: &EndTxnRequest,

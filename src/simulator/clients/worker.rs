@@ -64,7 +64,7 @@ pub(super) async fn run(client: Client) {
         let is_hurried = worker.client.is_over();
         worker.client.pause(if is_hurried { LAST_PAUSE_MS } else { PAUSE_MS }).await;
         if !worker.is_assigned || Instant::now() >= next_heartbeat {
-            // After an error the next round tries again.
+            // After an error the next loop iteration tries again.
             let _ = worker.heartbeat().await;
             next_heartbeat = Instant::now() + HEARTBEAT;
         }
@@ -77,14 +77,14 @@ pub(super) async fn run(client: Client) {
 }
 
 impl Worker {
-    /// Stays in the group or joins it, and notes how far the group has come.
+    /// Joins the share group or stays in it, and records the group's start offsets.
     async fn heartbeat(&mut self) -> Result<(), ClientError> {
         let topics = self.places.iter().map(|place| place.topic.clone());
         let request = ShareGroupHeartbeatRequest {
             group_id: GROUP.to_owned(),
             member_id: self.client.name.to_owned(),
             member_epoch: self.member_epoch,
-            // With the subscription the node repeats an assignment whose response was lost.
+            // Resending the subscription makes the coordinator repeat an assignment whose response was lost.
             subscribed_topic_names: (!self.is_assigned).then(|| topics.collect()),
             ..Default::default()
         };
@@ -155,7 +155,7 @@ impl Worker {
         self.client.cluster.topic_id(&place.topic).unwrap_or(Uuid::ZERO)
     }
 
-    /// The answer for the partition; none if the node has nothing to tell about it.
+    /// Sends a ShareFetch, and returns the partition's part of the response; none if the response has no such part.
     async fn fetch(
         &mut self,
         connection: &Connection,

@@ -82,14 +82,14 @@ async fn write(mut client: Client, id: i64, book: Rc<RefCell<Book>>) {
         book.borrow_mut().enter((place.partition, offset), batch, Fate::Visible, Instant::now());
         client.succeeded();
         if client.random.below(40) == 0 {
-            // Real producers do so after some errors (KIP-360). This epoch must not fence one of the other cluster.
+            // Bumps the epoch, as producers do after some errors (KIP-360). It must not fence the other cluster's.
             (epoch, sequences) = (epoch + 1, [0; PARTITIONS as usize]);
         }
         client.pause(PAUSE_MS).await;
     }
 }
 
-/// Sends one batch until it is acknowledged. Returns its offset, or none after a finding.
+/// Sends one batch until it is acknowledged. Returns its offset, or none after reporting a violation.
 async fn send(
     client: &mut Client,
     place: &TopicPartition,
@@ -123,7 +123,7 @@ async fn transact(mut client: Client, book: Rc<RefCell<Book>>) {
     }
 }
 
-/// One transaction. Returns the id and the epoch of the next one.
+/// Runs one transaction. Returns the producer id and epoch for the next one.
 async fn transaction(
     client: &mut Client,
     (id, epoch): Producer,
@@ -153,7 +153,7 @@ async fn add(
     Ok((0, offset))
 }
 
-/// Ends the transaction of the batches at `places`. Returns the id and the epoch of the next one.
+/// Ends the transaction that wrote the batches at `places`. Returns the producer id and epoch for the next one.
 async fn end(
     client: &mut Client,
     book: &RefCell<Book>,
@@ -194,7 +194,7 @@ impl Teller {
         Ok(())
     }
 
-    /// Ends the transaction. If that fails, the next one or the timeout does.
+    /// Commits or aborts the transaction. If that fails, the next transaction or the timeout ends it.
     pub(crate) async fn end(&mut self, commits: bool) {
         if let Some((producer, place)) = self.open.take() {
             let _ = end(&mut self.client, &self.book, producer, &[place], commits).await;

@@ -124,7 +124,7 @@ impl Saved {
                     .event_log
                     .find(format!("{reader} has records of {place} twice, or out of order"));
             }
-            // Records before its start must have been deleted by request.
+            // Checks from offset 0: records before the backup's start must have been deleted by request.
             let offsets = 0..claimed.end;
             if place.topic == LEDGER {
                 shared.ledger.borrow_mut().check(&reader, offsets, records);

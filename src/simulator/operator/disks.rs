@@ -1,7 +1,7 @@
 //! Copies of the nodes' disks, and nodes that start from them.
 //!
-//! The whole cluster may run from old copies for a while, without clients and against the same store. It knows nothing
-//! of later objects, and must leave them alone: afterwards the present disks return.
+//! The whole cluster may run from old disk copies for a while, without clients and against the same object store. It
+//! must leave later objects alone, which it does not know: afterwards the current disks return.
 //!
 //! A single node gets old copies of its disks under the same condition as new disks: only when it may lose records. A
 //! controller keeps its metadata log, because it would otherwise forget its votes.
@@ -22,11 +22,11 @@ use vltava_network::transport::memory::Network;
 use vltava_protocol::types::NodeId;
 use vltava_runtime::together::together;
 
-/// The least age of copies from which a cluster starts.
+/// The minimum age of the disk copies from which a cluster is started.
 const AGE_MIN: Duration = Duration::from_secs(8);
-/// How long an old cluster may take until its brokers serve.
+/// How long a cluster started from old disk copies may take until its brokers serve.
 const START_MAX: Duration = Duration::from_secs(20);
-/// How long the old cluster runs once it serves: time for four sweeps of the store.
+/// How long a cluster started from old disk copies runs once it serves: time for four object store sweeps.
 const SWEEPS: Duration = Duration::from_secs(7);
 const LOOK: Duration = Duration::from_millis(500);
 
@@ -64,7 +64,7 @@ impl World {
         true
     }
 
-    /// Stops the cluster, runs the copies of its disks for some sweeps, and goes back.
+    /// Stops the cluster, runs it from old disk copies for some object store sweeps, then restores its current disks.
     pub(crate) async fn run_old_cluster(&mut self) {
         if self.operator.copies.is_none() {
             self.copy_disks().await;

@@ -24,7 +24,7 @@ const LOOK: Duration = Duration::from_millis(500);
 pub(super) struct Loss {
     key: String,
     offsets: Range<Offset>,
-    /// Whether it is a shared object. Its segment cannot be uploaded then, and blocks the later ones.
+    /// Whether it is a diskless topic's shared object. Its segment then cannot be uploaded, and blocks later ones.
     is_shared: bool,
 }
 
@@ -100,7 +100,7 @@ impl World {
         self.event_log.count(Event::SavedRecord, self.operator.backups.count_saved(&place, &lost));
     }
 
-    /// After the verdict, a short retention must remove all records of the topic, whether an object is lost or not.
+    /// After the final check, a short retention must remove all records of the topic, even if an object is lost.
     pub(crate) async fn expire_everything(&mut self) {
         if self.operator.loss.is_none() && !self.site.features.settings {
             return;

@@ -3,7 +3,7 @@
 //! * `backups` runs the code of `vltava backup` and `vltava restore`.
 //! * `disks` copies the nodes' disks, and starts the cluster or one node from these copies.
 //! * `racks` turns the healer on, adds brokers, and loses one for good.
-//! * `losses` has the store lose an object, and sets a retention that must get past it.
+//! * `losses` has the object store lose an object, and checks that retention still gets past it.
 //!
 //! The changes of settings are the work of a client, `clients::tuner`.
 

@@ -28,7 +28,7 @@ const LOOK: Duration = Duration::from_millis(100);
 /// A placeholder for the node that has lost records, when that broker is gone: none of the remaining nodes may die.
 const GONE: usize = usize::MAX;
 
-/// The healer's moves so far.
+/// The partition reassignments that the healer has made so far.
 pub(super) struct Racks {
     event_log: EventLog,
     /// The offset of the metadata that was last looked at.
@@ -88,7 +88,7 @@ fn most_in_one_rack(replicas: &[NodeId]) -> usize {
 }
 
 impl World {
-    /// Looks at the moves in the newest metadata.
+    /// Checks that no reassignment in the newest metadata worsens a partition's spread over the racks.
     pub(crate) fn check_racks(&mut self) {
         if let Some(image) = self.metadata.newest() {
             self.operator.racks.check(image);
@@ -107,7 +107,7 @@ impl World {
         }));
     }
 
-    /// A new broker joins one of the racks. The next faults meet the moves that give it its share.
+    /// A new broker joins one of the racks. The next faults strike while replicas are being reassigned to it.
     pub(crate) async fn add_broker(&mut self) {
         if !self.gather().await {
             return;
@@ -137,8 +137,8 @@ impl World {
             self.join_rack(rack_of(id));
         }
         if self.gather().await {
-            // Once it is unregistered, another broker sweeps its shared objects. Without a response it may or may not
-            // stay registered.
+            // Once the dead broker is unregistered, another one sweeps its shared objects. Without a response it may or
+            // may not stay registered.
             let request = UnregisterBrokerRequest { broker_id: id, ..Default::default() };
             let answer = Client::aside("operator", &self.shared).cluster.ask(&request).await;
             let code = answer.map(|answer| answer.error_code);

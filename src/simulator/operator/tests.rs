@@ -6,7 +6,7 @@ use crate::run::follow;
 use crate::tests::{number, text};
 use crate::{Plan, find_planted};
 
-/// The most seeds to try. Nearly every seed finds the mistakes below, so this many in a row never all miss one.
+/// The most seeds to try. Nearly every seed finds each planted bug, so this many in a row never all miss one.
 const SEEDS_MAX: u64 = 25;
 
 fn plan(seed: u64, planted: Option<&'static str>) -> Plan {

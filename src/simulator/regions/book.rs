@@ -1,5 +1,5 @@
-//! The acknowledged batches of the mirrored topic, what each stop may do to them, and the records that have left the
-//! topic although nobody requested their deletion.
+//! The acknowledged batches of the mirrored topic, what stopping the mirror may do to them, and the records that have
+//! left the topic although nobody requested their deletion.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -30,7 +30,7 @@ pub(super) type Entries = BTreeMap<Place, Entry>;
 pub(crate) enum Fate {
     /// The batch has no transaction, or its commit was acknowledged.
     Visible,
-    /// Nobody has asked to commit it, or a stop has aborted it.
+    /// Nobody has asked to commit the batch's transaction, or stopping the mirror has aborted it.
     Hidden,
     /// The commit got no answer.
     Unknown,
@@ -43,10 +43,10 @@ pub(crate) enum Fate {
 pub(crate) struct Batch {
     pub(crate) producer_id: i64,
     pub(crate) values: Vec<String>,
-    /// The key that its last record deletes.
+    /// The key that the batch's last record deletes, if that record is a tombstone.
     tombstone: Option<String>,
     timestamp: Millis,
-    /// No broker has seen it before this time.
+    /// When the batch was created: no broker can have seen it earlier.
     made_at: Instant,
 }
 
@@ -92,7 +92,7 @@ pub(crate) struct Book {
     entries: Entries,
     /// The committed records that the producers' cluster lacks, and that must be readable somewhere else.
     owed: BTreeMap<String, Place>,
-    /// The number of values so far. Each is sent in one batch only.
+    /// The number of record values generated so far. Each is sent in one batch only.
     values: usize,
 }
 
@@ -136,7 +136,7 @@ impl Book {
         self.entries.insert(place, Entry { batch, fate, acknowledged_at: now });
     }
 
-    /// Records the new state of the transaction of these batches.
+    /// Records the outcome of the transaction that wrote the batches at `places`.
     pub(crate) fn decide(&mut self, places: &[Place], fate: Fate) {
         for place in places {
             self.entries.entry(*place).and_modify(|entry| entry.fate = fate);
@@ -161,7 +161,7 @@ impl Book {
         }
     }
 
-    /// Applies the losses that the stop of a partition reports, and no others.
+    /// Updates the expected batches by the losses that the mirror's stop reports for a partition, and no others.
     pub(super) fn apply(&mut self, partition: PartitionId, stop: &Stop) {
         let lost = self.entries.range((partition, stop.at.offset)..(partition + 1, 0));
         self.event_log.count(Event::NamedLoss, lost.map(|(_, it)| it.batch.values.len()).sum());
@@ -176,7 +176,7 @@ impl Book {
         }
     }
 
-    /// The batches so far.
+    /// The acknowledged batches that the topic is expected to have.
     pub(super) fn entries(&self) -> Entries {
         self.entries.clone()
     }
@@ -228,7 +228,7 @@ impl Book {
         self.owed.iter().filter(is_missing).map(|(value, place)| (place.1, value.clone())).collect()
     }
 
-    /// Whether compaction may remove a value because of one of these later ones.
+    /// Whether compaction may remove `value` because one of the `later` values has the same key.
     fn is_replaced<'a>(&self, value: &str, mut later: impl Iterator<Item = &'a String>) -> bool {
         self.is_compacted && later.any(|other| key_of(other) == key_of(value))
     }

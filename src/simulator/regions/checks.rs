@@ -126,13 +126,13 @@ impl Regions {
 
     /// Compares the batches below `end` that both clusters were seen to commit.
     fn check_prefix(&self, partition: PartitionId, end: Offset) {
-        // The old records may be deleted before they were ever checked.
+        // Skips the pre-written old records: retention may have deleted them before they were ever checked.
         let start = self.history_ends[partition as usize].min(end);
         let [theirs, ours] = [&self.source, &self.destination].map(|world| {
             let id = self.topic_id(world).map(|topic_id| TopicIdPartition { topic_id, partition });
             id.map(|id| world.replicas.committed(&id, start..end)).unwrap_or_default()
         });
-        // Each cluster compacts at its own times.
+        // In a compacted topic only batches that both clusters have are compared: each compacts at its own times.
         let shared = |all: &[(Offset, Committed)], others: &[(Offset, Committed)]| -> Vec<_> {
             let has = |offset| others.binary_search_by_key(&offset, |other| other.0).is_ok();
             all.iter().copied().filter(|one| !self.story.is_compacted || has(one.0)).collect()
@@ -165,13 +165,13 @@ impl Regions {
         both.and_then(|(image, id)| mirrors::mirror_of(image, id)).is_some_and(|it| it.is_in_order)
     }
 
-    /// Whether the destination's link follows the losses of its source.
+    /// Whether the destination's cluster link is set to truncate the mirror when the source loses records.
     pub(super) fn follows_losses(&self) -> bool {
         let link = self.image(&self.destination).and_then(|image| mirrors::link(image, LINK));
         link.is_some_and(|link| link.is_on(FOLLOW_LOSSES))
     }
 
-    /// The states of its partitions; none without the topic.
+    /// The stored mirror state of each partition in the destination cluster; empty without the topic.
     pub(super) fn stored(&self) -> Vec<Stored> {
         let both = self.image(&self.destination).zip(self.topic_id(&self.destination));
         let Some((image, id)) = both else { return Vec::new() };
@@ -218,8 +218,8 @@ impl Regions {
         }
     }
 
-    /// A stop must list the transactions that were open at its offset, and end them. The destination's replicas are
-    /// caught up.
+    /// Checks that the mirror's stop lists and ends the transactions that were open at its offset. The destination's
+    /// replicas are caught up.
     pub(super) fn check_transactions(&self, partition: PartitionId, stop: &Stop) {
         let event_log = &self.destination.event_log;
         for (node, view) in views(&self.destination, partition) {
@@ -228,7 +228,7 @@ impl Regions {
                 event_log.find(format!("node {node} ends at {end} in {name}, before {stop:?}"));
             }
             let open = open_transactions(&bytes_of(&view, 0..stop.at.offset));
-            // Compaction removes the records that the stop has aborted.
+            // Compaction removes the records that stopping the mirror has aborted.
             let is_named = match self.story.is_compacted {
                 true => open.iter().all(|(id, _)| stop.aborted.iter().any(|named| named.0 == *id)),
                 false => open == stop.aborted && open.len() == stop.aborted_count,
@@ -242,7 +242,7 @@ impl Regions {
         }
     }
 
-    /// All replicas of both clusters must have the same bytes after the old records. They are caught up.
+    /// Checks that all replicas of both clusters, once caught up, have the same bytes after the old records.
     pub(super) fn compare_bytes(&self) {
         for (partition, start) in (0..).zip(&self.history_ends) {
             let mut first: Option<Vec<u8>> = None;

@@ -1,8 +1,7 @@
 //! The source loses records that the mirror has, in each partition.
 //!
-//! The mirror must fail and keep these records, whatever the source has written in their place, and no graceful stop
-//! may succeed. Only the operator's permission, or the link's setting, lets it truncate them. Even then they stay
-//! readable.
+//! The mirror must fail and keep the records that the source lost, whatever replaced them, and no graceful stop may
+//! succeed. Only the operator's permission, or the link's setting, lets it truncate them. Even then they stay readable.
 
 use super::book::Entries;
 use super::checks::{are_caught_up, ends, last_batch, views};
@@ -57,7 +56,7 @@ impl Regions {
         self.start_writers().await
     }
 
-    /// Returns the mirror's ends, and the batches that the source has left.
+    /// Restarts the source from old disks. Returns the mirror's end offsets, and the batches that the source still has.
     async fn restore_old_disks(&mut self, loss: Loss) -> Option<(Vec<Offset>, Entries)> {
         self.reach("a healthy source", None, 0, |it| it.source.is_whole()).await?;
         self.source.event_log.note("the disks of all nodes are copied");
@@ -125,7 +124,7 @@ impl Regions {
         Some((mirror_ends, left))
     }
 
-    /// Has the mirror copy new records in each partition, then holds it if it must not notice the loss.
+    /// Has the mirror copy new records in each partition, then pauses it if it must not notice the source losing them.
     async fn write_doomed_records(&mut self, loss: Loss) -> Option<()> {
         let ends = self.append_to_all().await?;
         self.await_copy(&ends).await?;
@@ -195,7 +194,7 @@ impl Regions {
         self.reach("an idle mirror", None, 0, |it| are_caught_up(&[&it.destination])).await
     }
 
-    /// The failed mirror must still have all its records. The book is the one from before the loss.
+    /// Checks that the failed mirror still has all the records that were expected before the source lost some.
     fn check_kept(&self, mirror_ends: &[Offset]) -> Option<()> {
         let ends = ends(&self.destination);
         if ends != mirror_ends {

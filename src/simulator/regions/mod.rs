@@ -10,15 +10,15 @@
 //! # Invariants
 //!
 //! * The destination's committed log is a prefix of the source's. It accepts no write, and no partition fails unless
-//!   the story gives it a cause. With a cause it fails rather than differ from its source, or have less than it had.
+//!   the scenario gives it a cause. With a cause it fails rather than differ from its source, or have less than it had.
 //! * Each committed record whose deletion nobody has requested stays readable: in a cluster, or in the backup that a
 //!   mirror made before a truncation.
 //! * A graceful stop loses nothing that was acknowledged before the source confirmed its end offsets.
-//! * Any stop loses exactly the records and transactions that it names, and leaves no transaction open.
+//! * Any stop of the mirror loses exactly the records and transactions that it reports, and leaves no transaction open.
 //! * No producer of the new primary is taken for one of the old: it is neither fenced nor a duplicate.
 //! * Without faults, each start and stop completes. In the end all replicas of both clusters have the same bytes.
 //!
-//! A function returns none after a violated invariant, which ends the run.
+//! The functions here return `None` after a violated invariant, which ends the run.
 
 pub(super) mod book;
 mod checks;
@@ -60,9 +60,9 @@ use vltava_protocol::types::{Offset, PartitionId};
 
 /// The mirrored topic.
 pub(super) const TOPIC: &str = "orders";
-/// The number of its partitions.
+/// The number of partitions of the mirrored topic.
 pub(super) const PARTITIONS: PartitionId = 2;
-/// A run has about this many periods with faults, which share its steps.
+/// The approximate number of fault periods in a run. The run's steps are divided among them.
 const STRETCHES: usize = 8;
 const STRETCHES_WITH_STORY: usize = 12;
 /// Longer than a request takes on the slowest link.
@@ -84,7 +84,7 @@ pub(super) struct Regions {
     writers: Vec<JoinHandle<()>>,
     /// How often producers have started in the source since it became the source.
     writer_starts: i64,
-    /// The offsets below which the clusters must agree, by partition. Empty while a start or a stop moves them.
+    /// The offsets below which the clusters must agree, by partition. Empty while the mirror starts or stops.
     common_ends: Vec<Offset>,
     /// Whether the source must stay switched off.
     is_source_dead: bool,
@@ -94,11 +94,11 @@ pub(super) struct Regions {
     may_fail: bool,
     /// Whether the clusters have different records at the same offsets, until the failback.
     has_diverged: bool,
-    /// Whether the operator has allowed the last start to truncate.
+    /// Whether the operator has allowed the mirror's last start to truncate the destination.
     has_truncated: Cell<bool>,
     /// Whether the operator has allowed a recovery to truncate, since the mirror last caught up.
     has_recovered: Cell<bool>,
-    /// The offsets after the old records, by partition.
+    /// The end offsets of the old records that were written before the mirror started, by partition.
     history_ends: Vec<Offset>,
     /// Whether each cluster must keep the old records, by its subnet.
     keeps_history: [bool; 2],
@@ -158,7 +158,7 @@ impl Regions {
         if let Some(loss) = self.story.loss {
             self.lose_records(loss).await?;
         }
-        // The operator's additional actions cost about as much as a second switch.
+        // The operator's additional actions cost about as much as a second switch of the primary cluster.
         let switches = if self.story.is_plain() { 1 + self.random.below(2) } else { 1 };
         for _ in 0..switches {
             self.switch().await?;
@@ -223,11 +223,11 @@ impl Regions {
             .await?;
         self.destination.replicas.ignore(None);
         self.common_ends = vec![Offset::MAX; PARTITIONS as usize];
-        // A request to start that came after the next stop would start the mirror again.
+        // Waits for pending requests: a late start request could restart the mirror after the next stop.
         self.settle().await
     }
 
-    /// Lets the mirror run through a stretch of faults, perhaps with a pause.
+    /// Lets the mirror run through a period of faults, perhaps with a pause.
     async fn run_mirror(&mut self) -> Option<()> {
         self.intrude().await?;
         self.inject_faults(self.stretch).await?;
@@ -263,7 +263,7 @@ impl Regions {
         if let Some(asked_at) = asked_at {
             self.book.borrow().check_order(&stops, asked_at, self.is_in_order());
         }
-        // The stop must outlast a failure just after it.
+        // Injects faults: the mirror must stay stopped despite a failure just after the stop.
         self.inject_faults(self.stretch.min(2)).await?;
         let is_quiet = |it: &Self| checks::are_caught_up(&[&it.destination]);
         self.reach("the same ends on the new primary's replicas", None, 0, is_quiet).await?;
@@ -318,7 +318,7 @@ impl Regions {
         self.reach(&goal, Some(Order::Change(action)), faults, |it| it.phase() == Some(phase)).await
     }
 
-    /// The stops of all partitions of a stopped mirror.
+    /// The recorded stop of each partition of a stopped mirror, with the losses that it reports.
     fn stops(&self) -> Option<Vec<Stop>> {
         let stops: Option<Vec<_>> = self.stored().into_iter().map(|stored| stored.stop).collect();
         if stops.is_none() {

@@ -20,18 +20,18 @@ pub(super) const LINK: &str = "other";
 pub(super) enum Order {
     /// Creates the topic and both links.
     SetUp,
-    /// Starts the mirror, which may truncate.
+    /// Starts the mirror, and allows it to truncate the destination.
     Start,
-    /// Like `Start`, but it may only truncate if the preview counts records.
+    /// Like `Start`, but allows truncation only if the preview reports records that would be truncated.
     StartAfterPreview,
     Change(Action),
     /// Recovers with truncation, if a partition has failed.
     Recover,
-    /// Lets the destination's link follow the source's losses.
+    /// Sets the destination's cluster link to truncate the mirror when the source loses records.
     FollowLosses,
     /// Lets the source keep records for two weeks.
     ShortenRetention,
-    /// Elects any replicas of the source.
+    /// Triggers an unclean leader election in the source cluster.
     ElectUncleanly,
 }
 

@@ -32,7 +32,7 @@ impl Regions {
         Some(())
     }
 
-    /// Waits until no request of the operator is on its way: it could undo the next one.
+    /// Waits until no operator request is in flight, because a late one could undo the next request.
     pub(super) async fn settle(&mut self) -> Option<()> {
         self.heal();
         self.reach("a healthy destination", None, 0, |it| it.destination.is_whole()).await?;
@@ -46,7 +46,7 @@ impl Regions {
         self.reach("the source's last records in the mirror", None, 0, has_copied).await
     }
 
-    /// Whether the mirror runs, and ends with the same batches as the source. Nobody writes.
+    /// Whether the mirror runs, and ends with the same batches as the source. Requires that nobody writes.
     pub(super) fn has_caught_up(&self) -> bool {
         let last = |world, partition| {
             let header = last_batch(world, partition)?;

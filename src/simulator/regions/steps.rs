@@ -22,7 +22,7 @@ const GOAL_MAX: Duration = Duration::from_secs(180);
 const ASKING_MAX: Duration = Duration::from_secs(10);
 /// The interval between two checks.
 const LOOK: Duration = Duration::from_millis(250);
-/// The steps within a cluster. [`World::step`] leaves out those that are not fair.
+/// The fault steps within one cluster. [`World::step`] skips those that could destroy a record's last replica.
 const STEPS: [Step; 12] = [
     Step::Revive,
     Step::Revive,
@@ -56,7 +56,7 @@ impl Regions {
             }
             if faults > 0 {
                 faults -= 1;
-                // A failover takes a fraction of a second.
+                // Waits only briefly before the fault, because a failover is over in a fraction of a second.
                 let pause_ms = self.random.below(150) as u64;
                 self.pass(Duration::from_millis(pause_ms)).await?;
                 self.event_log.count(Event::FaultInChange, usize::from(!is_reached(self)));

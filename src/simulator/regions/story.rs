@@ -30,16 +30,16 @@ pub(super) struct Story {
 pub(super) struct History {
     /// The retention setting of one month that the east cluster has by default.
     month: (&'static str, &'static str),
-    /// Whether the link of each cluster leaves `retention.*` alone, by its subnet.
+    /// For each cluster, by subnet: whether its link excludes `retention.*` from the settings that are mirrored.
     pub(super) excludes: [bool; 2],
-    /// Whether the west, if it has a retention of its own, keeps 100 days instead of a week.
+    /// Whether the west cluster, if it has a retention of its own, keeps 100 days instead of a week.
     pub(super) is_archive: bool,
     pub(super) expiry: Option<Expiry>,
     /// Whether more old records come and expire while the mirror stands still.
     pub(super) is_missed: bool,
 }
 
-/// The reason why the east deletes its old records.
+/// The reason why the east cluster deletes its old records.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Expiry {
     Time,
@@ -50,7 +50,7 @@ pub(super) enum Expiry {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Loss {
     pub(super) cause: Cause,
-    /// Whether the link is set to follow such losses.
+    /// Whether the cluster link is set to truncate the mirror when the source loses records.
     pub(super) is_followed: bool,
     /// Whether the source grows to the mirror's ends, or past them, before the mirror sees it again.
     pub(super) is_covered: bool,
@@ -101,7 +101,7 @@ impl Story {
         self.history.is_none() && !self.is_compacted && self.loss.is_none()
     }
 
-    /// Whether the link of this cluster leaves `retention.*` alone.
+    /// Whether this cluster's link excludes `retention.*` from the settings that are mirrored.
     pub(super) fn excludes(&self, subnet: u8) -> bool {
         self.history.is_some_and(|history| history.excludes[usize::from(subnet)])
     }
@@ -117,7 +117,7 @@ impl Story {
         }
     }
 
-    /// The settings of the topic in the east.
+    /// The settings of the mirrored topic in the east cluster.
     pub(super) fn topic_settings(&self) -> Settings {
         // A replica that is away for longer than `delete.retention.ms` misses markers, as in Kafka. No fault lasts an
         // hour.

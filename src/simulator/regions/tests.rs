@@ -1,4 +1,4 @@
-//! Each kind of story runs without a finding, and detects the planted mistake that it is meant for.
+//! Each kind of scenario runs without a violation, and detects the planted bug that it is meant for.
 
 use super::story::{Cause, Story};
 use crate::counts::Event;

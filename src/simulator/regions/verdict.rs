@@ -1,4 +1,4 @@
-//! Reads the records of both clusters, and compares them with the book.
+//! Reads the records of both clusters, and compares them with the acknowledged batches in the `Book`.
 
 use std::path::{Path, PathBuf};
 
@@ -29,7 +29,7 @@ impl Regions {
         (!self.event_log.has_findings()).then_some(())
     }
 
-    /// Reads what each replica would show to such a consumer. It may be behind, and within a transaction.
+    /// Checks what each replica would show a `read_committed` consumer. It may lag, and end within a transaction.
     pub(super) fn check_replicas(&self, world: &World) -> Option<()> {
         for (partition, required) in (0..).zip(self.required_starts(world)) {
             for (node, view) in views(world, partition) {
@@ -45,7 +45,7 @@ impl Regions {
     }
 
     /// Each record that has left the topic although nobody requested its deletion must still be readable: in a log, or
-    /// set aside.
+    /// in a mirror's backup file.
     pub(super) fn check_survivors(&self) {
         for partition in 0..PARTITIONS {
             let (mut found, mut aside) = (Vec::new(), Vec::new());

@@ -10,7 +10,7 @@ pub(crate) struct Closed {
     pub(crate) size: u64,
 }
 
-/// The state of a log that decides which of its closed segments are due.
+/// The state and settings of a log that decide which of its closed segments are due for upload.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Limits {
     pub(crate) last_stable_offset: Offset,
@@ -28,7 +28,7 @@ pub(crate) fn due(closed: &[Closed], limits: Limits, age_ms: impl Fn(usize) -> M
     let is_due = |(at, segment): &(usize, &Closed)| {
         newer -= segment.size;
         let by_size = u64::try_from(lag_bytes).is_ok_and(|lag| newer >= lag);
-        // A timestamp in the future must not keep a segment here for ever.
+        // A timestamp in the future must not delay a segment's upload for ever.
         let by_time = || lag_ms == 0 || lag_ms > 0 && !(0..lag_ms).contains(&age_ms(*at));
         segment.end <= limits.last_stable_offset && (by_size || by_time())
     };
@@ -47,7 +47,7 @@ impl Waiting {
         self.0 = (due > copied).then(|| timed.unwrap_or((due, now)));
     }
 
-    /// How long a segment has waited at least.
+    /// A lower bound for how long the oldest due segment has waited for its upload.
     pub(crate) fn for_ms(self, now: Millis) -> Millis {
         self.0.map_or(0, |(_, since)| now - since)
     }

@@ -19,18 +19,18 @@ const VERSION: u8 = 0;
 const HEAD_BYTES: usize = 45;
 const REPLICA_BYTES: usize = 32;
 
-/// The run of a broker, and the number of a round in it. It identifies a report.
+/// Identifies a report: the id of a broker's run (one process lifetime), and the report's number in that run.
 pub(crate) type Stamp = (Uuid, u64);
 
 /// The report of one broker.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Report {
-    /// The incarnation of the broker. A later one may have other disks.
+    /// The incarnation of the reporting broker. A later incarnation may have other disks.
     pub(crate) incarnation: Uuid,
     pub(crate) stamp: Stamp,
     /// The replicas that were read, each with the leader epoch and its high watermark at that time.
     pub(crate) replicas: BTreeMap<TopicIdPartition, (LeaderEpoch, Offset)>,
-    /// The objects that their logs refer to.
+    /// The shared objects that the reported replicas' logs refer to.
     pub(crate) needs: Needs,
 }
 
@@ -94,7 +94,7 @@ struct Reach {
     highest: Offset,
 }
 
-/// The reports of all replicas together.
+/// The combined reports on which shared objects the replicas of all brokers need.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Census {
     pub(crate) needs: Needs,

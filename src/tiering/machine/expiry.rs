@@ -12,7 +12,7 @@ use vltava_protocol::types::{LeaderEpoch, Millis, Offset, Uuid};
 use vltava_replicas::remote_log::{RemoteSegment, RemoteSegmentState, RemoteSegments};
 use vltava_runtime::faults;
 
-/// How long a former leader gets to finish an upload whose records other remote segments have by now.
+/// How long a former leader gets to finish an upload whose records are already in other remote segments.
 const UNFINISHED_MS: Millis = 10 * 60_000;
 
 /// The state of a partition's leader that decides which remote segments expire.
@@ -23,7 +23,7 @@ pub(crate) struct Leader {
     pub(crate) log_start: Offset,
     /// The committed records below this offset are uploaded.
     pub(crate) copied: Offset,
-    /// The bytes of the segments that are not uploaded.
+    /// The bytes of the local segments that are not uploaded yet.
     pub(crate) only_local_bytes: u64,
     /// `retention.ms` and `retention.bytes`; −1 for no limit.
     pub(crate) retention: (Millis, i64),
@@ -55,7 +55,7 @@ pub(crate) fn plan(copies: &RemoteSegments, leader: &Leader, now: Millis) -> Pla
     let limit = u64::try_from(leader.retention.1).unwrap_or(u64::MAX);
     let (mut excess, mut log_start) = (total_bytes.saturating_sub(limit), leader.log_start);
     for (copy, end, bytes) in links {
-        // A segment is deleted by size only if the rest still has `retention.bytes`.
+        // A segment is deleted by size only if the remaining log is still at least `retention.bytes` large.
         if !is_too_old(copy, leader, now) && (excess == 0 || excess < bytes) {
             break;
         }
@@ -97,8 +97,8 @@ fn is_doomed(
         // The upload may finish before this leader's deletion record arrives, so delete it only if nothing can need it.
         RemoteSegmentState::Started => {
             let is_old = now.saturating_sub(copy.changed_at) > UNFINISHED_MS;
-            // Below the local start `copied` proves nothing: the topic may have lost the record that finished this
-            // upload.
+            // `copied` proves nothing below the local log start: the metadata topic may have lost the record that
+            // finished this upload.
             let offsets = copy.start_offset.max(log_start)..leader.copied;
             leader.given_up.contains(&copy.id)
                 || is_old && all.copied_until(offsets, &leader.epochs) > copy.end_offset
@@ -115,9 +115,9 @@ fn is_doomed(
     }
 }
 
-/// The segments in the store that the metadata does not know, and that have not changed since `before`: the remains
-/// that may be deleted, and the others. Remains lack a part, and begin below `copied`, where the records are in a known
-/// segment or have expired. The others are never deleted: after a loss of the metadata they are all that is left.
+/// Splits the stored segments that the metadata lacks, unchanged since `before`, into deletable leftovers and others. A
+/// leftover lacks one of its files and begins below `copied`, so its records are in a known segment or have expired.
+/// The others are never deleted: after a loss of the metadata they are the only source of their records.
 pub(crate) fn orphans(
     listed: Vec<Listed>,
     copies: &RemoteSegments,

@@ -24,9 +24,9 @@ const VERSION: &str = "0";
 /// The ledger entry for one run of a broker.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Run {
-    /// The objects with lower numbers are covered.
+    /// The run's shared objects below this number are covered: the logs have all references to them.
     objects: u64,
-    /// The last report that was begun on these disks.
+    /// The number of the run's last report that was begun on this broker's disks.
     round: u64,
 }
 
@@ -34,19 +34,19 @@ struct Run {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Ledger {
     runs: BTreeMap<(NodeId, Uuid), Run>,
-    /// Whether the ledger has begun. False on a new disk, and after a release without a ledger, until the broker has
-    /// looked for its report.
+    /// Whether the ledger is initialised. False on a new disk, and after an upgrade from a release without ledgers,
+    /// until the broker has looked for its report in the object store.
     has_reported: bool,
 }
 
 impl Ledger {
-    /// Covers the objects of a run before `end`.
+    /// Records that the logs have all references to the shared objects before `end` in the same broker run.
     pub(crate) fn cover_before(&mut self, end: ObjectId) {
         let run = self.runs.entry((end.node, end.run)).or_default();
         run.objects = run.objects.max(end.number);
     }
 
-    /// Covers an object that a log refers to, and the earlier ones of its run: references are appended in their order.
+    /// Adds a referenced shared object and the earlier ones of its run to the ledger: references are appended in order.
     pub(crate) fn cover_referred(&mut self, object: ObjectId) {
         self.cover_before(ObjectId { number: object.number.saturating_add(1), ..object });
     }
@@ -63,8 +63,8 @@ impl Ledger {
         self.has_reported
     }
 
-    /// Accepts the report that was `found` in the store as the last one from before these disks, unless the ledger has
-    /// begun already.
+    /// Initialises a new ledger: accepts the report `found` in the object store as the last one written before these
+    /// disks were in use. Does nothing if the ledger is initialised.
     pub(crate) fn begin(&mut self, node: NodeId, found: Option<Stamp>) {
         if !std::mem::replace(&mut self.has_reported, true)
             && let Some((writer, round)) = found
@@ -96,12 +96,12 @@ impl Ledger {
         Ok((run, own.round))
     }
 
-    /// The broker of each run.
+    /// The node id of each broker run in the ledger.
     pub(crate) fn writers(&self) -> impl ExactSizeIterator<Item = NodeId> {
         self.runs.keys().map(|(node, _)| *node)
     }
 
-    /// Forgets the runs of a broker, except those that are `kept`.
+    /// Removes a broker's runs from the ledger, except those in `kept`.
     pub(crate) fn forget_runs(&mut self, of: NodeId, kept: &[Uuid]) {
         self.runs.retain(|(node, run), _| *node != of || kept.contains(run));
     }

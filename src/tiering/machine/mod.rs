@@ -1,4 +1,4 @@
-//! The decisions of tiered storage. Pure: time and chance are passed in.
+//! The decision logic of tiered storage. No I/O: time and randomness are passed in.
 
 pub(super) mod backlog;
 pub(super) mod census;

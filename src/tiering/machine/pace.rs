@@ -29,8 +29,8 @@ impl Pace {
     }
 }
 
-/// How long the upload of `bytes` may take after so many `failures`: five minutes, and a second for each MiB. It
-/// doubles with the failures, so that a slow line gets there in the end.
+/// The time limit for uploading `bytes`: five minutes plus a second per MiB. It doubles with the number of `failures`,
+/// so that an upload over a slow network succeeds eventually.
 pub(crate) fn deadline_ms(bytes: u64, failures: u32) -> Millis {
     (300_000 + (bytes >> 20) as Millis * 1_000) << failures.min(4)
 }

@@ -10,7 +10,7 @@ use vltava_protocol::types::{Millis, TopicIdPartition};
 pub(crate) struct Schedule {
     queue: BTreeSet<(Millis, TopicIdPartition)>,
     due: BTreeMap<TopicIdPartition, Millis>,
-    /// The running partitions, each with whether it was hurried meanwhile.
+    /// The partitions being worked on, each with whether it must run again immediately afterwards.
     running: BTreeMap<TopicIdPartition, bool>,
 }
 

@@ -16,11 +16,11 @@ use vltava_protocol::java;
 /// A tool and its help texts.
 #[derive(Debug)]
 pub struct Program {
-    /// Its name in messages.
+    /// The tool's name in messages.
     pub name: &'static str,
     /// The text of `--help`. Its first paragraph is the usage, which is printed with every error.
     pub help: &'static str,
-    /// Its sub-commands with their help texts; none for a tool without sub-commands.
+    /// The tool's sub-commands with their help texts; empty if it has none.
     pub commands: &'static [(&'static str, &'static str)],
 }
 
@@ -89,7 +89,7 @@ impl Complaint {
     /// The usage and the message, as most tools print them.
     pub fn text(&self) -> String {
         let message = format!("{}: error: {}", self.program, self.message);
-        // Only the ports of Kafka's tools must format errors as Kafka does.
+        // Only the ports of Kafka's tools justify the error text as Kafka does; `vltava` commands do not.
         let message =
             if self.program.starts_with("vltava ") { message } else { justified(&message) };
         format!("{}\n{message}\n", self.usage)

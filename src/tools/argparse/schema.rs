@@ -12,21 +12,21 @@ pub(super) enum Takes {
     Many,
 }
 
-/// One option.
+/// A command-line option, as the help text describes it.
 #[derive(Debug)]
 pub(super) struct Choice {
-    /// Its names, dashes included.
+    /// The option's names, dashes included.
     flags: Vec<&'static str>,
     pub(super) takes: Takes,
     pub(super) required: bool,
     /// The group of options that exclude each other.
     pub(super) group: Option<usize>,
-    /// Whether it is listed under "optional arguments" and not in a section of its own.
+    /// Whether the option is listed under "optional arguments", and not in a separate section of the help.
     pub(super) own: bool,
 }
 
 impl Choice {
-    /// Its first long name, without dashes.
+    /// The option's first long name, without dashes.
     pub(super) fn name(&self) -> &'static str {
         let long = self.flags.iter().find_map(|flag| flag.strip_prefix("--"));
         long.or_else(|| self.flags.first().copied()).unwrap_or_default()

@@ -24,7 +24,7 @@ const PREFIX: &str = "schema.registry.";
 const MEDIA_TYPE: &str = "application/vnd.schemaregistry.v1+json";
 const ANSWER_BYTES_MAX: usize = 256 << 20;
 const ANSWER_WAIT: Duration = Duration::from_secs(60);
-/// The backoffs between rounds through the addresses, in ms. A registry may be electing its writer.
+/// The backoffs in ms before all registry addresses are tried again. The registry may be electing its writer.
 const PAUSES_MS: [u64; 3] = [200, 1_000, 3_000];
 
 /// A client of a schema registry with one or more servers.
@@ -166,7 +166,7 @@ fn basic(user_and_password: &str) -> String {
     format!("Basic {}", STANDARD.encode(user_and_password))
 }
 
-/// An address without `USER:PASSWORD@`, and that part.
+/// Splits a URL into the URL without `USER:PASSWORD@`, and the `USER:PASSWORD` if there is one.
 fn without_user(address: &str) -> (String, Option<String>) {
     let parts = address
         .split_once("://")

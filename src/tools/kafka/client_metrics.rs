@@ -11,7 +11,7 @@ use vltava_protocol::wire::messages::incremental_alter_configs::AlterableConfig;
 
 const USAGE: Usage = Usage::new(include_str!("../usage/client-metrics.txt"));
 const LOGGER: &str = "org.apache.kafka.tools.ClientMetricsCommand";
-/// Options and their settings, in the order of Java's hash map.
+/// Each command-line option with the subscription setting that it sets, in the order of Java's hash map.
 const SETTINGS: [(&str, &str); 3] =
     [("interval", "interval.ms"), ("match", "match"), ("metrics", "metrics")];
 
@@ -82,7 +82,7 @@ async fn alter(cluster: &mut Cluster, given: &Given) -> Result<(), Exception> {
     Ok(())
 }
 
-/// The operation that sets a value; an empty value deletes the setting.
+/// Builds the config operation that sets `name` to `value`, or deletes the setting if `value` is empty.
 fn change(name: &str, value: &str) -> AlterableConfig {
     settings::operation(name, Some(value.to_owned()), value.is_empty())
 }

@@ -72,7 +72,7 @@ pub(super) fn timeout(given: &Given) -> Result<Duration, Exception> {
     Ok(Duration::from_millis(u64::try_from(timeout).unwrap_or(0)))
 }
 
-/// Warns that the records have not all come.
+/// Warns that the timeout expired before the expected number of records was consumed.
 pub(super) fn warn_of_timeout(timeout: Duration) {
     let timeout = timeout.as_millis();
     say(&format!(
@@ -131,7 +131,7 @@ async fn consume(options: Options) -> Result<(), Exception> {
     let mut consumer = Consumer::new(options.consumer);
     let (start, started) = (Instant::now(), Clock::System.now());
     let mut joining = Some(start);
-    // The time that rebalances have taken: in all, and since the last line.
+    // The time spent in rebalances: in total, and since the last progress line.
     let (mut rebalanced, mut lately) = (Duration::ZERO, Duration::ZERO);
     let (mut all, mut told) = (Consumed::default(), Consumed::default());
     let (mut last_record, mut last_line) = (start, start);

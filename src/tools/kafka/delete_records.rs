@@ -71,7 +71,7 @@ fn parse(text: &str) -> Result<Vec<(TopicPartition, Offset)>, Exception> {
 
 type Marks = BTreeMap<TopicPartition, Result<Offset, Exception>>;
 
-/// Sends the requests to the leaders, and retries transient errors.
+/// Sends DeleteRecords to the partitions' leaders, and retries transient errors.
 async fn delete(cluster: &mut Cluster, mut left: BTreeMap<TopicPartition, Offset>) -> Marks {
     let mut marks = Marks::new();
     let mut pause = Pause::until(cluster.deadline());

@@ -46,11 +46,11 @@ struct Options {
     rules: Vec<Rule>,
 }
 
-/// A range of partitions of the topics that match an expression.
+/// Selects a range of partitions in each topic that matches a regular expression.
 struct Rule {
     topics: IncludeList,
     from: PartitionId,
-    /// The end of the range, exclusive.
+    /// The end of the range of partitions, exclusive.
     until: PartitionId,
 }
 

@@ -66,7 +66,7 @@ async fn list(cluster: &mut Cluster, given: &Given) -> Result<(), Exception> {
     Ok(())
 }
 
-/// The table of groups. All columns are as wide as the longest text in it.
+/// Prints the table of groups. Every column is as wide as the longest cell of the whole table.
 fn show(groups: &[ListedGroup]) {
     let rows = groups.iter().map(|group| {
         let known = TYPES.iter().find(|(name, _)| group.group_type.eq_ignore_ascii_case(name));

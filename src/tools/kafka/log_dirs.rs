@@ -30,7 +30,7 @@ fn execute(args: &[String]) -> Result<(), Stop> {
     Ok(tool::run(describe(&mut cluster, &given))?)
 }
 
-/// The elements of a list with commas.
+/// Splits the value of an option at commas.
 fn list<'a>(given: &'a Given, option: &str) -> Result<Vec<&'a str>, Exception> {
     Ok(list_items(given.value(option)?.unwrap_or_default()).collect())
 }

@@ -138,7 +138,7 @@ async fn consume(settings: Vec<Settings>, options: Rc<Options>) -> Result<(), Ex
     Ok(())
 }
 
-/// Consumes until all members together have enough, or no record comes in time. `all` counts their records.
+/// Consumes until the members together reach the record limit, or the timeout expires. `all` counts their records.
 async fn consume_one(
     settings: Settings,
     number: i32,
@@ -176,7 +176,7 @@ async fn consume_one(
     Ok(Part { client_id, consumed, consumer })
 }
 
-/// The columns of a line: times, totals, and the rates since `before`.
+/// The columns of a report line: times, totals, and the rates since `before`.
 fn figures(all: Consumed, before: Consumed, start: Millis, end: Millis) -> String {
     let elapsed = end.saturating_sub(start);
     let per_second = |amount: f64| amount / (elapsed.max(1) as f64 / 1000.0);

@@ -139,7 +139,7 @@ async fn consume(options: Options) -> i32 {
         }
     }
     let closing = async {
-        // The consumer logs a timeout of its closing itself.
+        // Ignore the result: the consumer itself logs a timeout while closing.
         let _ = tokio::time::timeout(options.close, consumer.close()).await;
     };
     tool::unless_interrupted(closing, &mut code).await;

@@ -204,7 +204,7 @@ pub(crate) fn event(name: &str, more: &Value) {
     say(&event_line(name, more));
 }
 
-/// The line about an event.
+/// Formats an event as a line of JSON.
 pub(crate) fn event_line(name: &str, more: &Value) -> String {
     let mut line = json!({"timestamp": Clock::System.now(), "name": name});
     if let (Some(line), Some(more)) = (line.as_object_mut(), more.as_object()) {

@@ -89,7 +89,7 @@ pub(crate) fn ids(parsed: &Parsed, option: &str) -> Result<BTreeSet<NodeId>, Fai
     lists.map(id).collect()
 }
 
-/// The id of a node.
+/// Parses a node id.
 pub(crate) fn id(text: &str) -> Result<NodeId, Failure> {
     let id = text.parse().ok().filter(|id| *id >= 0);
     id.ok_or_else(|| Failure::misread(format!("'{text}' is not the id of a node")))

@@ -22,7 +22,7 @@ const TOOL: Program =
 /// The longest wait until all brokers know the new leaders.
 const SPREAD_MAX: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(200);
-/// The most lines about harm. `--json` has all.
+/// The most lines printed about what stopping the broker would break. `--json` has all.
 const LISTED_MAX: usize = 20;
 
 /// Runs the command and returns the exit code.
@@ -132,7 +132,7 @@ async fn conclude(
     let (leads, replicas) = (layout.led(id), layout.hosted(id).count());
     let harm = stopping::harm(&layout, id);
     let is_safe = harm.is_empty() && leads == 0;
-    // A topic may have been created in the meantime, and not every broker can be cordoned.
+    // The broker may have got new replicas meanwhile: topics get created, and not every broker can be cordoned.
     let is_emptied = !parsed.has("replicas") || replicas == 0;
     let code = if undo || is_safe && is_emptied { 0 } else { FAILED };
     if parsed.has("json") {

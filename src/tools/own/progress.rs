@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use crate::complain;
 
 const INTERVAL: Duration = Duration::from_millis(200);
-/// The number of steps between two readings of the clock, if there are many steps.
+/// The clock is read only once per this many progress updates, if the total is large.
 const STEPS: u64 = 1024;
 const WIDTH: u64 = 30;
 

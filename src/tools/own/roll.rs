@@ -35,7 +35,7 @@ async fn roll(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
     }
     let seen = cluster_status::look(cluster).await?;
     if seen.active().is_none() {
-        // Only the active controller can list the other controllers, so they would be left out.
+        // Refuse to roll: only the active controller can list the other controllers, so they would be skipped.
         return Err(Failure::new("no controller is active, and nothing was restarted"));
     }
     let layout = Layout::from(&seen);

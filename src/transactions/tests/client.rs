@@ -35,7 +35,7 @@ impl Client {
         Self { producer: (-1, -1), version, step: Step::Begin, is_excused: false }
     }
 
-    /// Whether the test may exhaust its epochs now.
+    /// Whether the client is between transactions, so that the test may exhaust its epochs.
     pub(super) fn is_idle(&self) -> bool {
         self.step == Step::Idle && !self.is_excused
     }
@@ -45,7 +45,7 @@ impl Client {
         self.producer = producer;
     }
 
-    /// Whether its next step adds partitions, and the identity that it would end a transaction with.
+    /// Whether the client's next step may add partitions, and the id and epoch that it would end a transaction with.
     pub(super) fn intent(&self) -> (bool, Option<(Producer, i16)>) {
         let ends = matches!(self.step, Step::Open | Step::Ending(_));
         (self.step != Step::Begin, ends.then_some((self.producer, self.version)))
@@ -59,7 +59,7 @@ impl Client {
                 self.step = Step::Ending(dice.below(3) > 0);
                 self.end(shard, dice)
             }
-            // It has added nothing to this transaction. The end of the last one may still be under way.
+            // Abort an empty transaction. The end of the previous one may still be in progress.
             Step::Idle if self.version == 2 && dice.below(4) == 0 => {
                 self.step = Step::Ending(false);
                 self.end(shard, dice)
@@ -103,7 +103,7 @@ impl Client {
             panic!("to AddPartitionsToTxn: {replies:?}")
         };
         match answers[0].1 {
-            // If the response is lost, it adds the partition again.
+            // Sometimes act as if the response were lost, so that the client adds the partition again.
             ErrorCode::None if dice.below(4) > 0 => self.step = Step::Open,
             ErrorCode::None => {}
             ErrorCode::ConcurrentTransactions if self.step == Step::Idle => {}
@@ -146,7 +146,7 @@ impl Client {
     }
 }
 
-/// The reply to its latest request.
+/// The reply to the test client's latest request.
 fn own<'a>(shard: &Shard, replies: &'a Replies) -> Option<&'a TransactionReply> {
     replies.iter().find(|(ticket, _)| *ticket == shard.last()).map(|(_, reply)| reply)
 }

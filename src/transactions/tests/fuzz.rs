@@ -26,14 +26,14 @@ const IDS: [&str; 3] = ["red", "green", "blue"];
 struct World {
     /// All identities that producers were given.
     told: BTreeMap<&'static str, Vec<Producer>>,
-    /// How many of these the latest producer of an id has fenced.
+    /// For each transactional id, how many of the identities in `told` are fenced.
     fenced: BTreeMap<&'static str, usize>,
     /// The transactions that the marker sender works on.
     under_way: Vec<Markers>,
     /// The latest state of each id, and all producer ids that it had.
     latest: BTreeMap<Arc<str>, Option<Transaction>>,
     used: BTreeSet<i64>,
-    /// The number of records that were checked.
+    /// The number of log records that the test has checked so far.
     seen: usize,
     /// Whether each transaction committed, by the identity of its markers.
     decided: BTreeMap<(Arc<str>, i64, i16), bool>,
@@ -68,7 +68,7 @@ impl World {
                     self.told.entry(id).or_default().push(producer);
                 }
                 TransactionReply::Markers { markers, .. } => {
-                    // Like the real sender, it takes each transaction once.
+                    // Like the real marker sender, the model takes each transaction only once.
                     for one in markers {
                         if !self.under_way.iter().any(|other| written(other) == written(&one)) {
                             self.under_way.push(one);
@@ -98,7 +98,7 @@ impl World {
         );
     }
 
-    /// Checks the records of a step.
+    /// Checks the invariants on the log records that one test step has written.
     fn look(&mut self, shard: &Shard, cause: &Cause) {
         for (_, record) in &shard.log[self.seen..] {
             let (id, next) = read(record);
@@ -144,7 +144,7 @@ impl World {
                 if let Some((producer, _)) = cause.ends {
                     assert_eq!(producer, (before.producer_id, before.producer_epoch), "{id}");
                 }
-                // The last epoch cannot rise. No producer was ever given it.
+                // The highest epoch is exempt: it cannot rise, and no producer was ever given it.
                 let rises = next.producer_epoch > before.producer_epoch
                     || before.producer_epoch == i16::MAX;
                 assert!(next.client_version < 2 || rises, "{id}: the epoch stays");

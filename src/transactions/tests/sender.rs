@@ -166,7 +166,7 @@ fn markers_under_way_are_not_sent_again_for_a_shard_that_comes_back() {
     });
 }
 
-/// Otherwise the sender would use up producer ids as fast as the controller gives them.
+/// Without a backoff the marker sender would use up producer ids as fast as the controller allocates them.
 #[test]
 fn a_shard_that_refuses_a_producer_id_gets_no_other_at_once() {
     assert!(pause_after(&Ok(TransactionReply::Done)).is_zero());
@@ -239,7 +239,7 @@ async fn hold_up(silent: NodeId) {
     until(|| asked.lock().contains(&3)).await;
 }
 
-/// A partition may lack replicas in sync for hours.
+/// Refused markers must not block other transactions: a partition may lack in-sync replicas for hours.
 #[test]
 fn transactions_whose_markers_are_refused_hold_up_no_others() {
     actix_rt::System::new().block_on(hold_up(0));

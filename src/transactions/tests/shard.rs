@@ -54,7 +54,7 @@ impl Shard {
         Self(testing::Shard::begin(Transactions { settings, level, next_id: 100 }))
     }
 
-    /// Changes the feature's level.
+    /// Changes the level of `transaction.version`.
     pub(super) fn set_level(&mut self, level: i16) {
         self.machine.level = level;
         self.ground.level = level;

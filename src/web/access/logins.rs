@@ -24,7 +24,7 @@ use vltava_requests::api::authentication::direct::{Credentials, Grant, report_lo
 use vltava_requests::api::context::Context;
 use vltava_security::listener::{FAILURE_DELAY_DEFAULT, ListenerSecurity};
 
-/// After this time a request counts as another login for the audit log, and its token is checked again.
+/// After this time a cached login is written to the audit log again, and its token is checked again.
 const KEPT_MS: Millis = 5_000;
 /// The most logins that are kept.
 const KEPT_MAX: usize = 10_000;
@@ -59,8 +59,7 @@ pub(crate) fn mechanisms(config: &Config, listener: &Listener) -> Vec<Mechanism>
 /// The listener that authenticates the registry's users: that of `schema.registry.broker.listener`, else the first one
 /// with passwords or tokens.
 ///
-/// # Errors
-/// The named one has no such users.
+/// # Errors The configured listener has no users with passwords or tokens.
 pub fn users_listener(config: &Config) -> Result<Option<&Listener>, String> {
     let mut candidates =
         config.broker_listeners().filter(|one| !mechanisms(config, one).is_empty());
@@ -110,7 +109,7 @@ enum Proof {
 }
 
 impl Login {
-    /// A client that has not logged in, where that is enough.
+    /// The login of an anonymous client, for listeners that require no authentication.
     pub(crate) fn anonymous() -> Self {
         Self { principal: Principal::anonymous(), proof: Proof::None }
     }
@@ -221,7 +220,7 @@ impl Logins {
                 turns[1].acquire().await,
                 self.checks.acquire().await,
             )),
-            // A token is not hashed, and its wait for keys must hold up nobody.
+            // Tokens take no permits: they need no password hashing, and waiting for their keys must block no one.
             Credentials::Token(_) | Credentials::Unreadable => None,
         };
         // Look again: a client may open many connections at once, and another check may have just succeeded.
@@ -250,7 +249,7 @@ impl Logins {
         }
     }
 
-    /// The name in the credentials, and the key of their grant.
+    /// The user name in the credentials, and the key under which their login is cached.
     fn key<'a>(&self, credentials: &'a Credentials, address: IpAddr) -> (&'a str, Vec<u8>) {
         let (kind, user, secret) = match credentials {
             Credentials::Password { user, password } => {

@@ -14,7 +14,7 @@
 //! - Everything that outlives a request checks [`Access::holds`] repeatedly: a session, a stream, a consumer instance.
 //! - No large body is read before the login. Then a request takes memory and threads only from its user's share, and
 //!   ends when its client goes.
-//! - A password is kept in memory only for those checks, and is never written, logged or sent back.
+//! - A password is kept in memory only to check its login again, and is never written, logged or sent back.
 //! - Each listener has a thread of its own, so that no request slows the clients of Kafka's protocol.
 
 pub mod actor;
@@ -37,7 +37,7 @@ use vltava_requests::api::authentication::direct::Credentials;
 use vltava_requests::registry::{Caller, Registry};
 
 const LIMITS: Limits = Limits {
-    // Tokens with many claims are long.
+    // Large enough for a bearer token with many claims.
     head_bytes_max: 32 * 1024,
     idle_max: Some(Duration::from_secs(60)),
     head_max: Duration::from_secs(30),
@@ -72,7 +72,7 @@ pub(crate) fn rights_differ_by_host(registry: &Registry, caller: &Caller) -> boo
     acls.any(|acl| acl.host != "*" && (acl.principal == user || acl.principal == "User:*"))
 }
 
-/// The state of one run of an HTTP listener. It stays on its thread.
+/// The state of a running HTTP listener. It never leaves the listener's thread.
 pub(crate) struct Access {
     pub(crate) spec: HttpListenerSpec,
     name: &'static str,

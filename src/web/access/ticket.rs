@@ -10,7 +10,7 @@ use vltava_network::http::{Body, Held, Peer, Share, Unread, Upload};
 
 /// How long a request waits for each resource while its user's other requests hold it.
 const WAIT_MAX: Duration = Duration::from_secs(30);
-/// How long a request goes on after its client has closed its side. Some do that and then wait for the answer.
+/// How long a request continues after its client half-closes the connection: some still await the response.
 const GRACE: Duration = Duration::from_secs(1);
 /// The memory for each byte of a body: its parsed strings, their copies, and the request to the cluster.
 const PER_BYTE: usize = 3;
@@ -24,7 +24,7 @@ pub(crate) fn cost(bytes: usize, values: usize) -> usize {
     PER_BYTE * bytes + PER_VALUE * values.min(COUNTED_VALUES_MAX)
 }
 
-/// Waits for a part of a share; false if that takes too long.
+/// Waits to reserve `amount` of a user's share of a resource; false on a timeout.
 pub(crate) async fn wait_for(held: &mut Held, amount: usize) -> bool {
     timeout(WAIT_MAX, held.wait_for(amount)).await.is_ok()
 }
@@ -75,7 +75,7 @@ impl Ticket {
         while_there(&self.peer, wait_for(&mut self.parsed, bytes)).await == Some(true)
     }
 
-    /// Gives up the slot, for a request that only waits from now on and is limited in another way.
+    /// Releases the request's concurrency slot, for a request that only waits from now on and has another limit.
     pub(crate) fn leave_place(&self) {
         self.place.borrow_mut().shrink_to(0);
     }

@@ -1,7 +1,7 @@
 //! Access to a cluster in which some brokers still run Apache Kafka, which lets no node act on behalf of a user.
 //!
-//! The console then logs in as its user, at the gate's listener. Brokers see this node's address and not the browser's,
-//! so this is never used for a user whose ACLs name hosts.
+//! In a mixed cluster the console logs in with its user's credentials at the listener that authenticates console users.
+//! Brokers then see this node's address, so this is never used for a user whose ACLs name hosts.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use vltava_runtime::together::together;
 
 /// How long requests that may succeed later are repeated.
 const RETRY_MAX: Duration = Duration::from_secs(8);
-/// How long a broker has to say which program it is.
+/// How long a broker has to reveal whether it runs Vltava or Kafka.
 const ANSWER_MAX: Duration = Duration::from_secs(1);
 /// After this time, a broker that has not answered is asked again.
 const ASK_AGAIN_MS: Millis = 10_000;
@@ -82,7 +82,7 @@ fn settings(node: &Node, login: &Login, caller: &Caller) -> Option<Settings> {
         })?),
         false => None,
     };
-    // A client that shows the node's certificate is the node itself.
+    // Without SASL, omit the node's certificate: it would authenticate the client as the node itself.
     let is_own = |key: &str| key.starts_with("ssl.key") && !protocol.has_sasl();
     let setting = |key: &str| config.of_listener(name, None, key).filter(|_| !is_own(key));
     let tls = protocol.has_tls().then(|| tls::Client::load(&setting)).transpose().ok()?;

@@ -29,7 +29,7 @@ pub(super) async fn describe(cluster: &mut Cluster, node: &Node) -> Result<Value
         })
     });
     let brokers: Vec<_> = brokers.collect();
-    // Not every user may describe the quorum, and the rest is useful without it.
+    // Tolerate an error: not every user may describe the quorum, and the broker list is useful without it.
     let quorum = quorum::describe(cluster).await;
     let quorum = quorum.map_or_else(|error| Fault::from(error).to_json(), |found| found.json(2));
     Ok(json!({

@@ -10,7 +10,7 @@ use vltava_client::Cluster;
 use vltava_client::admin::settings::{self, Scope};
 use vltava_protocol::wire::codec::Wire;
 
-/// The owner of settings, with its resource type.
+/// The kind of resource that settings belong to, with its resource type in the protocol.
 #[derive(Clone, Copy, Deserialize, PartialEq, Eq)]
 #[serde(rename_all = "lowercase")]
 #[repr(i8)]

@@ -95,7 +95,7 @@ mod tests {
         assert_eq!((get("/main.js", &tag).status, get("/../Cargo.toml", "").status), (200, 404));
     }
 
-    /// A proxy may have the console below a path.
+    /// Links must be relative, because a proxy may serve the console below a path prefix.
     #[test]
     fn pages_name_each_other_by_relative_addresses() {
         let paths = FILES.iter().map(|file| file.path).filter(|path| *path != "/");
@@ -108,7 +108,7 @@ mod tests {
         }
     }
 
-    /// The Content-Security-Policy would block anything that breaks these rules, and so break the page.
+    /// Pages load nothing external and build no markup from text: the Content-Security-Policy would block both.
     #[test]
     fn pages_need_nothing_from_elsewhere_and_make_no_markup_of_texts() {
         for file in FILES {

@@ -1,7 +1,7 @@
 //! Records of a topic: a search in either direction, one record as a whole, and a new one.
 //!
-//! A search reads stretches of all chosen partitions until it has enough records, and returns the edges of the range
-//! that it has read, from which the page can continue. It reads at most `BYTES_MAX`, so that a search for a rare text
+//! A search reads offset ranges of all chosen partitions until it has enough records, and returns the boundaries of
+//! what it has read, from which the page can continue. It reads at most `BYTES_MAX`, so that a search for a rare text
 //! ends soon.
 
 use std::collections::BTreeMap;
@@ -152,7 +152,7 @@ pub(super) async fn search(
             edges.insert(stretch.partition, stretch.edge());
             records.extend(stretch.into_records());
         }
-        // Transactions and compaction leave gaps, in which nothing is found.
+        // Widen the next offset range: transactions and compaction leave gaps without records.
         span = span.saturating_mul(4);
     }
     let (before, after) = match direction {

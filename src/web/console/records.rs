@@ -24,13 +24,13 @@ const HEADER_NAME_BYTES_MAX: usize = 200;
 /// The largest key or value that a list decodes by its schema.
 const DECODED_BYTES_MAX: usize = 64 << 10;
 
-/// Limits for all parts of a record together: in a list as a multiple of the limit for one part, and in bytes.
+/// The limit for a record's key, value and headers together in a list, as a multiple of the limit for one of them.
 const LISTED_PARTS: usize = 16;
 const SHOWN_BYTES_MAX: usize = 17 << 20;
 /// The longest text to search for. Its compiled pattern takes hundreds of times as much memory.
 const TEXT_BYTES_MAX: usize = 10_000;
 
-/// The part of a record that must have the text.
+/// The part of a record in which the search text must occur.
 #[derive(Clone, Copy, Debug, Default, Deserialize, PartialEq, Eq)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum Within {

@@ -30,7 +30,7 @@ impl Reply {
         Self { status, content_type, body: text.as_bytes().to_vec(), ..Self::default() }
     }
 
-    /// The names and values of its headers.
+    /// The names and values of the response's HTTP headers.
     pub(super) fn headers(&self) -> Vec<(&'static str, String)> {
         let fixed = [
             ("Content-Type", self.content_type),

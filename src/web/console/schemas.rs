@@ -51,7 +51,7 @@ async fn all<T: DeserializeOwned + Send + 'static>(
     Ok(all)
 }
 
-/// The parts of a version that lists show.
+/// The fields of a schema version that the console's lists show.
 #[derive(Deserialize, Serialize)]
 struct Summary {
     subject: String,
@@ -86,7 +86,7 @@ pub(super) async fn subject(schemas: &Schemas, asked: Named) -> Result<Value, Fa
         let target = format!("/subjects/{name}/versions/{number}?deleted=true");
         versions.push(schemas.source.get_as(&target).await?);
     }
-    // Not every user may read these settings, and the rest is useful without them.
+    // Ignore errors: not every user may read the compatibility level and mode, and the versions suffice.
     let config =
         get(schemas, &format!("/config/{name}?defaultToGlobal=true")).await.unwrap_or_default();
     let mode =
@@ -136,7 +136,7 @@ fn lines(old: &Value, new: &Value) -> Value {
 #[derive(Deserialize)]
 pub(super) struct Id {
     id: String,
-    /// The subject, which chooses the context of the id.
+    /// The subject, which selects the schema context in which the id is looked up.
     #[serde(default)]
     subject: String,
 }
@@ -200,7 +200,7 @@ fn take_framed(piece: &mut Value) -> Option<(Option<Vec<u8>>, Vec<u8>)> {
     Some((bytes(0), bytes(1)?))
 }
 
-/// Gives keys and values with a schema the field `schema`: their JSON as a piece of at most `bytes_max`, or an error.
+/// Adds the field `schema` to keys and values with a schema: their decoded JSON, cut at `bytes_max`, or an error.
 pub(super) async fn decode(
     schemas: &Schemas,
     topic: &str,

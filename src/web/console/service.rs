@@ -32,7 +32,7 @@ use vltava_schemas::values_in;
 const CONNECTIONS_MAX: usize = 256;
 /// How long a call may take.
 const CALL_MAX: Duration = Duration::from_secs(60);
-/// How long the body of a request may take, and how long that of a response.
+/// The time limit for receiving a request body, and also for sending a response body.
 const BODY_MAX: Duration = Duration::from_secs(10 * 60);
 /// The size limit of a call before the login. It must fit a token.
 const LOGIN_BYTES_MAX: usize = 32 * 1024;
@@ -44,7 +44,7 @@ const FORGET_EVERY: Duration = Duration::from_secs(10);
 /// The facts about this node that pages show, besides those of the cluster.
 pub(super) struct Node {
     pub(super) id: NodeId,
-    /// The states of its actors.
+    /// The states of this node's actors.
     pub(super) status: StatusTree,
     pub(super) clock: Clock,
     pub(super) registry: Registry,
@@ -169,7 +169,7 @@ impl Service {
     ) -> Result<Option<Rc<Session>>, Fault> {
         guard::check_origin(head, &self.access.spec.host_names)?;
         let (gate, config) = (&self.node.gate, self.node.registry.context().config.load_full());
-        // Listeners may be added while the broker runs.
+        // Refuse calls if a listener with authentication was added after the console started without logins.
         if !gate.needs_login() && config.console_broker_listener().is_empty() && is_secured(&config)
         {
             let why = "The broker requires logins now, but the console started without them. Restart the node.";
@@ -291,7 +291,7 @@ async fn without_body(upload: Upload, reply: Reply) -> http::Reply {
     sent(reply, None)
 }
 
-/// Converts a reply to an HTTP response. Replies without a ticket are small, or are built-in pages.
+/// Converts a reply to an HTTP response. Only small replies and built-in pages have no memory reservation.
 fn sent(reply: Reply, ticket: Option<Ticket>) -> http::Reply {
     let (status, headers) = (reply.status, reply.headers());
     let body = match ticket {

@@ -31,7 +31,7 @@ const CALLS_MAX: usize = 8;
 const PLACE_WAIT: Duration = Duration::from_secs(10);
 /// How long a session keeps its connections and its counters after its last call.
 const KEPT_MS: Millis = 60_000;
-/// How long counters are reused for other pages. Pages poll at twice this interval.
+/// How long a session's sampled counters are cached for its other pages. Pages poll at twice this interval.
 const COUNTERS_MS: Millis = 5_000;
 
 /// The inputs that decide a session user's rights: the address of a call, and the ACLs.

@@ -31,9 +31,9 @@ const TRIES: (u32, Duration) = (20, Duration::from_millis(100));
 /// The direction in which a search continues.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Direction {
-    /// To older records.
+    /// Towards older records.
     Back,
-    /// To newer ones.
+    /// Towards newer records.
     Forth,
 }
 
@@ -52,7 +52,7 @@ impl Direction {
     }
 }
 
-/// One stretch: offsets of a partition, and the records found in it.
+/// An offset range of one partition, and the records found in it.
 pub(super) struct Stretch {
     pub(super) partition: PartitionId,
     range: Range<Offset>,
@@ -94,7 +94,7 @@ impl Stretch {
         }
     }
 
-    /// The offset at which the search continues. A backward stretch that was not read to its end does not count.
+    /// The offset at which the search continues. A backward search rereads a range that was not read to its end.
     pub(super) fn edge(&self) -> Offset {
         match (self.direction, self.kept.front()) {
             (Direction::Forth, _) => self.at.max(self.range.start),
@@ -153,7 +153,7 @@ impl Stretch {
 /// The JSON of a record, if it is wanted.
 pub(super) type Show<'a> = dyn Fn(PartitionId, &Record<'_>) -> Option<Value> + 'a;
 
-/// Reads the stretches to their ends, or until `budget` bytes have come. Uses the leaders in the latest metadata.
+/// Reads the offset ranges completely, or until `budget` bytes have come, from the leaders in the latest metadata.
 pub(super) async fn read(
     cluster: &mut Cluster,
     topic: &str,
@@ -176,7 +176,7 @@ pub(super) async fn read(
         }
         if round.bytes == 0 && !round.has_passed_gap {
             if !round.is_held_back {
-                // The remaining stretches lie beyond the ends of their partitions.
+                // The remaining offset ranges lie beyond the ends of their partitions.
                 break;
             }
             tries += 1;
@@ -197,7 +197,7 @@ pub(super) async fn read(
 struct Round {
     bytes: usize,
     has_passed_gap: bool,
-    /// Whether a partition has records that have not come.
+    /// Whether a leader withheld records, because of a quota or remote storage, so that the fetch must be retried.
     is_held_back: bool,
 }
 
@@ -220,7 +220,7 @@ async fn fetch(
     let bytes: usize = partitions.iter().flat_map(|one| &one.records).map(|it| it.len()).sum();
     round.bytes += bytes;
     for partition in &partitions {
-        // A broker that has just started does not know its remote segments yet.
+        // Retry: a broker that has just started does not know its remote segments yet.
         if partition.error_code == ErrorCode::ReplicaNotAvailable.code() {
             round.is_held_back = true;
             continue;
@@ -285,7 +285,7 @@ mod tests {
         assert_eq!(read(0..10, Back, 9).await, (values(&[0, 2, 4, 6, 8]), 0));
         assert_eq!(read(0..10, Back, 2).await, (values(&[6, 8]), 6));
         assert_eq!(read(3..7, Back, 2).await, (values(&[4, 6]), 3));
-        // The stretch could not be read to its end.
+        // The offset range could not be read to its end.
         assert_eq!(read(3..20, Back, 2).await, (Vec::new(), 20));
     }
 
@@ -294,7 +294,7 @@ mod tests {
         let mut batch = BatchBuilder::new();
         (0..5).for_each(|_| batch.append(0, None, Some(b"x")));
         let mut bytes = batch.build().to_vec();
-        // The attributes say that it is compressed by gzip.
+        // Corrupt the batch: its attributes now claim gzip compression.
         bytes[22] = 1;
         let batch = split(&bytes).next().expect("there is one").expect("its header is whole");
         let mut stretch = Stretch::new(0, 0..9, Direction::Forth, 1);

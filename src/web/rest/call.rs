@@ -18,7 +18,7 @@ use crate::access::ticket::Ticket;
 use vltava_network::http::{Body, Head, Reply, unescaped};
 use vltava_requests::registry::Caller;
 
-/// The media types of version 3 and of version 2.
+/// The media types of REST API v3 (`JSON`) and v2 (`V2`).
 const JSON: &str = "application/json";
 const V2: &str = "application/vnd.kafka.v2+json";
 /// How long a stream of records may last.
@@ -154,7 +154,7 @@ impl Answer {
         Self { status: 200, content: Content::Pieces(pieces), media_type: None, sent: None }
     }
 
-    /// Converts the answer to an HTTP reply. Only a short refusal has no ticket.
+    /// Converts the answer to an HTTP reply. Only a short refusal comes without a memory reservation (`ticket`).
     pub(super) fn into_reply(self, usual_type: &'static str, ticket: Option<Ticket>) -> Reply {
         let (body, time_max) = match (self.content, ticket) {
             (Content::Pieces(pieces), ticket) => {

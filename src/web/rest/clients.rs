@@ -39,7 +39,7 @@ pub(super) struct Clients {
     users: RefCell<HashMap<(String, bool, IpAddr), Rc<User>>>,
 }
 
-/// Connections that one call has for itself. They go back when it is dropped.
+/// Connections that one call uses exclusively. They return to the user's pool when the lease is dropped.
 pub(super) struct Lease {
     client: Option<(Cluster, Producer)>,
     user: Rc<User>,
@@ -47,7 +47,7 @@ pub(super) struct Lease {
 }
 
 impl Clients {
-    /// Starts the task that closes idle connections. It ends with the clients.
+    /// Creates the connection pools, and starts a task that closes idle connections until the pools are dropped.
     pub(super) fn start(registry: Registry) -> Rc<Self> {
         let clients = Rc::new(Self { registry, users: RefCell::default() });
         let watched = Rc::downgrade(&clients);
@@ -78,7 +78,7 @@ impl Clients {
             (caller.principal.as_str().to_owned(), caller.principal.is_by_token(), caller.address);
         let mut users = self.users.borrow_mut();
         if users.len() >= USERS_MAX && !users.contains_key(&key) {
-            // Users with calls under way stay. The listener's limit of connections bounds them.
+            // Evict only an idle user. The number of active users is bounded by the listener's connection limit.
             let idle = users.iter().filter(|(_, user)| Rc::strong_count(user) == 1);
             let idlest = idle.min_by_key(|(_, user)| user.used.get()).map(|(key, _)| key.clone());
             idlest.and_then(|key| users.remove(&key));

@@ -1,6 +1,6 @@
 //! Turns fetched chunks into the JSON of one answer to a consumer, and records how much of each chunk it holds.
 //!
-//! A record that cannot be read ends the answer before it. It is the error of the next one, and is never skipped.
+//! An unreadable record ends the response before it. The next response reports its error; it is never skipped.
 
 use std::ops::ControlFlow;
 
@@ -68,7 +68,7 @@ pub(super) async fn make(
     Ok(schemas.source.work(move |job| write(&chunks, form, &readers, limits, job)).await?)
 }
 
-/// The ids of the first schemas that the records name, in their order, each with its topic and its part.
+/// The first schema ids that the records name, in order, each with its topic and whether it is for key or value.
 fn ids(chunks: &[Chunk], limits: Limits) -> Vec<(String, Part, SchemaId)> {
     let (mut ids, mut bytes): (Vec<(&str, Part, SchemaId)>, _) = (Vec::new(), 0);
     for chunk in chunks {
@@ -157,7 +157,7 @@ fn content(
         true => Ok(()),
         false => Err(Refusal::invalid(format!("its JSON has more than {} MiB", bytes_max >> 20))),
     };
-    // A control character takes six bytes in a string.
+    // Allow for escaping: a control character takes six bytes in a JSON string.
     let may_be_text =
         form == Embedded::Text || matches!((form, part), (Embedded::Schema(_), Part::Key));
     let controls = if may_be_text { data.iter().filter(|byte| **byte < b' ').count() } else { 0 };
@@ -174,7 +174,7 @@ fn content(
             json!(str::from_utf8(data).map_err(|_| Refusal::invalid("it is not UTF-8"))?)
                 .to_string()
         }
-        // Keys are often plain text beside values with a schema.
+        // Return a key without schema framing as a string: keys are often plain text while values have a schema.
         Embedded::Schema(_) => match (part, header, str::from_utf8(data)) {
             (Part::Key, None, Ok(text)) if !text.starts_with(['\0', '\u{1}']) => {
                 json!(text).to_string()

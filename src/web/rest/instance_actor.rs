@@ -81,7 +81,7 @@ pub(super) fn no_records(form: Embedded) -> Answer {
 }
 
 impl Instance {
-    /// Serves until the instance is closed, or has had no command for `lifetime`. Then it gives up its `place`.
+    /// Serves until the instance is closed, or has had no command for `lifetime`. Then releases its slot, `place`.
     pub(super) async fn run(
         mut self,
         mut mailbox: Mailbox,
@@ -317,7 +317,7 @@ async fn assigned(consumer: &mut Consumer) -> Result<Option<Vec<TopicPartition>>
     let end = Instant::now() + JOIN_MAX;
     loop {
         match maintain(consumer).await {
-            // The user can still choose an offset.
+            // A missing offset is no error here: the user can still seek to one.
             Ok(_) | Err(ConsumerError::NoOffset(_)) => {}
             Err(error) => return Err(error.into()),
         }
@@ -340,7 +340,7 @@ async fn deliver(mut records: Vec<u8>, form: Embedded, reply: Reply) -> bool {
     matches!(timeout(2 * BODY_MAX, has_left).await, Ok(Ok(())))
 }
 
-/// Marks each leading chunk as consumed up to its offset in `ends`, and returns the unsent records to the consumer.
+/// Marks each leading chunk as consumed up to its offset in `ends`, and puts unsent records back into the consumer.
 fn settle(consumer: &mut Consumer, mut chunks: Vec<Chunk>, ends: &[Offset]) {
     for (chunk, &end) in chunks.iter_mut().zip(ends).filter(|(chunk, end)| **end > chunk.position) {
         consumer.mark_consumed(chunk, end);

@@ -56,7 +56,7 @@ const HOST_BYTES_MAX: usize = 260;
 /// The REST interface of one broker. It lives on the thread of the listener.
 pub(crate) struct Rest(Rc<Shared>);
 
-/// The parts that calls share with streams, which outlive them.
+/// The state that REST calls share with produce streams, which outlive their call.
 struct Shared {
     access: Rc<Access>,
     registry: Registry,

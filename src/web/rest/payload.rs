@@ -27,7 +27,7 @@ const HEADER_BYTES: usize = 128;
 /// The memory that the records of one call have taken.
 pub(super) struct Effort {
     bytes: usize,
-    /// The bytes by which the records exceed their JSON, and the memory reserved for that.
+    /// The bytes by which the encoded records exceed the size of their JSON.
     grown: usize,
     room: Held,
 }
@@ -112,7 +112,7 @@ impl Embedded {
             .map(|(form, ..)| form)
     }
 
-    /// Its name and its media type.
+    /// The name of this embedded format, and its media type.
     pub(super) fn names(self) -> (&'static str, &'static str) {
         let found = FORMS.into_iter().find(|(form, ..)| *form == self);
         found.map(|(_, name, media_type)| (name, media_type)).unwrap_or_default()

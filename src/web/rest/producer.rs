@@ -103,7 +103,7 @@ struct Sequence {
     next: i32,
 }
 
-/// The records of one partition that are not written yet, by their numbers in the call.
+/// The unwritten records of one partition, as indexes into the call's records.
 #[derive(Debug, Default)]
 struct Lane {
     batches: VecDeque<Vec<usize>>,
@@ -120,7 +120,7 @@ type Response = Result<PartitionProduceResponse, ClientError>;
 /// An idempotent producer. A dropped call leaves it consistent: the sequences of that call's partitions are dropped
 /// with it.
 pub(super) struct Producer {
-    /// The latest id, with the sequence number 0. Only partitions in `sequences` have used it.
+    /// The latest producer id, with the sequence number 0. Only partitions in `sequences` have used it.
     fresh: Option<Sequence>,
     sequences: HashMap<TopicPartition, Sequence>,
     /// Chooses the partition for records without a key.
@@ -211,7 +211,7 @@ impl Producer {
     }
 }
 
-/// Sends rounds of batches until none is left. After an error some may remain.
+/// Sends batches to the leaders until none is left. After an error some may remain unsent.
 async fn write(
     cluster: &mut Cluster,
     topic: &str,
@@ -249,7 +249,7 @@ async fn new_sequence(cluster: &mut Cluster) -> Result<Sequence, ClientError> {
         let answer = node
             .send(&request, node.version_up_to::<InitProducerIdRequest>(INIT_VERSION_MAX)?)
             .await?;
-        // Only a user who may write to no topic at all gets no id.
+        // Report a topic authorization error: only a user who may write to no topic gets no producer id.
         if answer.error_code == ErrorCode::ClusterAuthorizationFailed.code() {
             return Err(ClientError::Api(ErrorCode::TopicAuthorizationFailed.into()));
         }
@@ -259,7 +259,7 @@ async fn new_sequence(cluster: &mut Cluster) -> Result<Sequence, ClientError> {
     cluster.retry(asking).await
 }
 
-/// Sends the first batch of each lane to its leader, and returns a response for each.
+/// Sends the first pending batch of each partition to its leader, and returns a response for each.
 async fn round(
     cluster: &mut Cluster,
     topic: &str,
@@ -323,7 +323,7 @@ impl Lane {
         Some(batch.build())
     }
 
-    /// Handles the response to the first batch. Returns the error if the batch must be retried after a backoff.
+    /// Handles the response to a partition's first batch. Returns the error if it needs a retry after a backoff.
     fn take(
         &mut self,
         partition: PartitionId,
@@ -353,8 +353,8 @@ impl Lane {
         };
         let (code, may_pass) = (error.code(), is_transient(&error));
         let failure = Failure::from(error);
-        // The batch may have been written. The next one with its sequence number would be acknowledged as a duplicate,
-        // and lost.
+        // The batch may have been written, so its sequence number must not be reused: the next batch would be
+        // acknowledged as a duplicate, and lost.
         let is_unclear = matches!(code, None | Some(ErrorCode::UnknownServerError));
         if may_pass || is_unclear || self.doubt.is_some() {
             self.batches.push_front(batch);
@@ -408,7 +408,7 @@ impl Lane {
         }
     }
 
-    /// Fails all records that are left.
+    /// Fails all unwritten records of this partition.
     fn give_up(&mut self, failure: &Failure, outcomes: &mut Outcomes) {
         let mut doubt = self.doubt.take().map(|doubt| {
             Failure::new(
@@ -428,7 +428,7 @@ impl Lane {
 mod tests {
     use super::*;
 
-    /// Gives these responses to a lane with four records in one batch. The outcomes are offsets or error codes.
+    /// Applies these responses to a partition's batch of four records. The outcomes are offsets or error codes.
     fn after(responses: &[(ErrorCode, Option<i32>)]) -> (Lane, Vec<Option<Result<Offset, u32>>>) {
         let record = |_| Outgoing {
             partition: None,

@@ -41,7 +41,7 @@ const fn count() -> usize {
 /// Merges the sorted tables into one sorted array.
 const fn merged<const COUNT: usize>() -> [Key; COUNT] {
     let mut merged = [TABLES[0][0]; COUNT];
-    // How many keys of each table are taken.
+    // For each key table, the number of keys already merged.
     let mut taken = [0; TABLES.len()];
     let mut at = 0;
     while at < COUNT {

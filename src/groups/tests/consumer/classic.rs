@@ -55,7 +55,7 @@ impl Classic {
         writer.freeze()
     }
 
-    /// Sends the next request of a real client.
+    /// Sends the request that a real classic client would send next.
     pub(super) fn go_on(&mut self, shard: &mut Shard) {
         if self.is_joined {
             match shard.ask(heartbeat_of("g", &self.id, self.generation)).first() {

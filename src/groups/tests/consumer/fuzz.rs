@@ -74,7 +74,7 @@ fn act_classic(dice: &mut Random, shard: &mut Shard, olds: &mut Vec<Classic>) {
         0 | 1 if olds.len() < 4 => olds.push(Classic::new(TOPICS[dice.below(4)])),
         2 if !olds.is_empty() => {
             let old = olds.remove(which(dice, olds));
-            // Some disappear.
+            // One in three clients disappears without leaving the group.
             if dice.below(3) > 0 {
                 old.leave(shard);
             }

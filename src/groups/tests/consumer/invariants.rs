@@ -15,7 +15,7 @@ use crate::modern::member::{LEFT_TEMPORARILY, MemberState};
 use vltava_metadata::Image;
 use vltava_protocol::types::{PartitionId, TopicId};
 
-/// The values of the last step, for comparison.
+/// The values seen after the previous step of a random history, for comparison.
 #[derive(Default)]
 pub(super) struct Seen {
     epochs: (i32, i32),
@@ -32,8 +32,7 @@ pub(super) fn check(shard: &Shard, clients: &[Client], seen: &mut Seen) {
             assert_eq!(mine, successor, "a successor sees something else");
             epochs(group, seen);
             owners(group, &shard.ground.image);
-            // An upgraded group begins with the assignment of its former leader, and changes by timers are not assigned
-            // yet.
+            // An upgraded group starts with its classic assignment; changes by timers are not assigned yet.
             let is_computed = group.epochs.assigned_at != 0;
             let is_present = group.epochs.group == group.epochs.assignment;
             if is_computed && is_present && group.epochs.assignment != seen.epochs.1 {
@@ -63,7 +62,7 @@ pub(super) fn check(shard: &Shard, clients: &[Client], seen: &mut Seen) {
     }
 }
 
-/// Epochs only grow, in the right order.
+/// Checks that the group, assignment and member epochs only grow, and stay in the right order.
 fn epochs(group: &ConsumerGroup, seen: &Seen) {
     assert!(group.epochs.group >= seen.epochs.0 && group.epochs.assignment >= seen.epochs.1);
     assert!(group.epochs.assignment <= group.epochs.group, "an assignment for an epoch to come");

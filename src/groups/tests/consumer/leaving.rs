@@ -48,7 +48,7 @@ fn the_assignment_waits_while_members_leave_one_after_another() {
     shard.advance(30);
     owned(&mut clients, &mut shard);
     assert_eq!(owned(&mut clients, &mut shard), 120);
-    // The wait is limited: the remaining members get the partitions even if others keep leaving.
+    // The reassignment delay is limited: the remaining members get the partitions even if others keep leaving.
     let (mut shard, mut clients) = group(20);
     for _ in 0..8 {
         leave(&mut shard, &mut clients);

@@ -50,7 +50,7 @@ fn everything(member_id: &str) -> SyncGroupRequestAssignment {
     assignment_of(member_id, assignment)
 }
 
-/// The error code, and the bytes of the assignment.
+/// Sends a SyncGroup, and returns the error code and the assignment bytes.
 fn sync(shard: &mut Shard, member_id: &str, generation_id: i32, own: bool) -> (i16, Vec<u8>) {
     let assignments = if own { vec![everything(member_id)] } else { Vec::new() };
     sync_with(shard, member_id, generation_id, assignments)
@@ -100,7 +100,7 @@ fn a_group_is_upgraded_and_downgraded() {
     assert_eq!(kind(&shard), "consumer");
     assert_eq!(newcomer.owned.len(), 0, "the classic member has everything");
     assert_eq!(beat(&mut shard, &id, generation), ErrorCode::RebalanceInProgress);
-    // It rejoins without its partitions, and so revokes half of them.
+    // The classic member rejoins without its partitions, and so revokes half of them.
     let again = join(&mut shard, &id).unwrap();
     assert_eq!((again.error_code, again.member_id.as_str()), (0, id.as_str()));
     assert!(again.generation_id > generation);

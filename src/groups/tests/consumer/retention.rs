@@ -18,7 +18,7 @@ fn has_offsets(shard: &Shard) -> bool {
     shard.machine.offsets.of_group("g").is_some()
 }
 
-/// A consumer of a quiet topic has nothing to commit for long. Its group must not lose its place when it restarts.
+/// A consumer of an idle topic may not commit for a long time. Its offsets must still be there when it restarts.
 #[test]
 fn offsets_stay_until_the_group_has_been_empty_for_long() {
     let settings = GroupSettings {

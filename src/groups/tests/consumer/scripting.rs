@@ -153,7 +153,7 @@ pub(in crate::tests) fn listed<'a>(topics: impl Iterator<Item = (String, &'a [i3
     if all.is_empty() { "none".into() } else { all.join(",") }
 }
 
-/// [`listed`] for the topics of any message that has their ids, or their names.
+/// Applies [`listed`] to the topics of any message type, whether it identifies them by id or by name.
 macro_rules! list {
     ($topics:expr, by id) => {
         listed($topics.iter().map(|one| (topic_name(one.topic_id), one.partitions.as_slice())))

@@ -48,7 +48,7 @@ fn a_thousand_members_settle_within_a_second_and_miss_one_within_half_a_second()
     for client in &clients {
         assert_eq!(client.owned.len(), 2, "{}", client.id);
     }
-    // A while later, all members have the long interval.
+    // After two seconds without changes, all members have the long heartbeat interval.
     let quiet_at = shard.now + 2_000;
     while shard.now < quiet_at {
         beat_next(&mut shard, &mut clients, &mut due);

@@ -29,14 +29,14 @@ pub(super) enum Call {
     },
 }
 
-/// The result of a call.
+/// The fake share coordinator's response to a request.
 #[derive(Debug)]
 pub(super) enum Answer {
     Begun(Outcome),
     Deleted { topics: Vec<TopicId>, is_whole: bool },
 }
 
-/// The states of one group's partitions, by their epochs.
+/// A fake share coordinator, which tracks the state epoch of each partition of one group.
 #[derive(Debug, Default)]
 pub(super) struct FakeShareCoordinator {
     pub(super) states: BTreeMap<Partition, i32>,

@@ -67,7 +67,7 @@ impl World {
             self.keeper.begin(&request, self.shard.now);
         }
         if response.error_code != 0 {
-            // It is fenced, and joins again.
+            // The member is fenced, and joins again.
             (client.epoch, client.has_told) = (0, false);
             client.assigned.clear();
             return;
@@ -82,7 +82,7 @@ impl World {
         }
     }
 
-    /// The share coordinator carries out a request. The group may not learn of it.
+    /// Lets the share coordinator carry out a request. The group gets the result only if `is_told`.
     fn work(&mut self, is_told: bool, dice: &mut Random) {
         let used = self.used();
         let image = self.shard.ground.image.clone();
@@ -254,7 +254,7 @@ fn run(seed: u64) {
     let keeper = FakeShareCoordinator::default();
     let mut world = World { shard, clients: Vec::new(), keeper, epochs: (0, 0) };
     change(&mut world.shard, cluster(&[("a", 3), ("b", 2)]));
-    // A former group of this name has left state.
+    // An earlier group with the same id has left state at the share coordinator.
     let topic_id = world.shard.ground.image.topics.id("a").expect("it is there");
     world.keeper.states.insert((topic_id, 0), 40);
     for _ in 0..100 {

@@ -34,7 +34,7 @@ fn topics_deleted_without_a_shard_are_forgotten() {
         _ => panic!("the group is lost"),
     };
 
-    // An image that is older than the group proves no deletion.
+    // A topic missing from a metadata image older than the group does not count as deleted.
     shard.reload();
     assert_eq!(topics(&shard), 2);
     shard.ground.image = cluster(&[("a", 1), (OFFSETS_TOPIC, 2)]);
@@ -42,7 +42,7 @@ fn topics_deleted_without_a_shard_are_forgotten() {
     assert_eq!(topics(&shard), 1);
 }
 
-/// A group that has lost its topics still has records. Without tombstones the next shard would have it again.
+/// A group whose topics were deleted still has records. Without tombstones the next shard would load it again.
 #[test]
 fn a_group_without_topics_does_not_vanish() {
     let mut shard = Shard::new(GroupSettings::default());

@@ -19,7 +19,7 @@ fn subtopologies(tasks: &[i32]) -> Subtopologies {
     tasks.iter().enumerate().map(one).collect()
 }
 
-/// Assigns tasks to the members of these processes, who have had `before`.
+/// Runs the assignor for members of the given processes, whose previous tasks are `before`.
 fn run(
     processes: &[&str],
     before: &[AssignedTasks],

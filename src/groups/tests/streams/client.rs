@@ -11,7 +11,7 @@ use vltava_protocol::wire::messages::streams_group_heartbeat::{
     StreamsGroupHeartbeatRequest, TaskIds,
 };
 
-/// A joined stream and a table with state.
+/// The test topology: a stream with a join, and a stateful table.
 pub(super) const TOPOLOGY: &str = "a >r | b <r b&r +s | c +t";
 
 #[derive(Clone, Debug, Default)]
@@ -20,9 +20,9 @@ pub(super) struct Instance {
     pub(super) epoch: i32,
     pub(super) instance_id: Option<String>,
     pub(super) process_id: String,
-    /// Its active, standby and warm-up tasks.
+    /// The instance's active, standby and warm-up tasks.
     pub(super) tasks: [Vec<TaskIds>; 3],
-    /// The tasks that it reported last; none after a failure.
+    /// The tasks that the instance last reported; none after a failed heartbeat.
     pub(super) reported: Option<[Vec<TaskIds>; 3]>,
     pub(super) interval_ms: Millis,
 }
@@ -60,7 +60,7 @@ impl Instance {
         self.reported = None;
     }
 
-    /// Its tasks, as it knows them.
+    /// The tasks that the instance believes it has.
     pub(super) fn known(&self) -> Tasks {
         let set = |tasks: &Vec<TaskIds>| -> TaskSet {
             let of = |ids: &TaskIds| of_subtopology(&ids.subtopology_id, &ids.partitions).collect();

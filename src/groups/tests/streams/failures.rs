@@ -36,7 +36,7 @@ fn group(shard: &Shard) -> &StreamsGroup {
     }
 }
 
-/// An instance that has all tasks, and one that waits for its share. The first was told to give up some tasks.
+/// Two instances: `first` has all tasks and was told to revoke some, and the second waits for those.
 fn two(shard: &mut Shard, mut first: Instance) -> [Instance; 2] {
     let mut second = Instance::new("m2", "p2");
     assert!(first.beat(shard));
@@ -56,7 +56,7 @@ fn a_member_learns_of_its_tasks_although_responses_get_lost() {
     one.lose(&mut shard);
     assert!(one.beat(&mut shard));
     assert_eq!(one.known().active.len(), 9);
-    // It must give up tasks, and that response gets lost too.
+    // A second member joins, so the first must revoke tasks; the response that says so is lost too.
     let mut two = Instance::new("m2", "p2");
     shard.advance(2_000);
     assert!(two.beat(&mut shard));

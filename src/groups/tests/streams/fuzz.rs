@@ -21,7 +21,7 @@ fn act(dice: &mut Random, shard: &mut Shard, instances: &mut Vec<Instance>) {
     let at = dice.below(instances.len().max(1));
     match dice.below(18) {
         0..=2 if instances.len() < 6 => {
-            // An id and an instance id always come from the same process.
+            // A given member id or instance id always comes from the same process.
             let (number, process) = (dice.below(4), dice.below(3));
             let mut instance = Instance {
                 id: format!("m{number}-{process}"),
@@ -89,7 +89,7 @@ fn check(shard: &Shard, seen: &mut (i32, i32)) {
     }
 }
 
-/// An active task has one owner, and the group knows it. A process has a task once.
+/// Checks that each active task has one owner, known to the group, and that no process has a task twice.
 fn owners(group: &StreamsGroup) {
     let mut active = BTreeSet::new();
     let mut places: BTreeMap<_, &str> = BTreeMap::new();

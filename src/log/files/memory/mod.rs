@@ -4,8 +4,8 @@
 //! After a kill, all that was written is there. After a power loss, all that was synced is there, and any part of the
 //! rest.
 //!
-//! Content and names have two states each: the present one, and the last synced one with the changes since. A kill
-//! keeps the first. A power loss keeps the second and, by a seed, some of the changes.
+//! File contents and names each have two states: the current one, and the last synced one plus the changes since. A
+//! kill keeps the first. A power loss keeps the second and, by a seed, some of the changes.
 
 mod calls;
 mod names;
@@ -61,7 +61,7 @@ struct Node {
     data: Vec<u8>,
     /// The content at the last sync.
     synced: Vec<u8>,
-    /// The changes since then, in order.
+    /// The unsynced changes to the file's content, in order.
     dirty: Vec<Dirty>,
     /// The size up to which room is reserved. Only counts if it is above the length.
     reserved: usize,
@@ -79,7 +79,7 @@ impl Node {
 struct Trap {
     call: Call,
     is_it: fn(&Path) -> bool,
-    /// The number of changes that still succeed from that call on.
+    /// The number of changes that still succeed after the triggering call, before the crash.
     changes: u64,
 }
 
@@ -92,7 +92,7 @@ struct State {
     next_node: u64,
     /// The number of mutating calls so far: a test crashes the process in each of them in turn.
     changes: u64,
-    /// The process dies in the call after so many changes: half of that call is done, and every later one fails.
+    /// The process dies in the call after this many changes: that call is half done, and every later one fails.
     crash_at: Option<u64>,
     crashed: bool,
     trap: Option<Trap>,
@@ -133,7 +133,7 @@ fn write_into(data: &mut Vec<u8>, position: usize, bytes: &[u8]) {
 }
 
 impl State {
-    /// Counts a changing call. True if the process dies in it.
+    /// Counts a call that modifies the file system. True if the simulated process dies during it.
     fn change(&mut self, call: Call) -> io::Result<bool> {
         self.check(call)?;
         self.changes += 1;
@@ -219,7 +219,7 @@ impl State {
         self.names.iter().find(|(_, name)| is_it(name)).map(|(path, _)| path.as_path())
     }
 
-    /// Changes a name. Either all of it happens, or nothing.
+    /// Applies a change to a directory entry, atomically.
     fn rename(&mut self, call: Call, renaming: Renaming) -> io::Result<()> {
         if self.change(call)? {
             return Err(gone());
@@ -286,7 +286,7 @@ impl MemoryFiles {
         self.0.lock().crashed
     }
 
-    /// Removes a crash that has not happened yet.
+    /// Cancels a planned crash that has not happened yet.
     pub fn forget_crash(&self) {
         let mut state = self.0.lock();
         (state.trap, state.crash_at) = (None, None);
@@ -328,7 +328,7 @@ impl MemoryFiles {
         self.0.lock().full_at_sync = path.map(Path::to_owned);
     }
 
-    /// Sets the time for changed files.
+    /// Sets the modification time that files get when they are changed.
     #[cfg(test)]
     pub(crate) fn set_now(&self, now: Millis) {
         self.0.lock().now = now;
@@ -413,7 +413,7 @@ impl MemoryFiles {
         let mut names = old.durable_names.clone();
         let kept = random.below(old.renamings.len() + 1);
         old.renamings[..kept].iter().for_each(|renaming| apply(&mut names, renaming));
-        // A name is lost if its directory is.
+        // A file does not survive the power loss if its directory does not.
         let dirs: Vec<_> = names.keys().cloned().collect();
         names.retain(|path, _| {
             path.ancestors()

@@ -17,8 +17,8 @@ pub(super) enum Renaming {
     Remove(PathBuf),
 }
 
-/// Makes the changes in the directory `dir` durable, as a sync of it does. The others stay pending: a power loss may
-/// undo them, but not those that were made durable before them.
+/// Makes the changes in the directory `dir` durable, as a sync of it does. Changes elsewhere stay pending: a power loss
+/// may undo them, but not those that were made durable before them.
 pub(super) fn sync(
     durable: &mut BTreeMap<PathBuf, Name>,
     renamings: Vec<Renaming>,
@@ -31,8 +31,8 @@ pub(super) fn sync(
             pending.push(renaming);
             continue;
         }
-        // Moves the synced change ahead of each pending one, from last to first, and adjusts the paths of both to the
-        // new order.
+        // Moves the synced directory change ahead of each pending one, from last to first, and adjusts the paths of
+        // both to the new order.
         let mut left = Vec::with_capacity(pending.len());
         for earlier in pending.into_iter().rev() {
             let before = renaming.before(&earlier);

@@ -1,4 +1,4 @@
-//! Requests to servers and proxies of the test.
+//! Tests of the HTTP client against mock servers and proxies.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! The client against servers that send fixed bytes, and the server against peers that do.
+//! Tests of the HTTP client against servers that send fixed bytes, and of the server against such peers.
 
 mod client;
 mod listener;

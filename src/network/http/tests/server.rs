@@ -1,4 +1,4 @@
-//! Peers that are slow, or that speak another version.
+//! Tests of the HTTP server with peers that are slow, or that speak another HTTP version.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -156,7 +156,7 @@ fn changed_replies_do_no_harm() {
         ends_at_ms: recording.now_ms,
         is_renewal: false,
     };
-    // The second request has the nonce that follows from the seed.
+    // Resets the random seed, so that the second request has the nonce of the recording.
     random::seed_thread(7);
     wanted.login(None, recording.now_ms);
     let request = wanted.login(keys.first(), recording.now_ms);
@@ -185,7 +185,7 @@ fn ticket_caches_are_read() {
     for place in 0..recording.cache.len() {
         let mut changed = recording.cache.clone();
         changed[place] ^= 0x81;
-        // Nothing panics, and no length field is trusted.
+        // Parsing a damaged ticket cache must not panic or trust its length fields.
         let _ = credential::parse_cache(&changed);
         let _ = credential::parse_cache(&changed[..place]);
     }

@@ -50,7 +50,7 @@ enum Key {
     Ecdsa(Box<EcdsaKeyPair>),
 }
 
-/// Parts that an operator adds: the id of the key, or claims that an endpoint wants.
+/// An operator's additions to a JWT assertion: the key id, or claims that the token endpoint requires.
 #[derive(Default)]
 struct Template {
     header: Map<String, Value>,

@@ -77,10 +77,10 @@ struct Credentials {
 struct Form {
     /// The client's id and secret; none if it has an assertion.
     authorization: Option<String>,
-    /// The body, up to the assertion.
+    /// The form body of the token request, up to the assertion.
     start: String,
     assertions: Option<Assertions>,
-    /// The rest of the body.
+    /// The form body of the token request, after the assertion.
     end: String,
 }
 
@@ -113,7 +113,7 @@ impl Tokens {
                 unsecured::token(&module.options, clock.now())?;
                 (Source::Unsecured(module.options.clone()), "unsecuredLoginExtension_")
             }
-            // The second class name is the one from Kafka 3.
+            // The class name with `secured.` is the one from Kafka 3.
             Some("OAuthBearerLoginCallbackHandler" | "secured.OAuthBearerLoginCallbackHandler") => {
                 (Source::load(module, settings)?, "extension_")
             }
@@ -186,7 +186,7 @@ impl Source {
 impl Form {
     /// The grant `client_credentials`: with an assertion, or else with a secret.
     fn of_client(module: &Module, settings: Lookup<'_>) -> Result<Self, String> {
-        // The login module's options are the legacy way to set these.
+        // Reads a setting, or else the login module option that is its legacy form.
         let value = |key: &str, option: &str| {
             let option = module.options.get(option).map(|value| value.trim().to_owned());
             setting(settings, key).or(option).filter(|value| !value.is_empty())

@@ -1,6 +1,6 @@
 //! The keys of an issuer that come over HTTP. They are fetched from time to time, and when a token has an unknown key.
 //!
-//! Listeners with the same address start with the same keys, so that a listener with new settings has them at once.
+//! Listeners with the same JWKS URL start with the same keys, so a reconfigured listener has them at once.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
@@ -29,9 +29,9 @@ pub(super) struct Fetched {
     known: Mutex<Known>,
     /// Whether a token has arrived that the known keys could not verify.
     is_wanted: AtomicBool,
-    /// Locked while a request in the background is under way.
+    /// Locked while a background request for the issuer's keys is under way.
     refreshing: tokio::sync::Mutex<()>,
-    /// The start of the last request for a login. Locked while one is under way.
+    /// The start of the last key request triggered by a login. Locked while such a request is under way.
     asked: tokio::sync::Mutex<Option<Instant>>,
 }
 
@@ -40,7 +40,7 @@ struct Known {
     keys: Arc<Keys>,
     /// The start time of the request that fetched the current keys.
     since: Option<Instant>,
-    /// The end of the last request for a login, if it has succeeded.
+    /// The end of the last key request triggered by a login, if it succeeded.
     confirmed: Option<Instant>,
 }
 
@@ -54,7 +54,7 @@ impl KeyWait {
         let (fetched, arrived) = (self.0, Instant::now());
         let ask = async {
             let mut asked = fetched.asked.lock().await;
-            // One request serves all logins that have arrived before it.
+            // One request for the keys serves all logins that arrived before it started.
             if asked.is_some_and(|at| at > arrived) {
                 return;
             }
@@ -65,7 +65,7 @@ impl KeyWait {
                 fetched.known.lock().confirmed = Some(Instant::now());
             }
         };
-        // After a timeout the keys are not current, which the check of the token sees.
+        // Ignores a timeout: the token check then finds that the keys are not current.
         let _ = timeout(WAIT_MAX, ask).await;
     }
 }
@@ -100,7 +100,7 @@ impl Fetched {
         self.known.lock().confirmed.is_some_and(|at| at.elapsed() < CURRENT_FOR)
     }
 
-    /// Makes the next [`refresh`](Self::refresh) fetch the keys. It waits longer than a login does.
+    /// Makes the next [`refresh`](Self::refresh) fetch the keys, with a longer timeout than a login has.
     pub(super) fn want(&self) {
         self.is_wanted.store(true, Ordering::Release);
     }

@@ -43,7 +43,7 @@ impl<'a> Jwt<'a> {
         Ok(Self { header: object(header)?, claims: object(claims)?, signed, signature })
     }
 
-    /// A text of the header.
+    /// A string field of the token's header.
     pub(super) fn header(&self, name: &str) -> Option<&str> {
         self.header.get(name)?.as_str()
     }

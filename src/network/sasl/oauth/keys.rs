@@ -90,7 +90,7 @@ impl Keys {
 impl Key {
     fn parse(key: &Value) -> Option<Self> {
         let text = |name: &str| key.get(name).and_then(Value::as_str);
-        // Some providers write the other alphabet of base64.
+        // Some providers encode key numbers in standard base64 instead of base64url.
         let number =
             |name: &str| BASE64.decode(text(name)?.replace('+', "-").replace('/', "_")).ok();
         if text("use").is_some_and(|purpose| purpose != "sig") {

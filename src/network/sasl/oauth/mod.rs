@@ -81,10 +81,10 @@ pub(super) enum Validator {
     Signed(signed::Validator),
 }
 
-/// The result of the first message.
+/// The result of validating the client's first OAUTHBEARER message.
 pub(super) enum Checked {
     Valid(Identity),
-    /// The error goes to the client, whose answer ends the exchange.
+    /// The token is invalid. The client gets the error, and its acknowledgement ends the exchange.
     Invalid {
         json: String,
         cause: String,
@@ -107,7 +107,7 @@ impl Validator {
             None | Some("internals.unsecured.OAuthBearerUnsecuredValidatorCallbackHandler") => {
                 unsecured::Validator::load(&module.options).map(Self::Unsecured)
             }
-            // The second class name is the one from Kafka 3.
+            // The class name with `secured.` is the one from Kafka 3.
             Some(
                 "OAuthBearerValidatorCallbackHandler"
                 | "secured.OAuthBearerValidatorCallbackHandler",
@@ -191,7 +191,7 @@ fn is_token(text: &str) -> bool {
         && body.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_~+/.".contains(&byte))
 }
 
-/// Whether a message can carry this pair.
+/// Whether `key` and `value` form a valid SASL extension.
 fn is_extension(key: &str, value: &str) -> bool {
     let is_value = |byte: u8| matches!(byte, 0x20..=0x7e | b'\t' | b'\r' | b'\n');
     !key.is_empty()

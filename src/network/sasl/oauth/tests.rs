@@ -23,7 +23,7 @@ mod assertions;
 
 /// Made by another implementation: a key set, and a token by each algorithm.
 const VECTORS: &str = include_str!("vectors.json");
-/// A time at which those tokens are valid.
+/// A time at which the tokens in `vectors.json` are valid.
 const NOW: Millis = 1_800_000_100_000;
 const SIGNED: &str =
     "org.apache.kafka.common.security.oauthbearer.OAuthBearerValidatorCallbackHandler";
@@ -498,7 +498,7 @@ async fn keys_over_http() {
     let server = server(&settings).expect("the settings are right");
     let token = issuer.token("one", &claims());
     assert!(name(&server, &token).is_err(), "there are no keys yet");
-    // The first request fails.
+    // The first request for the issuer's keys fails.
     server.refresh().await;
     assert!(name(&server, &token).is_err());
     server.refresh().await;

@@ -134,7 +134,7 @@ pub(super) fn token(options: &Options, now_ms: Millis) -> Result<String, String>
                     .map_err(|_| format!("the claim {name} is not a number"))?;
                 number.into()
             }
-            // The first character separates the elements.
+            // The first character of a list claim's value is the separator of its elements.
             "ListClaim" => {
                 let mut letters = value.chars();
                 let separator = letters.next();

@@ -1,8 +1,8 @@
 //! The client's side of SCRAM, by the crate `sasl`. It lacks SHA-512 and a few checks, which are here:
 //!
-//! * the server's nonce begins with ours, and the number of iterations is within limits;
-//! * a comma and an equals sign in a user name are encoded;
-//! * an error of the server is reported as such.
+//! * checks that the server's nonce begins with the client's, and that the iteration count is within limits;
+//! * escaping of commas and equals signs in a user name;
+//! * reporting of a server's error message as an error.
 
 use hmac::digest::InvalidLength;
 use sasl::client::mechanisms::Scram;
@@ -21,7 +21,7 @@ struct Sha512;
 macro_rules! provider {
     ($($hash:ident $name:literal)*) => {$(
         impl ScramProvider for $hash {
-            // The keys of a password are never handed to the crate, so any type does.
+            // The `sasl` crate requires a secret type, but never gets derived keys here, so any type works.
             type Secret = Pbkdf2Sha256;
 
             fn name() -> &'static str {

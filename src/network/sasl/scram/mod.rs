@@ -143,7 +143,7 @@ mod tests {
 
     #[test]
     fn the_rfcs_example() {
-        // RFC 7677, section 3: the proof and the signature of user and pencil.
+        // The example of RFC 7677, section 3: the proof and the signature for `user` with the password `pencil`.
         let mechanism = Mechanism::Sha256;
         let salt = STANDARD.decode("W22ZaJ0SNY7soEsUEjb6gQ==").unwrap();
         let salted = mechanism.salted_password("pencil", &salt, 4096);

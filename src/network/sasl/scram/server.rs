@@ -47,7 +47,7 @@ pub(in crate::sasl) struct Begun {
     /// The running client and server signatures over the messages so far.
     signatures: [hmac::Context; 2],
     stored_key: Vec<u8>,
-    /// The identity, or why there is none.
+    /// The identity that a correct proof authenticates, or the reason why the login will fail anyway.
     outcome: Result<Identity, String>,
 }
 

@@ -10,7 +10,7 @@ use crate::tls::path::{self, Peer};
 use crate::tls::revocation::Revocations;
 use crate::tls::trust::Trust;
 
-/// The title of each case with the words of its refusal, and its certificates.
+/// Each test case: its title, with the expected words of its refusal, and its certificate path.
 fn cases() -> impl Iterator<Item = (&'static str, Vec<CertificateDer<'static>>)> {
     include_str!("stores/paths.txt").split("# ").skip(1).map(|case| {
         let (title, text) = case.split_once('\n').expect("a case has a title");
@@ -18,7 +18,7 @@ fn cases() -> impl Iterator<Item = (&'static str, Vec<CertificateDer<'static>>)>
     })
 }
 
-/// Checks the first certificate an hour after it was made. The last one is trusted.
+/// Validates the first certificate of `path` an hour after it was made. The last certificate is the trust anchor.
 fn check(path: &[CertificateDer<'static>]) -> Result<(), String> {
     let [own, others @ .., trusted] = path else { panic!("a path has two ends") };
     let made = Certificate::read(own).map_or(0, |own| own.not_before.unsigned_abs());
@@ -62,7 +62,7 @@ fn a_common_name_that_stands_for_a_host_is_within_the_limits() {
 #[test]
 fn a_changed_certificate_is_refused() {
     let (_, path) = cases().find(|(title, _)| *title == "permitted names").expect("a case");
-    // The first four bytes are the frame, which no signature covers.
+    // Skips each certificate's first four bytes: the outer DER tag and length, which no signature covers.
     for (which, at) in (0..2).flat_map(|which| (4..path[which].len()).map(move |at| (which, at))) {
         let mut bytes = path[which].to_vec();
         bytes[at] ^= 1 << (at % 8);

@@ -66,7 +66,7 @@ fn hosts() {
 #[test]
 fn certificates_that_only_java_accepts() {
     let trusting = client("", &[]);
-    // Version 1, whose common name is the host, and one that is marked as an authority.
+    // An X.509 version 1 certificate with the host as its common name, and a server certificate marked as a CA.
     for (store, host) in [("old.pem", "old.test"), ("marked.pem", "marked.test")] {
         for version in ["TLSv1.2", "TLSv1.3"] {
             let server = server(store, &[("ssl.enabled.protocols", version)]);

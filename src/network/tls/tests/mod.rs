@@ -31,7 +31,7 @@ fn certificates(name: &str) -> Vec<CertificateDer<'static>> {
         .expect("it has certificates")
 }
 
-/// An hour after the certificates were made. One of them is valid for a day.
+/// A time one hour after the test certificates were made. One certificate is valid for only a day.
 fn now() -> Millis {
     let brief = certificates("brief.pem");
     Certificate::read(&brief[0]).expect("it is one").not_before * 1000 + HOUR

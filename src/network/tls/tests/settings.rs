@@ -111,7 +111,7 @@ fn changed_files_of_nodes() {
     // Nobody trusts the new authority yet.
     put("key", &["stranger.pem"]);
     refused("a client with these ssl settings cannot connect");
-    // Nodes that still have their old certificates would be cut off.
+    // Trusting only the new authority would disconnect nodes that still have their old certificates.
     put("trust", &["elsewhere.pem"]);
     refused("First add the new authority to the trust stores");
     for (key, trust) in [

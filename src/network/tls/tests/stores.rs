@@ -79,7 +79,7 @@ fn keys_in_old_and_new_encryption_schemes() {
     let mut count = 0;
     for key in text.split("-----END ENCRYPTED PRIVATE KEY-----\n").filter(|key| !key.is_empty()) {
         let key = format!("{key}-----END ENCRYPTED PRIVATE KEY-----");
-        // As in a file of properties, whose lines are joined.
+        // Joins the PEM key into one line, as a properties file does.
         let key = key.replace('\n', " ");
         let inline = [
             ("ssl.keystore.location", UNSET),
@@ -130,7 +130,7 @@ fn a_key_store_as_ber() {
     assert!(pkcs12::read(&deep, Some("store0"), passwords).is_err());
 }
 
-/// Every file cut at every place, and with every byte changed: a certificate that a peer sends could be any of them.
+/// Truncates and corrupts every file at every position, since a peer may send any such bytes as a certificate.
 #[test]
 fn damaged_files_are_refused() {
     let trust = || Trust::new(certificates("house.pem"), Revocations::default());
@@ -160,7 +160,7 @@ fn damaged_files_are_refused() {
     }
 }
 
-/// `bytes` cut and changed at every `step`th place.
+/// Variants of `bytes`, truncated or changed at every `step`th position.
 fn mutations(bytes: &[u8], step: usize) -> impl Iterator<Item = Vec<u8>> {
     let cut = (0..bytes.len()).step_by(step).map(|at| bytes[..at].to_vec());
     let changed = (0..bytes.len()).step_by(step).flat_map(|at| {

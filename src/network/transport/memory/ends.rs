@@ -1,4 +1,4 @@
-//! The two ends of a connection in memory, as tasks read from them and write to them.
+//! The two ends of an in-memory connection, with their async readers and writers.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -28,11 +28,11 @@ impl Stream {
     }
 }
 
-/// The receiving side.
+/// The receiving half of an in-memory connection.
 pub struct Reader {
     host: Host,
     pipe: u64,
-    /// Fires when the next piece arrives.
+    /// Fires when the next chunk of bytes in flight arrives.
     timer: Option<Pin<Box<Sleep>>>,
 }
 
@@ -42,7 +42,7 @@ impl fmt::Debug for Reader {
     }
 }
 
-/// The sending side.
+/// The sending half of an in-memory connection.
 #[derive(Debug)]
 pub struct Writer {
     host: Host,

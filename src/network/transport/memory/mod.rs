@@ -28,12 +28,12 @@ const BACKLOG: usize = 128;
 /// The interval between attempts to reach a host that does not answer.
 const CONNECT_RETRY: Duration = Duration::from_millis(100);
 
-/// One direction between two hosts.
+/// The simulated network conditions for traffic from one host to another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Link {
     /// Whether the link is cut, so that nothing arrives.
     pub is_cut: bool,
-    /// The longest time that a piece takes, in milliseconds.
+    /// The longest delivery delay of a write, in milliseconds.
     pub delay_max_ms: u64,
 }
 
@@ -46,7 +46,7 @@ impl Default for Link {
 /// The state of a host that is switched on.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Presence {
-    /// Its process is running, with this incarnation number.
+    /// The host's process is running, with this incarnation number.
     Up(u64),
     /// The machine runs, but not the process: connections are refused.
     Idle,
@@ -62,11 +62,11 @@ struct State {
     random: Random,
     /// The hosts that are switched on. Others do not answer.
     hosts: BTreeMap<IpAddr, Presence>,
-    /// The links that differ from the default.
+    /// The simulated links, by source and destination host, that differ from the default.
     links: BTreeMap<(IpAddr, IpAddr), Link>,
     listeners: BTreeMap<SocketAddr, Backlog>,
     pipes: BTreeMap<u64, Pipe>,
-    /// The counter for incarnations, pipes and ports.
+    /// The next unused number for a host incarnation, a pipe or a port.
     next: u64,
 }
 
@@ -87,7 +87,7 @@ impl State {
         self.hosts.get(&ip) == Some(&Presence::Up(incarnation))
     }
 
-    /// The time at which a piece that is sent now arrives.
+    /// The time at which bytes that are sent now arrive at `to`.
     fn arrival(&mut self, from: IpAddr, to: IpAddr) -> Instant {
         let most = self.link(from, to).delay_max_ms;
         let delay = if most == 0 { 0 } else { self.random.next_u64() % (most + 1) };
@@ -176,7 +176,7 @@ impl Network {
         drop(gone);
     }
 
-    /// Changes one direction between two hosts.
+    /// Sets the simulated conditions (cut, delay) for traffic from host `from` to host `to`.
     pub fn set_link(&self, from: IpAddr, to: IpAddr, link: Link) {
         let mut state = self.0.lock();
         state.links.insert((from, to), link);
@@ -246,7 +246,7 @@ impl Host {
         self.meet(to)
     }
 
-    /// Makes the connection, at the time when the request for it arrives.
+    /// Establishes a simulated connection to `to`, at the moment when the connect request arrives there.
     fn meet(&self, to: SocketAddr) -> io::Result<Stream> {
         let mut state = self.network.0.lock();
         let Some(Presence::Up(there)) = state.hosts.get(&to.ip()).copied() else {
@@ -314,7 +314,7 @@ impl Drop for Listener {
         let is_ours = state.is_up(self.host.ip, self.host.incarnation);
         let gone = is_ours.then(|| state.listeners.remove(&self.address));
         drop(state);
-        // Streams lock the state when they are dropped.
+        // Drops the unaccepted streams only after unlocking: dropping one takes the network's lock.
         drop(gone);
     }
 }

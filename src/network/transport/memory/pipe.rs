@@ -67,7 +67,7 @@ impl Pipe {
         self.writer = Some(cx.waker().clone());
     }
 
-    /// The time of arrival of the next piece.
+    /// The arrival time of the next chunk of bytes in flight.
     pub(super) fn next_at(&self) -> Option<Instant> {
         self.pieces.front().map(|(at, _)| *at)
     }

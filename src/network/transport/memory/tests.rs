@@ -39,7 +39,7 @@ async fn a_cut_link_loses_nothing() {
     stream.writer.write_all(b"late").await.expect("sent");
     let mut received = [0; 4];
     assert!(timeout(SOON, accepted.reader.read_exact(&mut received)).await.is_err());
-    // The other direction works.
+    // Traffic in the reverse direction still arrives.
     accepted.writer.write_all(b"back").await.expect("sent");
     stream.reader.read_exact(&mut received).await.expect("read");
     network.repair();

@@ -29,12 +29,12 @@ use vltava_replicas::coordinator_runtime::peers::Peers;
 
 /// How long scrapes wait for a leader's answer.
 const WAIT_MAX: Duration = Duration::from_secs(1);
-/// The limits for the fetches of one query: their time, their number and their bytes.
+/// The limits for the fetches of one lag query to a leader: their time, their number and their bytes.
 const FETCHING_MAX: Duration = Duration::from_millis(500);
 const FETCHES_MAX: usize = 1_000;
 const FETCHED_BYTES_MAX: usize = 8 << 20;
 
-/// The partitions of one leader whose ends are wanted.
+/// A query to one leader: the partitions whose end offsets are wanted.
 pub(super) type Question = BTreeMap<TopicIdPartition, Wanted>;
 
 /// One partition of a query to a leader.
@@ -52,7 +52,7 @@ impl Wanted {
     }
 }
 
-/// A query that was sent to a leader. Its task drops the sender when it ends.
+/// A lag query in flight to a leader. Its task closes the `ended` channel when it ends.
 #[derive(Clone)]
 struct Sent {
     ended: watch::Receiver<()>,
@@ -69,7 +69,7 @@ pub(super) struct Leaders {
 struct Asker {
     peers: Peers,
     clock: Clock,
-    /// The results. Emptied before each new query, so it holds those of at most two queries to each leader.
+    /// The leaders' responses. Emptied before each new query, so at most two queries per leader have results here.
     findings: Mutex<Vec<Finding>>,
 }
 
@@ -82,12 +82,12 @@ impl Leaders {
     /// Asks all leaders at once, and waits a short time for their answers.
     pub(super) async fn ask(&self, questions: BTreeMap<NodeId, Question>) {
         for Sent { mut ended, wait_until } in self.send(questions) {
-            // A late answer serves the next scrape.
+            // A leader's response that misses the timeout is used by the next scrape.
             let _ = timeout_at(wait_until, ended.changed()).await;
         }
     }
 
-    /// The answers since the last call.
+    /// Takes the end offsets and timestamps that leaders have returned since the last call.
     pub(super) fn take_findings(&self) -> Vec<Finding> {
         std::mem::take(&mut *self.asker.findings.lock())
     }
@@ -146,13 +146,13 @@ impl Asker {
         if !denied.is_empty() {
             self.ask_as_follower(leader, &denied).await?;
         }
-        // The limits may not cover all records: the longest-waiting ones come first, then the greatest lags.
+        // The fetch limits may not cover all records: sorts the longest-waiting first, then the greatest lags.
         unread.sort_unstable();
         self.ask_timestamps(leader, question, unread.into_iter().map(|(.., record)| record)).await
     }
 
-    /// Nodes that may not describe a topic may still ask where the present leader epoch ends, as followers do. That is
-    /// the end of the log, with records that are not committed yet.
+    /// Reads end offsets with OffsetForLeaderEpoch, as followers do, which needs no permission to describe the topic.
+    /// The result is the log end offset, which includes records that are not committed yet.
     async fn ask_as_follower(&self, leader: NodeId, topics: &ByTopic<'_>) -> Result<(), ErrorCode> {
         let response = self.peers.ask(leader, &epoch_ends(topics)).await?;
         for topic in &response.topics {
@@ -168,7 +168,7 @@ impl Asker {
         Ok(())
     }
 
-    /// No request gives the timestamp of an offset, so the record's batch is fetched.
+    /// Reads the timestamps of records by fetching their batches: no request returns the timestamp of an offset.
     async fn ask_timestamps(
         &self,
         leader: NodeId,

@@ -1,6 +1,6 @@
 //! The end offsets of other brokers' partitions and the ages of unread records, kept from scrape to scrape. Pure.
 //!
-//! It holds no more than the last two scrapes have needed, and the end offsets of the last few minutes.
+//! The cache holds only what the last two scrapes have needed, and the end offsets of the last few minutes.
 
 use std::collections::HashMap;
 
@@ -16,7 +16,7 @@ const PAUSE_MAX_MS: Millis = 10 * 60_000;
 /// The partition and offset of a group's next unread record.
 pub(super) type Record = (TopicIdPartition, Offset);
 
-/// One fact from a leader. `at` is the monotonic time of its arrival.
+/// An end offset or a record timestamp from a partition's leader. `at` is the monotonic time of its arrival.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Finding {
     /// The offset after a partition's last committed record.
@@ -38,7 +38,7 @@ pub(super) struct Memory {
     /// The end offsets of partitions, each with the time at which it arrived.
     ends: HashMap<TopicIdPartition, (Offset, Millis)>,
     ages: HashMap<Record, Age>,
-    /// The ages of the scrape before. Those that this scrape needs move to `ages`.
+    /// The record ages of the previous scrape. Those that this scrape needs move to `ages`.
     earlier: HashMap<Record, Age>,
 }
 
@@ -58,7 +58,7 @@ impl Memory {
         }
     }
 
-    /// Forgets old ends, and ages that the last scrape has not needed.
+    /// Forgets old end offsets, and the record ages that the last scrape has not needed.
     pub(super) fn begin_scrape(&mut self, now: Millis) {
         self.ends.retain(|_, (_, at)| now - *at < KEPT_MS);
         self.earlier = std::mem::take(&mut self.ages);

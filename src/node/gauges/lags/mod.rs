@@ -3,13 +3,13 @@
 //! A group's coordinator reports all of its partitions, so that each has its lag on one node. A scrape takes four
 //! steps:
 //!
-//! 1. The shards give the committed offsets, and the share coordinators the positions of share groups (`shares`).
+//! 1. The group coordinator gives the committed offsets, and share coordinators share groups' positions (`shares`).
 //! 2. The partitions that other brokers lead are grouped into one query for each leader.
-//! 3. The leaders are asked (`leaders`). The scrape waits a second at most; later answers serve the next scrape.
-//! 4. The lags are computed from the replicas here, and from the answers (`memory`).
+//! 3. The partition leaders are asked (`leaders`), for a second at most; later responses serve the next scrape.
+//! 4. The lags are computed from the local replicas, and from the leaders' cached responses (`memory`).
 //!
-//! The time is the age of the first record that the group has not read, by the timestamp of its batch. A group that
-//! stands still costs no read.
+//! A group's time lag is the age of the first record that it has not read, by the timestamp of its batch. A group whose
+//! offset has not moved costs no disk read.
 
 mod leaders;
 mod memory;
@@ -37,7 +37,7 @@ use vltava_replicas::remote_read::Remote;
 /// How long one scrape may read batches. Records that have long been unread are not in the page cache, and a scrape
 /// that waits for the disk too often times out.
 const READ_MS: Millis = 100;
-/// How long an answer of another broker counts while there is no newer one.
+/// How long an end offset from another broker is used while there is no newer one.
 const KEPT_MS: Millis = 5 * 60_000;
 
 /// A group's position in one partition.
@@ -75,7 +75,7 @@ impl Group {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Lag {
     pub(super) records: Offset,
-    /// None while the age of the first unread record is not known.
+    /// The lag in time: the age of the first unread record, in ms. None while that is not known.
     pub(super) ms: Option<Millis>,
 }
 
@@ -88,11 +88,11 @@ pub(super) enum NoLag {
     UnknownEnd,
 }
 
-/// The state that lasts from scrape to scrape.
+/// Computes the lag of groups, and keeps the caches for that from scrape to scrape.
 pub(super) struct Lags {
     leaders: Leaders,
     shares: SharePositions,
-    /// Held while the disk is read, so only threads that may wait take it.
+    /// The cache of end offsets and record ages. Locked during disk reads, so only threads that may block use it.
     memory: Mutex<Memory>,
 }
 
@@ -115,7 +115,7 @@ impl Lags {
     ) -> Found {
         let groups = Arc::new(self.shares.add_to(&parts.context, surveyed).await);
         let (lags, node, all) = (self.clone(), parts.clone(), groups.clone());
-        // Groups may have a hundred thousand offsets, and this thread serves others too.
+        // Runs on the blocking pool: a hundred thousand group offsets would stall this async thread.
         let questions =
             vltava_runtime::blocking::spawn_blocking(move || lags.questions(&node, &all));
         self.leaders.ask(questions.await.unwrap_or_default()).await;

@@ -19,7 +19,7 @@ use vltava_requests::api::context::Context;
 
 /// How long a scrape waits for the positions of all groups.
 const WAIT_MAX: Duration = Duration::from_millis(500);
-/// How many groups are asked for at once. Clients' requests wait in the same mailboxes.
+/// How many share groups are queried at once. Clients' requests wait in the same coordinator mailboxes.
 const ASKED_MAX: usize = 64;
 
 /// The positions of a group, and the monotonic time at which they were read.
@@ -53,7 +53,7 @@ impl SharePositions {
     }
 
     async fn read(&self, context: &Arc<Context>, mut ids: Vec<Arc<str>>) {
-        // The time may not be enough for all, so the oldest positions come first.
+        // The timeout may not be enough for all groups, so those with the stalest positions are read first.
         ids.sort_by_cached_key(|id| self.0.lock().get(id).map(|(_, at)| *at));
         let (mut ids, mut asked) = (ids.into_iter(), JoinSet::new());
         let until = Instant::now() + WAIT_MAX;
@@ -99,7 +99,7 @@ async fn positions(context: &Context, group_id: &str) -> Option<Vec<Position>> {
                 topic: name.clone(),
                 partition: state.partition,
                 offset: state.start_offset,
-                // −1 from a coordinator that does not count them (KIP-1226).
+                // A coordinator that does not count completed deliveries (KIP-1226) returns −1.
                 finished: Offset::from(state.delivery_complete_count.max(0)),
             }));
         }

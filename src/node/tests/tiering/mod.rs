@@ -79,7 +79,7 @@ async fn eventually(what: &str, condition: impl Fn() -> bool) {
     panic!("timed out waiting until {what}");
 }
 
-/// A machine with its store, and the topic `t`.
+/// A test node with its disks, its object store, and the topic `t`.
 struct Site {
     files: MemoryFiles,
     network: Network,
@@ -276,7 +276,7 @@ fn a_log_recovers_its_start_and_its_epochs_from_remote_segments() {
         let disk = site.disk();
         site.kill().await;
         site.files.remove(&disk.join("t-0/leader-epoch-checkpoint")).expect("it is there");
-        // These files may not exist yet.
+        // Ignores errors: the checkpoint files may not exist yet.
         let _ = ["log-start-offset-checkpoint", "replication-offset-checkpoint"]
             .map(|name| site.files.remove(&disk.join(name)));
         site.start(&[]).await;
@@ -342,7 +342,7 @@ fn the_records_of_another_cluster_delete_none_of_its_remote_segments() {
             }
         }
         first.kill().await;
-        // As after a restore from a backup.
+        // Starts a second node on new disks with the same object store, as after a restore from a backup.
         let mut second = Site { files: formatted(&config(&QUICK)), node: None, ..first };
         second.start(&[]).await;
         eventually("it is created", || second.node().image().topics.id(REMOTE_LOG_TOPIC).is_some())

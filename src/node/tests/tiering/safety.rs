@@ -163,7 +163,7 @@ fn a_lost_index_of_a_remote_segment_does_not_stop_later_uploads() {
         site.until_starts((0, 2)).await;
         let disk = site.disk();
         site.kill().await;
-        // Without this file the log reads its older epochs from the remote segments.
+        // Without `leader-epoch-checkpoint`, the log reads its older epochs from the remote segments.
         site.files.remove(&disk.join("t-0/leader-epoch-checkpoint")).expect("it is there");
         while site.store.lose(0, |key| key.ends_with(".indexes")).is_some() {}
         site.start(&[]).await;

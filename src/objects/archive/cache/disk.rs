@@ -1,4 +1,4 @@
-//! The cache's files: one for each piece or index. All functions wait for the disk.
+//! The remote segment cache's files: one for each downloaded byte range or index. All functions block on the disk.
 //!
 //! The files never stay in the page cache, which belongs to the newest records. Their checksums are in memory, so they
 //! are worthless after a restart, and are never synced.
@@ -22,7 +22,7 @@ use vltava_protocol::wire::records::checksum;
 const NAME: [&str; 2] = ["chunk-", ".tmp"];
 /// The bytes that one checksum covers.
 const BLOCK_BYTES: u64 = 64 << 10;
-/// The number of files that are written after a file before its pages are dropped: by then they are on the disk.
+/// How many later files are written before a file is dropped from the page cache: by then it is on the disk.
 const WRITTEN_BEHIND: usize = 8;
 /// The free space that the cache leaves to others: a tenth of the file system, and at most this.
 const SPARED_MAX: u64 = 10 << 30;
@@ -46,7 +46,7 @@ pub(super) struct Disk {
 
 fn advise(file: &dyn File, advice: Advice) {
     if let Some(file) = file.as_std() {
-        // An error costs only memory.
+        // Ignores errors: a failed `fadvise` only wastes page cache.
         let _ = fadvise(file, 0, None::<NonZeroU64>, advice);
     }
 }
@@ -88,7 +88,7 @@ impl Disk {
             let _ = self.files.remove(&self.path(number));
             return Err(error);
         }
-        // The first call starts the writeback of the pages; the second one drops them.
+        // This first `DontNeed` starts the writeback of the file's pages; a later one drops them.
         advise(&*file, Advice::DontNeed);
         self.unsettled.lock().push_back(file);
         self.settle(WRITTEN_BEHIND);
@@ -96,7 +96,7 @@ impl Disk {
         Ok(Stored { number, len: bytes.len() as u64, checksums })
     }
 
-    /// Drops the pages of all files but the `newest`.
+    /// Drops all recently written cache files but the `newest` from the page cache.
     pub(super) fn settle(&self, newest: usize) {
         let older: Vec<_> = {
             let mut unsettled = self.unsettled.lock();
@@ -108,14 +108,14 @@ impl Disk {
         }
     }
 
-    /// A range within a file, or all of it.
+    /// Reads a byte range of a cache file, or all of it.
     pub(super) fn read(&self, stored: &Stored, range: Option<Range<u64>>) -> io::Result<Bytes> {
         let range = range.unwrap_or(0..stored.len);
         let start = range.start - range.start % BLOCK_BYTES;
         let end = range.end.next_multiple_of(BLOCK_BYTES).min(stored.len);
         let file = self.files.open(&self.path(stored.number))?;
         let mut bytes = vec![0; (end - start) as usize];
-        // Pages that the kernel reads ahead would be dropped unread.
+        // Disables the kernel's read-ahead: those pages would be dropped unread.
         advise(&*file, Advice::Random);
         read_exact_at(&*file, &mut bytes, start)?;
         advise(&*file, Advice::DontNeed);
@@ -133,7 +133,7 @@ impl Disk {
         Ok(Bytes::from(bytes).slice((range.start - start) as usize..(range.end - start) as usize))
     }
 
-    /// Removes files. One that stays is removed by the next start.
+    /// Removes cache files. One that cannot be removed now is removed at the next start.
     pub(super) fn remove(&self, files: &[Stored]) {
         for stored in files {
             let _ = self.files.remove(&self.path(stored.number));

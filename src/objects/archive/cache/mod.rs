@@ -1,4 +1,4 @@
-//! The cache of manifests, indexes and pieces, and the downloads that fill it.
+//! The cache of remote segments' manifests, indexes and pieces (byte ranges), and the downloads that fill it.
 //!
 //! A download lands in memory, where readers share its bytes without copying. `spilling` then writes it to the `disk`,
 //! if that keeps up, so that memory stays small however many readers there are. `lru` is the LRU cache.
@@ -36,25 +36,25 @@ use vltava_protocol::types::{Millis, Offset, PartitionId, TopicId, Uuid};
 /// The MiB that concurrent downloads may take: for pieces, and for manifests and indexes. The budgets are separate, so
 /// that small downloads never wait for large ones.
 const LANE_MIB: [u32; 2] = [128, 64];
-/// The minimum share of that budget for one download, which bounds their number.
+/// The least MiB that one download takes from the download memory budget, which bounds concurrent downloads.
 const SHARE_MIB_MIN: u32 = 4;
 /// The most downloads that run or wait; and the limit below which a read-ahead may start.
 const DOWNLOADS_MAX: usize = 1_024;
 const DOWNLOADS_AHEAD_MAX: usize = 24;
 /// The longest wait of a download for a permit.
 const TURN_MAX: Duration = Duration::from_secs(30);
-/// The time after which a piece that was read ahead counts as unwanted.
+/// The time after which a read-ahead byte range that nobody has read counts as unwanted.
 const AHEAD_MS: Millis = 30_000;
-/// The minimum size that an entry is counted with, which bounds their number.
+/// The minimum size that a cache entry is counted with, which bounds the number of entries.
 const ENTRY_BYTES_MIN: u64 = 4 << 10;
 
 /// The sizes of the cache, in bytes.
 #[derive(Clone, Debug)]
 pub(super) struct Limits {
-    /// The directory, if the settings name one.
+    /// The directory of the disk cache, if the settings name one.
     pub(super) dir: Option<PathBuf>,
     pub(super) disk: u64,
-    /// The memory for pieces.
+    /// The memory for cached byte ranges of segments.
     pub(super) memory: u64,
     pub(super) indexes: u64,
     /// The limit for manifests, as a number of manifests of the usual size.
@@ -124,7 +124,7 @@ pub(super) enum Value {
 
 /// A download that has not begun.
 pub(super) struct Download {
-    /// Its size, as far as that is known.
+    /// The size of the download in bytes, as far as that is known.
     pub(super) bytes: u64,
     pub(super) work: Pin<Box<dyn Future<Output = Result<Value, Error>> + Send>>,
 }
@@ -136,7 +136,7 @@ type Outcome = Option<Result<Value, Error>>;
 /// A read that has begun.
 pub(super) struct Reading {
     key: Key,
-    /// The wanted part of the entry; none is all.
+    /// The wanted byte range of the cache entry; none for all of it.
     range: Option<Range<u64>>,
     place: Place,
 }
@@ -200,7 +200,7 @@ impl Drop for Running {
 }
 
 impl State {
-    /// Takes a download off the list; false if it was forgotten.
+    /// Unregisters a download; false if its entry was invalidated meanwhile.
     fn end_download(&mut self, key: &Key, number: u64) -> bool {
         let is_listed = self.downloads.get(key).is_some_and(|listed| listed.0 == number);
         is_listed && self.downloads.remove(key).is_some()
@@ -214,7 +214,7 @@ impl State {
         (self.counts.downloads_running + self.counts.downloads_waiting) as usize
     }
 
-    /// Lists a new download. The caller starts it after it has let go of the lock.
+    /// Registers a new download. The caller starts it after releasing the cache's lock.
     fn list_download(&mut self, key: Key) -> (u64, watch::Sender<Outcome>) {
         let (sender, receiver) = watch::channel(None);
         self.numbers += 1;
@@ -254,7 +254,7 @@ impl Cache {
     ) -> Reading {
         let (mut guard, now) = (self.state.lock(), self.clock.monotonic());
         let (state, mut new) = (&mut *guard, None);
-        // A hit in memory also marks the file as recently used.
+        // A hit in memory also marks the entry's disk cache file as recently used.
         let stored = state.files.get(&key, now).cloned();
         let place = if let Some(value) = state.memory[key.lru()].get(&key, now) {
             Place::Memory(value.clone())
@@ -349,7 +349,7 @@ impl Cache {
         if state.has(&key) {
             return true;
         }
-        // More read-ahead would evict pieces before their readers reach them.
+        // Caps read-ahead at a third of the cache: more would evict data before its readers reach it.
         let disk =
             if self.disk.is_some() && state.resting_until.is_none() { self.limits.disk } else { 0 };
         let (room, bytes) = (self.limits.memory.max(disk) / 3, ENTRY_BYTES_MIN.max(end - start));
@@ -398,7 +398,7 @@ impl Cache {
         });
     }
 
-    /// Keeps the value of a download, unless that was forgotten meanwhile.
+    /// Caches the result of a download, unless its entry was invalidated meanwhile.
     fn finish(self: &Arc<Self>, key: Key, number: u64, value: Option<&Value>) {
         let mut state = self.state.lock();
         let is_wanted = state.end_download(&key, number);
@@ -413,7 +413,7 @@ impl Cache {
         };
         let needs_janitor = !std::mem::replace(&mut state.has_janitor, true);
         drop(state);
-        // Freeing large buffers takes time.
+        // Drops the evicted entries outside the lock, because freeing large buffers takes time.
         drop(pushed_out);
         if let Some(write) = write {
             self.worker.spawn(self.clone().write_file(write));

@@ -17,12 +17,12 @@ use vltava_protocol::types::Millis;
 
 /// The most bytes that wait for the disk. Further downloads are not written.
 const WRITING_BYTES_MAX: u64 = 64 << 20;
-/// The most files.
+/// The most files in the disk cache.
 const FILES_MAX: u64 = 100_000;
-/// The longest wait of a reader for the disk. Beyond that the store is faster.
+/// The longest wait of a reader for the disk cache. Beyond that, the object store is faster.
 const READ_MAX: Duration = Duration::from_secs(3);
 const REST_MS: Millis = 60_000;
-/// The time for which a piece stays in memory after its last use, if there is a disk.
+/// How long downloaded segment data stays in memory after its last use, if there is a disk cache.
 const IN_MEMORY_MS: Millis = 30_000;
 const ROUND: Duration = Duration::from_secs(10);
 
@@ -108,7 +108,7 @@ impl Cache {
         let mut state = self.state.lock();
         let unwanted = match read.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {
             Ok(bytes) => {
-                // A reader needs the index for each fetch.
+                // Keeps an index in memory, because a reader needs it for each fetch.
                 if !key.is_piece() && state.files.has(&key) {
                     self.keep(&mut state, key, Value::Bytes(bytes.clone()));
                 }
@@ -125,7 +125,7 @@ impl Cache {
         None
     }
 
-    /// Stops using the disk for a while, and returns all files.
+    /// Stops using the disk cache for a while after `error`, and returns all its files for removal.
     fn rest(&self, state: &mut State, error: &io::Error) -> Vec<Stored> {
         state.counts.disk_errors += 1;
         let was_resting = state.resting_until.replace(self.clock.monotonic() + REST_MS).is_some();
@@ -166,7 +166,7 @@ impl Cache {
         goes_on
     }
 
-    /// Drops the pages of the latest files, and gives all room back if others have nearly filled the disk.
+    /// Drops the latest cache files from the page cache, and empties the disk cache if its disk is nearly full.
     async fn look_at_disk(self: Arc<Self>) {
         let checked = self.clone().on_disk(|disk| {
             disk.settle(0);
@@ -179,7 +179,7 @@ impl Cache {
     }
 }
 
-/// Runs as long as the cache has entries.
+/// Periodically removes expired cache entries, for as long as the cache has any.
 pub(super) async fn janitor(cache: Weak<Cache>) {
     loop {
         sleep(ROUND).await;

@@ -11,7 +11,7 @@ pub type Variables = Arc<dyn Fn(&str) -> Option<String> + Send + Sync>;
 
 type Profile = BTreeMap<String, String>;
 
-/// The variables, and the chosen profile as it was when it was read.
+/// The environment variables, and a snapshot of the chosen AWS profile.
 pub(super) struct Account {
     variables: Variables,
     profile: Profile,
@@ -22,7 +22,7 @@ impl Account {
     pub(super) fn read(variables: &Variables, has_keys: bool) -> Result<Self, String> {
         let mut account = Self { variables: variables.clone(), profile: Profile::new() };
         let has_keys = has_keys || account.variable("AWS_ACCESS_KEY_ID").is_some();
-        // The default profile may be for another store than those keys.
+        // Skip the default profile if access keys are given: it may belong to another store.
         if !has_keys || account.variable("AWS_PROFILE").is_some() {
             account.profile = profile(&account.profile_name(), &|name| account.variable(name))?;
         }
@@ -49,7 +49,7 @@ pub(super) fn amazon(service: &str, region: &str) -> String {
     format!("https://{service}.{region}.{domain}")
 }
 
-/// The settings of a profile in both files. Those among the credentials win.
+/// The settings of an AWS profile, merged from the config and credentials files. The latter wins.
 fn profile(name: &str, variable: &dyn Fn(&str) -> Option<String>) -> Result<Profile, String> {
     let mut profile = Profile::new();
     // A pod with a role needs no profile, and may have the `HOME` of another user.

@@ -26,7 +26,7 @@ const BUSY: [&str; 6] = [
 /// The most characters of a store's own message that an error quotes.
 const LETTERS_MAX: usize = 600;
 
-/// The text of an element in an error.
+/// The text of the XML element `name` in an S3 error response.
 fn part(answer: &Response, name: &str) -> Option<String> {
     xml::text(&String::from_utf8_lossy(&answer.body), name)
 }
@@ -148,7 +148,7 @@ fn one_line(text: &str) -> String {
     text.chars().map(|one| if one.is_control() { ' ' } else { one }).take(LETTERS_MAX).collect()
 }
 
-/// The error for an answer without a part that it must have.
+/// The error for an S3 response that lacks a required element or header.
 pub(super) fn lacks(part: &str) -> Error {
     Error::Refused(format!("the answer lacks {part}: is this a store that speaks S3?"))
 }
@@ -200,7 +200,7 @@ pub(super) fn page(text: &str, base: &str) -> Result<Page, Error> {
     Ok(Page { objects, folders: folders.ok_or_else(|| lacks("the prefix of a folder"))?, next })
 }
 
-/// The objects that a deletion has left, by their keys.
+/// The errors of the objects that a bulk delete failed to remove, by key.
 pub(super) fn undeleted(text: &str) -> Result<BTreeMap<String, Error>, Error> {
     if !text.contains("<DeleteResult") {
         return Err(not_deleted());

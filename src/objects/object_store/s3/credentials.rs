@@ -51,25 +51,25 @@ pub(crate) enum Source {
     First(&'static [Origin]),
 }
 
-/// The credentials found in a source.
+/// The credentials found in the configured source of S3 access keys.
 enum Given {
     Keys(Keys),
     Role(Role),
 }
 
-/// The current keys of a source.
+/// The current S3 access keys, with the state of their renewal.
 pub(super) struct Credentials {
     source: Source,
     variables: Variables,
     region: String,
     /// The keys, with the time of their next renewal; none means at once.
     current: Mutex<(Option<Arc<Keys>>, Option<Instant>)>,
-    /// Held during a renewal.
+    /// Held while the access keys are renewed.
     renewing: tokio::sync::Mutex<()>,
 }
 
 impl Credentials {
-    /// Fails if the source has no keys. It reads files, and sends nothing.
+    /// Loads the credentials from local files only, without a request. Fails if no access keys are configured.
     pub(super) fn new(
         source: &Source,
         variables: &Variables,
@@ -165,7 +165,7 @@ fn in_variables(account: &Account) -> Result<Option<Keys>, String> {
 }
 
 fn in_profile(account: &Account) -> Option<Keys> {
-    // The keys of such a profile are only those by which its role is assumed.
+    // A profile with `role_arn` is skipped: its access keys only serve to assume that role.
     if account.setting(&[], "role_arn").is_some() {
         return None;
     }

@@ -27,7 +27,7 @@ use crate::object_store::{Error, aside};
 use vltava_network::http::{Endpoint, Message, Response, Url};
 use vltava_protocol::clock::Clock;
 
-/// The connect and response timeouts. The attempt's deadline expires before the second.
+/// The connect and response timeouts. A request attempt's own deadline expires before the latter.
 const TIMES: [Duration; 2] = [Duration::from_secs(5), Duration::from_secs(24 * 3_600)];
 /// The size limit for a response that is neither an object nor a list.
 const ANSWER_MAX: usize = 256 << 10;
@@ -98,7 +98,7 @@ pub(super) struct Link {
     /// The keys of the latest request, which no error may show.
     latest_keys: Mutex<Option<Arc<Keys>>>,
     has_answered: AtomicBool,
-    /// Whether the store has refused a PUT without MD5.
+    /// Whether the store has refused a PUT without an MD5 checksum.
     is_old: AtomicBool,
     /// Whether the store has sent an object with the usual headers.
     sends_headers: AtomicBool,
@@ -190,7 +190,7 @@ impl Link {
         })
     }
 
-    /// The address of the objects.
+    /// The URL under which the bucket's objects are stored.
     pub(super) fn location(&self) -> String {
         let route = self.route.lock();
         format!("{}{}/{}", route.endpoint.url.origin(), route.path, encoded(&self.prefix))
@@ -200,7 +200,7 @@ impl Link {
         self.has_answered.load(Ordering::Relaxed)
     }
 
-    /// The key as the bucket knows it.
+    /// The object key with the configured prefix in front.
     pub(super) fn whole_key(&self, key: &str) -> String {
         format!("{}{key}", self.prefix)
     }

@@ -78,7 +78,7 @@ impl S3 {
         Ok(Self { link, storage_class, deletes_singly: false.into() })
     }
 
-    /// A request that creates an object.
+    /// Builds a request that creates an object.
     fn making<'a>(&self, method: &'static str, key: &'a str) -> Call<'a> {
         let mut call = Call::new(method, Some(key));
         call.headers.extend(self.storage_class.clone().map(|class| ("x-amz-storage-class", class)));

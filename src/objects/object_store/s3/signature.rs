@@ -13,13 +13,13 @@ use vltava_protocol::types::Millis;
 
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
-/// Names in lower case, and values.
+/// HTTP headers: pairs of a lower-case name and a value.
 pub(super) type Headers = Vec<(&'static str, String)>;
 
 pub(super) struct Unsigned<'a> {
     pub(super) method: &'a str,
     pub(super) path: &'a str,
-    /// See [`query`].
+    /// The canonical query string, from [`query`].
     pub(super) query: &'a str,
     /// The headers, including `host`.
     pub(super) headers: Headers,

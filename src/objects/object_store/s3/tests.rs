@@ -25,7 +25,7 @@ fn variables(pairs: &[(&str, &str)]) -> Variables {
     Arc::new(move |name| all.get(name).cloned())
 }
 
-/// The status and the text by which the store answers a request with a body, in the place of its usual answer.
+/// A mock server's override: maps a request's head and body to a status and text; none keeps the usual response.
 type Rule<'a> = &'a dyn Fn(&Head, &str) -> Option<(u16, &'static str)>;
 
 /// Runs `test` on a bucket, and returns the number of connections. The store serves one at a time, and closes it after
@@ -52,7 +52,7 @@ async fn with_server(
                 known.map_or((404, "<Code>NoSuchKey</Code>".into()), |bytes| (200, bytes))
             }
         };
-        // A text may begin with headers, each on a line, and an empty line.
+        // A mock response's text may begin with headers, one per line, then an empty line.
         let text = String::from_utf8_lossy(&body).into_owned();
         let (lines, body) = match text.split_once("\n\n") {
             Some((lines, rest)) => (lines, rest.into()),
@@ -112,7 +112,7 @@ async fn a_connection_serves_many_requests_and_is_replaced_when_it_ends() {
         }
         assert_eq!(store.attempts(), (3, 0), "a closed connection costs no attempt");
     };
-    // A new connection is idle too, until a busy machine lets the client write.
+    // A long idle timeout: on a busy machine even a new connection idles before the client writes.
     with_server((&KEYS, Some(Duration::from_millis(500))), &|_, _| None, pausing).await;
 }
 
@@ -446,7 +446,7 @@ async fn an_error_names_the_address_that_does_not_answer() {
     assert!(store.get("a", 9).await.expect_err("nobody listens").to_string().starts_with(&address));
 }
 
-/// The address of the objects, by these variables.
+/// The bucket URL that results from the environment variables `pairs`.
 fn address(pairs: &[(&str, &str)]) -> Result<String, String> {
     Ok(Link::new(&Settings::of_tools("backups/a b")?, variables(pairs))?.location())
 }

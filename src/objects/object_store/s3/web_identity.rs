@@ -12,7 +12,7 @@ use vltava_network::http::{Endpoint, Message, Url};
 use vltava_protocol::clock::Clock;
 use vltava_protocol::encoding;
 
-/// The connect and response timeouts. They leave the request that renews the keys some of its own time.
+/// The connect and response timeouts for a key renewal. Short, so the S3 request that waits for it has time left.
 const TIMES: [Duration; 2] = [Duration::from_secs(3), Duration::from_secs(5)];
 const ANSWER_MAX: usize = 64 << 10;
 /// The lifetime of keys whose expiry is not stated, and the longest lifetime that is accepted.
@@ -27,7 +27,7 @@ pub(super) struct Role {
 }
 
 impl Role {
-    /// The role of the variables or of the profile, if they name one.
+    /// The IAM role named by the environment variables or the AWS profile, if any.
     pub(super) fn read(account: &Account, region: &str) -> Result<Option<Self>, String> {
         let file = account.setting(&["AWS_WEB_IDENTITY_TOKEN_FILE"], "web_identity_token_file");
         let Some(file) = file else { return Ok(None) };

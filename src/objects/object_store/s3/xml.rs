@@ -48,7 +48,7 @@ pub(super) fn time(xml: &str, name: &str) -> Option<Millis> {
     time_in(elements(xml, name).next()?)
 }
 
-/// The time whose digits, from the year to the second, are the first in a text.
+/// Parses the first digits in `text` as a time, from the year down to the second.
 pub(super) fn time_in(text: &str) -> Option<Millis> {
     let digits = text.bytes().filter(u8::is_ascii_digit);
     let content: Vec<u8> = digits.take(14).chain([b'Z']).collect();

@@ -95,7 +95,6 @@ impl Reader {
         Ok(bytes)
     }
 
-    /// Reads an `i8`.
     #[inline]
     pub(crate) fn i8(&mut self) -> Result<i8, DecodeError> {
         self.array().map(i8::from_be_bytes)

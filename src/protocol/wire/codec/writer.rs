@@ -32,6 +32,11 @@ impl Writer {
         self.buffer.len()
     }
 
+    /// Whether nothing was written.
+    pub fn is_empty(&self) -> bool {
+        self.buffer.is_empty()
+    }
+
     /// The buffer, for writers of other formats.
     pub fn buffer(&mut self) -> &mut BytesMut {
         &mut self.buffer
@@ -85,7 +90,6 @@ impl Writer {
         self.buffer.extend_from_slice(bytes);
     }
 
-    /// Writes an `i8`.
     #[inline]
     pub(crate) fn i8(&mut self, value: i8) {
         self.buffer.put_i8(value);

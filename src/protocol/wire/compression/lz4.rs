@@ -113,7 +113,7 @@ impl<'a> Lz4Reader<'a> {
     }
 
     fn unpack(&mut self, block: &[u8]) -> io::Result<()> {
-        // Reset first: after an error the window has no valid bytes.
+        // Reset the length first: after an error the block buffer has no valid bytes.
         self.length = 0;
         let room = block.len().saturating_mul(RATIO_MAX).min(self.frame.block_bytes_max);
         self.length = lz4_flex::block::decompress_into(block, self.window.room(room))
@@ -196,7 +196,7 @@ mod tests {
             if block.is_empty() {
                 return Ok(all);
             }
-            // In two steps, as records are read.
+            // Read the block in two halves, as a reader of records would.
             let taken = block.len().div_ceil(2);
             all.extend_from_slice(&block[..taken]);
             reader.consume(taken);
@@ -266,7 +266,7 @@ mod tests {
                     let mut damaged = packed.clone();
                     damaged[at] ^= flip;
                     if damaged[..=at].ends_with(&[0, 0, 0, 0x80]) {
-                        continue; // An empty uncompressed block ends the frame, as in Kafka.
+                        continue; // An empty uncompressed block ends the lz4 frame, as in Kafka.
                     }
                     let mut reference = Vec::new();
                     let known = FrameDecoder::new(&damaged[..]).read_to_end(&mut reference).is_ok();
@@ -324,7 +324,7 @@ mod tests {
     fn a_block_holds_no_more_than_its_frame_allows() {
         let mut head = [&MAGIC[..], &[0x60, 0x40]].concat();
         head.push(checksum(&[0x60, 0x40])[1]);
-        // 70,000 zeros in one block, which may have 64 KiB.
+        // 70,000 zeros in one block, although its limit is 64 KiB.
         let mut bomb = vec![0x1f, 0, 1, 0];
         bomb.extend([255; 275]);
         bomb.extend([0, 0x50, 0, 0, 0, 0, 0]);

@@ -75,7 +75,7 @@ impl Codec {
     }
 }
 
-/// A codec and its level.
+/// Two readers at a time: the second has its own decompression buffer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Compression {
     /// The codec.
@@ -205,7 +205,7 @@ impl<'a> Decompressor<'a> {
         Ok(Self { source, left: limit })
     }
 
-    /// Whether the limit was reached.
+    /// Whether the limit of decompressed bytes was reached.
     pub(crate) fn is_spent(&self) -> bool {
         self.left == 0
     }

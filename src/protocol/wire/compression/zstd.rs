@@ -11,7 +11,7 @@ use ::zstd::zstd_safe::{DCtx, DParameter, InBuffer, OutBuffer, ResetDirective, g
 /// The largest window that a frame may use (2^27 bytes, the default of zstd's tools). This limits the memory that a
 /// frame can cost.
 const WINDOW_LOG_MAX: u32 = 27;
-/// The size of one step of unpacking.
+/// The number of bytes decompressed at a time.
 const BUFFER: usize = 16 << 10;
 /// The size of the largest context that is reused, in bytes. Java's producers ask for windows of 2 MiB, and use little
 /// of them.
@@ -24,7 +24,7 @@ thread_local! {
 
 struct Context {
     decoder: DCtx<'static>,
-    /// The output of the last step.
+    /// The most recently decompressed bytes.
     unpacked: [u8; BUFFER],
 }
 
@@ -67,7 +67,7 @@ impl<'a> ZstdReader<'a> {
         self.at += bytes;
     }
 
-    /// Unpacks some more, which may be nothing yet. False at the end.
+    /// Decompresses the next piece, which may be empty. Returns false at the end of the stream.
     fn unpack(&mut self) -> io::Result<bool> {
         let ended = self.packed.pos() == self.packed.src.len();
         if ended && !self.within {
@@ -78,7 +78,7 @@ impl<'a> ZstdReader<'a> {
         let mut unpacked = OutBuffer::around(&mut context.unpacked[..]);
         let hint = context.decoder.decompress_stream(&mut unpacked, &mut self.packed);
         let length = unpacked.pos();
-        // The hint is 0 at the end of a frame.
+        // The decoder's hint for the next input size is 0 at the end of a frame.
         self.within = hint.map_err(failed)? > 0;
         self.length = length;
         if ended && self.within && length == 0 {

@@ -88,7 +88,7 @@ pub trait Message: Wire + Default + Clone + PartialEq + Debug {
 
 /// A request, with the type of its response.
 pub trait Request: Message {
-    /// Its API.
+    /// The request's API.
     const KEY: ApiKey;
     /// The response, which has the version of the request.
     type Response: Message;
@@ -160,7 +160,7 @@ macro_rules! absent {
     };
 }
 
-/// Defines messages and the structs within them; the language is described above.
+/// Defines messages and the structs within them, in the schema language of the module's header.
 macro_rules! message {
     ($(
         $(#[$doc:meta])*

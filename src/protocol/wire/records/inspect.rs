@@ -9,7 +9,7 @@ use crate::types::Millis;
 /// An invalid record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordError {
-    /// Its index in the batch, from 0.
+    /// The record's index in the batch, from 0.
     pub batch_index: i32,
     /// The error message for the record.
     pub message: String,

@@ -20,7 +20,6 @@ impl<'a> BatchMut<'a> {
         Ok(bytes.get_mut(..header.size_in_bytes()).map(|bytes| Self { header, bytes }))
     }
 
-    /// The current header.
     pub(crate) const fn header(&self) -> &BatchHeader {
         &self.header
     }

@@ -10,34 +10,34 @@ use crate::wire::varint::{VarintError, read_varint, read_varlong};
 /// One record.
 #[derive(Clone, Copy, Debug)]
 pub struct Record<'a> {
-    /// Its offset.
+    /// The record's offset.
     pub offset: Offset,
-    /// Its timestamp, set by the producer or by the leader.
+    /// The record's timestamp, set by the producer or by the leader.
     pub timestamp: Millis,
-    /// Its sequence number; −1 without a producer.
+    /// The record's sequence number; −1 without a producer.
     pub sequence: i32,
-    /// Its attributes. Kafka defines none.
+    /// The record's attributes. Kafka defines none.
     pub attributes: i8,
-    /// Its key.
+    /// The record's key.
     pub key: Option<&'a [u8]>,
-    /// Its value; none is a tombstone.
+    /// The record's value; none is a tombstone.
     pub value: Option<&'a [u8]>,
-    /// Its headers.
+    /// The record's headers.
     pub headers: Headers<'a>,
-    /// Its size in the decompressed batch, including the length field.
+    /// The record's size in the decompressed batch, including the length field.
     pub size_in_bytes: usize,
 }
 
 /// A record without its key, value and headers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PartialRecord {
-    /// Its offset.
+    /// The record's offset.
     pub offset: Offset,
-    /// Its timestamp.
+    /// The record's timestamp.
     pub timestamp: Millis,
-    /// The length of its key; −1 is none.
+    /// The length of the record's key; −1 for a null key.
     pub key_size: i32,
-    /// The length of its value; −1 is none.
+    /// The length of the record's value; −1 for a null value.
     pub value_size: i32,
 }
 
@@ -53,7 +53,7 @@ pub struct Headers<'a> {
 pub struct RecordHeader<'a> {
     /// The key, which should be UTF-8.
     pub key: &'a [u8],
-    /// Its value.
+    /// The header's value.
     pub value: Option<&'a [u8]>,
 }
 
@@ -358,7 +358,7 @@ impl<'a> Cursor<'a> {
     #[inline(always)]
     fn partial_body(&mut self, base: &Base, size: i32) -> Result<PartialRecord, Fault> {
         let begin = self.at;
-        self.byte()?; // attributes
+        self.byte()?; // Skip the record's attributes.
         let timestamp_delta = self.varlong()?;
         let offset_delta = self.varint()?;
         let key_size = self.skip()?;

@@ -89,11 +89,11 @@ impl<'a> RecordStream<'a> {
             self.reader.consume(length);
             return Ok(Some(record));
         }
-        // The record continues in another block, or is malformed. The slow path finds out.
+        // Slow path: the record continues in the next decompressed block, or is malformed.
         let (size, _) = self.varint(size_error)?;
         self.check_record(size)?;
         self.taken = 0;
-        self.pass(1)?; // attributes
+        self.pass(1)?; // Skip the record's attributes.
         let timestamp_delta = self.varlong()?;
         let (offset_delta, _) = self.varint(field_error)?;
         let key_size = self.pass_field()?;
@@ -136,7 +136,7 @@ impl<'a> RecordStream<'a> {
                 see(record);
             }
             self.reader.consume(at);
-            // A record that continues in another block, the end, or an error.
+            // The buffer holds no whole record: it spans blocks, or the stream has ended, or is malformed.
             match self.next_partial()? {
                 Some(record) => see(record),
                 None => return Ok(()),

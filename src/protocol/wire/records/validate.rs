@@ -75,7 +75,7 @@ pub struct Options<'a> {
     pub segment_bytes: i32,
     /// Whether `cleanup.policy` has `compact`, so that every record needs a key.
     pub compacted: bool,
-    /// The depth of the checks.
+    /// How thoroughly compressed records are checked.
     pub depth: Depth,
     /// The largest decompressed size of a batch, in bytes.
     pub max_unpacked_bytes: usize,

@@ -27,11 +27,11 @@ struct Waiting {
 
 /// The records of this leader that may not be on all replicas yet.
 pub(in crate::partition) struct Uncommitted {
-    /// In the order of their offsets.
+    /// The appends that wait for other replicas, in offset order.
     waiting: VecDeque<Waiting>,
-    /// The leader epoch in which they were written.
+    /// The leader epoch in which the uncommitted records were written.
     epoch: LeaderEpoch,
-    /// How often the log had been truncated when they were written.
+    /// How often the log had been truncated when the uncommitted records were written.
     truncations: u64,
     /// The end offset of the records that are written, and synced if the topic requires it.
     written: Offset,
@@ -77,8 +77,7 @@ impl PartitionActor {
         let ((leads, epoch), uncommitted) = (log.view().leadership(), &mut self.uncommitted);
         let (end, truncations) = (log.log_end_offset(), log.truncations());
         if truncations != uncommitted.truncations {
-            // The log was truncated because another leader lacked these records. Other records may have their offsets
-            // now.
+            // A new leader's log lacked the uncommitted records, so they were truncated. Offsets may be reused.
             uncommitted.truncations = truncations;
             uncommitted.refuse_all();
         }
@@ -102,7 +101,7 @@ impl PartitionActor {
     pub(in crate::partition) fn publish(&mut self, group: Written, ctx: &mut Context<Self>) {
         let State::Open(log) = &mut self.state else { return };
         if log.truncations() != group.truncations {
-            // This node has followed another leader in the meantime, which did not have the records.
+            // These appends were truncated while this node followed another leader, so refuse them.
             let refusals = group.answers.into_iter();
             return refusals.for_each(|answer| answer.refuse(ErrorCode::NotLeaderOrFollower));
         }
@@ -166,14 +165,14 @@ impl PartitionActor {
 pub(in crate::partition) struct Commit(Arc<AtomicBool>);
 
 impl Commit {
-    /// `due` stays set while the message is pending.
+    /// Creates a `Commit` message. The flag `due` stays set while the message is pending.
     pub(in crate::partition) fn new(due: Arc<AtomicBool>) -> Self {
         Self(due)
     }
 }
 
 impl Drop for Commit {
-    /// Clears the flag, also when the mailbox of a dead actor drops the message.
+    /// Clears the pending flag, also when the mailbox of a dead actor drops the `Commit` message.
     fn drop(&mut self) {
         self.0.store(false, Ordering::SeqCst);
     }
@@ -185,7 +184,7 @@ impl Handler<Commit> for PartitionActor {
     type Result = ();
 
     fn handle(&mut self, due: Commit, ctx: &mut Self::Context) {
-        // Clear the flag first: any later progress needs another message.
+        // Clear the pending flag first: any later progress needs another `Commit` message.
         drop(due);
         self.commit(ctx);
     }
@@ -213,7 +212,7 @@ mod tests {
             replica.append(Append::from_client(batch.build(), reply)).unwrap();
             until(|| replica.shared_view().log_end_offset() == 1).await;
             assert!(answer.try_recv().is_err(), "the follower lacks the record");
-            // Nobody writes or fetches any more.
+            // The follower leaves the ISR, with no further write or fetch to trigger a commit.
             let without_follower = PartitionRegistration {
                 replicas: vec![1, 2],
                 isr: vec![1],

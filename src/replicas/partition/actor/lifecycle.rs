@@ -46,7 +46,7 @@ impl PartitionActor {
                 }
                 // Retry rather than go offline: no other replica may have the log, least of all a new one.
                 if error.is_shortage() || is_first && matches!(error, Error::Io(_)) {
-                    // The first message after that time opens the log again.
+                    // The first message after the backoff opens the log again.
                     ctx.run_later(SHORTAGE_RETRY, |actor, _| actor.state = State::AtRest);
                 } else {
                     if error.code() == ErrorCode::CorruptMessage {
@@ -126,7 +126,7 @@ vltava_runtime::without_reply!(Open, Rest);
 impl Handler<Rest> for PartitionActor {
     type Result = ();
 
-    /// Appends that arrived in the meantime open the log again.
+    /// Closes an unused log. Appends that arrived in the meantime open it again.
     fn handle(&mut self, _: Rest, _: &mut Self::Context) {
         let is_used = self.syncing || !self.spec.replica.waiters().is_empty();
         match std::mem::replace(&mut self.state, State::AtRest) {
@@ -184,7 +184,7 @@ fn open(spec: &PartitionSpec) -> Result<Log, Error> {
     let mut log = (spec.open)(&spec.replica, now)?;
     if log.is_flush_due(now) {
         match log.flush(log.log_end_offset(), now) {
-            // A shortage is tolerated: a log that stayed closed on a full disk could not free any space.
+            // Tolerate a full disk or another resource shortage: a closed log could not free any space.
             Err(error) if !error.is_shortage() => return Err(error),
             _ => {}
         }

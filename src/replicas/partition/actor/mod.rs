@@ -85,7 +85,7 @@ impl PartitionSpec {
         self.replica.set_offline();
         self.table.count_log_failure();
         if !self.replica.is_alone() {
-            // If the queue is full, the manager reports it.
+            // If the queue is full, the replica manager reports the lost replica instead.
             let _ = self.placed.try_send(Placed { id: self.replica.id, directory: DIRECTORY_LOST });
         }
     }
@@ -104,7 +104,7 @@ pub(super) enum State {
 pub(super) struct PartitionActor {
     pub(super) spec: PartitionSpec,
     pub(super) state: State,
-    /// The log directory on whose thread the actor runs; none after it has handed its state to a successor.
+    /// The index of the log directory on whose thread the actor runs; none after the handover to a successor.
     pub(super) home: Option<usize>,
     /// Whether the last attempt to open the log has failed. A first error of the disk may be transient.
     pub(super) has_failed_to_open: bool,
@@ -190,7 +190,7 @@ impl PartitionActor {
         }
     }
 
-    /// Writes one group.
+    /// Writes a group of appends to the log together.
     fn write(&mut self, appends: Vec<Append>, ctx: &mut Context<Self>) {
         let (leads, epoch) = self.enter_epoch(ctx);
         let log = match &mut self.state {
@@ -237,7 +237,7 @@ impl PartitionActor {
                 Admission::Waits(question) => questions.extend(question),
             }
         }
-        // Before the write: if the log rejects the batch, the verification is void, and the producer's retry is
+        // Clear the verified transactions before the write: if the log rejects the batch, the producer's retry must be
         // verified again.
         self.verifying.written();
         #[cfg(debug_assertions)]
@@ -266,7 +266,7 @@ impl PartitionActor {
         ctx.spawn(wrap_future::<_, Self>(ask(ended_by)).map(move |answer, actor, ctx| {
             let mut appends = actor.verifying.answered(key, guard, &answer);
             if !appends.is_empty() {
-                // Before the appends that have arrived since, so that a producer's batches keep their order.
+                // Verified appends go before newer ones from the inbox, so a producer's batches keep their order.
                 appends.extend(actor.spec.replica.inbox().take());
                 actor.write(appends, ctx);
             }

@@ -60,7 +60,7 @@ impl PartitionActor {
     pub(super) fn take_over(&mut self, ctx: &mut Context<Self>) {
         let Some(handover) = self.spec.replica.handover.lock().take() else { return };
         let Handover { mut log, uncommitted } = *handover;
-        // A message with new settings may have been refused.
+        // Reapply the settings: an update may have been refused during the handover.
         log.update_config(self.spec.replica.settings().log.clone());
         (self.state, self.uncommitted) = (State::Open(log), uncommitted);
         self.commit(ctx);

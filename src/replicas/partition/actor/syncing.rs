@@ -33,8 +33,8 @@ impl PartitionActor {
         let State::Open(log) = &mut self.state else { return };
         let due = log.is_flush_due(now);
         if due && log.is_failed() {
-            // The batches before a roll may be in the log. They are committed when the next incarnation has synced
-            // them.
+            // Batches written before a segment roll may be in the log. They are committed once the actor's next
+            // incarnation has synced them.
             let errors = written.answers.into_iter().filter(|answer| answer.result.is_err());
             errors.for_each(Answer::send);
             return self.fail(ctx);
@@ -86,7 +86,7 @@ impl PartitionActor {
         let State::Open(log) = &mut self.state else { return };
         let end = log.log_end_offset();
         let groups = std::mem::take(&mut self.unsynced);
-        // There is no task if `upkeep_actor` has synced the log meanwhile.
+        // There is no flush task if `upkeep_actor` has synced the log meanwhile.
         let task = match log.prepare_flush(end) {
             Ok(Some(task)) => task,
             Ok(None) => return groups.into_iter().for_each(|written| self.publish(written, ctx)),
@@ -112,7 +112,7 @@ impl PartitionActor {
         }));
     }
 
-    /// Publishes the groups that the sync was for. Later ones are synced next, or published if no sync is due.
+    /// Publishes the append groups that a sync covered. Later ones are synced next, or published if no sync is due.
     fn synced(&mut self, task: &FlushTask, groups: Vec<Written>, ctx: &mut Context<Self>) {
         (self.syncing, self.is_short) = (false, false);
         let State::Open(log) = &mut self.state else { return };
@@ -135,7 +135,7 @@ impl PartitionActor {
             tracing::warn!(partition = %self.spec.replica.name, %error, "cannot sync the log for lack of disk space or another resource; retrying");
         }
         groups.append(&mut self.unsynced);
-        // This may take long, and others go on appending.
+        // Merge the waiting append groups: the shortage may last long, and appends keep coming.
         self.unsynced.extend(merge(groups));
         ctx.run_later(SHORTAGE_RETRY, |actor, ctx| match &actor.state {
             State::Open(log) if log.needs_rewriting() => {

@@ -114,7 +114,7 @@ impl Verifying {
         }
     }
 
-    /// Called when the group is written: from then on the log knows the transactions.
+    /// Forgets the verified transactions when a group of appends is written: from then on the log tracks them.
     pub(in crate::partition) fn written(&mut self) {
         self.agreed.clear();
     }

@@ -22,11 +22,11 @@ use vltava_protocol::types::{Millis, TopicIdPartition};
 use vltava_runtime::device::{Call, Health};
 use vltava_runtime::supervision::{DeathWatch, Port};
 
-/// The time in which followers on a hung disk stop fetching, here and on nodes that share the disk. Before that, their
-/// leaders would take them back at once, or hand over to them.
+/// The time for followers on a hung disk to stop fetching, here and on nodes that share the disk. Before that, their
+/// leaders would readmit them to the ISR at once, or hand leadership to them.
 const FETCHES_END: Duration = Duration::from_secs(1);
 
-/// The dependencies of the actor.
+/// The dependencies of the actor that watches the disks.
 #[derive(Clone)]
 pub struct DiskWatchSpec {
     /// The node's configuration, dynamic values included.
@@ -117,7 +117,7 @@ impl DiskWatch {
         let image = self.spec.image.load_full();
         let mut replicas = self.spec.table.all();
         replicas.retain(|replica| replica.device().is_stuck());
-        // The order of the table is random, and a simulation must be repeatable.
+        // Sort the replicas: the partition table's order is random, and a simulation must be repeatable.
         replicas.sort_unstable_by_key(|replica| replica.id);
         for replica in replicas {
             if replica.device().is_stalled() {

@@ -16,7 +16,7 @@ const SUSPICIOUS: Duration = Duration::from_secs(1);
 const STALLED: Duration = Duration::from_millis(1_250);
 /// The initial and the maximum time for which a disk must respond before its replicas rejoin.
 const RECOVERY: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(64)];
-/// After this long without a hang, the next one counts as the first.
+/// After this long without a disk hang, the next hang counts as the first.
 const FORGIVEN: Duration = Duration::from_secs(600);
 
 /// The health of one disk.
@@ -25,9 +25,9 @@ pub(super) struct Machine {
     health: Health,
     /// The time in the present state of health.
     age: Duration,
-    /// For how long the running probe has waited; none if there is none.
+    /// How long the running probe write has waited; none if no probe is running.
     probe: Option<Duration>,
-    /// For how long each check has found a read or a write waiting.
+    /// For how long every health check has found a read or a write waiting on the disk.
     blocked: Duration,
     /// The time that the disk must stay in [`Health::Recovering`]; zero before the first hang.
     recovery: Duration,
@@ -100,8 +100,8 @@ mod tests {
 
     const TIMEOUT: Option<Duration> = Some(Duration::from_secs(6));
 
-    /// Checks the disk for `seconds`, while `waits` gives the waits by the time so far. Gives the changes of health
-    /// with their times in ms.
+    /// Runs health checks for `seconds`; `waits` maps the elapsed time to the disk's I/O wait times. Returns the
+    /// changes of health with their times in ms.
     fn watch(
         machine: &mut Machine,
         seconds: u32,

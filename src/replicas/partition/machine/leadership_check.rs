@@ -1,9 +1,9 @@
 //! Decides whether this leader still leads.
 //!
-//! A leader that is cut off from the cluster does not hear of its successor. But the successor is one of the replicas
-//! that may be elected, and it has stopped fetching from here. So a node still led at some moment if all of them have
-//! received an answer from it after that moment. A fetch alone does not prove that: it may have been on its way for
-//! long. The next one in the same fetch session does.
+//! A partitioned leader does not hear of its successor. But the successor is an electable replica that has stopped
+//! fetching from it. So a node still led at some moment if all electable replicas have received a fetch response from
+//! it after that moment. One fetch does not prove receipt, as it may have been long in transit. The next fetch in the
+//! same fetch session does.
 
 use super::Machine;
 use vltava_protocol::types::{LeaderEpoch, NodeId};
@@ -29,13 +29,13 @@ impl RoundTrips {
         let (last_id, last_number) = std::mem::replace(&mut self.last, (id, number));
         let is_next = match number > 0 {
             true => id == last_id && number > last_number,
-            // A follower without sessions sends only such requests, one after the other.
+            // A follower without fetch sessions sends only full fetches, one after the other.
             false => last_number <= 0,
         };
         self.count += u64::from(is_next);
     }
 
-    /// Whether a check waits for the next fetch, or has timed out waiting.
+    /// Whether a leadership check waits for the follower's next fetch, or has timed out waiting.
     pub(super) const fn is_awaited(&self) -> bool {
         self.count < self.wanted
     }
@@ -78,14 +78,14 @@ impl Machine {
         let electable: Vec<NodeId> = self.electable().collect();
         let has_answered = |(id, wanted): &(NodeId, u64)| {
             let follower = self.followers.iter().find(|follower| follower.id == *id);
-            // The controller has taken the others out of the set while this node led.
+            // A replica that the controller removed from the ISR while this node led need not answer.
             !electable.contains(id)
                 || follower.is_none_or(|known| known.round_trips.count >= *wanted)
         };
         check.wanted.iter().all(has_answered).then_some(true)
     }
 
-    /// Whether a check waits for the next fetch of this follower.
+    /// Whether a leadership check waits for the next fetch of this follower.
     pub(in crate::partition) fn awaits_fetch_of(&self, id: NodeId) -> bool {
         let follower = self.followers.iter().find(|follower| follower.id == id);
         follower.is_some_and(|follower| follower.round_trips.is_awaited())

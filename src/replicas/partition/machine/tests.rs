@@ -108,7 +108,7 @@ fn a_follower_joins_with_all_committed_records_and_those_before_the_epoch() {
     fetch(&mut machine, 2, 30, 1);
     assert!(!fetch(&mut machine, 3, 12, 1), "above the high watermark, but before the epoch");
     assert!(fetch(&mut machine, 3, 20, 2));
-    // From now on it may be elected, so the high watermark waits for it.
+    // From now on the follower may be elected, so the high watermark waits for it.
     assert_eq!(machine.commit(30, 500, LIMITS), Some(20));
     assert!(!answer(&mut machine, Err(ErrorCode::IneligibleReplica)));
     assert_eq!(machine.commit(30, 500, LIMITS), Some(30));
@@ -244,7 +244,7 @@ struct World {
     answers: Vec<(NodeId, Proposal, Result<Altered, ErrorCode>)>,
     /// The leaders of all epochs, from 1 on.
     leaders: Vec<NodeId>,
-    /// The checks whether a node still leads, and whether it did at that time.
+    /// Each node's running leadership check, and whether the node really led when the check began.
     checks: [Option<(LeadershipCheck, bool)>; 3],
     /// The number of fetches so far.
     fetches: i32,
@@ -347,7 +347,7 @@ impl World {
         self.commit(leader);
     }
 
-    /// `node` begins to check whether it leads, or looks for the result. A former leader never gets a wrong one.
+    /// `node` begins a leadership check, or polls its result. A deposed leader must never be told that it leads.
     fn check_leadership(&mut self, node: NodeId) {
         let machine = &mut self.machines[at(node)];
         match &self.checks[at(node)] {
@@ -412,7 +412,7 @@ impl World {
         self.partition.partition_epoch += 1;
     }
 
-    /// A broker restarts without its last records: the controller removes it from the set first, unless it is alone.
+    /// Restarts a broker without its last records. The controller first removes it from the ISR, unless it is alone.
     fn restart(&mut self, node: NodeId) {
         if self.partition.isr == [node] || self.partition.leader == node {
             return;

@@ -113,7 +113,7 @@ fn a_lost_log_restarts_empty_only_if_another_replica_has_all_records() {
     });
 }
 
-/// An empty copy would have the name of a full one. Nobody knows yet whether the disk comes back.
+/// A new empty log would have the same name as the full log on the failed disk, which may still come back.
 #[test]
 fn a_replica_does_not_restart_in_another_directory_when_its_own_fails() {
     System::new().block_on(async {
@@ -185,7 +185,7 @@ fn a_log_that_fails_when_the_metadata_has_it_as_lost_already_is_copied_too() {
     });
 }
 
-/// If nobody else is in sync, there would be no leader until an administrator allows an unclean election.
+/// Otherwise, with no other replica in sync, the partition would have no leader until an unclean election.
 #[test]
 fn a_log_whose_creation_fails_once_is_created_later() {
     System::new().block_on(async {

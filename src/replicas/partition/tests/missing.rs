@@ -72,7 +72,7 @@ fn metadata_from_before_the_registration_starts_no_replica() {
         let (placed, reports) = reports();
         let mut manager =
             PartitionManager::new(ManagerSpec { placed, ..spec }, DeathWatch::nobody());
-        // A replica would be offline by these metadata, and reported as lost.
+        // If the manager applied this image, the replica would go offline and be reported as lost.
         manager.spec.logs.dirs()[1].set_offline(&"a test");
         manager.apply_image(Arc::new(complete(&replica)));
         assert_eq!(*reports.lock(), []);
@@ -186,7 +186,7 @@ fn a_log_that_was_never_made_is_not_waited_for_when_the_disk_is_back() {
     });
 }
 
-/// The disk may have failed before the log was made. With its id, the next start knows where to look.
+/// The disk may have failed before the log was created. With the disk's id, the next start knows where to look.
 #[test]
 fn a_new_replica_on_a_disk_that_fails_is_reported_with_that_disk() {
     let files = MemoryFiles::new();

@@ -25,7 +25,7 @@ fn a_move_that_fails_releases_its_permit() {
         let logs = Arc::new(log_manager(files.clone()));
         let table = Arc::new(PartitionTable::default());
         let mover = mover(&logs, &table);
-        // The actor of the first is down, the log of the second has failed, and the topic of the third was deleted.
+        // Three replicas: one whose actor is down, one whose log has failed, and one whose topic was deleted.
         let [down, failed, deleted] = [0, 1, 2].map(replica_of);
         for replica in [&down, &failed] {
             table.change(|table| table.insert(replica.clone()));
@@ -97,8 +97,8 @@ fn a_copy_takes_no_plain_records_after_the_topic_got_a_master_key() {
     assert_eq!((refused.code(), future.log.log_end_offset()), (ErrorCode::KafkaStorageError, 0));
 }
 
-/// No batch has the epoch, and the copy has only batches. Followers that name the epoch would be refused until somebody
-/// writes.
+/// A move copies only batches, and no batch has the new leader epoch yet. If the move lost the epoch, followers that
+/// name it would be refused until the next write.
 #[test]
 fn a_leader_that_has_not_written_knows_its_epoch_after_a_move() {
     let (fixture, log) = Fixture::with_records(MemoryFiles::new(), 10);
@@ -110,7 +110,7 @@ fn a_leader_that_has_not_written_knows_its_epoch_after_a_move() {
     assert_eq!(ends, [Some((3, 10)), Some((3, 10)), Some((5, 10))]);
 }
 
-/// The next start would use the copy, because the metadata names its directory.
+/// Such records would be lost: the next start uses the future log, because the metadata names its directory.
 #[test]
 fn a_log_takes_no_records_while_its_copy_may_have_its_name() {
     let mut offline = 0;

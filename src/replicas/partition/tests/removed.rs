@@ -9,7 +9,7 @@ fn the_directory_of_another_topic_stays() {
     System::new().block_on(async {
         let files = MemoryFiles::new();
         let logs = Arc::new(log_manager(files.clone()));
-        // The actor of the first is down, so nobody has its log.
+        // The actor of the removed replica is down, so nobody holds its log.
         let [removed, other] = [7, 8].map(|topic| replica_with_id(topic, 0));
         drop(open_moved(&logs, &other, NOW).unwrap());
         let top = supervisor().start();

@@ -127,7 +127,7 @@ async fn by_token(context: &Context, logins: &Logins, token: &str) -> Result<Ide
         match exchange.step(message.as_bytes(), &users, users.now_ms) {
             Step::Done { identity, .. } => return Ok(identity),
             Step::Failed(failure) => return Err(failure),
-            // An OAUTHBEARER challenge means failure. The cause is returned after this acknowledgement.
+            // An OAUTHBEARER challenge means failure. The server returns the cause after this acknowledgement.
             Step::Challenge(_) => message = "\u{1}".to_owned(),
         }
     }

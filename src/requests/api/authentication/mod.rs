@@ -168,7 +168,7 @@ impl Authentication {
         security.logins.as_ref().map(read)
     }
 
-    /// The names of the mechanisms; none if there is no login here.
+    /// The names of the enabled SASL mechanisms; empty on a listener without SASL.
     pub(super) fn mechanisms(&self) -> Vec<String> {
         let names = |logins: &Logins| {
             logins.server.mechanisms().iter().map(|mechanism| mechanism.name().to_owned()).collect()

@@ -28,10 +28,10 @@
 //!
 //! # The partitions that a request reads
 //!
-//! Only those that it names, that have a change notification (`log::news`), or that were not idle at the last read. So
-//! idle partitions cost a request nothing. All others are re-checked a few at a time, each once in `review_ms`: that
-//! tells leaders that their followers are alive, and finds changes that cause no notification, such as a new replica in
-//! a consumer's rack.
+//! A request reads only the partitions that it names, that have a change notification (`log::news`), or that were not
+//! idle at the last read, so idle partitions cost it nothing. All others are re-checked a few at a time, each once in
+//! `review_ms`: that tells leaders that their followers are alive, and finds changes that cause no notification, such
+//! as a new replica in a consumer's rack.
 //!
 //! # Slots
 //!
@@ -156,7 +156,7 @@ pub(crate) struct Plan {
     pub(crate) level: Level,
     /// Whether the reader has no partitions at all.
     pub(crate) is_empty: bool,
-    /// Dropped with the request's connection.
+    /// A liveness token that is dropped when the request's connection closes.
     connection: Weak<()>,
     kind: Kind,
 }
@@ -219,7 +219,7 @@ pub(crate) struct SessionRequest {
 }
 
 impl SessionRequest {
-    /// Whether both requests can see the same records.
+    /// Whether this fetch request and `other` can see the same records.
     const fn reads_like(&self, other: &Self) -> bool {
         self.from_follower == other.from_follower && self.read_committed == other.read_committed
     }
@@ -234,7 +234,7 @@ pub struct FetchSessions {
     slots: usize,
     /// How long an unused session is protected, in ms.
     eviction_ms: Millis,
-    /// Generates ids, of which only positive ones are used. They must be hard to guess, because anybody who knows an id
+    /// Generates session ids; only positive ones are used. They must be hard to guess, because anybody who knows an id
     /// can end the session.
     random: fn() -> i32,
     /// The memory of all partitions, in bytes.

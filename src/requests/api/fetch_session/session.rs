@@ -36,9 +36,9 @@ pub(super) struct Session {
     pub(super) request: SessionRequest,
     /// Whether it belongs to a follower.
     pub(super) privileged: bool,
-    /// Dropped with the last connection that used the session; empty before the second request.
+    /// Liveness token of the last connection that used the session; empty before the second request.
     pub(super) connection: Weak<()>,
-    /// Dropped with the connection of the first request.
+    /// Liveness token of the connection that sent the session's first request.
     first_connection: Weak<()>,
     /// The time of the last request. After the eviction time the session can be replaced.
     pub(super) last_used: Millis,
@@ -165,7 +165,7 @@ impl Session {
         }
     }
 
-    /// Frees the slots of forgotten partitions. The others get new ones, and subscribe again.
+    /// Frees the slots of forgotten partitions. The remaining partitions get new slots, and subscribe again.
     fn compact(&mut self) {
         self.partitions.retain(Option::is_some);
         self.partitions.shrink_to_fit();
@@ -180,7 +180,7 @@ impl Session {
     /// Begins a request: puts the partitions that are due to be read into its plan.
     pub(super) fn begin(&mut self, request: SessionRequest, plan: &mut Plan, now: Millis) {
         let len = self.partitions.len();
-        // A large session takes up to twice as long, so that its idle partitions cost less.
+        // A large session re-checks its idle partitions at up to twice the interval, so that they cost less.
         let review_ms = (len as Millis).clamp(request.review_ms, 2 * request.review_ms);
         let share = (now - self.last_used).max(0) as f64 / review_ms.max(1) as f64;
         let (next, owed) = (self.review.0, self.review.1 + share * len as f64);
@@ -222,7 +222,7 @@ impl Session {
         let mut included = Vec::with_capacity(outcomes.len());
         for ((slot, interest), outcome) in plan.interests.drain(..).zip(outcomes) {
             let Some(known) = &mut self.partitions[slot as usize] else { continue };
-            // A notification that came after the partition's last read may have been taken from the list already.
+            // A change notification that came after the partition's last read may have been dequeued already.
             known.is_due = !outcome.is_quiet || interest.has_changed(plan.level);
             self.due.extend(known.is_due.then_some(slot));
             known.interest = interest;

@@ -57,7 +57,7 @@ pub(crate) async fn handle(
     let mut response = AddPartitionsToTxnResponse::default();
     let mut transactions = request.transactions.into_iter().peekable();
     while transactions.peek().is_some() {
-        // Concurrently, because each waits until its record is committed.
+        // Handle the transactions concurrently, because each waits until its record is committed.
         let some = transactions.by_ref().take(TOGETHER_MAX);
         let results = together(some.map(|transaction| result_of(&call, transaction))).await;
         response.results_by_transaction.extend(results);
@@ -90,7 +90,7 @@ async fn add(
         attempted.for_each(|code| *code = ErrorCode::OperationNotAttempted);
         return results(judged.into_iter());
     }
-    // Copied only after all were found, because a request may name a million partitions that do not exist.
+    // Copy the names only after all partitions were found: a request may name a million that do not exist.
     let partitions: Vec<TopicPartition> = judged
         .into_keys()
         .map(|(topic, partition)| TopicPartition::new(topic, partition))

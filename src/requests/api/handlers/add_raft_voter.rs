@@ -1,6 +1,6 @@
 //! AddRaftVoter (80), versions 0-1: adds a controller to the voters of the metadata quorum (KIP-853).
 //!
-//! v1 can be answered before the commit (KIP-1186). A controller that joins by itself sends it, too.
+//! v1 can be answered before the commit (KIP-1186). A controller that auto-joins the quorum also sends this request.
 //!
 //! The leader of the quorum asks the new voter for its versions, and waits until it has caught up. A broker forwards
 //! the request to the leader; another controller answers NOT_LEADER_OR_FOLLOWER. Other errors: INCONSISTENT_CLUSTER_ID,

@@ -1,6 +1,6 @@
 //! AlterShareGroupOffsets (91), version 0: sets where a share group without members begins to read (KIP-932).
 //!
-//! NON_EMPTY_GROUP. GROUP_ID_NOT_FOUND: the group has another type; a group that does not exist is created.
+//! Errors: NON_EMPTY_GROUP. GROUP_ID_NOT_FOUND: the group has another type; a group that does not exist is created.
 //! COORDINATOR_LOAD_IN_PROGRESS: the share coordinator is still busy with an earlier operation of the group.
 
 use super::share_group_heartbeat::{Unit, ask, initialize};

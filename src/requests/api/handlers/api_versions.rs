@@ -85,7 +85,7 @@ fn note_software(call: &Call, software: (String, String)) {
         && let Some((name, version)) = session.software.get()
     {
         let mark = call.context.metrics.software.count(&session.listener, name, version);
-        // Cannot fail: the mark is unset as long as the software was unset.
+        // Cannot fail: `software_mark` is only set here, right after `software` is first set.
         let _ = session.software_mark.set(mark);
     }
 }

@@ -32,7 +32,7 @@ use vltava_protocol::wire::messages::renew_delegation_token::{
 /// Checks that the client has authenticated, and not with a delegation token.
 fn check_client(call: &Call) -> Result<(), ErrorCode> {
     let caller = call.session.principal();
-    // An enveloped request comes from a client that a broker has checked. The protocol here is the broker's own.
+    // A broker has already checked the client of an enveloped request; this connection is that broker's.
     let is_enveloped = call.session.misdirected.is_some();
     let protocol = call.context.config.load().security_protocol(&call.session.listener);
     let is_proved = is_enveloped

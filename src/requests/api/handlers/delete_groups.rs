@@ -1,11 +1,11 @@
 //! DeleteGroups (42), versions 0-3: deletes groups without members, and their offsets (KIP-229). Those of share groups
 //! are at the share coordinator, and are deleted first.
 //!
-//! NON_EMPTY_GROUP, GROUP_ID_NOT_FOUND. COORDINATOR_LOAD_IN_PROGRESS: the share coordinator is still busy with an
-//! earlier operation of the group. A group that is named twice is answered once.
+//! Errors: NON_EMPTY_GROUP, GROUP_ID_NOT_FOUND. COORDINATOR_LOAD_IN_PROGRESS: the share coordinator is still busy with
+//! an earlier operation of the group. A group that is named twice is answered once.
 //!
-//! The message of version 3 (KIP-1331) stays empty: Kafka fills it only when the plug-in that stores the topologies of
-//! streams groups fails, and there is no such plug-in here.
+//! The error message of version 3 (KIP-1331) stays empty: Kafka fills it only when the plug-in that stores the
+//! topologies of streams groups fails, and there is no such plug-in here.
 
 use super::delete_share_group_offsets::{delete_states, is_gone, tell};
 use super::share_group_heartbeat::ask;

@@ -1,7 +1,7 @@
 //! DeleteShareGroupOffsets (92), version 0: a share group without members forgets topics (KIP-932).
 //!
-//! NON_EMPTY_GROUP, GROUP_ID_NOT_FOUND. COORDINATOR_LOAD_IN_PROGRESS: the share coordinator is still busy with an
-//! earlier operation of the group. UNKNOWN_TOPIC_OR_PARTITION: also for a topic that the group has not read.
+//! Errors: NON_EMPTY_GROUP, GROUP_ID_NOT_FOUND. COORDINATOR_LOAD_IN_PROGRESS: the share coordinator is still busy with
+//! an earlier operation of the group. UNKNOWN_TOPIC_OR_PARTITION: also for a topic the group has not read.
 
 use super::share_group_heartbeat::ask;
 use crate::api::context::{Call, Context};

@@ -41,7 +41,7 @@ pub(crate) async fn handle(call: Call, request: DeleteTopicsRequest) -> DeleteTo
     response
 }
 
-/// Removes the topic of the schema registry, and returns its error.
+/// Removes the schema registry's topic from the request, and returns the error for it.
 fn take_protected(call: &Call, request: &mut DeleteTopicsRequest) -> Option<DeletableTopicResult> {
     let (schemas, error) = protection::protected(&call.context)?;
     let count = |request: &DeleteTopicsRequest| request.topic_names.len() + request.topics.len();
@@ -55,8 +55,8 @@ fn take_protected(call: &Call, request: &mut DeleteTopicsRequest) -> Option<Dele
         .then_some(DeletableTopicResult { error_message: error.message, ..denial })
 }
 
-/// Removes the topics that the caller may not delete, and returns their errors. Invalid entries stay, and are refused
-/// later.
+/// Removes the topics that the caller may not delete from the request, and returns their errors. Invalid entries stay,
+/// and are refused later.
 fn take_denied(call: &Call, request: &mut DeleteTopicsRequest) -> Vec<DeletableTopicResult> {
     let image = call.context.image();
     let mut times: BTreeMap<(Option<String>, Uuid), usize> = BTreeMap::new();

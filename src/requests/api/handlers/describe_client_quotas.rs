@@ -15,11 +15,11 @@ use vltava_protocol::wire::messages::describe_client_quotas::{
 };
 use vltava_quotas::keys;
 
-/// Matches one name.
+/// The filter match type for exactly one entity name.
 const EXACT: i8 = 0;
-/// Matches the default.
+/// The filter match type for the default entity.
 const DEFAULT: i8 = 1;
-/// Matches any name, and the default.
+/// The filter match type for any entity name, and the default entity.
 const SPECIFIED: i8 = 2;
 
 /// The filter per entity type: `None` matches any name or the default, `Some(None)` only the default, else this name.

@@ -3,8 +3,8 @@
 //! v3 adds the client's permitted operations (KIP-430); v4 static members (KIP-345); v6 an error with a message for
 //! unknown groups (KIP-1043).
 //!
-//! Before v6 an unknown group has the state `Dead` and no error. NOT_COORDINATOR, COORDINATOR_LOAD_IN_PROGRESS. A group
-//! of another type is described only as not being classic.
+//! Before v6 an unknown group has the state `Dead` and no error. Errors: NOT_COORDINATOR, COORDINATOR_LOAD_IN_PROGRESS.
+//! A group of another type is described only as not being classic.
 
 use crate::api::context::Call;
 use crate::api::dedup;

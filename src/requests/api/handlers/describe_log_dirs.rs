@@ -50,7 +50,7 @@ pub(crate) async fn handle(
         result.is_cordoned = can_cordon && !dir.is_offline() && config.is_cordoned(dir.path());
         response.results.push(result);
     }
-    // Earlier versions have no tagged fields.
+    // The node's problems go into tagged fields, which versions before 2 lack.
     if call.version >= 2 {
         attach(&mut response.unknown_tags, &problems::beside_log_dirs(&call.context));
     }

@@ -1,9 +1,9 @@
 //! DescribeProducers (61), version 0: lists the producers of a partition with their last writes (KIP-664).
 //!
-//! They come from the memory of any replica, where a producer expires after `producer.id.expiration.ms` without a
+//! The producers come from the memory of any replica, where one expires after `producer.id.expiration.ms` without a
 //! write. Tools may ask one broker about all of its replicas.
 //!
-//! `current_txn_start_offset` is the start of its open transaction, which shows the producer that delays
+//! `current_txn_start_offset` is the start of a producer's open transaction, which shows the producer that delays
 //! `read_committed` consumers.
 
 use crate::api::context::Call;

@@ -160,7 +160,7 @@ fn described(
         if is_read { (partition.start_offset, partition.leader_epoch) } else { (NONE, 0) };
     let lag = match latest.filter(|_| has_lag(partition)) {
         None => NONE,
-        // The start offset may be any number, because an administrator can set it.
+        // Saturate, because an administrator can set the start offset to any number.
         Some(Ok(latest)) => latest
             .saturating_sub(start_offset)
             .saturating_sub(partition.delivery_complete_count.into()),

@@ -2,8 +2,8 @@
 //!
 //! v1 names candidates with their directories (KIP-853). Only on controller listeners.
 //!
-//! It spares the voters the wait for their fetch timeout: the first preferred successor starts an election at once, the
-//! others a little later. Errors: as for BeginQuorumEpoch.
+//! This request spares the voters the wait for their fetch timeout: the first preferred successor starts an election at
+//! once, the others a little later. Errors: as for BeginQuorumEpoch.
 
 use crate::api::context::Call;
 use crate::api::permissions;

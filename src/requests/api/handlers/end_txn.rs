@@ -13,7 +13,7 @@ use vltava_protocol::wire::messages::end_txn::{EndTxnRequest, EndTxnResponse};
 use vltava_transactions::request::{Producer, TransactionReply, TransactionRequest};
 use vltava_transactions::state::{NO_PRODUCER_EPOCH, NO_PRODUCER_ID};
 
-/// The first version for clients whose epoch rises with each end.
+/// The first EndTxn version in which each commit or abort bumps the producer epoch.
 const EPOCH_RISES_FROM: i16 = 5;
 
 pub(crate) async fn handle(call: Call, request: EndTxnRequest) -> EndTxnResponse {

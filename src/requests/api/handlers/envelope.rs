@@ -94,7 +94,7 @@ pub(in crate::api) fn session(
         software_mark: Default::default(),
         by_follower: Default::default(),
         client_id: Default::default(),
-        // Not used: the throttle time is in the response, and the client's broker applies it.
+        // The mute is unused: the throttle time is in the response, and the client's broker applies it.
         mute: Default::default(),
         is_long: Default::default(),
         collected: Default::default(),

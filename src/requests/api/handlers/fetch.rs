@@ -70,7 +70,7 @@ pub(crate) fn handle(call: Call, reader: Reader) -> Result<Pending, Refusal> {
     let (wanted, forgotten) = (wanted(&call, &request), forgotten(&call, &request));
     call.session.by_follower.store(session.from_follower, Ordering::Relaxed);
     let explains_gaps = gap::is_asked(&request);
-    // The request may wait for a long time, and would keep its frame in memory meanwhile (`api::is_long_poll`).
+    // Free the request: the fetch may wait for long, and would keep its frame in memory (`api::is_long_poll`).
     drop(request);
     Ok(Box::pin(async move {
         let now = call.context.clock.monotonic();

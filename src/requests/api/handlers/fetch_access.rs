@@ -1,4 +1,4 @@
-//! Finds the replicas of a fetch, and the partitions that its sender may not read.
+//! Finds the replicas for a fetch request, and the partitions that the fetching client may not read.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -141,7 +141,7 @@ fn partition(rope: &mut Rope, read: Read) -> Result<(), EncodeError> {
         }
     };
     let mut data = PartitionData { records: Some(Bytes::new()), ..data };
-    // Clients with these old versions do not know this error, and would give up.
+    // Clients up to Fetch v5 do not know KAFKA_STORAGE_ERROR, and would give up.
     if rope.version <= 5 && data.error_code == ErrorCode::KafkaStorageError.code() {
         data.error_code = ErrorCode::NotLeaderOrFollower.code();
     }

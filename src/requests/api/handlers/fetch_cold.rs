@@ -45,7 +45,7 @@ impl Loader<'_> {
         }
     }
 
-    /// Starts a load. Its errors are left to the read that follows.
+    /// Starts loading records from disk. Load errors are ignored: the read that follows reports them.
     fn start(&mut self, from: Offset, work: impl Future<Output = bool> + 'static) {
         let (ended, news, slot) = (Arc::new(OnceLock::new()), self.news.clone(), self.slot);
         let end = ended.clone();

@@ -1,9 +1,9 @@
 //! Serves fetches of diskless partitions, whose logs hold references to shared objects. Consumers get the real batches;
 //! followers replicate the references, and do not use this module.
 //!
-//! A fetch round never waits for the object store. It takes the batches whose objects are cached. A partition whose
-//! first object is still being downloaded waits like one in remote storage. All limits apply to the size of the real
-//! batches.
+//! Reading a fetch's partitions never waits for the object store: it takes the batches whose objects are cached. A
+//! partition whose first object is still being downloaded waits like one in remote storage. All limits apply to the
+//! size of the real batches.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -46,7 +46,7 @@ pub(super) fn resolve(
     let downloads = diskless.downloads();
     match diskless.resolve_cached(&stored, (limit.min(left), min_one)) {
         Ok(Resolved { batches, is_loading, .. }) if batches.is_empty() => {
-            // New records of this partition are no reason for another round.
+            // New records in this partition must not wake the waiting fetch.
             (read.end, read.is_behind) = (None, false);
             read.counted = if is_loading { 0 } else { limit };
             if is_loading {
@@ -61,8 +61,8 @@ pub(super) fn resolve(
             read.slices = vec![RecordsSlice::in_memory(batches.into())];
             read
         }
-        // The remote segment has the same records. After a crash, a log may again have a local segment whose shared
-        // objects are deleted.
+        // Read the same records from the remote segment. After a crash, a log may again have a local segment whose
+        // shared objects are deleted.
         Err(_) if is_copied(replica, wanted) => {
             (read.source, read.counted, read.is_behind) = (Source::Remote, 0, false);
             read

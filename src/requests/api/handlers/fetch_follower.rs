@@ -110,7 +110,7 @@ impl Follower {
         match replica.follower_fetched(&progress, call.context.clock.monotonic()) {
             Ok(proposes) => {
                 if proposes {
-                    // If the mailbox is full, the actor finds the proposal by itself later.
+                    // If its mailbox is full, the `InSync` actor finds the ISR proposal by itself later.
                     let _ = call.context.in_sync.try_send(Propose(replica.clone()));
                 }
                 read

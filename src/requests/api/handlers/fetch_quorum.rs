@@ -139,7 +139,7 @@ fn answer(call: &Call, topic: &FetchTopic, data: PartitionData) -> FetchResponse
     if call.version >= 12 {
         data.current_leader = LeaderIdAndEpoch { leader_id, leader_epoch, ..Default::default() };
     } else {
-        // Older fetchers do not know these fields: they get no records, and retry.
+        // Versions before 12 lack the diverging epoch and snapshot id: such fetchers get no records, and retry.
         (data.diverging_epoch, data.snapshot_id) = Default::default();
     }
     if let Some((node_id, host, port)) = leader_endpoint(call).filter(|_| call.version >= 16) {

@@ -99,7 +99,7 @@ pub(super) enum Rest {
 pub(in crate::api) struct Read {
     /// The response's fields, without the records.
     pub(super) data: PartitionData,
-    /// The records, as places in files or in memory.
+    /// The records, as byte ranges in files or in memory.
     pub(super) slices: Vec<RecordsSlice>,
     /// The bytes that count towards `min_bytes`. A partition that has reached its limit counts as full: waiting would
     /// not bring more.
@@ -189,7 +189,7 @@ impl Read {
         is_elsewhere.then_some(&mut self.data.current_leader)
     }
 
-    /// The records, as places in files.
+    /// The records, as byte ranges in files.
     pub(in crate::api) fn slices(&self) -> &[RecordsSlice] {
         &self.slices
     }
@@ -423,7 +423,7 @@ async fn aborted(
     }
     let aborted = match found.known_aborted_transactions(from) {
         Some(known) => known,
-        // An unverified index is first compared with its batches, which is slow too.
+        // Use the blocking pool: an unverified transaction index is first compared with its batches, which is slow.
         None => {
             let found = found.clone();
             let asked = replica.device().run(move || found.aborted_transactions(from)).await?;

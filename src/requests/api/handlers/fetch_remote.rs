@@ -1,7 +1,7 @@
 //! The partitions of a fetch whose records are in remote storage.
 //!
-//! A round of a fetch never waits for the store. It starts a read for each such partition, all at the same time, and a
-//! later round, or a later request, takes the result. The records count for the same `max_bytes` as local ones.
+//! A read pass over a fetch's partitions never waits for remote storage. It starts all remote reads concurrently, and a
+//! later pass or request takes the results. The records count for the same `max_bytes` as local ones.
 //!
 //! ```text
 //! local records, enough of them   the response leaves; the reads go on for the next request
@@ -49,27 +49,27 @@ pub(in crate::api) enum Source {
     Damaged(Box<Error>),
 }
 
-/// The remote reads of one request, allocated on first use, and the bytes that the current round has taken from shared
-/// diskless objects.
+/// The remote reads of one fetch request, allocated on first use, and the bytes that the current read pass has taken
+/// from shared diskless objects.
 #[derive(Default)]
 pub(in crate::api) struct RemoteReads(Option<Box<Waiting>>, usize);
 
 struct Waiting {
     reads: BTreeMap<(TopicIdPartition, Offset), Kept>,
-    /// Set if this round waits for a diskless shared object. Signals when a download ends.
+    /// Set if the fetch's current read pass waits for a diskless shared object. Signals when a download ends.
     download: Option<watch::Receiver<()>>,
     /// The end of `remote.fetch.max.wait.ms`.
     deadline: Instant,
-    /// When a round first got remote records.
+    /// When the fetch request first got remote records.
     first_at: Option<Instant>,
-    /// The bytes that this round has taken, or that the reads that it waits for may bring.
+    /// The remote bytes that the fetch's current read pass has taken, or that the reads it waits for may bring.
     bytes: usize,
     metrics: Arc<Metrics>,
 }
 
 struct Kept {
     read: RemoteRead,
-    /// The state of this read in the current round; none if the round has not reached it.
+    /// The state of this remote read in the fetch's current read pass; none if the pass has not reached it.
     part: Option<Part>,
 }
 
@@ -92,7 +92,7 @@ impl Drop for Waiting {
 }
 
 impl RemoteReads {
-    /// Begins a round. Drops the reads that the previous round did not ask for.
+    /// Begins a read pass of the fetch. Drops the remote reads that the previous pass did not ask for.
     pub(in crate::api) fn begin_round(&mut self) {
         self.1 = 0;
         if let Some(waiting) = &mut self.0 {
@@ -124,14 +124,14 @@ impl RemoteReads {
             self.1 += read.bytes();
             if download.is_some() {
                 let waiting = self.0.get_or_insert_with(|| Box::new(Waiting::new(call)));
-                // Keeps the round's first receiver: it subscribed earliest, so it has missed the fewest downloads.
+                // Keep the earliest subscription to download completions: it has missed the fewest.
                 waiting.download = waiting.download.take().or(download);
             }
         }
         if matches!(read.source, Source::Local) {
             return read;
         }
-        // New records of this partition are no reason for another round.
+        // New local records in this partition must not wake the waiting fetch.
         let Some((view, up_to)) = replica.open_view().zip(read.end.take()) else { return read };
         let (context, from) = (&call.context, wanted.fetch_offset);
         let remote = Remote::new(&context.partitions, replica, &view);
@@ -155,8 +155,8 @@ impl RemoteReads {
         }
     }
 
-    /// The time until which the request waits after a round; none if it has no remote partition. `deadline` is the end
-    /// of the request's own wait.
+    /// The time until which the fetch waits after a read pass; none if it has no remote partition. `deadline` is the
+    /// end of the request's own wait.
     pub(in crate::api) fn wait_end(
         &mut self,
         reads: &[Read],
@@ -183,7 +183,7 @@ impl RemoteReads {
         })
     }
 
-    /// Waits until `other` is ready, or a read ends that the last round has waited for.
+    /// Waits until `other` is ready, or one of the fetch's awaited remote reads ends.
     pub(in crate::api) async fn ended_or(&self, mut other: impl Future<Output = ()> + Unpin) {
         let Some(waiting) = &self.0 else { return other.await };
         let mut ends: Vec<_> = waiting.awaited().map(|read| Box::pin(read.ended())).collect();

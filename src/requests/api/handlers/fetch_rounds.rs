@@ -1,7 +1,7 @@
 //! Reads the partitions of a fetch in the plan's order, until the response is full. If there is too little, it waits
 //! for a change notification and reads another round.
 //!
-//! Each round reads all partitions with a result again, because records may have been deleted or the leader may have
+//! Each round (one read pass) rereads all partitions with a result, because records may have been deleted or the leader
 //! changed. It skips idle partitions without a notification; in a session they are not even in the plan.
 
 use std::future::poll_fn;
@@ -35,14 +35,14 @@ struct Rounds<'a> {
     is_first: bool,
     /// The results so far, in the plan's order.
     reads: Vec<Read>,
-    /// The once-per-request steps of each partition in the plan.
+    /// For each partition in the fetch plan, the state of its permission check and follower report.
     steps: Vec<Steps>,
 }
 
 /// The steps that are done only once per request for a partition.
 #[derive(Clone, Copy, Default)]
 struct Steps {
-    /// The check of the permission has failed.
+    /// Whether the client lacks the permission to read the partition.
     is_refused: bool,
     /// The follower's position has been reported to the leader. It cannot change while the request waits.
     has_reported: bool,
@@ -66,7 +66,7 @@ pub(in crate::api) async fn gather(call: &Call, plan: &mut Plan, limits: &Limits
     loop {
         rounds.read(plan).await;
         let Some(end) = rounds.wait_end(plan, begun) else { return decrypted(rounds.reads).await };
-        // Otherwise a partition that changes constantly would monopolize the thread.
+        // Yield between read passes, or a partition that changes constantly would monopolize the thread.
         if std::mem::replace(&mut has_waited, true) {
             tokio::task::yield_now().await;
         }
@@ -77,7 +77,7 @@ pub(in crate::api) async fn gather(call: &Call, plan: &mut Plan, limits: &Limits
 }
 
 impl Rounds<'_> {
-    /// The time of the next round if nothing happens until then; none if the response is to be sent now.
+    /// When the fetch reads its partitions again if nothing wakes it earlier; none if the response is due now.
     fn wait_end(&mut self, plan: &Plan, begun: Instant) -> Option<Instant> {
         let (reads, limits) = (&self.reads, self.limits);
         let is_loading =
@@ -95,7 +95,7 @@ impl Rounds<'_> {
         (Instant::now() < end).then(|| withheld.fold(end, Instant::min))
     }
 
-    /// Runs one read round over the plan's partitions.
+    /// Reads the partitions of the fetch plan once.
     async fn read(&mut self, plan: &mut Plan) {
         let new = &plan.wanted[self.steps.len()..];
         if !new.is_empty() {

@@ -1,8 +1,8 @@
 //! FetchSnapshot (59), versions 0-1: sends a part of a snapshot of the metadata log to a replica that is too far behind
 //! (KIP-630). v1 names the fetcher's directory (KIP-853). Only on controller listeners.
 //!
-//! A part can begin and end at any byte: the fetcher writes the parts to a file, and reads it when it has all `size`
-//! bytes. SNAPSHOT_NOT_FOUND: there is a newer one, and the fetcher starts again. POSITION_OUT_OF_RANGE,
+//! A chunk can begin and end at any byte: the fetcher writes the chunks to a file, and reads it when it has all `size`
+//! bytes. SNAPSHOT_NOT_FOUND: there is a newer snapshot, and the fetcher starts again. POSITION_OUT_OF_RANGE,
 //! INVALID_REQUEST, FENCED_LEADER_EPOCH and others as for a fetch.
 
 use crate::api::context::Call;

@@ -102,7 +102,7 @@ pub(crate) async fn controller_registration(
 
 /// UnregisterBroker (64), version 0: removes the registration of a broker that will not return (KIP-631).
 ///
-/// Without it the broker stays registered, and counts as fenced.
+/// Without this request a removed broker stays registered, and counts as fenced.
 pub(crate) async fn unregister_broker(
     call: Call,
     request: UnregisterBrokerRequest,
@@ -112,7 +112,7 @@ pub(crate) async fn unregister_broker(
 
 /// UnregisterController (94), version 0: removes the registration of a controller that will not return (KIP-1312).
 ///
-/// Without it the controller stays registered, and its supported feature levels block upgrades of the cluster.
+/// Without this request a removed controller stays registered, and its feature levels block cluster upgrades.
 pub(crate) async fn unregister_controller(
     call: Call,
     request: UnregisterControllerRequest,

@@ -133,7 +133,7 @@ fn judge(
 }
 
 fn refused(resource: &AlterConfigsResource, error: &ApiError) -> AlterConfigsResourceResponse {
-    // Without the permission for log levels there is no message.
+    // A caller that may not change log levels gets the error code without a message.
     let silent = ResourceType(resource.resource_type) == ResourceType::BROKER_LOGGER
         && error.code == permissions::INCREMENT_CONFIGS.error;
     AlterConfigsResourceResponse {

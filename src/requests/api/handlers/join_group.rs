@@ -58,7 +58,7 @@ fn refused(version: i16, code: ErrorCode) -> JoinGroupResponse {
     named(version, JoinGroupResponse { error_code: code.code(), ..JoinGroupResponse::default() })
 }
 
-/// A missing protocol is an empty name before version 7, and null since then.
+/// Encodes a missing protocol name as empty before version 7, and as null since then.
 fn named(version: i16, mut response: JoinGroupResponse) -> JoinGroupResponse {
     let name = response.protocol_name.take().filter(|name| !name.is_empty());
     response.protocol_name = if version < 7 { Some(name.unwrap_or_default()) } else { name };

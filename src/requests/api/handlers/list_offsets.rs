@@ -54,7 +54,7 @@ const DEBUGGER: i32 = -2;
 /// The most partitions of a request that are searched in remote storage at once.
 const SEARCHES_MAX: usize = 32;
 
-/// The parts of the node that a search needs.
+/// The partition table and the remote readers, which a search by timestamp needs.
 type Parts<'a> = (&'a PartitionTable, &'a Arc<Readers>);
 
 /// An offset with its record's timestamp and leader epoch; −1 if there is none.
@@ -306,7 +306,7 @@ async fn search(
             found => Ok(found),
         };
     }
-    // Boxed, because it is large, and most requests ask for an end of the log.
+    // The search future is boxed, because it is large, and most requests only ask for a log's start or end.
     let searching = Box::pin(first_since(table, (replica, view), timestamp, failed));
     match table.tier().filter(|_| view.log_start_offset() < view.local_start_offset()) {
         Some(tier) => {

@@ -26,10 +26,10 @@
 //! its producer's state, in the partition     OUT_OF_ORDER_SEQUENCE_NUMBER, INVALID_PRODUCER_EPOCH, INVALID_TXN_STATE …
 //! ```
 //!
-//! A batch that was written before (with the same producer, epoch and sequence numbers) is no error: the response has
-//! its offset. With `acks=all` the response waits for all replicas in sync: after `timeout.ms` of the request the error
-//! is REQUEST_TIMED_OUT, and NOT_ENOUGH_REPLICAS_AFTER_APPEND if too few are left in sync. With 0 there is no response,
-//! and an error closes the connection.
+//! A duplicate batch (same producer, epoch and sequence numbers) is no error: the response has its offset. With
+//! `acks=all` the response waits for all in-sync replicas: after the request's `timeout.ms` the error is
+//! REQUEST_TIMED_OUT, and NOT_ENOUGH_REPLICAS_AFTER_APPEND if too few are left in sync. With `acks=0` there is no
+//! response, and an error closes the connection.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -144,7 +144,7 @@ async fn reply(
 }
 
 struct StartedTopic {
-    /// The name in the request; none if the request names topics by id.
+    /// The topic name in the request; none if the request names topics by id.
     name: Text,
     topic_id: Uuid,
     partitions: SmallVec<[Started; 1]>,
@@ -182,7 +182,7 @@ pub(crate) fn handle(call: Call, reader: Reader) -> Result<Pending, Refusal> {
         topics.push(start_topic(&call, &image, terms, topic, &mut slice));
     }
     if call.session.collected.load(Ordering::Relaxed) > 0 {
-        // The names are parts of the frame, and would keep it in memory after the upload.
+        // Copy the topic names: they borrow from the request frame, and would keep it in memory after the upload.
         for topic in topics.iter_mut() {
             topic.name = Text::from(topic.name.as_str());
         }
@@ -279,7 +279,7 @@ fn start_topic(
     StartedTopic { name: std::mem::take(&mut topic.name), topic_id, partitions }
 }
 
-/// Starts the partitions that did not fit into the first time slice, one slice after the other.
+/// Starts the appends of the partitions that did not fit into the first time slice, one slice after the other.
 async fn start_late(
     call: &Call,
     acks: i16,
@@ -494,7 +494,7 @@ fn response(topics: SmallVec<[StartedTopic; 1]>, throttle_time_ms: i32) -> Produ
             ..Default::default()
         },
         Started::Refused(response) => *response,
-        // Does not occur once all replies have arrived.
+        // `Sent` does not occur once all partitions have replied.
         Started::Sent { index, replica, .. } => {
             failure(index, &replica, ErrorCode::NotLeaderOrFollower.into())
         }

@@ -44,7 +44,7 @@ pub(crate) fn handshake(call: Call, reader: Reader) -> Result<Pending, Refusal> 
         ..Default::default()
     };
     let answer = frame::<SaslHandshakeRequest>(call.head(), &response);
-    // On a listener without SASL, and within a session, the client may go on.
+    // A failed handshake closes the connection, unless it needs no SASL or is still authenticated.
     let ends = begun.is_err() && !authentication.is_open(Instant::now());
     Ok(Box::pin(std::future::ready(if ends { last(answer) } else { answer })))
 }

@@ -21,7 +21,7 @@ use vltava_protocol::wire::messages::share_acknowledge::{
 };
 use vltava_protocol::wire::messages::share_fetch;
 use vltava_runtime::together::together;
-use vltava_share::partition::partition::AcknowledgementBatch;
+use vltava_share::partition::handle::AcknowledgementBatch;
 
 /// The epoch of the last request of a session.
 const FINAL_EPOCH: i32 = -1;

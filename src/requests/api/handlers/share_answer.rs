@@ -64,7 +64,7 @@ impl Leaders {
     }
 }
 
-/// One partition of the response, with its records as places in files.
+/// One partition of the response, with its records as byte ranges in files.
 type Row = (PartitionData, Vec<RecordsSlice>);
 
 pub(in crate::api) fn build(

@@ -1,5 +1,5 @@
-//! ShareGroupDescribe (77), version 1: describes share groups (KIP-932). If the caller may not see a topic of it,
-//! it gets an error instead.
+//! ShareGroupDescribe (77), version 1: describes share groups (KIP-932). A group with a topic that the caller may not
+//! see is replaced by an error.
 //!
 //! GROUP_ID_NOT_FOUND: also for a group of another type. INVALID_GROUP_ID: the group id is empty. UNSUPPORTED_VERSION:
 //! share groups are disabled.

@@ -81,7 +81,7 @@ pub(in crate::api) async fn ask(
 pub(in crate::api) enum Unit {
     /// All partitions of a topic together: the same rule determines their start offsets.
     Topic,
-    /// Each partition, because its start offset was chosen for it alone.
+    /// Each partition succeeds or fails alone, because its start offset was chosen individually.
     Partition,
 }
 
@@ -107,7 +107,7 @@ pub(in crate::api) async fn initialize(
     }
     let told = ShareRequest::Initialized { group_id: group_id.clone(), outcome };
     if let Err(code) = ask(context, &group_id, told).await {
-        // The next coordinator of the group asks the share coordinator again.
+        // Harmless: the group's next coordinator repeats the initialization.
         tracing::debug!(
             group = group_id,
             ?code,

@@ -11,7 +11,7 @@ use vltava_protocol::error::{Error, ErrorCode};
 use vltava_protocol::wire::messages::fetch::AbortedTransaction;
 use vltava_protocol::wire::messages::share_fetch::AcquiredRecords;
 use vltava_protocol::wire::records::{Batch, BatchHeader, RecordsError};
-use vltava_share::partition::partition::{AcquireOrder, FetchedBatch, SharePartition};
+use vltava_share::partition::handle::{AcquireOrder, FetchedBatch, SharePartition};
 use vltava_share::partition::selection::{BatchFacts, Selection};
 
 /// Smaller batches are decompressed on the connection's thread.
@@ -20,7 +20,7 @@ const UNPACKED_HERE_MAX: usize = 64 << 10;
 /// After this many consecutive batches without an available record, the search stops and the member gets the records
 /// found so far.
 const UNAVAILABLE_BATCHES_MAX: usize = 64;
-/// The most batches that are examined in one round. If none can be acquired, the next round continues after them.
+/// The most batches examined in one attempt to acquire records. If none is acquired, the next continues after them.
 const BATCHES_MAX: usize = 10_000;
 
 /// The records that a member has acquired, and their batches.

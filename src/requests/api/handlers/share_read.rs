@@ -1,9 +1,9 @@
 //! Acquires records for a member of a share group, in the order of its session's partitions. If there are none, it
 //! waits.
 //!
-//! A round has two steps. First every partition is read from its next available offset, which only locates batches in
-//! files and reads no records. If that is enough, the share partitions decide which of those records the member gets,
-//! up to `max_records` in all. Batches without an acquired record are left out of the response.
+//! Each attempt has two steps. First every partition is read from its next available offset, which only locates batches
+//! in files. If that finds enough, the share partitions decide which of those records the member gets, up to
+//! `max_records` in all. Batches without an acquired record are left out of the response.
 //!
 //! A member waits for new records, and for those that others give back. An event wakes one member, which wakes the next
 //! if it leaves records behind. So the cost of a record does not grow with the number of members that wait.
@@ -32,7 +32,7 @@ use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{NONE, Offset, TopicIdPartition};
 use vltava_protocol::wire::messages::share_fetch::AcquiredRecords;
 use vltava_runtime::together::together;
-use vltava_share::partition::partition::{AcquireOrder, SharePartition};
+use vltava_share::partition::handle::{AcquireOrder, SharePartition};
 
 /// The most share partitions that are opened concurrently.
 const AT_ONCE: usize = 64;
@@ -45,7 +45,7 @@ const REMOTE_BYTES_MAX: i32 = 1 << 20;
 /// The limits and options of one ShareFetch request.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::api) struct Order {
-    /// For the whole response, in bytes. A larger first batch is sent all the same.
+    /// The size limit for the whole response, in bytes. A larger first batch is sent all the same.
     pub(in crate::api) max_bytes: usize,
     /// The request waits for so many bytes; 0 never waits.
     pub(in crate::api) min_bytes: usize,
@@ -73,7 +73,7 @@ pub(in crate::api) struct Acquirer<'a> {
 pub(in crate::api) struct Taken {
     pub(in crate::api) id: TopicIdPartition,
     pub(in crate::api) error: Option<ErrorCode>,
-    /// The batches, as places in files.
+    /// The batches, as byte ranges in files.
     pub(in crate::api) slices: Vec<RecordsSlice>,
     /// The records that the member has got.
     pub(in crate::api) acquired: Vec<AcquiredRecords>,
@@ -113,7 +113,7 @@ impl Taken {
     }
 }
 
-/// The state of one partition during a round of a share fetch.
+/// The state of one partition during one attempt of a share fetch to acquire records.
 struct Place {
     id: TopicIdPartition,
     /// The share partition; none while it is being opened.
@@ -129,7 +129,7 @@ impl Place {
         self.share.as_ref()?.as_ref().ok()
     }
 
-    /// Whether the group's next offset has moved since the round began, so that another round may find more at once.
+    /// Whether the group's next offset has moved since this read began, so that reading again may find more at once.
     fn has_moved(&self) -> bool {
         let now = self.open_share().and_then(|share| share.next_fetch_offset());
         now.is_some() && now != self.from
@@ -184,7 +184,7 @@ pub(in crate::api) async fn take(
             }
         }
         if places.iter().any(Place::has_moved) {
-            // The records were aborted, or others have got them.
+            // The records read were aborted, or other members acquired them: yield, and read again.
             tokio::task::yield_now().await;
             continue;
         }
@@ -220,7 +220,7 @@ fn pass_on(places: &[Place], taken: &[Taken], order: &Order) {
     }
 }
 
-/// Opens the share partitions for a round. One that opens slowly does not delay the others.
+/// Opens the share partitions for one read attempt. One that opens slowly does not delay the others.
 async fn open(
     call: &Call,
     asker: &Acquirer<'_>,
@@ -261,7 +261,7 @@ async fn read_all(
     }
     call.context.metrics.fetched_partitions.fetch_add(places.len() as u64, Ordering::Relaxed);
     let open = places.iter().filter(|place| place.from.is_some()).count();
-    // As in Kafka, each partition has the same part of the response.
+    // As in Kafka, each partition gets an equal share of the response's bytes.
     let bytes_each = (order.max_bytes / open.max(1)).max(1);
     let limits = Limits {
         max_bytes: order.max_bytes,
@@ -345,7 +345,7 @@ async fn acquire_all(member: &Member, places: &mut [Place], order: &Order) -> Ve
 /// The answer for a share partition that cannot be opened.
 fn unopened(id: TopicIdPartition, code: ErrorCode) -> Taken {
     match code {
-        // Kafka's share consumers do not expect this error here, and would fail.
+        // Kafka's share consumers would fail on COORDINATOR_NOT_AVAILABLE, so send no error.
         ErrorCode::CoordinatorNotAvailable => {
             tracing::warn!(
                 ?id,

@@ -1,6 +1,6 @@
 //! StreamsGroupDescribe (89), versions 0-1: describes streams groups with their topologies (KIP-1071).
 //!
-//! If the caller may not see a topic of the application, it gets an error instead.
+//! A group with a topic that the caller may not see is replaced by an error.
 //!
 //! GROUP_ID_NOT_FOUND: also for a group of another type. UNSUPPORTED_VERSION: the protocol is disabled.
 

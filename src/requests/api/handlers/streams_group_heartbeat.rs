@@ -120,7 +120,7 @@ async fn create(call: &Call, topics: Vec<CreatableTopic>) -> Result<(), String> 
     let response = response.map_err(|code| format!("Creation failed: {}.", code.message()))?;
     let failed = response.topics.iter().filter_map(|topic| {
         match ErrorCode::from_code(topic.error_code) {
-            // Another member's heartbeat was faster.
+            // If the topic already exists, another member's heartbeat has created it first.
             Some(ErrorCode::None | ErrorCode::TopicAlreadyExists) => None,
             code => {
                 let text = code.map(|code| code.message().to_owned());

@@ -38,7 +38,7 @@ pub(crate) async fn handle(
         response.merge(commit(&call, request).await);
     }
     for code in response.codes() {
-        // Producers before 2.0 cannot handle this error.
+        // Producers before Kafka 2.0 cannot handle COORDINATOR_LOAD_IN_PROGRESS.
         if call.version < 2 && *code == ErrorCode::CoordinatorLoadInProgress.code() {
             *code = ErrorCode::CoordinatorNotAvailable.code();
         }
@@ -110,7 +110,7 @@ async fn vouch(
 /// Maps the error of a failed transaction verification to one that a group coordinator's clients expect.
 const fn client_error(code: ErrorCode) -> ErrorCode {
     match code {
-        // The coordinator was asked about several partitions at once. It does not know one of them, and added none.
+        // OPERATION_NOT_ATTEMPTED: another partition in the same request was unknown, so none was added.
         ErrorCode::NetworkException | ErrorCode::OperationNotAttempted => {
             ErrorCode::CoordinatorLoadInProgress
         }

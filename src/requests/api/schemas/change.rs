@@ -10,11 +10,11 @@ use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::types::Offset;
 use vltava_registry::{Answer, Request};
 
-/// A request with its sender.
+/// A request to the schema registry, with the client that sent it.
 pub(crate) struct Asked {
     pub(crate) caller: Caller,
     pub(crate) request: Request,
-    /// Whether an earlier attempt has shown that the request is expensive to decide.
+    /// Whether an earlier attempt has shown that the request is expensive to evaluate.
     pub(crate) is_heavy: AtomicBool,
 }
 
@@ -24,10 +24,10 @@ impl Asked {
     }
 }
 
-/// A pending change.
+/// A pending change of the schema registry.
 pub(crate) struct Job {
     pub(crate) call: Arc<Asked>,
-    /// False if another broker has forwarded it already.
+    /// Whether the change may be forwarded to the leader; false if another broker has forwarded it already.
     pub(crate) may_forward: bool,
     pub(crate) reply: oneshot::Sender<Written>,
 }
@@ -35,7 +35,7 @@ pub(crate) struct Job {
 /// The response to a change, with the offset after its records.
 pub(crate) type Written = Result<(Answer, Offset), Failure>;
 
-/// The reason why a change has no answer.
+/// The reason why a change of the schema registry has failed.
 #[derive(Debug)]
 pub(crate) struct Failure {
     pub(crate) error: ApiError,

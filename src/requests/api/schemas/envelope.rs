@@ -1,9 +1,9 @@
 //! The two requests by which a broker acts for one of its HTTP clients at another broker.
 //!
-//! Both are an Envelope (58), which has a client's principal and address. Kafka serves it only on controllers. Here the
-//! listener between brokers also takes it, from a principal with `ClusterAction`, if its content begins with a number
-//! that is no API. So the brokers need no other address, login or certificate. ApiVersions does not list it, and a
-//! Kafka node closes the connection.
+//! Both requests are an Envelope (58), which has a client's principal and address. Kafka serves it only on controllers.
+//! Here the inter-broker listener also takes it, from a principal with `ClusterAction`, if its content begins with a
+//! number that is no API key. So the brokers need no other address, login or certificate. ApiVersions does not list it,
+//! and a Kafka node closes the connection.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ use vltava_protocol::wire::messages::envelope::{EnvelopeRequest, EnvelopeRespons
 use vltava_protocol::wire::stored::principal::DefaultPrincipalData;
 use vltava_registry::{Answer, Request};
 
-/// The API table row for a request that this listener does not normally serve, if it may be one of these two.
+/// The API table row for a request that this listener does not normally serve, if it may be a registry envelope.
 pub(in crate::api) fn row(
     context: &Context,
     session: &Session,

@@ -22,11 +22,11 @@ use vltava_protocol::principal::Principal;
 use vltava_protocol::types::{Offset, TopicId};
 use vltava_registry::State;
 
-/// The prefix of the client ids that brokers use for requests to the topic's leader.
+/// The prefix of the client ids that brokers use for requests to the leader of the schemas topic.
 pub(crate) const CLIENT_PREFIX: &str = "vltava-schemas-";
-/// How many changes may wait for the actor, and how many more it works on.
+/// How many schema changes may wait for the registry actor, and how many more it works on.
 pub(crate) const JOBS_MAX: usize = 256;
-/// How long a request waits for this broker to catch up with the topic.
+/// How long a request waits for this broker to catch up with the schemas topic.
 pub(crate) const CATCH_UP_MAX: Duration = Duration::from_secs(4);
 
 /// The sender of a request.
@@ -45,7 +45,7 @@ pub(crate) struct Loaded {
     pub(crate) topic: Option<TopicId>,
     pub(crate) next: Offset,
     pub(crate) state: State,
-    /// Whether this pass over the topic has reached the end at least once. All states of one pass share the flag.
+    /// Whether this read of the schemas topic has reached its end at least once. Shared by all its snapshots.
     pub(crate) is_whole: Arc<AtomicBool>,
 }
 
@@ -67,7 +67,7 @@ pub struct Store {
     pub(crate) catch_up_requests: watch::Sender<u64>,
     /// The number of the last catch-up request that is fulfilled.
     pub(crate) fulfilled: watch::Sender<u64>,
-    /// Wakes the reader of a replica on this broker.
+    /// Wakes the registry's reader of the local replica of the schemas topic.
     pub(crate) appended: Notify,
     pub(crate) jobs: mpsc::Sender<Job>,
     pub(crate) queue: Mutex<mpsc::Receiver<Job>>,
@@ -75,7 +75,7 @@ pub struct Store {
     pub(crate) budget: Budget,
     /// The slots for pending changes: one for each user.
     pub(crate) changes: Pool,
-    /// The thread of the writer.
+    /// The thread that writes schema changes.
     pub(crate) writer: Workers,
     /// How to connect to other brokers.
     pub(crate) route: Route,
@@ -143,7 +143,7 @@ impl Store {
                     (self.request_catch_up(), self.fulfilled.subscribe());
                 // Cannot fail: this store owns the channel's sender.
                 let _ = fulfilled.wait_for(|last| *last >= request_catch_up).await;
-                // The state may have been reset since.
+                // Check again that the registry is fully loaded: it may have been reset during the wait.
                 if let Some(loaded) = self.whole() {
                     return loaded;
                 }
@@ -160,7 +160,7 @@ impl Store {
         found.expect("this store owns the channel's sender").clone()
     }
 
-    /// Hands a change to the actor. None if too many wait.
+    /// Hands a schema change to the registry actor. None if too many changes are waiting.
     pub(crate) fn submit(
         &self,
         call: Arc<Asked>,

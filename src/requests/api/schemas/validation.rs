@@ -90,10 +90,10 @@ fn check_side(
     validator.check(header.and_then(|header| header.value), data)
 }
 
-/// Loads the data that the checks of one request lack. It catches up once, and again only after a reset of the state.
+/// Loads the registry data that one request's checks lack. Catches up once, and again only after a registry reset.
 #[derive(Default)]
 pub(in crate::api) struct Supplier {
-    /// The outcome of the attempt to catch up.
+    /// Whether catching up with the schemas topic succeeded; none before the attempt.
     caught_up: Option<bool>,
 }
 

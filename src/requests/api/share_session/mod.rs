@@ -379,7 +379,7 @@ impl Session {
             self.partitions.retain(|known| !forgotten.contains(&known.id));
         }
         if self.partitions.is_empty() {
-            // A request without partitions would not wait.
+            // Wake all sleeping partitions: a request without partitions would return at once instead of waiting.
             let asleep = std::mem::take(&mut self.sleepers).into_ids();
             self.partitions.extend(asleep.into_iter().map(|id| Known::new(id, false)));
         }

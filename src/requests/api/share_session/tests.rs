@@ -93,7 +93,7 @@ fn sessions_end_with_the_connection_that_has_started_them() {
     for (id, connection) in [("a", &one), ("b", &other), ("c", &one)] {
         sessions.fetch(&member(id), request(0, &[0], &[]), connection, MANY).unwrap();
     }
-    // Its member has come back through another connection.
+    // Member `c` has come back through another connection.
     sessions.fetch(&member("c"), request(0, &[1], &[]), &other, MANY).unwrap();
     assert_eq!(sessions.disconnected(&one), [(member("a"), partitions(&[0]))]);
     assert_eq!(sessions.disconnected(&one), []);

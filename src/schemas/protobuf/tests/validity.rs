@@ -99,7 +99,7 @@ fn part(number: u8, data: &[&[u8]]) -> Vec<u8> {
     [&[number << 3 | 2, u8::try_from(data.len()).unwrap()][..], &data].concat()
 }
 
-/// The descriptor of `message M { optional group Item = 2 { optional int32 k = 3; } }`, with more in `M`.
+/// The descriptor of `message M { optional group Item = 2 { optional int32 k = 3; } }`, with `more` added to `M`.
 fn with_group(more: &[u8]) -> String {
     let body = part(
         3,

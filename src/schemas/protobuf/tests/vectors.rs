@@ -56,7 +56,7 @@ fn confluents_pairs_have_the_same_verdicts_and_reasons() {
 #[test]
 #[ignore = "needs Confluent's files"]
 fn confluents_copies_of_googles_descriptor_file_read_back() {
-    // Release 24 alone has editions as strings, in a field that later releases gave up.
+    // Skips protobuf release 24, which alone stores editions as strings, in a field that was later dropped.
     for release in (19..=32).filter(|release| *release != 24) {
         let schema =
             stored(&read(&format!("com/google/protobuf/descriptor-v{release}.proto")), &[]);

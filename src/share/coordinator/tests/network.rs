@@ -23,8 +23,8 @@ use vltava_replicas::coordinator_runtime::peers::Peers;
 use vltava_replicas::coordinator_runtime::shards::Shards;
 use vltava_runtime::together::together;
 
-/// A persister of the broker 1. The broker 2 at `address` leads all partitions of the topic, which does not exist
-/// before it is needed.
+/// A persister on broker 1. Broker 2 at `address` leads all partitions of `__share_group_state`, which is created on
+/// first use.
 fn persister(address: &str) -> Persister {
     let peers = || Peers::with_second(address);
     let image = peers().image;
@@ -103,7 +103,7 @@ fn writes_of_a_group_are_batched_and_retried_at_a_new_coordinator() {
         let told: Vec<_> = responses.iter().map(codes).collect();
         assert_eq!(told, [vec![(1, 0), (2, 0)], vec![(5, fenced), (4, 0)], vec![(2, 0)]]);
         let g = |numbers: &[i32]| ("g".to_owned(), numbers.to_vec());
-        // A response has one result for a partition, so its second write goes alone.
+        // A response has one result for each partition, so a second write to a partition needs its own request.
         assert_eq!(*seen.lock(), [g(&[1, 2, 4, 5]), g(&[2]), g(&[4])]);
     });
 }

@@ -1,4 +1,4 @@
-//! The cost of a long history: it follows the records that are not done, not all records.
+//! Tests that a share partition's cost depends on its unfinished records, not on all records.
 
 use super::super::machine::Machine;
 use super::super::request::{AcknowledgementBatch, AcquireOrder, FetchedBatch};

@@ -4,9 +4,9 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use super::super::dependencies::{DeadLetters, Dependencies, WriteLetters};
+use super::super::handle::{AcknowledgementBatch, AcquireOrder, FetchedBatch, SharePartition};
 use super::super::machine::DeadLetter;
 use super::super::opening::open;
-use super::super::partition::{AcknowledgementBatch, AcquireOrder, FetchedBatch, SharePartition};
 use super::super::runs::{Cause, Span};
 use crate::coordinator::persister::Persister;
 use vltava_log::append::pending;
@@ -34,7 +34,7 @@ async fn node(replica: &Replica) -> Arc<Dependencies> {
     node_with(replica, None).await
 }
 
-/// Runs a test with such a node and its replica.
+/// Runs a test with a replica, and a node whose share coordinator knows the group from offset 0 on.
 fn run(test: impl AsyncFnOnce(Arc<Dependencies>, Arc<Replica>)) {
     actix_rt::System::new().block_on(async {
         let (replica, _partition) = running().await;
@@ -119,7 +119,7 @@ async fn accept(node: &Dependencies, replica: &Replica, offsets: &[Offset]) {
     assert_eq!(response.results[0].partitions[0].error_code, 0);
 }
 
-/// Acquires a batch of ten records. Returns the first and the last one.
+/// Acquires a batch of ten records. Returns the first and the last offset.
 fn fetch(partition: &Arc<SharePartition>, member: &str) -> Option<(Offset, Offset)> {
     acquire(partition, member).first().map(|range| (range.first_offset, range.last_offset))
 }
@@ -328,7 +328,7 @@ fn concurrent_dead_letters_are_written_together() {
         let write = move |letters: DeadLetters| -> Pin<Box<dyn Future<Output = _>>> {
             let sent = sent.clone();
             Box::pin(async move {
-                // The queue refuses them after a while.
+                // The dead-letter queue refuses the records after a while.
                 tokio::task::yield_now().await;
                 let firsts: Vec<_> = letters.given_up.iter().map(|some| some.first).collect();
                 sent.send(firsts).expect("the test waits for it");
@@ -368,7 +368,7 @@ fn records_in_the_place_of_lost_ones_are_delivered() {
     });
 }
 
-/// When the first member asks after an unclean election, the log is longer again than it was before.
+/// After an unclean election, the log has grown beyond its old end by the time of the first share fetch.
 #[test]
 fn records_in_the_place_of_lost_ones_are_delivered_from_a_log_that_has_grown() {
     run(async |node, replica| {
@@ -380,7 +380,7 @@ fn records_in_the_place_of_lost_ones_are_delivered_from_a_log_that_has_grown() {
             assert_eq!(fetch(&former, "amy"), Some((first, last)));
             assert_eq!(former.acknowledge("amy", &[acknowledgement(first, last, 1)]).await, Ok(()));
         }
-        // The leader of epoch 2 lacks the last ten of them.
+        // The leader of epoch 2 lacks the last ten records.
         let cut = replica.with_log(|log| log.truncate_to(30, 0).expect("it is cut")).await;
         assert_eq!(cut, Ok(true));
         replica.elect_uncleanly(2);
@@ -419,7 +419,7 @@ fn records_in_the_place_of_lost_ones_are_delivered_by_a_former_leader() {
         let former = open(&node, GROUP, replica.clone(), 0, None).await.expect("there is a state");
         assert_eq!(fetch(&former, "amy"), Some((0, 9)));
         assert_eq!(former.acknowledge("amy", &[acknowledgement(1, 9, 1)]).await, Ok(()));
-        // The leader of epoch 2 lacks all of them.
+        // The leader of epoch 2 lacks all records.
         let cut = replica.with_log(|log| log.truncate_to(0, 0).expect("it is cut")).await;
         assert_eq!(cut, Ok(true));
         elect(&replica, 1, 2);

@@ -1,4 +1,4 @@
-//! Tests of the machine: golden scripts, and random histories with failures.
+//! Tests of the share partition's state machine: golden scripts, and random histories with failures.
 
 mod cost;
 mod driver;

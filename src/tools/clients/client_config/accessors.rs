@@ -1,6 +1,6 @@
 //! A method for each setting that a tool reads, named and typed as in the table of keys.
 //!
-//! A name or type that the table does not have does not compile. Nothing else belongs in here.
+//! A name or type that is missing from the table in `keys.rs` does not compile. This file has only accessors.
 //!
 //! The panics below cannot happen: a value was parsed as its key's type, and a key with a default has a value.
 
@@ -63,7 +63,7 @@ macro_rules! accessors {
 }
 
 accessors! {
-    // Every client.
+    // Settings of every client.
     bootstrap_resolve_timeout: ms = "bootstrap.resolve.timeout.ms";
     bootstrap_servers: list = "bootstrap.servers";
     client_id_text: text = "client.id";
@@ -73,7 +73,7 @@ accessors! {
     send_buffer_bytes: int = "send.buffer.bytes";
     socket_connection_setup_timeout: ms = "socket.connection.setup.timeout.ms";
 
-    // The producer.
+    // Settings of the producer.
     acks: text = "acks";
     batch_size: int = "batch.size";
     buffer_memory: long = "buffer.memory";
@@ -92,7 +92,7 @@ accessors! {
     transaction_timeout_ms: int = "transaction.timeout.ms";
     transactional_id: text = "transactional.id";
 
-    // The consumer.
+    // Settings of the consumer.
     allow_auto_create_topics: boolean = "allow.auto.create.topics";
     auto_commit_interval: ms = "auto.commit.interval.ms";
     auto_offset_reset: text = "auto.offset.reset";

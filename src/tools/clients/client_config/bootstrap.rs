@@ -12,7 +12,7 @@ const LOOKUP_PAUSE: Duration = Duration::from_millis(100);
 
 /// `host:port` of each entry, which may begin with a protocol such as `PLAINTEXT://`. The error is Kafka's message.
 ///
-/// Kafka ignores that protocol. Here one that needs TLS or SASL is refused, unless the settings choose the protocol:
+/// Kafka ignores an entry's protocol prefix. Here a TLS or SASL prefix is refused unless `security.protocol` is set:
 /// the user must not mistake the connection for a secure one.
 pub(super) fn addresses(entries: &[String], protocol: Choice) -> Result<Vec<String>, String> {
     let parse = |entry: &String| {

@@ -86,7 +86,7 @@ struct Key {
     kind: Kind,
     default: Fallback,
     validator: Validator,
-    /// The clients that have it, as bits.
+    /// The kinds of clients that have this setting, as a bit mask.
     clients: u8,
     effect: Effect,
 }
@@ -96,7 +96,7 @@ impl Key {
         match self.default {
             Fallback::Value(text) => {
                 let value = parse_value(self.name, self.kind, self.validator, text);
-                // A test parses every default.
+                // Cannot panic: a test parses every default.
                 Some(value.expect("a default is a value of its key"))
             }
             Fallback::Required | Fallback::Null => None,
@@ -118,7 +118,7 @@ pub struct ClientConfig {
     client: Client,
     /// The values by name, defaults included. Settings with neither a value nor a default are absent.
     values: BTreeMap<&'static str, Value>,
-    /// The names that a file or an option has set.
+    /// The names of the settings that a file or an option has set.
     given: BTreeSet<&'static str>,
     /// The addresses to connect to first, as `host:port`.
     bootstrap: Vec<String>,

@@ -66,7 +66,7 @@ pub(super) fn check(given: &BTreeMap<String, String>) -> Result<Choice, Exceptio
     }
 }
 
-/// Reads the files and secrets that `setting` names. The error says what is wrong with them.
+/// Reads the TLS and SASL files and secrets that the settings name. The error says which is invalid, and why.
 pub(super) fn load(
     choice: Choice,
     setting: &dyn Fn(&str) -> Option<String>,

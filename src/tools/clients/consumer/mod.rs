@@ -17,7 +17,7 @@ use vltava_protocol::types::TopicPartition;
 /// A consumer that takes Kafka's properties and fails with Java's exceptions.
 pub(crate) struct Consumer {
     inner: consumer::Consumer,
-    /// Its name in the log.
+    /// The consumer's name in log lines.
     name: String,
 }
 
@@ -50,7 +50,7 @@ impl Consumer {
         self.inner.poll(end.map(Into::into)).await.map_err(|error| self.thrown(error))
     }
 
-    /// Whether `place` is still assigned, so that the rest of its chunk may be consumed.
+    /// Whether the partition `place` is still assigned, so that its remaining fetched records may be consumed.
     pub(crate) async fn is_assigned(&mut self, place: &TopicPartition) -> Result<bool, Exception> {
         self.inner.is_assigned(place).await.map_err(|error| self.thrown(error))
     }

@@ -49,7 +49,7 @@ const VERSIONS: [(ApiKey, i16); 11] = [
 /// How many records each partition has.
 const RECORDS: Offset = 3;
 
-/// The state of the node, and the requests that it has received.
+/// The state of the mock broker, and the requests that it has received.
 #[derive(Default)]
 struct State {
     /// Whether each partition of the topic `t` has a leader.
@@ -270,7 +270,7 @@ async fn next(consumer: &mut Consumer) -> Chunk {
     }
 }
 
-/// Polls until the node's state is as wanted.
+/// Polls the consumer until the mock broker's state meets the condition.
 async fn poll_until(consumer: &mut Consumer, state: &Mutex<State>, met: impl Fn(&State) -> bool) {
     while !met(&state.lock()) {
         let end = Instant::now() + Duration::from_millis(5);
@@ -317,7 +317,7 @@ fn a_coordinator_that_moves_is_found_again_without_a_rebalance() {
 #[test]
 fn a_member_that_is_lost_commits_nothing() {
     run(async {
-        // Only the end of the membership could lead to a commit.
+        // The auto-commit interval is so long that only the end of the membership could cause a commit.
         let more = [("heartbeat.interval.ms", "10"), ("auto.commit.interval.ms", "3600000")];
         let (mut consumer, state) =
             start_reading(Subject::Topic("t".to_owned()), &[true], &more).await;
@@ -443,7 +443,7 @@ fn partitions_without_consumed_records_are_committed_where_they_began() {
         let (mut consumer, state) = start(&[true, true]).await;
         let chunk = next(&mut consumer).await;
         consumer.mark_consumed(&chunk, 2);
-        // The node does not answer LeaveGroup.
+        // The mock broker does not answer LeaveGroup.
         consumer.commit().await.expect("nothing is wrong");
         assert_eq!(state.lock().committed, BTreeMap::from([(0, (2, 0)), (1, (0, -1))]));
     });

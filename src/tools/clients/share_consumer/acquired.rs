@@ -15,7 +15,7 @@ use vltava_protocol::wire::records::{BatchHeader, Record};
 pub(crate) struct Acquired {
     pub(crate) place: TopicPartition,
     pub(super) id: TopicIdPartition,
-    /// The node whose session has acquired them.
+    /// The node whose share session has acquired the records.
     pub(super) node: NodeId,
     /// All records of the batches, acquired or not.
     pub(super) chunk: Chunk,

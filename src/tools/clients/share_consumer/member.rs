@@ -67,7 +67,7 @@ impl Member {
         } else if !is_transient(&error) {
             return Err(error);
         }
-        // The lost response may have held an assignment.
+        // Request the assignment again: the lost heartbeat response may have held a new one.
         self.is_reported = false;
         self.next_heartbeat = Instant::now() + RETRY;
         Ok(())

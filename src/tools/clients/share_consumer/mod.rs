@@ -4,7 +4,7 @@
 //! One task drives it. `member` keeps the membership, `session` knows what each node has been told, and `acquired` has
 //! the records. Acknowledgements go out with the next fetch, or with [`ShareConsumer::commit`].
 //!
-//! A round retries nothing: a transient error is left to the next round. Records whose acknowledgements are lost are
+//! Requests are not retried in place: the next poll iteration does that. Records whose acknowledgements are lost are
 //! delivered again.
 
 mod acquired;
@@ -70,7 +70,7 @@ impl ShareConsumer {
     pub(crate) fn new(settings: Settings) -> Self {
         let connection = settings.config.connection(&settings.client_id);
         Self {
-            // The next round tries again.
+            // No retries in the client: the next iteration of the poll loop tries again.
             cluster: settings.config.cluster(connection, Duration::ZERO),
             member: Member::new(&settings),
             settings,
@@ -156,7 +156,7 @@ impl ShareConsumer {
                 () = tokio::time::sleep_until(self.member.next_heartbeat().into()) => {}
             }
             if self.member.heartbeat(&mut self.cluster).await.is_err() {
-                // The next poll meets the same error and returns it.
+                // Ignore the heartbeat's error here: the next poll gets it again and returns it.
                 return work.await;
             }
         }
@@ -269,7 +269,7 @@ impl ShareConsumer {
                 continue;
             }
             match self.start_fetch(node, &places).await {
-                // Records from other nodes must not wait for an unreachable one.
+                // Skip an unreachable node, so that it does not delay records from other nodes.
                 Err(error) if may_pass(&error) => {
                     tracing::debug!(%error, node, "cannot start a share fetch; skipping the node in this round");
                     places.iter().for_each(|place| self.forget_leader(place.partition));
@@ -395,7 +395,7 @@ impl ShareConsumer {
         Ok(())
     }
 
-    /// Handles the top-level error of a response. Returns `sent` if there is none.
+    /// Handles the top-level error code of a response. Without an error, returns the acknowledgements `sent`.
     fn settle(
         &mut self,
         node: NodeId,
@@ -460,7 +460,7 @@ impl ShareConsumer {
     }
 }
 
-/// Whether the same request may succeed in a later round.
+/// Whether the error is transient, so that the same request may succeed later.
 fn may_pass(error: &ClientError) -> bool {
     // A node with a session may have left the cluster.
     let is_gone = error.code() == Some(ErrorCode::BrokerNotAvailable);

@@ -36,7 +36,7 @@ pub(crate) enum AcknowledgeType {
 }
 
 impl AcknowledgeType {
-    /// Its name in Kafka's output.
+    /// The acknowledgement type's name in Kafka's output.
     pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::Gap => "GAP",

@@ -40,7 +40,7 @@ const VERSIONS: [(ApiKey, i16); 5] = [
 /// The id of an unreachable node. It sorts before the id of the working node.
 const LOST: NodeId = 0;
 
-/// The state of the node, and the requests that it has received.
+/// The state of the mock broker, and the requests that it has received.
 #[derive(Default)]
 struct State {
     id: NodeId,

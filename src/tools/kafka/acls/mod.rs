@@ -57,7 +57,7 @@ fn in_execution(error: ClientError) -> Stop {
     Exception::from(error).in_execution().into()
 }
 
-/// The entries as the tool prints them, one a line.
+/// Formats ACL entries as the tool prints them, one per line.
 fn shown<'a>(entries: impl IntoIterator<Item = &'a Entry>) -> String {
     let lines: Vec<String> = entries.into_iter().map(|entry| format!("\t{entry}")).collect();
     lines.join("\n")

@@ -25,7 +25,7 @@ impl fmt::Display for Resource {
     }
 }
 
-/// An entry of a resource.
+/// An access control entry, without the resource that it applies to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Entry {
     pub(super) principal: String,

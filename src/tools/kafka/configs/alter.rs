@@ -67,7 +67,7 @@ fn completed(kind: Kind, entity: &str) {
     });
 }
 
-/// Each key once, with its last value. A broker refuses a request that names one twice.
+/// Keeps only the last value of each key: a broker refuses a request that names a key twice.
 fn last_of_each(added: Properties) -> Properties {
     added.into_iter().collect::<BTreeMap<_, _>>().into_iter().collect()
 }
@@ -120,7 +120,7 @@ fn parse(text: &str) -> Result<Properties, Exception> {
             part.push(letter);
         }
     }
-    // As Java's `String.split`, which Kafka's tool uses.
+    // Drop trailing empty strings, like Java's `String.split`, which Kafka's tool uses.
     while parts.len() > 1 && parts.last().is_some_and(String::is_empty) {
         parts.pop();
     }

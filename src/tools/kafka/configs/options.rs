@@ -103,7 +103,7 @@ impl Options {
         if self.by_controller() { "bootstrap-controller" } else { "bootstrap-server" }
     }
 
-    /// Whether the controllers are asked.
+    /// Whether requests go to the controllers instead of the brokers.
     pub(super) fn by_controller(&self) -> bool {
         self.given.has("bootstrap-controller")
     }
@@ -233,7 +233,7 @@ fn check(options: &Options) -> Result<(), String> {
                 .to_owned(),
         );
     }
-    // An extra name would be ignored, and only the first entity would be changed.
+    // Require one name per entity type: an extra name would be ignored, and only the first entity changed.
     let names = given.in_order(&["entity-name", "entity-default"]).count();
     match names == given.values("entity-type").len() {
         true => Ok(()),

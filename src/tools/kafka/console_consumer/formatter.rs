@@ -20,7 +20,7 @@ pub(super) struct Message<'a> {
     pub(super) topic: &'a str,
     pub(super) partition: PartitionId,
     pub(super) timestamp_type: TimestampType,
-    /// How often a share group has delivered it.
+    /// How often a share group has delivered the record.
     pub(super) deliveries: Option<i16>,
     pub(super) record: Record<'a>,
 }

@@ -44,7 +44,7 @@ pub(crate) fn run(args: &[String]) -> i32 {
     code
 }
 
-/// Runs the tool for records with a schema. The id in each record decides about its format, whichever is named here.
+/// Runs the tool for records with a schema. Each record's schema id determines its format, whatever `format` is.
 pub(crate) fn run_with(format: Format, args: &[String]) -> i32 {
     let is_named =
         |arg: &String| arg.trim_start_matches('-').split('=').next() == Some("formatter");
@@ -71,7 +71,7 @@ async fn consume(options: Options, formatter: &Formatter) -> (u64, i32) {
     let mut consumer = Consumer::new(options.consumer);
     let poll = async |consumer: &mut Consumer, end| {
         let polled = consumer.poll(end).await;
-        // This tool does not show rebalances, but their queue must not grow.
+        // Discard the rebalance events, which this tool does not show, so that their queue does not grow.
         while consumer.event().is_some() {}
         polled
     };
@@ -173,7 +173,7 @@ impl From<Failure> for End {
     }
 }
 
-/// Logs what is being done with a record that cannot be deserialised. Returns true.
+/// Logs a record's deserialisation error and the action taken (`doing`). Always returns true, to continue.
 fn go_on_after(thrown: &Exception, doing: &str, logger: &str) -> bool {
     let message = format!("Error processing message, {doing} this message: ");
     tool::log_error(&message, logger);

@@ -133,7 +133,7 @@ fn from_beginning(given: &Given, consumer: &Properties) -> Result<bool, Stop> {
     }
 }
 
-/// The group id of option and properties, which must agree. `file` is the option for a file of properties.
+/// The group id from `--group` and the properties, which must agree. `file` names the option for a properties file.
 pub(super) fn group(
     given: &Given,
     consumer: &Properties,

@@ -1,4 +1,4 @@
-//! The text of a chunk in pieces that are written one by one. Only the records of written pieces count as consumed.
+//! Formats fetched records as pieces of text that are written one by one. Only written records count as consumed.
 
 use std::ops::ControlFlow;
 
@@ -20,11 +20,11 @@ const GROWTH: usize = 4;
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Piece {
     pub(super) text: Vec<u8>,
-    /// The offsets of its records.
+    /// The offsets of the records in this piece of output.
     pub(super) records: Vec<Offset>,
-    /// Those of its records that could not be deserialised, and were skipped.
+    /// The offsets of the records that could not be deserialised, and were skipped.
     pub(super) skipped: Vec<Offset>,
-    /// The offset after its last record.
+    /// The offset after the last record in this piece of output.
     pub(super) next: Offset,
 }
 
@@ -67,7 +67,7 @@ impl Source for Acquired {
     }
 }
 
-/// Why a chunk has no more pieces.
+/// The error that ends the formatting of a chunk of fetched records.
 #[derive(Debug)]
 pub(super) enum Failure {
     /// The chunk itself is damaged.

@@ -17,9 +17,9 @@ use vltava_schemas::framing::Frame;
 /// Decodes keys and values by their schemas in the registry.
 pub(super) struct Decoding {
     catalog: Catalog<Registry>,
-    /// The printed parts that have a schema.
+    /// Which of the printed record parts (key, value) have a schema.
     parts: Vec<Part>,
-    /// The text between a part and the id of its schema, if ids are printed.
+    /// The separator between a key or value and the id of its schema, if ids are printed.
     id_separator: Option<String>,
     readers: RefCell<Readers>,
 }
@@ -30,7 +30,7 @@ pub(super) fn is_deserializer(class: &str) -> bool {
     name.is_some_and(|name| registry::format_of(name, "Deserializer").is_some())
 }
 
-/// The header with the id of a part's schema, and the part itself unless it is null.
+/// The header with the schema id of a record's key or value, and that key or value unless it is null.
 fn framed<'a>(record: &Record<'a>, part: Part) -> Option<(Option<&'a [u8]>, &'a [u8])> {
     let data = if part == Part::Key { record.key } else { record.value }?;
     let header = record.headers.filter(|header| header.key == part.header()).last();
@@ -38,8 +38,8 @@ fn framed<'a>(record: &Record<'a>, part: Part) -> Option<(Option<&'a [u8]>, &'a 
 }
 
 impl Decoding {
-    /// A decoder, or none unless a printed part has a schema. A part's deserializer decides that; without one,
-    /// `has_schemas` does.
+    /// A decoder; none unless a printed key or value has a schema. The configured deserializer decides whether it has;
+    /// without a deserializer, `has_schemas` does.
     pub(super) fn new(
         has_schemas: bool,
         [prints_key, prints_value]: [bool; 2],
@@ -73,8 +73,8 @@ impl Decoding {
         self.parts.contains(&part)
     }
 
-    /// See `Formatter::prepare`. A registry that fails or refuses the user is an error: the records are not to blame,
-    /// and must not be skipped.
+    /// Fetches the schemas that the records need. A registry that fails or refuses the user is an error: the records
+    /// are valid, and must not be skipped.
     pub(super) async fn prepare(
         &self,
         records: &impl Source,
@@ -106,7 +106,7 @@ impl Decoding {
         Ok(())
     }
 
-    /// Appends a part as JSON.
+    /// Appends a record's key or value as JSON.
     pub(super) fn print(
         &self,
         message: &Message<'_>,

@@ -108,7 +108,7 @@ async fn consume(settings: Settings, options: &Options) -> (u64, i32) {
     let mut consumer = ShareConsumer::new(settings);
     let poll = async |consumer: &mut ShareConsumer, end| {
         let polled = consumer.poll(end).await;
-        // This tool does not show the outcomes of acknowledgements, but their queue must not grow.
+        // Discard the acknowledgement outcomes, which this tool does not show, so that their queue does not grow.
         while consumer.outcome().is_some() {}
         polled.map(|all| Some(all).filter(|all| !all.is_empty()))
     };
@@ -121,7 +121,7 @@ async fn consume(settings: Settings, options: &Options) -> (u64, i32) {
     (count, code)
 }
 
-/// Prints records and acknowledges them piece by piece, until there are enough.
+/// Prints records and acknowledges them after each write, until the record limit is reached.
 async fn print(
     consumer: &mut ShareConsumer,
     all: &[Acquired],

@@ -16,7 +16,7 @@ pub(super) struct Line<'a> {
 /// The key and the value of a header.
 type Header<'a> = (&'a [u8], Option<&'a [u8]>);
 
-/// How lines are read.
+/// The settings by which an input line is split into headers, key and value.
 pub(super) struct LineReader {
     parse_key: bool,
     parse_headers: bool,

@@ -24,7 +24,7 @@ use vltava_schemas::Format;
 
 const USAGE: Usage = Usage::new(include_str!("../../usage/console-producer.txt"));
 const CALLBACK: &str = "org.apache.kafka.clients.producer.internals.ErrorLoggingCallback";
-/// The number of blocks that are read ahead.
+/// The number of blocks of input lines that are read ahead.
 const BLOCKS_AHEAD: usize = 8;
 /// The longest wait for input between two checks for responses.
 const IDLE: Duration = Duration::from_secs(1);
@@ -109,7 +109,7 @@ impl Sending {
     async fn run(&mut self, mut blocks: mpsc::Receiver<Bytes>) -> Result<(), Exception> {
         loop {
             if self.producer.is_stale() {
-                // Do not race this with the input: each block would drop this future and restart the metadata refresh.
+                // Not in the `select!`: each input block would cancel the poll and restart the metadata refresh.
                 self.producer.poll(None).await;
                 self.report();
             }
@@ -125,7 +125,7 @@ impl Sending {
         }
     }
 
-    /// Sends the lines of a block. An error ends the tool; the block's rest is not sent.
+    /// Sends a block of input lines. An error ends the tool, and the remaining lines are not sent.
     async fn send(&mut self, block: &[u8]) -> Result<(), Exception> {
         for text in input::lines(block) {
             self.number += 1;

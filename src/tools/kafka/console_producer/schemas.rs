@@ -55,7 +55,7 @@ impl Encoding {
         Ok(Self { keys, values: wanted(Part::Value).writer(&catalog).await? })
     }
 
-    /// The key and the value of the line with this number.
+    /// Encodes the key and the value of an input line by their schemas.
     pub(super) fn encode(
         &self,
         line: &Line<'_>,

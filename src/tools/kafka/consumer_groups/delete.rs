@@ -62,7 +62,7 @@ pub(crate) async fn delete_offsets_of(
         topics.push(OffsetDeleteRequestTopic { name, partitions, ..Default::default() });
     }
     let request = OffsetDeleteRequest { group_id: group.clone(), topics, ..Default::default() };
-    // Other errors are shown with their partitions.
+    // Retry only retriable errors of the whole request; other errors are printed with their partitions.
     let retriable = |answer: &OffsetDeleteResponse| {
         let code = ErrorCode::from_code(answer.error_code).filter(|code| code.is_retriable());
         code.map_or(0, ErrorCode::code)

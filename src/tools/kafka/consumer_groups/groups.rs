@@ -39,7 +39,7 @@ pub(crate) async fn describe_group(
 
 async fn describe(cluster: &mut Cluster, name: &str) -> Result<Group, ClientError> {
     let node = cluster.coordinator(CoordinatorKind::Group, name).await?;
-    // The newer API knows more group types, and says why a group is not a consumer group.
+    // Try ConsumerGroupDescribe first: it says why a group is not a consumer group.
     let mut why = None;
     if cluster.connect(&node.address()).await?.supports(ApiKey::ConsumerGroupDescribe) {
         match groups::describe_consumer(cluster, node.clone(), name).await {

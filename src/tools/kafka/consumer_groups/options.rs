@@ -83,7 +83,7 @@ pub(crate) fn check_available(given: &Given) -> Result<(), Stop> {
     .into())
 }
 
-/// Checks `--describe`, of which `views` are the variants.
+/// Checks the options of `--describe`. `views` are the options that select its output.
 pub(crate) fn check_describe(given: &Given, views: &[&str]) -> Result<(), Stop> {
     require_one(given, "describe", &["all-groups", "group"])?;
     if views.iter().filter(|view| given.has(view)).count() > 1 {

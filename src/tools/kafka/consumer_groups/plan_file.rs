@@ -21,7 +21,7 @@ pub(crate) fn read(path: &str, groups: &[String]) -> Result<BTreeMap<String, Off
 }
 
 fn parse(text: &str, groups: &[String]) -> Result<BTreeMap<String, Offsets>, Exception> {
-    // Spreadsheets write an empty row as its separators.
+    // Skip lines that have only separators: spreadsheets write empty rows that way.
     let has_values =
         |line: &&str| line.chars().any(|letter| letter != ',' && !letter.is_whitespace());
     let lines: Vec<&str> = text.split(['\n', '\r']).filter(has_values).collect();
@@ -35,7 +35,7 @@ fn parse(text: &str, groups: &[String]) -> Result<BTreeMap<String, Offsets>, Exc
     for line in lines {
         let (group, partition, offset) = record(line, has_group).map_err(Exception::in_runtime)?;
         if offset < 0 {
-            // Other tools write −1 for "none". Clamped to the partition's range, it would make the group read
+            // Refuse negative offsets: other tools write −1 for "none", which, once clamped, would make the group read
             // everything again.
             return Err(Exception::illegal_argument("Invalid negative offset"));
         }
@@ -85,7 +85,7 @@ fn record(
         None => 0,
     };
     match cells.get(first + 3..) {
-        // Spreadsheets end lines with a separator.
+        // Allow a trailing separator, which spreadsheets write.
         None | Some([]) => {}
         Some([blank]) if blank.text.trim().is_empty() => {}
         Some([extra, ..]) => {

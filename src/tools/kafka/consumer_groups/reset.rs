@@ -191,7 +191,7 @@ pub(crate) async fn within_range(
     let ends = end_offsets(cluster, &partitions).await?;
     for (partition, offset) in &mut wanted {
         let begin = begins.get(partition).copied().unwrap_or(0);
-        // The start may have passed the end that was read before: retention goes on between the two requests.
+        // The start offset may exceed the end offset read earlier: retention continues between the two requests.
         let end = ends.get(partition).copied().unwrap_or(*offset).max(begin);
         if let Some((bound, why)) = beyond(partition, *offset, (begin, end)) {
             log_warning(&why, LOGGER);
@@ -227,7 +227,7 @@ pub(crate) fn in_order(offsets: &Offsets) -> impl Iterator<Item = (TopicPartitio
         .filter_map(|partition| offsets.get(&partition).map(|offset| (partition.clone(), *offset)))
 }
 
-/// The plan as a file for `--from-file`.
+/// Formats the planned offsets as CSV for `--from-file`.
 pub(crate) fn exported(planned: &BTreeMap<String, Offsets>, with_groups: bool) -> String {
     let mut text = String::new();
     for (group, offsets) in planned {
@@ -240,13 +240,13 @@ pub(crate) fn exported(planned: &BTreeMap<String, Offsets>, with_groups: bool) -
     text
 }
 
-/// The plan as a table.
+/// Formats the planned offsets as a table.
 pub(crate) fn table(planned: &BTreeMap<String, Offsets>) -> String {
     let rows: Vec<_> = planned
         .iter()
         .flat_map(|(group, all)| in_order(all).map(move |one| (group, one)))
         .collect();
-    // A group without offsets has no line, but counts for the width.
+    // A group without offsets gets no row, but its name still counts for the column width.
     let names = planned.keys().map(|group| group.chars().count()).fold(WIDTH_MIN, usize::max);
     let table = Table::of(&rows)
         .fixed("GROUP", names, |(group, _)| group)

@@ -29,7 +29,7 @@ pub(super) const UNPACKED_MAX: usize = i32::MAX as usize;
 pub(super) struct LogFile<'f> {
     file: File,
     path: &'f Path,
-    /// The end of the part that is read.
+    /// The file position at which reading stops.
     end: u64,
     /// The file's size in bytes.
     pub(super) size: u64,

@@ -20,7 +20,7 @@ use vltava_protocol::wire::stored::raft::{
 use vltava_protocol::wire::stored::share::{ShareKey, ShareValue};
 use vltava_protocol::wire::stored::transaction::{TransactionKey, TransactionValue};
 
-/// The type of the records.
+/// How the keys and values of records are decoded for printing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Decoder {
     /// UTF-8.
@@ -48,7 +48,7 @@ impl Decoder {
         Self::ShareGroupState,
     ];
 
-    /// The option's name.
+    /// The command-line option that selects this decoder.
     pub(super) const fn option(self) -> &'static str {
         match self {
             Self::Text => "print-data-log",

@@ -70,7 +70,7 @@ impl Dump<'_> {
         for (number, entry) in entries.enumerate() {
             let (offset, position) = index.entry(entry);
             if offset == base && number > 0 {
-                return Ok(()); // preallocated space, left behind by a crash
+                return Ok(()); // The remaining entries are preallocated space, left behind by a crash.
             }
             log.slice(position, u64::try_from(limit).unwrap_or(0))?;
             let found = log.read(position)?;

@@ -82,7 +82,7 @@ struct Dump<'r> {
     complaints: Complaints,
 }
 
-/// Pairs of numbers that disagree, by file.
+/// For each file, the pairs of offsets or timestamps that should match but do not.
 type Pairs = Vec<(String, Vec<(i64, i64)>)>;
 
 /// The mismatches that are printed at the end, by file, in the order of discovery.

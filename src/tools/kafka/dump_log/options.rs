@@ -6,7 +6,7 @@ use vltava_protocol::java;
 
 /// The action that the command line asks for.
 pub(super) enum Asked {
-    /// Print files.
+    /// Dump the files that the options name.
     Dump(Options),
     /// Print the version.
     Version,

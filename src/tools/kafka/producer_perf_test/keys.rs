@@ -6,7 +6,7 @@ use crate::argparse::{Parsed, Stop};
 
 /// The generator of record keys.
 pub(super) struct Keys {
-    /// The numbers are below this; none for records without a key.
+    /// The exclusive upper bound of the numeric keys; none for records without a key.
     range: Option<u32>,
     /// The state of the random number generator, for random keys.
     dice: Option<u64>,

@@ -160,9 +160,9 @@ fn properties(parsed: &Parsed) -> Result<Properties, Exception> {
 struct Tag {
     /// The time when the record was sent, in milliseconds from the start.
     sent_ms: u32,
-    /// The size of its value, in bytes.
+    /// The size of the record's value, in bytes.
     length: u32,
-    /// Whether the warm-up was over.
+    /// Whether the record was sent after the warm-up.
     steady: bool,
 }
 

@@ -41,7 +41,7 @@ pub(super) async fn execute(cluster: &mut Cluster, given: &Given) -> Result<(), 
         return Err(state::unknown_partition(why));
     }
     let now_dirs = state::log_dirs(cluster, &current).await?.current;
-    // Print this before any change: the user needs it for a rollback.
+    // Print the current assignment before any change: the user needs it for a rollback.
     say(&format!(
         "Current partition replica assignment\n\n{}\n\nSave this to use as the --reassignment-json-file option during rollback\n",
         files::write(&current, &now_dirs)
@@ -115,8 +115,8 @@ fn lines(refused: Refused) -> String {
     lines.collect::<Vec<_>>().join("\n")
 }
 
-/// Starts the moves between log directories. A broker gets a new replica a moment after the reassignment has begun, so
-/// it is asked again until it has it.
+/// Starts the moves between log directories. A broker creates a new replica only shortly after the reassignment begins,
+/// so the request is retried until the replica exists.
 async fn move_replicas(
     cluster: &mut Cluster,
     given: &Given,

@@ -10,7 +10,7 @@ use crate::options::Exception;
 use crate::tool::duplicates;
 use vltava_protocol::types::{NodeId, TopicPartition};
 
-/// The log directory in the file that lets the broker choose.
+/// The value for a log directory in the JSON file that lets the broker choose the directory.
 const ANY: &str = "any";
 
 /// Formats an assignment as Kafka does. A replica without a known directory gets `any`.

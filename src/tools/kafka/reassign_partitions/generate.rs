@@ -62,7 +62,7 @@ fn spread(current: &Assignment, brokers: &[NodeId]) -> Result<Assignment, Except
             ));
         }
         for (row, (partition, _)) in partitions.into_iter().enumerate() {
-            // Shift the followers by one after each round, so that no two brokers share all their partitions.
+            // Shift followers by one after each pass over the brokers, so that no two share all partitions.
             let (first, shift) = (start + row, row / brokers.len());
             let nth = |replica: usize| {
                 let offset = match replica {

@@ -19,7 +19,7 @@ const LOG_DIRS_RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
 const LEADERS: &str = "leader.replication.throttled.replicas";
 const FOLLOWERS: &str = "follower.replication.throttled.replicas";
 
-/// The brokers that have the records of each partition that moves, and those that get them.
+/// For each partition being reassigned: the source brokers and the destination brokers.
 pub(crate) type Moves = BTreeMap<TopicPartition, (BTreeSet<NodeId>, BTreeSet<NodeId>)>;
 
 /// The moves in progress together with the new ones: a topic's throttles must cover all of them.
@@ -119,8 +119,8 @@ pub(crate) fn without_lists(topics: &BTreeSet<&str>) -> Vec<AlterConfigsResource
     topics.iter().map(|topic| change(TOPIC, topic, values)).collect()
 }
 
-/// Changes settings. Those of a broker are changed through that broker alone, so one that is down keeps them.
-/// Among controllers, the active one changes all.
+/// Changes settings. A broker's settings are changed only through that broker, so a broker that is down keeps its old
+/// ones. When connected to controllers, the active controller changes all settings.
 async fn alter(
     cluster: &mut Cluster,
     resources: Vec<AlterConfigsResource>,

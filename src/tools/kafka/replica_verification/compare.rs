@@ -76,7 +76,8 @@ pub(super) fn compare(
                         return Err(CompareError::Reported);
                     }
                     let (ours, theirs) = (expected.crc, header.crc);
-                    // The offsets agree, so the following batches can still be compared.
+                    // Report a checksum mismatch and continue: the offsets agree, so later batches can still be
+                    // compared.
                     if ours != theirs {
                         report(format!(
                             "partition {topic_partition} has unmatched checksum at offset {two}; replica {other}'s checksum {ours}; \

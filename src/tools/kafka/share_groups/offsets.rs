@@ -139,7 +139,7 @@ pub(super) async fn delete(cluster: &mut Cluster, given: &Given) -> Result<(), F
             }
         }
         Err(error) => {
-            // The request as a whole was refused: each topic has its error.
+            // The whole request was refused: its error is shown for each topic.
             print_error(&error.to_string());
             for topic in topics.values_mut() {
                 let code = error.code().unwrap_or(ErrorCode::UnknownServerError);

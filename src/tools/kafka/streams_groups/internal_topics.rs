@@ -10,7 +10,7 @@ const ENDINGS: [&str; 4] = [
     "-subscription-registration-topic",
     "-subscription-response-topic",
 ];
-/// Parts of the names for joins over foreign keys. A number and `-topic` follow.
+/// Name fragments of the internal topics of foreign-key joins. A number and `-topic` follow.
 const JOINS: [&str; 2] =
     ["-KTABLE-FK-JOIN-SUBSCRIPTION-REGISTRATION-", "-KTABLE-FK-JOIN-SUBSCRIPTION-RESPONSE-"];
 
@@ -39,7 +39,7 @@ pub(super) fn of_group(group: &DescribedGroup) -> Vec<String> {
     topics
 }
 
-/// Whether Kafka Streams names its topics for `group` like this.
+/// Whether `topic` is named like an internal Kafka Streams topic of `group`.
 fn is_internal(group: &str, topic: &str) -> bool {
     let Some(rest) = topic.strip_prefix(group).filter(|rest| rest.starts_with('-')) else {
         return false;

@@ -53,7 +53,7 @@ async fn act(cluster: &mut Cluster, given: &Given) -> Result<i32, Failure> {
     Ok(0)
 }
 
-/// `--delete`, with `--delete-all-internal-topics` also of the topics that Kafka Streams has made for the groups.
+/// `--delete`: deletes groups and, with `--delete-all-internal-topics`, their internal Kafka Streams topics.
 async fn delete(cluster: &mut Cluster, given: &Given) -> Result<(), Failure> {
     let groups = STREAMS.selected(cluster, given).await?;
     let mut topics = Vec::new();

@@ -120,7 +120,7 @@ pub(super) async fn reset(cluster: &mut Cluster, given: &Given) -> Result<(), Fa
     Ok(())
 }
 
-/// The new offsets of a group. `groups` are all that the command line names.
+/// Plans the new offsets of one group. `groups` are all groups on the command line.
 async fn new_offsets(
     cluster: &mut Cluster,
     given: &Given,

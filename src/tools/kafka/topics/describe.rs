@@ -1,4 +1,4 @@
-//! `--describe`: prints a line for a topic and one for each of its partitions, or only the partitions of a report.
+//! `--describe`: prints a line for each topic and partition, or only for the partitions that a filter option selects.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -178,7 +178,7 @@ async fn describe_some(
         for topic in answer.topics {
             let name = topic.name.unwrap_or_default();
             if topic.error_code == ErrorCode::UnknownTopicOrPartition.code() {
-                continue; // the topic was deleted in the meantime
+                continue; // The topic was deleted in the meantime.
             }
             ClientError::check(topic.error_code, None)?;
             // The partitions of a large topic may continue in the next response.

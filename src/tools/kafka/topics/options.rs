@@ -20,7 +20,7 @@ const ACTIONS: [(&str, Action); 5] = [
     ("delete", Action::Delete),
 ];
 
-/// The options that limit a description to some partitions.
+/// The options that limit `--describe` to partitions in a certain state, such as under-replicated.
 pub(super) const REPORTS: [&str; 4] = [
     "under-replicated-partitions",
     "unavailable-partitions",

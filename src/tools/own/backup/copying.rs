@@ -1,6 +1,6 @@
 //! Copies the records of one partition into the files of a backup.
 //!
-//! A file claims only offsets that batches have covered, so a later backup asks again for all others.
+//! A backup file's offset range covers only batches that were fetched, so a later backup fetches all other offsets.
 
 use std::ops::ControlFlow;
 
@@ -173,7 +173,7 @@ fn next_after_gap(at: &TopicPartition, next: Offset, first: Offset) -> Result<Of
 #[derive(Default)]
 struct Pending {
     bytes: Vec<u8>,
-    /// The range of offsets that the file covers.
+    /// The start of the offset range that the backup file covers.
     from: Offset,
     until: Offset,
     /// The offset of the last record, and the epoch of its leader.

@@ -1,5 +1,5 @@
-//! Backup and restore for the simulator, which brings its own cluster and store. They run the code of the commands,
-//! print nothing, and use no clock but `now` and tokio's.
+//! Backup and restore for the simulator, which supplies its own cluster and store. These functions run the commands'
+//! code, print nothing, and use no clock but `now` and tokio's.
 
 use super::bucket::Bucket;
 use super::place::Place;

@@ -33,7 +33,7 @@ const GRACE_MS: Millis = 24 * 60 * 60 * 1000;
 /// New values of settings; none for the cluster's default.
 pub(super) type Changes = BTreeMap<String, Option<String>>;
 
-/// Whether a topic could refuse its own old records by this setting. It is set after the records are written.
+/// Whether this setting could make a topic refuse its restored records. Such settings are set after the restore.
 pub(super) fn is_guard(name: &str) -> bool {
     use vltava_config::keys;
     keys::is_marked(keys::TOPIC, name, keys::Mark::Guard)
@@ -44,11 +44,11 @@ pub(super) struct Limits<'a> {
     topic: &'a Topic,
     /// Whether retention stays as it was, even if it deletes restored records at once.
     keeps_retention: bool,
-    /// The values that the new topic has.
+    /// The current values of the restored topic's settings.
     present: BTreeMap<String, String>,
-    /// The changes that are due before more records are written.
+    /// The setting changes to apply before more records are restored.
     due: Changes,
-    /// The changes that are due after the last record.
+    /// The setting changes to apply after the last record is restored.
     pub(super) afterwards: Changes,
     /// The former values of the limits of retention that were raised.
     raised: BTreeMap<&'static str, String>,
@@ -71,7 +71,7 @@ impl<'a> Limits<'a> {
                 limits.set(name, value.clone());
             }
         }
-        // The leader would give all records the time of the restore.
+        // With `LogAppendTime`, the leader would overwrite all timestamps with the time of the restore.
         if limits.present.get(TIMESTAMPS).is_some_and(|clock| clock != "CreateTime") {
             limits.lift(TIMESTAMPS, "CreateTime".to_owned());
         }
@@ -86,7 +86,7 @@ impl<'a> Limits<'a> {
     pub(super) fn admit(&mut self, times: &RangeInclusive<Millis>, now: Millis) {
         let (age, lead) = (now.saturating_sub(*times.start()), times.end().saturating_sub(now));
         self.retain(RETENTION_MS, age, GRACE_MS);
-        // The records get older while they are written.
+        // Add a margin to the allowed timestamp age: the records get older during the restore.
         for (name, distance) in [(BEFORE_MAX, age.saturating_add(GRACE_MS)), (AFTER_MAX, lead)] {
             if self.is_below(name, distance) {
                 self.lift(name, i64::MAX.to_string());
@@ -94,7 +94,7 @@ impl<'a> Limits<'a> {
         }
     }
 
-    /// The changes that must be made before the next records.
+    /// Takes the setting changes that must be applied before more records are restored.
     pub(super) fn take_due(&mut self) -> Changes {
         std::mem::take(&mut self.due)
     }
@@ -124,7 +124,7 @@ impl<'a> Limits<'a> {
         self.due.insert(name.to_owned(), Some(value));
     }
 
-    /// Changes a setting until the records are written.
+    /// Overrides a topic setting until all records are restored.
     fn lift(&mut self, name: &str, value: String) {
         let own = self.topic.configs.get(name).cloned();
         let wanted = self.due.get(name).cloned().unwrap_or(own);
@@ -170,7 +170,7 @@ pub(super) async fn present(
     values.await
 }
 
-/// Sets values, and waits until the leaders of all partitions have them.
+/// Changes a topic's settings, and waits until the leaders of all its partitions have the new values.
 pub(super) async fn apply(
     cluster: &mut Cluster,
     topic: &Topic,

@@ -47,7 +47,7 @@ pub(super) struct Partition {
     pub(super) start: Offset,
     /// The end of the committed records.
     pub(super) end: Offset,
-    /// The files, in offset order. The first may begin before `start`.
+    /// The partition's backup files, in offset order. The first may begin before `start`.
     pub(super) files: Vec<File>,
 }
 
@@ -55,15 +55,15 @@ pub(super) struct Partition {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct File {
     pub(super) name: String,
-    /// The end of its records, which is where the next file begins.
+    /// The end of the file's offset range, which is where the next file begins.
     pub(super) until: Offset,
-    /// The offset of its last record, and the epoch of the leader that wrote it.
+    /// The offset of the file's last record, and the epoch of the leader that wrote it.
     pub(super) last: Offset,
     pub(super) epoch: LeaderEpoch,
     /// A checksum of the last record; none in backups of earlier releases.
     pub(super) last_crc: Option<u32>,
     pub(super) bytes: u64,
-    /// The CRC-32C of all its bytes.
+    /// The CRC-32C of the whole file.
     pub(super) crc: u32,
     /// The data key; none if the file is not encrypted.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -73,7 +73,7 @@ pub(super) struct File {
 /// The data key of a file.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct FileKey {
-    /// The name of the master key that wraps it.
+    /// The name of the master key that wraps the data key.
     pub(super) master: String,
     /// The wrapped key, in base64.
     pub(super) wrapped: String,
@@ -109,7 +109,7 @@ pub(super) struct Quota {
 }
 
 impl Manifest {
-    /// The bytes of all its files.
+    /// The total size of the backup files, in bytes.
     pub(super) fn size(&self) -> u64 {
         self.topics.iter().flat_map(Topic::files).map(|file| file.bytes).sum()
     }
@@ -128,12 +128,12 @@ impl Manifest {
 }
 
 impl Topic {
-    /// The files of all its partitions.
+    /// The backup files of all the topic's partitions.
     pub(super) fn files(&self) -> impl Iterator<Item = &File> {
         self.partitions.iter().flat_map(|partition| &partition.files)
     }
 
-    /// The name of its master key, if it is encrypted.
+    /// The name of the topic's master key, if the topic is encrypted.
     pub(super) fn master_key(&self) -> Option<&str> {
         self.configs.get(ENCRYPTION_KEY).and_then(|name| master_key(name))
     }
@@ -145,7 +145,7 @@ impl Topic {
         file.last_crc.is_none() && diskless.is_some_and(|it| it.eq_ignore_ascii_case("true"))
     }
 
-    /// Whether records vanish from the middle of its partitions.
+    /// Whether the topic is compacted, so that records vanish from the middle of its partitions.
     pub(super) fn is_compacted(&self) -> bool {
         self.configs.get("cleanup.policy").is_some_and(|policy| policy.contains("compact"))
     }

@@ -44,7 +44,7 @@ const RESTORE: Program = Program {
     commands: &[],
 };
 
-/// Makes a backup, or lists those that are there.
+/// Runs `vltava backup`: makes a backup, or lists the existing ones.
 pub(crate) fn run_backup(args: &[String]) -> i32 {
     command::execute(&BACKUP, args, async |parsed| {
         let place = Place::new(parsed.value("to").unwrap_or_default(), !parsed.has("list"))?;

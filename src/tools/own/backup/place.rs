@@ -27,7 +27,7 @@ use vltava_runtime::together::together;
 
 /// The file that lists the names of all backups.
 const LIST: &str = "backups.json";
-/// The number of files for which a bucket is asked at the same time.
+/// The number of concurrent requests that check whether files exist in a bucket.
 const ASKED_AT_ONCE: usize = 16;
 /// The retry policy. It retries for long, as a backup may have run for hours, unless the store has never answered: then
 /// its address is probably wrong.
@@ -142,7 +142,7 @@ impl Place {
         }
     }
 
-    /// Adds a backup whose files are all there.
+    /// Stores a finished backup's manifest, and adds its name to the list of backups.
     pub(super) async fn add(&self, name: &str, manifest: &Manifest) -> Result<(), Exception> {
         self.put(&format!("backups/{name}.json"), &json(manifest)).await?;
         let mut names = self.backups().await?;

@@ -1,6 +1,6 @@
 //! The files that a backup has written so far. If it fails or is killed, the next backup reuses them.
 //!
-//! They are checked like those of a finished backup: a file counts only if the partition still has its last record.
+//! A failed backup's files are reused only if the partition still has their last record, as with a finished backup.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -24,7 +24,7 @@ pub(super) struct Progress {
     after: Option<String>,
     /// All files of each partition that has new ones, by `TOPIC_ID/PARTITION`.
     partitions: BTreeMap<String, Vec<File>>,
-    /// The bytes of records since the progress file was last written, and that file's size.
+    /// The bytes of records backed up since the progress file was last written. `stored_bytes` is that file's size.
     #[serde(skip)]
     unnoted_bytes: u64,
     #[serde(skip)]
@@ -32,7 +32,7 @@ pub(super) struct Progress {
 }
 
 impl Progress {
-    /// The progress of failed backups since backup `after`. If it cannot be read, more is copied.
+    /// Reads the progress of failed backups since backup `after`. If unreadable, their records are copied again.
     pub(super) async fn read(place: &Place, after: Option<String>) -> Self {
         let bytes = place.get(NAME).await.ok().flatten().unwrap_or_default();
         let found =
@@ -74,7 +74,7 @@ impl Progress {
     async fn write(&mut self, place: &Place) {
         let bytes = serde_json::to_vec(self).expect("strings and numbers always serialise to JSON");
         (self.unnoted_bytes, self.stored_bytes) = (0, bytes.len() as u64);
-        // The backup does not need this file. If the storage refuses all writes, the next file of records fails.
+        // Ignore errors: the progress file is optional. If the storage refuses all writes, the next record file fails.
         let _ = place.put(NAME, &bytes).await;
     }
 }

@@ -16,14 +16,14 @@ use vltava_runtime::faults;
 
 /// The size of a fetch, in bytes.
 pub(super) const FETCH_BYTES: i32 = 8 << 20;
-/// The last version of Fetch that names topics. It is the first with the epoch of the last record.
+/// The last Fetch version with topic names, and the first with `last_fetched_epoch`.
 const VERSION_MAX: i16 = 12;
 const READ_COMMITTED: i8 = 1;
 
 /// Fetches one partition, and checks for gaps and truncation.
 pub(super) struct Reader<'a> {
     at: &'a TopicPartition,
-    /// The epoch of the leader that has sent the last batch, and that of the batch.
+    /// The epoch of the leader that sent the last batch, and the leader epoch in that batch.
     last: Option<(LeaderEpoch, LeaderEpoch)>,
 }
 
@@ -32,9 +32,9 @@ pub(super) struct Fetched {
     pub(super) chunk: Chunk,
     /// The header of the first batch. Without one, the chunk's position is the end of a gap.
     pub(super) first: Option<BatchHeader>,
-    /// Whether offsets are missing in it, as after a compaction.
+    /// Whether the fetched batches have offset gaps, as after a compaction.
     pub(super) has_holes: bool,
-    /// The end of the committed records at that time.
+    /// The end offset of the partition's committed records at the time of the fetch.
     pub(super) end: Offset,
 }
 

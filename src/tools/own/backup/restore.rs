@@ -50,7 +50,7 @@ pub(super) struct Wanted {
     pub(super) now: Millis,
 }
 
-/// Restores the wanted topics of `manifest`. `tell` receives a line for each.
+/// Restores the selected topics of `manifest`. `tell` receives an output line for each topic.
 pub(super) async fn restore(
     cluster: &mut Cluster,
     place: &Place,
@@ -114,7 +114,7 @@ fn choose<'a>(manifest: &'a Manifest, wanted: &Wanted) -> Result<Vec<&'a Topic>,
     }
 }
 
-/// Writes the records of a topic. Returns the changes of its settings that are due after them.
+/// Restores the records of a topic. Returns the setting changes that must be applied afterwards.
 async fn fill(
     cluster: &mut Cluster,
     place: &Place,
@@ -134,7 +134,7 @@ async fn fill(
         let at = TopicPartition::new(name, partition);
         let written = writer.write(&at, saved).await?;
         records += written.next;
-        // Markers and aborted records leave such offsets too, so this is no proof of a loss.
+        // Report offset gaps at the ends of files. They prove no loss: markers and aborted records leave gaps too.
         let ends = saved.files.iter().zip(saved.files.iter().skip(1).map(Some).chain([None]));
         for (file, following) in ends.filter(|(file, _)| topic.may_have_holes(file)) {
             let (first, end) = (file.last + 1, following.map_or(saved.end, |_| file.until));
@@ -156,7 +156,7 @@ async fn fill(
     Ok(writer.limits.afterwards)
 }
 
-/// As [`create`], but an empty topic of the schemas is used as it is.
+/// Creates the topics as [`create`] does, but reuses the schema registry's topic if it exists and is empty.
 async fn create_missing(
     cluster: &mut Cluster,
     topics: &[&Topic],
@@ -166,7 +166,7 @@ async fn create_missing(
     if let Some(at) = topics.iter().position(|topic| schemas::is_theirs(topic))
         && schemas::is_empty(cluster).await?
     {
-        // An auto-created topic would delete the schemas by retention.
+        // Set the compact policy: with an auto-created topic's defaults, retention would delete the schemas.
         let policy = [(schemas::POLICY.0.to_owned(), Some(schemas::POLICY.1.to_owned()))];
         limits::alter(cluster, schemas::TOPIC, &policy.into()).await?;
         missing.remove(at);
@@ -180,7 +180,7 @@ pub(super) async fn create(
     topics: &[&Topic],
     replication_factor: Option<i16>,
 ) -> Result<(), Exception> {
-    // The first round only validates, before anything is created.
+    // The first pass only validates the topics, before any is created.
     for validate_only in [true, false] {
         for topics in requests(topics) {
             let topics = topics.into_iter().map(|topic| {

@@ -61,7 +61,7 @@ pub(super) struct Saved {
 }
 
 impl Saved {
-    /// Fails unless the backup has all topics.
+    /// Fails if any topic could not be read for the backup.
     pub(super) fn check(&self) -> Result<(), Exception> {
         match self.unread {
             0 => Ok(()),
@@ -148,7 +148,7 @@ fn keep_unlisted(groups: &mut Groups, before: &Groups) {
 async fn groups(cluster: &mut Cluster, topics: &IncludeList) -> Result<Groups, Exception> {
     let mut groups = BTreeMap::new();
     for group in every_group(cluster).await? {
-        // Share groups and streams groups keep more than offsets.
+        // Skip share groups and streams groups: their state is more than committed offsets.
         if !["", "classic", "consumer"].contains(&&*group.group_type.to_ascii_lowercase()) {
             continue;
         }
@@ -225,7 +225,7 @@ impl Saver<'_> {
         name: &str,
         topic: &MetadataResponseTopic,
     ) -> Result<Option<Topic>, Exception> {
-        // Each wait for a leader takes a minute, and a lost broker may have led hundreds of topics.
+        // After one unreadable topic, do not wait for leaders: each wait takes a minute, and there may be hundreds.
         let read = match self.unread > 0 && !is_led(self.cluster, name).await? {
             true => Err(no_leader().into()),
             false => self.topic(name, topic).await,

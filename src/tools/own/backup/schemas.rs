@@ -8,7 +8,7 @@ use vltava_client::{ClientError, Cluster};
 use vltava_protocol::types::TopicPartition;
 
 pub(super) const TOPIC: &str = "_schemas";
-/// The setting without which the topic loses schemas.
+/// The cleanup policy without which the schema registry's topic loses schemas.
 pub(super) const POLICY: (&str, &str) = ("cleanup.policy", "compact");
 
 /// Whether a topic of a backup is the schema registry's.
@@ -16,7 +16,7 @@ pub(super) fn is_theirs(topic: &Topic) -> bool {
     topic.name == TOPIC && topic.partitions.len() == 1
 }
 
-/// Whether the cluster has the topic, with one partition that has never had a record.
+/// Whether the schema registry's topic exists, with one partition that has never had a record.
 pub(super) async fn is_empty(cluster: &mut Cluster) -> Result<bool, ClientError> {
     let answer = cluster.metadata(Some(&[TOPIC.to_owned()]), false).await?;
     if answer.topics.iter().map(|topic| topic.partitions.len()).sum::<usize>() != 1 {

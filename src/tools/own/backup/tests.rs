@@ -110,7 +110,7 @@ async fn a_quota_only_delays_a_backup() {
 
 #[tokio::test]
 async fn a_value_that_the_cleaner_replaces_meanwhile_is_saved_in_its_new_form() {
-    // The record at 3 takes the place of that at 1.
+    // The record at offset 3 supersedes the record at offset 1.
     let fetch: Fetch = |log, asked| {
         log.end = 4;
         record(log, if asked.fetch_offset == 1 { 2 } else { asked.fetch_offset })

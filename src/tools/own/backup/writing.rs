@@ -33,7 +33,7 @@ pub(super) struct Writer<'a> {
 }
 
 impl Writer<'_> {
-    /// Makes the changes of settings that are due.
+    /// Applies the topic setting changes that are needed before more records can be restored.
     pub(super) async fn apply_limits(&mut self) -> Result<(), Exception> {
         let (due, name) = (self.limits.take_due(), &self.topic.name);
         limits::apply(self.cluster, self.topic, &due).await.map_err(|error| {
@@ -139,7 +139,7 @@ fn has_lost(at: &TopicPartition) -> Exception {
     terse(format!("{at} has already lost restored records, by retention or an unclean election"))
 }
 
-/// The records of a file in new batches.
+/// The records of a backup file, repacked into new batches for producing.
 #[derive(Default)]
 struct Prepared {
     /// The batches, each with the base offset that it will get.
@@ -191,12 +191,12 @@ fn prepare(
 pub(super) struct Moved {
     /// The first old and new offset of each run.
     runs: Vec<(Offset, Offset)>,
-    /// The offset of the next record.
+    /// The new offset that the next restored record gets.
     pub(super) next: Offset,
 }
 
 impl Moved {
-    /// Notes that the record at `old` becomes the next one.
+    /// Maps the record with the offset `old` to the next new offset.
     fn add(&mut self, old: Offset) {
         if self.runs.last().is_none_or(|run| old - run.0 != self.next - run.1) {
             self.runs.push((old, self.next));

@@ -23,7 +23,7 @@ pub(crate) fn take_from(layout: &Layout, id: NodeId) -> Handover {
             continue;
         }
         let others = layout.others_in_sync(partition, id);
-        // The preferred leader can take over if it is another one, and in sync.
+        // The preferred leader can take over if it is another broker, and in sync.
         let is_first = |other: &NodeId| partition.replicas.first() == Some(other);
         let next = others.min_by_key(|other| {
             let is_cordoned = layout.cordoned.contains(other);

@@ -13,7 +13,7 @@ use vltava_protocol::types::{NodeId, TopicPartition};
 pub(super) const CORDON: &str = "cordoned.log.dirs";
 pub(super) const ALL_DIRS: &str = "*";
 
-/// The size of each replica, as far as the brokers answer.
+/// The size of each replica in bytes. Brokers that do not answer are left out.
 pub(crate) type Sizes = BTreeMap<TopicPartition, BTreeMap<NodeId, u64>>;
 
 /// The layout of a cluster, without sizes.

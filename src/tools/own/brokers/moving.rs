@@ -95,7 +95,7 @@ async fn carry_out_stage(
             Ok(ongoing) if !ongoing.is_empty() => failure.why.push_str(
                 "; other partitions are moving already: 'vltava rebalance --wait' follows them",
             ),
-            // Without a move, the throttles would only slow down replicas that have to catch up.
+            // No reassignment is running, so remove the throttles: they would only slow down lagging replicas.
             Ok(_) if rate.is_some() => {
                 let places = targets.keys().cloned().collect();
                 if let Err(other) = clear_limits(cluster, &places).await {
@@ -125,8 +125,8 @@ async fn carry_out_stage(
     }
 }
 
-/// Waits until a broker shows the change: it learns of it a moment after the controller. Returns the number of
-/// partitions without it.
+/// Waits until a broker's metadata has the new replica lists, which it learns shortly after the controller. Returns the
+/// number of partitions that still lack theirs.
 async fn await_metadata(
     cluster: &mut Cluster,
     targets: &Assignment,
@@ -163,7 +163,7 @@ async fn reassign(
     for some in targets.chunks(REQUEST_MAX) {
         refused.extend(execute::reassign(cluster, some.to_vec(), true).await?);
     }
-    // A move that has just ended needs no cancellation, and a topic that was deleted no move.
+    // Ignore two errors: cancelling a move that has just ended, and moving a topic that was deleted.
     let is_moot = |code| matches!(code, ErrorCode::NoReassignmentInProgress | DELETED);
     refused.retain(|(_, why)| !why.code().is_some_and(is_moot));
     if refused.is_empty() {
@@ -240,7 +240,7 @@ async fn clear(cluster: &mut Cluster, topics: &BTreeSet<&str>) -> Result<(), Fai
         return Ok(());
     }
     let mut answer = cluster.ask(&alter_request(throttle::without_lists(topics))).await?;
-    // Moves take hours, in which topics are deleted.
+    // Ignore deleted topics: reassignments take hours, and topics may be deleted meanwhile.
     answer.responses.retain(|one| one.error_code != DELETED.code());
     Ok(answer.checked().map(drop).map_err(refused)?)
 }
@@ -256,7 +256,7 @@ fn remaining(ongoing: &Ongoing, sizes: &Sizes) -> u64 {
     ongoing.iter().filter_map(lacks).sum()
 }
 
-/// The time for the rest at the speed so far; none before anything was copied.
+/// The estimated time to copy the `left` bytes at the speed so far; none before anything was copied.
 fn eta_ms(elapsed: Duration, copied: u64, left: u64) -> Option<i64> {
     let ms = (u128::from(left) * elapsed.as_millis()).checked_div(u128::from(copied))?;
     i64::try_from(ms).ok()
@@ -519,7 +519,7 @@ mod tests {
         let lacking =
             |targets: Assignment| lacking(&layout, &targets, |replicas, ids| replicas == ids);
         assert_eq!(lacking([target(0, &[1, 2]), target(1, &[2, 3])].into()), 1);
-        // The last one was deleted meanwhile.
+        // Partition 9 was deleted meanwhile.
         assert_eq!(lacking([target(0, &[1, 2]), target(1, &[2, 1]), target(9, &[3])].into()), 0);
     }
 

@@ -36,7 +36,7 @@ impl Cost {
         cost
     }
 
-    /// The time that this takes if each broker sends and receives `rate` bytes a second.
+    /// The time that the plan's moves take if each broker sends and receives `rate` bytes a second.
     pub(crate) fn time_ms(&self, rate: i64) -> Millis {
         let rate = u64::try_from(rate).unwrap_or(0).max(1);
         i64::try_from(self.busiest.saturating_mul(1000) / rate).unwrap_or(Millis::MAX)
@@ -46,7 +46,7 @@ impl Cost {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Load {
     pub(crate) replicas: usize,
-    /// The number of partitions whose preferred leader it is.
+    /// The number of partitions for which this broker is the preferred leader.
     pub(crate) leaders: usize,
     pub(crate) bytes: u64,
 }
@@ -109,7 +109,7 @@ mod tests {
             |number, replicas: &[NodeId]| (TopicPartition::new("t", number), replicas.to_vec());
         let targets = [target(0, &[3, 2]), target(1, &[1, 3]), target(2, &[1, 2])].into();
         let cost = Cost::of(&layout, &targets);
-        // One partition only changes its order.
+        // One partition only has its replicas reordered, which costs nothing.
         assert_eq!((cost.replicas, cost.bytes), (2, 2_000_000_000));
         assert_eq!(cost.time_ms(10_000_000), 200_000);
         let loads = loads(&layout, &targets);

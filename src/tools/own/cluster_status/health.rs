@@ -86,7 +86,7 @@ pub(super) fn lacks_replicas(partition: &MetadataResponsePartition) -> bool {
 }
 
 impl Seen {
-    /// The state of the whole cluster.
+    /// The health of the whole cluster.
     pub(crate) fn level(&self) -> Level {
         let findings = self.findings();
         if self.quorum.is_none() || findings.iter().any(|found| found.lack != Lack::Replicas) {
@@ -218,7 +218,7 @@ impl Seen {
             reasons.collect::<Vec<_>>().join("; ")
         };
         if partition.leader_id < 0 {
-            // An eligible leader has left the in-sync set when its broker stopped (KIP-966).
+            // With an empty ISR any replica may be an eligible leader: those leave the ISR on stopping (KIP-966).
             let may_lead = match partition.isr_nodes.is_empty() {
                 true => &partition.replica_nodes,
                 false => &partition.isr_nodes,

@@ -30,7 +30,7 @@ const BROKER_TIMEOUT: Duration = Duration::from_secs(10);
 const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(5);
 /// The time that running nodes have to catch up with the active controller. They fetch at least twice a second.
 const CATCH_UP_MAX: Duration = Duration::from_secs(3);
-/// The interval between two checks whether they have caught up.
+/// The interval between checks whether the nodes have caught up with the active controller.
 const CATCH_UP_PAUSE: Duration = Duration::from_millis(100);
 
 /// Prints the state of a cluster, and returns the exit code.
@@ -87,7 +87,7 @@ async fn report(cluster: &mut Cluster, json: bool, clears: bool) -> i32 {
 
 /// The mirrored topics that have failed or lag. They do not affect the exit code: the cause is often the other cluster.
 async fn mirror_problems(cluster: &mut Cluster, seen: &Seen) -> Vec<String> {
-    // Without an active controller this request would queue behind the unanswered DescribeQuorum.
+    // Without an active controller, skip the mirror requests: they would queue behind the unanswered DescribeQuorum.
     if seen.quorum.is_none() {
         return Vec::new();
     }
@@ -97,7 +97,7 @@ async fn mirror_problems(cluster: &mut Cluster, seen: &Seen) -> Vec<String> {
 
 /// Asks for everything that the report needs, and makes sure that each node works now.
 pub(crate) async fn examine(cluster: &mut Cluster) -> Result<Seen, ClientError> {
-    // Ask this first: later responses may queue behind one that needs the active controller.
+    // Ask for the brokers' problems first: later requests may queue behind one that needs the active controller.
     let problems = problems::of_brokers(cluster, Vec::new()).await?;
     let mut seen = Seen { problems, ..look(cluster).await? };
     if let Some(quorum) = &seen.quorum {
@@ -137,7 +137,7 @@ pub(crate) async fn look(cluster: &mut Cluster) -> Result<Seen, ClientError> {
         ..Seen::default()
     };
     read_min_isr(cluster, &mut seen).await?;
-    // Without an active controller this response is late, and blocks later ones on the connection.
+    // Describe the quorum late: without an active controller, its response blocks later ones on the connection.
     seen.quorum = quorum(cluster).await;
     let lacks = |topic: &MetadataResponseTopic| topic.partitions.iter().any(lacks_replicas);
     if seen.quorum.is_some() && seen.topics.iter().any(lacks) {
@@ -163,7 +163,7 @@ async fn read_min_isr(cluster: &mut Cluster, seen: &mut Seen) -> Result<(), Clie
 
 async fn read_reassignments(cluster: &mut Cluster, seen: &mut Seen) -> Result<(), ClientError> {
     let ongoing = match admin::partitions::reassignments(cluster, admin::TIMEOUT_MS).await {
-        // The report does without them if the user may not list them.
+        // The report leaves out reassignments if the user may not list them.
         Err(ClientError::Api(_)) => Vec::new(),
         ongoing => ongoing?,
     };

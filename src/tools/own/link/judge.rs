@@ -30,7 +30,7 @@ const COPY: &str =
 pub(super) struct Accepted {
     /// The topics that may be in object storage at the source.
     pub(super) remote_topics: Filter,
-    /// The names of the users that only the source needs, such as the link's own.
+    /// The names of the users that only the source cluster needs, such as the user that the link logs in as.
     pub(super) source_users: Names,
 }
 
@@ -244,7 +244,7 @@ fn settings(notes: &mut Notes, name: &str, theirs: &Topic, ours: &Topic) {
     }
 }
 
-/// Compares the settings that the sync does not copy.
+/// Compares the topic settings that the mirror does not sync from source to destination.
 fn features(notes: &mut Notes, name: &str, (theirs, ours): (&Topic, &Topic), accepted: &Accepted) {
     if let Some(kind) = remote_kind(|key| theirs.settings.get(key).map(String::as_str)) {
         let cause = format!(

@@ -63,9 +63,9 @@ pub(super) struct Acl {
     /// The whole ACL as text.
     pub(super) text: String,
     pub(super) principal: String,
-    /// Whether the sync copies this kind of ACL: those of a topic, a group or a transactional id.
+    /// Whether the mirror syncs this kind of ACL: those of a topic, a group or a transactional id.
     pub(super) is_portable: bool,
-    /// Whether its operation is ClusterAction, which only the nodes of its cluster need.
+    /// Whether the ACL's operation is ClusterAction, which only the cluster's own nodes need.
     pub(super) is_of_nodes: bool,
 }
 
@@ -84,7 +84,7 @@ pub(super) struct Side {
     pub(super) clock_ms: Option<Millis>,
 }
 
-/// Reads everything but the schemas. Only a failure to read the topics is an error.
+/// Reads a cluster's state, except its schemas. Only a failure to read the topics is an error.
 pub(super) async fn side(cluster: &mut Cluster) -> Result<Side, ClientError> {
     let why = |error: ClientError| error.to_string();
     Ok(Side {

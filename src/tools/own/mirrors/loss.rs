@@ -1,4 +1,4 @@
-//! Says what a stop waits for, what it has lost, and what a start or a recovery would truncate. Pure.
+//! Reports on mirrors: what a stop waits for, what it lost, and what a start or a recovery would truncate. Pure.
 
 use std::collections::BTreeMap;
 
@@ -9,12 +9,12 @@ use super::report::{cell, columns, problem};
 use vltava_protocol::mirrors::state::{Described, Loss, Phase, Status, Stop};
 use vltava_protocol::types::PartitionId;
 
-/// The most partitions in a list of what a stop waits for.
+/// The most partitions listed as holding up a mirror's stop.
 const LISTED_MAX: usize = 10;
 
 const ASIDE: &str = "truncated records stay on their leader's disk for a day, for dump-log: --describe says where\n";
 
-/// The records that a partition has and its source lacks.
+/// The records of a mirrored partition that its source lacks, and that would be truncated.
 #[derive(Serialize)]
 pub(super) struct Cut {
     pub(super) topic: String,
@@ -27,7 +27,7 @@ pub(super) struct Cut {
 }
 
 impl Cut {
-    /// The truncations in the preview of a topic.
+    /// The truncations that a preview reports for a topic's partitions.
     pub(super) fn all(topic: &str, lost: BTreeMap<PartitionId, Loss>) -> Vec<Self> {
         let cut = |(partition, loss): (PartitionId, Loss)| {
             let (records, head, whole) = (loss.total(), loss.head, loss.is_whole);
@@ -36,7 +36,7 @@ impl Cut {
         lost.into_iter().map(cut).filter(|cut| cut.records > 0).collect()
     }
 
-    /// The lost records in words.
+    /// Describes, for the user, the records that the truncation removes.
     fn parts(&self) -> String {
         let count = |count: i64| format!("{count} record{}", if count == 1 { "" } else { "s" });
         let (head, tail) = (count(self.head), count(self.records - self.head));
@@ -59,7 +59,7 @@ fn cut_lines(cuts: &[Cut], is_allowed: bool) -> String {
     text
 }
 
-/// The text about the truncations of a recovery, depending on whether they are allowed.
+/// The message about the records that `--recover` truncates, or would truncate if that were allowed.
 pub(super) fn of_recovery(cuts: &[Cut], is_allowed: bool) -> String {
     let mut text = cut_lines(cuts, is_allowed);
     if !is_allowed && !cuts.is_empty() {
@@ -68,7 +68,7 @@ pub(super) fn of_recovery(cuts: &[Cut], is_allowed: bool) -> String {
     text
 }
 
-/// The text about the truncations of a start, depending on whether they are allowed.
+/// The message about the records that `--start` truncates, or would truncate if that were allowed.
 pub(super) fn cuts(cuts: &[Cut], is_allowed: bool) -> String {
     let mut text = cut_lines(cuts, is_allowed);
     if !is_allowed {
@@ -82,7 +82,7 @@ pub(super) fn cuts(cuts: &[Cut], is_allowed: bool) -> String {
     text
 }
 
-/// Whether a topic is stopped, and each of its leaders knows that.
+/// Whether a topic's mirroring is stopped, and all its partition leaders know that.
 pub(super) fn is_writable(topic: &Described) -> bool {
     topic.mirror.phase == Phase::Stopped && topic.partitions.iter().all(|it| it.leader.is_some())
 }
@@ -113,7 +113,7 @@ fn wait(phase: Phase, status: &Status) -> Option<String> {
     Some(why)
 }
 
-/// A line for each partition that holds up a stop. Those that only wait for others come last.
+/// A line for each partition that holds up a mirror's stop. Those that only wait for other partitions come last.
 pub(super) fn waits(topics: &[Described]) -> String {
     let mut lines = Vec::new();
     for Described { topic, mirror, partitions } in topics {
@@ -149,7 +149,7 @@ fn total(topics: &[Described]) -> i64 {
     topics.iter().map(lost).sum()
 }
 
-/// The result of stops, for people.
+/// Formats the outcome of stopping mirrored topics as text.
 pub(super) fn text(topics: &[Described]) -> String {
     if topics.is_empty() {
         return String::new();
@@ -184,7 +184,7 @@ pub(super) fn text(topics: &[Described]) -> String {
     format!("{}\n{verdict}{expired}These topics accept writes now.\n", columns(&heads, &rows))
 }
 
-/// The offsets at the source's start that retention had deleted here, if the stop was graceful.
+/// The number of the source's oldest offsets that retention had deleted at the destination; none after a failover.
 fn expired(topic: &Described, partition: PartitionId) -> Option<i64> {
     let status = topic.partitions.iter().find(|status| status.partition == partition)?;
     topic.mirror.is_in_order.then(|| status.stored.expired.unwrap_or(0))
@@ -197,7 +197,7 @@ fn expired_lines(topic: &Described) -> impl Iterator<Item = String> {
     })
 }
 
-/// The result of stops, as JSON.
+/// Formats the outcome of stopping mirrored topics as JSON.
 pub(super) fn json(topics: &[Described]) -> Value {
     let topic = |topic: &Described| {
         let partitions = stops(topic).map(|(partition, stop)| {

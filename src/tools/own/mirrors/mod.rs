@@ -62,17 +62,17 @@ pub(crate) fn run(args: &[String]) -> i32 {
     command::run(&TOOL, args, async |parsed, cluster| act(parsed, cluster).await.map_err(escaped))
 }
 
-/// Escapes the control characters in a failure, which may quote the source.
+/// Escapes the control characters in an error message, which may quote the source cluster.
 pub(super) fn escaped(failure: Failure) -> Failure {
     Failure { why: report::escaped(&failure.why), ..failure }
 }
 
-/// Writes a text that may quote the source to standard output.
+/// Prints to standard output with control characters escaped: the text may quote the source cluster.
 pub(super) fn say(text: &str) {
     crate::say(&report::escaped(text));
 }
 
-/// Writes a text that may quote the source to standard error.
+/// Prints to standard error with control characters escaped: the text may quote the source cluster.
 fn complain(text: &str) {
     crate::complain(&report::escaped(text));
 }

@@ -32,7 +32,7 @@ pub(super) async fn recover(parsed: &Parsed, cluster: &mut Cluster) -> Result<i3
     Ok(if retried.len() == topics.len() { 0 } else { FAILED })
 }
 
-/// The truncations that the topics wait for, and whether all are known. An absent leader does not hold up the others.
+/// The truncations needed to recover the topics, and whether all are known. A missing leader blocks no other topic.
 async fn cuts_of(cluster: &mut Cluster, topics: &[Described]) -> (Vec<Cut>, bool) {
     let (mut cuts, mut is_whole) = (Vec::new(), true);
     for Described { topic, partitions, .. } in topics {

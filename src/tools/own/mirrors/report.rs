@@ -78,7 +78,7 @@ fn settings(link: &Link) -> BTreeMap<&str, Option<&str>> {
     all.map(|(key, value)| (key.as_str(), (!is_secret(key)).then_some(value.as_str()))).collect()
 }
 
-/// The last sync rounds, below a heading.
+/// Formats the results of a link's latest sync runs, below a heading.
 pub(super) fn sync_text(link_sync: &SyncReport) -> String {
     let lines = match link_sync {
         Ok(status) => status.to_string(),
@@ -107,7 +107,7 @@ fn sync_json(link_sync: &SyncReport) -> Value {
     json!({"owner": status.owner, "parts": parts})
 }
 
-/// A link with its topics.
+/// Formats a link and its mirrored topics as text.
 pub(super) fn text(link: &Link, link_sync: &SyncReport, topics: &[&Described]) -> String {
     let mut text = format!("cluster mirror {}\n", link.name);
     for (key, value) in settings(link) {
@@ -154,7 +154,7 @@ pub(super) fn text(link: &Link, link_sync: &SyncReport, topics: &[&Described]) -
     format!("{text}\n{}{aside}", columns(&heads, &rows))
 }
 
-/// Lines that say where the records are that a topic's partitions have truncated in the last day.
+/// For each partition truncated in the last day, a line with the broker and path that hold the removed records.
 fn aside_lines(described: &Described) -> impl Iterator<Item = String> {
     described.partitions.iter().filter_map(|status| {
         let (topic, Aside { broker, path, .. }) = (&described.topic, status.stored.aside.as_ref()?);

@@ -62,7 +62,7 @@ fn running<'a>(all: &'a [Described], link: &str) -> impl Iterator<Item = &'a Des
     all.iter().filter(move |one| one.mirror.link == link && one.mirror.phase != Phase::Stopped)
 }
 
-/// The names in a list that has no pattern. A dot counts as itself.
+/// The topic names in a list, if it has no regular expression. A dot is taken literally.
 pub(super) fn plain_names(list: &str) -> Option<BTreeSet<String>> {
     let is_plain = |name: &str| {
         !name.is_empty() && name.chars().all(|it| it.is_ascii_alphanumeric() || "._-".contains(it))

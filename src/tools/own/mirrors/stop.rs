@@ -11,7 +11,7 @@ use vltava_client::mirrors::{self, Action};
 use vltava_protocol::mirrors::state::{Described, Phase, State};
 
 const TIMEOUT_SECONDS: u64 = 120;
-/// The time between two reports of what a stop waits for.
+/// The interval between progress messages about the partitions that hold up a mirror's stop.
 const TELL_EVERY: Duration = Duration::from_secs(5);
 
 pub(super) async fn stop(
@@ -42,7 +42,7 @@ pub(super) async fn stop(
             Action::Stop => "; --resume cancels it, --stop --now gives up the rest",
             _ => "",
         };
-        // A graceful stop also waits for the last sync round.
+        // Show the sync status too: a graceful stop also waits for the link's final sync run.
         let why =
             loss::waits(&waiting) + &report::sync_text(&super::link_sync(cluster, name).await);
         return Err(Failure::new(format!(
@@ -60,7 +60,7 @@ pub(super) async fn stop(
     Ok(if stopped.len() == topics.len() { 0 } else { FAILED })
 }
 
-/// Whether a partition holds up the stop until a person acts.
+/// Whether a partition has failed, and so blocks the mirror's stop until an operator acts.
 fn has_failed(topic: &Described) -> bool {
     topic.mirror.phase == Phase::Draining
         && topic.partitions.iter().any(|status| status.state(Phase::Draining) == State::Failed)
@@ -74,7 +74,7 @@ async fn follow(
 ) -> Result<Vec<Described>, Failure> {
     let (began, mut told) = (Instant::now(), Instant::now());
     loop {
-        // One broker is enough to learn the phases. All are asked only when there is something to print.
+        // One broker knows all mirror phases, so all brokers are asked only when there is something to print.
         let stored = mirrors::stored(cluster, None).await.unwrap_or_default();
         let mut asked = stored.iter().filter(|one| topics.contains(&one.topic));
         let may_end = asked.all(|one| one.mirror.phase == Phase::Stopped || has_failed(one));
@@ -92,7 +92,7 @@ async fn follow(
                     }
                 }
                 Err(error) if is_late => return Err(error.into()),
-                // A broker may restart meanwhile.
+                // Ignore the error and poll again: a broker may be restarting.
                 Err(_) => {}
             }
         }

@@ -25,7 +25,7 @@ use vltava_protocol::wire::messages::describe_quorum::Node;
 /// The default of `--timeout`.
 const TIMEOUT_S: i64 = 600;
 
-/// The time that each node has, by `--timeout`.
+/// The time limit for each node's restart, from `--timeout`.
 pub(super) fn time_limit(parsed: &Parsed) -> Result<Duration, Failure> {
     let seconds = command::number(parsed, "timeout")?.unwrap_or(TIMEOUT_S);
     // Clamp the value: a larger one could overflow an `Instant`.
@@ -40,7 +40,7 @@ pub(super) async fn members(
 ) -> Result<Vec<Member>, Failure> {
     let wanted = command::ids(parsed, "nodes")?;
     let known = match layout.voters.is_empty() {
-        // Without an active controller the request would only wait.
+        // Skip listing the controllers: without an active controller, the request would hang.
         true => BTreeMap::new(),
         false => controllers(cluster).await?,
     };

@@ -12,7 +12,7 @@ pub(in crate::own) struct Member {
     pub(in crate::own) host: String,
     /// The address of a node that is a controller alone.
     pub(in crate::own) controller: Option<String>,
-    /// Whether it votes in the metadata quorum.
+    /// Whether the node votes in the metadata quorum.
     pub(in crate::own) votes: bool,
 }
 
@@ -42,7 +42,7 @@ pub(super) fn members(
     members
 }
 
-/// The place of the next node among those that are left: brokers, then controllers, and the active one last.
+/// The index in `left` of the next node to stop: brokers, then controllers, and the active controller last.
 pub(in crate::own) fn next(left: &[Member], active: Option<NodeId>) -> Option<usize> {
     (0..left.len()).min_by_key(|index| {
         let member = &left[*index];

@@ -1,4 +1,4 @@
-//! The plan, the harm and the result, as the operator sees them.
+//! Prints the plan of a roll or takeover, what each node's stop would break, and the result.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
@@ -13,10 +13,10 @@ use crate::say;
 use vltava_planner::layout::Layout;
 use vltava_protocol::types::NodeId;
 
-/// The most lines about harm for each node.
+/// The most lines printed for each node about what its stop would break.
 const LISTED_MAX: usize = 5;
 
-/// The harm that the stop of each node does even if everything is in sync.
+/// For each node, what its stop would break even if all replicas are in sync.
 pub(in crate::own) struct Harm(BTreeMap<NodeId, Vec<String>>);
 
 impl Harm {
@@ -29,7 +29,7 @@ impl Harm {
         Self(members.iter().filter_map(of).collect())
     }
 
-    /// Refuses to go on if there is any harm, unless it is `accepted`.
+    /// Fails if stopping any node would break something, unless the operator has `accepted` that.
     pub(in crate::own) fn refuse_unless(&self, accepted: bool) -> Result<(), Failure> {
         if self.0.is_empty() || accepted {
             return Ok(());
@@ -42,7 +42,7 @@ impl Harm {
     }
 }
 
-/// The nodes in their order, each with its harm: as a text, and as JSON.
+/// The nodes in restart order, each with what its stop would break: as text, and as JSON.
 pub(in crate::own) fn plan(
     mut left: Vec<Member>,
     active: Option<NodeId>,
@@ -74,13 +74,13 @@ pub(in crate::own) fn since(began: Instant) -> String {
     units::span(i64::try_from(began.elapsed().as_millis()).unwrap_or(i64::MAX))
 }
 
-/// The result of a run.
+/// The result of a roll or a takeover.
 pub(in crate::own) struct Outcome<'a> {
     /// The word for the nodes that are done, such as `restarted`.
     pub(in crate::own) verb: &'static str,
     pub(in crate::own) done: &'a [NodeId],
     pub(in crate::own) left: &'a [Member],
-    /// The unexpected problem that has stopped the run.
+    /// The unexpected problem that stopped the roll or takeover.
     pub(in crate::own) surprise: Option<String>,
 }
 

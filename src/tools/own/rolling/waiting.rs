@@ -11,9 +11,9 @@ use vltava_protocol::types::NodeId;
 const PAUSE: Duration = Duration::from_millis(500);
 /// The timeout for connecting to a controller, which may be unreachable from other machines.
 const CONNECT_MAX: Duration = Duration::from_secs(3);
-/// The wait after the command for a node that cannot be reached from here: it may stop only a moment later.
+/// The fixed wait after the stop command for a node that this tool cannot reach: it may stop a moment later.
 const UNSEEN: Duration = Duration::from_secs(5);
-/// The number of consecutive checks that must show another broker to be down before the run stops.
+/// How many consecutive checks must show another broker as down before the roll or takeover is aborted.
 const LOOKS: u32 = 3;
 
 /// The connections to a cluster whose nodes go down in turn.
@@ -55,7 +55,7 @@ impl Witness {
 }
 
 impl Watcher<'_> {
-    /// Waits until everything is in sync. The error says what is lacking.
+    /// Waits until all nodes are healthy and all replicas are in sync. The error says what is still unhealthy.
     pub(in crate::own) async fn await_healthy(&mut self) -> Result<Seen, String> {
         let end = Instant::now() + self.time_limit;
         loop {

@@ -44,7 +44,7 @@ impl Run<'_> {
             (Some(name), _) => name.to_uppercase(),
             (None, "avsc") => "AVRO".to_owned(),
             (None, "proto") => "PROTOBUF".to_owned(),
-            // Both Avro and JSON Schema are kept in files that end with `.json`.
+            // The extension `.json` may be Avro or JSON Schema, so use the format of the subject's latest version.
             (None, _) => match optional(self.catalog.version(subject, -1).await)? {
                 Some(latest) => kind(&latest).to_owned(),
                 None if text.contains("\"$schema\"") => "JSON".to_owned(),

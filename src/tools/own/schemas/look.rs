@@ -64,7 +64,7 @@ impl Run<'_> {
                 self.get(&format!("/subjects/{}/versions/{number}", escaped(subject))).await,
             )?;
             let mut described = self.catalog.version(subject, number).await?;
-            // For a deleted version, a registry may return that of a subject in another context.
+            // For a deleted version, a registry may return a version of a subject in another context.
             let is_deleted = live.is_none_or(|live| live["subject"] != described["subject"]);
             described["deleted"] = is_deleted.into();
             let lines = versions.last().map(|before| diff::between(before, &described));

@@ -34,7 +34,7 @@ const OWNERS: [(&str, &[&str]); 10] = [
 /// How many entries of a list are asked for at once.
 const PAGE: usize = 250;
 
-/// The result of a command, as JSON and as text.
+/// The result of a `vltava schemas` command, as JSON and as text.
 struct Outcome {
     json: Value,
     text: String,
@@ -178,7 +178,7 @@ impl Run<'_> {
         self.catalog.source.call("GET", target, None).await
     }
 
-    /// A whole list. `target` has a query. Registries cut long lists, so it is read page by page.
+    /// Reads a whole list page by page, since registries truncate long lists. `target` must have a query string.
     async fn all(&self, target: &str) -> Result<Vec<Value>, Refusal> {
         let mut all = Vec::new();
         loop {

@@ -76,7 +76,7 @@ fn in_order(versions: &[Version]) -> Vec<&Version> {
     }
 }
 
-/// Settings as they were read, in the form in which they are set.
+/// Converts settings as the registry returns them into the form that its update request takes.
 fn for_request(config: &Value) -> Value {
     let fields = config.as_object().into_iter().flatten().map(|(name, value)| {
         (
@@ -94,7 +94,7 @@ fn about(name: &str, refusal: Refusal) -> Refusal {
 impl Run<'_> {
     /// All versions of all contexts, and the aliases of their subjects.
     async fn versions(&self) -> Result<(Vec<Version>, BTreeSet<String>), Failure> {
-        // In this order, a version that is registered meanwhile is left out, and not mistaken for a deleted one.
+        // List all versions before the live ones, so that one registered in between is not taken for deleted.
         let all = self.all("/schemas?subjectPrefix=%3A%2A%3A&deleted=true").await?;
         let live = self.all("/schemas?subjectPrefix=%3A%2A%3A&aliases=true").await?;
         let aliases =
@@ -257,7 +257,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Ends the mode IMPORT, also where an interrupted run has left it. A whole import gets its settings and modes.
+    /// Ends the mode IMPORT, also if an interrupted run left it on. A full import also applies the settings and modes.
     async fn restore<'a>(
         &self,
         export: &'a Export,
@@ -282,7 +282,7 @@ impl Run<'_> {
         }
         for (name, config) in export.configs.iter().filter(|_| is_whole) {
             let path = format!("/config/{}", escaped(name));
-            // A subject that is read-only since an earlier run would refuse even the same settings.
+            // Write only changed settings: a subject that an earlier import made read-only refuses even equal ones.
             if optional(self.get(&path).await)?.as_ref() != Some(config) {
                 self.configure(&path, config).await.map_err(|refusal| about(name, refusal))?;
             }

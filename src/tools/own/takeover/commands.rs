@@ -11,7 +11,7 @@ use crate::own::rolling::order::{self, Member};
 const SYSTEMD_STOP: &str = "ssh {host} systemctl disable --now {service}";
 const SYSTEMD_START: &str = "ssh {host} systemctl enable --now {service}";
 
-/// The commands for one direction. `{host}` and `{id}` are not filled in yet.
+/// The shell commands for a takeover, or for going back to Kafka. `{host}` and `{id}` are not filled in yet.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Commands {
     pub(super) check: Option<String>,

@@ -35,7 +35,7 @@ impl Ends {
             times.insert(at.clone(), LATEST);
         }
         for times in by_leader.values() {
-            // One leader that is away must not hide the others.
+            // Skip failed partitions: one unavailable leader must not hide the end offsets of the others.
             for (at, end) in list_offsets(cluster, times, 0).await.unwrap_or_default() {
                 all.entry(at).and_modify(|(_, known)| *known = end.ok());
             }
@@ -88,7 +88,7 @@ impl Ends {
         }
     }
 
-    /// The offsets that are missing `now`. A topic that is gone was deleted, unless all are.
+    /// Describes the offsets that are missing `now`. A missing topic counts as deleted, unless all topics are missing.
     fn losses(&self, now: &Self) -> Option<String> {
         let (mut lines, mut kept) = (Vec::new(), 0);
         for (at, (id, before)) in &self.0 {

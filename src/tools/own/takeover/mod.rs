@@ -68,8 +68,8 @@ async fn take_over(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failur
     left.retain(|member| !plan.kept.contains(&member.id));
     commands.fit(&left)?;
     let obstacles = obstacles(&mut watcher, &commands, &left, target).await?;
-    // Assume that unhealthy nodes have recovered, or stopping any other would look harmful. The others wait for them
-    // anyway.
+    // Treat unhealthy nodes as recovered, or stopping any other node would look harmful. Other nodes are stopped only
+    // after that recovery anyway.
     let harm = Harm::of(&layout.with_recovered(&survey.unhealthy), &plan.running(&left));
     if parsed.has("dry-run") {
         let (text, nodes) = report::plan(left, seen.active(), &harm);

@@ -31,7 +31,7 @@ impl fmt::Display for Software {
     }
 }
 
-/// The state of the cluster at the beginning.
+/// The state of the cluster at the start of a takeover.
 #[derive(Debug)]
 pub(super) struct Survey {
     /// The program on each selected node; none if the node does not answer.
@@ -42,7 +42,7 @@ pub(super) struct Survey {
     pub(super) has_quorum: bool,
     /// Whether the operator has named the nodes.
     pub(super) is_named: bool,
-    /// Whether the operator accepts that partitions do not work meanwhile.
+    /// Whether the operator accepts that partitions are unavailable while a node is stopped.
     pub(super) accepts_harm: bool,
 }
 
@@ -53,8 +53,8 @@ pub(super) struct Plan {
     pub(super) kept: BTreeSet<NodeId>,
     /// The nodes that are down. They are started at once.
     pub(super) down: BTreeSet<NodeId>,
-    /// A running node that is the cluster's only problem, or that the operator forces back. Waiting for it would block
-    /// the way back.
+    /// A running node to replace without waiting for a healthy cluster, which would block going back to Kafka. It is
+    /// the cluster's only problem, or the operator forces it back.
     pub(super) faulty: Option<NodeId>,
     /// Whether the nodes were listed without an active controller, which alone knows all of them.
     pub(super) is_partial: bool,

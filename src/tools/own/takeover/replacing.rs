@@ -23,7 +23,7 @@ pub(super) struct Takeover<'a> {
     pub(super) commands: Commands,
     /// The program that the nodes get.
     pub(super) target: Software,
-    /// Whether the operator accepts that partitions do not work meanwhile.
+    /// Whether the operator accepts that partitions are unavailable while a node is stopped.
     pub(super) accepts_harm: bool,
     pub(super) left: Vec<Member>,
     pub(super) done: Vec<NodeId>,
@@ -59,7 +59,7 @@ impl Takeover<'_> {
                 self.replace(&self.left[index].clone()).await?;
             }
         }
-        // A supervisor may have started the other program again meanwhile.
+        // Check all nodes again: a service manager may have restarted the replaced program meanwhile.
         for member in &all {
             self.confirm(member).await?;
         }
@@ -72,7 +72,7 @@ impl Takeover<'_> {
         for member in down {
             let Member { id, host, .. } = member;
             complain(&format!("node {id} ({host}) is down: {} starts\n", self.target));
-            // The other program may hang, or be restarted again and again. If it is gone, its stop may fail.
+            // Stop the old program, which may hang or be in a restart loop. Ignore errors: it may be gone.
             let _ = shell::run(&order::command(&self.commands.stop, member)?, end).await;
             shell::run(&order::command(&self.commands.start, member)?, end).await?;
         }

@@ -25,7 +25,7 @@ pub(crate) struct Facts {
     pub(crate) super_users: Vec<String>,
     /// `allow.everyone.if.no.acl.found`.
     pub(crate) allows_everyone: bool,
-    /// The names of those of the two settings above that the brokers do not reveal.
+    /// Which of `super.users` and `allow.everyone.if.no.acl.found` the brokers do not reveal.
     pub(crate) hides: Vec<&'static str>,
     pub(crate) acls: Vec<Acl>,
 }

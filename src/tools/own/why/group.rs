@@ -28,7 +28,7 @@ pub(crate) struct Facts {
 /// A generation of a classic group, or an epoch of a consumer group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Generation {
-    /// The time at which it began.
+    /// The time at which the generation began.
     pub(crate) at: Millis,
     /// The members, by member id.
     pub(crate) members: BTreeMap<String, Client>,
@@ -39,9 +39,9 @@ pub(crate) struct Generation {
 pub(crate) struct Client {
     /// The client's name, as `client at host`.
     pub(crate) name: String,
-    /// Its `session.timeout.ms`; 0 if unknown.
+    /// The client's `session.timeout.ms`; 0 if unknown.
     pub(crate) session_ms: Millis,
-    /// Its `max.poll.interval.ms`; 0 if unknown.
+    /// The client's `max.poll.interval.ms`; 0 if unknown.
     pub(crate) poll_ms: Millis,
 }
 

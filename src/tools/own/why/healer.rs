@@ -5,7 +5,7 @@ use vltava_protocol::healer::{Kind, Line};
 
 const SWITCH_ON: &str = "to allow it: vltava configs --alter --entity-type brokers --entity-default --add-config healer.level=on";
 
-/// Builds the answer. Past events go into its state, not its causes: they are no sign that something is wrong now.
+/// Builds the answer to `why healer`. Past events are listed as state, not as causes: they show no current problem.
 pub(super) fn answer(lines: &[Line]) -> Answer {
     let mut answer = Answer::default();
     for Line { kind, reason, detail } in lines {

@@ -19,21 +19,21 @@ pub(crate) struct Facts {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Missing {
     pub(crate) id: NodeId,
-    /// Whether its broker serves.
+    /// Whether the replica's broker is serving.
     pub(crate) serves: bool,
-    /// The time since the controller last heard from its broker.
+    /// The time since the controller last heard from the replica's broker.
     pub(crate) silence_ms: Option<Millis>,
-    /// Whether its log directory has failed.
+    /// Whether the replica's log directory has failed.
     pub(crate) is_offline: bool,
-    /// Whether a reassignment adds it.
+    /// Whether a reassignment is adding the replica.
     pub(crate) is_new: bool,
     /// The replication throttle of its broker, in bytes a second, if this replica is throttled.
     pub(crate) throttle: Option<i64>,
     /// The replica's lag in records at two readings; none if its broker or the leader did not say.
     pub(crate) behind: Option<[Offset; 2]>,
-    /// The time between the two readings.
+    /// The time between the two measurements of the replica's lag.
     pub(crate) over_ms: Millis,
-    /// The age of the first record that it lacks.
+    /// The age of the first record that the replica lacks.
     pub(crate) since_ms: Option<Millis>,
 }
 

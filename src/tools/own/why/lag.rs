@@ -13,22 +13,22 @@ pub(crate) struct Facts {
     pub(crate) group: String,
     pub(crate) members: usize,
     pub(crate) partitions: BTreeMap<TopicPartition, Reading>,
-    /// The time between the two readings.
+    /// The time between the two measurements of the group's offsets.
     pub(crate) over_ms: Millis,
 }
 
 /// The offsets of one partition.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Reading {
-    /// The member that reads it, as `client at host`.
+    /// The member that reads the partition, as `client at host`.
     pub(crate) owner: Option<String>,
-    /// The committed offset at the two readings.
+    /// The committed offset at the first and at the second measurement.
     pub(crate) committed: [Option<Offset>; 2],
     /// The first offset of the partition.
     pub(crate) start: Offset,
     /// The last stable offset.
     pub(crate) stable: Offset,
-    /// The end offset at the two readings.
+    /// The end offset at the first and at the second measurement.
     pub(crate) end: [Offset; 2],
 }
 

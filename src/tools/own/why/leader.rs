@@ -18,11 +18,11 @@ pub(crate) struct Facts {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Replica {
     pub(crate) id: NodeId,
-    /// Whether its broker serves.
+    /// Whether the replica's broker is serving.
     pub(crate) serves: bool,
-    /// Whether its log directory has failed.
+    /// Whether the replica's log directory has failed.
     pub(crate) is_offline: bool,
-    /// Whether it has all committed records: it is in sync, or eligible to lead (KIP-966).
+    /// Whether the replica has all committed records: it is in sync, or eligible to lead (KIP-966).
     pub(crate) is_complete: bool,
 }
 

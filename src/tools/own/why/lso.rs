@@ -20,7 +20,7 @@ pub(crate) struct Facts {
 pub(crate) struct Open {
     pub(crate) producer_id: i64,
     pub(crate) start: Offset,
-    /// The time of its newest record in the partition.
+    /// The time of the transaction's newest record in the partition.
     pub(crate) last_write: Millis,
     /// The transaction as its coordinator knows it, if it does.
     pub(crate) known: Option<Known>,
@@ -77,8 +77,8 @@ fn cause(facts: &Facts, open: &Open) -> Cause {
         };
         let left_ms = open.last_write.saturating_add(TRANSACTION_TIMEOUT_MAX_MS) - facts.now;
         if known.is_none() && left_ms > 0 {
-            // If the coordinator still commits the transaction, an abort would lose the records of this partition
-            // alone.
+            // Do not advise an abort yet: if the coordinator still commits the transaction, only this partition would
+            // lose its records.
             return Cause::new("a transaction is open, and its coordinator is not found")
                 .seen(why)
                 .next("ask again: the coordinator may have just moved, or hide the transaction from this user")

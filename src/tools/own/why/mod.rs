@@ -69,7 +69,7 @@ fn with_server(mut answer: Answer, parsed: &Parsed) -> Answer {
     answer
 }
 
-/// The step with the options inserted after the name of its command.
+/// Inserts `options` after the command name in a suggested next step.
 fn completed(step: &str, options: &str) -> String {
     let Some((before, command)) = step.split_once("vltava ") else { return step.to_owned() };
     let words = if command.starts_with("cluster status") { 2 } else { 1 };

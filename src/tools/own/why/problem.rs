@@ -3,7 +3,7 @@
 use super::answer::Cause;
 use vltava_client::problems::{Kind, Problem};
 
-/// The cause for a problem; none if it does not concern the partitions, or if their metadata already shows it.
+/// Turns a broker's problem into a cause; none if it does not affect the partitions, or their metadata shows it.
 pub(super) fn cause(problem: &Problem) -> Option<Cause> {
     let id = problem.node;
     let cause = match problem.kind {

@@ -31,7 +31,7 @@ use vltava_protocol::principal::Principal;
 use vltava_protocol::types::{Offset, PartitionId, TopicPartition, Uuid};
 use vltava_schemas::catalog::escaped;
 
-/// A user with this many instances gets none of the last quarter of the slots.
+/// A user with this many consumer instances cannot use the last quarter of the broker's instance slots.
 const FEW_INSTANCES: usize = 8;
 /// How many commands may wait for an instance.
 const ORDERS_MAX: usize = 8;
@@ -63,7 +63,7 @@ struct Handle {
     wait_ms: u64,
     /// The client address that created the instance. All its requests have the rights of that address.
     address: IpAddr,
-    /// The login of its latest call.
+    /// The login used by the latest call to this consumer instance.
     login: Rc<watch::Sender<Rc<Login>>>,
 }
 
@@ -291,7 +291,7 @@ pub(super) async fn route(
     if closes {
         instances.open.borrow_mut().remove(&key);
     }
-    // These commands are carried out even if the wait times out, so a timeout counts as success.
+    // Commands with `cannot_be_late` run even if the wait times out, so a timeout counts as success.
     match cannot_be_late {
         true => timeout(BUSY_MAX, answer).await.unwrap_or(Ok(Answer::done())),
         false => answer.await,
@@ -349,7 +349,7 @@ async fn records(call: &Call<'_>, handle: &Handle) -> Result<Answer, Failure> {
         .filter(|bytes| *bytes > 0);
     let bytes_max = bytes_max.unwrap_or(usize::MAX).min(ANSWER_BYTES_MAX);
     let answer = handle.send(Order::Read { end: Instant::now() + wait, bytes_max })?;
-    // The mailbox of the instance limits these calls.
+    // Release the request's concurrency slot: the consumer instance's mailbox already limits waiting reads.
     call.ticket.leave_place();
     let answer = tokio::select! {
         biased;

@@ -7,7 +7,7 @@ mod topics;
 use super::call::{Answer, Call, number};
 use super::failure::Failure;
 
-/// The code for a missing topic. Version 3 has another.
+/// The error code for a missing topic in REST API v2. Version 3 has another.
 const NO_TOPIC: u32 = 40401;
 
 pub(super) async fn route(call: &Call<'_>, path: &[&str]) -> Result<Answer, Failure> {

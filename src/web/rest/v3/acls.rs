@@ -106,7 +106,7 @@ async fn create(call: &Call<'_>, acls: Vec<NewAcl>) -> Result<Answer, Failure> {
 }
 
 async fn delete(call: &Call<'_>) -> Result<Answer, Failure> {
-    // A parameter that is misspelt or empty must not widen the filter.
+    // Refuse unknown or empty query parameters: ignoring them would widen the filter of the deletion.
     let query = call.query();
     let pairs = query.split('&').filter(|pair| !pair.is_empty());
     let is_known = |pair: &&str| {

@@ -23,7 +23,7 @@ pub(in crate::rest) enum Owner<'a> {
 }
 
 impl Owner<'_> {
-    /// Its type and its name in the protocol.
+    /// The resource type and the resource name in Kafka's protocol.
     fn resource(self) -> (i8, String) {
         match self {
             Self::Topic(name) => (settings::TOPIC, name.to_owned()),
@@ -32,7 +32,7 @@ impl Owner<'_> {
         }
     }
 
-    /// The resource kind of its settings, the owner's own URL path, and the path segment for one setting.
+    /// The REST resource kind of the settings, the URL path of their owner, and the path segment for one setting.
     fn names(self) -> (&'static str, Place, &'static str) {
         match self {
             Self::Topic(name) => ("KafkaTopicConfig", Place::topic(name), "config"),

@@ -74,7 +74,7 @@ async fn list(links: &Links, cluster: &mut Cluster) -> Result<Answer, Failure> {
     for (coordinator, groups) in groups::listed(cluster).await? {
         for listed in groups.into_iter().filter(is_of_consumers) {
             match Group::describe(cluster, coordinator, listed, false).await {
-                // A user who may describe the cluster gets all groups listed, and one may be gone by now.
+                // Skip groups that are gone or denied: a user who may describe the cluster gets all groups listed.
                 Err(Failure { code: Failure::DENIED | 404, .. }) => {}
                 group => list.extend([group?.shown(links)])?,
             }

@@ -10,7 +10,7 @@ use vltava_network::http::{Held, Share};
 use vltava_protocol::types::{NodeId, PartitionId};
 use vltava_schemas::catalog::escaped;
 
-/// The longest list, in bytes, unless a user's share is less.
+/// The size limit of a list response, in bytes, unless the user's memory share is smaller.
 const LIST_BYTES_MAX: usize = 64 << 20;
 
 /// The URL path and the resource name of a resource, relative to its cluster.
@@ -35,7 +35,7 @@ impl Place {
         Self::topic(topic).child("partition", partition)
     }
 
-    /// One of the resources of a kind below this one. The path has the kind in the plural.
+    /// The location of a child resource with this kind and id. The URL path has the kind in the plural.
     pub(super) fn child(&self, kind: &str, id: impl Display) -> Self {
         let id = escaped(&id.to_string());
         Self {
@@ -44,7 +44,7 @@ impl Place {
         }
     }
 
-    /// The only resource of a kind below this one.
+    /// The location of the only child resource of this kind.
     pub(super) fn only(&self, kind: &str) -> Self {
         Self { path: format!("{}/{kind}", self.path), name: format!("{}/{kind}", self.name) }
     }

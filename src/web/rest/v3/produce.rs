@@ -37,9 +37,9 @@ use vltava_schemas::catalog::{Choice, HELD_BYTES_MAX, Naming, Part};
 const GROUP_RECORDS: usize = 1_000;
 const GROUP_BYTES: usize = 1 << 20;
 const LINGER: Duration = Duration::from_millis(2);
-/// How many groups of answers wait for a client that is still sending.
+/// How many groups of per-record responses may be queued for a client that is still sending.
 const GROUPS_AHEAD: usize = 16;
-/// The most bytes of these answers. Errors can be far longer than their records.
+/// The most bytes of responses queued for a streaming client. Errors can be far longer than their records.
 const AHEAD_BYTES_MAX: usize = 4 << 20;
 /// How long a stream may be silent between two records.
 const SILENCE_MAX: Duration = Duration::from_secs(300);
@@ -318,7 +318,7 @@ async fn write(
 /// The record to write, and the descriptions of its key and value for the answer.
 type Encoded = (Outgoing, Vec<(Part, Value)>);
 
-/// Encodes records in runs, each with as many schemas as may be held at once.
+/// Encodes records in groups, each limited by how many schemas may be held in memory at once.
 async fn encode_all(
     shared: &Shared,
     caller: &Caller,
@@ -352,7 +352,7 @@ async fn encode_all(
 /// A record with the encoders of its key and its value.
 type Prepared = (Record, [Option<Encoder>; 2]);
 
-/// The encoders of one run of records. Each schema is looked up once.
+/// The encoders for one group of records. Each schema is looked up once.
 struct Encoders<'a> {
     schemas: Schemas,
     topic: &'a str,

@@ -44,7 +44,7 @@ impl Splitter {
         Ok(None)
     }
 
-    /// The size of the object that has begun.
+    /// The bytes received so far of the incomplete JSON object.
     pub(super) const fn open_bytes(&self) -> usize {
         self.open.len()
     }

@@ -1,4 +1,4 @@
-//! Writes the log of one partition from its remote segments, and puts it in the place of an empty one.
+//! Rebuilds a partition's log from its remote segments, and replaces the partition's empty log with it.
 //!
 //! The batches stay as they are, except for their leader epoch, which becomes 0: the new topic counts its epochs from 0
 //! again, and a client that has seen a higher epoch would treat the cluster's metadata as stale.
@@ -25,7 +25,7 @@ use vltava_protocol::clock::Clock;
 use vltava_protocol::types::{Millis, NONE, Offset, TopicId, TopicPartition};
 use vltava_protocol::wire::records::{BatchBuilder, ControlType, EndTxnMarker, NO_SEQUENCE, split};
 
-/// The place of the leader's epoch in a batch. The checksum does not cover it.
+/// The byte range of the leader epoch in a batch header. The checksum does not cover it.
 const EPOCH: Range<usize> = 12..16;
 
 type Tell<'a> = &'a dyn Fn(String);
@@ -35,7 +35,7 @@ pub(super) struct Target<'a> {
     dir: &'a Path,
     at: &'a TopicPartition,
     id: TopicId,
-    /// The name of the master key for its records, and the set of keys that holds it.
+    /// The name of the master key for the restored records, and the set of keys that holds it.
     pub(super) master: Option<(Arc<str>, MasterKeys)>,
 }
 
@@ -67,7 +67,7 @@ impl<'a> Target<'a> {
         })
     }
 
-    /// Fills the partition. Returns false if offsets are missing, or may be.
+    /// Restores the partition from its remote segments. Returns false if offsets are, or may be, missing.
     pub(super) async fn fill(
         &self,
         archive: &Archive,
@@ -82,7 +82,7 @@ impl<'a> Target<'a> {
                 self.at, volume.free
             )));
         }
-        // After a crash the node removes a directory of such a name.
+        // Build the log in a directory named like a deleted partition's, which the node removes after a crash.
         let aside = self.dir.with_file_name(names::deleted(self.at, self.id));
         let _ = Disk.remove_dir(&aside);
         Disk.create_dir(&aside).map_err(about(&aside))?;
@@ -142,7 +142,7 @@ impl<'a> Target<'a> {
                     name(key),
                     writer.next
                 ));
-                // Another remote segment may have the rest.
+                // Stop using this damaged remote segment: another one may have its remaining offsets.
                 plan.ends[part.copy] = 0;
             }
         }
@@ -175,8 +175,8 @@ struct Writer {
 }
 
 impl Writer {
-    /// Appends a part as a segment of its own, up to the first damage, which it returns. The remote segment ends before
-    /// `end`.
+    /// Appends an offset range of a remote segment as a new local segment, up to the first damage, which it returns.
+    /// The remote segment ends before `end`.
     async fn copy(
         &mut self,
         archive: &Archive,
@@ -189,7 +189,7 @@ impl Writer {
         while self.next < part.offsets.end {
             let bytes = match batches(archive, key, position, least..end).await {
                 Ok(Some(bytes)) => bytes,
-                // A compaction before the topic was tiered may have removed its last records.
+                // The segment ends early: compaction before the topic was tiered may have removed its last records.
                 Ok(None) => {
                     self.next = part.offsets.end;
                     break;
@@ -201,7 +201,7 @@ impl Writer {
             let (mut taken, mut is_in_order) = (Vec::new(), true);
             for batch in split(&bytes).flatten() {
                 let (first, last) = (batch.header().base_offset, batch.header().last_offset());
-                // A batch cannot be restored in part.
+                // Stop at a batch that straddles the next offset: a batch cannot be restored in part.
                 is_in_order = !(first..last).contains(&(self.next - 1));
                 if !is_in_order {
                     break;
@@ -216,7 +216,7 @@ impl Writer {
                 self.next = self.next.max(least.min(part.offsets.end));
             }
             if !taken.is_empty() {
-                // The first segment begins at the log's start in any case.
+                // Roll a new segment, unless the log is empty: its first segment always begins at the log start.
                 if std::mem::take(&mut is_first) && self.log.size() > 0 {
                     self.log.roll(Some(part.offsets.start), self.now).map_err(failed)?;
                 }

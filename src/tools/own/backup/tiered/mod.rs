@@ -153,7 +153,7 @@ fn open(settings: &BTreeMap<String, String>) -> Result<Archive, Failure> {
     // Without master keys, each remote segment of an encrypted topic reports the key that it needs.
     let masters = master_keys(settings).unwrap_or_default();
     let settings = Settings::parse(class, prefix, &own.collect()).map_err(Failure::new)?;
-    // The cache directory may belong to a running node.
+    // Use no cache directory: the configured one may belong to a running node.
     let dependencies =
         Dependencies { files: Arc::new(Disk), cache_dir: None, clock: Clock::System, store: None };
     let archive = Archive::open(&settings, dependencies).map_err(Failure::new)?;
@@ -236,7 +236,7 @@ async fn list(
 
 /// Creates the topics with `key` as their `encryption.key`, and has the brokers create their directories.
 async fn make(cluster: &mut Cluster, chosen: &Chosen, key: Option<&str>) -> Result<(), Failure> {
-    // The old settings are not in the bucket, and the cluster's own might delete the records at once.
+    // Turn retention off: the old settings are not in the bucket, and the defaults might delete the records.
     let configs = [("cleanup.policy", "delete"), ("retention.bytes", "-1"), ("retention.ms", "-1")];
     let configs = configs.into_iter().chain(key.map(|name| ("encryption.key", name)));
     let topic = |(name, (_, partitions)): (&String, &(TopicId, BTreeSet<PartitionId>))| Topic {
@@ -340,7 +340,7 @@ async fn fill_node(
     Ok(is_whole)
 }
 
-/// For a node without a partition of the topics: fails unless its metadata in `dir` has them on other brokers.
+/// For a node with no partition to restore: fails unless its metadata in `dir` assigns the topics to other brokers.
 fn check_nothing_is_due(
     dir: PathBuf,
     chosen: &Chosen,

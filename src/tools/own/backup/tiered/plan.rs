@@ -30,9 +30,9 @@ pub(super) struct Part {
 
 pub(super) struct Plan {
     pub(super) copies: Vec<Facts>,
-    /// For each remote segment, the end of the offsets that count.
+    /// For each remote segment, the end of its usable offsets.
     pub(super) ends: Vec<Offset>,
-    /// The least offset that is wanted.
+    /// The lowest offset to restore.
     pub(super) start: Offset,
 }
 
@@ -93,7 +93,7 @@ impl Plan {
         plan
     }
 
-    /// The part that continues at `offset`, or after a gap there. Of several it is the one that reaches furthest.
+    /// The range of a remote segment to restore from `offset`, or after a gap there; the one that reaches furthest.
     pub(super) fn part_at(&self, offset: Offset) -> Option<Part> {
         let parts = self.copies.iter().zip(&self.ends).enumerate();
         let parts = parts.map(|(copy, (facts, end))| Part {
@@ -105,13 +105,13 @@ impl Plan {
             .min_by_key(|part| (part.offsets.start, Reverse(part.offsets.end)))
     }
 
-    /// All parts, assuming that no remote segment turns out to be damaged.
+    /// All offset ranges to restore, assuming that no remote segment turns out to be damaged.
     pub(super) fn parts(&self) -> Vec<Part> {
         std::iter::successors(self.part_at(self.start), |part| self.part_at(part.offsets.end))
             .collect()
     }
 
-    /// The total size of the remote segments of these parts.
+    /// The total size of the remote segments that the plan restores.
     pub(super) fn bytes(&self) -> u64 {
         self.parts().iter().map(|part| self.copies[part.copy].bytes).sum()
     }

@@ -47,7 +47,7 @@ impl Survey {
         between.filter(|gap| !gap.is_empty()).collect()
     }
 
-    /// Whether offsets are missing, or may be.
+    /// Whether the partition's remote segments have, or may have, gaps in their offsets.
     pub(super) fn lacks_offsets(&self) -> bool {
         self.has_damage || !self.gaps().is_empty()
     }
@@ -115,7 +115,7 @@ async fn facts(archive: Archive, key: SegmentKey) -> Result<Facts, Error> {
         Some(last) => Some(last),
         None => last_offset(&archive, &key).await?,
     };
-    // Markers may follow the last record.
+    // Limit the last offset, to leave room for the abort markers that a restore may append.
     let last = last.filter(|last| (key.start_offset..Offset::MAX / 2).contains(last));
     let last = last.ok_or_else(|| Error::Damaged("it has no valid last offset".to_owned()))?;
     Ok(Facts { offsets: key.start_offset..last + 1, epochs, bytes: archive.size(&key).await? })

@@ -29,7 +29,7 @@ impl CommandLine {
         let command = arguments
             .get(1)
             .filter(|word| is_vltava && matches!(word.as_str(), "server" | "server-start"));
-        // Other distributions of Kafka have other main classes.
+        // Fall back to the first `.properties` argument: other Kafka distributions have other main classes.
         let by_file =
             || arguments.iter().position(|it| !it.starts_with('-') && it.ends_with(".properties"));
         let begin = main.map(|at| at + 1).or(command.map(|_| 2)).or_else(by_file);

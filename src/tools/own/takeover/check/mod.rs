@@ -8,7 +8,7 @@
 //! # What must stay true
 //!
 //! - Nothing is changed: files are opened for reading, no lock is taken, and the cluster is only asked to describe.
-//! - The parsers and loaders of the server decide what it accepts. There is no second list of that here.
+//! - The server's own parsers and loaders decide which settings are valid; the check duplicates none of their rules.
 //! - One obstacle does not hide another. A part that cannot be examined is reported as not checked.
 //! - No finding has the value of a password.
 
@@ -86,7 +86,7 @@ pub(super) async fn obstacles_of_cluster(
     let (mut facts, mut findings) = (Facts::default(), Findings::default());
     look::cluster::ask(cluster, &mut facts).await?;
     if back {
-        // The failed disk may be the reason to go back.
+        // Ignore offline directories: a failed disk may be the reason to go back to Kafka.
         facts.offline_dirs.clear();
     }
     let way = if back { Way::Back(None) } else { Way::In };
@@ -141,7 +141,7 @@ async fn check(parsed: &Parsed) -> Result<i32, Failure> {
     Ok(exit_code(&report.findings, has_answered))
 }
 
-/// The exit code. `takeover --check` sees only this, so it is not 0 if the node's own files were not examined.
+/// The check's exit code. `takeover --check` sees nothing else, so it is not 0 if the node's files went unexamined.
 fn exit_code(findings: &Findings, has_answered: bool) -> i32 {
     const OF_FILES: [&str; 4] = ["setting", "directory", "metadata-log", "records"];
     let is_blind = findings.of(Level::Unchecked).any(|found| OF_FILES.contains(&found.kind));
@@ -157,7 +157,7 @@ fn exit_code(findings: &Findings, has_answered: bool) -> i32 {
 struct Node {
     dirs: Vec<Dir>,
     image: Option<Image>,
-    /// The cluster as the metadata log has it. The running cluster adds to that.
+    /// The cluster's facts from the node's metadata log, later completed by asking the running cluster.
     facts: Facts,
     estimate: Option<Estimate>,
 }

@@ -17,7 +17,7 @@ pub(crate) enum Level {
     Obstacle,
     /// Something will work, but differently.
     Difference,
-    /// A part could not be examined.
+    /// Something could not be checked.
     Unchecked,
 }
 

@@ -193,7 +193,7 @@ fn resolve(
 ) -> Option<Settings> {
     let theirs = process.and_then(|process| process.variables.as_ref());
     let mut left_out: Vec<String> = Vec::new();
-    // Each round resolves a variable or removes a setting.
+    // The loop ends, because each iteration resolves a variable or removes a setting.
     loop {
         let why = match sources.settings() {
             Ok((mut settings, remarks)) => {
@@ -238,7 +238,7 @@ fn compare_files(written: &Written, process: &Process, findings: &mut Findings) 
     let Some(path) = process.file().filter(|_| !process.has_file(&written.path)) else { return };
     let Ok(theirs) = Written::read(&path, &[]) else { return };
     let (mut theirs, mut ours) = (theirs.settings, written.settings.clone());
-    // Overrides are compared separately.
+    // Leave out the settings that the command line overrides: those are compared separately.
     for settings in [&mut theirs, &mut ours] {
         settings.retain(|name, _| !process.line.overrides.contains_key(name));
     }
@@ -329,7 +329,7 @@ fn with_switches(config: Config, process: &Process, missing: &mut Settings) -> C
         missing.insert(name.to_owned(), value);
     }
     let Ok(changed) = Config::from_map(settings) else { return config };
-    // Logins in the settings come before those of a JAAS file.
+    // The JAAS file is not needed if the logins in the settings suffice: they take precedence.
     let is_whole = |protection: Protection| protection.errors.is_empty();
     if missing.contains_key(JAAS_FILE) && is_whole(protection::look(&config)) {
         missing.remove(JAAS_FILE);

@@ -45,7 +45,7 @@ pub(super) async fn read(
     let place = TopicPartition::new(OFFSETS_TOPIC, partition_for(&group.name, partitions));
     let end = list_offset(cluster, &place, LATEST, 0).await?;
     let mut next = match list_offset(cluster, &place, since, 0).await? {
-        // There is no record since then.
+        // The partition has no record at or after `since`.
         -1 => end,
         first => first.max(end - RECORDS_MAX),
     };

@@ -16,7 +16,7 @@ const DECRYPT: &str = "set encryption.key=none, and wait until retention has rem
 /// The only folder in a log directory that Kafka accepts besides those of partitions.
 const KAFKAS_FOLDER: &str = "remote-log-index-cache";
 
-/// Judges the settings as they are written.
+/// Reports the settings in the node's configuration file that matter when going back to Kafka.
 pub(crate) fn of_file(settings: &Settings, findings: &mut Findings) {
     own_keys(settings, "", findings);
     if let Some(path) = settings.get(JAAS_FILE) {
@@ -180,7 +180,7 @@ pub(super) fn of_cluster(facts: &Facts, known: &Settings, findings: &mut Finding
     let files = facts.files.iter().map(|(id, settings)| (Some(*id), settings));
     for (id, settings) in files.chain(facts.dynamic.iter().map(|(id, settings)| (*id, settings))) {
         let mut new = settings.clone();
-        // Skip only values that are reported already: the node's own value may be harmless where this one is not.
+        // Skip only values that are reported already: the node's value may be harmless while the cluster's is not.
         new.retain(|name, value| known.get(name).is_none_or(|own| own.trim() != value.trim()));
         own_keys(&new, &format!(" of {}", super::cluster::brokers(id)), findings);
     }

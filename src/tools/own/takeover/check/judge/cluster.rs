@@ -294,7 +294,7 @@ fn health(layout: &Layout, has_rights: bool, findings: &mut Findings) {
     }
     let silent = layout.voters.iter().filter(|(_, follows)| !**follows).map(|(id, _)| *id);
     let fenced = layout.brokers.iter().filter(|(_, broker)| !broker.serves).map(|(id, _)| *id);
-    // A broker that was removed for good stays registered, and does no harm.
+    // Ignore fenced brokers without replicas: a broker that was removed for good stays registered.
     let away: BTreeSet<_> =
         silent.chain(fenced.filter(|id| layout.hosted(*id).next().is_some())).collect();
     if !away.is_empty() {

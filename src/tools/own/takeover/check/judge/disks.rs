@@ -16,7 +16,7 @@ use vltava_log::room::RESERVE_MAX;
 use vltava_protocol::error::Error;
 use vltava_protocol::types::{NodeId, TopicPartition};
 
-/// A busy node fills less free space than this within hours.
+/// Free space below this counts as low: a busy node fills it within hours.
 const FREE_BYTES_LOW: u64 = 1 << 30;
 const AS_OWNER: &str = "run the check as root, or as the node's user";
 
@@ -121,7 +121,7 @@ fn one(config: &Config, dir: &Dir, findings: &mut Findings) {
             "keep the node.id and the directories of the running node",
         );
     }
-    // A migration leaves the version at 0, and adds a metadata log.
+    // A directory migrated from ZooKeeper still has `meta.properties` version 0, but has a metadata log.
     let is_unmigrated = properties.version == 0 && is_for_metadata && !dir.has_metadata_log;
     if is_unmigrated || properties.cluster_id.is_none() {
         let cause = "it is from a broker with ZooKeeper, and has never been used in KRaft mode";
@@ -145,7 +145,7 @@ fn room(dir: &Dir, volume: Volume, findings: &mut Findings) {
             "repair it, or mount it for writing",
         );
     } else if volume.bytes == 0 {
-        // Some file systems do not tell their size.
+        // Nothing to check: some file systems report a size of 0.
     } else if free < 4 * RESERVE_MAX {
         let cause = format!(
             "{cause}: Vltava keeps up to {} of that in the file .reserve, and refuses writes when the rest is used",

@@ -24,7 +24,7 @@ pub(super) struct PlugIn {
     pub(super) class: String,
     /// Whether the plug-in decides the identity or the rights of clients.
     pub(super) protects: bool,
-    /// The advice on how to do without it.
+    /// The advice on how to do without the plug-in.
     pub(super) next: &'static str,
 }
 
@@ -70,8 +70,8 @@ pub(super) fn plug_ins(name: &str, value: &str) -> Vec<PlugIn> {
     // Kafka's own assignors have short names too.
     let is_foreign = |class: &String| {
         let is_short = key.ends_with(".assignors") && !class.contains('.');
-        // People put their own classes into Kafka's packages. For these two settings the server would only warn about
-        // that.
+        // Check the class name for these two settings: people put their own classes into Kafka's packages, and the
+        // server would only warn about them.
         let is_kafkas = match key {
             "principal.builder.class" => class.ends_with(".DefaultKafkaPrincipalBuilder"),
             "ssl.engine.factory.class" => class.ends_with(".DefaultSslEngineFactory"),
@@ -129,7 +129,7 @@ pub(crate) fn configuration(
     }
 }
 
-/// Whether the setting defines the node, so that the check cannot continue without it.
+/// Whether the takeover check cannot continue without a valid value for this setting.
 fn is_essential(name: &str) -> bool {
     let of_network = name.ends_with("listeners") && name != "early.start.listeners"
         || name.contains("listener.names");

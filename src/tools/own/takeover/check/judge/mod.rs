@@ -1,8 +1,8 @@
 //! Turns facts into findings. Pure.
 //!
-//! `keys` judges the settings of the node, `process` its Java VM, `host` ports, rights and limits, `disks` its
-//! directories, `cluster` all else, and `versions` features and releases. `back` has the rules that only the way back
-//! has, and `time` the estimate.
+//! `keys` judges the node's settings, `process` its JVM, `host` ports, permissions and limits, `disks` its directories,
+//! `versions` features and releases, and `cluster` all else. `back` has the rules for going back to Kafka, and `time`
+//! estimates the downtime.
 
 pub(super) mod back;
 pub(super) mod cluster;

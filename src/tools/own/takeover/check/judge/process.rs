@@ -8,7 +8,7 @@ use super::super::settings::Loaded;
 use crate::own::command::list;
 use vltava_config::{JAAS_FILE, SwitchEffect, switch_effect};
 
-/// The setting that stands in for JMX.
+/// The setting for the Prometheus listener, which replaces JMX.
 const METRICS: &str = "metrics.prometheus.listener";
 /// The system properties without which the node may not reach other hosts at all.
 const ROUTING: [&str; 2] = ["socksProxyHost", "jdk.net.hosts.file"];

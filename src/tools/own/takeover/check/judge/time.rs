@@ -30,9 +30,9 @@ pub(crate) struct Estimate {
     needs_recovery: bool,
     /// How long Kafka's controller keeps the session of a broker that was killed.
     session_ms: u64,
-    /// The bytes of records that the check has read, and those that it has left out.
+    /// The bytes of records that the check has read, and the bytes that it has skipped.
     sample: (u64, u64),
-    /// The bytes that arrive in a second, if that was measured.
+    /// The bytes written to the node's logs per second, if that was measured.
     pub(crate) write_rate: Option<u64>,
 }
 
@@ -43,7 +43,7 @@ fn unsynced_bytes(replica: &Replica) -> u64 {
 }
 
 impl Estimate {
-    /// Makes the estimate. `metadata` is the time that the check took to replay the metadata log.
+    /// Estimates the node's downtime. `metadata` is the time that the check took to replay the metadata log.
     pub(crate) fn new(
         config: &Config,
         dirs: &[Dir],

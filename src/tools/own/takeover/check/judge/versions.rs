@@ -98,7 +98,7 @@ fn apis(facts: &Facts, findings: &mut Findings) {
             versions.iter().filter_map(|(code, range)| Some((ApiKey::from_code(*code)?, *range)))
         {
             let ours = api.versions();
-            // A controller of Kafka 3.9 still offers an API for brokers with ZooKeeper.
+            // Compare only APIs that Vltava has: a Kafka 3.9 controller still offers one for ZooKeeper brokers.
             let is_between_nodes =
                 api.is_cluster_action() && !ours.is_empty() || api == ApiKey::Fetch;
             if is_between_nodes && (max < *ours.start() || min > *ours.end()) {

@@ -29,7 +29,7 @@ pub(crate) const TOPIC_SETTINGS: &str = "the settings of topics";
 
 /// The most resources in one DescribeConfigs.
 const RESOURCES_MAX: usize = 500;
-/// The most nodes of each kind to which the node's own connection is tried.
+/// The most brokers, and the most controllers, to which the check connects with the node's credentials.
 const TRIED_MAX: usize = 7;
 /// The time that a node has to answer.
 const ANSWER_MAX: Duration = Duration::from_secs(10);
@@ -65,7 +65,7 @@ pub(crate) struct Facts {
     pub(crate) layout: Option<Layout>,
     /// The addresses that refuse the node's own certificate or login, each with the reason.
     pub(crate) refusals: Vec<(String, String)>,
-    /// The parts that could not be examined, each with the reason.
+    /// The aspects of the cluster that could not be examined, each with the reason.
     pub(crate) unknown: Vec<(String, String)>,
 }
 
@@ -176,7 +176,7 @@ pub(crate) async fn visit(
         facts.note("the replicas", outcome);
     }
     if let Some(layout) = facts.layout.as_ref().filter(|layout| !layout.voters.is_empty()) {
-        // A controller stays registered when it is gone.
+        // Drop nodes that are neither brokers nor voters: a removed controller stays registered.
         facts
             .releases
             .retain(|id, _| layout.brokers.contains_key(id) || layout.voters.contains_key(id));
@@ -287,7 +287,7 @@ async fn ask_versions(
         .map(|it| it.max_version))
 }
 
-/// Asks the brokers. Fails if none answers; a part that is refused is noted as unknown.
+/// Collects the cluster's facts from its brokers. Fails if none answers; refused requests are noted as unknown.
 pub(crate) async fn ask(cluster: &mut Cluster, facts: &mut Facts) -> Result<(), ClientError> {
     let metadata = cluster.metadata(None, false).await?;
     facts.cluster_id = metadata.cluster_id;

@@ -27,7 +27,7 @@ pub(crate) struct Dir {
     /// Whether the user of the check may not read the directory.
     pub(crate) is_closed: bool,
     pub(crate) is_locked: bool,
-    /// Whether it has the marker of a clean stop.
+    /// Whether the directory has the marker file of a clean stop.
     pub(crate) is_clean: bool,
     pub(crate) has_metadata_log: bool,
     pub(crate) volume: Option<Volume>,
@@ -88,7 +88,7 @@ fn directory(path: PathBuf) -> Dir {
         Ok(properties) => dir.properties = properties,
         Err(error) => dir.errors.push(error.to_string()),
     }
-    // Without this file all records count as not synced, for the server too.
+    // Without the recovery point checkpoint all records count as not synced, as they do for the server.
     let points =
         checkpoint::read(&Disk, &path.join(checkpoint::RECOVERY_POINTS)).unwrap_or_default();
     for entry in entries.into_iter().filter(|entry| entry.is_dir) {
@@ -137,7 +137,7 @@ pub(crate) fn segments(dir: &Path) -> io::Result<Vec<(Offset, u64)>> {
     Ok(all)
 }
 
-/// The bytes by which the logs have grown in each second since they were listed, which is at least `time` ago.
+/// The growth of the logs in bytes per second since they were listed, measured over at least `time`.
 pub(crate) async fn growth(dirs: &[Dir], time: Duration) -> Option<u64> {
     let since = dirs.first()?.listed_at?;
     tokio::time::sleep(time.saturating_sub(since.elapsed())).await;

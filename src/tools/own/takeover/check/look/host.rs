@@ -15,7 +15,7 @@ use vltava_config::Config;
 /// A port that the node will listen on.
 #[derive(Debug)]
 pub(crate) struct Port {
-    /// The setting that names it.
+    /// The setting that names the port.
     pub(crate) key: String,
     pub(crate) number: u16,
     /// Whether only Vltava opens this port.

@@ -31,7 +31,7 @@ pub(crate) struct Stored {
 /// Reads the metadata log in the log directory `dir`. Without one the image is empty.
 pub(crate) fn read(dir: &Path) -> Result<Stored, Error> {
     let dir = dir.join(format!("{METADATA_TOPIC}-0"));
-    // The node may have replaced a snapshot or a segment meanwhile.
+    // Retry once: the running node may have replaced a snapshot or a segment during the replay.
     replay(&dir).or_else(|_| replay(&dir))
 }
 
@@ -60,7 +60,7 @@ fn replay(dir: &Path) -> Result<Stored, Error> {
         let path = dir.join(names::file(*base, names::LOG));
         replay_segment(&path, (*base, from), at + 1 == all.len(), &mut each)?;
     }
-    // A transaction of the log that is still open does not count.
+    // Discard a metadata transaction that is still open at the end of the log.
     let _ = loader.replay(&MetadataRecord::AbortTransaction(Default::default()));
     let image = loader.take(Provenance::EMPTY).map(|(image, _)| image).unwrap_or_default();
     Ok(Stored { image, migration, took: began.elapsed() })
@@ -81,7 +81,7 @@ fn replay_segment(
             Ok(Some(found)) if found.header.next_offset() <= from => continue,
             Ok(Some(found)) => found,
             Ok(None) => return Ok(()),
-            // The node is writing this batch.
+            // An incomplete batch at the end of the last segment is still being written by the node.
             Err(Bad::Short) if is_last => return Ok(()),
             Err(bad) => return Err(within(path, &bad)),
         };

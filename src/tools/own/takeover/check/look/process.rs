@@ -10,26 +10,26 @@ use super::super::command_line::{CommandLine, words};
 use crate::own::command::Failure;
 use vltava_log::log_dir::LOCK;
 
-/// A running node. Only root and its own user may see the parts that are optional.
+/// The process of a running node. Its optional fields can be read only by root and by the process's user.
 #[derive(Debug, Default)]
 pub(crate) struct Process {
     pub(crate) pid: u32,
     pub(crate) line: CommandLine,
     pub(crate) variables: Option<BTreeMap<String, String>>,
-    /// Its working directory.
+    /// The working directory of the process.
     pub(crate) directory: Option<PathBuf>,
     /// The uid with which the process opens files, and that user's groups.
     pub(crate) owner: Option<(u32, Vec<u32>)>,
-    /// The ports that it listens on.
+    /// The ports that the process listens on.
     pub(crate) ports: Option<BTreeSet<u16>>,
-    /// The number of its sockets.
+    /// The number of sockets that the process has open.
     pub(crate) sockets: usize,
-    /// Its hard limit of open files.
+    /// The process's hard limit of open files.
     pub(crate) files_max: Option<u64>,
 }
 
 impl Process {
-    /// Its `server.properties`.
+    /// The path of the node's `server.properties`.
     pub(crate) fn file(&self) -> Option<PathBuf> {
         let file = Path::new(self.line.file.as_ref()?);
         if file.is_absolute() {
@@ -39,7 +39,7 @@ impl Process {
         }
     }
 
-    /// Whether its `server.properties` is the file `path`.
+    /// Whether the node's `server.properties` is the file `path`.
     pub(crate) fn has_file(&self, path: &Path) -> bool {
         let own = self.file().and_then(|file| file.canonicalize().ok());
         own.is_some() && own == path.canonicalize().ok()
@@ -120,7 +120,7 @@ fn owner(status: &str) -> Option<(u32, Vec<u32>)> {
         let line = status.lines().find_map(|line| line.strip_prefix(name)).unwrap_or_default();
         line.split_whitespace().filter_map(|id| id.parse().ok()).collect()
     };
-    // The last of the four ids is the one for files.
+    // The last of the four ids in `/proc/PID/status` is the one used for file access.
     Some((ids("Uid:").pop()?, ids("Gid:").pop().into_iter().chain(ids("Groups:")).collect()))
 }
 

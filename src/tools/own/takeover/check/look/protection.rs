@@ -48,7 +48,7 @@ pub(crate) fn look(config: &Config) -> Protection {
     found
 }
 
-/// The reason why remote storage with valid settings does not open, such as a wrong key. Sends nothing.
+/// The reason why remote storage with valid settings cannot be opened, such as a wrong key. Sends no request.
 pub(crate) fn closed_store(config: &Config) -> Option<String> {
     if !config.is_broker() || !config.remote_log_storage_system_enable() {
         return None;

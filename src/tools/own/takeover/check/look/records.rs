@@ -27,7 +27,7 @@ pub(crate) struct Records {
     /// The bytes that were checked, and the time for that.
     pub(crate) bytes: u64,
     pub(crate) took: Duration,
-    /// The bytes that the budget has left out.
+    /// The bytes of records that were not read because the read budget ran out.
     pub(crate) skipped_bytes: u64,
 }
 
@@ -97,7 +97,7 @@ fn scan(segment: &Segment<'_>, share: u64, records: &mut Records) -> io::Result<
         };
         records.bytes += found.end() - position;
         if let Err(bad) = scanner.batch(&found).and_then(|batch| Ok(batch.check_crc()?)) {
-            // The last batch of all may be half written.
+            // The last batch of the active segment may be half written.
             if segment.is_last && !matches!(scanner.next_header(), Ok(Some(_))) {
                 return Ok(());
             }

@@ -27,11 +27,11 @@ use vltava_protocol::types::{LeaderEpoch, Millis, NONE, Offset, TopicPartition};
 use vltava_protocol::wire::messages::share_fetch::AcquiredRecords;
 use vltava_replicas::partition::replica::Replica;
 
-/// The records of one partition for one share group, as long as no other broker has them.
+/// The delivery state of one partition for one share group, valid until another broker takes it over.
 pub struct SharePartition {
     pub(super) group: Arc<str>,
     pub(super) replica: Arc<Replica>,
-    /// The view of its log, which is the same object even if the log is opened again.
+    /// The view of the partition's log, which stays the same object even if the log is reopened.
     pub(super) view: Arc<PartitionView>,
     /// The leader epoch in which the state was last read from the share coordinator. A read in a later epoch fences
     /// this share partition.
@@ -58,7 +58,7 @@ pub struct SharePartition {
 pub(super) struct SharedState {
     pub(super) machine: Machine,
     pub(super) writes: Writes,
-    /// The keys, priorities and due times of the records in flight, if the group has a selection.
+    /// The keys, priorities and due times of the records in flight, if the group uses delays, ordering or filters.
     facts: Facts,
     /// The time until which the task that expires locks and delays sleeps; none without such a task.
     pub(super) timed: Option<Millis>,
@@ -170,7 +170,7 @@ impl SharePartition {
         }
         let rule = Committed(fetched);
         let acquired = state.machine.acquire(member, fetched, order, &rule, now, &settings);
-        // The group may have had a selection before.
+        // Drops old per-record data, left over if the group used delays, ordering or filters earlier.
         let start = state.machine.start;
         state.facts.forget_before(start);
         self.watch_locks(&mut state);
@@ -178,7 +178,7 @@ impl SharePartition {
         acquired
     }
 
-    /// The group's settings beyond Kafka. If it has any, [`SharePartition::select`] acquires its records.
+    /// The group's delay, ordering and filter settings. If it has any, [`SharePartition::select`] acquires records.
     pub fn selection(&self) -> Option<Arc<Selection>> {
         self.settings.selection(&self.node, &self.group)
     }
@@ -200,7 +200,7 @@ impl SharePartition {
         fetched.iter().map(|batch| !batch.is_aborted && !state.facts.have(batch.base)).collect()
     }
 
-    /// As [`SharePartition::acquire`], for a group with a selection. `facts` are about the batches that were unknown.
+    /// As [`SharePartition::acquire`], with delays, ordering or filters. `facts` describe the newly inspected batches.
     pub fn select(
         self: &Arc<Self>,
         member: &str,
@@ -295,7 +295,7 @@ impl SharePartition {
         self.valid_in.load(Ordering::Acquire) < 0
     }
 
-    /// The last leader epoch in which it has delivered records.
+    /// The last leader epoch in which this share partition delivered records.
     pub(super) fn last_epoch(&self) -> LeaderEpoch {
         self.valid_in.load(Ordering::Acquire) & LeaderEpoch::MAX
     }
@@ -353,7 +353,7 @@ impl SharePartition {
         let now = state.machine.next_fetch_offset(settings);
         self.line.set_full(now.is_none());
         let is_earlier = now.is_some_and(|now| before.is_none_or(|before| now < before));
-        // A selection may have held back records until earlier ones were done.
+        // Delivery settings such as key order may have held back records until earlier ones were done.
         if is_earlier || settings.has_selection {
             self.line.wake();
         }
