@@ -102,8 +102,8 @@ impl From<scram::Mechanism> for Mechanism {
 
 /// The text of a setting for a mechanism. The caller resolves the prefixes of listeners and mechanisms as Kafka does.
 ///
-/// Some names are not Kafka settings: [`LISTENER`], [`ALLOWED_URLS`], and the Java system properties [`JAAS_FILE`],
-/// [`JAVA_ALLOWED_URLS`] and [`JAVA_ALLOWED_FILES`].
+/// Some names are not Kafka settings: [`LISTENER`], [`ALLOWED_URLS`], and the Java system properties
+/// [`vltava_config::JAAS_FILE`], [`JAVA_ALLOWED_URLS`] and [`JAVA_ALLOWED_FILES`].
 pub type Lookup<'a> = &'a dyn Fn(Mechanism, &str) -> Option<String>;
 
 /// The setting with the listener's name in lower case, which a section of a JAAS file may begin with.

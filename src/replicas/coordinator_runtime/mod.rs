@@ -2,7 +2,7 @@
 //!
 //! # In which order to read
 //!
-//! 1. [`machine`]: the trait. Groups and transactions implement it.
+//! 1. [`vltava_coordinator`]: the trait. Groups and transactions implement it.
 //! 2. [`actor`]: the shard, which is one machine and one partition. `loading` replays the partition. [`transactional`]
 //!    handles records that belong to a producer's transaction.
 //! 3. [`shards`]: finds the shard of a request. [`manager_actor`]: starts and stops the shards of this node.

@@ -7,7 +7,7 @@ use actix::{Actor, ActorContext, ActorFutureExt, AsyncContext, Context};
 
 use super::DeathWatch;
 
-/// Runs a future under a supervisor. [`Stop`] drops the future. If it ends or panics, the actor dies.
+/// Runs a future under a supervisor. [`Stop`](super::Stop) drops the future. If it ends or panics, the actor dies.
 pub struct Task {
     work: Option<Pin<Box<dyn Future<Output = ()>>>>,
     _watch: DeathWatch,

@@ -118,9 +118,9 @@ fn a_loss_is_reported_until_the_replica_is_neither_in_sync_nor_eligible() {
 
 #[test]
 fn a_replica_that_agreed_with_the_metadata_is_reported_when_either_changes() {
-    let (Fixture { logs, replica }, (placed, reports)) =
-        (Fixture::new(MemoryFiles::new()), reports());
-    let own = logs.directory_id(0).unwrap();
+    let files = MemoryFiles::new();
+    let (own, _) = (format(&files, "/one", 1), format(&files, "/two", 2));
+    let (Fixture { logs, replica }, (placed, reports)) = (Fixture::new(files), reports());
     let table = table_with(&replica);
     let naming = |directory| {
         changed(&replica, |partition| {
