@@ -61,7 +61,7 @@ def served() -> dict[str, list[str]]:
     properties = dict(re.findall(r"^    (\w+) = \d+, .*\[(.*)\];", keys, re.MULTILINE))
     found = {
         api: [listener for listener in ("broker", "controller") if listener in properties[api].split()]
-        for api in re.findall(r"^    row\(ApiKey::(\w+),", table, re.MULTILINE)
+        for api in re.findall(r"^    (?:row\(ApiKey::|\w+!\()(\w+),", table, re.MULTILINE)
     }
     # Kafka's controllers list these two and fail on them, so there are no answers to compare with.
     return found | {"DescribeDelegationToken": ["broker"], "DescribeUserScramCredentials": ["broker"]}
