@@ -52,7 +52,7 @@ pub const PLANTED: [&str; 34] = [
 
 /// Empty: a released binary has no deliberate bugs.
 #[cfg(not(any(debug_assertions, feature = "faults")))]
-pub(crate) const PLANTED: [&str; 0] = [];
+pub const PLANTED: [&str; 0] = [];
 
 #[cfg(any(debug_assertions, feature = "faults"))]
 thread_local! {
@@ -74,11 +74,11 @@ pub fn is_planted(name: &str) -> bool {
 
 /// Does nothing: a released binary has no deliberate bugs.
 #[cfg(not(any(debug_assertions, feature = "faults")))]
-pub(crate) fn plant_here(_: Option<&'static str>) {}
+pub fn plant_here(_: Option<&'static str>) {}
 
 /// Always false: a released binary has no deliberate bugs.
 #[cfg(not(any(debug_assertions, feature = "faults")))]
 #[inline(always)]
-pub(crate) const fn is_planted(_: &str) -> bool {
+pub const fn is_planted(_: &str) -> bool {
     false
 }
