@@ -212,7 +212,7 @@ pub(crate) struct SessionRequest {
     /// Whether the request is a follower's. Its session has priority over a consumer's.
     pub(crate) from_follower: bool,
     pub(crate) read_committed: bool,
-    /// The interval at which each partition is read, even without a change notification.
+    /// The interval at which each partition is read, even without a change. Up to twice that in large sessions.
     pub(crate) review_ms: Millis,
     /// How long routine notifications are deferred, such as a new high watermark without new records.
     pub(crate) routine_ms: Millis,
