@@ -6,6 +6,9 @@
 //! was used since the hand last passed it gets a second chance. Use is one relaxed flag in the segment, so appends and
 //! reads take no lock here.
 //!
+//! A response that is being sent keeps its files open, also evicted ones. The cache counts these, so that readers can
+//! hold back before the process runs out of descriptors.
+//!
 //! A file with unsynced records stays open if another can be closed instead: Linux reports a write error of the page
 //! cache to the descriptors that were open at that time, and to a later one only while it remembers the error.
 
@@ -26,7 +29,7 @@ const BUFFERS_MAX: usize = 16;
 /// The limits on open files and loaded indexes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Open segment files.
+    /// Open segment files. Responses may keep about as many again.
     pub files_max: usize,
     /// Bytes of index entries.
     pub index_bytes_max: usize,
@@ -34,7 +37,7 @@ pub struct Limits {
 
 impl Default for Limits {
     fn default() -> Self {
-        Self { files_max: 4_096, index_bytes_max: 64 << 20 }
+        Self { files_max: 65_536, index_bytes_max: 64 << 20 }
     }
 }
 
@@ -104,6 +107,8 @@ pub struct Cache {
     limits: Limits,
     files: Mutex<Ring>,
     indexes: Mutex<Ring>,
+    /// Each slice of a file has a clone.
+    holds: Arc<()>,
     /// Write buffers that are not in use. The logs share them: a node has many logs, and few write at once.
     buffers: Mutex<Vec<WriteBuffer>>,
     /// The disk space that is preallocated for growing segments.
@@ -129,6 +134,16 @@ impl Cache {
         let limit = self.limits.files_max;
         let has_unsynced = Segment::has_unsynced_records;
         self.files.lock().admit(segment, 1, limit, has_unsynced, Segment::close_file);
+    }
+
+    /// Counts a file as held by a reader, until the result is dropped.
+    pub(super) fn hold(&self) -> Arc<()> {
+        self.holds.clone()
+    }
+
+    /// Whether readers hold as many files as they may.
+    pub(super) fn is_short_of_files(&self) -> bool {
+        Arc::strong_count(&self.holds) > self.limits.files_max
     }
 
     /// Registers that a segment has loaded `bytes` of index.

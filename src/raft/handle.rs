@@ -498,7 +498,7 @@ async fn read(view: &Arc<PartitionView>, query: LogQuery) -> Result<FetchOutcome
         Some(found) => found,
         None => {
             let view = view.clone();
-            let loading = vltava_runtime::blocking::spawn_blocking(move || view.load(range));
+            let loading = vltava_runtime::blocking::spawn_blocking(move || view.load(range, 0));
             loading.await.map_err(|_| ErrorCode::UnknownServerError)?.map(|(found, _)| found)
         }
     };

@@ -5,6 +5,7 @@ use rustix::io::Errno;
 use super::*;
 use crate::cache::{Cache, Limits};
 use crate::names;
+use crate::view::ReadRange;
 
 fn reopened(files: &MemoryFiles, recovery_point: Offset) -> Log {
     open_with(files, small(), &OpenOptions { recovery_point, now: NOW, ..OpenOptions::default() })
@@ -254,6 +255,22 @@ fn files_with_unsynced_records_stay_open_while_others_can_be_closed() {
         })
         .into();
     assert!(more.iter().filter(|log| is_open(log)).count() <= 4);
+}
+
+#[test]
+fn results_of_reads_count_as_open_files_unless_they_were_copied() {
+    let cache = Cache::new(Limits { files_max: 4, ..Limits::default() });
+    let mut log = neighbour(&memory(), "read", LogSettings::default(), &cache);
+    append(&mut log, batch(1, 10, NOW)).unwrap();
+    let range = ReadRange { from: 0, up_to: 1, max_bytes: 1_000, min_one: true };
+    let read = |copy_max| [(); 4].map(|()| log.view().load(range, copy_max).unwrap().0);
+    let copied = read(1_000);
+    assert!(!log.view().is_short_of_files());
+    let held = read(0);
+    assert!(log.view().is_short_of_files());
+    assert_eq!(held[0].to_vec().unwrap(), copied[0].to_vec().unwrap());
+    drop(held);
+    assert!(!log.view().is_short_of_files());
 }
 
 #[test]

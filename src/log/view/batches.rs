@@ -94,7 +94,7 @@ fn part(slice: &RecordsSlice, from: usize, end: usize) -> RecordsSlice {
         form => form.clone(),
     };
     let position = slice.position + from as u64;
-    RecordsSlice { position, len: end - from, form }
+    RecordsSlice { position, len: end - from, form, hold: slice.hold.clone() }
 }
 
 #[cfg(test)]

@@ -30,11 +30,7 @@ impl PartitionView {
         let read = || {
             let mut found = self.read(range.from, range.max_bytes, range.min_one, range.up_to)?;
             for slice in &mut found.slices {
-                if matches!(slice.form, Form::Plain(_)) && slice.len <= copy_max {
-                    let mut bytes = Vec::with_capacity(slice.len);
-                    slice.read_into(&mut bytes)?;
-                    *slice = RecordsSlice::in_memory(bytes.into());
-                } else if !slice.is_cached() {
+                if !slice.copy_if_small(copy_max)? && !slice.is_cached() {
                     page_cache::may_wait()?;
                 }
             }
@@ -43,24 +39,36 @@ impl PartitionView {
         cached_only(read)
     }
 
-    /// Reads, and brings the records into the page cache. The flag says that the following records were not cached
-    /// either. Waits for the disk.
+    /// Reads, and brings the records into the page cache; small slices are copied as by [`PartitionView::read_cached`].
+    /// The flag says that the following records were not cached either. Waits for the disk.
     ///
     /// # Errors
     /// As for [`PartitionView::read`].
-    pub fn load(&self, range: ReadRange) -> Result<(FetchData, bool), Error> {
-        let found = self.read(range.from, range.max_bytes, range.min_one, range.up_to)?;
+    pub fn load(&self, range: ReadRange, copy_max: usize) -> Result<(FetchData, bool), Error> {
+        let mut found = self.read(range.from, range.max_bytes, range.min_one, range.up_to)?;
         let mut is_old = false;
-        for slice in &found.slices {
+        for slice in &mut found.slices {
             if let Some(file) = slice.file() {
                 is_old = page_cache::load(&**file, slice.position, slice.len)?;
             }
+            slice.copy_if_small(copy_max)?;
         }
         Ok((found, is_old))
     }
 }
 
 impl RecordsSlice {
+    /// Moves up to `copy_max` plain bytes into memory, which lets go of the file. False if the slice stays as it is.
+    fn copy_if_small(&mut self, copy_max: usize) -> std::io::Result<bool> {
+        if !matches!(self.form, Form::Plain(_)) || self.len > copy_max {
+            return Ok(false);
+        }
+        let mut bytes = Vec::with_capacity(self.len);
+        self.read_into(&mut bytes)?;
+        *self = Self::in_memory(bytes.into());
+        Ok(true)
+    }
+
     fn is_cached(&self) -> bool {
         self.file().is_none_or(|file| page_cache::is_cached(&**file, self.position, self.len))
     }

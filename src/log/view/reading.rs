@@ -29,6 +29,8 @@ pub struct RecordsSlice {
     /// The length in bytes.
     pub len: usize,
     pub(super) form: Form,
+    /// Counts a segment's file against the node's limit.
+    pub(super) hold: Option<Arc<()>>,
 }
 
 /// The form of the batches of a slice. Its file stays open as long as the slice exists.
@@ -45,12 +47,12 @@ pub(super) enum Form {
 impl RecordsSlice {
     /// Plain batches in a file.
     pub const fn new(file: Arc<dyn File>, position: u64, len: usize) -> Self {
-        Self { position, len, form: Form::Plain(file) }
+        Self { position, len, form: Form::Plain(file), hold: None }
     }
 
     /// Plain batches in memory.
     pub const fn in_memory(bytes: Bytes) -> Self {
-        Self { position: 0, len: bytes.len(), form: Form::InMemory(bytes) }
+        Self { position: 0, len: bytes.len(), form: Form::InMemory(bytes), hold: None }
     }
 
     /// The file, unless the batches are in memory.
@@ -181,7 +183,7 @@ impl FetchData {
             true => Form::Encrypted(file, place.clone()),
             false => Form::Plain(file),
         };
-        self.slices.push(RecordsSlice { position, len, form });
+        self.slices.push(RecordsSlice { position, len, form, hold: Some(place.cache.hold()) });
         self.next_offset = next_offset;
         Ok(checked.is_none())
     }
@@ -254,6 +256,11 @@ impl PartitionView {
             }
         }
         Ok(data)
+    }
+
+    /// Whether the results of reads hold so many of the node's files that a response should take no further partition.
+    pub fn is_short_of_files(&self) -> bool {
+        self.segments.load().last().is_some_and(|last| last.place().cache.is_short_of_files())
     }
 
     fn out_of_range(&self, offset: Offset, end: Offset) -> Error {

@@ -449,8 +449,12 @@ impl Replica {
     ///
     /// # Errors
     /// `KAFKA_STORAGE_ERROR` while the disk is stuck, and those of the read.
-    pub async fn load(&self, range: ReadRange) -> Result<(FetchData, bool), Error> {
+    pub async fn load(
+        &self,
+        range: ReadRange,
+        copy_max: usize,
+    ) -> Result<(FetchData, bool), Error> {
         let view = self.view.clone();
-        self.device().read(move || view.load(range)).await?
+        self.device().read(move || view.load(range, copy_max)).await?
     }
 }

@@ -107,10 +107,10 @@ pub(super) async fn read(
         Some(mut loader) => {
             let replica = replica.clone();
             loader.start(range.from, async move {
-                replica.load(range).await.is_ok_and(|(_, is_old)| is_old)
+                replica.load(range, 0).await.is_ok_and(|(_, is_old)| is_old)
             });
             Ok(None)
         }
-        None => replica.load(range).await.map(|(found, _)| Some(found)),
+        None => replica.load(range, copy_max).await.map(|(found, _)| Some(found)),
     }
 }

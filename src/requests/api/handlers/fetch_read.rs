@@ -360,6 +360,10 @@ async fn try_read(
     if limits.follower.is_none() && replica.is_diskless() {
         max_bytes = max_bytes.min(REFERENCES_BYTES_MAX);
     }
+    // `min_one` is set until the response has records, so every reader still advances.
+    if !room.min_one && view.is_short_of_files() {
+        max_bytes = 0;
+    }
     let range = ReadRange { from, up_to, max_bytes, min_one: room.min_one };
     let copy_max = if limits.max_bytes - room.left < COPIED_BYTES_MAX { COPY_BYTES_MAX } else { 0 };
     let found = match fetch_cold::read(replica, &view, (range, copy_max), loader).await {
