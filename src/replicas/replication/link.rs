@@ -26,6 +26,8 @@ const REGISTRATION_MS: Millis = 20;
 /// The age at which a request is abandoned if a new partition is not in it. Otherwise it could wait
 /// `replica.fetch.wait.max.ms` for records of the other partitions, and so would producers to the new one.
 const OVERTAKEN_MS: Millis = 50;
+/// For so many partitions, that age grows by a millisecond: the leader must read them all for the new session.
+const PARTITIONS_PER_MS: usize = 10;
 
 /// The result of the one operation that a link waits for.
 pub(super) enum Step {
@@ -38,6 +40,12 @@ pub(super) enum Step {
 }
 
 type Stepping = Pin<Box<dyn Future<Output = Step>>>;
+
+/// The age at which a request is abandoned for a new partition. It doubles while none is answered: the leader may be
+/// busy rather than waiting, and goes on working for every abandoned request.
+fn overtaken_after_ms(partitions: usize, overtaken: u32) -> Millis {
+    (OVERTAKEN_MS + (partitions / PARTITIONS_PER_MS) as Millis) << overtaken.min(10)
+}
 
 /// A fetcher's connection to its leader.
 pub(super) struct Link {
@@ -55,6 +63,8 @@ pub(super) struct Link {
     asked_at: Option<Millis>,
     /// Failures since the last answer.
     failures: u32,
+    /// Requests that were abandoned since the last answer.
+    overtaken: u32,
 }
 
 impl Link {
@@ -79,6 +89,7 @@ impl Link {
             stepping,
             asked_at,
             failures,
+            overtaken: 0,
         }
     }
 
@@ -111,12 +122,14 @@ impl Link {
 
     /// The time at which the request under way is given up; none if there is no new partition.
     fn overtaken_at(&self, machine: &Machine) -> Option<Millis> {
-        self.asked_at.filter(|_| machine.has_new()).map(|asked_at| asked_at + OVERTAKEN_MS)
+        let asked_at = self.asked_at.filter(|_| machine.has_new())?;
+        Some(asked_at + overtaken_after_ms(machine.partition_count(), self.overtaken))
     }
 
     /// Begins the link's next operation (connect, fetch or backoff), unless one is pending.
     pub(crate) fn proceed(&mut self, machine: &mut Machine, now: Millis) {
         if self.overtaken_at(machine).is_some_and(|deadline| deadline <= now) {
+            self.overtaken += 1;
             self.disconnect(machine);
         }
         if self.stepping.is_some() || self.address.is_empty() {
@@ -209,6 +222,7 @@ impl Link {
                 self.failed(&error.to_string());
             }
             Step::Answered(Ok(response)) => {
+                self.overtaken = 0;
                 match machine.answered(response, now) {
                     Ok(()) => self.failures = 0,
                     // The session is gone: the next request begins another.
@@ -219,5 +233,18 @@ impl Link {
             }
         }
         false
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_leader_gets_more_time_for_a_large_session_and_after_each_abandoned_request() {
+        assert_eq!(overtaken_after_ms(3, 0), 50);
+        assert_eq!(overtaken_after_ms(10_000, 0), 1_050);
+        assert_eq!([1, 2, 3].map(|overtaken| overtaken_after_ms(3, overtaken)), [100, 200, 400]);
+        assert_eq!(overtaken_after_ms(3, u32::MAX), 51_200);
     }
 }

@@ -111,6 +111,8 @@ pub(super) struct Machine {
     /// The number of partitions that are appending records, by the fetch request that brought the records.
     writing: BTreeMap<Round, usize>,
     ready: usize,
+    /// Whether a new partition has become ready since the last request.
+    has_new: bool,
     /// Start of the next fetch's wait for busy partitions: the last response, or the first job if none was running.
     busy_since: Millis,
     /// The value of `busy_since` when a fetch was last sent without one of the busy partitions.
@@ -136,6 +138,7 @@ impl Machine {
             awaited: 0,
             writing: BTreeMap::new(),
             ready: 0,
+            has_new: false,
             busy_since: 0,
             late_since: 0,
             next_turn: 0,
@@ -177,6 +180,7 @@ impl Machine {
     /// Changes the phase of a partition, and everything that is counted by phases.
     fn enter(&mut self, id: TopicIdPartition, phase: Phase) {
         let Some(partition) = self.partitions.get_mut(&id) else { return };
+        self.has_new |= partition.is_new && phase == Phase::Ready;
         match std::mem::replace(&mut partition.phase, phase) {
             Phase::Busy(round) => self.end_job(round),
             Phase::Writing(round) => {
@@ -316,9 +320,8 @@ impl Machine {
     }
 
     /// Whether a new partition is ready, and the request under way does not include it.
-    pub(crate) fn has_new(&self) -> bool {
-        let mut changed = self.changed.iter().filter_map(|id| self.partitions.get(id));
-        changed.any(|partition| partition.is_new && partition.phase == Phase::Ready)
+    pub(crate) const fn has_new(&self) -> bool {
+        self.has_new
     }
 
     /// Whether there is something to fetch, and no reason to wait for more.
@@ -333,6 +336,7 @@ impl Machine {
             self.late_since = self.busy_since;
         }
         self.round += 1;
+        self.has_new = false;
         let changed = std::mem::take(&mut self.changed);
         let mut ids: Vec<_> = match self.session.is_full() {
             true => self.partitions.keys().copied().collect(),
