@@ -98,6 +98,8 @@ pub struct PartitionView {
     log_start_offset: AtomicI64,
     /// The offset in the name of the first segment.
     first_base_offset: AtomicI64,
+    /// The same for the last segment. Upkeep reads it for all logs, and the list of segments is seldom in a CPU cache.
+    active_base_offset: AtomicI64,
     /// Whether records before the first segment may be in remote segments.
     is_tiered: AtomicBool,
     /// See [`PartitionView::highest_remote_offset`]; `i64::MIN` while it is unknown.
@@ -128,6 +130,7 @@ impl PartitionView {
             topic_partition,
             log_start_offset: AtomicI64::new(0),
             first_base_offset: AtomicI64::new(0),
+            active_base_offset: AtomicI64::new(0),
             is_tiered: AtomicBool::new(false),
             highest_remote_offset: AtomicI64::new(Offset::MIN),
             high_watermark: AtomicI64::new(0),
@@ -235,8 +238,7 @@ impl PartitionView {
 
     /// Whether there are closed segments that may not be synced.
     pub fn has_unsynced_segments(&self) -> bool {
-        let segments = self.segments.load();
-        segments.last().is_some_and(|active| active.base_offset() > self.recovery_point())
+        self.active_base_offset.load(Ordering::Acquire) > self.recovery_point()
     }
 
     /// The offsets for the checkpoint files.
@@ -395,6 +397,8 @@ impl PartitionView {
     pub(crate) fn set_segments(&self, segments: Vec<Arc<Segment>>) {
         let first = segments.first().map_or(0, |first| first.base_offset());
         self.first_base_offset.store(first, Ordering::SeqCst);
+        let active = segments.last().map_or(0, |active| active.base_offset());
+        self.active_base_offset.store(active, Ordering::Release);
         self.segments.store(Arc::new(segments));
     }
 
