@@ -4,6 +4,7 @@ global:
 
 rule_files:
   - alerts.yml
+  # - cruise-control.yml
 
 scrape_configs:
   - job_name: vltava

@@ -42,7 +42,9 @@ impl Shown<'_> {
     fn versions(&self) -> impl Iterator<Item = Sample> {
         let sums = self.parts.iter().map(|part| part.versions());
         let sums = sums.reduce(|all, more| std::array::from_fn(|at| all[at] + more[at]));
-        let counted = sums.into_iter().flatten().enumerate().filter(|(_, count)| *count > 0);
+        let shown = self.parts.first().and_then(|part| part.shown_version);
+        let is_shown = move |(version, count): &(usize, u64)| *count > 0 || shown == Some(*version);
+        let counted = sums.into_iter().flatten().enumerate().filter(is_shown);
         counted.map(|(version, count)| self.labelled("version", version.to_string(), count))
     }
 
@@ -72,10 +74,7 @@ impl RequestMetrics {
         let mut shown: Vec<_> =
             self.used().map(|api| Shown { name: api.name, parts: vec![api] }).collect();
         let is_fetch = |api: &&ApiCounts| matches!(api.name, "FetchConsumer" | "FetchFollower");
-        let parts: Vec<_> = self.used().filter(is_fetch).collect();
-        if !parts.is_empty() {
-            shown.push(Shown { name: "Fetch", parts });
-        }
+        shown.push(Shown { name: "Fetch", parts: self.used().filter(is_fetch).collect() });
         shown
     }
 

@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 
 use crate::histogram::{self, Counts, Histogram};
 use crate::request_series::Moments;
+use vltava_protocol::wire::api_key::ApiKey;
 
 /// The number of API slots: more than the highest API key. The last slot counts the fetches of followers.
 const SLOTS: usize = 128;
@@ -55,6 +56,8 @@ pub struct Took {
 pub(super) struct ApiCounts {
     pub(super) name: &'static str,
     versions: [AtomicU64; VERSIONS],
+    /// A version that has a series even without a request.
+    pub(super) shown_version: Option<usize>,
     /// Requests that waited for nothing, neither before their start nor after it.
     at_once: Histogram,
     /// For requests that had to wait, the time from being ready to start until the response.
@@ -158,11 +161,21 @@ pub struct RequestMetrics {
 
 impl Default for RequestMetrics {
     fn default() -> Self {
-        Self {
+        let metrics = Self {
             slots: array::from_fn(|_| OnceLock::new()),
             unsent: AtomicU64::new(0),
             moments: Mutex::default(),
+        };
+        // These have series before their first request: Cruise Control ignores a broker that lacks one.
+        for (api, by_follower) in
+            [(ApiKey::Produce, false), (ApiKey::Fetch, false), (ApiKey::Fetch, true)]
+        {
+            let slot = ApiSlot::new(api.code(), api.name(), by_follower);
+            let shown_version = usize::try_from(*api.versions().end()).ok();
+            let counts = ApiCounts { name: slot.name, shown_version, ..ApiCounts::default() };
+            metrics.slots[slot.at].get_or_init(|| Box::new(counts));
         }
+        metrics
     }
 }
 
@@ -172,7 +185,7 @@ impl RequestMetrics {
             .get_or_init(|| Box::new(ApiCounts { name: slot.name, ..ApiCounts::default() }))
     }
 
-    /// The APIs that have had a request.
+    /// Produce, Fetch, and the other APIs that have had a request.
     pub(super) fn used(&self) -> impl Iterator<Item = &ApiCounts> {
         self.slots.iter().filter_map(|slot| slot.get().map(Box::as_ref))
     }

@@ -77,7 +77,7 @@ impl Threads {
 }
 
 /// The cores that the process may use, within the limits of its container.
-fn cores() -> usize {
+pub(crate) fn cores() -> usize {
     std::thread::available_parallelism().map_or(1, usize::from)
 }
 

@@ -22,6 +22,7 @@ from support import TOP
 from support.node import Node, Process, binary, free_ports, until
 
 ALERTS = TOP / "config/prometheus/alerts.yml"
+CRUISE_CONTROL = TOP / "config/prometheus/cruise-control.yml"
 ALERT_TESTS = TOP / "tests/clients/support/alerts.test.yml"
 DASHBOARDS = sorted((TOP / "config/grafana").glob("*.json"))
 
@@ -45,8 +46,8 @@ class Prometheus(Process):
     def __init__(self, directory: str, *targets: int) -> None:
         (self.port,) = free_ports(1)
         config = {
-            "global": {"scrape_interval": "5s", "scrape_timeout": "5s"},
-            "rule_files": [str(ALERTS)],
+            "global": {"scrape_interval": "5s", "scrape_timeout": "5s", "evaluation_interval": "5s"},
+            "rule_files": [str(ALERTS), str(CRUISE_CONTROL)],
             "scrape_configs": [
                 {"job_name": "vltava", "static_configs": [{"targets": [f"127.0.0.1:{port}" for port in targets]}]}
             ],
@@ -137,7 +138,7 @@ def until_answered(prometheus: Prometheus, expression: str) -> None:
 @needs_prometheus
 def test_rules_are_sound() -> None:
     for command in (
-        ["check", "rules", str(ALERTS)],
+        ["check", "rules", str(ALERTS), str(CRUISE_CONTROL)],
         ["test", "rules", str(ALERT_TESTS)],
     ):
         done = subprocess.run(["promtool", *command], check=False, capture_output=True, text=True)
@@ -174,6 +175,19 @@ def test_every_panel_shows_something(watched: tuple[Prometheus, Work, int], dash
         series = re.fullmatch(r"label_values\((\w+), (\w+)\)", variable["definition"])
         assert series, variable["definition"]
         assert prometheus.query(f'{series[1]}{{{series[2]}!=""}}')
+
+
+@needs_prometheus
+def test_cruise_control_finds_the_series_of_a_broker_without_clients(watched: tuple[Prometheus, Work, int]) -> None:
+    prometheus, _, busy_port = watched
+    rules = re.findall(r"record: (\w+)\n +labels: {(\w+): (\w+)}", CRUISE_CONTROL.read_text())
+    assert len(rules) == CRUISE_CONTROL.read_text().count("record:")
+    for name, label, value in rules:
+        # Only a node with partitions has their sizes.
+        instance = "" if value == "Size" else f'instance!="127.0.0.1:{busy_port}"'
+        kinds = ["Produce", "FetchConsumer", "FetchFollower"] if "RequestMetrics" in name else [""]
+        for kind in kinds:
+            until_answered(prometheus, f'{name}{{{label}="{value}",request="{kind}",{instance}}} >= 0')
 
 
 @needs_prometheus

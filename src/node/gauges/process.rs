@@ -55,6 +55,8 @@ fn process() -> Vec<Family> {
             boot + ticks / rustix::param::clock_ticks_per_second() as f64,
         ));
     }
+    let help = "Cores that the process may use, within the limits of its container.";
+    families.push(Family::gauge("vltava_process_cores", help, crate::io_threads::cores() as f64));
     families.extend(disk_traffic());
     if let Ok(open) = std::fs::read_dir("/proc/self/fd") {
         families.push(Family::gauge("process_open_fds", "Open files.", open.count() as f64));
