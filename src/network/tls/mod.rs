@@ -42,7 +42,7 @@ mod tests;
 pub use cause::{Cause, cause, explain};
 pub use client::Client;
 pub(crate) use curves::{is_es512_signature, padded};
-pub(crate) use pem::private_key;
+pub use pem::private_key;
 pub use revoked_peer::PeerChain;
 pub use server::{Ending, Server};
 

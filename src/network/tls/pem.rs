@@ -70,10 +70,7 @@ pub(super) fn certificates(text: &str) -> Result<Vec<CertificateDer<'static>>, S
 }
 
 /// The private key of a text, which must have exactly one.
-pub(crate) fn private_key(
-    text: &str,
-    password: Option<&str>,
-) -> Result<PrivateKeyDer<'static>, String> {
+pub fn private_key(text: &str, password: Option<&str>) -> Result<PrivateKeyDer<'static>, String> {
     let sections = sections(text)?;
     let mut keys = sections.into_iter().filter(|section| section.label.ends_with("PRIVATE KEY"));
     let key = keys.next().ok_or("there is no private key in it")?;

@@ -9,7 +9,8 @@ use super::cache::Limits;
 use super::chunks::CHUNK_BYTES_MAX;
 use super::layout::{FIELDS, Layout};
 use super::sealing::KeyFiles;
-use crate::object_store::s3::{self, Keys, Origin, Source};
+use crate::object_store::s3::{self, Chain, Keys, Origin, Source};
+use crate::object_store::tokens::Named;
 use crate::object_store::{Place, RetryPolicy};
 use vltava_network::http::Url;
 
@@ -323,25 +324,48 @@ fn read_source(keys: &mut Unread<'_>) -> Result<Source, String> {
         (None, None) => None,
         _ => return Err(keys.wrong(id, &format!("and {secret} must be set together"))),
     };
-    let provider = match (fixed, keys.text(file), keys.text(class)) {
-        (Some(fixed), None, None) => return Ok(Source::Fixed(fixed)),
-        (None, Some(file), None) => return Ok(Source::File(file.into())),
-        (None, None, provider) => provider,
+    let mut addresses = Vec::new();
+    for (origin, key) in [
+        (Origin::Container, "storage.aws.container.url"),
+        (Origin::Instance, "storage.aws.metadata.url"),
+    ] {
+        let name = format!("{}{key}", keys.prefix);
+        addresses.extend(keys.text(key).map(|address| (origin, key, Named::new(name, &address))));
+    }
+    let (source, origins) = match (fixed, keys.text(file), keys.text(class)) {
+        (Some(fixed), None, None) => (Source::Fixed(fixed), &[][..]),
+        (None, Some(file), None) => (Source::File(file.into()), &[][..]),
+        (None, None, provider) => {
+            let why = "names a provider that Vltava does not have. It takes keys from the settings, the \
+                       environment, files, a web identity, and the role of a container or an instance";
+            let origins = origins_of(provider.as_deref()).ok_or_else(|| keys.wrong(class, why))?;
+            (Source::First(Chain::new(origins)), origins)
+        }
         _ => return Err(keys.wrong(id, &format!("or {file} or {class} may be set, but only one"))),
     };
-    Ok(Source::First(match provider.as_deref().map(|name| name.strip_prefix(PROVIDERS)) {
-        None | Some(Some("DefaultCredentialsProvider")) => {
-            &[Origin::Variables, Origin::WebIdentity, Origin::Profile]
+    match addresses.pop() {
+        None => Ok(source),
+        Some((origin, _, address)) if addresses.is_empty() && origins.contains(&origin) => {
+            Ok(Source::First(Chain::at(origin, address)))
         }
-        Some(Some("EnvironmentVariableCredentialsProvider")) => &[Origin::Variables],
-        Some(Some("WebIdentityTokenFileCredentialsProvider")) => &[Origin::WebIdentity],
-        Some(Some("ProfileCredentialsProvider")) => &[Origin::Profile],
-        Some(_) => {
-            let why = "names a provider that Vltava does not have. It takes keys from the settings, the \
-                       environment, files and a web identity, and never asks for the role of a machine or container";
-            return Err(keys.wrong(class, why));
+        Some((_, key, _)) => {
+            Err(keys.wrong(key, "excludes the other sources of keys: set only one"))
         }
-    }))
+    }
+}
+
+/// The locations where a provider of Amazon's library looks for keys.
+fn origins_of(provider: Option<&str>) -> Option<&'static [Origin]> {
+    let Some(provider) = provider else { return Some(Origin::OF_NODES) };
+    Some(match provider.strip_prefix(PROVIDERS)? {
+        "DefaultCredentialsProvider" => Origin::OF_NODES,
+        "EnvironmentVariableCredentialsProvider" => &[Origin::Variables],
+        "WebIdentityTokenFileCredentialsProvider" => &[Origin::WebIdentity],
+        "ProfileCredentialsProvider" => &[Origin::Profile],
+        "ContainerCredentialsProvider" => &[Origin::Container],
+        "InstanceProfileCredentialsProvider" => &[Origin::Instance],
+        _ => return None,
+    })
 }
 
 fn read_key_pairs(keys: &mut Unread<'_>) -> Result<Option<KeyFiles>, String> {

@@ -20,6 +20,7 @@ pub(crate) mod s3;
 mod store;
 #[cfg(test)]
 mod tests;
+pub(crate) mod tokens;
 mod upload;
 
 use std::fmt;

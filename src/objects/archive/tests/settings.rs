@@ -41,9 +41,10 @@ fn an_error_names_the_key_and_the_remedy() {
         ("fetch.chunk.cache.class=Mine", "DiskChunkCache or"),
         (&format!("{backend}.gcs.GcsStorage"), "https://storage.googleapis.com"),
         (&format!("{backend}.azure.AzureBlobStorage"), "Azure's interface"),
+        (&format!("{provider}.ProcessCredentialsProvider"), "a provider that Vltava does not have"),
         (
-            &format!("{provider}.InstanceProfileCredentialsProvider"),
-            "never asks for the role of a machine",
+            &format!("{provider}.ProfileCredentialsProvider storage.aws.metadata.url=http://[::1]"),
+            "storage.aws.metadata.url excludes the other sources",
         ),
     ] {
         let error = parse(AIVEN, &format!("{IN_BUCKET} {more}")).expect_err(more);

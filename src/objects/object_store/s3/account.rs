@@ -53,8 +53,14 @@ pub(super) fn amazon(service: &str, region: &str) -> String {
 fn profile(name: &str, variable: &dyn Fn(&str) -> Option<String>) -> Result<Profile, String> {
     let mut profile = Profile::new();
     // A pod with a role needs no profile, and may have the `HOME` of another user.
-    let is_spare =
-        variable("AWS_WEB_IDENTITY_TOKEN_FILE").is_some() && variable("AWS_PROFILE").is_none();
+    let roles = [
+        "AWS_WEB_IDENTITY_TOKEN_FILE",
+        "AWS_CONTAINER_CREDENTIALS_FULL_URI",
+        "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI",
+        "AWS_EC2_METADATA_SERVICE_ENDPOINT",
+    ];
+    let has_role = roles.into_iter().any(|name| variable(name).is_some());
+    let is_spare = has_role && variable("AWS_PROFILE").is_none();
     for (named, file) in
         [("AWS_CONFIG_FILE", "config"), ("AWS_SHARED_CREDENTIALS_FILE", "credentials")]
     {

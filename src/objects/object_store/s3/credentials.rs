@@ -1,23 +1,20 @@
-//! The keys by which requests are signed, and their renewal.
+//! The keys by which requests are signed, and the choice of their source. `tokens` renews them.
 //!
-//! It starts no program and never queries an instance metadata service, so the IAM roles of machines and containers
-//! give it no keys.
+//! It starts no program. The role of a machine or container is asked for only at an address that the user has given.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::Mutex;
-use tokio::time::Instant;
-
 use super::account::{Account, Variables};
+use super::machine_role::MachineRole;
 use super::web_identity::Role;
+use crate::object_store::tokens::{Cache, Issued, Named};
 use crate::object_store::{Error, aside};
 use vltava_config::parse_properties;
-
-/// The time after which files with keys are read again, and a renewal that has failed is repeated.
-const REREAD: Duration = Duration::from_secs(10);
+use vltava_protocol::clock::Clock;
+use vltava_protocol::types::Millis;
 
 /// The secrets by which requests are signed.
 #[derive(Clone, PartialEq, Eq)]
@@ -33,12 +30,51 @@ impl fmt::Debug for Keys {
     }
 }
 
+impl Keys {
+    /// These keys as a server has issued them, with the end that it has stated.
+    pub(super) fn until(self, end: Option<Millis>) -> Issued<Self> {
+        let left_ms = end.map(|end| end.saturating_sub(Clock::System.now()).max(0));
+        Issued::expiring(self, left_ms.map(|ms| Duration::from_millis(ms.unsigned_abs())))
+    }
+}
+
 /// A standard location where S3 tools look for keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Origin {
     Variables,
     WebIdentity,
     Profile,
+    /// The role of an ECS task, or of a pod by EKS Pod Identity.
+    Container,
+    /// The role of an EC2 instance.
+    Instance,
+}
+
+impl Origin {
+    /// The order of Amazon's library for Java, which the plug-in uses.
+    pub(crate) const OF_NODES: &[Self] =
+        &[Self::Variables, Self::WebIdentity, Self::Profile, Self::Container, Self::Instance];
+    pub(super) const OF_TOOLS: &[Self] =
+        &[Self::Variables, Self::Profile, Self::WebIdentity, Self::Container, Self::Instance];
+}
+
+/// The locations where keys are looked for, in order.
+#[derive(Clone, Debug)]
+pub(crate) struct Chain {
+    origins: Vec<Origin>,
+    /// The address of the container's or the instance's service, if a setting has it.
+    address: Option<Named>,
+}
+
+impl Chain {
+    pub(crate) fn new(origins: &[Origin]) -> Self {
+        Self { origins: origins.to_vec(), address: None }
+    }
+
+    /// The role of the container or the instance alone, from the address in a setting.
+    pub(crate) fn at(origin: Origin, address: Named) -> Self {
+        Self { origins: vec![origin], address: Some(address) }
+    }
 }
 
 /// The source of the keys.
@@ -47,26 +83,19 @@ pub(crate) enum Source {
     Fixed(Keys),
     /// A file of properties, which another program may replace.
     File(PathBuf),
-    /// The first of these locations that has keys.
-    First(&'static [Origin]),
+    /// The first of these locations that has keys at the start.
+    First(Chain),
 }
 
 /// The credentials found in the configured source of S3 access keys.
 enum Given {
     Keys(Keys),
     Role(Role),
+    MachineRole(Box<MachineRole>),
 }
 
-/// The current S3 access keys, with the state of their renewal.
-pub(super) struct Credentials {
-    source: Source,
-    variables: Variables,
-    region: String,
-    /// The keys, with the time of their next renewal; none means at once.
-    current: Mutex<(Option<Arc<Keys>>, Option<Instant>)>,
-    /// Held while the access keys are renewed.
-    renewing: tokio::sync::Mutex<()>,
-}
+/// The current S3 access keys, with their source.
+pub(super) struct Credentials(Cache<Keys>);
 
 impl Credentials {
     /// Loads the credentials from local files only, without a request. Fails if no access keys are configured.
@@ -75,83 +104,73 @@ impl Credentials {
         variables: &Variables,
         region: &str,
     ) -> Result<Self, String> {
-        let keys = match source.read(variables, region)? {
-            Given::Keys(keys) => Some(Arc::new(keys)),
-            Given::Role(_) => None,
+        let (mut source, variables, region) =
+            (source.clone(), variables.clone(), region.to_owned());
+        let first = match source.read(&variables, &region)? {
+            Given::Keys(keys) => Some(keys),
+            Given::Role(_) | Given::MachineRole(_) => None,
         };
-        let (source, variables, region) = (source.clone(), variables.clone(), region.to_owned());
-        let (current, renewing) = (Mutex::new((keys, None)), tokio::sync::Mutex::default());
-        Ok(Self { source, variables, region, current, renewing })
+        let renew = move || renew(source.clone(), variables.clone(), region.clone());
+        Ok(Self(Cache::new(first, renew)))
     }
 
-    /// The keys for a request. One request renews them in time, and the others go on with the old ones.
+    /// The keys for a request.
     pub(super) async fn keys(&self) -> Result<Arc<Keys>, Error> {
-        let (keys, renewal) = self.current.lock().clone();
-        let Some(keys) = keys else { return self.replace(None).await };
-        if renewal.is_some_and(|renewal| Instant::now() < renewal) {
-            return Ok(keys);
-        }
-        let Ok(_turn) = self.renewing.try_lock() else { return Ok(keys) };
-        // Set before the renewal, which the request's deadline may cut short.
-        self.current.lock().1 = Some(Instant::now() + REREAD);
-        Ok(self.renew().await.unwrap_or_else(|error| {
-            tracing::warn!(
-                "cannot renew the credentials for the store; the old ones stay in use: {error}"
-            );
-            keys
-        }))
+        self.0.get().await
     }
 
     /// Renews the keys after the store has refused `old`, unless another request has done so.
-    pub(super) async fn replace(&self, old: Option<&Keys>) -> Result<Arc<Keys>, Error> {
-        let _turn = self.renewing.lock().await;
-        let newer = self.current.lock().0.clone().filter(|keys| Some(&**keys) != old);
-        match newer {
-            Some(keys) => Ok(keys),
-            None => self.renew().await,
-        }
+    pub(super) async fn replace(&self, old: &Keys) -> Result<Arc<Keys>, Error> {
+        self.0.replace(old).await
     }
+}
 
-    async fn renew(&self) -> Result<Arc<Keys>, Error> {
-        let (source, variables, region) =
-            (self.source.clone(), self.variables.clone(), self.region.clone());
-        let given = aside(move || source.read(&variables, &region).map_err(Error::Refused));
-        let (keys, fresh_for) = match given.await? {
-            Given::Keys(keys) => (keys, REREAD),
-            Given::Role(role) => {
-                let (keys, incarnation) = role.assume().await?;
-                (keys, REREAD.max(incarnation / 2))
-            }
-        };
-        let keys = Arc::new(keys);
-        *self.current.lock() = (Some(keys.clone()), Some(Instant::now() + fresh_for));
-        Ok(keys)
+async fn renew(
+    mut source: Source,
+    variables: Variables,
+    region: String,
+) -> Result<Issued<Keys>, Error> {
+    match aside(move || source.read(&variables, &region).map_err(Error::Refused)).await? {
+        Given::Keys(keys) => Ok(Issued::local(keys)),
+        Given::Role(role) => role.assume().await,
+        Given::MachineRole(role) => role.keys().await,
     }
 }
 
 impl Source {
-    fn read(&self, variables: &Variables, region: &str) -> Result<Given, String> {
-        let origins = match self {
+    /// Narrows a chain to the location that has keys: a profile that is being rewritten must not give way to the
+    /// machine's role.
+    fn read(&mut self, variables: &Variables, region: &str) -> Result<Given, String> {
+        let Chain { origins, address } = match self {
             Self::Fixed(keys) => return Ok(Given::Keys(keys.clone())),
             Self::File(path) => return in_file(path).map(Given::Keys),
-            Self::First(origins) => origins,
+            Self::First(chain) => chain,
         };
-        let account = Account::read(variables, false)?;
-        for origin in *origins {
+        let (account, address) = (Account::read(variables, false)?, address.as_ref());
+        // A profile that assumes a role asks for another identity than the machine's.
+        let wants_other = origins.len() > 1 && account.setting(&[], "role_arn").is_some();
+        let boxed = |role| Given::MachineRole(Box::new(role));
+        for origin in origins.clone() {
             let given = match origin {
                 Origin::Variables => in_variables(&account)?.map(Given::Keys),
                 Origin::WebIdentity => Role::read(&account, region)?.map(Given::Role),
                 Origin::Profile => in_profile(&account).map(Given::Keys),
+                Origin::Container | Origin::Instance if wants_other => None,
+                Origin::Container => MachineRole::of_container(variables, address)?.map(boxed),
+                Origin::Instance => MachineRole::of_instance(&account, address)?.map(boxed),
             };
             if let Some(given) = given {
+                *origins = vec![origin];
                 return Ok(given);
             }
         }
         Err(format!(
             "S3 needs the environment variables AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, keys in the profile {} \
-             of ~/.aws/credentials, or a web identity (AWS_ROLE_ARN and AWS_WEB_IDENTITY_TOKEN_FILE). The roles of \
-             machines are not asked for. For other roles or single sign-on, `aws configure export-credentials \
-             --format env` prints keys",
+             of ~/.aws/credentials, a web identity (AWS_ROLE_ARN and AWS_WEB_IDENTITY_TOKEN_FILE), or a container's \
+             role (AWS_CONTAINER_CREDENTIALS_FULL_URI). For the role of an instance, name the address of the metadata \
+             service in storage.aws.metadata.url or AWS_EC2_METADATA_SERVICE_ENDPOINT: Vltava has none built in. For \
+             other roles or single sign-on, `aws configure export-credentials --format env` prints keys. See \
+             docs/cloud-credentials.md",
             account.profile_name()
         ))
     }

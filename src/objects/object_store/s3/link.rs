@@ -269,7 +269,7 @@ impl Link {
                     );
                 }
             } else if has_code(&answer, &STALE_KEYS) {
-                if self.credentials.replace(Some(&keys)).await? == keys {
+                if self.credentials.replace(&keys).await? == keys {
                     return Ok(answer);
                 }
             } else if call.method == "PUT" && matches!(answer.status, 400 | 501) && !is_old {

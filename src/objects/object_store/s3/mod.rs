@@ -7,6 +7,9 @@ mod account;
 mod answer;
 mod credentials;
 mod link;
+mod machine_role;
+#[cfg(test)]
+mod machine_role_tests;
 mod signature;
 #[cfg(test)]
 mod tests;
@@ -24,7 +27,7 @@ use super::backend::{Attempt, Backend, Begun, Failure, Found, Page};
 use super::receipt::Receipt;
 pub use account::Variables;
 use answer::{has_code, is_missing, may_be_missing};
-pub(crate) use credentials::{Keys, Origin, Source};
+pub(crate) use credentials::{Chain, Keys, Origin, Source};
 use link::{Call, Checksum, Link, STALE_KEYS};
 
 /// The largest list, and the largest answer about deleted objects.
@@ -57,7 +60,7 @@ impl Settings {
             region: None,
             endpoint: None,
             is_virtual: None,
-            keys: Source::First(&[Origin::Variables, Origin::Profile, Origin::WebIdentity]),
+            keys: Source::First(Chain::new(Origin::OF_TOOLS)),
             storage_class: None,
             is_old: false,
         })

@@ -380,7 +380,7 @@ async fn expired_keys_are_read_again() {
 }
 
 #[tokio::test]
-async fn a_web_identity_gets_keys_and_renews_them_in_time() {
+async fn a_web_identity_gets_keys_and_renews_them() {
     let folder = tempfile::tempdir().expect("a folder");
     let file = folder.path().join("token").display().to_string();
     let keys = |id| match id {
@@ -408,7 +408,7 @@ async fn a_web_identity_gets_keys_and_renews_them_in_time() {
     std::fs::write(&file, "jwt1\n").expect("written");
     let more = [("AWS_WEB_IDENTITY_TOKEN_FILE", file.as_str()), ("AWS_ROLE_ARN", "arn:role/a")];
     with_store(&more, &rule, async |store| {
-        for (token, seconds) in [(1, 0), (1, 60), (2, 8 * 60), (3, 11)] {
+        for (token, seconds) in [(1, 0), (1, 60), (2, 15 * 60), (3, 11)] {
             std::fs::write(&file, format!("jwt{token}\n")).expect("written");
             tokio::time::pause();
             tokio::time::advance(Duration::from_secs(seconds)).await;

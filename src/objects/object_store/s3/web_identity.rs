@@ -8,15 +8,13 @@ use super::link::endpoint;
 use super::signature::query;
 use super::{Keys, xml};
 use crate::object_store::Error;
+use crate::object_store::tokens::Issued;
 use vltava_network::http::{Endpoint, Message, Url};
-use vltava_protocol::clock::Clock;
 use vltava_protocol::encoding;
 
 /// The connect and response timeouts for a key renewal. Short, so the S3 request that waits for it has time left.
 const TIMES: [Duration; 2] = [Duration::from_secs(3), Duration::from_secs(5)];
 const ANSWER_MAX: usize = 64 << 10;
-/// The lifetime of keys whose expiry is not stated, and the longest lifetime that is accepted.
-const LIFETIME_MS: [i64; 2] = [15 * 60_000, 12 * 3_600_000];
 
 /// An IAM role with its web identity token.
 pub(super) struct Role {
@@ -51,7 +49,7 @@ impl Role {
     }
 
     /// Assumes the role, and returns new keys with their lifetime.
-    pub(super) async fn assume(&self) -> Result<(Keys, Duration), Error> {
+    pub(super) async fn assume(&self) -> Result<Issued<Keys>, Error> {
         let body = query(&[
             ("Action", "AssumeRoleWithWebIdentity".to_owned()),
             ("Version", "2011-06-15".to_owned()),
@@ -85,9 +83,6 @@ impl Role {
                 if passes { Error::Unavailable(why) } else { Error::Refused(why) }.about(&about)
             );
         };
-        let lifetime =
-            xml::time(&text, "Expiration").map_or(LIFETIME_MS[0], |end| end - Clock::System.now());
-        let lifetime = Duration::from_millis(lifetime.clamp(0, LIFETIME_MS[1]).unsigned_abs());
-        Ok((Keys { id, secret, token: part("SessionToken") }, lifetime))
+        Ok(Keys { id, secret, token: part("SessionToken") }.until(xml::time(&text, "Expiration")))
     }
 }

@@ -1,0 +1,125 @@
+//! Keys for the role of a container (ECS, EKS Pod Identity) or of an EC2 instance (IMDSv2).
+//!
+//! The address always comes from a setting or a variable. IMDSv1 is never tried.
+
+use serde_json::Value;
+
+use super::account::{Account, Variables};
+use super::{Keys, xml};
+use crate::object_store::Error;
+use crate::object_store::tokens::{Issued, Named, Server};
+
+const FULL_URI: &str = "AWS_CONTAINER_CREDENTIALS_FULL_URI";
+const RELATIVE_URI: &str = "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI";
+const ENDPOINT: &str = "AWS_EC2_METADATA_SERVICE_ENDPOINT";
+
+/// A service that has the keys of a role.
+pub(super) enum MachineRole {
+    Container { server: Server, authorization: Option<String> },
+    Instance(Server),
+}
+
+impl MachineRole {
+    /// The container's role, if the variables name one. `base` is the setting that a relative URI needs.
+    pub(super) fn of_container(
+        variables: &Variables,
+        base: Option<&Named>,
+    ) -> Result<Option<Self>, String> {
+        let variable = |name| Named::variable(variables, name);
+        let address = match (base, variable(RELATIVE_URI), variable(FULL_URI)) {
+            // Anything but a path could change the host.
+            (Some(_), Some(path), _) if !path.value().starts_with('/') => {
+                return Err(format!("{RELATIVE_URI} must begin with a slash"));
+            }
+            (Some(base), Some(path), _) => {
+                base.with(&format!("{}{}", base.value().trim_end_matches('/'), path.value()))
+            }
+            (Some(whole), None, _) => whole.clone(),
+            (None, _, Some(whole)) => whole,
+            (None, Some(_), None) => {
+                return Err(format!(
+                    "{RELATIVE_URI} has only a path, and Vltava has no address built in: name the address of the \
+                     container's credentials in storage.aws.container.url, or set {FULL_URI}. See \
+                     docs/cloud-credentials.md"
+                ));
+            }
+            (None, None, None) => return Ok(None),
+        };
+        let authorization = match variable("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE") {
+            Some(file) => Some(file.read()?),
+            None => variable("AWS_CONTAINER_AUTHORIZATION_TOKEN").map(|it| it.value().to_owned()),
+        };
+        if authorization.as_ref().is_some_and(|token| token.contains(char::is_control)) {
+            return Err("the container's authorization token must be one line".to_owned());
+        }
+        let advice = "Check that the task has a role, or that the pod's service account is associated with one";
+        Ok(Some(Self::Container { server: Server::of_machine(&address, advice)?, authorization }))
+    }
+
+    /// The instance's role, if `address`, a variable or the profile names its metadata service.
+    pub(super) fn of_instance(
+        account: &Account,
+        address: Option<&Named>,
+    ) -> Result<Option<Self>, String> {
+        let usual = account.setting(&[ENDPOINT], "ec2_metadata_service_endpoint");
+        let address = address.cloned().or_else(|| Some(Named::new(ENDPOINT, &usual?)));
+        let Some(address) = address else { return Ok(None) };
+        let disabled = account.variable("AWS_EC2_METADATA_DISABLED");
+        if disabled.is_some_and(|flag| flag.eq_ignore_ascii_case("true")) {
+            return Err(
+                "S3 has no keys: AWS_EC2_METADATA_DISABLED forbids asking for the instance's role"
+                    .to_owned(),
+            );
+        }
+        let advice = "Check that the instance has a role, and that its metadata service is enabled";
+        Ok(Some(Self::Instance(Server::of_machine(&address, advice)?)))
+    }
+
+    /// Asks for the role's current keys.
+    pub(super) async fn keys(&self) -> Result<Issued<Keys>, Error> {
+        match self {
+            Self::Container { server, authorization } => {
+                let secret = authorization.as_deref();
+                let header = secret.map(|token| ("Authorization", token));
+                let target = ("GET", server.path());
+                let body = server.ask(target, header.as_slice(), None, secret.as_slice()).await?;
+                server.read(&body, keys_in)
+            }
+            Self::Instance(server) => server.read(&ask_instance(server).await?, keys_in),
+        }
+    }
+}
+
+/// Opens a session, asks for the name of the role, and then for its keys.
+async fn ask_instance(server: &Server) -> Result<Vec<u8>, Error> {
+    let word = |body: Vec<u8>, lacks: &str| {
+        let text = String::from_utf8(body).unwrap_or_default();
+        let line = text.lines().next().unwrap_or_default().trim();
+        let fits = |byte: u8| byte.is_ascii_alphanumeric() || b"+=,.@_-/".contains(&byte);
+        let is_word = !line.is_empty() && line.bytes().all(fits);
+        is_word.then(|| line.to_owned()).ok_or_else(|| server.unavailable(lacks))
+    };
+    let base = server.path().trim_end_matches('/');
+    let path = format!("{base}/latest/api/token");
+    let lifetime = [("X-aws-ec2-metadata-token-ttl-seconds", "300")];
+    let session = server.ask(("PUT", &path), &lifetime, Some(String::new()), &[]).await;
+    let session = session.map_err(|error| match error {
+        Error::Unavailable(why) => Error::Unavailable(format!(
+            "{why}. In a container, the instance's hop limit for metadata must be 2 or more"
+        )),
+        other => other,
+    })?;
+    let session = word(session, "its answer has no session token")?;
+    let (headers, secrets) = ([("X-aws-ec2-metadata-token", session.as_str())], [session.as_str()]);
+    let path = format!("{base}/latest/meta-data/iam/security-credentials/");
+    let roles = server.ask(("GET", &path), &headers, None, &secrets).await?;
+    let path = format!("{path}{}", word(roles, "its answer names no role")?);
+    server.ask(("GET", &path), &headers, None, &secrets).await
+}
+
+fn keys_in(answer: &Value) -> Option<Issued<Keys>> {
+    let text = |name: &str| answer[name].as_str().filter(|text| !text.is_empty());
+    let (id, secret) = (text("AccessKeyId")?.to_owned(), text("SecretAccessKey")?.to_owned());
+    let keys = Keys { id, secret, token: text("Token").map(str::to_owned) };
+    Some(keys.until(text("Expiration").and_then(xml::time_in)))
+}

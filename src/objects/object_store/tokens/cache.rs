@@ -1,0 +1,148 @@
+//! Keeps a credential, and renews it when requests need it: one renewal at a time, after half of the lifetime.
+//!
+//! A renewal is a task of its own. So a slow token server delays no request while the old credential is valid, and a
+//! request with a short deadline does not cancel the renewal.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::OwnedMutexGuard;
+use tokio::task::JoinHandle;
+use tokio::time::Instant;
+
+use crate::object_store::Error;
+
+/// The time after which a file is read again, and the shortest time between two renewals of a credential in use.
+const REREAD: Duration = Duration::from_secs(10);
+/// How long requests that have no credential get the latest error, before the source is asked again.
+const ERROR_KEPT: Duration = Duration::from_secs(1);
+/// The lifetime of a credential whose server states none.
+const LIFETIME_USUAL: Duration = Duration::from_secs(15 * 60);
+const LIFETIME_MAX: Duration = Duration::from_secs(12 * 3_600);
+
+/// A new credential.
+pub(crate) struct Issued<T> {
+    value: T,
+    /// None for a credential from a file or a setting.
+    lifetime: Option<Duration>,
+}
+
+impl<T> Issued<T> {
+    /// A credential from a server, which may have stated its lifetime.
+    pub(crate) fn expiring(value: T, lifetime: Option<Duration>) -> Self {
+        Self { value, lifetime: Some(lifetime.unwrap_or(LIFETIME_USUAL).min(LIFETIME_MAX)) }
+    }
+
+    /// A credential from a file or a setting.
+    pub(crate) const fn local(value: T) -> Self {
+        Self { value, lifetime: None }
+    }
+
+    pub(super) const fn value(&self) -> &T {
+        &self.value
+    }
+}
+
+type Fetching<T> = Pin<Box<dyn Future<Output = Result<Issued<T>, Error>> + Send>>;
+
+/// A credential with its source.
+pub(crate) struct Cache<T> {
+    fetch: Box<dyn Fn() -> Fetching<T> + Send + Sync>,
+    state: Arc<Mutex<State<T>>>,
+    /// Held during a renewal.
+    turn: Arc<tokio::sync::Mutex<()>>,
+}
+
+struct State<T> {
+    /// The credential, or why there is none.
+    current: Result<Arc<T>, Error>,
+    /// When the source is asked again.
+    renewal: Instant,
+    /// From when requests wait for the renewal; none for a credential from a file or a setting.
+    expiry: Option<Instant>,
+}
+
+fn not_renewed() -> Error {
+    Error::Unavailable("the renewal of the credentials was interrupted".to_owned())
+}
+
+impl<T: PartialEq + Send + Sync + 'static> Cache<T> {
+    /// `fetch` must end in bounded time. `first` serves until it has succeeded.
+    pub(crate) fn new<F>(first: Option<T>, fetch: impl Fn() -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = Result<Issued<T>, Error>> + Send + 'static,
+    {
+        let current = first.map(Arc::new).ok_or_else(not_renewed);
+        let state = Arc::new(Mutex::new(State { current, renewal: Instant::now(), expiry: None }));
+        let fetch = Box::new(move || -> Fetching<T> { Box::pin(fetch()) });
+        Self { fetch, state, turn: Arc::default() }
+    }
+
+    /// The credential for a request. If it has expired and cannot be renewed, the store decides: clocks may differ.
+    pub(crate) async fn get(&self) -> Result<Arc<T>, Error> {
+        let (is_valid, is_local) = {
+            let (state, now) = (self.state.lock(), Instant::now());
+            if now < state.renewal {
+                return state.current.clone();
+            }
+            let has_expired = state.expiry.is_some_and(|expiry| expiry <= now);
+            (state.current.is_ok() && !has_expired, state.expiry.is_none())
+        };
+        let turn = match is_valid {
+            true => self.turn.clone().try_lock_owned().ok(),
+            false => Some(self.turn.clone().lock_owned().await),
+        };
+        let renewal = turn.and_then(|turn| self.renew_if_due(turn));
+        // A file is read quickly, and its old content may have expired long ago.
+        if let Some(renewal) = renewal.filter(|_| !is_valid || is_local) {
+            renewal.await.map_err(|_| not_renewed())?;
+        }
+        self.state.lock().current.clone()
+    }
+
+    /// Drops a credential that the store has refused, unless it is replaced already, and returns the next one. That
+    /// may be the same again.
+    pub(crate) async fn replace(&self, refused: &T) -> Result<Arc<T>, Error> {
+        {
+            let mut state = self.state.lock();
+            if state.current.as_ref().is_ok_and(|current| **current == *refused) {
+                (state.current, state.renewal) = (Err(not_renewed()), Instant::now());
+            }
+        }
+        self.get().await
+    }
+
+    fn renew_if_due(&self, turn: OwnedMutexGuard<()>) -> Option<JoinHandle<()>> {
+        if Instant::now() < self.state.lock().renewal {
+            return None;
+        }
+        let (fetching, state) = ((self.fetch)(), self.state.clone());
+        Some(tokio::spawn(async move {
+            let outcome = fetching.await;
+            state.lock().record(outcome, Instant::now());
+            drop(turn);
+        }))
+    }
+}
+
+impl<T> State<T> {
+    fn record(&mut self, outcome: Result<Issued<T>, Error>, now: Instant) {
+        match outcome {
+            Ok(Issued { value, lifetime }) => {
+                self.current = Ok(Arc::new(value));
+                self.renewal = now + REREAD.max(lifetime.unwrap_or_default() / 2);
+                // A request needs time to arrive.
+                self.expiry = lifetime.map(|lifetime| now + lifetime * 9 / 10);
+            }
+            Err(error) if self.current.is_ok() => {
+                tracing::warn!(
+                    "cannot renew the credentials for the store; the old ones stay in use: {error}"
+                );
+                self.renewal = now + REREAD;
+            }
+            Err(error) => (self.current, self.renewal) = (Err(error), now + ERROR_KEPT),
+        }
+    }
+}

@@ -1,0 +1,337 @@
+//! Tokens for Google Cloud Storage: by one of Google's JSON files of credentials, or from a metadata server.
+//!
+//! A file is read again for each token, so a new key needs no restart. No program is started for a token.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use ring::rand::SystemRandom;
+use ring::signature::{RSA_PKCS1_SHA256, RsaKeyPair};
+use serde_json::{Value, json};
+
+use super::input::{Named, at_most_one, field, reread};
+use super::server::Server;
+use super::{Issued, Token};
+use crate::object_store::{Error, Variables};
+use vltava_network::tls;
+use vltava_protocol::clock::Clock;
+
+const STORAGE_SCOPE: &str = "https://www.googleapis.com/auth/devstorage.read_write";
+/// The scope that an exchange of tokens and an impersonation need.
+const PLATFORM_SCOPE: &str = "https://www.googleapis.com/auth/cloud-platform";
+/// The token endpoint of a file that names none.
+const TOKEN_URI: &str = "https://oauth2.googleapis.com/token";
+const METADATA_PATH: &str = "/computeMetadata/v1/instance/service-accounts/default/token";
+/// The lifetime of an assertion, and the usual one of an impersonated account's token, in seconds.
+const HOUR_S: i64 = 3_600;
+
+const NO_SOURCE: &str = "Google Cloud Storage needs credentials: a JSON file in storage.gcs.credentials.path or \
+    GOOGLE_APPLICATION_CREDENTIALS. For the identity of a machine or of a pod in GKE, name the address of the metadata \
+    server in storage.gcs.metadata.url or GCE_METADATA_HOST: Vltava has none built in. See docs/cloud-credentials.md";
+
+/// The settings of an identity in Google Cloud. The default takes all from the environment.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct GoogleIdentity {
+    json: Option<Named>,
+    file: Option<Named>,
+    metadata: Option<Named>,
+    /// Whether requests go without credentials, unless a setting has some.
+    is_anonymous: bool,
+}
+
+/// The chosen source of tokens.
+pub(super) enum Source {
+    Credentials(Credentials),
+    Metadata(Box<Server>),
+}
+
+/// The place of Google's JSON.
+#[derive(Clone)]
+pub(super) enum Credentials {
+    Setting(Named),
+    File(Named),
+}
+
+impl GoogleIdentity {
+    /// Takes its keys out of the store's settings. `prefix` is only for messages. Pure.
+    pub(crate) fn parse(
+        prefix: &str,
+        take: &mut dyn FnMut(&str) -> Option<String>,
+    ) -> Result<Self, String> {
+        let mut setting = |name: &str| {
+            let key = format!("storage.gcs.{name}");
+            take(&key).map(|value| Named::new(format!("{prefix}{key}"), &value))
+        };
+        let (json, file) = (setting("credentials.json"), setting("credentials.path"));
+        let (metadata, default) = (setting("metadata.url"), setting("credentials.default"));
+        at_most_one(&[&json, &file, &metadata])?;
+        let is_anonymous = match &default {
+            Some(flag) if flag.value().eq_ignore_ascii_case("false") => true,
+            Some(flag) if !flag.value().eq_ignore_ascii_case("true") => {
+                return Err(format!("{} must be true or false", flag.name));
+            }
+            _ => at_most_one(&[&json, &file, &default]).map(|()| false)?,
+        };
+        Ok(Self { json, file, metadata, is_anonymous })
+    }
+
+    /// No credentials, as for an emulator.
+    pub(crate) fn anonymous() -> Self {
+        Self { is_anonymous: true, ..Self::default() }
+    }
+
+    pub(super) fn source(&self, variables: &Variables) -> Result<Option<Source>, String> {
+        let variable = |name| Named::variable(variables, name);
+        let credentials = match self.clone() {
+            Self { json: Some(json), .. } => Credentials::Setting(json),
+            Self { file: Some(file), .. } => Credentials::File(file),
+            Self { metadata: Some(address), .. } => return Source::metadata(&address).map(Some),
+            Self { is_anonymous: true, .. } => return Ok(None),
+            _ => {
+                let file = variable("GOOGLE_APPLICATION_CREDENTIALS");
+                let Some(file) = file.or_else(|| of_gcloud(variables)) else {
+                    let address = variable("GCE_METADATA_HOST").ok_or(NO_SOURCE)?;
+                    return Source::metadata(&address).map(Some);
+                };
+                Credentials::File(file)
+            }
+        };
+        // Wrong credentials stop the start.
+        credentials.plan()?;
+        Ok(Some(Source::Credentials(credentials)))
+    }
+}
+
+/// The file of `gcloud auth application-default login`, if there is one.
+fn of_gcloud(variables: &Variables) -> Option<Named> {
+    let variable = |name| Some(Named::variable(variables, name)?.value().to_owned());
+    let in_home = || Some(format!("{}/.config/gcloud", variable("HOME")?));
+    let folder = variable("CLOUDSDK_CONFIG").or_else(in_home)?;
+    let path = format!("{folder}/application_default_credentials.json");
+    Path::new(&path).is_file().then(|| Named::new("gcloud's default credentials", &path))
+}
+
+impl Source {
+    fn metadata(address: &Named) -> Result<Self, String> {
+        // The variable has a bare host.
+        let protocol = if address.value().contains("://") { "" } else { "http://" };
+        let base = address.value().trim_end_matches('/');
+        let address = address.with(&format!("{protocol}{base}{METADATA_PATH}"));
+        let advice =
+            "Check that the machine has a service account, or that the pod has a workload identity";
+        Ok(Self::Metadata(Box::new(Server::of_machine(&address, advice)?)))
+    }
+
+    pub(super) async fn fetch(self: Arc<Self>) -> Result<Issued<Token>, Error> {
+        let credentials = match &*self {
+            Self::Credentials(credentials) => credentials.clone(),
+            Self::Metadata(server) => {
+                let headers = [("Metadata-Flavor", "Google")];
+                let body = server.ask(("GET", server.path()), &headers, None, &[]).await?;
+                return server.read(&body, Token::issued);
+            }
+        };
+        let Plan { first, impersonation } = reread(move || credentials.plan()).await?;
+        let issued = match first {
+            First::Token(token) => Issued::local(token),
+            First::Grant(grant) => grant.send().await?,
+        };
+        match impersonation {
+            Some(impersonation) => impersonation.send(issued.value()).await,
+            None => Ok(issued),
+        }
+    }
+}
+
+impl Credentials {
+    /// Reads the credentials, and prepares the requests for one token. Blocks.
+    fn plan(&self) -> Result<Plan, String> {
+        let (name, text) = match self {
+            Self::Setting(json) => (&json.name, json.value().to_owned()),
+            Self::File(file) => (&file.name, file.read()?),
+        };
+        // A properties file turns the `\n` of a private key into line feeds, which JSON forbids in a string.
+        let json: Value = serde_json::from_str(&text).or_else(|error| {
+            serde_json::from_str(&text.replace(['\r', '\n'], " "))
+                .map_err(|_| format!("the credentials of {name} are not JSON: {error}"))
+        })?;
+        Plan::read(&json).map_err(|why| format!("the credentials of {name} cannot be used: {why}"))
+    }
+}
+
+/// The steps to a token.
+struct Plan {
+    first: First,
+    impersonation: Option<Impersonation>,
+}
+
+enum First {
+    Token(Token),
+    Grant(Box<Grant>),
+}
+
+/// A form for a token endpoint.
+struct Grant {
+    server: Server,
+    fields: Vec<(&'static str, String)>,
+    secrets: Vec<(&'static str, String)>,
+}
+
+/// The exchange of a token for that of a service account.
+struct Impersonation {
+    server: Server,
+    delegates: Value,
+    lifetime_s: u64,
+}
+
+fn needed<'a>(json: &'a Value, name: &str) -> Result<&'a str, String> {
+    field(json, name).ok_or_else(|| format!("the field {name} is missing"))
+}
+
+impl Plan {
+    fn read(json: &Value) -> Result<Self, String> {
+        if let Some(token) = field(json, "access_token").filter(|_| json["type"].is_null()) {
+            let token = Token::new(token).ok_or("the field access_token is not a token")?;
+            return Ok(Self { first: First::Token(token), impersonation: None });
+        }
+        let url = "service_account_impersonation_url";
+        let (own, address) = match needed(json, "type")? {
+            "impersonated_service_account" => {
+                (&json["source_credentials"], Some(needed(json, url)?))
+            }
+            _ => (json, field(json, url)),
+        };
+        let scope = if address.is_some() { PLATFORM_SCOPE } else { STORAGE_SCOPE };
+        let grant = match needed(own, "type")? {
+            "service_account" => Grant::of_service_account(own, scope)?,
+            "authorized_user" => Grant::of_user(own)?,
+            "external_account" => Grant::of_external_account(own)?,
+            _ => {
+                return Err(
+                    "the type must be service_account, authorized_user, external_account or \
+                            impersonated_service_account"
+                        .to_owned(),
+                );
+            }
+        };
+        let advice = "Check that the identity has the role Workload Identity User or Service Account Token Creator \
+                      for the service account";
+        let server = address.map(|address| Server::of_logins(&Named::new(url, address), advice));
+        let lifetime_s = json["service_account_impersonation"]["token_lifetime_seconds"].as_u64();
+        let impersonation = server.transpose()?.map(|server| Impersonation {
+            server,
+            delegates: json["delegates"].clone(),
+            lifetime_s: lifetime_s.unwrap_or(HOUR_S.unsigned_abs()),
+        });
+        Ok(Self { first: First::Grant(Box::new(grant)), impersonation })
+    }
+}
+
+impl Grant {
+    fn of_service_account(json: &Value, scope: &str) -> Result<Self, String> {
+        let address = field(json, "token_uri").unwrap_or(TOKEN_URI);
+        // Google refuses an assertion from the future.
+        let start_s = Clock::System.now() / 1_000 - 10;
+        let mut header = json!({"alg": "RS256", "typ": "JWT"});
+        if let Some(id) = field(json, "private_key_id") {
+            header["kid"] = id.into();
+        }
+        let claims = json!({
+            "iss": needed(json, "client_email")?,
+            "scope": scope,
+            "aud": address,
+            "iat": start_s,
+            "exp": start_s + HOUR_S,
+        });
+        let text = [header, claims].map(|part| URL_SAFE_NO_PAD.encode(part.to_string())).join(".");
+        let signature = sign(needed(json, "private_key")?, &text)
+            .ok_or("the field private_key is not an RSA key in PKCS #8 of 2048 bits or more")?;
+        let advice =
+            "Check that the service account and its key still exist, and this machine's clock";
+        Ok(Self {
+            server: Server::of_logins(&Named::new("token_uri", address), advice)?,
+            fields: vec![("grant_type", "urn:ietf:params:oauth:grant-type:jwt-bearer".to_owned())],
+            secrets: vec![("assertion", format!("{text}.{}", URL_SAFE_NO_PAD.encode(signature)))],
+        })
+    }
+
+    fn of_user(json: &Value) -> Result<Self, String> {
+        let address = Named::new("token_uri", field(json, "token_uri").unwrap_or(TOKEN_URI));
+        let copy = |name| needed(json, name).map(|value| (name, value.to_owned()));
+        Ok(Self {
+            fields: vec![("grant_type", "refresh_token".to_owned()), copy("client_id")?],
+            secrets: vec![copy("client_secret")?, copy("refresh_token")?],
+            server: Server::of_logins(&address, "Run `gcloud auth application-default login`")?,
+        })
+    }
+
+    fn of_external_account(json: &Value) -> Result<Self, String> {
+        let copy = |name| needed(json, name).map(|value| (name, value.to_owned()));
+        let mut fields = vec![
+            ("grant_type", "urn:ietf:params:oauth:grant-type:token-exchange".to_owned()),
+            ("requested_token_type", "urn:ietf:params:oauth:token-type:access_token".to_owned()),
+            ("scope", PLATFORM_SCOPE.to_owned()),
+            copy("audience")?,
+            copy("subject_token_type")?,
+        ];
+        let project = field(json, "workforce_pool_user_project");
+        fields.extend(project.map(|name| ("options", json!({"userProject": name}).to_string())));
+        let secrets = vec![("subject_token", subject_token(&json["credential_source"])?)];
+        let address = Named::new("token_url", needed(json, "token_url")?);
+        let advice = "Check that the provider of the workload identity pool accepts the token's issuer and audience";
+        Ok(Self { server: Server::of_logins(&address, advice)?, fields, secrets })
+    }
+
+    async fn send(&self) -> Result<Issued<Token>, Error> {
+        let (mut fields, mut secrets) = (Vec::new(), Vec::new());
+        for (name, value) in self.fields.iter().chain(&self.secrets) {
+            fields.push((*name, value.as_str()));
+        }
+        for (_, secret) in &self.secrets {
+            secrets.push(secret.as_str());
+        }
+        self.server.read(&self.server.post(&fields, &secrets).await?, Token::issued)
+    }
+}
+
+/// The RS256 signature of `text`. Gives no reason for a failure: that might quote the key.
+fn sign(pem: &str, text: &str) -> Option<Vec<u8>> {
+    let key = RsaKeyPair::from_pkcs8(tls::private_key(pem, None).ok()?.secret_der()).ok()?;
+    let mut signature = vec![0; key.public().modulus_len()];
+    key.sign(&RSA_PKCS1_SHA256, &SystemRandom::new(), text.as_bytes(), &mut signature).ok()?;
+    Some(signature)
+}
+
+/// The token of another issuer, from the file that an external account names.
+fn subject_token(source: &Value) -> Result<String, String> {
+    let path = field(source, "file").ok_or(
+        "credential_source must name a file: Vltava takes no token from a URL, a program, a certificate or AWS",
+    )?;
+    let text = Named::new("credential_source", path).read()?;
+    if field(&source["format"], "type") != Some("json") {
+        return Ok(text);
+    }
+    let name = needed(&source["format"], "subject_token_field_name")?;
+    let json: Value = serde_json::from_str(&text).unwrap_or_default();
+    let token = field(&json, name).map(str::to_owned);
+    token.ok_or_else(|| format!("the file {path} is not JSON with the field {name}"))
+}
+
+impl Impersonation {
+    async fn send(&self, own: &Token) -> Result<Issued<Token>, Error> {
+        let server = &self.server;
+        let mut body =
+            json!({"scope": [STORAGE_SCOPE], "lifetime": format!("{}s", self.lifetime_s)});
+        if self.delegates.is_array() {
+            body["delegates"] = self.delegates.clone();
+        }
+        let headers = [("Authorization", own.header()), ("Content-Type", "application/json")];
+        let (target, body) = (("POST", server.path()), Some(body.to_string()));
+        let answer = server.ask(target, &headers, body, &[own.secret()]).await?;
+        let token = server.read(&answer, |answer| Token::new(field(answer, "accessToken")?))?;
+        Ok(Issued::expiring(token, Some(Duration::from_secs(self.lifetime_s))))
+    }
+}

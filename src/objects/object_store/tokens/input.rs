@@ -1,0 +1,92 @@
+//! The settings, variables and files that describe an identity. An error names them, and never shows their content.
+
+use std::fmt;
+use std::fs::File;
+use std::io::Read as _;
+
+use serde_json::Value;
+
+use crate::object_store::{Error, Variables, aside};
+use vltava_protocol::encoding;
+
+const FILE_BYTES_MAX: u64 = 1 << 20;
+/// A longer value is more likely a token or a key in the wrong place than a path.
+const PATH_SHOWN_MAX: usize = 200;
+
+/// A text that `Debug` hides.
+#[derive(Clone, PartialEq, Eq)]
+pub(super) struct Secret(pub(super) String);
+
+impl fmt::Debug for Secret {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("[hidden]")
+    }
+}
+
+/// The value of a setting or a variable, with its name for messages.
+#[derive(Clone, Debug)]
+pub(crate) struct Named {
+    pub(super) name: String,
+    value: Secret,
+}
+
+impl Named {
+    pub(crate) fn new(name: impl Into<String>, value: &str) -> Self {
+        Self { name: name.into(), value: Secret(value.trim().to_owned()) }
+    }
+
+    /// A variable of the environment, unless it is blank.
+    pub(crate) fn variable(variables: &Variables, name: &str) -> Option<Self> {
+        Some(Self::new(name, &variables(name)?)).filter(|named| !named.value().is_empty())
+    }
+
+    pub(crate) fn value(&self) -> &str {
+        &self.value.0
+    }
+
+    /// The same name for a value that is derived from this one.
+    pub(crate) fn with(&self, value: &str) -> Self {
+        Self::new(&self.name, value)
+    }
+
+    /// The text of the file that the value names, without white space around it. Blocks.
+    pub(crate) fn read(&self) -> Result<String, String> {
+        let (name, path, mut bytes) = (&self.name, self.value(), Vec::new());
+        let wrong = |why: &str| match path.len() > PATH_SHOWN_MAX || path.contains(['{', '\n']) {
+            true => format!("{name} must be the path of a file, not its content: the file {why}"),
+            false => format!("the file {path} of {name} {why}"),
+        };
+        File::open(path)
+            .and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes))
+            .map_err(|error| wrong(&format!("cannot be read: {error}")))?;
+        if bytes.len() as u64 > FILE_BYTES_MAX {
+            return Err(wrong("is larger than 1 MiB"));
+        }
+        let text = encoding::decode(&bytes).ok_or_else(|| wrong("is neither UTF-8 nor UTF-16"))?;
+        let text = text.trim();
+        if text.is_empty() { Err(wrong("is empty")) } else { Ok(text.to_owned()) }
+    }
+}
+
+/// Reads files again that were in order at the start. A failure may pass: another program may be writing them.
+pub(super) async fn reread<T: Send + 'static>(
+    read: impl FnOnce() -> Result<T, String> + Send + 'static,
+) -> Result<T, Error> {
+    aside(move || read().map_err(Error::Unavailable)).await
+}
+
+/// Fails if more than one of these settings is set.
+pub(super) fn at_most_one(settings: &[&Option<Named>]) -> Result<(), String> {
+    let mut set = settings.iter().filter_map(|setting| setting.as_ref());
+    match (set.next(), set.next()) {
+        (Some(one), Some(other)) => {
+            Err(format!("{} and {} exclude each other: set only one", one.name, other.name))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// A string of a JSON object, unless it is empty.
+pub(super) fn field<'a>(object: &'a Value, name: &str) -> Option<&'a str> {
+    object[name].as_str().filter(|text| !text.is_empty())
+}

@@ -1,0 +1,153 @@
+//! A server that issues credentials: one attempt at a request, and its failure as a message for the operator.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use bytes::Bytes;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use serde_json::Value;
+
+use super::input::Named;
+use crate::object_store::Error;
+use vltava_network::http::{Endpoint, Message, Response, Url};
+use vltava_protocol::types::split_authority;
+
+/// The connect and response timeouts. Short, so that a request that waits for credentials learns why there are none.
+const TIMES: [Duration; 2] = [Duration::from_secs(3), Duration::from_secs(5)];
+const ANSWER_MAX: usize = 64 << 10;
+/// The most characters of a server's own message that an error quotes.
+const LETTERS_MAX: usize = 600;
+/// The places in a JSON answer where the three clouds explain an error.
+const REASONS: [&str; 7] =
+    ["/error", "/error_description", "/error/message", "/Code", "/Message", "/code", "/message"];
+
+/// A token endpoint or a metadata service.
+pub(crate) struct Server {
+    endpoint: Endpoint,
+    /// The setting, variable or field that has its address.
+    name: String,
+    /// The remedy when it refuses a request.
+    advice: &'static str,
+    /// The statuses that mean "try again" for this server, besides the usual ones.
+    busy: &'static [u16],
+}
+
+impl Server {
+    /// The service of a machine or pod. A proxy would get its secrets, and could answer with another identity.
+    pub(crate) fn of_machine(address: &Named, advice: &'static str) -> Result<Self, String> {
+        let server = Self::new(address, advice)?;
+        Ok(Self { endpoint: server.endpoint.direct(), ..server })
+    }
+
+    /// A token endpoint. It gets secrets that last, so they leave this machine only in TLS.
+    pub(super) fn of_logins(address: &Named, advice: &'static str) -> Result<Self, String> {
+        let server = Self::new(address, advice)?;
+        let url = &server.endpoint.url;
+        if url.origin().starts_with("https:") {
+            return Ok(server);
+        }
+        let authority = url.host();
+        let host = split_authority(&authority).0;
+        match host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback()) {
+            true => Ok(Self { endpoint: server.endpoint.direct(), ..server }),
+            false => Err(format!("{} must begin with https://: it is sent secrets", server.name)),
+        }
+    }
+
+    fn new(address: &Named, advice: &'static str) -> Result<Self, String> {
+        let name = address.name.clone();
+        let url = Url::parse(address.value()).ok_or_else(|| {
+            format!("{name} must be http(s)://HOST[:PORT][/PATH], without a user or a password")
+        })?;
+        Ok(Self { endpoint: Endpoint::new(url, &BTreeMap::new())?, name, advice, busy: &[] })
+    }
+
+    pub(super) fn busy_with(self, busy: &'static [u16]) -> Self {
+        Self { busy, ..self }
+    }
+
+    /// The path of the address, with its query.
+    pub(crate) fn path(&self) -> &str {
+        self.endpoint.url.path()
+    }
+
+    /// Sends a request, and returns the body of a success. An error shows none of `secrets`.
+    pub(crate) async fn ask(
+        &self,
+        (method, path): (&str, &str),
+        headers: &[(&str, &str)],
+        body: Option<String>,
+        secrets: &[&str],
+    ) -> Result<Vec<u8>, Error> {
+        let body = body.map(Bytes::from);
+        let message = Message { method, path, headers, body, answer_max: ANSWER_MAX };
+        let answer = self.endpoint.call(&message, TIMES).await;
+        let answer = answer.map_err(|why| self.unavailable(&why))?;
+        let why = match answer.status {
+            200 => return Ok(answer.body),
+            300..400 => "a redirection, which is not followed".to_owned(),
+            _ => reason(&answer, secrets),
+        };
+        let comma = if why.is_empty() { "" } else { ", " };
+        let why = format!("it answers {}{comma}{why}", answer.status);
+        match matches!(answer.status, 408 | 429 | 500..) || self.busy.contains(&answer.status) {
+            true => Err(self.unavailable(&why)),
+            false => Err(self.about(Error::Refused(format!("{why}. {}", self.advice)))),
+        }
+    }
+
+    /// Posts a form to the address.
+    pub(super) async fn post(
+        &self,
+        fields: &[(&str, &str)],
+        secrets: &[&str],
+    ) -> Result<Vec<u8>, Error> {
+        let headers = [("Content-Type", "application/x-www-form-urlencoded")];
+        self.ask(("POST", self.path()), &headers, Some(form(fields)), secrets).await
+    }
+
+    /// Takes the credentials out of a successful JSON answer. One without them may be from a proxy.
+    pub(crate) fn read<T>(
+        &self,
+        body: &[u8],
+        read: impl FnOnce(&Value) -> Option<T>,
+    ) -> Result<T, Error> {
+        let found = serde_json::from_slice(body).ok().and_then(|answer| read(&answer));
+        found.ok_or_else(|| self.unavailable(&format!("its answer has none. {}", self.advice)))
+    }
+
+    pub(crate) fn unavailable(&self, why: &str) -> Error {
+        self.about(Error::Unavailable(why.to_owned()))
+    }
+
+    /// Shows no path: that of a container's credentials is a secret.
+    fn about(&self, error: Error) -> Error {
+        let origin = self.endpoint.url.origin();
+        error.about(&format!("cannot get credentials from {origin} ({})", self.name))
+    }
+}
+
+fn escaped(text: &str) -> String {
+    const ESCAPED: &AsciiSet =
+        &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+    utf8_percent_encode(text, ESCAPED).to_string()
+}
+
+/// The body of a form, or a query.
+pub(super) fn form(fields: &[(&str, &str)]) -> String {
+    let pairs = fields.iter().map(|(name, value)| format!("{name}={}", escaped(value)));
+    pairs.collect::<Vec<_>>().join("&")
+}
+
+/// The server's explanation on one line, without `secrets`: it may quote the request.
+fn reason(answer: &Response, secrets: &[&str]) -> String {
+    let body: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
+    let parts: Vec<_> = REASONS.iter().filter_map(|place| body.pointer(place)?.as_str()).collect();
+    let mut text = parts.join(": ");
+    for secret in secrets.iter().filter(|secret| !secret.is_empty()) {
+        text = text.replace(secret, "[hidden]").replace(&escaped(secret), "[hidden]");
+    }
+    let letters = text.trim_end_matches('.').chars().take(LETTERS_MAX);
+    letters.map(|letter| if letter.is_control() { ' ' } else { letter }).collect()
+}
