@@ -5,11 +5,12 @@ use std::path::{Path, PathBuf};
 
 use crate::tidy::crates;
 
-const PAGES: [&str; 27] = [
+const PAGES: [&str; 28] = [
     "README.md",
     "CONTRIBUTING.md",
     "ARCHITECTURE.md",
     "SECURITY.md",
+    "docs/cloud-credentials.md",
     "docs/combinations.md",
     "docs/configuration.md",
     "docs/console.md",
