@@ -14,6 +14,7 @@ use vltava_config::container::{self, Image, Map, Start};
 use vltava_config::{Config, resolve_references};
 use vltava_log::files::disk::Disk;
 use vltava_node::format::{Request, format_with_users, parse_voters, stored_cluster};
+use vltava_node::joining::FirstStart;
 use vltava_protocol::clock::Clock;
 use vltava_protocol::error::Error;
 use vltava_protocol::types::Uuid;
@@ -31,9 +32,11 @@ pub(super) fn run(arguments: &[String]) -> i32 {
         };
     match prepare(image, &parsed) {
         Ok(None) => 0,
-        Ok(Some((config, loggers))) => server::serve(config, &filter(&loggers), move |_| {
-            logging::change(loggers.iter().map(|(name, level)| (&**name, Some(&**level))));
-        }),
+        Ok(Some((config, first, loggers))) => {
+            server::serve(config, first, &filter(&loggers), move |_| {
+                logging::change(loggers.iter().map(|(name, level)| (&**name, Some(&**level))));
+            })
+        }
         Err(error) => {
             complain(&format!("vltava container: {error}\n"));
             1
@@ -54,7 +57,10 @@ fn named_image(parsed: &Parsed) -> Result<Option<Image>, Stop> {
 type Loggers = Vec<(String, String)>;
 
 /// Prepares the node and returns its configuration and log levels; none if only the file was to be written.
-fn prepare(image: Option<Image>, parsed: &Parsed) -> Result<Option<(Config, Loggers)>, Error> {
+fn prepare(
+    image: Option<Image>,
+    parsed: &Parsed,
+) -> Result<Option<(Config, FirstStart, Loggers)>, Error> {
     let variables = server::variables()?;
     let image = image.unwrap_or_else(|| Image::of(&variables));
     let read = |path: &str| std::fs::read(path).ok();
@@ -84,8 +90,8 @@ fn prepare(image: Option<Image>, parsed: &Parsed) -> Result<Option<(Config, Logg
     for hint in config.log_dirs().iter().filter_map(|folder| hint_at_owner(folder)) {
         complain(&format!("vltava container: {hint}\n"));
     }
-    format(image, &config, &start)?;
-    Ok(Some((config, start.loggers)))
+    let (config, first) = first_start(image, config, &start)?;
+    Ok(Some((config, first, start.loggers)))
 }
 
 /// Makes all new files writable by group 0. Images and platforms use different user ids, but all use group 0.
@@ -135,6 +141,41 @@ fn link(mounted: &Path, own: &Path, warnings: &mut Vec<String>) {
 /// Writes settings to a file, readable for its user alone.
 fn write(path: &Path, settings: &Map) -> Result<(), Error> {
     write_private(path, &container::properties(settings))
+}
+
+/// Leaves formatting to the node if it has peers to ask, and otherwise formats here.
+fn first_start(image: Image, config: Config, start: &Start) -> Result<(Config, FirstStart), Error> {
+    const KEY: &str = "controller.quorum.auto.format.enable";
+    let is_chosen = config.originals().contains_key(KEY);
+    // The id of `apache/kafka` is the same everywhere, and so tells no foreign cluster from this one.
+    let usual = start.new_cluster_id.clone().filter(|_| !is_chosen || image != Image::Apache);
+    let cluster_id = start.cluster_id.clone().or(usual);
+    let has_peers = match &start.initial_controllers {
+        _ if cluster_id.is_none() && image == Image::Confluent => false,
+        _ if !config.is_controller() => cluster_id.is_none(),
+        Some(voters) => voters.contains(','),
+        None if config.controller_quorum_bootstrap_servers().len() > 1 => true,
+        None => config.controller_quorum_auto_join_enable() && !is_alone(&config),
+    };
+    let config = match !is_chosen && has_peers && config.controller_quorum_voters().is_empty() {
+        true => Config::from_map(
+            start.settings.clone().into_iter().chain([(KEY.into(), "true".into())]),
+        )?,
+        false => config,
+    };
+    if !config.controller_quorum_auto_format_enable() {
+        return format(image, &config, start).map(|()| (config, FirstStart::default()));
+    }
+    let mut first = FirstStart::default();
+    if stored_cluster(&config)?.is_none() {
+        let voters = start.initial_controllers.as_deref().map(parse_voters).transpose();
+        let voters = voters.map_err(|failure| Error::Config(failure.to_string()))?;
+        let controllers = voters.into_iter().flatten().map(|one| (one.host, one.port)).collect();
+        first = FirstStart { cluster_id, controllers, users: start.users.clone() };
+    } else {
+        first.cluster_id.clone_from(&start.cluster_id);
+    }
+    Ok((config, first))
 }
 
 /// Formats the log directories that are new.

@@ -62,7 +62,7 @@ fn run_one(options: Options) -> Result<i32, Error> {
     let log = if options.log { LOG } else { PROBLEMS };
     let (config, client) = prepare(&options)?;
     let ready = move |running: &vltava_node::Running| welcome(running, &options, client.as_deref());
-    Ok(server::serve_with_advice(config, log, ready, advice))
+    Ok(server::serve_with_advice(config, Default::default(), log, ready, advice))
 }
 
 fn options(parsed: Parsed) -> Result<Options, Stop> {

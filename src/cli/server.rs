@@ -8,6 +8,7 @@ use super::argparse::{Parsed, Program, Stop};
 use super::log_writer::start_logging;
 use super::{complain, say};
 use vltava_config::{Config, Sources};
+use vltava_node::joining::FirstStart;
 use vltava_protocol::error::Error;
 
 const SERVER: Program =
@@ -31,7 +32,7 @@ pub(super) fn run(arguments: &[String]) -> i32 {
             say(&vltava_node::tree::describe(&config));
             0
         }
-        Ok(config) => serve(config, LOG, |_| {}),
+        Ok(config) => serve(config, FirstStart::default(), LOG, |_| {}),
         Err(error) => {
             complain(&format!("vltava server: {error}\n"));
             1
@@ -42,15 +43,17 @@ pub(super) fn run(arguments: &[String]) -> i32 {
 /// Runs a node, calls `ready` when it serves, and returns the exit code. Without `RUST_LOG` the log filter is `log`.
 pub(super) fn serve(
     config: Config,
+    first: FirstStart,
     log: &str,
     ready: impl FnOnce(&vltava_node::Running) + 'static,
 ) -> i32 {
-    serve_with_advice(config, log, ready, |_| "")
+    serve_with_advice(config, first, log, ready, |_| "")
 }
 
 /// As [`serve`]. `advice` returns the text to print after the error that ends the node.
 pub(super) fn serve_with_advice(
     config: Config,
+    first: FirstStart,
     log: &str,
     ready: impl FnOnce(&vltava_node::Running) + 'static,
     advice: fn(&str) -> &'static str,
@@ -67,7 +70,7 @@ pub(super) fn serve_with_advice(
         // Only warn: tracing variables are often set machine-wide, and a node works without traces.
         tracing::warn!("requests are not traced: {error}");
     }
-    let outcome = vltava_node::run(config, ready);
+    let outcome = vltava_node::run(config, first, ready);
     #[cfg(feature = "otel")]
     vltava_requests::traces::stop();
     match outcome {

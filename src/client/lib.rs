@@ -26,6 +26,7 @@ pub mod fetch;
 pub mod healer;
 pub mod identity;
 pub mod internal_topic;
+pub mod membership;
 pub mod meter;
 pub mod mirrors;
 pub mod offsets;

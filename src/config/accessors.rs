@@ -85,6 +85,7 @@ accessors! {
     pub(super) controller_quorum_voters_list: list = "controller.quorum.voters";
     pub(super) controller_quorum_bootstrap_servers_list: list = "controller.quorum.bootstrap.servers";
     pub controller_quorum_append_linger_ms: i32 = "controller.quorum.append.linger.ms";
+    pub controller_quorum_auto_format_enable: bool = "controller.quorum.auto.format.enable";
     pub controller_quorum_auto_join_enable: bool = "controller.quorum.auto.join.enable";
     pub controller_quorum_election_backoff_max_ms: i32 = "controller.quorum.election.backoff.max.ms";
     pub controller_quorum_election_timeout_ms: i32 = "controller.quorum.election.timeout.ms";
@@ -105,6 +106,7 @@ accessors! {
     pub broker_heartbeat_interval_ms: i32 = "broker.heartbeat.interval.ms";
     pub broker_session_timeout_ms: i32 = "broker.session.timeout.ms";
     pub initial_broker_registration_timeout_ms: i32 = "initial.broker.registration.timeout.ms";
+    pub safe_shutdown_timeout_ms: i64 = "safe.shutdown.timeout.ms";
     pub controlled_shutdown_enable: bool = "controlled.shutdown.enable";
     pub server_max_startup_time_ms: i64 = "server.max.startup.time.ms";
     pub auto_leader_rebalance_enable: bool = "auto.leader.rebalance.enable";

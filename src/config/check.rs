@@ -199,6 +199,12 @@ fn check_roles(config: &Config) -> Checked {
         "If using process.roles, either controller.quorum.bootstrap.servers must contain the set of bootstrap \
          controllers or controller.quorum.voters must contain a parseable set of controllers.",
     )?;
+    demand(
+        !config.controller_quorum_auto_format_enable()
+            || config.controller_quorum_voters().is_empty(),
+        "controller.quorum.auto.format.enable needs a dynamic quorum: name the controllers in \
+         controller.quorum.bootstrap.servers instead of controller.quorum.voters.",
+    )?;
     check_voters(config)?;
     if !controller {
         require(

@@ -1,10 +1,12 @@
 //! Connections to other nodes: to the controllers, and to other brokers. Opens none before the first request.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 
 use crate::parts::NodeParts;
+use vltava_client::membership::{self, Answer};
 use vltava_client::traffic::Traffic;
 use vltava_client::{Pool, Route};
 use vltava_config::Config;
@@ -15,6 +17,7 @@ use vltava_metadata::Image;
 use vltava_network::transport::Transport;
 use vltava_protocol::clock::Clock;
 use vltava_protocol::error::Error;
+use vltava_protocol::wire::api_key::ListenerKind;
 use vltava_raft::Quorum;
 use vltava_replicas::coordinator_runtime::peers::Peers;
 use vltava_runtime::supervision::Handle;
@@ -94,6 +97,25 @@ pub(super) fn counted_pool(
         route: route.clone(),
         ..vltava_client::Settings::default()
     }))
+}
+
+/// Asks all these addresses at once about their membership. Returns each answer, or the reason why there is none.
+pub(super) async fn ask_members<K: Ord>(
+    pool: &Arc<Pool>,
+    kind: ListenerKind,
+    addresses: impl IntoIterator<Item = (K, String)>,
+) -> BTreeMap<K, Result<Answer, String>> {
+    let ask = |(key, address): (K, String)| {
+        let pool = pool.clone();
+        (key, actix_rt::spawn(async move { membership::ask(&pool, &address, kind).await }))
+    };
+    let asked: Vec<_> = addresses.into_iter().map(ask).collect();
+    let mut answers = BTreeMap::new();
+    for (key, answer) in asked {
+        let answer = answer.await.map_err(|error| error.to_string());
+        answers.insert(key, answer.and_then(|answer| answer.map_err(|error| error.to_string())));
+    }
+    answers
 }
 
 /// Connections to other brokers, for one kind of request.

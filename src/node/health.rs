@@ -80,6 +80,9 @@ pub(super) fn unready(parts: &NodeParts) -> Vec<String> {
     if !parts.quorum.hears_leader() {
         causes.push("no active controller is known".to_owned());
     }
+    if parts.quorum.is_joining() {
+        causes.push("the controller is not a voter yet".to_owned());
+    }
     causes.extend(problems::all(&parts.context));
     causes
 }

@@ -5,16 +5,18 @@
 //! # From start to end
 //!
 //! 1. [`run`] prepares the [`NodeParts`](parts): it opens and locks the log directories, reads the node's identity from
-//!    them, and binds every port. Any problem ends the start with a message, before an actor runs.
+//!    them, and binds every port. Any problem ends the start with a message, before an actor runs. A node that formats
+//!    its own disk has found its cluster before that: see [`joining`].
 //! 2. [`tree::build`] makes the supervision tree, which starts in order: the quorum reads its log, the publisher makes
 //!    metadata images of it, partitions come up, the broker registers.
 //! 3. When the broker has caught up, its listeners open their ports, and it asks to be unfenced. Until then connections
 //!    are refused; after that they wait until it is unfenced. So no client meets a node that is half started. Then
 //!    `ready` is called, and [`notify`] tells the service manager.
-//! 4. At a signal the broker hands its leaderships over, for at most `CONTROLLED_SHUTDOWN_MAX`. Then it sends clients
-//!    to other brokers for a moment ([`redirection`]), while an active controller hands over its work, for at most
-//!    `SUCCESSION_MAX`. Then the tree stops in the reverse order of its start: listeners answer the requests under way,
-//!    shards and partitions flush, the quorum resigns.
+//! 4. At a signal the node may first wait until stopping is safe (`stopping`). The broker hands its leaderships
+//!    over, for at most `CONTROLLED_SHUTDOWN_MAX`. Then it sends clients to other brokers for a moment
+//!    ([`redirection`]), while an active controller hands over its work, for at most `SUCCESSION_MAX`. Then the tree
+//!    stops in the reverse order of its start: listeners answer the requests under way, shards and partitions flush,
+//!    the quorum resigns.
 //! 5. A log directory whose logs were all closed is marked as clean, and the next start trusts its logs. Otherwise the
 //!    next start recovers them; nothing else depends on the mark.
 //!
@@ -30,6 +32,7 @@ pub mod format;
 mod gauges;
 mod health;
 mod io_threads;
+pub mod joining;
 mod known_names;
 mod listeners_actor;
 mod notify;
@@ -38,6 +41,7 @@ mod parts;
 mod redirection;
 mod rehearsal;
 mod signals;
+mod stopping;
 #[cfg(test)]
 mod tests;
 pub mod tree;
@@ -50,12 +54,14 @@ use std::time::Duration;
 use actix::{Actor, Addr};
 use tokio::sync::oneshot;
 
+use joining::FirstStart;
 use notify::Notifier;
 pub use parts::Environment;
 use parts::NodeParts;
 use redirection::redirect_clients;
 pub use rehearsal::{Rehearsal, rehearse};
-use signals::{heeds_hangup, quit_signal, report_on_quit, stop_signal, survive_large_files};
+use signals::{StopSignals, quit_signal, report_on_quit, survive_large_files};
+use vltava_client::membership::Stage;
 use vltava_config::Config;
 use vltava_controller::handle::retire;
 use vltava_protocol::error::Error;
@@ -83,6 +89,23 @@ pub struct Running {
 }
 
 impl Running {
+    fn of(parts: &NodeParts) -> Self {
+        Self {
+            addresses: parts.addresses(),
+            metrics_address: parts
+                .features
+                .metrics
+                .as_ref()
+                .and_then(|socket| socket.local_addr().ok()),
+            console_url: parts.features.console.as_ref().and_then(|console| console.endpoint.url()),
+            registry_url: parts
+                .features
+                .registry
+                .as_ref()
+                .and_then(|gateway| gateway.endpoint.url()),
+        }
+    }
+
     /// The address of its first broker listener: `host:port`.
     pub fn broker_address(&self) -> String {
         self.addresses.first().map(|(_, address)| address.to_string()).unwrap_or_default()
@@ -108,9 +131,13 @@ impl Running {
 ///
 /// # Errors
 /// The problem that an operator must correct, or the part of the tree that has given up.
-pub fn run(config: Config, ready: impl FnOnce(&Running) + 'static) -> Result<(), Error> {
+pub fn run(
+    config: Config,
+    first: FirstStart,
+    ready: impl FnOnce(&Running) + 'static,
+) -> Result<(), Error> {
     let notifier = Rc::new(Notifier::of_process());
-    let outcome = actix_rt::System::new().block_on(live(config, ready, notifier.clone()));
+    let outcome = actix_rt::System::new().block_on(live(config, first, ready, notifier.clone()));
     if let Err(error) = &outcome {
         notifier.failed(&error.to_string());
     }
@@ -120,13 +147,23 @@ pub fn run(config: Config, ready: impl FnOnce(&Running) + 'static) -> Result<(),
 /// Runs a node from its prepared parts until it ends.
 async fn live(
     config: Config,
+    first: FirstStart,
     ready: impl FnOnce(&Running),
     notifier: Rc<Notifier>,
 ) -> Result<(), Error> {
     survive_large_files();
     let quit = quit_signal();
     wiring::listeners::look_up_host_name(&config);
-    let parts = Arc::new(NodeParts::prepare(config, Environment::default())?);
+    let (environment, mut signals) = (Environment::default(), StopSignals::default());
+    if config.controller_quorum_auto_format_enable() {
+        tokio::select! {
+            biased;
+            formatted = joining::format_for_cluster(&config, &environment, first) => formatted?,
+            () = signals.next() => return Ok(()),
+            () = notifier.unformatted() => {}
+        }
+    }
+    let parts = Arc::new(NodeParts::prepare(config, environment)?);
     let (version, node_id) = (env!("CARGO_PKG_VERSION"), parts.config.node_id());
     let (cluster_id, log_dirs) = (&parts.cluster_id, parts.config.log_dirs());
     tracing::info!(version, cluster_id, node_id, ?log_dirs, "starting");
@@ -136,20 +173,7 @@ async fn live(
     let root = root.start();
     actix_rt::spawn(report_on_quit(quit, parts.status.clone()));
     actix_rt::spawn(notify::attend(notifier.clone(), parts.clone(), root.clone()));
-    let mut stop = std::pin::pin!(async {
-        stop_signal(heeds_hangup()).await;
-        notifier.stopping();
-    });
-    let running = Running {
-        addresses: parts.addresses(),
-        metrics_address: parts
-            .features
-            .metrics
-            .as_ref()
-            .and_then(|socket| socket.local_addr().ok()),
-        console_url: parts.features.console.as_ref().and_then(|console| console.endpoint.url()),
-        registry_url: parts.features.registry.as_ref().and_then(|gateway| gateway.endpoint.url()),
-    };
+    let running = Running::of(&parts);
     tokio::select! {
         () = parts.serving() => {
             if let Some(url) = &running.registry_url {
@@ -163,13 +187,24 @@ async fn live(
             vltava_runtime::blocking::set_serving(true);
         }
         end = &mut end => return finish(&parts, end.ok()),
-        () = &mut stop => return shut_down(&parts, &root, end).await,
+        () = signals.next() => {
+            notifier.stopping();
+            return shut_down(&parts, &root, end).await;
+        }
         why = directories::lost(&parts) => return give_up(&root, end, why).await,
     }
+    let stop = async {
+        signals.next().await;
+        notifier.stopping();
+        tokio::select! {
+            () = stopping::await_safety(&parts) => {}
+            () = signals.next() => tracing::warn!("a second signal: stopping at once"),
+        }
+    };
     tokio::select! {
         end = &mut end => finish(&parts, end.ok()),
         why = directories::lost(&parts) => give_up(&root, end, why).await,
-        () = &mut stop => shut_down(&parts, &root, end).await,
+        () = stop => shut_down(&parts, &root, end).await,
     }
 }
 
@@ -194,12 +229,17 @@ async fn shut_down(
     end: oneshot::Receiver<End>,
 ) -> Result<(), Error> {
     tracing::info!("shutting down");
+    *parts.context.stage.lock() = Stage::Leaving;
     let is_controlled = parts.config.is_broker() && parts.config.controlled_shutdown_enable();
     let mut is_released = false;
     if is_controlled && parts.features.broker.lifecycle.try_send(BeginShutdown).is_ok() {
         let mut standing = parts.standing.subscribe();
         let released = standing.wait_for(|(state, _)| *state == State::ShuttingDown);
-        is_released = tokio::time::timeout(CONTROLLED_SHUTDOWN_MAX, released).await.is_ok();
+        is_released = tokio::select! {
+            biased;
+            released = tokio::time::timeout(CONTROLLED_SHUTDOWN_MAX, released) => released.is_ok(),
+            () = stopping::leaderless(parts) => false,
+        };
         if !is_released {
             tracing::warn!("leaderships could not be handed over in time");
         }

@@ -28,25 +28,38 @@ pub(super) async fn report_on_quit(quit: Option<Signal>, status: StatusTree) {
     }
 }
 
-/// Waits for a signal to stop. `SIGHUP` from a closed terminal counts only if `heeds_hangup`.
-pub(super) async fn stop_signal(heeds_hangup: bool) {
-    let (Ok(mut terminate), Ok(mut interrupt), Ok(mut hangup)) = (
-        signal(SignalKind::terminate()),
-        signal(SignalKind::interrupt()),
-        signal(SignalKind::hangup()),
-    ) else {
-        return std::future::pending().await;
-    };
-    tokio::select! {
-        _ = terminate.recv() => {}
-        _ = interrupt.recv() => {}
-        _ = hangup.recv(), if heeds_hangup => {}
+/// The signals that stop the node. They keep their default action until the first wait, and none is lost after that.
+#[derive(Default)]
+pub(super) struct StopSignals {
+    /// `SIGTERM`, `SIGINT` and `SIGHUP`, and whether the last one counts.
+    taken: Option<([Signal; 3], bool)>,
+}
+
+impl StopSignals {
+    /// Waits for a signal to stop. `SIGHUP` counts only as the first one: a closed terminal may send it twice.
+    pub(super) async fn next(&mut self) {
+        if self.taken.is_none() {
+            let heeds_hangup = heeds_hangup();
+            let kinds = [SignalKind::terminate(), SignalKind::interrupt(), SignalKind::hangup()];
+            if let [Ok(terminate), Ok(interrupt), Ok(hangup)] = kinds.map(signal) {
+                self.taken = Some(([terminate, interrupt, hangup], heeds_hangup));
+            }
+        }
+        let Some(([terminate, interrupt, hangup], heeds_hangup)) = &mut self.taken else {
+            return std::future::pending().await;
+        };
+        tokio::select! {
+            _ = terminate.recv() => {}
+            _ = interrupt.recv() => {}
+            _ = hangup.recv(), if *heeds_hangup => {}
+        }
+        *heeds_hangup = false;
     }
 }
 
 /// Whether `SIGHUP` ends the node: not if it was started with that signal ignored, as by `nohup`. Only Linux reveals
-/// that; elsewhere the signal always counts. Must be called before [`stop_signal`] listens, which changes the answer.
-pub(super) fn heeds_hangup() -> bool {
+/// that; elsewhere the signal always counts. Must be called before [`StopSignals`] listens, which changes the answer.
+fn heeds_hangup() -> bool {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
     let ignored = ignored.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());

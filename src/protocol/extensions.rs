@@ -19,6 +19,8 @@ pub mod tag {
     pub const LOAD: u32 = 30_306;
     /// In Fetch: asks why a partition has no records, and returns the end of the gap (`client::consumer::gap`).
     pub const GAP: u32 = 30_307;
+    /// In DescribeCluster: asks whether a node is empty, joining or stopping, and returns that (`client::membership`).
+    pub const MEMBERSHIP: u32 = 30_308;
 }
 
 /// Resource types of DescribeConfigs and IncrementalAlterConfigs, for [`crate::mirrors`]. Kafka refuses them.

@@ -57,6 +57,7 @@ pub(super) fn spec(files: &MemoryFiles) -> QuorumSpec {
         retry_backoff_ms: 1,
         request_timeout_ms: 1_000,
         auto_join: false,
+        auto_format: false,
         election_timeout_ms: 1_000,
         election_backoff_max_ms: 1_000,
         peers: Arc::<Network>::default(),

@@ -61,6 +61,7 @@ pub(super) struct Shared {
     pub(super) role: ArcSwap<&'static str>,
     /// Whether this node leads, or the leader answers it.
     hears_leader: AtomicBool,
+    is_joining: AtomicBool,
     /// The listener of other controllers that this node connects to.
     pub(super) listener: OnceLock<String>,
     /// The addresses of nodes, as reported by other nodes.
@@ -97,6 +98,7 @@ impl Default for Quorum {
             known_voters: ArcSwapOption::empty(),
             role: ArcSwap::from_pointee("unattached"),
             hears_leader: AtomicBool::new(false),
+            is_joining: AtomicBool::new(false),
             listener: OnceLock::new(),
             addresses: Mutex::default(),
             high_watermark: AtomicI64::new(-1),
@@ -266,6 +268,11 @@ impl Quorum {
         self.0.hears_leader.load(Ordering::Acquire)
     }
 
+    /// Whether this controller has no vote yet, and will get one by itself.
+    pub fn is_joining(&self) -> bool {
+        self.0.is_joining.load(Ordering::Acquire)
+    }
+
     /// The voters that this node knows, with their addresses.
     pub fn voters(&self) -> Arc<VoterSet> {
         self.0.voters.load_full()
@@ -321,6 +328,7 @@ impl Quorum {
         self.0.epoch_start.store(epoch_start, Ordering::Release);
         let is_heard = machine.role().known_leader().is_some_and(|leader| leader.is_live);
         self.0.hears_leader.store(leading.is_some() || is_heard, Ordering::Release);
+        self.0.is_joining.store(machine.is_joining(), Ordering::Release);
         self.metrics().set_leading(leading);
         let role = machine.role().name();
         if self.role() != role {

@@ -33,6 +33,7 @@ pub(super) fn settings(id: i32) -> Settings {
         endpoints: Vec::new(),
         is_host_guessed: false,
         auto_join: false,
+        auto_format: false,
         fetch_timeout_ms: 2_000,
         election_timeout_ms: 1_000,
         election_backoff_max_ms: 1_000,
@@ -54,15 +55,22 @@ fn voter(id: i32, port: u16) -> Voter {
     }
 }
 
+/// The voters of `1,2,old3`, where node 3 has an earlier directory.
 fn voters(ids: &str) -> Outcome<VoterSet> {
-    let ids = ids.split(',').filter(|id| !id.is_empty()).map(str::parse::<i32>);
-    let voters = ids.map(|id| Ok(voter(id?, 1)));
+    let voters = ids.split(',').filter(|id| !id.is_empty()).map(|id| {
+        let mut voter = voter(id.trim_start_matches("old").parse()?, 1);
+        if id.starts_with("old") {
+            voter.key.directory_id = Uuid::from_bytes([99; 16]);
+        }
+        Ok(voter)
+    });
     Ok(VoterSet::new(voters.collect::<Result<Vec<_>, std::num::ParseIntError>>()?))
 }
 
 /// `node id= voters=1,2 [epoch=] [log=10@1,20@3] [bootstrap=] [leader=] [voted=]`: each log entry is the end of an
 /// epoch. With `in_log=5` the voters are at that offset of the log, and those of `before` were in effect before.
 /// `controller=true` gives the node an endpoint, and `join=true` has it become a voter by itself.
+/// `format=true` is `controller.quorum.auto.format.enable`.
 fn node(command: &Command, now: Millis) -> Outcome<Machine> {
     let mut args = command.consume_args();
     let id = args.lookup_parse("id")?.unwrap_or(1);
@@ -76,6 +84,7 @@ fn node(command: &Command, now: Millis) -> Outcome<Machine> {
     let earlier: Option<String> = args.lookup_parse("before")?;
     let is_controller = args.lookup_parse("controller")?.unwrap_or(false);
     let auto_join = args.lookup_parse("join")?.unwrap_or(false);
+    let auto_format = args.lookup_parse("format")?.unwrap_or(false);
     let synced = args.lookup_parse("synced")?;
     args.reject_rest()?;
     let mut shape = Shape::default();
@@ -104,7 +113,7 @@ fn node(command: &Command, now: Millis) -> Outcome<Machine> {
     let settings = match is_controller {
         true => {
             let Voter { key: me, endpoints, .. } = voter(id, 1);
-            Settings { me, endpoints, auto_join, ..settings(id) }
+            Settings { me, endpoints, auto_join, auto_format, ..settings(id) }
         }
         false => settings(id),
     };

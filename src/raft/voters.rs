@@ -64,7 +64,7 @@ pub struct Voter {
 
 impl Voter {
     /// The voter's endpoint for `listener`; its first endpoint if there is no match, or the name is empty.
-    pub(crate) fn at(&self, listener: &str) -> Option<&Endpoint> {
+    pub fn at(&self, listener: &str) -> Option<&Endpoint> {
         self.endpoints.iter().find(|at| at.name == listener).or(self.endpoints.first())
     }
 

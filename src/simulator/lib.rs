@@ -39,6 +39,8 @@
 //! The tests also run a single node, where no other replica can hide a mistake. Its process dies in the middle of
 //! writes, and members join its groups. There every error must be retriable, and every start must succeed.
 //!
+//! `founding_tests` starts nodes with empty disks, which must never begin two clusters.
+//!
 //! [`run_mirrors`] is a second kind of run, with two such clusters: see `regions`.
 //!
 //! # How far a seed repeats a run
@@ -70,6 +72,8 @@ mod tiering;
 mod verdict;
 mod world;
 
+#[cfg(test)]
+mod founding_tests;
 #[cfg(test)]
 mod tests;
 

@@ -72,7 +72,7 @@ pub(super) fn follow(plan: Plan, course: Course) -> Result<Counts, Finding> {
 }
 
 /// Runs `incarnation` in a thread of its own, and waits for its end.
-fn watch(
+pub(super) fn watch(
     plan: Plan,
     incarnation: impl AsyncFnOnce(EventLog) + Send + 'static,
 ) -> Result<Counts, Finding> {

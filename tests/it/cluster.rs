@@ -47,6 +47,8 @@ enum Voters {
     Fixed,
     /// By the log, which formatting begins (KIP-853).
     InLog,
+    /// By the log, which the nodes begin themselves, on empty disks.
+    Asked,
 }
 
 /// A cluster. Dropping it kills all nodes.
@@ -105,6 +107,12 @@ impl Cluster {
         Self::start_all(&ids, &ids, overrides, Voters::Fixed)
     }
 
+    /// As `combined`, with nodes that format their disks themselves.
+    pub(super) fn unformatted(count: i32, overrides: &[&str]) -> Self {
+        let ids: Vec<_> = (1..=count).collect();
+        Self::start_all(&ids, &ids, overrides, Voters::Asked)
+    }
+
     /// Starts controllers with the ids from 3001 on and brokers with the ids from 1 on.
     pub(super) fn split(controllers: i32, brokers: i32, overrides: &[&str]) -> Self {
         let controllers: Vec<_> = (3001..=3000 + controllers).collect();
@@ -125,7 +133,7 @@ impl Cluster {
         let broker_ports: BTreeMap<_, _> = brokers.iter().zip(of_brokers).collect();
         let at = |(id, port)| match voters {
             Voters::Fixed => format!("{id}@127.0.0.1:{port}"),
-            Voters::InLog => format!("127.0.0.1:{port}"),
+            Voters::InLog | Voters::Asked => format!("127.0.0.1:{port}"),
         };
         let known = controller_ports.iter().map(at).collect::<Vec<_>>().join(",");
         let factor = brokers.len().min(3);
@@ -133,6 +141,9 @@ impl Cluster {
             match voters {
                 Voters::Fixed => format!("controller.quorum.voters={known}"),
                 Voters::InLog => format!("controller.quorum.bootstrap.servers={known}"),
+                Voters::Asked => format!(
+                    "controller.quorum.bootstrap.servers={known}\ncontroller.quorum.auto.format.enable=true"
+                ),
             },
             format!("default.replication.factor={factor}"),
             format!("offsets.topic.replication.factor={factor}"),
@@ -151,6 +162,7 @@ impl Cluster {
             let (broker, controller) = (broker_ports.get(&id), controller_ports.get(&id));
             cluster.configure(id, broker.map(|port| **port), controller.map(|port| **port));
             match (voters, controller) {
+                (Voters::Asked, _) => {}
                 (Voters::Fixed, _) | (_, None) => cluster.format(id, &[]),
                 _ => cluster.format(id, &["--initial-controllers", &first]),
             }
@@ -211,6 +223,12 @@ impl Cluster {
     pub(super) fn start_controller(&mut self, id: i32) {
         self.configure(id, None, Some(free_ports(1)[0]));
         self.format(id, &["--no-initial-controllers"]);
+        self.start(id);
+    }
+
+    /// Starts another controller with an empty disk.
+    pub(super) fn start_unformatted_controller(&mut self, id: i32) {
+        self.configure(id, None, Some(free_ports(1)[0]));
         self.start(id);
     }
 
@@ -301,7 +319,8 @@ impl Cluster {
         self.members[&id].process.as_ref().expect("the node runs").id()
     }
 
-    fn signal(&self, id: i32, signal: &str) {
+    /// Sends a signal, such as `-TERM`, to a node.
+    pub(super) fn signal(&self, id: i32, signal: &str) {
         let process = self.process_id(id).to_string();
         let sent = Command::new("kill").args([signal, &process]).status();
         assert!(sent.expect("a tool").success());
@@ -315,6 +334,14 @@ impl Cluster {
         let status = process.wait().expect("an end");
         assert!(status.success(), "node {id}: {status}: {}", self.log(id));
         begin.elapsed()
+    }
+
+    /// Waits until a node that was told to stop has ended gracefully.
+    pub(super) fn await_end(&mut self, id: i32) {
+        let process = self.member(id).process.as_mut().expect("the node runs");
+        until("the node has ended", || process.try_wait().is_ok_and(|end| end.is_some()));
+        let status = self.member(id).process.take().map(|mut process| process.wait());
+        assert!(matches!(status, Some(Ok(status)) if status.success()), "{}", self.log(id));
     }
 
     /// Kills a node.

@@ -7,6 +7,7 @@ mod docs;
 mod encryption;
 mod failover;
 mod live;
+mod membership;
 mod mirror_sync;
 mod mirror_tools;
 mod mirrors;

@@ -95,6 +95,9 @@ fn unformatted(
             findings.error(format!("log.dirs: {} is not formatted", directory.display()), advice);
             continue;
         }
+        if config.controller_quorum_auto_format_enable() {
+            continue;
+        }
         let what = if directory.exists() { "is not formatted" } else { "does not exist" };
         let is_dynamic = config.is_controller() && config.controller_quorum_voters().is_empty();
         let format = match (has_others, is_dynamic) {

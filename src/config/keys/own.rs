@@ -25,6 +25,9 @@ pub static OWN: &[Key] = keys! {
         "Whether the console asks for passwords over plain HTTP from other machines.";
     "console.security.protocol": String = "PLAINTEXT", OneOf(&["PLAINTEXT", "SSL"]), Medium, ReadOnly,
         "Set to SSL to serve the console over HTTPS, with the ssl settings of a listener called console.";
+    "controller.quorum.auto.format.enable": Boolean = "false", Any, Medium, ReadOnly,
+        "Whether a node with an empty disk asks the controllers in controller.quorum.bootstrap.servers for the \
+         cluster, and formats the disk itself. A controller then also replaces its former self among the voters.";
     "diskless.buffer.bytes": Int = "134217728", AtLeast(1), Low, ReadOnly,
         "How many bytes of diskless topics may wait for their upload. Beyond that, producers must try again.";
     "diskless.cache.bytes": Long = "268435456", AtLeast(0), Medium, ReadOnly,
@@ -86,6 +89,9 @@ pub static OWN: &[Key] = keys! {
         "How many consumer instances of the HTTP interface one broker keeps.";
     "rest.enable": Boolean = "true", Any, Medium, ReadOnly,
         "Whether the listener of the schema registry also serves records and administration over HTTP.";
+    "safe.shutdown.timeout.ms": Long = "0", Between(0, 86_400_000), Medium, ReadOnly,
+        "How long a node that is told to stop serves on, until the quorum and its partitions can do without it. 0: it \
+         does not wait.";
     "sasl.oauthbearer.allowed.urls": List = "", List, Medium, PerBroker,
         "The URLs from which OAUTHBEARER may fetch keys and tokens. In Kafka this is a Java system property.";
     "schema.registry.allow.anonymous": Boolean = "false", Any, Low, ReadOnly,

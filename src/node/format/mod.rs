@@ -71,6 +71,8 @@ pub struct Request {
     pub has_dynamic_quorum: bool,
     /// The voters that a dynamic quorum begins with; none where they are unknown to this node.
     pub initial_voters: Option<Vec<InitialVoter>>,
+    /// The id of the metadata directory, unless the voters name it; with none it gets a new one.
+    pub directory_id: Option<Uuid>,
     /// `--release-version`.
     pub release_version: Option<MetadataVersion>,
     /// `--feature`.
@@ -98,6 +100,7 @@ impl Request {
             controller_listener_name: config.controller_listener_name(),
             has_dynamic_quorum: config.controller_quorum_voters().is_empty(),
             initial_voters: None,
+            directory_id: None,
             release_version: None,
             feature_levels: BTreeMap::new(),
             scram: Vec::new(),
@@ -287,11 +290,12 @@ impl Request {
             files.create_dir(&log).map_err(Error::io(log.display()))?;
             snapshot::write(files, &log, SnapshotId::BOOTSTRAP, snapshot)?;
         }
+        let given = me.map(|me| me.directory_id).or(self.directory_id.filter(|_| is_metadata));
         let properties = MetaProperties {
             version: 1,
             cluster_id: Some(self.cluster_id.clone()),
             node_id: Some(self.node_id),
-            directory_id: Some(me.map_or_else(Uuid::random, |me| me.directory_id)),
+            directory_id: Some(given.unwrap_or_else(Uuid::random)),
         };
         properties.write(files, directory)?;
         Ok(())
@@ -381,9 +385,17 @@ fn java_bytes(bytes: &[u8]) -> String {
 /// The cluster id in a node's log directories; none if they are new. An unreadable directory is skipped, but is an
 /// error if no other has the id: the node would seem to be new.
 pub fn stored_cluster(config: &Config) -> Result<Option<String>, Error> {
+    stored_cluster_in(&Disk, config)
+}
+
+/// As [`stored_cluster`], on any file system.
+pub(crate) fn stored_cluster_in(
+    files: &dyn Files,
+    config: &Config,
+) -> Result<Option<String>, Error> {
     let (mut stored, mut failed) = (None, None);
     for directory in config.log_dirs().into_iter().chain([config.metadata_log_dir()]) {
-        match MetaProperties::read(&Disk, &directory) {
+        match MetaProperties::read(files, &directory) {
             Ok(found) => stored = stored.or(found.and_then(|found| found.cluster_id)),
             Err(error) => failed = Some(error),
         }

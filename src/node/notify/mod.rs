@@ -87,6 +87,15 @@ impl Notifier {
         self.send(&format!("STATUS={}", why.replace('\n', " ")));
     }
 
+    /// Sends keep-alives for a node that has no actors yet, because its disk is empty. Never ends.
+    pub(super) async fn unformatted(&self) {
+        while let Some(pause) = self.pause() {
+            self.alive("the first controllers, to format its disk");
+            tokio::time::sleep(pause).await;
+        }
+        std::future::pending().await
+    }
+
     /// Sends a keep-alive. During startup, `waits_for` says what the node is waiting for.
     fn alive(&self, waits_for: &str) {
         let more = format!("EXTEND_TIMEOUT_USEC={}", MORE_TIME.as_micros());

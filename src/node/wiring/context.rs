@@ -54,6 +54,7 @@ pub(crate) fn build(
         Context {
             node_id: config.node_id(),
             cluster_id: cluster_id.to_owned(),
+            stage: Mutex::default(),
             clock: clock.clone(),
             shown: Arc::new(watch::Sender::new(-1)),
             partitions,

@@ -90,7 +90,7 @@ impl Features {
 }
 
 /// A child on its supervisor's thread, which `new` makes from a clone of `spec` at each start.
-fn child<S, A>(
+pub(crate) fn child<S, A>(
     name: &str,
     mailbox: usize,
     handle: &Handle<A>,

@@ -56,6 +56,7 @@ pub(crate) fn actor(parts: &Arc<NodeParts>, name: &str) -> Child {
         retry_backoff_ms: Millis::from(config.controller_quorum_retry_backoff_ms()),
         request_timeout_ms: Millis::from(config.controller_quorum_request_timeout_ms()),
         auto_join: config.controller_quorum_auto_join_enable(),
+        auto_format: config.controller_quorum_auto_format_enable(),
         peers: Arc::new(vltava_raft::peers::Links::new(links(), links(), links())),
         backup: parts.logs.files().is_disk().then_some(backup),
         seed: seed(),

@@ -85,6 +85,8 @@ pub struct QuorumSpec {
     pub request_timeout_ms: Millis,
     /// `controller.quorum.auto.join.enable`.
     pub auto_join: bool,
+    /// `controller.quorum.auto.format.enable`.
+    pub auto_format: bool,
     /// The connections to other nodes.
     pub peers: Arc<dyn Peers>,
     /// The backup of the latest snapshot, if one is kept.
@@ -194,6 +196,7 @@ impl QuorumActor {
             endpoints: spec.endpoints.clone(),
             is_host_guessed: spec.is_host_guessed,
             auto_join: spec.auto_join,
+            auto_format: spec.auto_format,
             fetch_timeout_ms: spec.fetch_timeout_ms,
             election_timeout_ms: spec.election_timeout_ms,
             election_backoff_max_ms: spec.election_backoff_max_ms,

@@ -12,6 +12,19 @@ use crate::machine::{Machine, Settings};
 use crate::voters::{KRAFT_VERSIONS, Voter};
 use vltava_protocol::types::{Millis, Offset};
 
+/// This process's place among the committed voters, as far as it has seen it while it had caught up.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Seat {
+    /// Neither this node nor its former self was seen among them.
+    Unknown,
+    /// Its former self is a voter: the same node with another directory.
+    Former,
+    /// Its former self was removed, and the node has not joined yet.
+    Vacant,
+    /// The node has been a voter. If it is none now, an operator has removed it.
+    Held,
+}
+
 impl Settings {
     /// Whether this node is a controller, and so may vote some day.
     pub(crate) const fn is_controller(&self) -> bool {
@@ -79,6 +92,47 @@ impl Machine {
         effects
     }
 
+    /// Notes this node's place among the voters. Old records of the log say nothing about it.
+    pub(crate) fn follow_seat(&mut self, now: Millis) {
+        let is_current = matches!(self.role, Role::Leader(_))
+            || self.role.known_leader().is_some() && self.has_caught_up();
+        let Some(committed) = self.committed.filter(|_| is_current && self.settings.auto_format)
+        else {
+            return;
+        };
+        let (me, Some(voters)) = (self.settings.me, self.history.at(committed).1) else { return };
+        self.seat = match (self.seat, voters.get(me.id)) {
+            (Seat::Held, _) => Seat::Held,
+            (_, Some(_)) if voters.contains(me) => Seat::Held,
+            (_, Some(_)) => Seat::Former,
+            (Seat::Former, None) => {
+                // The quorum is short of a voter now, so the request to join must not wait.
+                self.role.known_leader_mut().into_iter().for_each(|leader| leader.report_at = now);
+                Seat::Vacant
+            }
+            (seat, None) => seat,
+        };
+    }
+
+    /// Whether this node, while it is no voter, asks to become one.
+    fn wants_vote(&self) -> bool {
+        match self.seat {
+            Seat::Unknown => self.settings.auto_join,
+            Seat::Former | Seat::Vacant => true,
+            Seat::Held => false,
+        }
+    }
+
+    /// Whether this node looks after its own membership, and is on its way to become a voter.
+    pub(crate) fn is_joining(&self) -> bool {
+        let (settings, voters) = (&self.settings, self.history.voters());
+        let has_former_self = self.seat != Seat::Held && voters.get(settings.me.id).is_some();
+        settings.auto_format
+            && settings.is_controller()
+            && !voters.contains(settings.me)
+            && (self.wants_vote() || has_former_self)
+    }
+
     /// The request about its own voter entry (update, join or replace) that this node must send the leader, if any.
     fn report(&self) -> Option<Report> {
         let settings = &self.settings;
@@ -91,7 +145,8 @@ impl Machine {
                 .is_outdated_by(&settings.voter(), settings.is_host_guessed)
                 .then_some(Report::Update),
             Role::Follower(_) => (!leader.knows_me).then_some(Report::Update),
-            Role::Observer(_) if is_dynamic && settings.auto_join => {
+            // The former self leaves only when this node can take its place at once.
+            Role::Observer(_) if is_dynamic && self.wants_vote() && self.has_caught_up() => {
                 let earlier = voters.get(settings.me.id).map(|voter| voter.key);
                 Some(earlier.map_or(Report::Join, Report::Replace))
             }

@@ -24,7 +24,7 @@ use std::sync::Arc;
 
 use crate::machine::history::History;
 use crate::machine::leader::Waiting;
-use crate::machine::membership::may_stand;
+use crate::machine::membership::{Seat, may_stand};
 use crate::machine::role::{
     Ballot, Candidate, Follower, KnownLeader, Observer, Prospective, Resigned, Role, Unattached,
 };
@@ -56,6 +56,8 @@ pub struct Settings {
     pub is_host_guessed: bool,
     /// `controller.quorum.auto.join.enable`.
     pub auto_join: bool,
+    /// `controller.quorum.auto.format.enable`: the node replaces its former self, and stays out once it was removed.
+    pub auto_format: bool,
     /// `controller.quorum.fetch.timeout.ms`.
     pub fetch_timeout_ms: Millis,
     /// `controller.quorum.election.timeout.ms`.
@@ -81,6 +83,7 @@ pub struct Machine {
     pub(super) lost: OffsetAndEpoch,
     /// When to fetch again, during the backoff after a failed fetch.
     pub(super) retry_at: Option<Millis>,
+    pub(super) seat: Seat,
     pub(super) random: Random,
 }
 
@@ -97,9 +100,9 @@ impl Machine {
         let epoch = state.epoch.max(shape.last_epoch());
         let role = Role::Resigned(Resigned { epoch, election_at: None });
         let lost = OffsetAndEpoch::default();
-        let (committed, retry_at) = (None, None);
+        let (committed, retry_at, seat) = (None, None, Seat::Unknown);
         let mut machine =
-            Self { settings, history, shape, role, committed, lost, retry_at, random };
+            Self { settings, history, shape, role, committed, lost, retry_at, seat, random };
         machine.role = machine.first_role(epoch, state, now);
         machine
     }
@@ -256,6 +259,7 @@ impl Machine {
     fn take_in(&mut self, event: Event, now: Millis) -> Vec<Effect> {
         let mut effects = self.react(event, now);
         effects.extend(self.follow_voters(now));
+        self.follow_seat(now);
         effects
     }
 

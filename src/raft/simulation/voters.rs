@@ -40,7 +40,11 @@ impl World {
         let Voter { key: me, endpoints, .. } = voter(key(id, directory));
         match directory {
             0 => settings(id),
-            _ => Settings { me, endpoints, auto_join: self.joins, ..settings(id) },
+            _ => {
+                // Some of the nodes that join stay out once they were removed.
+                let (auto_join, auto_format) = (self.joins, self.joins && id % 2 == 0);
+                Settings { me, endpoints, auto_join, auto_format, ..settings(id) }
+            }
         }
     }
 

@@ -28,6 +28,7 @@ use crate::audit::Audit;
 use crate::broker::healer_reports::HealerReports;
 use crate::broker::in_sync_actor::InSync;
 use crate::telemetry::Telemetry;
+use vltava_client::membership::Stage;
 use vltava_config::Config;
 use vltava_controller::client::ControllerClient;
 use vltava_controller::requests::RequestContext;
@@ -286,8 +287,10 @@ pub trait MirrorService: Any + Send + Sync {
 pub struct Context {
     /// This node's id.
     pub node_id: NodeId,
-    /// The cluster's id.
+    /// The cluster's id; empty while the node waits to format its disk.
     pub cluster_id: String,
+    /// The node's stage, which others ask for before they format a disk or stop.
+    pub stage: Mutex<Stage>,
     /// The clock.
     pub clock: Clock,
     /// The node's configuration, dynamic values included.

@@ -112,10 +112,29 @@ pub enum Refusal {
     /// The request decodes, but its values are invalid. The text is Kafka's.
     #[error("{0}")]
     Nonsense(&'static str),
+    /// The node has no cluster yet. To the other nodes it must look as if it were down.
+    #[error("this node is not formatted yet")]
+    NotFormatted,
 }
 
 /// The memory limit for the elements of a request's arrays: a million of the largest. Records do not count.
 const ARRAYS_BYTES_MAX: usize = 64 << 20;
+
+/// Checks that the connection and the node are in a state for this API.
+fn admit(context: &Context, session: &Session, key: ApiKey, now: Instant) -> Result<(), Refusal> {
+    use ApiKey::{ApiVersions, DescribeCluster, SaslAuthenticate, SaslHandshake};
+    if !session.authentication.admits(key, now) {
+        return Err(Refusal::Nonsense(
+            "a request before authentication, or after the session has expired",
+        ));
+    }
+    if context.cluster_id.is_empty()
+        && !matches!(key, ApiVersions | SaslHandshake | SaslAuthenticate | DescribeCluster)
+    {
+        return Err(Refusal::NotFormatted);
+    }
+    Ok(())
+}
 
 /// Whether the frame that begins with these bytes may be started before earlier requests are answered.
 ///
@@ -152,11 +171,7 @@ pub fn dispatch(
     let row = ApiKey::from_code(api_key).and_then(|key| table::find(key, session.kind));
     let row = row.or_else(|| schemas::envelope::row(context, session, api_key));
     let Some(row) = row else { return Err(Refusal::Unsupported { api_key, version }) };
-    if !session.authentication.admits(row.key, began) {
-        return Err(Refusal::Nonsense(
-            "a request before authentication, or after the session has expired",
-        ));
-    }
+    admit(context, session, row.key, began)?;
     // ApiVersions is answered in any version, or a newer client could not connect. Its header may be newer than version
     // 1, but begins in the same way, and the rest is not read.
     let supported = row.key.versions().contains(&version);

@@ -22,7 +22,7 @@ use super::connection::{Closed, Connection, ConnectionSettings};
 use super::handshake::{CurrentSecurity, greet};
 use super::limits::{ConnectionLimits, Counted};
 use crate::api::context::{Context as ApiContext, Mute, Session};
-use crate::api::{authorize, share_end};
+use crate::api::{Refusal, authorize, share_end};
 use vltava_network::tls::PeerChain;
 use vltava_network::transport::{Admission, Detached, Listener, Stream};
 use vltava_protocol::types::Millis;
@@ -285,6 +285,8 @@ fn prepared(stream: Stream) -> std::io::Result<Detached> {
 fn log_close(session: &Session, closed: &Closed) {
     let (listener, peer) = (&session.listener, session.peer);
     match closed {
+        // The other nodes try again many times a second.
+        Closed::Refused(Refusal::NotFormatted) => {}
         Closed::Refused(_) | Closed::Frame(_) | Closed::SlowFrame => {
             tracing::info!(%listener, %peer, why = %closed, "connection closed on a bad request");
         }

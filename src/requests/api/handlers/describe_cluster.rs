@@ -7,9 +7,11 @@
 
 use crate::api::context::Call;
 use crate::api::permissions;
+use vltava_client::membership::Report;
 use vltava_metadata::Image;
 use vltava_protocol::error::{ApiError, ErrorCode};
-use vltava_protocol::types::NONE;
+use vltava_protocol::extensions::tag;
+use vltava_protocol::types::{NONE, host_port};
 use vltava_protocol::wire::api_key::ListenerKind;
 use vltava_protocol::wire::messages::describe_cluster::{
     DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse,
@@ -66,14 +68,36 @@ pub(crate) async fn handle(
     } else {
         i32::MIN
     };
-    Ok(DescribeClusterResponse {
+    let mut response = DescribeClusterResponse {
         endpoint_type,
         cluster_id: call.context.cluster_id.clone(),
         controller_id: controller_id.unwrap_or(NONE),
         brokers,
         cluster_authorized_operations: operations,
         ..Default::default()
-    })
+    };
+    if request.unknown_tags.get(tag::MEMBERSHIP).is_some() {
+        membership(&call).attach(&mut response.unknown_tags);
+    }
+    Ok(response)
+}
+
+/// The report for another node, which is about to format its disk or to stop.
+fn membership(call: &Call) -> Report {
+    let quorum = &call.context.quorum;
+    let voters = quorum.voters();
+    // Clients of a broker's listener need no permission here, and learn nothing about the controllers.
+    let voters = voters.iter().filter(|_| call.session.kind == ListenerKind::Controller);
+    let voters = voters.filter_map(|voter| {
+        let (key, at) = (voter.key, voter.at(quorum.listener())?);
+        Some(format!("{}@{}:{}", key.id, host_port(&at.host, at.port), key.directory_id))
+    });
+    Report {
+        stage: call.context.stage.lock().clone(),
+        has_leader: quorum.hears_leader(),
+        is_joining: quorum.is_joining(),
+        voters: voters.collect::<Vec<_>>().join(","),
+    }
 }
 
 fn brokers(image: &Image, listener: &str, fenced_too: bool) -> Vec<DescribeClusterBroker> {

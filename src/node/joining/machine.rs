@@ -1,0 +1,244 @@
+//! The decisions of a node with an empty disk: the answers of all first controllers in, the next step out. Pure.
+//!
+//! # Why there is never a second cluster
+//!
+//! * Only the founder begins one: the first of the addresses, on which all must agree. A controller that changes its
+//!   mind about the founder takes another directory id.
+//! * The founder needs two rounds in a row in which every first controller is empty, with the same directory id. So
+//!   there was a moment, between the rounds, at which all were empty together.
+//! * A controller stops saying that it is empty before it asks the question whose answer it acts on. So an answer that
+//!   was under way at that moment brings no earlier cluster back.
+//! * The first voters are the directories of all first controllers. A cluster does nothing before a majority of them is
+//!   formatted for it, and from then on it survives the loss of a minority, the founder included.
+//! * Other nodes join only a cluster that has a leader, so they never take the id of one that came to nothing.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::format::{InitialVoter, parse_voters};
+use vltava_client::membership::{Answer, Empty, Stage};
+use vltava_protocol::types::{Uuid, host_port};
+
+/// The host and port of a first controller.
+pub(super) type Address = (String, u16);
+/// The answers of one round, or the reasons why there are none. It has every first controller.
+pub(super) type Round = BTreeMap<Address, Result<Answer, String>>;
+
+/// The next step of a node with an empty disk.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Step {
+    /// Ask again after a pause. The text names the obstacle.
+    Wait(String),
+    /// Ask again at once.
+    Confirm,
+    /// Format for a new cluster with these voters.
+    Begin(Vec<InitialVoter>),
+    /// Format for this cluster; with its voters if this node is one of the first.
+    Join(String, Option<Vec<InitialVoter>>),
+}
+
+/// The start-up rule of one node.
+#[derive(Debug)]
+pub(super) struct Machine {
+    me: Empty,
+    /// The cluster id that the operator has given, if any.
+    expected: Option<String>,
+    /// Whether a sole first controller is known to be this one. A shared address may lead each node to itself.
+    may_be_alone: bool,
+    /// The step that the last round has suggested, and that the next one must confirm.
+    proposed: Option<Step>,
+}
+
+/// An address as `host:port`.
+pub(super) fn text((host, port): &Address) -> String {
+    host_port(host, *port)
+}
+
+impl Machine {
+    pub(super) const fn new(me: Empty, expected: Option<String>, may_be_alone: bool) -> Self {
+        Self { me, expected, may_be_alone, proposed: None }
+    }
+
+    /// This node's answer to others. It must be in effect before the next round begins.
+    pub(super) fn stage(&self) -> Stage {
+        match self.proposed {
+            Some(Step::Join(..)) => Stage::Formatting,
+            _ => Stage::Empty(self.me.clone()),
+        }
+    }
+
+    /// Takes in a round that began after the last call.
+    pub(super) fn step(&mut self, round: &Round) -> Step {
+        let step = self.join(round).unwrap_or_else(|| self.begin(round));
+        match (self.proposed.take(), step) {
+            (_, step @ Step::Wait(_)) | (Some(Step::Join(..)), step @ Step::Join(..)) => step,
+            (Some(proposed), step) if proposed == step => step,
+            (_, step) => {
+                self.proposed = Some(step);
+                Step::Confirm
+            }
+        }
+    }
+
+    /// The step if some controller is in a cluster.
+    fn join(&self, round: &Round) -> Option<Step> {
+        let answers = round.iter().filter_map(|(at, answer)| Some((at, answer.as_ref().ok()?)));
+        let members: Vec<_> = answers.filter(|(_, one)| !one.cluster_id.is_empty()).collect();
+        let mut obstacle = None;
+        for (address, answer) in &members {
+            let id = &answer.cluster_id;
+            let voters = parse_voters(&answer.report.voters).unwrap_or_default();
+            let is_me = |voter: &InitialVoter| {
+                (voter.id, voter.directory_id) == (self.me.node_id, self.me.directory_id)
+            };
+            let agreeing = members.iter().filter(|(_, other)| other.cluster_id == *id).count();
+            // An address may lead to a node of another cluster, whose controllers have other addresses.
+            let is_listed = round.keys().any(|first| {
+                answer.addresses.contains(&text(first))
+                    || voters.iter().any(|voter| voter.host == first.0 && voter.port == first.1)
+            });
+            let is_trusted = self.expected.is_some()
+                || agreeing > round.len() / 2
+                || agreeing == members.len() && is_listed;
+            let why = match &self.expected {
+                Some(expected) if expected != id => format!("but this node's id is {expected}"),
+                _ if voters.iter().any(is_me) => return Some(Step::Join(id.clone(), Some(voters))),
+                _ if !is_trusted && agreeing < members.len() => {
+                    "but another controller is in another cluster".to_owned()
+                }
+                _ if !is_trusted => "whose controllers advertise none of the addresses in \
+                                     controller.quorum.bootstrap.servers"
+                    .to_owned(),
+                _ if answer.report.has_leader => return Some(Step::Join(id.clone(), None)),
+                _ => "which has no leader: a majority of its voters must run, with their disks"
+                    .to_owned(),
+            };
+            obstacle.get_or_insert(format!("{} is in the cluster {id}, {why}", text(address)));
+        }
+        obstacle.map(Step::Wait)
+    }
+
+    /// The step if no controller that has answered is in a cluster.
+    fn begin(&self, round: &Round) -> Step {
+        let mut voters = Vec::new();
+        let mut ids = BTreeSet::new();
+        for (address, answer) in round {
+            let why = match answer.as_ref().map(|answer| &answer.report.stage) {
+                Err(why) => format!("does not answer: {why}"),
+                Ok(Stage::Empty(empty)) if empty.founder != self.me.founder => {
+                    "has another first address in controller.quorum.bootstrap.servers".to_owned()
+                }
+                Ok(Stage::Empty(empty)) if !ids.insert(empty.node_id) => {
+                    format!("is node {}, and so is another address", empty.node_id)
+                }
+                Ok(Stage::Empty(empty)) => {
+                    let (id, directory_id) = (empty.node_id, empty.directory_id);
+                    let (host, port) = address.clone();
+                    voters.push(InitialVoter { id, directory_id, host, port });
+                    continue;
+                }
+                Ok(_) => "is about to join a cluster".to_owned(),
+            };
+            return Step::Wait(format!("{} {why}", text(address)));
+        }
+        let first = voters.first().map_or(Uuid::ZERO, |voter| voter.directory_id);
+        if first != self.me.directory_id {
+            return Step::Wait(format!("{} has not begun the cluster yet", self.me.founder));
+        }
+        if voters.len() == 1 && !self.may_be_alone {
+            return Step::Wait(format!(
+                "the only first controller is {}, and this one advertises another address",
+                self.me.founder
+            ));
+        }
+        Step::Begin(voters)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use vltava_client::membership::Report;
+
+    fn me(node_id: i32, disk: u8) -> Empty {
+        let directory_id = Uuid::from_bytes([disk * 16 + node_id as u8; 16]);
+        Empty { node_id, directory_id, founder: "c:1".to_owned() }
+    }
+
+    fn of(stage: Stage) -> Result<Answer, String> {
+        Ok(Answer { report: Report { stage, ..Report::default() }, ..Answer::default() })
+    }
+
+    fn empty(node_id: i32, disk: u8) -> Result<Answer, String> {
+        of(Stage::Empty(me(node_id, disk)))
+    }
+
+    /// A member of a cluster whose voters are the first disks of three nodes on `host`.
+    fn member(cluster_id: &str, host: &str, has_leader: bool) -> Result<Answer, String> {
+        let voters = [1, 2, 3].map(|id| format!("{id}@{host}:{id}:{}", me(id, 1).directory_id));
+        let report = Report { has_leader, voters: voters.join(","), ..Report::default() };
+        Ok(Answer { cluster_id: cluster_id.to_owned(), addresses: Vec::new(), report })
+    }
+
+    fn round(answers: &[Result<Answer, String>]) -> Round {
+        (1..).map(|port| ("c".to_owned(), port)).zip(answers.iter().cloned()).collect()
+    }
+
+    /// The outcome of two equal rounds.
+    fn twice(me: Empty, expected: Option<&str>, answers: &[Result<Answer, String>]) -> String {
+        let mut machine = Machine::new(me, expected.map(str::to_owned), false);
+        let first = machine.step(&round(answers));
+        assert!(matches!(first, Step::Wait(_) | Step::Confirm), "{first:?}");
+        match machine.step(&round(answers)) {
+            Step::Wait(why) => why,
+            Step::Begin(voters) => format!("begin with {}", voters.len()),
+            Step::Join(id, voters) => format!("join {id} as a voter: {}", voters.is_some()),
+            Step::Confirm => panic!("a third round"),
+        }
+    }
+
+    #[test]
+    fn only_the_founder_begins_and_only_if_all_are_empty() {
+        let with = |third| twice(me(1, 1), None, &[empty(1, 1), empty(2, 1), third]);
+        assert_eq!(with(empty(3, 1)), "begin with 3");
+        assert_eq!(with(Err("refused".into())), "c:3 does not answer: refused");
+        assert_eq!(with(of(Stage::Formatting)), "c:3 is about to join a cluster");
+        assert_eq!(with(empty(2, 2)), "c:3 is node 2, and so is another address");
+        let other = Empty { founder: "c:2".to_owned(), ..me(3, 1) };
+        assert!(with(of(Stage::Empty(other))).contains("another first address"));
+        let all = [empty(1, 1), empty(2, 1), empty(3, 1)];
+        assert_eq!(twice(me(2, 1), None, &all), "c:1 has not begun the cluster yet");
+        assert!(twice(me(1, 1), None, &all[..1]).contains("advertises another address"));
+    }
+
+    #[test]
+    fn a_disk_that_changes_between_two_rounds_needs_a_third() {
+        let mut machine = Machine::new(me(1, 1), None, false);
+        assert_eq!(machine.step(&round(&[empty(1, 1), empty(2, 1)])), Step::Confirm);
+        let changed = round(&[empty(1, 1), empty(2, 2)]);
+        assert_eq!(machine.step(&changed), Step::Confirm);
+        assert!(matches!(machine.step(&changed), Step::Begin(_)));
+    }
+
+    #[test]
+    fn a_stale_answer_of_a_founder_that_has_lost_its_disk_is_not_followed() {
+        let mut machine = Machine::new(me(2, 1), None, false);
+        assert_eq!(machine.step(&round(&[member("X", "c", false), empty(2, 1)])), Step::Confirm);
+        assert_eq!(machine.stage(), Stage::Formatting);
+        assert!(matches!(machine.step(&round(&[empty(1, 2), of(machine.stage())])), Step::Wait(_)));
+        assert_eq!(machine.stage(), Stage::Empty(me(2, 1)));
+    }
+
+    #[test]
+    fn a_new_disk_joins_only_its_own_cluster_and_only_under_a_leader() {
+        let with = |id, second, third| twice(me(1, 2), id, &[empty(1, 2), second, third]);
+        let (ours, foreign) = (|| member("X", "c", true), || member("Y", "elsewhere", true));
+        assert_eq!(with(None, ours(), Err(String::new())), "join X as a voter: false");
+        assert!(with(None, member("X", "c", false), empty(3, 1)).contains("has no leader"));
+        assert!(with(None, foreign(), empty(3, 1)).contains("advertise none of the addresses"));
+        assert!(with(None, foreign(), ours()).contains("another cluster"));
+        assert_eq!(with(Some("X"), foreign(), ours()), "join X as a voter: false");
+        assert!(with(Some("X"), foreign(), foreign()).contains("this node's id is X"));
+        let first = [empty(1, 2), member("X", "c", false), empty(3, 1)];
+        assert_eq!(twice(me(3, 1), None, &first), "join X as a voter: true");
+    }
+}

@@ -1,0 +1,193 @@
+//! Decides whether a node may stop now: the quorum keeps its majority, and no partition falls below
+//! `min.insync.replicas`. Pure.
+//!
+//! Two nodes must not both count on the other. So a node first claims its stop, then asks the others again, and stops
+//! only if that is safe without all that claim the same. Of two such nodes at least one sees the other's claim. The one
+//! with the higher id then takes its claim back.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use vltava_client::membership::Stage;
+use vltava_protocol::types::NodeId;
+
+/// The stages of the other nodes of one role. Those that do not answer, or cannot do their part yet, are missing.
+pub(super) type Peers = BTreeMap<NodeId, Stage>;
+
+/// A partition for which this node is in sync.
+#[derive(Clone, Debug)]
+pub(super) struct Partition {
+    pub(super) name: String,
+    pub(super) isr: Vec<NodeId>,
+    pub(super) replicas: usize,
+    pub(super) min_isr: usize,
+}
+
+/// One survey of the cluster.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Survey {
+    /// The other voters; none if this node has no vote.
+    pub(super) voters: Option<Peers>,
+    pub(super) voter_count: usize,
+    /// The voters that keep up with the leader; none if there is no leader.
+    pub(super) caught_up: Option<BTreeSet<NodeId>>,
+    /// Whether another controller is about to become a voter.
+    pub(super) is_growing: bool,
+    pub(super) brokers: Peers,
+    pub(super) partitions: Vec<Partition>,
+}
+
+/// The next step of a node that was told to stop.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Step {
+    /// Take back any claim, and look again after a pause. The text names the obstacle.
+    Wait(String),
+    /// Claim the stop, and look again.
+    Claim,
+    Stop,
+}
+
+/// The stop rule of one node.
+#[derive(Debug)]
+pub(super) struct Machine {
+    me: NodeId,
+    has_claimed: bool,
+    /// Whether another node was seen stopping.
+    has_company: bool,
+}
+
+impl Machine {
+    pub(super) const fn new(me: NodeId) -> Self {
+        Self { me, has_claimed: false, has_company: false }
+    }
+
+    /// Takes in a survey that began after the last step was shown to others.
+    pub(super) fn step(&mut self, survey: &Survey) -> Step {
+        let mut peers = survey.voters.iter().flatten().chain(&survey.brokers);
+        self.has_company |= peers.any(|(_, stage)| *stage != Stage::Serving);
+        let step = match self.obstacle(survey, NodeId::MAX) {
+            None if self.has_claimed => Step::Stop,
+            None => Step::Claim,
+            Some(_) if self.has_claimed && self.obstacle(survey, self.me).is_none() => Step::Claim,
+            Some(why) => Step::Wait(why),
+        };
+        self.has_claimed = step == Step::Claim;
+        step
+    }
+
+    /// The harm of a stop, if the claims of nodes up to the id `claims` succeed.
+    fn obstacle(&self, survey: &Survey, claims: NodeId) -> Option<String> {
+        let stays = |peers: &Peers, id: NodeId| match peers.get(&id) {
+            Some(Stage::Serving | Stage::Waiting) => true,
+            Some(Stage::Claiming) => id > claims,
+            _ => false,
+        };
+        // If all nodes of a role are told to stop, nobody means to keep them available.
+        let all_stop = |peers: &Peers| {
+            (self.has_company || survey.caught_up.is_none())
+                && peers.values().all(|stage| *stage != Stage::Serving)
+        };
+        let voters = survey.voters.as_ref().filter(|voters| !all_stop(voters));
+        let partitions = if all_stop(&survey.brokers) { &[][..] } else { &survey.partitions[..] };
+        let Some(caught_up) = &survey.caught_up else {
+            let is_needed = voters.is_some() || !partitions.is_empty();
+            return is_needed.then(|| "there is no active controller".to_owned());
+        };
+        // One or two voters never have one to spare.
+        if let Some(voters) = voters.filter(|_| survey.voter_count > 2 || survey.is_growing) {
+            let left = caught_up.iter().filter(|id| stays(voters, **id)).count();
+            if left <= survey.voter_count / 2 {
+                let count = survey.voter_count;
+                return Some(format!("the quorum would keep only {left} of its {count} voters"));
+            }
+        }
+        partitions.iter().find_map(|Partition { name, isr, replicas, min_isr }| {
+            let left = isr.iter().filter(|id| stays(&survey.brokers, **id)).count();
+            // No wait gives a partition more replicas than it has.
+            let needed = (*min_isr).min(replicas.saturating_sub(1));
+            (left < needed)
+                .then(|| format!("{name} would keep {left} replicas in sync, and needs {needed}"))
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use vltava_protocol::random::Random;
+
+    /// The survey of node `me` among nodes with both roles, whose ids are the indexes. None is a node that is down.
+    fn survey(me: usize, stages: &[Option<Stage>], min_isr: usize) -> Survey {
+        let all = 0..stages.len() as NodeId;
+        let others = all.clone().zip(stages).filter(|(id, _)| *id != me as NodeId);
+        let peers: Peers = others.filter_map(|(id, stage)| Some((id, stage.clone()?))).collect();
+        let (isr, replicas) = (all.clone().collect(), stages.len());
+        Survey {
+            voters: Some(peers.clone()),
+            voter_count: stages.len(),
+            caught_up: Some(all.collect()),
+            is_growing: false,
+            brokers: peers,
+            partitions: vec![Partition { name: "t-0".to_owned(), isr, replicas, min_isr }],
+        }
+    }
+
+    fn outcome(survey: &Survey) -> String {
+        let mut machine = Machine::new(0);
+        assert_ne!(machine.step(survey), Step::Stop, "a stop without a claim");
+        match machine.step(survey) {
+            Step::Wait(why) => why,
+            step => format!("{step:?}"),
+        }
+    }
+
+    #[test]
+    fn a_node_waits_only_if_that_can_help() {
+        let (up, waiting) = (|| Some(Stage::Serving), || Some(Stage::Waiting));
+        assert_eq!(outcome(&survey(0, &[up(), up(), up()], 2)), "Stop");
+        let one_down = survey(0, &[up(), up(), None], 2);
+        assert_eq!(outcome(&one_down), "the quorum would keep only 1 of its 3 voters");
+        let broker = Survey { voters: None, ..one_down };
+        assert_eq!(outcome(&broker), "t-0 would keep 1 replicas in sync, and needs 2");
+        assert_eq!(outcome(&Survey { caught_up: None, ..broker }), "there is no active controller");
+        let lagging =
+            Survey { caught_up: Some([0, 1].into()), ..survey(0, &[up(), up(), up()], 1) };
+        assert!(outcome(&lagging).contains("the quorum"));
+        assert_eq!(outcome(&survey(0, &[up()], 1)), "Stop", "a single node");
+        let pair = survey(0, &[up(), up()], 2);
+        assert_eq!(outcome(&pair), "Stop", "a pair has nothing to spare");
+        assert!(outcome(&Survey { is_growing: true, ..pair }).contains("the quorum"));
+        assert!(outcome(&survey(0, &[up(), None], 1)).contains("t-0"), "the last copy");
+        assert_eq!(outcome(&survey(0, &[up(), waiting(), None], 2)), "Stop", "all are stopping");
+        let last = Survey { caught_up: None, ..survey(0, &[up(), None, None], 2) };
+        assert_eq!(outcome(&last), "Stop", "the last node");
+    }
+
+    #[test]
+    fn of_nodes_that_are_told_together_exactly_those_stop_that_can_be_spared() {
+        vltava_testing::for_seeds("STOP_", 500, |seed| {
+            let mut random = Random::new(seed);
+            let count = 3 + 2 * random.below(2);
+            let mut stages = vec![Some(Stage::Waiting); count];
+            stages[count - 1] = Some(Stage::Serving);
+            let mut machines: Vec<_> = (0..count as NodeId - 1).map(Machine::new).collect();
+            // Each node collects the answers one by one, while the others go on.
+            let mut heard = vec![Vec::new(); count];
+            for _ in 0..2_000 {
+                let me = random.below(count - 1);
+                let next = heard[me].len();
+                if next < count {
+                    heard[me].push(stages[next].clone());
+                } else if stages[me] != Some(Stage::Leaving) {
+                    let answers = std::mem::take(&mut heard[me]);
+                    stages[me] = Some(match machines[me].step(&survey(me, &answers, 2)) {
+                        Step::Wait(_) => Stage::Waiting,
+                        Step::Claim => Stage::Claiming,
+                        Step::Stop => Stage::Leaving,
+                    });
+                }
+            }
+            let stopped = stages.iter().filter(|stage| **stage == Some(Stage::Leaving)).count();
+            assert_eq!(stopped, count / 2, "{stages:?}");
+        });
+    }
+}
