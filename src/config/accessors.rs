@@ -76,6 +76,7 @@ accessors! {
     // Security.
     pub audit_log_events: text = "audit.log.events";
     pub audit_log_topic: text = "audit.log.topic";
+    pub authorizer_groups_enable: bool = "authorizer.groups.enable";
     pub delegation_token_expiry_check_interval_ms: i64 = "delegation.token.expiry.check.interval.ms";
     pub delegation_token_expiry_time_ms: i64 = "delegation.token.expiry.time.ms";
     pub delegation_token_max_lifetime_ms: i64 = "delegation.token.max.lifetime.ms";

@@ -35,7 +35,6 @@ use vltava_protocol::wire::messages::envelope::EnvelopeRequest;
 use vltava_protocol::wire::messages::incremental_alter_configs::{
     IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
 };
-use vltava_protocol::wire::stored::principal::DefaultPrincipalData;
 use vltava_raft::Quorum;
 use vltava_raft::machine::LeaderAndEpoch;
 
@@ -274,12 +273,7 @@ impl ControllerClient {
 
 /// Puts a client's request into an envelope.
 fn enclose<R: Request>(request: &R, origin: Origin<'_>) -> Result<EnvelopeRequest, EncodeError> {
-    let principal = DefaultPrincipalData {
-        r#type: origin.principal.kind().to_owned(),
-        name: origin.principal.name().to_owned(),
-        token_authenticated: origin.principal.is_by_token(),
-        ..Default::default()
-    };
+    let principal = origin.principal.to_wire();
     let Origin { version, correlation_id, client_id, .. } = origin;
     Ok(EnvelopeRequest {
         request_data: exchange::encode(request, version, correlation_id, client_id)?,

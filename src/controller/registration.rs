@@ -146,6 +146,7 @@ impl Machine {
             self.check_directories(request)?;
         }
         self.check_features(&request.features)?;
+        self.check_groups(request.features.iter().map(|feature| feature.name.as_str()))?;
         self.check_software(&request.unknown_tags)
     }
 
@@ -267,7 +268,8 @@ impl Machine {
             });
         }
         // Refusing a Kafka controller's registration only informs the operator: it stays a voter in the quorum.
-        if let Err(error) = self.check_software(&request.unknown_tags) {
+        let checked = self.check_groups(request.features.iter().map(|one| one.name.as_str()));
+        if let Err(error) = checked.and_then(|()| self.check_software(&request.unknown_tags)) {
             tracing::info!(controller = request.controller_id, %error, "controller registration refused");
             return Decision::reply(ControllerRegistrationResponse {
                 error_code: error.code.code(),

@@ -1,11 +1,13 @@
 //! ACLs by id and by pattern: a search finds the ACLs of one request without a look at the others. Decisions are in
 //! `security`.
 
+use std::ops::Bound;
 use std::sync::Arc;
 
 use imbl::OrdMap;
 
 use vltava_protocol::acl::Acl;
+use vltava_protocol::principal::is_group_or_role;
 use vltava_protocol::types::Uuid;
 
 /// The protocol's number for a pattern that is a whole name.
@@ -17,6 +19,8 @@ pub const PREFIXED: i8 = 4;
 #[derive(Clone, Debug, Default)]
 pub struct Rules {
     by_principal: OrdMap<Arc<str>, Arc<[Arc<Acl>]>>,
+    /// How many of the principals are groups or roles.
+    groups: usize,
 }
 
 impl Rules {
@@ -25,9 +29,29 @@ impl Rules {
         self.by_principal.get(principal).map_or(&[], |acls| acls)
     }
 
+    /// Whether an ACL names a group or a role.
+    pub const fn has_groups(&self) -> bool {
+        self.groups > 0
+    }
+
+    /// The ACLs of all principals that begin with `kind`, such as `Group:`.
+    pub fn of_kind<'a>(&'a self, kind: &'a str) -> impl Iterator<Item = &'a Acl> {
+        let rest = self.by_principal.range::<_, str>((Bound::Included(kind), Bound::Unbounded));
+        rest.take_while(move |(principal, _)| principal.starts_with(kind))
+            .flat_map(|(_, acls)| acls.iter().map(|acl| &**acl))
+    }
+
+    /// The first ACL in the order of principals.
+    pub fn first(&self) -> Option<&Acl> {
+        self.by_principal.get_min().and_then(|(_, acls)| acls.first()).map(|acl| &**acl)
+    }
+
     fn change(&mut self, principal: &str, change: impl FnOnce(&mut Vec<Arc<Acl>>)) {
         let mut acls = self.about(principal).to_vec();
+        let is_group = is_group_or_role(principal);
+        self.groups -= usize::from(is_group && !acls.is_empty());
         change(&mut acls);
+        self.groups += usize::from(is_group && !acls.is_empty());
         if acls.is_empty() {
             self.by_principal.remove(principal);
         } else {
@@ -112,6 +136,8 @@ pub struct AclsImage {
     by_id: OrdMap<Uuid, Arc<Acl>>,
     /// The ACLs of `by_id`, indexed by resource type for searches. Two images are equal if `by_id` is equal.
     by_kind: OrdMap<i8, Patterns>,
+    /// The ACLs of `by_id` that give or withhold roles, so that a login finds its roles without a look at the others.
+    bindings: Rules,
 }
 
 impl PartialEq for AclsImage {
@@ -124,6 +150,16 @@ impl AclsImage {
     /// The ACLs by id.
     pub const fn by_id(&self) -> &OrdMap<Uuid, Arc<Acl>> {
         &self.by_id
+    }
+
+    /// The ACLs that give or withhold roles.
+    pub const fn bindings(&self) -> &Rules {
+        &self.bindings
+    }
+
+    /// Whether `other` is a clone of this image, with no change since. Costs one comparison.
+    pub fn is_unchanged(&self, other: &Self) -> bool {
+        self.by_id.ptr_eq(&other.by_id)
     }
 
     /// The patterns of a kind of resource.
@@ -149,7 +185,7 @@ impl AclsImage {
         if let Some(before) = self.by_id.insert(id, acl.clone()) {
             self.forget(&before);
         }
-        self.by_kind.entry(acl.resource_type).or_default().change(&acl, |acls| {
+        self.change(&acl, |acls| {
             let place = acls.partition_point(|known| **known < *acl);
             acls.insert(place, acl.clone());
         });
@@ -162,9 +198,15 @@ impl AclsImage {
         true
     }
 
+    fn change(&mut self, acl: &Acl, change: impl Fn(&mut Vec<Arc<Acl>>)) {
+        if acl.bound_role().is_some() {
+            self.bindings.change(&acl.principal, &change);
+        }
+        self.by_kind.entry(acl.resource_type).or_default().change(acl, change);
+    }
+
     fn forget(&mut self, acl: &Acl) {
-        let Some(patterns) = self.by_kind.get_mut(&acl.resource_type) else { return };
-        patterns.change(acl, |acls| {
+        self.change(acl, |acls| {
             if let Ok(place) = acls.binary_search_by(|known| (**known).cmp(acl)) {
                 acls.remove(place);
             }

@@ -1,6 +1,10 @@
 //! An ACL as a value, for clients and for the metadata.
 
+use crate::principal::{ROLE, is_group_or_role};
 use crate::wire::stored::metadata::AccessControlEntryRecord;
+
+/// The start of the topic names that stand for roles. No real topic has a slash in its name.
+pub const ROLES: &str = "/roles/";
 
 /// One ACL. The numbers are the protocol's. The order is the one in which Kafka checks the ACLs of a resource.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
@@ -35,6 +39,19 @@ impl Acl {
             operation,
             permission_type,
         }
+    }
+
+    /// The role that this ACL gives or withholds: it is for `Read` or `All` on the literal topic `/roles/NAME`. Roles
+    /// do not nest, so its principal is no role.
+    pub fn bound_role(&self) -> Option<&str> {
+        let is_binding =
+            matches!(self.codes(), [2, 3, 2 | 3, _]) && !self.principal.starts_with(ROLE);
+        self.resource_name.strip_prefix(ROLES).filter(|name| is_binding && !name.is_empty())
+    }
+
+    /// Whether this ACL denies something to a group or a role. Kafka's nodes would ignore it.
+    pub fn is_group_denial(&self) -> bool {
+        self.permission_type == 2 && is_group_or_role(&self.principal)
     }
 
     /// The ACL's four protocol codes, in the order of [`Acl::new`].

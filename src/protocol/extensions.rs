@@ -13,6 +13,8 @@ pub mod tag {
     pub const VLTAVA: u32 = 30_304;
     /// Empty, in ApiVersions responses: the broker can serve diskless topics.
     pub const SERVES_DISKLESS: u32 = 30_305;
+    /// In the principal of an Envelope: the groups of the client's login (`principal`).
+    pub const GROUPS: u32 = 30_320;
     /// In DescribeQuorum: asks for the state of the healer, and returns it ([`crate::healer`]).
     pub const HEALER_STATE: u32 = 30_305;
     /// In BrokerHeartbeat requests: the broker's disks and traffic (`healer::load`).
@@ -21,6 +23,13 @@ pub mod tag {
     pub const GAP: u32 = 30_307;
     /// In DescribeCluster: asks whether a node is empty, joining or stopping, and returns that (`client::membership`).
     pub const MEMBERSHIP: u32 = 30_308;
+}
+
+/// Supported features in the registrations of nodes. They are never finalized. A controller of Kafka stores them too,
+/// so the metadata tells what each node can do, also one that is down.
+pub mod feature {
+    /// The node applies ACLs for groups and roles (`security::groups`).
+    pub const GROUPS: &str = "vltava.authorizer.groups";
 }
 
 /// Resource types of DescribeConfigs and IncrementalAlterConfigs, for [`crate::mirrors`]. Kafka refuses them.

@@ -6,9 +6,6 @@ pub mod random;
 // Identifiers and the few values that all modules share.
 pub mod types;
 
-// The identity of a peer, such as `User:alice`.
-pub mod principal;
-
 // The protocol's error codes, and our own errors.
 pub mod error;
 
@@ -38,6 +35,9 @@ pub mod wire;
 
 // The list of everything that Vltava adds to Kafka's protocol.
 pub mod extensions;
+
+// The identity of a peer, such as `User:alice`.
+pub mod principal;
 
 // The links and states of cluster mirrors, as values and texts.
 pub mod mirrors;

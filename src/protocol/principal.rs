@@ -1,9 +1,73 @@
-//! The identity of a peer: a type, nearly always `User`, and a name.
+//! The identity of a peer: a type, nearly always `User`, a name, and the groups of its login.
 //!
 //! The same value goes from the socket to the authorizer, the quotas, the log and the requests that a broker forwards.
 
 use std::fmt;
 use std::sync::Arc;
+
+use crate::extensions::tag;
+use crate::wire::stored::principal::DefaultPrincipalData;
+
+/// The start of a principal that names a group.
+pub const GROUP: &str = "Group:";
+/// The start of a principal that names a role.
+pub const ROLE: &str = "Role:";
+/// The most groups of one login, and the longest name of one.
+pub const GROUPS_MAX: usize = 1_000;
+const GROUP_BYTES_MAX: usize = 512;
+
+/// Whether a principal of an ACL names a group or a role.
+pub fn is_group_or_role(principal: &str) -> bool {
+    principal.starts_with(GROUP) || principal.starts_with(ROLE)
+}
+
+/// The groups of one login. Two logins of a user may have different ones. Cheap to clone.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub struct Groups {
+    /// `Group:NAME`, sorted. Never an empty list, so that most logins allocate nothing.
+    principals: Option<Arc<[String]>>,
+    is_partial: bool,
+}
+
+impl Groups {
+    /// The groups with these names. Too many are an error: a list that is cut might lack a group with a denial.
+    pub fn new<'a>(names: impl IntoIterator<Item = &'a str>) -> Result<Self, String> {
+        let mut principals = Vec::new();
+        for name in names.into_iter().filter(|name| !name.is_empty()) {
+            if name.len() > GROUP_BYTES_MAX {
+                return Err(format!("the name of a group has more than {GROUP_BYTES_MAX} bytes"));
+            }
+            if principals.len() == GROUPS_MAX {
+                return Err(format!("the user is in more than {GROUPS_MAX} groups"));
+            }
+            principals.push(format!("{GROUP}{name}"));
+        }
+        principals.sort_unstable();
+        principals.dedup();
+        let principals = (!principals.is_empty()).then(|| principals.into());
+        Ok(Self { principals, is_partial: false })
+    }
+
+    /// These groups, and perhaps any others: for an identity that is only a stored name.
+    pub fn partial(self) -> Self {
+        Self { is_partial: true, ..self }
+    }
+
+    /// Whether the user may be in further groups. Then the denials of all groups apply.
+    pub const fn is_partial(&self) -> bool {
+        self.is_partial
+    }
+
+    /// The groups as ACLs name them, sorted.
+    pub fn principals(&self) -> &[String] {
+        self.principals.as_deref().unwrap_or_default()
+    }
+
+    /// The names of the groups, sorted.
+    pub fn names(&self) -> impl Iterator<Item = &str> {
+        self.principals().iter().filter_map(|principal| principal.strip_prefix(GROUP))
+    }
+}
 
 /// A peer's identity: a type, nearly always `User`, and a name. Cheap to clone.
 #[derive(Clone)]
@@ -14,6 +78,7 @@ pub struct Principal {
     kind_bytes: usize,
     /// Whether the peer authenticated with a delegation token. Such a peer may not create further tokens.
     by_token: bool,
+    groups: Groups,
 }
 
 impl Principal {
@@ -22,7 +87,8 @@ impl Principal {
 
     /// A principal of any type.
     pub fn new(kind: &str, name: &str) -> Self {
-        Self { text: format!("{kind}:{name}").into(), kind_bytes: kind.len(), by_token: false }
+        let text = format!("{kind}:{name}").into();
+        Self { text, kind_bytes: kind.len(), by_token: false, groups: Groups::default() }
     }
 
     /// A principal of the type `User`.
@@ -43,9 +109,56 @@ impl Principal {
         }
     }
 
-    /// Sets whether the principal authenticated with a delegation token.
+    /// Sets whether the principal authenticated with a delegation token. A token stores no groups, and must not be a
+    /// way round their denials.
     pub fn by_token(self, by_token: bool) -> Self {
-        Self { by_token, ..self }
+        let groups = if by_token { self.groups.partial() } else { self.groups };
+        Self { by_token, groups, ..self }
+    }
+
+    /// Sets the groups of the login.
+    pub fn in_groups(self, groups: Groups) -> Self {
+        let by_token = self.by_token;
+        Self { groups, ..self }.by_token(by_token)
+    }
+
+    /// The groups of the login.
+    pub const fn groups(&self) -> &Groups {
+        &self.groups
+    }
+
+    /// Whether `other` has the same name and the same groups, and so the same permissions.
+    pub fn is_same_login(&self, other: &Self) -> bool {
+        self == other && self.groups == other.groups
+    }
+
+    /// The principal as an envelope carries it. The groups are in a tagged field, which Kafka skips.
+    pub fn to_wire(&self) -> DefaultPrincipalData {
+        let mut data = DefaultPrincipalData {
+            r#type: self.kind().to_owned(),
+            name: self.name().to_owned(),
+            token_authenticated: self.by_token,
+            ..Default::default()
+        };
+        if self.groups != (Groups { principals: None, is_partial: self.by_token }) {
+            let names: Vec<&str> = self.groups.names().collect();
+            let groups = serde_json::json!([self.groups.is_partial, names]);
+            data.unknown_tags.push(tag::GROUPS, groups.to_string().as_bytes());
+        }
+        data
+    }
+
+    /// The principal of an envelope; none if its groups cannot be read.
+    pub fn from_wire(data: &DefaultPrincipalData) -> Option<Self> {
+        let principal = Self::new(&data.r#type, &data.name).by_token(data.token_authenticated);
+        let Some(field) = data.unknown_tags.get(tag::GROUPS) else { return Some(principal) };
+        // An escape in JSON has at most six bytes.
+        if field.len() > GROUPS_MAX * (6 * GROUP_BYTES_MAX + 4) {
+            return None;
+        }
+        let (is_partial, names): (bool, Vec<String>) = serde_json::from_slice(field).ok()?;
+        let groups = Groups::new(names.iter().map(String::as_str)).ok()?;
+        Some(principal.in_groups(Groups { is_partial, ..groups }))
     }
 
     /// Whether the peer authenticated with a delegation token.
@@ -76,7 +189,7 @@ impl Default for Principal {
 }
 
 impl PartialEq for Principal {
-    /// Compares type and name, and ignores whether a delegation token was used.
+    /// Compares type and name, and ignores the groups and whether a delegation token was used.
     fn eq(&self, other: &Self) -> bool {
         self.text == other.text
     }
@@ -99,6 +212,23 @@ impl fmt::Debug for Principal {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn groups_survive_an_envelope() {
+        let groups = Groups::new(["b", "a \"x\"", "", "b"]).expect("they are few");
+        assert_eq!(groups.principals(), ["Group:a \"x\"", "Group:b"]);
+        let (ann, unknown) = (Principal::user("ann"), Groups::default().partial());
+        let plain = [ann.clone(), ann.clone().by_token(true)];
+        assert!(plain.iter().all(|one| one.to_wire().unknown_tags.is_empty()));
+        for one in plain.into_iter().chain([groups, unknown].map(|it| ann.clone().in_groups(it))) {
+            let read = Principal::from_wire(&one.to_wire()).expect("it is whole");
+            assert!(read.is_same_login(&one) && read.is_by_token() == one.is_by_token());
+        }
+        let mut damaged = ann.to_wire();
+        damaged.unknown_tags.push(tag::GROUPS, b"[false,");
+        assert_eq!(Principal::from_wire(&damaged), None);
+        assert!(Groups::new(std::iter::repeat_n("a", GROUPS_MAX + 1)).is_err());
+    }
 
     #[test]
     fn a_name_may_hold_colons() {

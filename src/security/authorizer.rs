@@ -1,6 +1,6 @@
 //! Decides whether a principal may perform an operation, by the rules of Kafka's StandardAuthorizer.
 //!
-//! Pure and without locks: the ACLs are an immutable part of the metadata image that the caller holds. A decision costs
+//! Pure: the ACLs are an immutable part of the metadata image that the caller holds. A decision costs
 //! a few look-ups in ordered maps, however many ACLs there are.
 //!
 //! * Members of `super.users` may do everything, whatever the ACLs say.
@@ -8,6 +8,7 @@
 //!   host is the caller's or `*`, and its operation is the requested one or `ALL`. An ACL that allows to read, write,
 //!   delete or alter also allows to describe. One that allows to alter settings also allows to describe them. A denial
 //!   implies nothing else.
+//! * With `authorizer.groups.enable`, the ACLs of the caller's groups and roles apply too: see [`crate::groups`].
 //! * One denial wins over all permissions.
 //! * If no ACL's pattern matches the resource, `allow.everyone.if.no.acl.found` decides. Otherwise everything that is
 //!   not allowed is denied.
@@ -16,6 +17,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use crate::cidr;
+use crate::groups::Membership;
 use crate::vocabulary::{
     OnOneLine, Operation, PermissionType, ResourceType, WILDCARD, WILDCARD_PRINCIPAL, bits,
 };
@@ -23,6 +25,7 @@ use vltava_config::Config;
 use vltava_metadata::Image;
 use vltava_metadata::acls::{AclsImage, Patterns, Rules};
 use vltava_protocol::acl::Acl;
+use vltava_protocol::principal::Principal;
 
 /// The principal that sends a request, and its host.
 #[derive(Clone, Copy, Debug)]
@@ -31,6 +34,16 @@ pub struct Subject<'a> {
     pub principal: &'a str,
     /// The client's IP address, as Java formats it.
     pub host: &'a str,
+    /// The groups and roles of the login, from [`Authorizer::membership`] with the image of the decision.
+    pub membership: Option<&'a Membership>,
+}
+
+impl Subject<'_> {
+    /// The group or role through which `rule` applies; none if it applies directly.
+    pub fn through(&self, rule: &Rule<'_>) -> Option<String> {
+        let Rule::Acl(acl) = rule else { return None };
+        self.membership?.through(acl)
+    }
 }
 
 /// The operation to authorize, and its resource.
@@ -109,6 +122,7 @@ impl fmt::Display for Shown<'_> {
 pub struct Authorizer {
     super_users: BTreeSet<String>,
     allow_everyone_if_no_acl_found: bool,
+    has_groups: bool,
 }
 
 /// The result so far of a search through the patterns.
@@ -123,7 +137,8 @@ impl Authorizer {
     /// The authorizer that a node's configuration names; none if everything is allowed.
     pub fn of(config: &Config) -> Option<Self> {
         let users = config.super_users().map(str::to_owned);
-        config.has_authorizer().then(|| Self::new(users, config.allow_everyone_if_no_acl_found()))
+        let authorizer = Self::new(users, config.allow_everyone_if_no_acl_found());
+        config.has_authorizer().then(|| authorizer.with_groups(config.authorizer_groups_enable()))
     }
 
     /// An authorizer with the values of `super.users` and `allow.everyone.if.no.acl.found`.
@@ -131,7 +146,23 @@ impl Authorizer {
         Self {
             super_users: super_users.into_iter().collect(),
             allow_everyone_if_no_acl_found: allow_everyone,
+            has_groups: false,
         }
+    }
+
+    /// Sets the value of `authorizer.groups.enable`.
+    pub fn with_groups(self, has_groups: bool) -> Self {
+        Self { has_groups, ..self }
+    }
+
+    /// Whether ACLs for groups and roles apply to their members.
+    pub const fn has_groups(&self) -> bool {
+        self.has_groups
+    }
+
+    /// The groups and roles of a login; none if they do not count. Keep the result while the ACLs stay the same.
+    pub fn membership(&self, image: &Image, who: &Principal, host: &str) -> Option<Membership> {
+        self.has_groups.then(|| Membership::new(&image.acls, who, host))
     }
 
     /// Whether `who` may perform `action`, and why.
@@ -178,11 +209,11 @@ impl Authorizer {
         };
         let says = |rules: &Rules, permission: PermissionType| {
             let concerned = |acl: &Acl| {
-                is_host(acl, who.host)
-                    && acl.permission_type == permission.code()
+                acl.permission_type == permission.code()
                     && (acl.operation == operation.code() || acl.operation == Operation::All.code())
             };
-            both(rules, who.principal).any(concerned)
+            both(rules, who.principal).any(|acl| is_host(acl, who.host) && concerned(acl))
+                || who.membership.is_some_and(|it| it.find(rules, concerned).is_some())
         };
         let denied =
             |rules: Option<&Rules>| rules.is_some_and(|rules| says(rules, PermissionType::Deny));
@@ -251,7 +282,14 @@ impl<'a> Search<'a> {
                 return true;
             }
         }
-        false
+        let is_wanted = |acl: &Acl| is_meant(acl, action.operation);
+        match who.membership.and_then(|membership| membership.find(rules, is_wanted)) {
+            Some(acl) if acl.permission_type == PermissionType::Allow.code() => {
+                self.allow = self.allow.or(Some(acl));
+            }
+            denial => self.deny = denial,
+        }
+        self.deny.is_some()
     }
 }
 
@@ -266,7 +304,7 @@ fn both<'a>(rules: &'a Rules, principal: &str) -> impl Iterator<Item = &'a Acl> 
     first.iter().chain(second).map(|acl| &**acl)
 }
 
-fn is_host(acl: &Acl, host: &str) -> bool {
+pub(crate) fn is_host(acl: &Acl, host: &str) -> bool {
     acl.host == WILDCARD || acl.host == host || acl.host.contains('/') && is_in_range(acl, host)
 }
 

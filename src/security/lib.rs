@@ -4,6 +4,7 @@ pub mod authorizer;
 pub mod changes;
 pub mod cidr;
 pub mod filter;
+pub mod groups;
 pub mod listener;
 pub mod outbound;
 pub mod users;

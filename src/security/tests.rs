@@ -9,6 +9,7 @@ use vltava_metadata::acls::PREFIXED;
 use vltava_metadata::records::acl_record;
 use vltava_metadata::{Delta, Image, Provenance};
 use vltava_protocol::acl::Acl;
+use vltava_protocol::principal::{Groups, Principal};
 use vltava_protocol::random::Random;
 use vltava_protocol::types::Uuid;
 use vltava_protocol::wire::stored::metadata::{MetadataRecord, RemoveAccessControlEntryRecord};
@@ -121,7 +122,7 @@ fn decisions_equal_those_of_a_naive_scan_of_all_entries() {
             ]);
             let principal = *dice.one(&["User:a", "User:b", "User:c", "Group:x", "User:*"]);
             let host = *dice.one(&["10.0.0.1", "10.0.0.9"]);
-            let who = Subject { principal, host };
+            let who = Subject { principal, host, membership: None };
             let (operation, resource_type) = (*dice.one(&Operation::ALL[2..]), *dice.one(&TYPES));
             let action = Action { operation, resource_type, name };
             let rule = authorizer.decide(&image, who, action);
@@ -164,7 +165,7 @@ fn entries_come_and_go() {
         let authorizer = Authorizer::new([], false);
         for name in NAMES {
             for resource_type in TYPES {
-                let who = Subject { principal: "User:a", host: "10.0.0.1" };
+                let who = Subject { principal: "User:a", host: "10.0.0.1", membership: None };
                 let says = |image: &Image| authorizer.operations(image, who, resource_type, name);
                 assert_eq!(says(&changed), says(&fresh), "seed {seed} {name}");
             }
@@ -189,7 +190,7 @@ fn topic_acl(
     }
 }
 
-const BOB: Subject<'_> = Subject { principal: "User:bob", host: "127.0.0.1" };
+const BOB: Subject<'_> = Subject { principal: "User:bob", host: "127.0.0.1", membership: None };
 
 fn on_topic(operation: Operation, name: &str) -> Action<'_> {
     Action { operation, resource_type: ResourceType::Topic, name }
@@ -297,7 +298,7 @@ fn removing_an_entry_keeps_the_others_of_its_resource() {
         delta.replay(&MetadataRecord::RemoveAccessControlEntry(record)).expect("it is there");
         let after = delta.apply(Provenance { offset: 2, epoch: 1, timestamp: 2 }).0;
         let may = |principal, operation| {
-            let who = Subject { principal, host: "10.0.0.1" };
+            let who = Subject { principal, host: "10.0.0.1", membership: None };
             let resource_type = ResourceType::Topic;
             let action = Action { operation, resource_type, name: "orders" };
             authorizer.decide(&after, who, action).is_allowed()
@@ -306,4 +307,83 @@ fn removing_an_entry_keeps_the_others_of_its_resource() {
         assert_eq!(may("User:a", Operation::Read), removed != 1, "without {removed}");
         assert!(!may("User:a", Operation::Delete) && !may("User:b", Operation::Write));
     }
+}
+
+/// Whether `User:a` in `groups` may perform `action`, by a look at every ACL.
+fn may_with_groups(acls: &[Acl], groups: &[&str], host: &str, action: Action<'_>) -> bool {
+    let mut names = vec!["User:a".to_owned(), "User:*".to_owned()];
+    names.extend(groups.iter().map(|name| format!("Group:{name}")));
+    let verdict = |names: &[String], is_meant: &dyn Fn(&Acl) -> bool| {
+        let says = |permission: i8| {
+            acls.iter().any(|acl| {
+                acl.permission_type == permission
+                    && names.contains(&acl.principal)
+                    && ["*", host].contains(&acl.host.as_str())
+                    && is_meant(acl)
+            })
+        };
+        says(3) && !says(2)
+    };
+    let roles = ["r", "s"].into_iter().filter(|role| {
+        let name = format!("/roles/{role}");
+        verdict(&names, &|acl| {
+            acl.resource_name == name && acl.pattern_type != PREFIXED && acl.operation != 4
+        })
+    });
+    let roles: Vec<String> = roles.map(|role| format!("Role:{role}")).collect();
+    names.extend(roles);
+    verdict(&names, &|acl| {
+        let covers = match acl.pattern_type {
+            PREFIXED => action.name.starts_with(&acl.resource_name),
+            _ => ["*", action.name].contains(&acl.resource_name.as_str()),
+        };
+        covers && [2, action.operation.code()].contains(&acl.operation)
+    })
+}
+
+#[test]
+fn groups_and_roles_match_a_model_and_unknown_groups_gain_nothing() {
+    let principals = ["User:a", "User:*", "Group:x", "Group:y", "Group:z", "Role:r", "Role:s"];
+    let names = ["a", "ab", "*", "/roles/", "/roles/r", "/roles/r", "/roles/s", "/roles/s"];
+    let sets: [&[&str]; 5] = [&[], &["x"], &["y"], &["x", "z"], &["x", "y", "z"]];
+    let (authorizer, host) = (Authorizer::new([], false).with_groups(true), "10.0.0.1");
+    let (mut dice, mut through_roles) = (Random::new(7), 0);
+    for _ in 0..1_000 {
+        let (mut image, mut acls) = (Image::default(), Vec::new());
+        image.provenance.offset = 0;
+        for id in 1..=24_u128 {
+            let acl = Acl {
+                resource_type: ResourceType::Topic.code(),
+                resource_name: (*dice.one(&names)).to_owned(),
+                principal: (*dice.one(&principals)).to_owned(),
+                operation: *dice.one(&[2, 3, 4]),
+                ..acl(&mut dice)
+            };
+            image.acls.insert(Uuid::from_bytes(id.to_be_bytes()), acl.clone());
+            acls.push(acl);
+        }
+        let actions = [on_topic(Operation::Read, "ab"), on_topic(Operation::Write, "a")];
+        let mut decide = |groups: Groups| {
+            let user = Principal::user("a").in_groups(groups);
+            let membership = authorizer.membership(&image, &user, host);
+            let who = Subject { principal: "User:a", host, membership: membership.as_ref() };
+            actions.map(|action| {
+                let rule = authorizer.decide(&image, who, action);
+                through_roles +=
+                    usize::from(who.through(&rule).is_some_and(|it| it.contains(" of ")));
+                rule.is_allowed()
+            })
+        };
+        let unknown = decide(Groups::default().partial());
+        for groups in sets {
+            let known = decide(Groups::new(groups.iter().copied()).expect("they are few"));
+            assert_eq!(
+                known,
+                actions.map(|it| may_with_groups(&acls, groups, host, it)),
+                "{acls:?}"
+            );
+            assert!((0..2).all(|at| known[at] || !unknown[at]), "{groups:?} {acls:?}");
+        }
+    }
+    assert!(through_roles > 100, "{through_roles}");
 }

@@ -4,6 +4,7 @@
 use super::{Checked, demand, require};
 use crate::listener::Listener;
 use crate::server::Config;
+use vltava_protocol::principal::is_group_or_role;
 use vltava_protocol::types::list_items;
 
 /// Refuses security settings that cannot be satisfied.
@@ -45,6 +46,10 @@ fn check_authorizer(config: &Config) -> Checked {
         class.is_empty() || class == STANDARD_AUTHORIZER,
         format!("authorizer.class.name={class} is not supported: only {STANDARD_AUTHORIZER} is"),
     )?;
+    demand(
+        config.has_authorizer() || !config.authorizer_groups_enable(),
+        format!("authorizer.groups.enable=true needs authorizer.class.name={STANDARD_AUTHORIZER}"),
+    )?;
     for user in config.super_users().filter(|_| config.has_authorizer()) {
         demand(
             user.contains(':'),
@@ -80,4 +85,19 @@ pub(super) fn idle(config: &Config) -> impl Iterator<Item = String> {
         .into_iter()
         .filter(is_idle)
         .map(|(key, protocol)| format!("{key} secures nothing: no listener speaks {protocol}"))
+        .chain(idle_groups(config))
+}
+
+/// Settings about groups that do not do what they seem to.
+fn idle_groups(config: &Config) -> Vec<String> {
+    if config.authorizer_groups_enable() {
+        let groups = config.super_users().filter(|user| is_group_or_role(user));
+        let line = |user| format!("super.users takes only users: {user} gives its members nothing");
+        return groups.map(line).collect();
+    }
+    let sources = ["sasl.oauthbearer.groups.claim.name", "ssl.groups.attribute"];
+    let set =
+        config.originals().keys().filter(|name| sources.iter().any(|key| name.ends_with(key)));
+    set.map(|name| format!("{name} changes no permission without authorizer.groups.enable=true"))
+        .collect()
 }

@@ -12,6 +12,8 @@ pub static OWN: &[Key] = keys! {
         "Which decisions the audit log records: only refused requests and logins, or all of them.";
     "audit.log.topic": String = "", Any, Medium, ReadOnly,
         "The topic of the audit log. It is created if it is missing. Empty: there is no such topic.";
+    "authorizer.groups.enable": Boolean = "false", Any, Medium, ReadOnly,
+        "Whether ACLs for Group:NAME and Role:NAME apply to the members. Set it on all brokers and controllers.";
     "client.telemetry.series.max": Long = "0", AtLeast(0), Low, ReadOnly,
         "How many series the metrics that clients push (KIP-714) may take up. With 0 clients are not asked for any.";
     "console.broker.listener": String = "", Any, Low, ReadOnly,
@@ -94,6 +96,8 @@ pub static OWN: &[Key] = keys! {
          does not wait.";
     "sasl.oauthbearer.allowed.urls": List = "", List, Medium, PerBroker,
         "The URLs from which OAUTHBEARER may fetch keys and tokens. In Kafka this is a Java system property.";
+    "sasl.oauthbearer.groups.claim.name": String = "", Any, Medium, ReadOnly,
+        "The claim of a token that has the user's groups: a name, or a path such as $.realm_access.roles.";
     "schema.registry.allow.anonymous": Boolean = "false", Any, Low, ReadOnly,
         "Whether the schema registry serves clients without a login, as User:ANONYMOUS, although the broker has users.";
     "schema.registry.broker.listener": String = "", Any, Low, ReadOnly,
@@ -119,4 +123,6 @@ pub static OWN: &[Key] = keys! {
         "The number of threads that serve connections. 0: three for every four cores that the process may use.";
     "ssl.crl.location": String = "", Any, Medium, PerBroker,
         "Files with lists of revoked certificates, separated by commas.";
+    "ssl.groups.attribute": String = "", Any, Medium, ReadOnly,
+        "The attribute in the subject of a client's certificate that has the user's groups, such as OU.";
 };

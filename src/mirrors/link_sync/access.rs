@@ -1,22 +1,34 @@
 //! Copies ACLs and quotas. None is removed: an entry does not tell whether an operator has made it here.
 
+use std::collections::BTreeSet;
+
 use super::{BATCH, Ended, Round, at_source, in_this_cluster, machine};
 use vltava_client::ClientError;
 use vltava_client::admin::acls;
 use vltava_client::admin::quotas::{self, Quota};
 use vltava_metadata::quotas::QuotaEntity;
 use vltava_protocol::acl::Acl;
+use vltava_protocol::principal::ROLE;
 
 const DENY: i8 = 2;
 /// The most pairs of an ALLOW and a DENY ACL that one sync round compares.
 const PAIRS_MAX: usize = 10_000_000;
 
-/// The source's ACLs that this cluster lacks: those to copy, and the denials that the filter excludes.
+/// The source's ACLs that this cluster lacks: those to copy, and the denials that will not hold here.
 async fn missing_acls(round: &mut Round<'_>) -> Result<(Vec<Acl>, Vec<Acl>), ClientError> {
     let theirs = acls::describe(&mut round.source, acls::any()).await?;
     let (image, filter) = (round.context.image(), round.link.filter("acls"));
     let (mut missing, mut left_out) = (Vec::new(), Vec::new());
-    for acl in theirs {
+    let lacking =
+        theirs.iter().filter(|acl| acl.permission_type != DENY && !image.acls.contains(acl));
+    let incomplete_roles: BTreeSet<String> =
+        lacking.filter_map(Acl::bound_role).map(|role| format!("{ROLE}{role}")).collect();
+    let has_groups = round.context.config.load().authorizer_groups_enable();
+    for acl in theirs.into_iter().filter(|acl| acl.bound_role().is_none()) {
+        // A denial for a role holds only for those who have the role here too.
+        if acl.is_group_denial() && (!has_groups || incomplete_roles.contains(&acl.principal)) {
+            left_out.push(acl.clone());
+        }
         if machine::is_acl_wanted(&acl, &filter) {
             round.outcome.seen += 1;
             missing.extend((!image.acls.contains(&acl)).then_some(acl));
@@ -43,9 +55,16 @@ pub(super) async fn copy_acls(round: &mut Round<'_>) -> Ended {
         let denial = left_out.iter().find(|denial| machine::narrows(denial, grant));
         if let Some(denial) = denial {
             let name = &denial.resource_name;
-            let why = format!(
-                "The ACL filter excludes the DENY entry on '{name}' that restricts this grant."
-            );
+            let why = match denial.is_group_denial() {
+                true => format!(
+                    "The DENY entry of {} on '{name}' restricts this grant, and would not hold here. It needs \
+                     authorizer.groups.enable, the filter's consent, and for a role the source's members.",
+                    denial.principal
+                ),
+                false => format!(
+                    "The ACL filter excludes the DENY entry on '{name}' that restricts this grant."
+                ),
+            };
             round.fail(&grant.resource_name, why);
         }
         denial.is_none()

@@ -7,6 +7,7 @@ use vltava_client::offsets::Committed;
 use vltava_metadata::quotas::QuotaMap;
 use vltava_protocol::acl::Acl;
 use vltava_protocol::mirrors::link::Filter;
+use vltava_protocol::principal::is_group_or_role;
 use vltava_protocol::types::{LeaderEpoch, NONE, Offset, TopicPartition};
 
 /// The resource types that are synced: topics, groups and transactional ids. Cluster ACLs do not carry over to another
@@ -96,9 +97,12 @@ impl Written {
     }
 }
 
-/// Whether an ACL of the source should be synced to this cluster.
+/// Whether an ACL of the source should be synced to this cluster. The members of roles are not: no ACL is ever removed
+/// here, so they could never leave.
 pub(super) fn is_acl_wanted(acl: &Acl, filter: &Filter) -> bool {
-    ACL_TYPES.contains(&acl.resource_type) && filter.matches(&acl.resource_name)
+    ACL_TYPES.contains(&acl.resource_type)
+        && acl.bound_role().is_none()
+        && filter.matches(&acl.resource_name)
 }
 
 /// Whether `denial` may refuse something that `grant` allows.
@@ -107,7 +111,8 @@ pub(super) fn narrows(denial: &Acl, grant: &Acl) -> bool {
         PREFIXED => other.resource_name.starts_with(wide.resource_name.as_str()),
         _ => wide.resource_name == "*" || wide.resource_name == other.resource_name,
     };
-    let is_of_all = |acl: &Acl| acl.principal == "User:*";
+    // Anybody may be in a group.
+    let is_of_all = |acl: &Acl| acl.principal == "User:*" || is_group_or_role(&acl.principal);
     denial.resource_type == grant.resource_type
         && (covers(denial, grant) || covers(grant, denial))
         && (denial.principal == grant.principal || is_of_all(denial) || is_of_all(grant))
@@ -186,6 +191,8 @@ mod tests {
         let all = link("mirror.acls.include", ".*").filter("acls");
         assert!(is_acl_wanted(&acl(2), &all) && !is_acl_wanted(&acl(4), &all));
         assert!(!is_acl_wanted(&acl(2), &Link::default().filter("acls")));
+        let texts = ["/roles/a", "Group:g", "*"].map(str::to_owned);
+        assert!(!is_acl_wanted(&Acl::new([2, 3, 3, 3], texts), &all));
         let quotas = |all: &[(&str, f64)]| -> QuotaMap {
             all.iter().map(|(key, value)| ((*key).to_owned(), *value)).collect()
         };

@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use vltava_protocol::extensions::mirror_resource::LINK;
 use vltava_protocol::mirrors::ACTION;
 use vltava_protocol::mirrors::link::{Link, OWNER, REFRESH_MS, SYNC_MS, THROTTLE};
-use vltava_protocol::principal::Principal;
+use vltava_protocol::principal::{Groups, Principal};
 use vltava_protocol::wire::messages::incremental_alter_configs::{
     AlterConfigsResource, AlterableConfig,
 };
@@ -30,7 +30,9 @@ pub(crate) fn stamp(call: &Call, resource: &mut AlterConfigsResource) {
 pub(super) fn of(link: &Link) -> Caller {
     let known = link.get(OWNER).and_then(|text| {
         let (address, principal) = text.split_once(' ')?;
-        Some(Caller { principal: Principal::of(principal), address: address.parse().ok()? })
+        // The link stores no groups, and must not be a way round their denials.
+        let principal = Principal::of(principal).in_groups(Groups::default().partial());
+        Some(Caller { principal, address: address.parse().ok()? })
     });
     let address = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
     known.unwrap_or_else(|| Caller { principal: Principal::anonymous(), address })

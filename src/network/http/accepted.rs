@@ -11,6 +11,7 @@ use rustls::pki_types::CertificateDer;
 use tokio::sync::Notify;
 
 use crate::tls;
+use vltava_protocol::principal::Groups;
 
 /// This many unauthenticated connections are never evicted: every connection starts unauthenticated, and needs time to
 /// log in.
@@ -42,6 +43,8 @@ impl AcceptedConnection {
 pub struct Certified {
     /// The principal that the certificate identifies.
     pub principal: String,
+    /// The groups that the certificate names.
+    pub groups: Groups,
     tls: Arc<tls::Server>,
     chain: tls::PeerChain,
 }
@@ -52,7 +55,8 @@ impl Certified {
         chain: &[CertificateDer<'static>],
     ) -> Result<Self, String> {
         let principal = tls.principal(Some(chain))?;
-        Ok(Self { principal, tls, chain: tls::PeerChain::of(Some(chain)) })
+        let groups = tls.groups(Some(chain))?;
+        Ok(Self { principal, groups, tls, chain: tls::PeerChain::of(Some(chain)) })
     }
 
     /// Fails if the certificate has been revoked since the handshake.

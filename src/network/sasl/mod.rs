@@ -30,6 +30,7 @@ pub use oauth::KeyWait;
 pub use scram::ScramCredential;
 
 use crate::kerberos;
+use vltava_protocol::principal::Groups;
 use vltava_protocol::types::Millis;
 
 const PLAIN_MODULE: &str = "org.apache.kafka.common.security.plain.PlainLoginModule";
@@ -145,11 +146,14 @@ pub struct Identity {
     pub expires_at_ms: Option<Millis>,
     /// The id of the delegation token that was used.
     pub by_token: Option<String>,
+    /// The groups that the credential names.
+    pub groups: Groups,
 }
 
 impl Identity {
     fn of_user(user: &str) -> Self {
-        Self { principal: format!("User:{user}"), expires_at_ms: None, by_token: None }
+        let (principal, groups) = (format!("User:{user}"), Groups::default());
+        Self { principal, expires_at_ms: None, by_token: None, groups }
     }
 }
 
@@ -207,6 +211,7 @@ pub struct Server {
     plain: Arc<plain::Accounts>,
     scram: Arc<scram::server::Keys>,
     oauth: Option<Arc<oauth::Validator>>,
+    groups_claim: Option<Arc<oauth::groups::GroupsClaim>>,
     kerberos: Option<kerberos::Acceptor>,
 }
 
@@ -255,6 +260,10 @@ impl Server {
             mechanisms: mechanisms.to_vec(),
             plain: Arc::new(plain),
             scram: Arc::new(scram),
+            groups_claim: match oauth {
+                Some(_) => oauth::groups::GroupsClaim::load(settings)?.map(Arc::new),
+                None => None,
+            },
             oauth,
             kerberos,
         })
@@ -288,7 +297,12 @@ impl Server {
             Mechanism::OAuthBearer => State::OAuth(self.oauth.clone()?),
             Mechanism::Gssapi => State::Kerberos(Box::new(self.kerberos.as_ref()?.begin())),
         };
-        Some(Exchange { mechanism, is_again: false, state })
+        Some(Exchange {
+            mechanism,
+            is_again: false,
+            state,
+            groups_claim: self.groups_claim.clone(),
+        })
     }
 }
 
@@ -297,6 +311,7 @@ pub struct Exchange {
     mechanism: Mechanism,
     is_again: bool,
     state: State,
+    groups_claim: Option<Arc<oauth::groups::GroupsClaim>>,
 }
 
 enum State {
@@ -338,7 +353,12 @@ impl Exchange {
                 .last(mechanism, message)
                 .map(|(identity, message)| Step::Done { message, identity }),
             State::OAuth(validator) => {
-                validator.check(message, now_ms).map(|checked| match checked {
+                let checked =
+                    validator.check(message, now_ms).map(|checked| match &self.groups_claim {
+                        Some(claim) => claim.add(message, checked),
+                        None => checked,
+                    });
+                checked.map(|checked| match checked {
                     oauth::Checked::Valid(identity) => Step::Done { message: Vec::new(), identity },
                     oauth::Checked::Invalid { json, cause } => {
                         let refusal =

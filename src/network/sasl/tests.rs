@@ -175,6 +175,7 @@ async fn tokens_stand_for_their_owners() {
             principal: "User:owen".to_owned(),
             expires_at_ms: Some(NOW + 1000),
             by_token: Some("t1".to_owned()),
+            groups: Default::default(),
         };
         assert_eq!(end, End::In(identity));
     }

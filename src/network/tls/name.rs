@@ -155,7 +155,22 @@ pub(super) fn mail_addresses<'a>(name: &Element<'a>) -> impl Iterator<Item = &'a
 
 /// The subject's last common name, the legacy place for the host name.
 pub(super) fn common_name(name: &Element<'_>) -> Option<String> {
-    let value = values(name, COMMON_NAME).last()?;
+    text_of(&values(name, COMMON_NAME).last()?)
+}
+
+/// The identifier of the attribute with this short name, such as `OU`.
+pub(super) fn attribute(short: &str) -> Result<&'static [u8], String> {
+    let known = SHORT_NAMES.iter().find(|(_, name)| name.eq_ignore_ascii_case(short));
+    let names = || SHORT_NAMES.map(|(_, name)| name).join(", ");
+    known.map(|(id, _)| *id).ok_or_else(|| format!("{short} is not one of {}", names()))
+}
+
+/// The texts of all attributes of one kind; none if one of them is no text.
+pub(super) fn texts(name: &Element<'_>, kind: &'static [u8]) -> Option<Vec<String>> {
+    values(name, kind).map(|value| text_of(&value).filter(|_| is_text(value.tag))).collect()
+}
+
+fn text_of(value: &Element<'_>) -> Option<String> {
     match value.tag {
         der::BMP_STRING => {
             let (units, _) = value.content.as_chunks::<2>();

@@ -20,6 +20,7 @@ use super::verifier::ClientCheck;
 use super::{Client, Lookup, PeerChain, host, name, store, suites, trial};
 use vltava_protocol::clock::Clock;
 use vltava_protocol::der::time;
+use vltava_protocol::principal::Groups;
 use vltava_protocol::types::Millis;
 
 /// The principal of a client without a certificate.
@@ -41,6 +42,8 @@ pub struct Server {
     /// Whether nodes use the listener among themselves.
     is_for_nodes: bool,
     rules: Rules,
+    /// The attribute of a client's subject that has its groups.
+    groups_attribute: Option<&'static [u8]>,
     current: ArcSwap<Loaded>,
 }
 
@@ -85,8 +88,11 @@ impl Server {
         let rules =
             Rules::read(settings.filled("ssl.principal.mapping.rules").unwrap_or("DEFAULT"));
         let rules = rules.map_err(|error| format!("ssl.principal.mapping.rules: {error}"))?;
+        let groups_attribute = settings.filled("ssl.groups.attribute").map(name::attribute);
+        let groups_attribute =
+            groups_attribute.transpose().map_err(|why| format!("ssl.groups.attribute: {why}"))?;
         let current = ArcSwap::from_pointee(Loaded::read(&settings, &clock, is_for_nodes)?);
-        Ok(Self { settings, clock, is_for_nodes, rules, current })
+        Ok(Self { settings, clock, is_for_nodes, rules, groups_attribute, current })
     }
 
     /// The current configuration. Call this again for each connection.
@@ -170,6 +176,16 @@ impl Server {
             ));
         }
         self.rules.apply(&name).map(|user| format!("User:{user}"))
+    }
+
+    /// The groups in a client's certificate. An error says why they cannot be read; the connection must end then.
+    pub fn groups(&self, chain: Option<&[CertificateDer<'_>]>) -> Result<Groups, String> {
+        let (Some(own), Some(kind)) = (chain.and_then(<[_]>::first), self.groups_attribute) else {
+            return Ok(Groups::default());
+        };
+        let names = Certificate::read(own).and_then(|own| name::texts(&own.subject, kind));
+        let names = names.ok_or("a group in the client's certificate is not a text")?;
+        Groups::new(names.iter().map(String::as_str))
     }
 }
 

@@ -11,7 +11,7 @@ use super::Lookup;
 use vltava_protocol::types::list_items;
 
 /// Every setting that this module reads.
-const KEYS: [&str; 19] = [
+const KEYS: [&str; 20] = [
     "ssl.allow.dn.changes",
     "ssl.allow.san.changes",
     "ssl.cipher.suites",
@@ -19,6 +19,7 @@ const KEYS: [&str; 19] = [
     "ssl.crl.location",
     "ssl.enabled.protocols",
     "ssl.endpoint.identification.algorithm",
+    "ssl.groups.attribute",
     "ssl.key.password",
     "ssl.keystore.certificate.chain",
     "ssl.keystore.key",

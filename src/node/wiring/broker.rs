@@ -107,7 +107,10 @@ fn registration(parts: &NodeParts) -> BrokerRegistrationRequest {
         broker_id: parts.config.node_id(),
         cluster_id: parts.cluster_id.clone(),
         incarnation_id: parts.incarnation_id,
-        features: features::supported().map(feature).collect(),
+        features: features::supported()
+            .chain(vltava_security::groups::supported_feature(&parts.config))
+            .map(feature)
+            .collect(),
         rack: parts.config.broker_rack().map(str::to_owned),
         log_dirs: parts.features.broker.directory_ids.clone(),
         unknown_tags: identity::mark(),

@@ -74,7 +74,10 @@ pub(crate) fn registrar(parts: &Arc<NodeParts>, name: &str) -> Child {
             incarnation_id: parts.incarnation_id,
             zk_migration_ready: false,
             listeners: listeners.map(listener).collect(),
-            features: features::supported().map(feature).collect(),
+            features: features::supported()
+                .chain(vltava_security::groups::supported_feature(&parts.config))
+                .map(feature)
+                .collect(),
             unknown_tags: identity::mark(),
         },
         controller: controller_client(parts),

@@ -6,16 +6,25 @@ use std::net::IpAddr;
 use super::context::Call;
 use super::permissions::{AuditLevel, Permission};
 use crate::audit::Event;
+use vltava_metadata::Image;
 use vltava_protocol::error::{ApiError, ErrorCode};
-use vltava_security::authorizer::{Action, Rule, Subject};
+use vltava_security::authorizer::{Action, Authorizer, Rule, Subject};
 use vltava_security::vocabulary::{CLUSTER_NAME, OnOneLine, Operation, ResourceType, bits};
 
 /// The log target of decisions, named like Kafka's logger: denials at info, grants at debug, probes at trace.
 pub(crate) const AUDIT: &str = "kafka.authorizer.logger";
 
 impl Call {
-    fn subject(&self) -> Subject<'_> {
-        Subject { principal: self.session.principal().as_str(), host: &self.session.host }
+    /// Gives `decide` the current metadata, and the caller with its groups and roles.
+    fn with_subject<T>(
+        &self,
+        authorizer: &Authorizer,
+        decide: impl FnOnce(&Image, Subject<'_>) -> T,
+    ) -> T {
+        let (image, host) = (self.context.image.load(), self.session.host.as_str());
+        let membership = self.session.authentication.membership(authorizer, &image, host);
+        let principal = self.session.principal().as_str();
+        decide(&image, Subject { principal, host, membership: membership.as_deref() })
     }
 
     /// Whether there is an authorizer.
@@ -36,10 +45,11 @@ impl Call {
             resource_type: permission.resource_type,
             name,
         };
-        let image = self.context.image.load();
-        let rule = authorizer.decide(&image, self.subject(), action);
-        self.audit(permission, action, references, &rule);
-        rule.is_allowed()
+        self.with_subject(authorizer, |image, subject| {
+            let rule = authorizer.decide(image, subject, action);
+            self.audit(&Line { subject, permission, action, references, rule: &rule });
+            rule.is_allowed()
+        })
     }
 
     /// Whether the caller has the given permission for the cluster.
@@ -69,21 +79,20 @@ impl Call {
         let Some(authorizer) = &self.context.authorizer else { return true };
         // These checks only probe and are not the final decision, so a denial is not logged as one.
         let probe = Permission { audit: AuditLevel::Probe, ..*permission };
-        self.may_all(&probe, UNMATCHED_NAME, 0) || {
-            let image = self.context.image.load();
-            let (operation, kind) = (permission.operation, permission.resource_type);
-            authorizer.decide_by_resource_type(&image, self.subject(), operation, kind)
-        }
+        self.may_all(&probe, UNMATCHED_NAME, 0)
+            || self.with_subject(authorizer, |image, subject| {
+                let (operation, kind) = (permission.operation, permission.resource_type);
+                authorizer.decide_by_resource_type(image, subject, operation, kind)
+            })
     }
 
     /// The operations that the caller may do on a resource, as bits (KIP-430).
     pub(crate) fn operations(&self, resource_type: ResourceType, name: &str) -> i32 {
         match &self.context.authorizer {
             None => bits(resource_type.operations().iter().copied()),
-            Some(authorizer) => {
-                let image = self.context.image.load();
-                authorizer.operations(&image, self.subject(), resource_type, name)
-            }
+            Some(authorizer) => self.with_subject(authorizer, |image, subject| {
+                authorizer.operations(image, subject, resource_type, name)
+            }),
         }
     }
 
@@ -97,15 +106,17 @@ impl Call {
     }
 
     /// Records an authorization decision in the audit topic.
-    fn record(&self, permission: &Permission, action: Action<'_>, is_allowed: bool) {
+    fn record(&self, line: &Line<'_>) {
         let Some(audit) = &self.context.audit else { return };
+        let (permission, action, is_allowed) =
+            (line.permission, line.action, line.rule.is_allowed());
         let is_probe = !is_allowed && permission.audit == AuditLevel::Probe;
         // Allowed requests between nodes are routine, and very frequent.
         let is_routine = is_allowed && permission.operation == Operation::ClusterAction;
         if is_probe || is_routine || !audit.wants(is_allowed, action.name) {
             return;
         }
-        audit.record(Event {
+        let event = Event {
             timestamp: self.context.clock.now(),
             node: self.context.node_id,
             event: "authorization",
@@ -117,20 +128,14 @@ impl Call {
             request: format!("{:?}", permission.api),
             operation: action.operation.name(),
             resource: format!("{}:{}", action.resource_type.spelled(), action.name),
-            reason: String::new(),
-        });
+            ..Event::default()
+        };
+        audit.record(event.decided_by(line.subject, line.rule));
     }
 
-    fn audit(
-        &self,
-        permission: &Permission,
-        action: Action<'_>,
-        references: usize,
-        rule: &Rule<'_>,
-    ) {
-        self.record(permission, action, rule.is_allowed());
-        let line = Line { subject: self.subject(), permission, action, references, rule };
-        match (rule.is_allowed(), permission.audit) {
+    fn audit(&self, line: &Line<'_>) {
+        self.record(line);
+        match (line.rule.is_allowed(), line.permission.audit) {
             (true, _) => tracing::debug!(target: AUDIT, "{line}"),
             (false, AuditLevel::Decisive) => tracing::info!(target: AUDIT, "{line}"),
             (false, AuditLevel::Probe) => tracing::trace!(target: AUDIT, "{line}"),
@@ -149,7 +154,7 @@ struct Line<'a> {
 
 impl std::fmt::Display for Line<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Subject { principal, host } = self.subject;
+        let Subject { principal, host, .. } = self.subject;
         let verdict = if self.rule.is_allowed() { "Allowed" } else { "Denied" };
         write!(
             f,
@@ -162,7 +167,9 @@ impl std::fmt::Display for Line<'_> {
             self.permission.api,
             self.references,
             self.rule,
-        )
+        )?;
+        let through = self.subject.through(self.rule);
+        through.map_or(Ok(()), |through| write!(f, " through {}", OnOneLine(&through)))
     }
 }
 
@@ -187,7 +194,7 @@ mod tests {
             let permission = &crate::api::permissions::PRODUCE;
             let (operation, resource_type) = (permission.operation, permission.resource_type);
             Line {
-                subject: Subject { principal, host: "10.0.0.1" },
+                subject: Subject { principal, host: "10.0.0.1", membership: None },
                 permission,
                 action: Action { operation, resource_type, name },
                 references: 1,

@@ -13,6 +13,7 @@ use vltava_controller::client::Origin;
 use vltava_controller::handle::ControllerHandle;
 use vltava_controller::requests::{Exchange, RequestContext};
 use vltava_protocol::error::ErrorCode;
+use vltava_protocol::principal::Principal;
 use vltava_protocol::types::Millis;
 use vltava_protocol::wire::api_key::ListenerKind;
 use vltava_protocol::wire::message::Request;
@@ -72,7 +73,8 @@ pub(crate) async fn by_controller<R: Request>(
         return local(&client.local).await;
     }
     let deadline = call.context.clock.monotonic() + Millis::from(timeout_ms);
-    client.forward_until(deadline, request, origin(call, call.version), local).await
+    let principal = call.session.authentication.with_groups();
+    client.forward_until(deadline, request, origin(call, &principal, call.version), local).await
 }
 
 /// Asks the active controller once for something that a client's request needs. A controller on another node applies
@@ -85,15 +87,16 @@ pub(crate) async fn ask_for_client<E>(
 where
     E: Exchange + Request<Response = <E as Exchange>::Reply> + Clone,
 {
-    let origin = origin(call, context.version);
+    let principal = call.session.authentication.with_groups();
+    let origin = origin(call, &principal, context.version);
     let local =
         async |controller: &ControllerHandle| controller.exchange(request.clone(), context).await;
     call.context.controller.forward(&request, origin, local).await
 }
 
-fn origin(call: &Call, version: i16) -> Origin<'_> {
+fn origin<'a>(call: &'a Call, principal: &'a Principal, version: i16) -> Origin<'a> {
     Origin {
-        principal: call.session.principal(),
+        principal,
         address: call.session.peer.ip(),
         client_id: call.client_id.as_deref(),
         correlation_id: call.correlation_id,

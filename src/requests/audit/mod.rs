@@ -14,6 +14,7 @@ use serde::Serialize;
 
 use vltava_config::Config;
 use vltava_protocol::types::Millis;
+use vltava_security::authorizer::{Rule, Subject};
 
 /// How many events wait at most.
 const WAITING_MAX: usize = 10_000;
@@ -54,6 +55,15 @@ pub struct Event {
     /// Why a login has failed.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub reason: String,
+    /// The groups of a login.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub groups: String,
+    /// The group or role whose ACL has decided.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub through: String,
+    /// The ACL of that group or role.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub rule: String,
 }
 
 impl Event {
@@ -62,10 +72,19 @@ impl Event {
         if is_allowed { "allowed" } else { "denied" }
     }
 
+    /// Adds the group or role whose ACL has decided, if one has.
+    pub(crate) fn decided_by(self, who: Subject<'_>, rule: &Rule<'_>) -> Self {
+        match who.through(rule) {
+            Some(through) => Self { through, rule: rule.to_string(), ..self },
+            None => self,
+        }
+    }
+
     /// An upper bound for the size of the event's JSON, in which a control character takes six bytes.
     fn json_bytes_max(&self) -> usize {
         let texts = [&self.principal, &self.client_id, &self.resource, &self.reason];
-        1_000 + 6 * texts.map(String::len).iter().sum::<usize>()
+        let of_groups = [&self.groups, &self.through, &self.rule];
+        1_000 + 6 * texts.into_iter().chain(of_groups).map(String::len).sum::<usize>()
     }
 }
 
@@ -100,7 +119,9 @@ impl Audit {
     pub(crate) fn record(&self, mut event: Event) {
         let texts =
             [&mut event.principal, &mut event.client_id, &mut event.resource, &mut event.reason];
-        for text in texts {
+        for text in
+            texts.into_iter().chain([&mut event.groups, &mut event.through, &mut event.rule])
+        {
             while text.len() > TEXT_BYTES_MAX {
                 let last = text.char_indices().rev().find(|(at, _)| *at <= TEXT_BYTES_MAX);
                 text.truncate(last.map_or(0, |(at, _)| at));

@@ -46,7 +46,8 @@ pub(super) async fn greet(
             tls::explain(&error)
         })?;
         metrics.handshake(&spec.name);
-        principal = Principal::of(&tls.principal(stream.peer_certificates())?);
+        let chain = stream.peer_certificates();
+        principal = Principal::of(&tls.principal(chain)?).in_groups(tls.groups(chain)?);
     }
     if security.logins.is_some() {
         return Ok((stream, Authentication::by_login(spec.security.clone())));

@@ -18,6 +18,7 @@ use vltava_metadata::Image;
 use vltava_network::http::Job;
 use vltava_registry::{Need, Rights};
 use vltava_security::authorizer::{Action, Authorizer, Rule, Subject};
+use vltava_security::groups::Membership;
 use vltava_security::vocabulary::{CLUSTER_NAME, OnOneLine, Operation, ResourceType};
 
 /// The rights of one request's sender.
@@ -26,6 +27,7 @@ pub(super) struct Acls<'a> {
     call: &'a Asked,
     image: Arc<Image>,
     host: String,
+    membership: Option<Membership>,
     effort: Effort<'a>,
     /// The memory of the schemas that the request has parsed so far.
     spent: Cell<usize>,
@@ -34,12 +36,19 @@ pub(super) struct Acls<'a> {
 impl<'a> Acls<'a> {
     pub(super) fn new(context: &'a Context, call: &'a Asked, effort: Effort<'a>) -> Self {
         let (image, host) = (context.image(), host_of(call.caller.address));
-        Self { context, call, image, host, effort, spent: Cell::new(0) }
+        let authorizer = context.authorizer.as_ref();
+        let membership =
+            authorizer.and_then(|it| it.membership(&image, &call.caller.principal, &host));
+        Self { context, call, image, host, membership, effort, spent: Cell::new(0) }
+    }
+
+    fn sender(&self) -> Subject<'_> {
+        let principal = self.call.caller.principal.as_str();
+        Subject { principal, host: &self.host, membership: self.membership.as_ref() }
     }
 
     fn decide(&self, authorizer: &Authorizer, action: Action<'_>) -> Rule<'_> {
-        let sender = Subject { principal: self.call.caller.principal.as_str(), host: &self.host };
-        authorizer.decide(&self.image, sender, action)
+        authorizer.decide(&self.image, self.sender(), action)
     }
 
     fn of_subject(&self, authorizer: &Authorizer, operation: Operation, subject: &str) -> Rule<'_> {
@@ -60,9 +69,12 @@ impl<'a> Acls<'a> {
         let (operation, kind) = (action.operation.name(), action.resource_type.spelled());
         let (shown, host, name) = (OnOneLine(principal), &self.host, OnOneLine(action.name));
         let line = |verdict: &str| {
+            let through = self.sender().through(rule);
+            let through =
+                through.map(|it| format!(" through {}", OnOneLine(&it))).unwrap_or_default();
             format!(
                 "Principal = {shown} is {verdict} operation = {operation} from host = {host} on resource = \
-                 {kind}:LITERAL:{name} for request = SchemaRegistry with resourceRefCount = 1 based on rule {rule}"
+                 {kind}:LITERAL:{name} for request = SchemaRegistry with resourceRefCount = 1 based on rule {rule}{through}"
             )
         };
         match is_allowed {
@@ -73,7 +85,7 @@ impl<'a> Acls<'a> {
         let Some(audit) = audit.filter(|audit| audit.wants(is_allowed, action.name)) else {
             return;
         };
-        audit.record(Event {
+        let event = Event {
             timestamp: self.context.clock.now(),
             node: self.context.node_id,
             event: "authorization",
@@ -85,7 +97,8 @@ impl<'a> Acls<'a> {
             operation,
             resource: format!("{kind}:{}", action.name),
             ..Event::default()
-        });
+        };
+        audit.record(event.decided_by(self.sender(), rule));
     }
 }
 
@@ -93,7 +106,9 @@ pub(super) fn may_read(context: &Context, caller: &Caller, name: &str) -> bool {
     let Some(authorizer) = &context.authorizer else { return true };
     let (image, host) = (context.image(), host_of(caller.address));
     let action = Action { operation: Operation::Read, resource_type: ResourceType::Topic, name };
-    let sender = Subject { principal: caller.principal.as_str(), host: &host };
+    let membership = authorizer.membership(&image, &caller.principal, &host);
+    let principal = caller.principal.as_str();
+    let sender = Subject { principal, host: &host, membership: membership.as_ref() };
     authorizer.decide(&image, sender, action).is_allowed()
 }
 

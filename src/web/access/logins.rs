@@ -116,7 +116,7 @@ impl Login {
 
     pub(crate) fn by_certificate(certified: Rc<Certified>) -> Self {
         Self {
-            principal: Principal::of(&certified.principal),
+            principal: Principal::of(&certified.principal).in_groups(certified.groups.clone()),
             proof: Proof::Certificate(certified),
         }
     }
@@ -153,7 +153,9 @@ impl Login {
         }
         let renewed = match logins.grant(context, credentials, address).await {
             Err(Refusal::Unavailable) => return Err(Refusal::Unavailable),
-            renewed => renewed.ok().filter(|renewed| renewed.principal == self.principal),
+            renewed => {
+                renewed.ok().filter(|renewed| renewed.principal.is_same_login(&self.principal))
+            }
         };
         let outcome = renewed.as_ref().map(drop).ok_or(Refusal::Wrong);
         grant.replace(renewed);

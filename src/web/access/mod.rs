@@ -33,6 +33,7 @@ use logins::{Login, Logins, Refusal, Users};
 use vltava_network::http::{FairScheduler, Limits, Listener};
 use vltava_network::tls;
 use vltava_network::transport::Admission;
+use vltava_protocol::principal::{GROUP, ROLE};
 use vltava_requests::api::authentication::direct::Credentials;
 use vltava_requests::registry::{Caller, Registry};
 
@@ -65,11 +66,24 @@ pub struct HttpListenerSpec {
     pub admission: watch::Receiver<Admission>,
 }
 
-/// Whether an ACL for the user names a host. Other users may change their address, as behind a proxy.
+/// Whether an ACL for the user, for one of its groups or for a role names a host. Other users may change their
+/// address, as behind a proxy.
 pub(crate) fn rights_differ_by_host(registry: &Registry, caller: &Caller) -> bool {
     let (image, user) = (registry.context().image(), caller.principal.as_str());
     let mut acls = image.acls.by_id().values();
-    acls.any(|acl| acl.host != "*" && (acl.principal == user || acl.principal == "User:*"))
+    let has_groups = registry.context().config.load().authorizer_groups_enable();
+    let groups = caller.principal.groups();
+    let is_shared = |principal: &String| {
+        principal.starts_with(ROLE)
+            || principal.starts_with(GROUP) && groups.is_partial()
+            || groups.principals().contains(principal)
+    };
+    acls.any(|acl| {
+        acl.host != "*"
+            && (acl.principal == user
+                || acl.principal == "User:*"
+                || has_groups && is_shared(&acl.principal))
+    })
 }
 
 /// The state of a running HTTP listener. It never leaves the listener's thread.

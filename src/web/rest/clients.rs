@@ -15,6 +15,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::failure::Failure;
 use super::producer::Producer;
 use vltava_client::Cluster;
+use vltava_protocol::principal::Groups;
 use vltava_requests::registry::{Caller, Registry};
 
 /// The client id of all requests, for quotas and logs.
@@ -26,6 +27,9 @@ const PLACE_WAIT: Duration = Duration::from_secs(30);
 const USERS_MAX: usize = 128;
 const IDLE_MAX: Duration = Duration::from_secs(120);
 
+/// Everything that a connection's permissions depend on: name, delegation token, groups and address.
+type Key = (String, bool, Groups, IpAddr);
+
 /// The connections of one user at one address.
 struct User {
     idle: RefCell<Vec<(Cluster, Producer)>>,
@@ -36,7 +40,7 @@ struct User {
 /// The connection pools of all users.
 pub(super) struct Clients {
     registry: Registry,
-    users: RefCell<HashMap<(String, bool, IpAddr), Rc<User>>>,
+    users: RefCell<HashMap<Key, Rc<User>>>,
 }
 
 /// Connections that one call uses exclusively. They return to the user's pool when the lease is dropped.
@@ -74,8 +78,9 @@ impl Clients {
     }
 
     fn user(&self, caller: &Caller) -> Rc<User> {
+        let who = &caller.principal;
         let key =
-            (caller.principal.as_str().to_owned(), caller.principal.is_by_token(), caller.address);
+            (who.as_str().to_owned(), who.is_by_token(), who.groups().clone(), caller.address);
         let mut users = self.users.borrow_mut();
         if users.len() >= USERS_MAX && !users.contains_key(&key) {
             // Evict only an idle user. The number of active users is bounded by the listener's connection limit.

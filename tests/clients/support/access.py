@@ -20,9 +20,9 @@ TOKENS = (
 CAP_BYTES = 512 << 20
 
 
-def token(user: str, seconds: float) -> str:
+def token(user: str, seconds: float, **claims: Any) -> str:
     """A token without a signature."""
-    parts = ({"alg": "none"}, {"sub": user, "exp": time.time() + seconds})
+    parts = ({"alg": "none"}, {"sub": user, "exp": time.time() + seconds} | claims)
     return "".join(base64.urlsafe_b64encode(json.dumps(part).encode()).decode().rstrip("=") + "." for part in parts)
 
 

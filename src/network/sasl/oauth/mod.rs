@@ -7,6 +7,7 @@
 //! | `keys` | the public keys of a JWK set, and signatures |
 //! | `fetched` | keys that come over HTTP, and the wait of a login for new ones |
 //! | `signed` | checks the claims of a signed token |
+//! | `groups` | reads the user's groups from a valid token |
 //! | `source` | texts from files and over HTTP, and the list of the addresses that may be read |
 //! | `client` | a client's token, and when it needs a new one |
 //! | `assertion` | signed tokens by which a client proves its name to a token endpoint |
@@ -14,6 +15,7 @@
 mod assertion;
 pub(super) mod client;
 mod fetched;
+pub(super) mod groups;
 mod jwt;
 mod keys;
 mod signed;

@@ -139,6 +139,7 @@ impl Keys {
             principal: token.owner,
             expires_at_ms: Some(token.expires_at_ms),
             by_token: Some(user.clone()),
+            groups: Default::default(),
         };
         (credential, Ok(identity))
     }

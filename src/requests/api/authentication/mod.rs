@@ -3,6 +3,7 @@
 //! A listener without SASL knows the principal before the first request. With SASL, only ApiVersions and the requests
 //! of the login are accepted until it succeeds. Where sessions end (`connections.max.reauth.ms`, or a token's end), the
 //! client logs in again on the same connection before that, as the same user and by the same mechanism (KIP-368).
+//! The groups of the new login replace those of the old one.
 //!
 //! The life of a login: `security::listener` loads the certificate and the users, and `node::listeners_actor` reloads
 //! them. `net::handshake` takes the principal from the peer's certificate; its revocation ends the connection. This
@@ -22,11 +23,14 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 pub(super) use report::Attempt;
+use vltava_metadata::Image;
 use vltava_network::sasl::{Exchange, Failure, Identity, KeyWait, Mechanism, Step, Users};
 use vltava_protocol::error::ErrorCode;
-use vltava_protocol::principal::Principal;
+use vltava_protocol::principal::{Groups, Principal};
 use vltava_protocol::types::Millis;
 use vltava_protocol::wire::api_key::ApiKey;
+use vltava_security::authorizer::Authorizer;
+use vltava_security::groups::Membership;
 use vltava_security::listener::{ListenerSecurity, Logins};
 
 /// The lifetime of a session that never expires.
@@ -37,12 +41,22 @@ const LOGIN_INTERVAL: Duration = Duration::from_secs(1);
 /// The authentication state of one connection.
 #[derive(Debug)]
 pub struct Authentication {
+    /// The user. Its groups are those of the first login: `current` has those that count.
     principal: OnceLock<Principal>,
+    /// Only the connection's thread uses it, so the lock is never contended.
+    current: Mutex<Current>,
     /// How long requests other than those of the login are accepted, in ms after `since`; 0 until the peer is
     /// authenticated.
     open_ms: AtomicU64,
     since: Instant,
     login: Option<Login>,
+}
+
+/// The groups of a connection's latest login, and the roles that follow from them.
+#[derive(Debug, Default)]
+struct Current {
+    groups: Groups,
+    membership: Option<Arc<Membership>>,
 }
 
 /// The login of one connection.
@@ -81,7 +95,8 @@ pub(super) enum Progress {
 
 /// The user of a login, and the length of its session; 0 if it does not end.
 fn session_of(identity: &Identity, reauth_max_ms: i64, now_ms: Millis) -> (Principal, i64) {
-    let principal = Principal::of(&identity.principal).by_token(identity.by_token.is_some());
+    let principal = Principal::of(&identity.principal).in_groups(identity.groups.clone());
+    let principal = principal.by_token(identity.by_token.is_some());
     let ends = [reauth_max_ms, identity.expires_at_ms.map_or(0, |at| (at - now_ms).max(1))];
     (principal, ends.into_iter().filter(|ms| *ms > 0).min().unwrap_or(0))
 }
@@ -90,6 +105,7 @@ impl Authentication {
     /// The state of a connection that is already authenticated as `principal`.
     pub fn known(principal: Principal) -> Self {
         Self {
+            current: Mutex::new(Current { groups: principal.groups().clone(), membership: None }),
             principal: principal.into(),
             open_ms: AtomicU64::new(ENDLESS),
             since: Instant::now(),
@@ -101,6 +117,7 @@ impl Authentication {
     pub(crate) fn by_login(security: Arc<ArcSwap<ListenerSecurity>>) -> Self {
         Self {
             principal: OnceLock::new(),
+            current: Mutex::default(),
             open_ms: AtomicU64::new(0),
             since: Instant::now(),
             login: Some(Login { security, stage: Mutex::new(Stage::Waiting) }),
@@ -112,6 +129,30 @@ impl Authentication {
         static ANONYMOUS: std::sync::LazyLock<Principal> =
             std::sync::LazyLock::new(Principal::anonymous);
         self.principal.get().unwrap_or(&ANONYMOUS)
+    }
+
+    /// The peer's principal with the groups of its latest login, for a request that another node decides.
+    pub(crate) fn with_groups(&self) -> Principal {
+        self.principal().clone().in_groups(self.current.lock().groups.clone())
+    }
+
+    /// The peer's groups and roles by the ACLs of `image`; none if they do not count. They are worked out again only
+    /// after a login or a change of the ACLs.
+    pub(super) fn membership(
+        &self,
+        authorizer: &Authorizer,
+        image: &Image,
+        host: &str,
+    ) -> Option<Arc<Membership>> {
+        if !authorizer.has_groups() {
+            return None;
+        }
+        let mut current = self.current.lock();
+        if !current.membership.as_ref().is_some_and(|known| known.is_for(&image.acls)) {
+            let who = self.principal().clone().in_groups(current.groups.clone());
+            current.membership = authorizer.membership(image, &who, host).map(Arc::new);
+        }
+        current.membership.clone()
     }
 
     /// The request size limit for an unauthenticated peer; none after authentication.
@@ -259,6 +300,7 @@ impl Authentication {
                 is_temporary: false,
             });
         }
+        *self.current.lock() = Current { groups: principal.groups().clone(), membership: None };
         let age = u64::try_from(now.saturating_duration_since(self.since).as_millis());
         let open_ms = match u64::try_from(session_ms) {
             Ok(0) | Err(_) => ENDLESS,

@@ -23,8 +23,9 @@ impl Attempt<'_> {
         let Self { listener, peer, host, mechanism } = *self;
         match outcome {
             Ok(principal) => {
-                let principal = OnOneLine(principal.as_str());
-                tracing::debug!(%listener, %peer, mechanism, %principal, "logged in");
+                let (groups, principal) =
+                    (principal.groups().principals(), OnOneLine(principal.as_str()));
+                tracing::debug!(%listener, %peer, mechanism, %principal, ?groups, "logged in");
                 context.metrics.authentication.succeeded(listener);
             }
             Err(failure) => {
@@ -49,6 +50,7 @@ impl Attempt<'_> {
             listener: listener.to_string(),
             request: mechanism.to_owned(),
             reason: outcome.err().map(|failure| failure.logged.clone()).unwrap_or_default(),
+            groups: outcome.map(|it| it.groups().principals().join(", ")).unwrap_or_default(),
             ..Event::default()
         });
     }

@@ -7,11 +7,14 @@ use crate::api::answer::Pending;
 use crate::api::context::Call;
 use crate::api::table::{decode, run};
 use crate::api::{Refusal, forward, permissions};
-use vltava_protocol::error::ErrorCode;
+use vltava_protocol::error::{ApiError, ErrorCode};
+use vltava_protocol::extensions::feature;
+use vltava_protocol::principal::is_group_or_role;
 use vltava_protocol::wire::codec::Reader;
 use vltava_protocol::wire::messages::create_acls::{
     AclCreation, AclCreationResult, CreateAclsRequest, CreateAclsResponse,
 };
+use vltava_security::groups;
 use vltava_security::vocabulary::{Operation, PatternType, PermissionType, ResourceType};
 
 /// Starts the request. An undefined code for a type or an operation ends the connection.
@@ -39,10 +42,34 @@ async fn create(call: Call, request: CreateAclsRequest) -> CreateAclsResponse {
         // Kafka cannot represent such an entry, and refuses the whole request.
         return refused(&request, ErrorCode::UnknownServerError, None);
     }
+    if let Some(error) = check_group_denials(&call, &request) {
+        return refused(&request, error.code, Some(error.text()));
+    }
     match forward::ask(&call, request.clone(), None).await {
         Ok(response) => response,
         Err(code) => refused(&request, code, Some(code.message())),
     }
+}
+
+/// Refuses denials for groups and roles unless the active controller knows groups. Then it checks the other
+/// nodes itself.
+fn check_group_denials(call: &Call, request: &CreateAclsRequest) -> Option<ApiError> {
+    let is_denial = |one: &AclCreation| {
+        one.permission_type == PermissionType::Deny.code() && is_group_or_role(&one.principal)
+    };
+    let context = &call.context;
+    if !context.config.load().authorizer_groups_enable() || !request.creations.iter().any(is_denial)
+    {
+        return None;
+    }
+    let Some(leader) = context.quorum.leader_and_epoch().leader_id else {
+        return Some(ApiError::new(ErrorCode::NotController, "There is no active controller."));
+    };
+    let image = context.image();
+    let known = image.cluster.controllers.get(&leader);
+    let has_groups = known.is_some_and(|it| it.supported_features.get(feature::GROUPS).is_some());
+    (leader != context.node_id && !has_groups)
+        .then(|| groups::ignored_denial(&format!("controller {leader}")))
 }
 
 /// Whether the entry uses a wildcard value that is only valid in filters.

@@ -14,7 +14,7 @@ use vltava_controller::delegation_tokens::owner;
 use vltava_metadata::access::DelegationToken;
 use vltava_network::sasl::scram::secret_of_token;
 use vltava_protocol::error::ErrorCode;
-use vltava_protocol::principal::Principal;
+use vltava_protocol::principal::{Principal, is_group_or_role};
 use vltava_protocol::wire::messages::create_delegation_token::{
     CreateDelegationTokenRequest, CreateDelegationTokenResponse,
 };
@@ -56,6 +56,11 @@ pub(crate) async fn create(
     let checked = check_client(&call).and_then(|()| {
         if owner != caller {
             call.check(&permissions::CREATE_TOKEN, owner.as_str())?;
+        }
+        // Such a token would hand out a group or a role, which takes the permission to change ACLs.
+        if is_group_or_role(owner.as_str()) && call.context.config.load().authorizer_groups_enable()
+        {
+            return Err(ErrorCode::InvalidPrincipalType);
         }
         let mut renewers = request.renewers.iter();
         match renewers.all(|renewer| renewer.principal_type == Principal::USER) {

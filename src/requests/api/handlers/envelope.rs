@@ -76,8 +76,9 @@ pub(in crate::api) fn session(
 ) -> Result<Session, ErrorCode> {
     let ip = address(&request.client_host_address).ok_or(ErrorCode::InvalidRequest)?;
     let principal = request.request_principal.clone().unwrap_or_default();
-    let (principal, _) = DefaultPrincipalData::decode_versioned(principal)
-        .map_err(|_| ErrorCode::PrincipalDeserializationFailure)?;
+    let principal = DefaultPrincipalData::decode_versioned(principal).ok();
+    let principal = principal.and_then(|(data, _)| Principal::from_wire(&data));
+    let principal = principal.ok_or(ErrorCode::PrincipalDeserializationFailure)?;
     Ok(Session {
         listener: call.session.listener.clone(),
         kind: call.session.kind,
@@ -85,10 +86,7 @@ pub(in crate::api) fn session(
         // addresses.
         peer: SocketAddr::new(ip, 0),
         host: authorize::host_of(ip),
-        authentication: Authentication::known(
-            Principal::new(&principal.r#type, &principal.name)
-                .by_token(principal.token_authenticated),
-        ),
+        authentication: Authentication::known(principal),
         // The broker's software name and version: the envelope does not carry the client's.
         software: call.session.software.clone(),
         software_mark: Default::default(),

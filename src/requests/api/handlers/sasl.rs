@@ -121,9 +121,10 @@ async fn step(context: &Context, session: &Session, message: &[u8]) -> Result<Pr
     let users = UsersOf { image: context.image(), now_ms: context.clock.now() };
     let now = (Instant::now(), context.clock.now());
     let (mechanism, progress) = session.authentication.step(message, &users, now)?;
+    let principal = session.authentication.with_groups();
     let outcome = match &progress {
         Progress::Continue(_) => return Ok(progress),
-        Progress::Done { .. } => Ok(session.principal()),
+        Progress::Done { .. } => Ok(&principal),
         Progress::Failed(failure) => Err(failure),
     };
     let Session { listener, peer, host, .. } = session;

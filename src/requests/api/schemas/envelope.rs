@@ -22,7 +22,6 @@ use vltava_protocol::wire::api_key::ApiKey;
 use vltava_protocol::wire::codec::Reader;
 use vltava_protocol::wire::message::Message;
 use vltava_protocol::wire::messages::envelope::{EnvelopeRequest, EnvelopeResponse};
-use vltava_protocol::wire::stored::principal::DefaultPrincipalData;
 use vltava_registry::{Answer, Request};
 
 /// The API table row for a request that this listener does not normally serve, if it may be a registry envelope.
@@ -38,12 +37,7 @@ pub(in crate::api) fn row(
 }
 
 fn enclose(caller: &Caller, content: Vec<u8>) -> EnvelopeRequest {
-    let principal = DefaultPrincipalData {
-        r#type: caller.principal.kind().to_owned(),
-        name: caller.principal.name().to_owned(),
-        token_authenticated: caller.principal.is_by_token(),
-        ..Default::default()
-    };
+    let principal = caller.principal.to_wire();
     EnvelopeRequest {
         request_data: content.into(),
         // Without a principal the other broker refuses the request.
@@ -113,8 +107,10 @@ fn serve(call: Call, reader: Reader) -> Result<Pending, Refusal> {
                     .map_err(|_| ErrorCode::InvalidRequest)
             }
             (Ok(session), Some(request)) => {
-                let caller =
-                    Caller { principal: session.principal().clone(), address: session.peer.ip() };
+                let caller = Caller {
+                    principal: session.authentication.with_groups(),
+                    address: session.peer.ip(),
+                };
                 write(&call.context, Asked::new(caller, request)).await
             }
         };

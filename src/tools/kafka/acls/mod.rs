@@ -2,6 +2,7 @@
 
 mod options;
 mod plan;
+mod presets;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::IsTerminal;

@@ -54,11 +54,22 @@ fn check_combinations(given: &Given) -> Result<(), Stop> {
     for role in ["producer", "consumer"] {
         given.exclude(role, &["operation", "deny-principal", "deny-host"])?;
     }
+    let others =
+        ["list", "operation", "producer", "consumer", "role", "deny-principal", "deny-host"];
+    given.exclude("preset", &others)?;
+    let resources =
+        ["topic", "group", "cluster", "transactional-id", "delegation-token", "user-principal"];
+    given.exclude("role", &resources)?;
+    given.exclude("role", &["operation", "producer", "consumer", "resource-pattern-type"])?;
     let has = |name: &str| given.has(name);
     let refusals = [
         (
             has("principal") && !has("list"),
             "The --principal option is only available if --list is set",
+        ),
+        (
+            has("preset") && !has("allow-principal"),
+            "With --preset you must specify --allow-principal",
         ),
         (has("producer") && !has("topic"), "With --producer you must specify a --topic"),
         (

@@ -3,9 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use super::presets::{self, Preset};
 use crate::options::{Exception, Given, Stop};
 use vltava_client::admin::acls::{self, Filter};
-use vltava_protocol::acl::Acl;
+use vltava_protocol::acl::{Acl, ROLES};
+use vltava_protocol::principal::ROLE;
 use vltava_security::vocabulary::{
     CLUSTER_NAME, Operation, PatternType, PermissionType, ResourceType, WILDCARD,
 };
@@ -103,6 +105,12 @@ pub(super) fn to_remove(given: &Given) -> Result<BTreeMap<Resource, BTreeSet<Ent
     let mut plan: BTreeMap<Resource, BTreeSet<Entry>> = BTreeMap::new();
     let (producer, consumer) = (given.has("producer"), given.has("consumer"));
     let resources = resources(given)?;
+    if let Some(name) = given.value("preset")? {
+        return of_preset(given, presets::find(name)?, resources);
+    }
+    if given.has("role") {
+        return of_roles(given, resources);
+    }
     if resources.is_empty() {
         return Err(Stop::Usage(
             "You must provide at least one resource: --topic <topic> or --cluster or --group <group> or \
@@ -138,6 +146,53 @@ pub(super) fn to_remove(given: &Given) -> Result<BTreeMap<Resource, BTreeSet<Ent
         plan = resources.into_iter().map(|resource| (resource, entries.clone())).collect();
     }
     Ok(plan)
+}
+
+/// The entries of `--preset`.
+fn of_preset(
+    given: &Given,
+    preset: &Preset,
+    mut resources: BTreeSet<Resource>,
+) -> Result<BTreeMap<Resource, BTreeSet<Entry>>, Stop> {
+    let name = preset.name;
+    if preset.is_for_all {
+        if resources.iter().any(|one| one.resource_type != ResourceType::Cluster) {
+            return Err(Stop::Usage(format!("{name} is for the whole cluster: name no resource.")));
+        }
+        resources.extend(preset.grants.iter().map(|&(resource_type, _)| match resource_type {
+            ResourceType::Cluster => cluster_resource(),
+            _ => Resource { resource_type, name: WILDCARD.to_owned(), ..cluster_resource() },
+        }));
+    } else if resources.is_empty() {
+        return Err(Stop::Usage(format!(
+            "{name} needs a --topic, a --group or a --transactional-id."
+        )));
+    }
+    let mut plan = BTreeMap::new();
+    for resource in resources {
+        let kind = resource.resource_type;
+        let Some((_, operations)) = preset.grants.iter().find(|(one, _)| *one == kind) else {
+            return Err(Stop::Usage(format!("{name} allows nothing on a {}.", kind.spelled())));
+        };
+        let operations: Vec<_> = operations.iter().copied().map(Some).collect();
+        plan.insert(resource, entries(given, &operations)?);
+    }
+    Ok(plan)
+}
+
+/// The entries of `--role`, which give roles to users and groups, or withhold them.
+fn of_roles(
+    given: &Given,
+    resources: BTreeSet<Resource>,
+) -> Result<BTreeMap<Resource, BTreeSet<Entry>>, Stop> {
+    let members = entries(given, &[Some(Operation::Read)])?;
+    if given.has("add") && members.iter().any(|one| one.principal.starts_with(ROLE)) {
+        return Err(Stop::Usage("A role cannot have a role: name users or groups.".to_owned()));
+    }
+    if resources.iter().any(|one| one.name == ROLES) {
+        return Err(Stop::Usage("--role needs a name.".to_owned()));
+    }
+    Ok(resources.into_iter().map(|resource| (resource, members.clone())).collect())
 }
 
 /// The operation with this name on command lines, in any case.
@@ -247,6 +302,10 @@ pub(super) fn resources(given: &Given) -> Result<BTreeSet<Resource>, Exception> 
             let name = if option == "transactional-id" { name } else { name.trim() };
             resources.insert(Resource { resource_type, name: name.to_owned(), pattern_type });
         }
+    }
+    for role in given.values("role").into_iter().map(str::trim) {
+        let name = format!("{ROLES}{}", role.strip_prefix(ROLE).unwrap_or(role));
+        resources.insert(Resource { resource_type: ResourceType::Topic, name, pattern_type });
     }
     if pattern_type == PatternType::Literal && (given.has("cluster") || given.has("idempotent")) {
         resources.insert(cluster_resource());

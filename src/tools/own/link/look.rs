@@ -138,7 +138,8 @@ async fn acls(cluster: &mut Cluster) -> Result<Option<BTreeSet<Acl>>, ClientErro
         let (user, host, name) = (&acl.principal, &acl.host, &acl.resource_name);
         Acl {
             text: format!("{allows} {user} at {host} {operation} {kind} {name} ({pattern})"),
-            is_portable: portable.map(ResourceType::code).contains(&acl.resource_type),
+            is_portable: portable.map(ResourceType::code).contains(&acl.resource_type)
+                && acl.bound_role().is_none(),
             is_of_nodes: acl.operation == Operation::ClusterAction.code(),
             principal: acl.principal,
         }

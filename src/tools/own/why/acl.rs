@@ -1,10 +1,14 @@
 //! Why may a principal do something, or not? Decided by the authorizer's own rules. Pure.
 
+use std::collections::BTreeSet;
+
 use super::answer::{Answer, Cause};
 use vltava_metadata::Image;
 use vltava_protocol::acl::Acl;
+use vltava_protocol::principal::{GROUP, Groups, Principal, is_group_or_role};
 use vltava_protocol::types::Uuid;
 use vltava_security::authorizer::{Action, Authorizer, Rule, Subject};
+use vltava_security::groups::Membership;
 use vltava_security::vocabulary::{
     CLUSTER_NAME, Operation, PatternType, PermissionType, ResourceType, WILDCARD,
     WILDCARD_PRINCIPAL,
@@ -25,6 +29,10 @@ pub(crate) struct Facts {
     pub(crate) super_users: Vec<String>,
     /// `allow.everyone.if.no.acl.found`.
     pub(crate) allows_everyone: bool,
+    /// `authorizer.groups.enable`.
+    pub(crate) has_groups: bool,
+    /// The groups that the question names. The cluster cannot tell them: they come with each login.
+    pub(crate) groups: Groups,
     /// Which of `super.users` and `allow.everyone.if.no.acl.found` the brokers do not reveal.
     pub(crate) hides: Vec<&'static str>,
     pub(crate) acls: Vec<Acl>,
@@ -57,36 +65,70 @@ pub(crate) fn explain(facts: &Facts) -> Answer {
         image.acls.insert(Uuid::from_bytes(number.to_be_bytes()), acl.clone());
     }
     let authorizer = Authorizer::new(facts.super_users.iter().cloned(), facts.allows_everyone);
-    let subject = Subject { principal: who, host: &facts.host };
+    let authorizer = authorizer.with_groups(facts.has_groups);
+    let login = Principal::of(who).in_groups(facts.groups.clone());
+    let membership = authorizer.membership(&image, &login, &facts.host);
+    let subject = Subject { principal: who, host: &facts.host, membership: membership.as_ref() };
     let action = Action {
         operation: facts.operation,
         resource_type: facts.resource_type,
         name: &facts.name,
     };
     let rule = authorizer.decide(&image, subject, action);
-    let allowed = format!("{who} may {what}");
-    let denied = Answer::new(format!("{who} may not {what}"));
+    let through = subject.through(&rule).map(|it| format!(", through {it}")).unwrap_or_default();
+    let others = other_groups(facts, &authorizer, &image, action, rule.is_allowed());
+    let change = if rule.is_allowed() { "unless" } else { "but may if" };
+    let condition = match others.is_empty() {
+        true => String::new(),
+        false => format!(", {change} its login has {}", others.join(" or ")),
+    };
+    let allowed = format!("{who} may {what}{condition}");
+    let denied = Answer::new(format!("{who} may not {what}{condition}"));
     match rule {
         Rule::SuperUser => Answer::new(format!("{allowed}: it is one of super.users")),
         Rule::DefaultAllow => Answer::new(format!(
             "{allowed}: the resource has no ACL, and allow.everyone.if.no.acl.found is true"
         )),
         Rule::Acl(acl) if rule.is_allowed() => {
-            Answer::new(format!("{allowed}: {} allows it", shown(acl)))
+            Answer::new(format!("{allowed}: {} allows it{through}", shown(acl)))
         }
         Rule::Acl(acl) => denied.because(
             Cause::new("an ACL denies it, and a denial wins over all permissions")
-                .seen(shown(acl))
+                .seen(format!("{}{through}", shown(acl)))
                 .next(format!("if it is wrong: vltava acls --remove {}", options(acl))),
         ),
-        Rule::DefaultDeny | Rule::NotReady => denied.because(lacking(facts)),
+        Rule::DefaultDeny | Rule::NotReady => denied.because(lacking(facts, membership.as_ref())),
     }
 }
 
+/// Some groups that would change the answer, if the question names none.
+fn other_groups(
+    facts: &Facts,
+    authorizer: &Authorizer,
+    image: &Image,
+    action: Action<'_>,
+    is_allowed: bool,
+) -> Vec<String> {
+    const SHOWN_MAX: usize = 10;
+    let (principal, host) = (facts.principal.as_str(), facts.host.as_str());
+    if !facts.has_groups || !facts.groups.principals().is_empty() || is_group_or_role(principal) {
+        return Vec::new();
+    }
+    let all: BTreeSet<&str> =
+        facts.acls.iter().filter_map(|acl| acl.principal.strip_prefix(GROUP)).collect();
+    let changes = |name: &&str| {
+        let login = Principal::of(principal).in_groups(Groups::new([*name]).unwrap_or_default());
+        let membership = authorizer.membership(image, &login, host);
+        let subject = Subject { principal, host, membership: membership.as_ref() };
+        authorizer.decide(image, subject, action).is_allowed() != is_allowed
+    };
+    all.into_iter().filter(changes).take(SHOWN_MAX).map(|name| format!("{GROUP}{name}")).collect()
+}
+
 /// The cause when no ACL allows the action, with the ACLs that almost do.
-fn lacking(facts: &Facts) -> Cause {
+fn lacking(facts: &Facts, membership: Option<&Membership>) -> Cause {
     let cause = Cause::new("no ACL allows it");
-    let near = facts.acls.iter().filter_map(|acl| Some((acl, miss(facts, acl)?)));
+    let near = facts.acls.iter().filter_map(|acl| Some((acl, miss(facts, acl, membership)?)));
     let cause = near.fold(cause, |cause, (acl, why)| cause.seen(format!("{}: {why}", shown(acl))));
     let secret = |cause: Cause, key: &&str| {
         cause.seen(format!("the brokers keep {key} secret: it may allow more than the ACLs"))
@@ -105,7 +147,7 @@ fn lacking(facts: &Facts) -> Cause {
 }
 
 /// The reason why an ACL that nearly matches the question does not apply.
-fn miss(facts: &Facts, acl: &Acl) -> Option<&'static str> {
+fn miss(facts: &Facts, acl: &Acl, membership: Option<&Membership>) -> Option<&'static str> {
     let is_permission = acl.permission_type == PermissionType::Allow.code();
     if !is_permission || acl.resource_type != facts.resource_type.code() {
         return None;
@@ -115,7 +157,9 @@ fn miss(facts: &Facts, acl: &Acl) -> Option<&'static str> {
         true => acl.resource_name == facts.name || acl.resource_name == WILDCARD,
         false => facts.name.starts_with(&acl.resource_name),
     };
-    let is_principal = acl.principal == facts.principal || acl.principal == WILDCARD_PRINCIPAL;
+    let is_principal = acl.principal == facts.principal
+        || acl.principal == WILDCARD_PRINCIPAL
+        || membership.is_some_and(|it| it.has(&acl.principal));
     let prefix = acl.resource_name.strip_suffix('*').filter(|_| is_literal);
     match (covers, is_principal) {
         (false, true) if prefix.is_some_and(|prefix| facts.name.starts_with(prefix)) => Some(
@@ -124,6 +168,10 @@ fn miss(facts: &Facts, acl: &Acl) -> Option<&'static str> {
         (true, false) if acl.principal.eq_ignore_ascii_case(&facts.principal) => {
             Some("its principal differs in upper and lower case")
         }
+        (true, false) if is_group_or_role(&acl.principal) => Some(match facts.has_groups {
+            true => "it is for the members; name the user's groups with --member-of",
+            false => "groups and roles count only with authorizer.groups.enable=true",
+        }),
         (true, true) if acl.host != WILDCARD && acl.host != facts.host => {
             Some("it is for another host; name the client's host with --host")
         }
@@ -204,6 +252,8 @@ mod tests {
             authorizer: "org.apache.kafka.metadata.authorizer.StandardAuthorizer".to_owned(),
             super_users: vec!["User:admin".to_owned()],
             allows_everyone: false,
+            has_groups: false,
+            groups: Groups::default(),
             hides: Vec::new(),
             acls,
         }

@@ -44,7 +44,8 @@ async fn why(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
         ["lso", place] => ask::lso(cluster, place).await?,
         ["leader", place] => ask::leader(cluster, place).await?,
         ["acl", principal, operation, resource] => {
-            ask::acl(cluster, [principal, operation, resource], host).await?
+            ask::acl(cluster, [principal, operation, resource], host, parsed.values("member-of"))
+                .await?
         }
         _ => return Err(Failure::misread("unknown question: see --help")),
     };

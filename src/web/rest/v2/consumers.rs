@@ -256,6 +256,14 @@ pub(super) async fn route(
             "The ACLs of this user name hosts, so an instance serves only the address that created it.",
         ));
     }
+    // The instance's connections have the groups of the login that created it.
+    let is_closing = call.method() == "DELETE" && path.is_empty();
+    if !is_closing && !handle.login.borrow().principal.is_same_login(&call.caller.principal) {
+        return Err(Failure::new(
+            Failure::DENIED,
+            "The instance was created by a login with other groups. Delete it, and create it again.",
+        ));
+    }
     handle.login.send_replace(call.login.clone());
     if call.body.len() > BODY_BYTES_MAX {
         return Err(Failure::new(

@@ -6,9 +6,11 @@ use crate::own::why::answer::Answer;
 use vltava_client::Cluster;
 use vltava_client::admin::acls;
 use vltava_client::admin::settings::{self, BROKER};
+use vltava_protocol::principal::{GROUP, Groups};
 use vltava_security::vocabulary::Operation;
 
 const AUTHORIZER: &str = "authorizer.class.name";
+const HAS_GROUPS: &str = "authorizer.groups.enable";
 const SUPER_USERS: &str = "super.users";
 const ALLOW_EVERYONE: &str = "allow.everyone.if.no.acl.found";
 
@@ -17,6 +19,7 @@ pub(in crate::own::why) async fn acl(
     cluster: &mut Cluster,
     [principal, operation, resource]: [&str; 3],
     host: &str,
+    member_of: &[String],
 ) -> Result<Answer, Failure> {
     let kinds = "topic:NAME, group:NAME, transactional-id:NAME or cluster";
     let (resource_type, name) = acl::resource(resource)
@@ -36,12 +39,14 @@ pub(in crate::own::why) async fn acl(
             "'{principal}' is not a principal, such as User:{principal}"
         )));
     }
+    let names = member_of.iter().map(|name| name.strip_prefix(GROUP).unwrap_or(name));
+    let groups = Groups::new(names).map_err(Failure::misread)?;
     let id = cluster.node_ids().await?.first().copied().unwrap_or_default();
     let found = settings::values(
         cluster,
         BROKER,
         &id.to_string(),
-        &[AUTHORIZER, SUPER_USERS, ALLOW_EVERYONE],
+        &[AUTHORIZER, SUPER_USERS, ALLOW_EVERYONE, HAS_GROUPS],
     )
     .await?;
     let value = |key: &str| found.get(key).cloned().flatten().unwrap_or_default();
@@ -56,6 +61,8 @@ pub(in crate::own::why) async fn acl(
         authorizer: value(AUTHORIZER),
         super_users: super_users.map(str::to_owned).collect(),
         allows_everyone: value(ALLOW_EVERYONE) == "true",
+        has_groups: value(HAS_GROUPS).trim().eq_ignore_ascii_case("true"),
+        groups,
         hides: [SUPER_USERS, ALLOW_EVERYONE]
             .into_iter()
             .filter(|key| found.get(*key).is_some_and(Option::is_none))

@@ -1,6 +1,8 @@
 //! The rules for going back to Kafka: features and settings that Vltava supports and Kafka does not.
 
-use super::super::look::cluster::Facts;
+use std::collections::BTreeSet;
+
+use super::super::look::cluster::{Facts, has_groups};
 use super::super::look::disks::Dir;
 use super::super::report::{Findings, Level, some};
 use super::super::settings::Settings;
@@ -159,6 +161,9 @@ pub(super) fn of_cluster(facts: &Facts, known: &Settings, findings: &mut Finding
     }
     validated_topics(facts, findings);
     diskless_topics(facts, findings);
+    if has_groups(known) || facts.files.values().any(has_groups) {
+        group_acls(facts, findings);
+    }
     for key in own_settings::own_keys(ResourceType::GROUP) {
         let groups: Vec<_> = facts
             .groups
@@ -183,6 +188,28 @@ pub(super) fn of_cluster(facts: &Facts, known: &Settings, findings: &mut Finding
         // Skip only values that are reported already: the node's value may be harmless while the cluster's is not.
         new.retain(|name, value| known.get(name).is_none_or(|own| own.trim() != value.trim()));
         own_keys(&new, &format!(" of {}", super::cluster::brokers(id)), findings);
+    }
+}
+
+/// Reports the ACLs for groups and roles, which Kafka keeps and ignores.
+fn group_acls(facts: &Facts, findings: &mut Findings) {
+    for (is_denial, cause) in [
+        (
+            true,
+            "Kafka knows no groups or roles, and would ignore their denials. Its nodes cannot join",
+        ),
+        (false, "Kafka knows no groups or roles: their members would lose these permissions"),
+    ] {
+        let acls = facts.group_acls.iter().filter(|acl| acl.is_group_denial() == is_denial);
+        let principals: BTreeSet<_> = acls.map(|acl| &acl.principal).collect();
+        if !principals.is_empty() {
+            findings.obstacle(
+                "groups",
+                format!("the ACLs of {}", some(principals.into_iter().collect::<Vec<_>>())),
+                cause,
+                "add the same ACLs for each user, and remove these: `vltava acls --list --principal NAME` shows them",
+            );
+        }
     }
 }
 

@@ -18,7 +18,9 @@ use vltava_metadata::configs::ResourceType;
 use vltava_metadata::features::METADATA_VERSION;
 use vltava_metadata::own_settings::{ENCRYPTION_KEY, former_master_key};
 use vltava_planner::layout::Layout;
+use vltava_protocol::acl::Acl;
 use vltava_protocol::mirrors::state::Phase;
+use vltava_protocol::principal::is_group_or_role;
 use vltava_protocol::types::{NodeId, TopicPartition, Uuid, host_port};
 use vltava_protocol::wire::messages::api_versions::ApiVersionsRequest;
 use vltava_protocol::wire::messages::describe_configs::DescribeConfigsResult;
@@ -52,6 +54,8 @@ pub(crate) struct Facts {
     pub(crate) groups: BTreeMap<String, Settings>,
     /// The topics whose mirrors are not stopped.
     pub(crate) mirrored: BTreeSet<String>,
+    /// The ACLs for groups and roles.
+    pub(crate) group_acls: Vec<Acl>,
     /// The dynamic settings of each broker, and under `None` those of all.
     pub(crate) dynamic: BTreeMap<Option<NodeId>, Settings>,
     /// The settings in each broker's file, and those that it has by default.
@@ -101,6 +105,7 @@ impl Facts {
                 .values()
                 .map(|it| (it.id, it.log_dirs.clone()))
                 .collect(),
+            group_acls: of_groups(image.acls.by_id().values().map(|acl| &**acl)),
             ..Self::default()
         };
         for topic in image.topics.iter() {
@@ -118,6 +123,15 @@ impl Facts {
     fn note(&mut self, part: impl Into<String>, outcome: Result<(), ClientError>) {
         self.unknown.extend(outcome.err().map(|error| (part.into(), error.to_string())));
     }
+}
+
+/// Whether a node with these settings applies ACLs for groups and roles.
+pub(crate) fn has_groups(settings: &Settings) -> bool {
+    settings.get("authorizer.groups.enable").is_some_and(|text| vltava_config::is_true(text))
+}
+
+fn of_groups<'a>(acls: impl Iterator<Item = &'a Acl>) -> Vec<Acl> {
+    acls.filter(|acl| is_group_or_role(&acl.principal)).cloned().collect()
 }
 
 /// Tries the node's own connections, and asks the cluster: `named`, or else the brokers that the node knows. Returns
@@ -298,6 +312,11 @@ pub(crate) async fn ask(cluster: &mut Cluster, facts: &mut Facts) -> Result<(), 
     let topics: Vec<_> = metadata.topics.into_iter().filter_map(|topic| topic.name).collect();
     let outcome = ask_settings(cluster, ResourceType::TOPIC, &topics, &mut facts.topics).await;
     facts.note(TOPIC_SETTINGS, outcome);
+    if facts.files.values().any(has_groups) {
+        let found = admin::acls::all(cluster).await;
+        let outcome = found.map(|all| facts.group_acls = of_groups(all.iter().flatten()));
+        facts.note("the ACLs of groups and roles", outcome);
+    }
     // Kafka before 4.1 cannot list the settings of groups, and has none that would matter.
     if let Ok(groups) = admin::settings::resources(cluster, ResourceType::GROUP.0).await {
         let outcome = ask_settings(cluster, ResourceType::GROUP, &groups, &mut facts.groups).await;

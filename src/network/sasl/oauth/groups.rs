@@ -1,0 +1,99 @@
+//! The groups in a valid token: `sasl.oauthbearer.groups.claim.name`.
+//!
+//! A token without the claim has no groups. One whose groups cannot be read is refused: a group may have denials.
+
+use serde_json::Value;
+
+use super::jwt::Jwt;
+use super::{BadToken, Checked, First, source};
+use crate::sasl::{Identity, Lookup};
+use vltava_protocol::principal::Groups;
+
+const KEY: &str = "sasl.oauthbearer.groups.claim.name";
+
+/// The place of the groups in a listener's tokens.
+pub(in crate::sasl) struct GroupsClaim {
+    /// The setting. A claim with exactly this name counts first: names such as `https://example.com/groups` have dots.
+    name: String,
+    /// The names from a claim down to the groups; never empty.
+    path: Vec<String>,
+}
+
+impl GroupsClaim {
+    /// None if tokens give no groups.
+    pub(in crate::sasl) fn load(settings: Lookup<'_>) -> Result<Option<Self>, String> {
+        source::setting(settings, KEY).map(Self::parse).transpose()
+    }
+
+    fn parse(name: String) -> Result<Self, String> {
+        let path = match name.strip_prefix('$') {
+            Some(path) => steps(path),
+            None => Some(name.split('.').map(str::to_owned).collect()),
+        };
+        let wrong = || format!("{KEY}={name} is not a path such as $.a.b or $['a.b'].c");
+        Ok(Self { path: path.ok_or_else(wrong)?, name })
+    }
+
+    /// Adds the groups to the result of checking the first `message` of a client.
+    pub(in crate::sasl) fn add(&self, message: &[u8], checked: Checked) -> Checked {
+        let Checked::Valid(identity) = checked else { return checked };
+        let token = First::parse(message).map_or("", |first| first.token);
+        match Jwt::parse(token).and_then(|jwt| self.read(&jwt)) {
+            Ok(groups) => Checked::Valid(Identity { groups, ..identity }),
+            Err(why) => {
+                let bad = BadToken::from(format!("the groups of {}: {why}", identity.principal));
+                Checked::Invalid { json: bad.json(), cause: bad.cause }
+            }
+        }
+    }
+
+    fn read(&self, jwt: &Jwt<'_>) -> Result<Groups, String> {
+        let wrong = || format!("the claim {} is neither a text nor a list of texts", self.name);
+        let (first, rest) = self.path.split_first().ok_or_else(wrong)?;
+        // Entra ID sends one of these in place of more than 200 groups.
+        let links = jwt.claim("_claim_names");
+        if [first, &self.name].iter().any(|name| links.is_some_and(|it| it.get(name).is_some()))
+            || first == "groups" && jwt.claim("hasgroups") == Some(&Value::Bool(true))
+        {
+            return Err(
+                "the token has only a link to them. Have the provider send fewer groups".into()
+            );
+        }
+        let mut found = jwt.claim(&self.name);
+        if found.is_none() {
+            found = jwt.claim(first);
+            for step in rest {
+                let Some(value) = found else { break };
+                found = value.as_object().ok_or_else(wrong)?.get(step).filter(|it| !it.is_null());
+            }
+        }
+        match found {
+            None => Ok(Groups::default()),
+            Some(Value::String(text)) => Groups::new(text.split(',').map(str::trim)),
+            Some(Value::Array(all)) if all.iter().all(Value::is_string) => {
+                Groups::new(all.iter().filter_map(Value::as_str))
+            }
+            Some(_) => Err(wrong()),
+        }
+    }
+}
+
+/// The names in a JSON path after its `$`: `.a`, `['a']` or `.['a']`, and perhaps `[*]` at the end.
+fn steps(path: &str) -> Option<Vec<String>> {
+    let (mut rest, mut steps) = (path.strip_suffix("[*]").unwrap_or(path), Vec::new());
+    while !rest.is_empty() {
+        let (step, after) = match rest.strip_prefix('.').unwrap_or(rest).strip_prefix("['") {
+            Some(quoted) => quoted.split_once("']")?,
+            None => {
+                let plain = rest.strip_prefix('.')?;
+                plain.split_at(plain.find(['.', '[']).unwrap_or(plain.len()))
+            }
+        };
+        if step.is_empty() || step == "*" {
+            return None;
+        }
+        steps.push(step.to_owned());
+        rest = after;
+    }
+    (!steps.is_empty()).then_some(steps)
+}

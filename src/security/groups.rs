@@ -1,0 +1,174 @@
+//! The further principals of a login: its groups, and the roles that the ACLs give it. Pure.
+//!
+//! * Only ACLs on the literal topic `/roles/NAME` give or withhold a role: no wildcard, no prefix, no default.
+//! * Where the groups are not all known, only what is certain is granted, and every denial that might apply does.
+//! * A [`Membership`] is worked out once for a login and a state of the ACLs. It remembers, for each pattern that it
+//!   meets, the few of its principals that decide there. So a decision costs the same with any number of groups.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+use parking_lot::Mutex;
+
+use crate::authorizer::is_host;
+use crate::vocabulary::{PermissionType, WILDCARD_PRINCIPAL};
+use vltava_config::Config;
+use vltava_metadata::acls::{AclsImage, Rules};
+use vltava_metadata::cluster::VersionRange;
+use vltava_protocol::acl::Acl;
+use vltava_protocol::error::{ApiError, ErrorCode};
+use vltava_protocol::extensions::feature;
+use vltava_protocol::principal::{GROUP, Groups, Principal, ROLE};
+
+/// The most patterns that one login remembers.
+const PATTERNS_MAX: usize = 1_024;
+
+/// The feature by which the registration of a node says that it applies ACLs for groups and roles.
+pub fn supported_feature(config: &Config) -> Option<(&'static str, VersionRange)> {
+    config.authorizer_groups_enable().then_some((feature::GROUPS, VersionRange { min: 0, max: 1 }))
+}
+
+/// The refusal of a denial for a group or a role that `node` would ignore.
+pub fn ignored_denial(node: &str) -> ApiError {
+    let why = format!(
+        "A denial for a group or a role would not hold on {node}: it runs Apache Kafka, or lacks \
+         authorizer.groups.enable=true. Change that, or unregister the node if it is gone."
+    );
+    ApiError::new(ErrorCode::InvalidRequest, why)
+}
+
+/// The groups and roles of one login at one address, by one state of the ACLs.
+pub struct Membership {
+    /// The state of the ACLs. While it is held, the address of an ACL identifies that ACL.
+    acls: AclsImage,
+    groups: Groups,
+    host: String,
+    /// Each `Role:NAME` of the login, with the principal to which an ACL gives it.
+    roles: BTreeMap<String, String>,
+    /// The roles that the login may or may not have, because its groups are not all known.
+    possible_roles: BTreeSet<String>,
+    /// The principals that decide in a pattern, by the address of the pattern's first ACL.
+    deciding: Mutex<HashMap<usize, Box<[String]>>>,
+}
+
+impl std::fmt::Debug for Membership {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{:?} {:?}", self.groups, self.roles)
+    }
+}
+
+const fn is_denial(acl: &Acl) -> bool {
+    acl.permission_type != PermissionType::Allow.code()
+}
+
+fn role_of(acl: &Acl) -> String {
+    format!("{ROLE}{}", acl.bound_role().unwrap_or_default())
+}
+
+impl Membership {
+    /// Works out the roles of `who` at the address `host`.
+    pub(crate) fn new(acls: &AclsImage, who: &Principal, host: &str) -> Self {
+        let (groups, bindings) = (who.groups().clone(), acls.bindings());
+        let known = groups.principals().iter().map(String::as_str);
+        let known = [who.as_str(), WILDCARD_PRINCIPAL].into_iter().chain(known);
+        let (mut roles, mut withheld) = (BTreeMap::new(), BTreeSet::new());
+        for acl in known.flat_map(|one| bindings.about(one)).filter(|acl| is_host(acl, host)) {
+            if is_denial(acl) {
+                withheld.insert(role_of(acl));
+            } else {
+                roles.entry(role_of(acl)).or_insert_with(|| acl.principal.clone());
+            }
+        }
+        let mut possible_roles = BTreeSet::new();
+        if groups.is_partial() {
+            for acl in bindings.of_kind(GROUP).filter(|acl| is_host(acl, host)) {
+                let role = role_of(acl);
+                if !is_denial(acl) || roles.remove(&role).is_some() {
+                    possible_roles.insert(role);
+                }
+            }
+        }
+        roles.retain(|role, _| !withheld.contains(role));
+        possible_roles.retain(|role| !withheld.contains(role));
+        let (acls, host, deciding) = (acls.clone(), host.to_owned(), Mutex::default());
+        Self { acls, groups, host, roles, possible_roles, deciding }
+    }
+
+    /// Whether this was worked out for these ACLs.
+    pub fn is_for(&self, acls: &AclsImage) -> bool {
+        self.acls.is_unchanged(acls)
+    }
+
+    /// Whether the login certainly has this group or role.
+    pub fn has(&self, principal: &str) -> bool {
+        self.roles.contains_key(principal)
+            || self.groups.principals().binary_search_by(|one| one.as_str().cmp(principal)).is_ok()
+    }
+
+    /// Whether the denials of this group or role apply although the login is not known to have it.
+    pub(crate) fn might_have(&self, principal: &str) -> bool {
+        self.groups.is_partial()
+            && !self.has(principal)
+            && (principal.starts_with(GROUP) || self.possible_roles.contains(principal))
+    }
+
+    /// How an ACL for a group or a role comes to apply, such as `Role:reader of Group:payments`.
+    pub fn through(&self, acl: &Acl) -> Option<String> {
+        let principal = &acl.principal;
+        match self.roles.get(principal) {
+            Some(holder) => Some(format!("{principal} of {holder}")),
+            None if self.has(principal) => Some(principal.clone()),
+            None if self.might_have(principal) => {
+                Some(format!("{principal}, as the groups of this login are unknown"))
+            }
+            None => None,
+        }
+    }
+
+    /// The first ACL in `rules` that applies through a group or a role and that `is_wanted`. Denials come first.
+    ///
+    /// `is_wanted` must judge only by operation and permission.
+    pub(crate) fn find<'a>(
+        &self,
+        rules: &'a Rules,
+        is_wanted: impl Fn(&Acl) -> bool,
+    ) -> Option<&'a Acl> {
+        if !rules.has_groups() {
+            return None;
+        }
+        let pattern = std::ptr::from_ref(rules.first()?).addr();
+        let mut deciding = self.deciding.lock();
+        if deciding.len() >= PATTERNS_MAX && !deciding.contains_key(&pattern) {
+            deciding.clear();
+        }
+        let mut grant = None;
+        for principal in deciding.entry(pattern).or_insert_with(|| self.deciding_in(rules)).iter() {
+            for acl in rules.about(principal) {
+                if !is_wanted(acl) || !is_host(acl, &self.host) {
+                    continue;
+                }
+                if is_denial(acl) {
+                    return Some(&**acl);
+                }
+                if grant.is_none() && !self.might_have(principal) {
+                    grant = Some(&**acl);
+                }
+            }
+        }
+        grant
+    }
+
+    /// One principal of this login for each operation that `rules` allow or deny it.
+    fn deciding_in(&self, rules: &Rules) -> Box<[String]> {
+        let applies = |acl: &&Acl| {
+            self.has(&acl.principal) || is_denial(acl) && self.might_have(&acl.principal)
+        };
+        let mut seen = BTreeSet::new();
+        let all = rules.of_kind(GROUP).chain(rules.of_kind(ROLE)).filter(applies);
+        let mut principals: Vec<String> = all
+            .filter(|acl| is_host(acl, &self.host) && seen.insert((acl.operation, is_denial(acl))))
+            .map(|acl| acl.principal.clone())
+            .collect();
+        principals.dedup();
+        principals.into()
+    }
+}
