@@ -25,11 +25,22 @@ const CONTAINER: Program =
 
 /// Runs the node until it is told to stop, and returns the exit code.
 pub(super) fn run(arguments: &[String]) -> i32 {
-    let (image, parsed) =
-        match CONTAINER.parse(arguments).and_then(|parsed| Ok((named_image(&parsed)?, parsed))) {
-            Ok(parsed) => parsed,
-            Err(stop) => return server::unparsed(stop),
+    let parsed = match CONTAINER.parse(arguments) {
+        Ok(parsed) => parsed,
+        Err(stop) => return server::unparsed(stop),
+    };
+    if parsed.value("like") == Some("strimzi") {
+        return match parsed.has("configure") {
+            true => {
+                server::unparsed(CONTAINER.wrong("Strimzi's operator writes the settings itself"))
+            }
+            false => super::strimzi::run(),
         };
+    }
+    let image = match named_image(&parsed) {
+        Ok(image) => image,
+        Err(stop) => return server::unparsed(stop),
+    };
     match prepare(image, &parsed) {
         Ok(None) => 0,
         Ok(Some((config, first, loggers))) => {
@@ -49,7 +60,7 @@ fn named_image(parsed: &Parsed) -> Result<Option<Image>, Stop> {
     let Some(name) = parsed.value("like") else { return Ok(None) };
     let image = Image::from_name(name);
     image.map(Some).ok_or_else(|| {
-        CONTAINER.wrong(format!("there is no image {name}: apache, confluent or bitnami"))
+        CONTAINER.wrong(format!("there is no image {name}: apache, confluent, bitnami or strimzi"))
     })
 }
 
@@ -95,7 +106,7 @@ fn prepare(
 }
 
 /// Makes all new files writable by group 0. Images and platforms use different user ids, but all use group 0.
-fn share_with_group() {
+pub(super) fn share_with_group() {
     use rustix::process::{getegid, geteuid, umask};
     if getegid().is_root() && !geteuid().is_root() {
         umask(umask(Mode::WOTH) - Mode::WGRP);

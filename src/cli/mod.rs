@@ -19,6 +19,7 @@ mod server;
 mod sim;
 mod status;
 mod storage;
+mod strimzi;
 
 use vltava_tools::clients::client_config;
 use vltava_tools::{Command, TOOLS, argparse, complain, releases, say, tool};
@@ -67,6 +68,7 @@ Console producers and consumers with a schema
 
 /// Runs the command of `arguments`, which begin with the program's own name. Returns the exit code.
 pub(crate) fn run(arguments: &[String]) -> i32 {
+    vltava_config::read_objects_with(strimzi::read_object);
     let (program, rest) = arguments
         .split_first()
         .map_or(("vltava", arguments), |(first, rest)| (first.as_str(), rest));

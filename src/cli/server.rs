@@ -15,7 +15,7 @@ const SERVER: Program =
     Program { name: "vltava server", help: include_str!("usage/server.txt"), commands: &[] };
 
 /// The default filter of a server's log.
-const LOG: &str = "info,sled=warn,actix=warn";
+pub(super) const LOG: &str = "info,sled=warn,actix=warn";
 
 /// Runs the node until it is told to stop, and returns the exit code.
 pub(super) fn run(arguments: &[String]) -> i32 {

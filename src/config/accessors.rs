@@ -345,6 +345,7 @@ accessors! {
     pub(super) metrics_prometheus_listener_text: text = "metrics.prometheus.listener";
     pub console_broker_listener: text = "console.broker.listener";
     pub console_host_names: list = "console.host.names";
+    pub(super) strimzi_agent_listener_text: text = "strimzi.agent.listener";
     pub(super) console_listener_text: text = "console.listener";
     pub console_plaintext_passwords: bool = "console.plaintext.passwords";
     pub console_security_protocol: text = "console.security.protocol";

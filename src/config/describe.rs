@@ -13,6 +13,7 @@ use crate::keys::{
 };
 use crate::log_config;
 use crate::server::Config;
+use crate::strimzi;
 use crate::value::{self, Value};
 
 /// The source of a value.
@@ -128,7 +129,7 @@ pub fn describe_broker_default(config: &Config) -> Vec<Entry> {
 
 fn broker_entry(config: &Config, name: &str) -> Entry {
     let key = keys::find_setting(name);
-    let kind = keys::broker_kind(name);
+    let kind = keys::broker_kind(name).or(strimzi::is_public(name).then_some(Kind::String));
     let sensitive = is_sensitive(kind);
     let synonyms = synonyms(config, name, &keys::broker_synonyms(name, true), sensitive);
     Entry {

@@ -5,9 +5,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The variables that reach the VM through Kafka's scripts or Java itself. The first one with a switch wins.
-const VARIABLES: [&str; 8] = [
+const VARIABLES: [&str; 9] = [
     "_JAVA_OPTIONS",
     "EXTRA_ARGS",
+    "STRIMZI_JAVA_SYSTEM_PROPERTIES",
     "KAFKA_OPTS",
     "KAFKA_JMX_OPTS",
     "KAFKA_JVM_PERFORMANCE_OPTS",

@@ -48,6 +48,7 @@ mod reference;
 mod remote_metadata;
 mod server;
 mod source;
+pub mod strimzi;
 mod testing;
 mod tiered;
 mod value;
@@ -63,7 +64,7 @@ pub use log_config::{
     validate_topic_values,
 };
 pub use properties::{parse_properties, path_in_java};
-pub use providers::resolve as resolve_references;
+pub use providers::{ReadObject, read_objects_with, resolve as resolve_references};
 pub use record_filter::RecordFilter;
 pub use reference::page as reference_page;
 pub use remote_metadata::MetadataSettings;

@@ -4,17 +4,35 @@
 //! the providers named there work, within their `allowed.paths` and `allowlist.pattern`. Resolved values are never
 //! logged.
 //!
+//! Strimzi's providers of Secrets and ConfigMaps work where `config.providers` names them: `${NAME:NAMESPACE/OBJECT:KEY}`.
+//! The program supplies the function that asks Kubernetes.
+//!
 //! References are resolved once, when the node starts: a changed secret needs a new start.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
+use std::sync::OnceLock;
 
 use regex::{Captures, Regex};
 
+use crate::keys::{self, Kind};
 use crate::properties::parse_properties;
 use crate::value::parse_list;
+
+/// Reads the values of an object of Kubernetes. Its arguments are the variables, the resource (`secrets` or
+/// `configmaps`), and the path of a reference.
+pub type ReadObject = fn(&BTreeMap<String, String>, &str, &str) -> Result<Values, String>;
+type Values = BTreeMap<String, Vec<u8>>;
+
+static READ_OBJECT: OnceLock<ReadObject> = OnceLock::new();
+
+/// Sets the function by which this process reads Secrets and ConfigMaps. This crate opens no socket itself.
+pub fn read_objects_with(read: ReadObject) {
+    READ_OBJECT.get_or_init(|| read);
+}
 
 /// Replaces every reference in the values. Errors name the reference; the returned lines are warnings.
 pub fn resolve(
@@ -23,7 +41,13 @@ pub fn resolve(
 ) -> Result<Vec<String>, String> {
     let reference =
         Regex::new(r"\$\{([^}:]*):(?:([^}]*):)?([^}:]*)\}").expect("the pattern is a constant");
-    let mut providers = Providers { settings: settings.clone(), variables, warnings: Vec::new() };
+    let mut providers = Providers {
+        settings: settings.clone(),
+        variables,
+        objects: BTreeMap::new(),
+        open_files: Vec::new(),
+    };
+    let mut warnings = Vec::new();
     for (name, value) in settings.iter_mut() {
         // The settings of providers cannot use a provider themselves.
         if !value.contains("${") || name.starts_with("config.providers") {
@@ -46,15 +70,26 @@ pub fn resolve(
             return Err(problem);
         }
         *value = resolved;
+        // A rack or an address in a file is no secret. An unknown setting may be one.
+        let is_secret = matches!(keys::broker_kind(name), None | Some(Kind::Password));
+        for file in std::mem::take(&mut providers.open_files) {
+            let warning = format!("{file} holds secrets and everyone may read it: chmod o-r");
+            if is_secret && !warnings.contains(&warning) {
+                warnings.push(warning);
+            }
+        }
     }
-    Ok(providers.warnings)
+    Ok(warnings)
 }
 
 struct Providers<'a> {
     /// The settings before any replacement, since they configure the providers too.
     settings: BTreeMap<String, String>,
     variables: &'a BTreeMap<String, String>,
-    warnings: Vec<String>,
+    /// The objects of Kubernetes by resource and path. Each is read once, so that a key and its certificate match.
+    objects: BTreeMap<(&'static str, String), Values>,
+    /// The files of the current setting that everyone may read.
+    open_files: Vec<String>,
 }
 
 impl Providers<'_> {
@@ -63,6 +98,7 @@ impl Providers<'_> {
         let Some(kind) = self.kind(provider)? else { return Ok(None) };
         match kind {
             "env" => self.variable(provider, key).map(Some),
+            "secrets" | "configmaps" => self.of_object(provider, kind, path, key).map(Some),
             "dir" => {
                 let file = Path::new(path).join(key);
                 // A key may not be a path, which could leave the allowed directory.
@@ -99,12 +135,44 @@ impl Providers<'_> {
             "FileConfigProvider" => Ok(Some("file")),
             "DirectoryConfigProvider" => Ok(Some("dir")),
             "EnvVarConfigProvider" => Ok(Some("env")),
+            "KubernetesSecretConfigProvider" => Ok(Some("secrets")),
+            "KubernetesConfigMapConfigProvider" => Ok(Some("configmaps")),
             // Refuse an unknown provider class, or the unresolved reference would be used as the value.
             _ => Err(format!(
                 "config.providers.{provider}.class={class} is not supported: only FileConfigProvider, \
-                 DirectoryConfigProvider and EnvVarConfigProvider are"
+                 DirectoryConfigProvider, EnvVarConfigProvider and Strimzi's for Secrets and ConfigMaps are"
             )),
         }
+    }
+
+    /// The values of an object whose keys match `pattern`, in the order of the keys.
+    fn of_object(
+        &mut self,
+        provider: &str,
+        resource: &'static str,
+        path: &str,
+        pattern: &str,
+    ) -> Result<String, String> {
+        if path.is_empty() {
+            return Err("the reference must end with NAMESPACE/NAME:KEY".to_owned());
+        }
+        let separator =
+            self.parameter(provider, "separator").map_or("\n", String::as_str).to_owned();
+        let values = match self.objects.entry((resource, path.to_owned())) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(place) => {
+                let read = READ_OBJECT.get().ok_or("this program cannot ask Kubernetes")?;
+                place.insert(read(self.variables, resource, path)?)
+            }
+        };
+        let glob = glob(pattern)?;
+        let found = values.iter().filter(|(key, _)| glob.is_match(key));
+        let found: Vec<_> = found.map(|(_, bytes)| String::from_utf8_lossy(bytes)).collect();
+        // An empty list of authorities would mean the public ones.
+        if found.is_empty() {
+            return Err(format!("{path} has no key {pattern}"));
+        }
+        Ok(found.join(&separator))
     }
 
     fn parameter(&self, provider: &str, name: &str) -> Option<&String> {
@@ -133,14 +201,22 @@ impl Providers<'_> {
         }
         let mode = fs::metadata(&real).map_err(|error| error.to_string())?.permissions().mode();
         if mode & 0o004 != 0 {
-            let warning =
-                format!("{} holds secrets and everyone may read it: chmod o-r", file.display());
-            if !self.warnings.contains(&warning) {
-                self.warnings.push(warning);
-            }
+            self.open_files.push(file.display().to_string());
         }
         fs::read(&real).map_err(|error| error.to_string())
     }
+}
+
+/// A pattern of keys with `*`, `?` and `[a-z]`.
+fn glob(pattern: &str) -> Result<Regex, String> {
+    let translated = regex::escape(pattern)
+        .replace(r"\*", ".*")
+        .replace(r"\?", ".")
+        .replace(r"\[!", "[^")
+        .replace(r"\[", "[")
+        .replace(r"\]", "]")
+        .replace(r"\-", "-");
+    Regex::new(&format!("^{translated}$")).map_err(|_| "the key is no valid pattern".to_owned())
 }
 
 #[cfg(test)]
@@ -180,6 +256,32 @@ mod tests {
         }
         let value = format!("${{dir:{at}/sub:../token}}");
         assert!(resolved(&[("x", &value)]).is_err());
+    }
+
+    #[test]
+    fn keys_of_a_secret_are_matched_and_joined() {
+        read_objects_with(|_, resource, path| {
+            let value = |key: &str| (key.to_owned(), format!("{resource} {path} {key}").into());
+            Ok(["b.crt", "a-1.crt", "a.key"].map(value).into())
+        });
+        let class = ("config.providers.s.class", "io.strimzi.kafka.KubernetesSecretConfigProvider");
+        let with = |value| resolved(&[("config.providers", "s"), class, ("x", value)]);
+        assert_eq!(with("${s:n/p:*.crt}").as_deref(), Ok("secrets n/p a-1.crt\nsecrets n/p b.crt"));
+        assert_eq!(with("${s:p:a-[0-9].???}").as_deref(), Ok("secrets p a-1.crt"));
+        assert!(with("${s:n/p:a.crt}").is_err_and(|why| why.ends_with("n/p has no key a.crt")));
+    }
+
+    #[test]
+    fn an_open_file_is_reported_only_if_it_has_a_secret() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let file = folder.path().join("f");
+        fs::write(&file, "a").expect("written");
+        fs::set_permissions(&file, fs::Permissions::from_mode(0o644)).expect("it is ours");
+        for (name, warnings) in [("broker.rack", 0), ("ssl.key.password", 1)] {
+            let reference = format!("${{dir:{}:f}}", folder.path().display());
+            let found = resolve(&mut [(name.to_owned(), reference)].into(), &BTreeMap::new());
+            assert_eq!(found.map(|all| all.len()), Ok(warnings), "{name}");
+        }
     }
 
     #[test]

@@ -425,6 +425,7 @@ impl Config {
             ("metrics.prometheus.listener", self.metrics_listener()),
             ("console.listener", self.console_listener()),
             ("schema.registry.listener", registry),
+            ("strimzi.agent.listener", self.strimzi_agent_listener()),
         ];
         all.into_iter().filter_map(|(key, address)| Some((key, address?)))
     }

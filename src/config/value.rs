@@ -120,6 +120,7 @@ fn check(name: &str, kind: Kind, validator: Validator, value: &Value) -> Result<
     if let (Kind::Class, Value::Text(class)) = (kind, value)
         && !class.is_empty()
         && !class.starts_with("org.apache.kafka.")
+        && !crate::strimzi::is_built_in(name, class)
     {
         return Err(invalid(name, class, &format!("Class {class} could not be found.")));
     }

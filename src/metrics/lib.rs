@@ -245,6 +245,11 @@ impl Metrics {
         self.read(now, Exposition::new).await
     }
 
+    /// Like [`scrape`](Self::scrape), with the names of Strimzi's metrics reporter.
+    pub async fn scrape_like_reporter(self: &Arc<Self>, now: Millis) -> Exposition {
+        self.read(now, Exposition::like_reporter).await
+    }
+
     /// Reads all series, without their alias names, and passes them to `finish` on a thread that may block.
     pub async fn read<T: Default + Send + 'static>(
         self: &Arc<Self>,

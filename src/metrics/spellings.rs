@@ -55,6 +55,12 @@ pub(super) fn other_name(name: &str, is_counter: bool) -> Option<String> {
     Some(format!("kafka_server_broker_metadata_metrics_{rest}"))
 }
 
+/// Like [`other_name`], for scrapers of Strimzi's metrics reporter, in which a meter ends in `persec_total`.
+pub(super) fn reporters_name(name: &str, is_counter: bool) -> Option<String> {
+    let other = other_name(name, is_counter)?;
+    Some(if other.ends_with("persec") { other + "_total" } else { other })
+}
+
 /// Alias families for a socket or coordinator metric: the same values, under other names and labels.
 pub(super) fn relabelled(family: &Family) -> Vec<Family> {
     if let Some(rest) = family.name.strip_prefix(SOCKETS) {

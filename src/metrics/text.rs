@@ -16,6 +16,9 @@ const WHOLE_MAX: u64 = 1 << 53;
 /// The size of one chunk of the scrape response.
 const PIECE_BYTES: usize = 64 * 1024;
 
+/// Gives the second name of a series, by its name and whether it is a counter.
+type OtherName = fn(&str, bool) -> Option<String>;
+
 /// The series of one scrape, as text that is made while it is sent.
 #[derive(Debug, Default)]
 pub struct Exposition {
@@ -38,17 +41,25 @@ struct Named {
 
 impl Exposition {
     pub(super) fn new(page: Page) -> Self {
+        Self::with_names(page, spellings::other_name)
+    }
+
+    /// With the names of Strimzi's metrics reporter as the other ones.
+    pub(super) fn like_reporter(page: Page) -> Self {
+        Self::with_names(page, spellings::reporters_name)
+    }
+
+    fn with_names(page: Page, other_name: OtherName) -> Self {
         let mut families = String::new();
         for family in page.families.into_iter().filter(|family| !family.samples.is_empty()) {
             let others = spellings::relabelled(&family);
-            write_family(&mut families, family);
-            others.into_iter().for_each(|other| write_family(&mut families, other));
+            write_family(&mut families, family, other_name);
+            others.into_iter().for_each(|other| write_family(&mut families, other, other_name));
         }
         let mut columns = Vec::new();
         for (at, table) in page.tables.iter().enumerate() {
             for (column, (name, _)) in table.columns().iter().enumerate() {
-                let names =
-                    [Some((*name).to_owned()), spellings::other_name(name, table.is_counter)];
+                let names = [Some((*name).to_owned()), other_name(name, table.is_counter)];
                 columns.extend(names.into_iter().flatten().map(|name| Named {
                     name,
                     table: at,
@@ -87,9 +98,9 @@ impl Exposition {
 }
 
 /// Writes a family that has samples, under both of its names if it has two.
-fn write_family(text: &mut String, family: Family) {
+fn write_family(text: &mut String, family: Family, other_name: OtherName) {
     let Family { name, help, is_counter, samples } = family;
-    let other = spellings::other_name(&name, is_counter).map(|other| (other, is_counter));
+    let other = other_name(&name, is_counter).map(|other| (other, is_counter));
     // Some parsers add `_total` to the name of each counter, and would then find the same series twice.
     let is_counter = is_counter && !spellings::has_total_twin(&name);
     let mut family = MetricFamily::default();

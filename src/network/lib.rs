@@ -12,6 +12,9 @@ mod dial;
 // HTTP: the client, and the connections of our own servers.
 pub mod http;
 
+// Kubernetes' API, for a program in a pod.
+pub mod kubernetes;
+
 // Kerberos 5, for the mechanism GSSAPI: both sides, without a library of the system.
 pub mod kerberos;
 

@@ -29,6 +29,7 @@ mod connections;
 mod directories;
 pub mod embedded;
 pub mod format;
+mod free_space;
 mod gauges;
 mod health;
 mod io_threads;

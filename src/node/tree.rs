@@ -21,7 +21,7 @@ use std::time::Duration;
 use crate::parts::NodeParts;
 use crate::wiring::{
     audit, broker, console, controller, groups, healer, listeners, metrics, mirrors, publisher,
-    quorum, registry, replicas, share, tiering, transactions,
+    quorum, registry, replicas, share, strimzi, tiering, transactions,
 };
 use vltava_config::Config;
 use vltava_runtime::supervision::{Child, Handle, Intensity, Supervisor};
@@ -76,6 +76,9 @@ const ROOT_INTENSITY: Intensity = Intensity::per_minute(3);
 fn children(shape: &Shape<'_>) -> Vec<Entry> {
     let config = shape.config;
     let mut all = vec![actor("quorum", "raft: the metadata log", quorum::actor)];
+    if config.strimzi_agent_listener().is_some() {
+        all.push(actor("agent", "node: the broker's state for Strimzi", strimzi::agent));
+    }
     if config.is_controller() {
         all.extend([
             actor(
@@ -89,6 +92,13 @@ fn children(shape: &Shape<'_>) -> Vec<Entry> {
     }
     if config.is_broker() {
         all.push(supervisor("broker", "", 3, broker));
+    }
+    if strimzi::checks_free_space(config) {
+        all.push(actor(
+            "free-space",
+            "node: stops producers while a volume fills",
+            strimzi::free_space,
+        ));
     }
     if tiering::is_on(config) {
         all.push(supervisor("tiering", "", 10, |_| {

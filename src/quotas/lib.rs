@@ -20,7 +20,7 @@
 //! # Invariants
 //!
 //! - A request is executed first and charged afterwards: quotas delay clients and do not refuse them. Only new
-//!   connections, and strict creations and deletions of partitions, are refused.
+//!   connections, strict creations and deletions of partitions, and records while producers are stopped, are refused.
 //! - A client gains nothing by changing its client id: the number of sensors is limited, and all others share one.
 //! - A client's throttle time is predictable, however far the client is over its quota.
 //!
@@ -40,12 +40,13 @@ mod series;
 
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 
 use arc_swap::ArcSwap;
 
 use bucket::Fill;
 use limits::Limits;
+pub use limits::SharedLimits;
 pub use mutations::{Mutations, Permits};
 use rate::Shape;
 use sensors::Sensors;
@@ -129,6 +130,8 @@ pub struct Quotas {
     controller: Shape,
     /// A bit for each kind that has a quota.
     enabled: AtomicU8,
+    /// Whether a volume of the cluster has too little free space for producers.
+    stops_producers: AtomicBool,
     /// The quotas of the current image, replaced as a whole.
     limits: ArcSwap<Limits>,
     /// The usage of clients, by kind.
@@ -144,6 +147,7 @@ impl Quotas {
             shape: Shape::new(settings.clients),
             controller: Shape::new(settings.controller),
             enabled: AtomicU8::new(0),
+            stops_producers: AtomicBool::new(false),
             limits: ArcSwap::default(),
             sensors: std::array::from_fn(|_| Sensors::default()),
             addresses: Sensors::default(),
@@ -152,7 +156,32 @@ impl Quotas {
 
     /// Uses the quotas of `image` from now on. Recorded usage stays.
     pub fn update(&self, image: &ClientQuotasImage) {
-        let limits = Limits::of(image);
+        let mut limits = Limits::of(image);
+        limits.shared.clone_from(&self.limits.load().shared);
+        self.apply(limits);
+    }
+
+    /// Replaces the quotas of users and client ids for good, as Strimzi's plug-in does. Call it before the first
+    /// [`update`](Self::update).
+    pub fn share(&self, shared: SharedLimits) {
+        let mut limits = Limits::default();
+        limits.shared = Some(Arc::new(shared));
+        self.apply(limits);
+    }
+
+    /// Stops all producers that are not excluded from the shared limits, or lets them go on. Returns whether they were
+    /// stopped before.
+    pub fn stop_producers(&self, stop: bool) -> bool {
+        self.stops_producers.swap(stop, Ordering::Relaxed)
+    }
+
+    /// Whether the client's records are to be refused for now.
+    pub fn is_stopped(&self, client: Client<'_>) -> bool {
+        self.stops_producers.load(Ordering::Relaxed)
+            && self.limits.load().shared.as_ref().is_none_or(|shared| !shared.excludes(client))
+    }
+
+    fn apply(&self, limits: Limits) {
         let flag = |kind: &Kind| if limits.has(*kind) { kind.bit() } else { 0 };
         let kinds: u8 = Kind::ALL.iter().map(flag).sum();
         let addresses = if limits.has_addresses() { IP } else { 0 };

@@ -5,6 +5,7 @@
 
 use std::collections::HashMap;
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use crate::{Client, Kind, keys};
 use vltava_metadata::quotas::{ClientQuotasImage, QuotaEntity};
@@ -117,8 +118,29 @@ impl OfKind {
     }
 }
 
+/// Limits that all clients of a broker share, in the place of the quotas of users and client ids.
+#[derive(Debug, Default)]
+pub struct SharedLimits {
+    /// The limits of [`Kind::Produce`], [`Kind::Fetch`] and [`Kind::Request`].
+    pub limits: [Option<f64>; 3],
+    /// The users without limits.
+    pub excluded: Vec<String>,
+}
+
+impl SharedLimits {
+    fn limit(&self, kind: Kind) -> Option<f64> {
+        // A limit of 0 would make a client wait for ever.
+        self.limits.get(kind as usize).copied().flatten().map(|limit| limit.max(1.0))
+    }
+
+    pub(super) fn excludes(&self, client: Client<'_>) -> bool {
+        self.excluded.iter().any(|user| user == client.user)
+    }
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Limits {
+    pub(super) shared: Option<Arc<SharedLimits>>,
     kinds: [OfKind; 4],
     addresses: HashMap<IpAddr, f64>,
     default_address: Option<f64>,
@@ -154,7 +176,10 @@ impl Limits {
     }
 
     pub(super) fn has(&self, kind: Kind) -> bool {
-        self.kinds[kind as usize].levels.contains(&true)
+        match &self.shared {
+            Some(shared) => shared.limit(kind).is_some(),
+            None => self.kinds[kind as usize].levels.contains(&true),
+        }
     }
 
     pub(super) fn has_addresses(&self) -> bool {
@@ -162,7 +187,13 @@ impl Limits {
     }
 
     pub(super) fn find<'a>(&self, kind: Kind, client: Client<'a>) -> Found<'a> {
-        self.kinds[kind as usize].find(client)
+        match &self.shared {
+            Some(shared) if shared.excludes(client) => {
+                Found { user: client.user, client_id: "", limit: None }
+            }
+            Some(shared) => Found { user: "", client_id: "", limit: shared.limit(kind) },
+            None => self.kinds[kind as usize].find(client),
+        }
     }
 
     pub(super) fn find_address(&self, ip: IpAddr) -> FoundAddress {

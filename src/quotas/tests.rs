@@ -30,6 +30,20 @@ fn named(user: &'static str, client_id: &'static str) -> Client<'static> {
 }
 
 #[test]
+fn shared_limits_replace_those_of_users() {
+    let quotas = Quotas::new(QuotaSettings::default());
+    quotas.share(SharedLimits { limits: [Some(1_000.0), None, None], excluded: vec!["x".into()] });
+    let mut image = ClientQuotasImage::default();
+    image.set(&entity("user=a"), "consumer_byte_rate", Some(1.0));
+    quotas.update(&image);
+    let produce = |user| quotas.record(Kind::Produce, named(user, user), 1_000.0, 0);
+    assert_eq!(["a", "x", "b", "c"].map(produce), [0, 0, 1_000, 2_000]);
+    assert!(!quotas.enabled(Kind::Fetch) && !quotas.is_stopped(named("a", "")));
+    quotas.stop_producers(true);
+    assert!(quotas.is_stopped(named("a", "")) && !quotas.is_stopped(named("x", "")));
+}
+
+#[test]
 fn the_narrowest_of_eight_levels_holds() {
     let all = [
         ("user=u client-id=c", 1.0),

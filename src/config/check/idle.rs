@@ -2,6 +2,7 @@
 
 use crate::keys::{Effect, Fallback, effect, find_setting, listener_key};
 use crate::server::Config;
+use crate::strimzi::takes_effect;
 
 /// A warning for each key without effect that is set to something other than its default.
 pub(super) fn idle(config: &Config) -> impl Iterator<Item = String> {
@@ -9,7 +10,8 @@ pub(super) fn idle(config: &Config) -> impl Iterator<Item = String> {
         let Effect::Nothing(why) = effect(name) else { return None };
         let key = find_setting(listener_key(name).unwrap_or(name))?;
         let is_default = matches!(key.default, Fallback::Value(text) if text == value.trim());
-        let asks = !is_default && !value.trim().is_empty();
+        let asks =
+            !is_default && !value.trim().is_empty() && !takes_effect(config, key.name, value);
         asks.then(|| format!("{name} has no effect: {why}"))
     })
 }

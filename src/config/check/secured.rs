@@ -4,6 +4,7 @@
 use super::{Checked, demand, require};
 use crate::listener::Listener;
 use crate::server::Config;
+use crate::strimzi::{self, StaticQuotas};
 use vltava_protocol::principal::is_group_or_role;
 use vltava_protocol::types::list_items;
 
@@ -19,9 +20,9 @@ pub(super) fn check(config: &Config) -> Checked {
         ("client.quota.callback.class", config.client_quota_callback_class()),
     ] {
         let class = class.unwrap_or_default();
-        demand(class.is_empty(), not_yet(key, class))?;
+        demand(class.is_empty() || strimzi::is_built_in(key, class), not_yet(key, class))?;
     }
-    Ok(())
+    StaticQuotas::parse(config).map(drop)
 }
 
 /// The mechanism by which brokers log in to each other must be one that their listener has.

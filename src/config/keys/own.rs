@@ -125,4 +125,7 @@ pub static OWN: &[Key] = keys! {
         "Files with lists of revoked certificates, separated by commas.";
     "ssl.groups.attribute": String = "", Any, Medium, ReadOnly,
         "The attribute in the subject of a client's certificate that has the user's groups, such as OU.";
+    "strimzi.agent.listener": String = "", Endpoint, Low, ReadOnly,
+        "The address at which Strimzi's operator asks for the broker's state, with the ssl settings of a listener \
+         called strimzi-agent. The container image sets it in Strimzi's pods. Empty: disabled.";
 };

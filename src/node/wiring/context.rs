@@ -17,7 +17,7 @@ use vltava_metrics::Metrics;
 use vltava_mirrors::Mirrors;
 use vltava_protocol::clock::Clock;
 use vltava_protocol::types::Uuid;
-use vltava_quotas::Quotas;
+use vltava_quotas::{Quotas, SharedLimits};
 use vltava_raft::Quorum;
 use vltava_replicas::coordinator_runtime::broker_batches::BrokerBatches;
 use vltava_replicas::coordinator_runtime::shards::Shards;
@@ -77,7 +77,7 @@ pub(crate) fn build(
             metrics,
             authorizer: Authorizer::of(config),
             audit: Audit::of(config).map(Arc::new),
-            quotas: Quotas::new(quota_settings(config)),
+            quotas: quotas(config),
             healer: Arc::default(),
             leader_quota: Default::default(),
             telemetry: telemetry(config),
@@ -96,6 +96,15 @@ fn fetch_sessions(config: &Config) -> FetchSessions {
         let [a, b, c, d, ..] = *Uuid::random().as_bytes();
         i32::from_be_bytes([a, b, c, d])
     })
+}
+
+fn quotas(config: &Config) -> Arc<Quotas> {
+    let quotas = Quotas::new(quota_settings(config));
+    if let Some(given) = config.static_quotas() {
+        let limits = [given.produce, given.fetch, given.request];
+        quotas.share(SharedLimits { limits, excluded: given.excluded });
+    }
+    quotas
 }
 
 /// The windows over which quotas are measured.

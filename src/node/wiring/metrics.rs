@@ -12,6 +12,7 @@ pub(crate) fn endpoint(parts: &Arc<NodeParts>, name: &str) -> Child {
     let spec = MetricsSpec {
         socket: socket.expect("the tree has this child only if the listener is bound"),
         metrics: parts.context.metrics.clone(),
+        is_like_reporter: parts.config.has_strimzi_reporter(),
         status: parts.status.clone(),
         checks: crate::health::checks(parts),
         clock: parts.clock.clone(),

@@ -20,6 +20,7 @@ pub(crate) mod registry;
 pub(crate) mod replicas;
 mod shards;
 pub(crate) mod share;
+pub(crate) mod strimzi;
 pub(crate) mod tiering;
 pub(crate) mod transactions;
 
@@ -55,6 +56,8 @@ pub(crate) struct Features {
     pub(crate) listeners: listeners::Parts,
     /// The socket of `metrics.prometheus.listener`.
     pub(crate) metrics: Option<Arc<TcpListener>>,
+    /// The listener of `strimzi.agent.listener`.
+    agent: Option<vltava_network::http::Listener>,
     pub(crate) console: Option<console::Console>,
     pub(crate) registry: Option<registry::Gateway>,
     pub(crate) replicas: replicas::Parts,
@@ -80,6 +83,7 @@ impl Features {
             share: Handle::default(),
             listeners: listeners::Parts::new(config),
             metrics: bind_metrics(config)?,
+            agent: strimzi::bind_agent(config)?,
             console: console::Console::prepare(config)?,
             registry: registry::Gateway::prepare(config)?,
             replicas: replicas::Parts::new(threads.writers(config, logs)),

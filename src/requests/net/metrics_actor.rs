@@ -58,6 +58,8 @@ pub struct MetricsSpec {
     pub socket: Arc<std::net::TcpListener>,
     /// The node's metrics.
     pub metrics: Arc<Metrics>,
+    /// Whether scrapers expect the names of Strimzi's metrics reporter.
+    pub is_like_reporter: bool,
     /// The states of the node's actors.
     pub status: StatusTree,
     /// The health and readiness checks.
@@ -237,7 +239,10 @@ async fn respond(head: &Head, spec: &MetricsSpec) -> Answer {
 
 /// The response to `GET /metrics`. It is rendered while it is sent, because the text may not fit in memory.
 async fn series(spec: &MetricsSpec) -> Answer {
-    let mut series = spec.metrics.scrape(spec.clock.now()).await;
+    let mut series = match spec.is_like_reporter {
+        true => spec.metrics.scrape_like_reporter(spec.clock.now()).await,
+        false => spec.metrics.scrape(spec.clock.now()).await,
+    };
     let body = Body::in_pieces(move || {
         let mut piece = String::new();
         series.write(&mut piece);
@@ -290,6 +295,7 @@ mod tests {
             })
         };
         MetricsSpec {
+            is_like_reporter: false,
             socket: Arc::new(socket),
             metrics: Metrics::new(),
             status,

@@ -100,6 +100,11 @@ impl Fetched {
         self.known.lock().confirmed.is_some_and(|at| at.elapsed() < CURRENT_FOR)
     }
 
+    /// Whether the issuer has last sent its keys longer ago than `age`.
+    pub(super) fn is_older_than(&self, age: Duration) -> bool {
+        self.known.lock().since.is_some_and(|since| since.elapsed() > age)
+    }
+
     /// Makes the next [`refresh`](Self::refresh) fetch the keys, with a longer timeout than a login has.
     pub(super) fn want(&self) {
         self.is_wanted.store(true, Ordering::Release);

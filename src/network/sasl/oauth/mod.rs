@@ -8,6 +8,7 @@
 //! | `fetched` | keys that come over HTTP, and the wait of a login for new ones |
 //! | `signed` | checks the claims of a signed token |
 //! | `groups` | reads the user's groups from a valid token |
+//! | `strimzi` | the options of Strimzi's plug-in, and its rules for claims |
 //! | `source` | texts from files and over HTTP, and the list of the addresses that may be read |
 //! | `client` | a client's token, and when it needs a new one |
 //! | `assertion` | signed tokens by which a client proves its name to a token endpoint |
@@ -20,6 +21,7 @@ mod jwt;
 mod keys;
 mod signed;
 mod source;
+mod strimzi;
 #[cfg(test)]
 mod tests;
 mod unsecured;
@@ -114,6 +116,7 @@ impl Validator {
                 "OAuthBearerValidatorCallbackHandler"
                 | "secured.OAuthBearerValidatorCallbackHandler",
             ) => signed::Validator::load(module, settings).map(Self::Signed),
+            Some(vltava_config::strimzi::OAUTH_HANDLER) => strimzi::load(module).map(Self::Signed),
             Some(class) => Err(format!(
                 "OAUTHBEARER cannot use the Java class {class} of sasl.server.callback.handler.class"
             )),

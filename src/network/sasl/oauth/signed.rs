@@ -14,6 +14,7 @@ use super::fetched::{Fetched, KeyWait};
 use super::jwt::Jwt;
 use super::keys::{Keys, NoProof};
 use super::source::{Address, Watched, is_on, number, setting};
+use super::strimzi::Rules;
 use crate::http::Endpoint;
 use crate::sasl::Lookup;
 use crate::sasl::jaas::Module;
@@ -33,6 +34,8 @@ pub(in crate::sasl) struct Validator {
     scope_claim: String,
     subject_claim: String,
     keys: Source,
+    /// The rules of Strimzi's plug-in, which replace Kafka's for the claims.
+    rules: Option<Rules>,
 }
 
 enum Source {
@@ -66,7 +69,12 @@ impl Validator {
             scope_claim: claim("sasl.oauthbearer.scope.claim.name", "scope"),
             subject_claim: claim("sasl.oauthbearer.sub.claim.name", "sub"),
             keys,
+            rules: None,
         })
+    }
+
+    pub(super) fn with_rules(self, rules: Rules) -> Self {
+        Self { rules: Some(rules), ..self }
     }
 
     /// Validates a token, and returns its principal name and expiration time.
@@ -91,6 +99,13 @@ impl Validator {
                 }
             }
         })?;
+        if let Some(rules) = &self.rules {
+            if matches!(&self.keys, Source::Http(fetched) if fetched.is_older_than(rules.key_life))
+            {
+                return Err(BadToken::temporary("the issuer's keys have expired".to_owned()));
+            }
+            return Ok(rules.check(&jwt, now_ms)?);
+        }
         let expires = self.check_times(&jwt, now_ms)?;
         self.check_parties(&jwt)?;
         check_scopes(jwt.claim(&self.scope_claim))?;

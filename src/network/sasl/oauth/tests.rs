@@ -20,6 +20,7 @@ use crate::sasl::{ALLOWED_URLS, Login, OAUTHBEARER_MODULE, Server, Step};
 use vltava_protocol::clock::Clock;
 
 mod assertions;
+mod strimzi;
 
 /// Made by another implementation: a key set, and a token by each algorithm.
 const VECTORS: &str = include_str!("vectors.json");

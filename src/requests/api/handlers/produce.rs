@@ -173,7 +173,11 @@ pub(crate) fn handle(call: Call, reader: Reader) -> Result<Pending, Refusal> {
     let timeout_ms = u64::try_from(request.timeout_ms).unwrap_or(0);
     let deadline = Instant::now() + Duration::from_millis(timeout_ms);
     let id: Option<Arc<str>> = request.transactional_id.as_deref().map(Into::into);
-    let granted = check_transaction(&call, id.as_deref(), &request);
+    let mut granted = check_transaction(&call, id.as_deref(), &request);
+    if call.context.quotas.is_stopped(call.quota_client()) {
+        // As for a full disk: producers retry.
+        granted = granted.and(Err(ErrorCode::KafkaStorageError));
+    }
     let terms = Terms { acks, transactional_id: id.as_ref(), granted, has_latest_schemas: false };
     // All partitions get their batch before any reply is awaited. So they write at the same time, and the batches of
     // the next request come behind these in every inbox.

@@ -15,7 +15,7 @@ use crate::own::command::Failure;
 use crate::user_file;
 use vltava_config::{
     Config, JAAS_FILE, Overlay, Sources, SwitchEffect, is_true, java_switch, parse_list,
-    parse_properties, switch_effect,
+    parse_properties, strimzi, switch_effect,
 };
 use vltava_metadata::Image;
 use vltava_metadata::configs::ResourceType;
@@ -124,6 +124,12 @@ pub(crate) fn load(
     let Some(mut settings) = resolve(sources, process, findings) else {
         return unloaded(Loaded::default(), findings);
     };
+    if way == Way::In && strimzi::is_from_operator(&settings) {
+        // The image adds this setting itself.
+        let theirs = process.and_then(|process| process.variables.clone());
+        let metrics = strimzi::metrics_listener(&settings, &theirs.unwrap_or_else(own_variables));
+        settings.extend(metrics.map(|(name, address)| (name.to_owned(), address)));
+    }
     anchor_paths(&mut settings, process, way, findings);
     let mut loaded = Loaded { settings: settings.clone(), ..Loaded::default() };
     if way != Way::In {
@@ -225,8 +231,12 @@ fn resolve(
             sources.variables.insert(variable.clone(), value.clone());
             continue;
         }
-        let next =
-            "correct the reference, or put the value into a file and name it by ${file:PATH:KEY}";
+        let next = match why.contains("service account") || why.contains("API server") {
+            true => "run the check in the node's own pod, whose role must allow it to read this",
+            false => {
+                "correct the reference, or put the value into a file and name it by ${file:PATH:KEY}"
+            }
+        };
         findings.obstacle("provider", name, format!("${{{rest}"), next);
         sources.overrides.push(format!("{name}="));
         left_out.push(name.to_owned());

@@ -9,7 +9,9 @@ use super::super::report::{Findings, some};
 use super::super::settings::{Settings, is_on};
 use crate::own::command::list;
 use vltava_config::keys::{Kind, find_setting, listener_key};
-use vltava_config::{Config, parse_list, parse_properties, parse_value, resolve_references};
+use vltava_config::{
+    Config, parse_list, parse_properties, parse_value, resolve_references, strimzi,
+};
 
 const DAY_MS: i64 = 86_400_000;
 /// A certificate that expires within this many days is due for renewal.
@@ -32,6 +34,14 @@ pub(super) struct PlugIn {
 pub(super) fn plug_ins(name: &str, value: &str) -> Vec<PlugIn> {
     let key = listener_key(name).unwrap_or(name);
     let (protects, next) = match key {
+        "authorizer.class.name" if value.contains(".Keycloak") => (
+            true,
+            "write Keycloak's permissions as ACLs, and switch to the authorization `simple` under Kafka first: logins by OAuth can stay",
+        ),
+        "metric.reporters" if value.contains(".CruiseControlMetricsReporter") => (
+            false,
+            "remove it from the settings (under Strimzi: spec.cruiseControl, and KafkaRebalance cannot work without it); the healer and `vltava rebalance` move replicas instead",
+        ),
         "authorizer.class.name" => (
             true,
             "write its rules as ACLs, and switch to org.apache.kafka.metadata.authorizer.StandardAuthorizer under Kafka first",
@@ -78,7 +88,7 @@ pub(super) fn plug_ins(name: &str, value: &str) -> Vec<PlugIn> {
             _ => true,
         };
         let is_built_in = is_short || is_kafkas && class.starts_with("org.apache.kafka.");
-        !class.is_empty() && !is_built_in
+        !class.is_empty() && !is_built_in && !strimzi::is_built_in(key, class)
     };
     parse_list(value)
         .into_iter()
@@ -217,8 +227,7 @@ fn providers(settings: &Settings, findings: &mut Findings) {
         let key = format!("config.providers.{provider}.class");
         if resolve_references(&mut trial, &BTreeMap::new()).is_err_and(|why| why.contains(&key)) {
             let class = settings.get(&key).cloned().unwrap_or_default();
-            let next =
-                "remove it from config.providers: Vltava reads files, directories and variables";
+            let next = "remove it from config.providers: Vltava reads files, directories, variables, Secrets and ConfigMaps";
             findings.obstacle(
                 "plug-in",
                 key,

@@ -6,10 +6,12 @@ use super::super::look::process::Process;
 use super::super::report::{Findings, Level};
 use super::super::settings::Loaded;
 use crate::own::command::list;
-use vltava_config::{JAAS_FILE, SwitchEffect, switch_effect};
+use vltava_config::{JAAS_FILE, SwitchEffect, strimzi, switch_effect};
 
 /// The setting for the Prometheus listener, which replaces JMX.
 const METRICS: &str = "metrics.prometheus.listener";
+/// The user of Strimzi's image.
+const STRIMZI_USER: u32 = 1001;
 /// The system properties without which the node may not reach other hosts at all.
 const ROUTING: [&str; 2] = ["socksProxyHost", "jdk.net.hosts.file"];
 
@@ -89,12 +91,11 @@ fn java(process: &Process, loaded: &Loaded, findings: &mut Findings) {
         let cause = format!("these JVM options have no effect on Vltava: {}", list(others));
         findings.difference("jvm-switch", &place, cause, "make sure that nothing depends on them");
     }
-    monitoring(
-        &process.line,
-        loaded.settings.get(METRICS).is_some_and(|it| !it.is_empty()),
-        findings,
-    );
-    if let Some((name, _)) = switches.iter().find(|(name, _)| name.starts_with("log4j")) {
+    let has_metrics = loaded.settings.get(METRICS).is_some_and(|it| !it.is_empty());
+    monitoring(&process.line, has_metrics, findings);
+    if strimzi::is_from_operator(&loaded.settings) {
+        pod(process, findings);
+    } else if let Some((name, _)) = switches.iter().find(|(name, _)| name.starts_with("log4j")) {
         let cause =
             "Vltava writes its log to standard error, and no server.log or other file of log4j";
         findings.difference(
@@ -106,8 +107,22 @@ fn java(process: &Process, loaded: &Loaded, findings: &mut Findings) {
     }
 }
 
+/// Reports the differences between Strimzi's image and ours.
+fn pod(process: &Process, findings: &mut Findings) {
+    let cause = "Vltava follows its levels, but not its appenders and layouts";
+    let next = "set logging.format=json if a collector expects JSON";
+    findings.difference("logging", "log4j2.properties", cause, next);
+    if let Some((user, _)) = process.owner.as_ref().filter(|(user, _)| *user == STRIMZI_USER) {
+        let cause = "the files belong to this user, and Vltava's own image runs as 1000 unless the pod names a user";
+        let next =
+            format!("set template.pod.securityContext.runAsUser to {user}: see docs/strimzi.md");
+        findings.difference("rights", format!("the user {user}"), cause, next);
+    }
+}
+
 fn monitoring(line: &CommandLine, has_metrics: bool, findings: &mut Findings) {
-    for (file, _) in line.agents() {
+    // Strimzi's agent is built in.
+    for (file, _) in line.agents().filter(|(file, _)| !file.contains("/libs/kafka-agent")) {
         let place = format!("the agent {file}");
         if !is_exporter(file) {
             findings.difference(

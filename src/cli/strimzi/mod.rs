@@ -1,0 +1,100 @@
+//! `vltava container --like strimzi`: runs a node in a pod of Strimzi, from the files that its operator mounts.
+//!
+//! `vltava_config::strimzi` has the rules for the settings. `volumes` prepares the log directories, and `log_levels`
+//! follows `log4j2.properties`. The scripts that call this are in `config/container/install`.
+
+mod log_levels;
+mod volumes;
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use super::log_writer::start_logging;
+use super::{complain, server};
+use vltava_config::container::Map;
+use vltava_config::{Config, parse_properties, resolve_references, strimzi};
+use vltava_network::kubernetes::{Api, Object};
+use vltava_protocol::error::Error;
+
+/// The file that tells the readiness probe that the node serves, with its port. It is in the temporary folder.
+const READY: &str = "vltava-ready";
+
+/// Runs the node until it is told to stop, and returns the exit code.
+pub(super) fn run() -> i32 {
+    let ready = std::env::temp_dir().join(READY);
+    // The folder outlives the container. If the file stays, the probe still finds that its port is closed.
+    let _ = std::fs::remove_file(&ready);
+    match prepare() {
+        Ok(config) => server::serve(config, server::LOG, move |running| {
+            let address = running.broker_address();
+            let port = address.rsplit(':').next().unwrap_or_default();
+            if let Err(error) = std::fs::write(&ready, format!("{port}\n")) {
+                tracing::error!(%error, path = %ready.display(), "cannot tell the readiness probe that the node serves");
+            }
+        }),
+        Err(error) => {
+            complain(&format!("vltava container: {error}\n"));
+            1
+        }
+    }
+}
+
+fn prepare() -> Result<Config, Error> {
+    let variables = server::variables()?;
+    let home = variables.get("KAFKA_HOME").map_or("/opt/kafka", String::as_str);
+    let given = PathBuf::from(home).join("custom-config");
+    let mut settings = properties(&given.join("server.config"))?;
+    let agent = Some(given.join("agent.config")).filter(|file| file.exists());
+    let agent = agent.map(|file| properties(&file)).transpose()?;
+    let mut warnings =
+        strimzi::complete(&mut settings, &variables, agent).map_err(Error::Config)?;
+    // The log starts first: the API server may keep the node waiting.
+    start_logging(
+        server::LOG,
+        settings.get("logging.format").is_some_and(|it| it.trim() == "json"),
+    );
+    log_levels::follow(given.join("log4j2.properties"));
+    warnings.extend(resolve_references(&mut settings, &variables).map_err(Error::Config)?);
+    for warning in warnings {
+        tracing::warn!("{warning}");
+    }
+    let config = Config::from_map(settings)?;
+    let line = |name: &str| {
+        let path = given.join(name);
+        let text = std::fs::read_to_string(&path).map_err(Error::io(path.display()))?;
+        Ok::<_, Error>(text.trim().to_owned())
+    };
+    volumes::prepare(&config, &line("cluster.id")?, &line("metadata.version")?)?;
+    Ok(config)
+}
+
+fn properties(path: &Path) -> Result<Map, Error> {
+    let bytes = std::fs::read(path).map_err(Error::io(path.display()))?;
+    let pairs = parse_properties(&bytes);
+    Ok(pairs
+        .map_err(|why| Error::Config(format!("{}: {why}", path.display())))?
+        .into_iter()
+        .collect())
+}
+
+/// Reads a Secret or a ConfigMap for a reference in a setting. `path` is `NAMESPACE/NAME`, or a name in the pod's own
+/// namespace.
+pub(super) fn read_object(
+    variables: &Map,
+    resource: &str,
+    path: &str,
+) -> Result<BTreeMap<String, Vec<u8>>, String> {
+    // `takeover check` goes on after an error, and must not wait for the API server at each reference.
+    static HAS_FAILED: AtomicBool = AtomicBool::new(false);
+    let api = Api::of_pod(variables)?;
+    let api = if HAS_FAILED.load(Ordering::Relaxed) { api.without_retries() } else { api };
+    let (namespace, name) = match path.split_once('/') {
+        Some(both) => both,
+        None => {
+            (api.namespace().ok_or("the pod's namespace is unknown: write NAMESPACE/NAME")?, path)
+        }
+    };
+    let values = api.values(&Object { resource, namespace: Some(namespace), name });
+    values.inspect_err(|_| HAS_FAILED.store(true, Ordering::Relaxed))
+}

@@ -1,0 +1,265 @@
+//! The options of Strimzi's OAuth plug-in (`oauth.…` in the login module), and its rules for the claims of a token.
+//!
+//! An option is either followed, or cannot keep anybody out, or stops the listener with its name. As in the plug-in, a
+//! Java system property or a variable (`OAUTH_CLIENT_ID`) comes before the login module.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde_json::Value;
+
+use super::jwt::Jwt;
+use super::signed::{self, KEYS_URL};
+use crate::sasl::ALLOWED_URLS;
+use crate::sasl::jaas::Module;
+use vltava_config::java_switch;
+use vltava_protocol::types::Millis;
+
+/// The options that are followed, without `oauth.`, besides those of [`TLS`].
+const FOLLOWED: [&str; 15] = [
+    "access.token.is.jwt",
+    "check.access.token.type",
+    "check.audience",
+    "check.issuer",
+    "client.id",
+    "fallback.username.claim",
+    "fallback.username.prefix",
+    "jwks.endpoint.uri",
+    "jwks.expiry.seconds",
+    "jwks.refresh.seconds",
+    "tokens.not.jwt",
+    "username.claim",
+    "username.prefix",
+    "valid.issuer.uri",
+    "validation.skip.type.check",
+];
+/// The options that have the names of Kafka's settings.
+const TLS: [&str; 5] = [
+    "ssl.endpoint.identification.algorithm",
+    "ssl.truststore.certificates",
+    "ssl.truststore.location",
+    "ssl.truststore.password",
+    "ssl.truststore.type",
+];
+/// The options that refuse no token: they tune requests, get tokens as a client, or serve Strimzi's authorizer.
+const NEEDLESS: [&str; 19] = [
+    "audience",
+    "client.secret",
+    "config.id",
+    "connect.timeout.seconds",
+    "crypto.provider.bouncycastle",
+    "crypto.provider.bouncycastle.position",
+    "enable.metrics",
+    "fail.fast",
+    "groups.claim",
+    "groups.claim.delimiter",
+    "http.retries",
+    "http.retry.pause.millis",
+    "include.accept.header",
+    "jwks.ignore.key.use",
+    "jwks.refresh.min.pause.seconds",
+    "read.timeout.seconds",
+    "scope",
+    "ssl.secure.random.implementation",
+    "token.endpoint.uri",
+];
+/// The options that decide who gets in, and are not followed. They are looked for in the environment too.
+const REFUSED: [&str; 5] = [
+    "custom.claim.check",
+    "force.jsonpath.username.extraction",
+    "introspection.endpoint.uri",
+    "userinfo.endpoint.uri",
+    "valid.token.type",
+];
+/// How far the clock of an issuer may be ahead.
+const SKEW_MS: Millis = 30_000;
+
+struct Options<'a>(&'a Module);
+
+impl Options<'_> {
+    fn text(&self, key: &str) -> Option<String> {
+        let name = format!("oauth.{key}");
+        let variable = |name: &str| std::env::var(name).ok();
+        java_switch(&name)
+            .or_else(|| variable(&name.to_uppercase().replace('.', "_")))
+            .or_else(|| variable(&name))
+            .or_else(|| self.0.options.get(&name).cloned())
+    }
+
+    fn flag(&self, key: &str, default: bool) -> Result<bool, String> {
+        match self.text(key).map(|text| text.to_lowercase()).as_deref() {
+            None => Ok(default),
+            Some("true" | "yes" | "y" | "1") => Ok(true),
+            Some("false" | "no" | "n" | "0") => Ok(false),
+            Some(_) => Err(format!("oauth.{key} must be true or false")),
+        }
+    }
+
+    fn seconds(&self, key: &str, default: u32) -> Result<Duration, String> {
+        let seconds = self.text(key).map_or(Ok(default), |text| text.trim().parse());
+        let seconds = seconds.map_err(|_| format!("oauth.{key} must be a number of seconds"))?;
+        Ok(Duration::from_secs(seconds.into()))
+    }
+
+    fn check_all_are_known(&self) -> Result<(), String> {
+        let is_known =
+            |key: &&str| FOLLOWED.iter().chain(&TLS).chain(&NEEDLESS).any(|it| it == key);
+        let given = self.0.options.keys().filter_map(|name| name.strip_prefix("oauth."));
+        let mut refused = REFUSED.into_iter().filter(|key| self.text(key).is_some());
+        let unknown = refused.next().or(given.into_iter().find(|key| !is_known(key)));
+        if let Some(key) = unknown {
+            return Err(format!(
+                "oauth.{key} is not supported, and without it the listener could accept tokens that Kafka refuses"
+            ));
+        }
+        match self.flag("access.token.is.jwt", true)? && !self.flag("tokens.not.jwt", false)? {
+            true => Ok(()),
+            false => {
+                Err("oauth.access.token.is.jwt=false is not supported: tokens must be signed JWTs"
+                    .to_owned())
+            }
+        }
+    }
+
+    /// The claim of `KEY.claim` with the prefix of `KEY.prefix`.
+    fn name(&self, key: &str) -> Result<Option<Name>, String> {
+        let claim = self.text(&format!("{key}.claim")).filter(|claim| !claim.trim().is_empty());
+        let prefix = self.text(&format!("{key}.prefix"));
+        let Some(claim) = claim else {
+            return prefix
+                .map_or(Ok(None), |_| Err(format!("oauth.{key}.prefix needs oauth.{key}.claim")));
+        };
+        let path = path_of(claim.trim()).ok_or_else(|| {
+            format!("oauth.{key}.claim must be a name, or a path such as ['user'].['name']")
+        })?;
+        Ok(Some(Name { path, prefix: prefix.unwrap_or_default() }))
+    }
+}
+
+/// The names that lead to a claim: `name`, or `['outer'].['inner']`.
+fn path_of(claim: &str) -> Option<Vec<String>> {
+    if !claim.starts_with('[') {
+        return Some(vec![claim.to_owned()]);
+    }
+    let (mut path, mut rest) = (Vec::new(), claim);
+    while !rest.is_empty() {
+        let (name, after) = rest.strip_prefix("['")?.split_once("']")?;
+        path.push(Some(name.to_owned()).filter(|name| !name.contains(['\'', '\\']))?);
+        rest = after.strip_prefix('.').unwrap_or(after);
+    }
+    Some(path)
+}
+
+/// A claim with the name of a user.
+struct Name {
+    path: Vec<String>,
+    prefix: String,
+}
+
+impl Name {
+    fn of(&self, jwt: &Jwt<'_>) -> Option<String> {
+        let (first, inner) = self.path.split_first()?;
+        let name = match inner.iter().try_fold(jwt.claim(first)?, |value, name| value.get(name))? {
+            Value::String(name) => name.clone(),
+            Value::Number(number) => number.to_string(),
+            _ => return None,
+        };
+        (!name.is_empty()).then(|| format!("{}{name}", self.prefix))
+    }
+}
+
+/// The plug-in's rules for a token whose signature is valid.
+pub(super) struct Rules {
+    issuer: Option<String>,
+    audience: Option<String>,
+    checks_type: bool,
+    /// The claims with the user's name. The first that a token has counts.
+    names: Vec<Name>,
+    /// How long keys are trusted after the issuer has last sent them.
+    pub(super) key_life: Duration,
+}
+
+/// A validator that follows the options of the login module.
+pub(super) fn load(module: &Module) -> Result<signed::Validator, String> {
+    let options = Options(module);
+    options.check_all_are_known()?;
+    let url = options
+        .text("jwks.endpoint.uri")
+        .ok_or("OAUTHBEARER needs oauth.jwks.endpoint.uri to check tokens")?;
+    let refresh = options.seconds("jwks.refresh.seconds", 300)?;
+    let rules = Rules::load(&options)?;
+    if rules.key_life <= refresh {
+        return Err(
+            "oauth.jwks.expiry.seconds must be more than oauth.jwks.refresh.seconds".to_owned()
+        );
+    }
+    let settings = BTreeMap::from([
+        (KEYS_URL, url.clone()),
+        (ALLOWED_URLS, url),
+        ("sasl.oauthbearer.jwks.endpoint.refresh.ms", refresh.as_millis().to_string()),
+        // The plug-in's rules check both.
+        ("sasl.oauthbearer.allow.unverified.audience", "true".to_owned()),
+        ("sasl.oauthbearer.allow.unverified.issuer", "true".to_owned()),
+    ]);
+    let tls = TLS.into_iter().filter_map(|key| Some((key.to_owned(), options.text(key)?)));
+    let module = Module { class: module.class.clone(), options: tls.collect() };
+    let validator = signed::Validator::load(&module, &|_, key| settings.get(key).cloned())?;
+    Ok(validator.with_rules(rules))
+}
+
+impl Rules {
+    fn load(options: &Options<'_>) -> Result<Self, String> {
+        let issuer = options.text("valid.issuer.uri");
+        if issuer.is_none() && options.flag("check.issuer", true)? {
+            return Err("set oauth.valid.issuer.uri, or oauth.check.issuer=false".to_owned());
+        }
+        let client =
+            || options.text("client.id").ok_or("oauth.check.audience needs oauth.client.id");
+        let names = match (options.name("username")?, options.name("fallback.username")?) {
+            (None, None) => vec![Name { path: vec!["sub".to_owned()], prefix: String::new() }],
+            (None, Some(_)) => {
+                return Err("oauth.fallback.username.claim needs oauth.username.claim".to_owned());
+            }
+            (Some(first), fallback) => [first].into_iter().chain(fallback).collect(),
+        };
+        let skips_type = options.flag("validation.skip.type.check", false)?;
+        Ok(Self {
+            issuer,
+            audience: options.flag("check.audience", false)?.then(client).transpose()?,
+            checks_type: options.flag("check.access.token.type", !skips_type)?,
+            names,
+            key_life: options.seconds("jwks.expiry.seconds", 360)?,
+        })
+    }
+
+    /// Checks the claims, and returns the user's name and the token's expiration time.
+    pub(super) fn check(&self, jwt: &Jwt<'_>, now_ms: Millis) -> Result<(String, Millis), String> {
+        let expires = jwt.time_ms("exp")?.ok_or("the claim exp is missing")?;
+        if now_ms >= expires {
+            return Err("the token has expired".to_owned());
+        }
+        if jwt.time_ms("nbf")?.is_some_and(|begins| now_ms.saturating_add(SKEW_MS) < begins) {
+            return Err("the token is not valid yet".to_owned());
+        }
+        let issuer = jwt.claim("iss").and_then(Value::as_str);
+        if self.issuer.as_deref().is_some_and(|expected| issuer != Some(expected)) {
+            return Err(format!("the issuer of the token is {issuer:?}"));
+        }
+        let kind = jwt.claim("typ").or(jwt.claim("token_type")).and_then(Value::as_str);
+        if self.checks_type && kind != Some("Bearer") {
+            return Err(format!(
+                "the type of the token is {kind:?}: see oauth.check.access.token.type"
+            ));
+        }
+        let is_for = |expected: &str| match jwt.claim("aud") {
+            Some(Value::String(all)) => all.split(' ').any(|one| one == expected),
+            Some(Value::Array(all)) => all.iter().any(|one| one == expected),
+            _ => false,
+        };
+        if !self.audience.as_deref().is_none_or(is_for) {
+            return Err("the audience of the token lacks oauth.client.id".to_owned());
+        }
+        let name = self.names.iter().find_map(|name| name.of(jwt));
+        Ok((name.ok_or("the token has no user name: see oauth.username.claim")?, expires))
+    }
+}

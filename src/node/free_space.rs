@@ -1,0 +1,86 @@
+//! Stops the producers of this broker while any volume of the cluster has too little free space, as Strimzi's quota
+//! plug-in does. Any volume counts, because records for this broker are replicated to the others.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+
+use vltava_config::strimzi::FreeSpace;
+use vltava_protocol::types::NodeId;
+use vltava_protocol::wire::messages::describe_log_dirs::DescribeLogDirsRequest;
+use vltava_quotas::Quotas;
+use vltava_replicas::coordinator_runtime::peers::Peers;
+use vltava_requests::broker::lifecycle::State;
+
+/// How long producers stay stopped while a broker that may have a full volume does not answer.
+const UNKNOWN_MAX: Duration = Duration::from_secs(300);
+
+/// The periodic check of all volumes.
+#[derive(Clone)]
+pub(crate) struct Check {
+    pub(crate) peers: Arc<Peers>,
+    pub(crate) quotas: Arc<Quotas>,
+    pub(crate) standing: watch::Receiver<(State, i64)>,
+    pub(crate) least: FreeSpace,
+    pub(crate) interval: Duration,
+}
+
+enum Volumes {
+    /// This directory of this broker has too little free space.
+    Low(NodeId, String),
+    Enough,
+    /// None is known to be low, but a broker has not answered.
+    Unknown,
+}
+
+impl Check {
+    pub(crate) async fn run(mut self) {
+        // Cannot fail while the node runs: it owns the sender.
+        let _ = self.standing.wait_for(|(state, _)| *state == State::Running).await;
+        let mut last_low = Instant::now();
+        loop {
+            match self.look().await {
+                Volumes::Low(broker, log_dir) => {
+                    last_low = Instant::now();
+                    if !self.quotas.stop_producers(true) {
+                        tracing::warn!(broker, log_dir, limit = ?self.least, "producers are stopped: a volume has too little free space");
+                    }
+                }
+                Volumes::Unknown if last_low.elapsed() < UNKNOWN_MAX => {}
+                Volumes::Enough | Volumes::Unknown => {
+                    if self.quotas.stop_producers(false) {
+                        tracing::info!("producers may write again");
+                    }
+                }
+            }
+            sleep(self.interval).await;
+        }
+    }
+
+    async fn look(&self) -> Volumes {
+        let request = DescribeLogDirsRequest { topics: Some(Vec::new()), ..Default::default() };
+        let image = self.peers.image.load_full();
+        let brokers: Vec<NodeId> = image.cluster.alive_brokers().map(|broker| broker.id).collect();
+        let mut found = Volumes::Enough;
+        for broker in brokers {
+            let answer = self.peers.ask(broker, &request).await;
+            let Some(answer) = answer.ok().filter(|answer| answer.error_code == 0) else {
+                tracing::warn!(broker, "cannot learn the free space of a broker's volumes");
+                found = Volumes::Unknown;
+                continue;
+            };
+            for dir in answer.results {
+                // An offline directory has no sizes.
+                if let (Ok(free), Ok(total)) =
+                    (dir.usable_bytes.try_into(), dir.total_bytes.try_into())
+                    && self.least.is_reached(free, total)
+                {
+                    return Volumes::Low(broker, dir.log_dir);
+                }
+            }
+        }
+        found
+    }
+}
