@@ -4,8 +4,8 @@
 //! the providers named there work, within their `allowed.paths` and `allowlist.pattern`. Resolved values are never
 //! logged.
 //!
-//! Strimzi's providers of Secrets and ConfigMaps work where `config.providers` names them: `${NAME:NAMESPACE/OBJECT:KEY}`.
-//! The program supplies the function that asks Kubernetes.
+//! Strimzi's providers of Secrets and ConfigMaps work where `config.providers` names them, with the path
+//! `NAMESPACE/NAME`. The program supplies the function that asks Kubernetes.
 //!
 //! References are resolved once, when the node starts: a changed secret needs a new start.
 

@@ -15,6 +15,7 @@ use super::{complain, server};
 use vltava_config::container::Map;
 use vltava_config::{Config, parse_properties, resolve_references, strimzi};
 use vltava_network::kubernetes::{Api, Object};
+use vltava_node::joining::FirstStart;
 use vltava_protocol::error::Error;
 
 /// The file that tells the readiness probe that the node serves, with its port. It is in the temporary folder.
@@ -26,7 +27,7 @@ pub(super) fn run() -> i32 {
     // The folder outlives the container. If the file stays, the probe still finds that its port is closed.
     let _ = std::fs::remove_file(&ready);
     match prepare() {
-        Ok(config) => server::serve(config, server::LOG, move |running| {
+        Ok(config) => server::serve(config, FirstStart::default(), server::LOG, move |running| {
             let address = running.broker_address();
             let port = address.rsplit(':').next().unwrap_or_default();
             if let Err(error) = std::fs::write(&ready, format!("{port}\n")) {
