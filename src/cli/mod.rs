@@ -32,6 +32,7 @@ the server
   server FILE --print-tree         print the node's supervision tree, and do not run it
   dev [--dir DIR] [--port PORT]    run a node for development, and print how to use it; a cluster with --nodes 3
   container                        run a node from a container's variables, as Kafka's images do
+  kubernetes STEP                  run a node or a Job of the Helm chart
   config check FILE                find what will go wrong before a node starts; config docs explains all settings
   status                           show the actors of a running node, and whether they are healthy
   cluster status                   show whether a cluster is healthy, and which partitions have problems

@@ -46,6 +46,7 @@ pub const HELP: &[(&str, &[&str])] = &[
     ),
     ("get-offsets", &[include_str!("usage/get-offsets.txt")]),
     ("leader-election", &[include_str!("usage/leader-election.txt")]),
+    ("kubernetes", &[include_str!("usage/kubernetes.txt")]),
     ("link", &[include_str!("usage/link.txt")]),
     ("log-dirs", &[include_str!("usage/log-dirs.txt")]),
     (

@@ -69,6 +69,7 @@ pub static TOOLS: &[Command] = &[
     ("drain", own::drain::run),
     ("rebalance", own::rebalance::run),
     ("roll", own::roll::run),
+    ("kubernetes", own::kubernetes::run),
     ("takeover", own::takeover::run),
     ("cluster-mirrors", own::mirrors::run),
     ("link", own::link::run),

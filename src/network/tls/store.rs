@@ -2,6 +2,8 @@
 //!
 //! Which settings exclude each other follows Kafka. As in Java, `JKS` and `PKCS12` mean either of the two formats.
 
+use std::path::Path;
+
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use super::settings::{Files, Settings};
@@ -81,7 +83,7 @@ pub(super) fn key_entries(settings: &Settings, files: &mut Files) -> Result<Vec<
         if password.is_some() {
             return Err(no_pem_password("ssl.keystore"));
         }
-        let text = decode_lossy(&files.read("ssl.keystore.location", location)?);
+        let text = pem_text(location, files)?;
         let key = pem::private_key(&text, key_password).map_err(explain)?;
         let certificates = pem::certificates(&text).map_err(explain)?;
         return Ok(vec![KeyEntry { alias: "kafka".to_owned(), key, certificates }]);
@@ -95,6 +97,17 @@ pub(super) fn key_entries(settings: &Settings, files: &mut Files) -> Result<Vec<
         return Err(explain("there is no private key in it".to_owned()));
     }
     Ok(store.keys)
+}
+
+/// The text of a PEM key store: a file, or a folder with the two files of a Kubernetes Secret.
+fn pem_text(location: &str, files: &mut Files) -> Result<String, String> {
+    let mut read =
+        |path: &str| files.read("ssl.keystore.location", path).map(|bytes| decode_lossy(&bytes));
+    if !Path::new(location).is_dir() {
+        return read(location);
+    }
+    let key = read(&format!("{location}/tls.key"))?;
+    Ok(format!("{key}\n{}", read(&format!("{location}/tls.crt"))?))
 }
 
 /// The certificates of `ssl.truststore.…`; none if no store is set.

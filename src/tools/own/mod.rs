@@ -5,6 +5,7 @@ pub(super) mod brokers;
 pub(super) mod cluster_status;
 pub(super) mod command;
 pub(super) mod drain;
+pub(super) mod kubernetes;
 pub(super) mod link;
 pub(super) mod mirrors;
 pub(super) mod progress;

@@ -172,3 +172,27 @@ fn mutations(bytes: &[u8], step: usize) -> impl Iterator<Item = Vec<u8>> {
     });
     cut.chain(changed)
 }
+
+#[test]
+fn a_folder_is_a_key_store_whose_two_files_are_watched() {
+    let folder = tempfile::tempdir().expect("a folder can be made");
+    let put = |name: &str, store: &str, label: &str| {
+        let text = fs::read_to_string(file(store)).expect("it is there");
+        let blocks = text.split("-----BEGIN").filter(|block| block.contains(label));
+        let text: String = blocks.flat_map(|block| ["-----BEGIN", block]).collect();
+        fs::write(folder.path().join(name), text.trim_end()).expect("it can be written");
+    };
+    let location = [("ssl.keystore.location", folder.path().to_str().expect("it is text"))];
+    put("tls.key", "node.pem", "PRIVATE KEY");
+    let error = server_at("", &location, Clock::manual(now())).err().expect("a file is missing");
+    assert!(error.contains("tls.crt"), "{error}");
+    put("tls.crt", "node.pem", "CERTIFICATE");
+    let server = server("", &location);
+    assert_eq!(server.reload(), Ok(false));
+    put("tls.crt", "renewed.pem", "CERTIFICATE");
+    assert!(server.reload().is_err(), "the key is not that of the certificate");
+    assert!(connect(&server, &client("", &[]), "node.test").is_ok());
+    put("tls.key", "renewed.pem", "PRIVATE KEY");
+    assert_eq!(server.reload(), Ok(true));
+    assert!(connect(&server, &client("", &[]), "node.test").is_ok());
+}

@@ -10,7 +10,7 @@ use vltava_planner::layout::{Broker, Layout, Partition};
 use vltava_protocol::types::{NodeId, TopicPartition};
 
 /// The broker's setting that keeps new replicas away (KIP-1066), and its value for all log directories.
-pub(super) const CORDON: &str = "cordoned.log.dirs";
+pub(crate) const CORDON: &str = "cordoned.log.dirs";
 pub(super) const ALL_DIRS: &str = "*";
 
 /// The size of each replica in bytes. Brokers that do not answer are left out.

@@ -140,7 +140,18 @@ pub(crate) fn load(
     };
     match way {
         Way::In => keys::warnings(config.warnings(), &place, findings),
-        Way::Back(_) => back::of_config(&config, &protection::keys_in_pem(&config), findings),
+        Way::Back(_) => {
+            back::of_config(&config, &protection::keys_in_pem(&config), findings);
+            for name in protection::key_folders(&config) {
+                let cause = "Kafka cannot read a folder as a key store";
+                findings.obstacle(
+                    "protection",
+                    name,
+                    cause,
+                    "put key and certificates into one file",
+                );
+            }
+        }
     }
     let config = match process.filter(|_| way == Way::In) {
         Some(process) => with_switches(config, process, &mut loaded.missing_switches),

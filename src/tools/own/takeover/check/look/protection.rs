@@ -63,6 +63,13 @@ pub(crate) fn closed_store(config: &Config) -> Option<String> {
     Archive::open(&settings, dependencies).err()
 }
 
+/// The settings that name a folder as a key store.
+pub(crate) fn key_folders(config: &Config) -> impl Iterator<Item = &String> {
+    let stores =
+        config.originals().iter().filter(|(name, _)| name.ends_with("ssl.keystore.location"));
+    stores.filter(|(_, path)| Path::new(path).is_dir()).map(|(name, _)| name)
+}
+
 /// The settings with a private key in PEM, each with the text that has it.
 pub(crate) fn keys_in_pem(config: &Config) -> Vec<(String, String)> {
     let text = |(name, value): (&String, &String)| {
