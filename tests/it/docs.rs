@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use crate::tidy::crates;
 
-const PAGES: [&str; 28] = [
+const PAGES: [&str; 29] = [
     "README.md",
     "CONTRIBUTING.md",
     "ARCHITECTURE.md",
@@ -22,6 +22,7 @@ const PAGES: [&str; 28] = [
     "docs/healer.md",
     "docs/http.md",
     "docs/install.md",
+    "docs/kubernetes.md",
     "docs/metrics.md",
     "docs/mirror-sync.md",
     "docs/mirrors.md",

@@ -1,0 +1,96 @@
+{{- /*
+The Jobs before and after an upgrade: `vltava kubernetes prepare` and `finish`. Each has its own account, which exists
+only while it runs. A rollback can remove nodes too, so it runs them as well. An installation runs only those it needs.
+*/}}
+{{- $planText := include "vltava.plan" . }}
+{{- $plan := fromJson $planText }}
+{{- range $step := list "prepare" "finish" }}
+{{- $name := printf "%s-%s" $plan.name $step }}
+{{- $when := ternary "pre" "post" (eq $step "prepare") }}
+{{- $events := printf "%[1]s-upgrade,%[1]s-rollback" $when }}
+{{- if or $.Values.auth.enabled (ternary $plan.settings $plan.topics (eq $step "prepare")) }}
+  {{- $events = printf "%s-install,%s" $when $events }}
+{{- end }}
+{{- $hook := dict "helm.sh/hook" $events "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" }}
+{{- $metadata := printf "%s\nannotations:\n%s" (include "vltava.metadata" (list $ $name)) (toYaml $hook | indent 2) }}
+---
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  {{- $metadata | nindent 2 }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  {{- $metadata | nindent 2 }}
+rules:
+  - {apiGroups: [""], resources: [pods], verbs: [list]}
+  - {apiGroups: [apps], resources: [statefulsets], verbs: [list]}
+  {{- $sets := list }}{{ $pods := list }}{{ $claims := list }}{{ $secrets := list }}
+  {{- range $plan.pools }}{{ $sets = append $sets .name }}{{ end }}
+  {{- range include "vltava.members" $ | fromJsonArray }}
+    {{- $pods = append $pods .pod }}{{ $claims = append $claims (print "data-" .pod) }}
+  {{- end }}
+  {{- range $plan.users }}{{ $secrets = append $secrets .secret }}{{ end }}
+  {{- if eq $step "prepare" }}
+  - {apiGroups: [apps], resources: [statefulsets], resourceNames: {{ toJson $sets }}, verbs: [get, delete]}
+  - {apiGroups: [""], resources: [persistentvolumeclaims], verbs: [list]}
+  - {apiGroups: [""], resources: [persistentvolumeclaims], resourceNames: {{ toJson $claims }}, verbs: [patch]}
+  {{- with $plan.passwords }}
+  - {apiGroups: [""], resources: [secrets], verbs: [create]}
+  - {apiGroups: [""], resources: [secrets], resourceNames: {{ toJson . }}, verbs: [get]}
+  {{- end }}
+  {{- else }}
+  {{- if $plan.evicts }}
+  - {apiGroups: [""], resources: [pods], resourceNames: {{ toJson $pods }}, verbs: [get, delete]}
+  - {apiGroups: [""], resources: [pods/eviction], resourceNames: {{ toJson $pods }}, verbs: [create]}
+  {{- end }}
+  {{- if $.Values.auth.enabled }}
+  - {apiGroups: [""], resources: [configmaps], verbs: [create]}
+  - {apiGroups: [""], resources: [configmaps], resourceNames: [{{ $plan.name }}-applied], verbs: [get, patch]}
+  {{- end }}
+  {{- with $secrets }}
+  - {apiGroups: [""], resources: [secrets], resourceNames: {{ uniq . | toJson }}, verbs: [get]}
+  {{- end }}
+  {{- end }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  {{- $metadata | nindent 2 }}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $name }}}
+subjects: [{kind: ServiceAccount, name: {{ $name }}, namespace: {{ quote $.Release.Namespace }}}]
+---
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  {{- $metadata | nindent 2 }}
+data:
+  plan.json: |
+    {{- $planText | nindent 4 }}
+  admin.properties: |
+    {{- include "vltava.adminProperties" $ | nindent 4 }}
+---
+apiVersion: batch/v1
+kind: Job
+metadata:
+  {{- $metadata | nindent 2 }}
+    helm.sh/hook-weight: "1"
+    helm.sh/hook-output-log-policy: hook-failed
+spec:
+  backoffLimit: 0
+  template:
+    metadata:
+      labels:
+        {{- include "vltava.instance" $ | nindent 8 }}
+        app.kubernetes.io/component: job
+      {{- with $.Values.jobs.podAnnotations }}
+      annotations:
+        {{- toYaml . | nindent 8 }}
+      {{- end }}
+    spec:
+      serviceAccountName: {{ $name }}
+      {{- $command := list "vltava" "kubernetes" $step "--plan=/etc/vltava/config/plan.json"
+            "--command-config=/etc/vltava/config/admin.properties" }}
+      {{- include "vltava.toolPod" (list $ $name $command) | nindent 6 }}
+{{- end }}
