@@ -87,7 +87,15 @@ impl Answering {
             };
             let (metrics, status) = (context.metrics.clone(), root.status());
             let (host_names, clock) = (known_names(&config), clock.clone());
-            let spec = MetricsSpec { socket, metrics, status, checks, host_names, clock };
+            let spec = MetricsSpec {
+                socket,
+                metrics,
+                is_like_reporter: false,
+                status,
+                checks,
+                host_names,
+                clock,
+            };
             root = root.child(child("metrics", 16, &Handle::default(), spec, MetricsActor::new));
         }
         Ok(Self { root: root.start(), context, metrics })
