@@ -347,6 +347,16 @@ accessors! {
     pub console_host_names: list = "console.host.names";
     pub(super) strimzi_agent_listener_text: text = "strimzi.agent.listener";
     pub(super) console_listener_text: text = "console.listener";
+    pub console_oidc_authorization_parameters: list = "console.oidc.authorization.parameters";
+    pub console_oidc_client_id: text = "console.oidc.client.id";
+    pub console_oidc_client_secret: secret = "console.oidc.client.secret";
+    pub console_oidc_issuer_url: text = "console.oidc.issuer.url";
+    pub console_oidc_redirect_url: text = "console.oidc.redirect.url";
+    pub console_oidc_refresh_interval_ms: i32 = "console.oidc.refresh.interval.ms";
+    pub console_oidc_scopes: list = "console.oidc.scopes";
+    pub console_oidc_truststore_location: text = "console.oidc.ssl.truststore.location";
+    pub console_oidc_truststore_password: secret = "console.oidc.ssl.truststore.password";
+    pub console_oidc_truststore_type: text = "console.oidc.ssl.truststore.type";
     pub console_plaintext_passwords: bool = "console.plaintext.passwords";
     pub console_security_protocol: text = "console.security.protocol";
 

@@ -1,11 +1,9 @@
 """Revocation lists and signing keys that change while a node runs."""
 
-import base64
 import json
 import socket
 import ssl
 import struct
-import subprocess
 import threading
 import time
 from collections.abc import Iterator
@@ -15,6 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from support import TOP
+from support.identity_provider import encoded, openssl
 from support.node import Server, free_ports, until
 from support.web import tool
 
@@ -81,14 +80,6 @@ def test_a_revoked_certificate_loses_its_open_connection(tmp_path: Path) -> None
         assert changed.returncode == 0, changed
         until("the connection is closed", lambda: ask(revoked, API_VERSIONS, 0) is None, 30)
         assert ask(kept, API_VERSIONS, 0)
-
-
-def encoded(data: bytes) -> str:
-    return base64.urlsafe_b64encode(data).decode().rstrip("=")
-
-
-def openssl(*arguments: str | Path, given: bytes = b"") -> bytes:
-    return subprocess.run(["openssl", *arguments], input=given, capture_output=True, check=True).stdout
 
 
 def log_in(port: int, key: Path, key_id: str) -> bytes | None:

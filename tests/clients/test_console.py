@@ -1,9 +1,7 @@
 """The console in a real browser. Skipped where Chromium or its driver is not installed."""
 
 import json
-import os
-import shutil
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 from urllib.parse import quote
@@ -11,117 +9,22 @@ from urllib.parse import quote
 import pytest
 from confluent_kafka import Consumer, Producer
 from confluent_kafka.admin import AdminClient, NewTopic
-from selenium.common.exceptions import ElementNotInteractableException, StaleElementReferenceException
-from selenium.webdriver import Chrome, ChromeOptions
-from selenium.webdriver.chrome.service import Service
 from selenium.webdriver.common.by import By
 from selenium.webdriver.common.keys import Keys
-from selenium.webdriver.remote.webelement import WebElement
-from selenium.webdriver.support.ui import Select
 
+from support.browser import Browser, needs_chromium
 from support.node import Node, Server, free_ports, until
 from support.web import RegistryNode, tool
 
-CHROMIUM, DRIVER = shutil.which("chromium"), shutil.which("chromedriver")
-pytestmark = pytest.mark.skipif(not (CHROMIUM and DRIVER), reason="there is no Chromium")
+pytestmark = needs_chromium
 
 TOPICS = 1000
-# The driver gives one of these when the page redraws an element between the driver's own steps: the element is gone,
-# or the focus has moved to the new one.
-REDRAWN = (StaleElementReferenceException, ElementNotInteractableException)
 PAGES = ["", "topics", "groups", "brokers", "brokers/1", "brokers/1/loggers", "security", "transactions", "actors"]
 PAGES += ["schemas", "mirrors"]
 MARKUP = "<img src=x onerror=\"document.title='caught'\"><script>document.title='caught'</script>&amp;"
 # JSON that changes when it is parsed and printed, and a timestamp that a JavaScript number cannot hold.
 EXACT = r'{"id":9007199254740993,"price":1.10,"a":1,"a":[],"2":"\u00e9,  {"}'
 NANOSECONDS = 1_700_000_000_123_456_789
-
-
-class Element:
-    """An element of a page, found again if the page has redrawn it."""
-
-    def __init__(self, find: Callable[[], WebElement]) -> None:
-        self.find = find
-
-    def __getattr__(self, name: str) -> Any:
-        if callable(self.fresh(lambda element: getattr(element, name))):
-            return lambda *values: self.fresh(lambda element: getattr(element, name)(*values))
-        return self.fresh(lambda element: getattr(element, name))
-
-    def fresh(self, use: Callable[[WebElement], Any]) -> Any:
-        for _ in range(50):
-            try:
-                return use(self.find())
-            except REDRAWN:
-                pass
-        return use(self.find())
-
-
-class Browser:
-    """A browser that reaches nothing but this machine."""
-
-    def __init__(self) -> None:
-        # Selenium would look for other drivers, and count its uses.
-        os.environ.update(SE_OFFLINE="true", SE_AVOID_STATS="true")
-        options = ChromeOptions()
-        options.binary_location = CHROMIUM or ""
-        for switch in (
-            "headless=new",
-            "no-sandbox",
-            "disable-gpu",
-            "disable-dev-shm-usage",
-            "disable-background-networking",
-            "disable-component-update",
-            "disable-sync",
-            "no-first-run",
-            "no-proxy-server",
-            "host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
-            "window-size=1280,900",
-        ):
-            options.add_argument(f"--{switch}")
-        options.set_capability("goog:loggingPrefs", {"browser": "ALL"})
-        self.driver = Chrome(options=options, service=Service(DRIVER))
-        self.url = ""
-
-    def open(self, path: str) -> None:
-        """Shows a page, and waits for its data."""
-        self.driver.get("about:blank")
-        self.driver.get(f"{self.url}/#/{path}")
-        self.settled()
-
-    def settled(self) -> None:
-        is_busy = "return !document.querySelector('h1') || document.querySelector('[aria-busy]') !== null"
-        until("the page is there", lambda: not self.driver.execute_script(is_busy))
-
-    def text(self, selector: str = "main") -> str:
-        return str(self.driver.execute_script("return document.querySelector(arguments[0])?.innerText ?? ''", selector))
-
-    def shows(self, text: str, selector: str = "main") -> None:
-        until(f"the page shows {text!r}", lambda: text in self.text(selector))
-
-    def find(self, selector: str, by: str = By.CSS_SELECTOR) -> Any:
-        return Element(lambda: self.driver.find_element(by, selector))
-
-    def button(self, text: str, within: str = "main") -> Any:
-        return self.find(f"//{within}//button[normalize-space()='{text}']", By.XPATH)
-
-    def fill(self, **fields: str) -> None:
-        """Fills in the open dialog."""
-        for name, text in fields.items():
-            field = self.find(f"dialog [name={name}]")
-            if field.tag_name == "select":
-                Select(field).select_by_visible_text(text)
-            else:
-                field.clear()
-                field.send_keys(text)
-
-    def press(self, *keys: str) -> None:
-        for key in keys:
-            Element(lambda: self.driver.switch_to.active_element).send_keys(key)
-
-    def complaints(self) -> list[str]:
-        """Errors of scripts, and what the page's own policy has stopped."""
-        return [line["message"] for line in self.driver.get_log("browser") if line["level"] == "SEVERE"]
 
 
 @pytest.fixture(scope="module")

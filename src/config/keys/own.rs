@@ -23,6 +23,26 @@ pub static OWN: &[Key] = keys! {
         "The names by which browsers may reach the console, besides addresses and localhost.";
     "console.listener": String = "", Endpoint, Medium, ReadOnly,
         "The address of the console: host:port, or :port for this machine only. Empty: disabled.";
+    "console.oidc.authorization.parameters": List = "", List, Low, ReadOnly,
+        "Further parameters for the identity provider's login page, each NAME=VALUE, such as audience=kafka.";
+    "console.oidc.client.id": String = "", Any, Medium, ReadOnly,
+        "The id of the console's client at the identity provider.";
+    "console.oidc.client.secret": Password = null, Any, Medium, ReadOnly,
+        "The secret of the console's client at the identity provider. A public client has none.";
+    "console.oidc.issuer.url": String = "", Any, Medium, ReadOnly,
+        "The OpenID Connect issuer for single sign-on to the console. Empty: disabled.";
+    "console.oidc.redirect.url": String = "", Any, Medium, ReadOnly,
+        "The console's address as browsers see it, ending with a slash. The identity provider sends them back there.";
+    "console.oidc.refresh.interval.ms": Int = "30000", Between(100, 3_600_000), Low, ReadOnly,
+        "How long the console uses an access token before it asks the identity provider for a new one.";
+    "console.oidc.scopes": List = "openid,profile", List, Low, ReadOnly,
+        "The scopes that the console asks for. Many providers send refresh tokens only with offline_access.";
+    "console.oidc.ssl.truststore.location": String = "", Any, Low, ReadOnly,
+        "The file with the authorities that sign the identity provider's certificate. Empty: those of the system.";
+    "console.oidc.ssl.truststore.password": Password = null, Any, Low, ReadOnly,
+        "The password of console.oidc.ssl.truststore.location.";
+    "console.oidc.ssl.truststore.type": String = "PEM", Any, Low, ReadOnly,
+        "The format of console.oidc.ssl.truststore.location: PEM, PKCS12 or JKS.";
     "console.plaintext.passwords": Boolean = "false", Any, Low, ReadOnly,
         "Whether the console asks for passwords over plain HTTP from other machines.";
     "console.security.protocol": String = "PLAINTEXT", OneOf(&["PLAINTEXT", "SSL"]), Medium, ReadOnly,

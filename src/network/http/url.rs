@@ -56,6 +56,16 @@ impl Url {
         }
     }
 
+    /// The host, without its port and brackets.
+    pub fn host_name(&self) -> &str {
+        &self.host
+    }
+
+    /// Whether the URL begins with `https://`.
+    pub const fn is_https(&self) -> bool {
+        self.is_secure
+    }
+
     /// The path with the query.
     pub fn path(&self) -> &str {
         &self.path

@@ -26,7 +26,7 @@ use std::sync::Arc;
 
 pub use change::check_change;
 pub use login::{ClientExchange, Login};
-pub use oauth::KeyWait;
+pub use oauth::{KeyWait, oidc};
 pub use scram::ScramCredential;
 
 use crate::kerberos;

@@ -11,7 +11,7 @@ use vltava_network::tls;
 use vltava_protocol::error::Error;
 use vltava_runtime::supervision::{Child, Handle};
 use vltava_web::access::actor::HttpListenerActor;
-use vltava_web::console::gate::{self, Gate};
+use vltava_web::console::gate::Gate;
 use vltava_web::console::serve_console;
 
 /// The parts of the console that live as long as the node.
@@ -35,7 +35,7 @@ impl Console {
         config: &Config,
         address: SocketAddr,
     ) -> Result<(Gate, Option<tls::Server>), Error> {
-        let gate = Gate::new(config, gate::listener(config).map_err(Error::Config)?);
+        let gate = Gate::load(config).map_err(Error::Config)?;
         let setting = |key: &str| match key {
             // Browsers are asked for a client certificate only if this is set for the console itself.
             "ssl.client.auth" => config.only_of_listener("console", key),
@@ -57,7 +57,7 @@ pub(crate) fn listener(parts: &Arc<NodeParts>, name: &str) -> Child {
     let Console { endpoint, gate } =
         console.expect("the tree has this child only if the listener is bound");
     let own_host = parts.config.console_listener().map(|(host, _)| host.to_owned());
-    let named = parts.config.console_host_names().iter().cloned();
+    let named = parts.config.console_host_names().iter().cloned().chain(gate.sign_on_host());
     let users_of = gate.needs_login().then_some(&*gate.listener);
     let spec = endpoint.spec(parts, users_of, named.chain(own_host).collect());
     let (gate, status) = (gate.clone(), parts.status.clone());

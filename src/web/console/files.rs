@@ -42,6 +42,7 @@ static FILES: &[File] = files! {
     "/samples.js", SCRIPT, "samples.js";
     "/settings.js", SCRIPT, "settings.js";
     "/login.js", SCRIPT, "login.js";
+    "/sign-on.js", SCRIPT, "sign-on.js";
     "/mirrors.js", SCRIPT, "mirrors.js";
     "/overview.js", SCRIPT, "overview.js";
     "/topics.js", SCRIPT, "topics.js";

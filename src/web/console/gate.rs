@@ -2,9 +2,13 @@
 //!
 //! If any listener of the broker authenticates its clients, so does the console.
 
+use std::sync::Arc;
+
 use crate::access::logins::{asks, is_secured, mechanisms};
 use vltava_config::{Config, Listener};
+use vltava_network::http::Url;
 use vltava_network::sasl::Mechanism;
+use vltava_network::sasl::oidc::Provider;
 use vltava_requests::api::authentication::direct::WITH_PASSWORDS;
 
 /// The listener that authenticates the console's users.
@@ -14,16 +18,38 @@ pub struct Gate {
     pub listener: String,
     pub(super) takes_passwords: bool,
     pub(super) takes_tokens: bool,
+    /// The source of tokens for single sign-on.
+    pub(super) provider: Option<Arc<Provider>>,
 }
 
 impl Gate {
-    /// Creates a gate that authenticates users against this listener.
-    pub fn new(config: &Config, listener: &Listener) -> Self {
+    /// The gate that the settings describe.
+    ///
+    /// # Errors The message says which setting to change.
+    pub fn load(config: &Config) -> Result<Self, String> {
+        let provider = Provider::load(config)?.map(Arc::new);
+        let gate = Self { provider, ..Self::new(config, listener(config)?) };
+        if gate.provider.is_some() && !gate.takes_tokens {
+            return Err(format!(
+                "console.oidc.issuer.url needs a listener with OAUTHBEARER to check the tokens, and {} has none",
+                gate.listener
+            ));
+        }
+        Ok(gate)
+    }
+
+    /// The host name at which browsers return from single sign-on.
+    pub fn sign_on_host(&self) -> Option<String> {
+        Some(Url::parse(self.provider.as_ref()?.redirect_url())?.host_name().to_owned())
+    }
+
+    fn new(config: &Config, listener: &Listener) -> Self {
         let mechanisms = mechanisms(config, listener);
         Self {
             listener: listener.name.clone(),
             takes_passwords: mechanisms.iter().any(|one| WITH_PASSWORDS.contains(one)),
             takes_tokens: mechanisms.contains(&Mechanism::OAuthBearer),
+            provider: None,
         }
     }
 
@@ -34,7 +60,8 @@ impl Gate {
 }
 
 /// The listener that authenticates the console's users: that of `console.broker.listener`, else the first with
-/// passwords, else the first with tokens, else, if none authenticates, the first one.
+/// passwords, else the first with tokens, else, if none authenticates, the first one. With single sign-on, tokens
+/// come before passwords.
 ///
 /// # Errors The message says which setting to change.
 pub fn listener(config: &Config) -> Result<&Listener, String> {
@@ -53,7 +80,9 @@ pub fn listener(config: &Config) -> Result<&Listener, String> {
             )),
         };
     }
-    let with_users = first(|gate| gate.takes_passwords).or_else(|| first(|gate| gate.takes_tokens));
+    let (passwords, tokens) = (first(|gate| gate.takes_passwords), first(|gate| gate.takes_tokens));
+    let has_sign_on = !config.console_oidc_issuer_url().is_empty();
+    let with_users = if has_sign_on { tokens.or(passwords) } else { passwords.or(tokens) };
     match with_users.or(all.first().filter(|_| !is_secured(config))) {
         Some(found) => Ok(found),
         None if all.is_empty() => Err("console.listener is for brokers".to_owned()),

@@ -20,9 +20,10 @@
 //!
 //! | name | asks with | answer |
 //! |---|---|---|
-//! | `session` | | `login` (whether one is needed), `passwords`, `tokens`, `user`, `token`, `version` |
-//! | `login` | `user` and `password`, or `token` | as `session` |
-//! | `logout` | | |
+//! | `session` | | `login` (whether one is needed), `passwords`, `tokens`, `signOn`, `user`, `token`, `version` |
+//! | `sign-on` | | `url` of the identity provider's page, and the `attempt` that the tab keeps |
+//! | `login` | `user` and `password`; `token`; or `returned` with `code`, `state` and `attempt` | as `session` |
+//! | `logout` | | `provider`: the page that logs out there too, if there is one |
 //! | `cluster` | | `id`, `controller`, `node`, `brokers`, `quorum` or why there is none |
 //! | `disks` | | `brokers` with their log directories, `topics` with the bytes of all replicas |
 //! | `healer` | | `lines`: the healer's state and decisions, each with `kind`, `reason` and `detail` |
@@ -82,6 +83,7 @@ mod routes;
 mod schemas;
 mod service;
 mod sessions;
+mod sign_on;
 mod stretch;
 mod topics;
 mod transactions;

@@ -14,13 +14,14 @@ use super::beside_kafka::{self, Programs};
 use super::fault::Fault;
 use super::gate::Gate;
 use super::reply::Reply;
-use super::sessions::{Session, Sessions};
+use super::sessions::{Session, Sessions, check_node};
+use super::sign_on::{Renewal, Returned, SignOn};
 use super::{files, guard, routes};
-use crate::access::logins::{Refusal, credentials_in, is_secured};
+use crate::access::logins::{Login, Refusal, credentials_in, is_secured};
 use crate::access::ticket::{Ticket, cost};
 use crate::access::{Access, HttpListenerSpec};
 use crate::local_registry;
-use vltava_network::http::{self, AcceptedConnection, Body, Head, Unread, Upload};
+use vltava_network::http::{self, AcceptedConnection, Body, Head, Unread, Upload, Url};
 use vltava_protocol::clock::Clock;
 use vltava_protocol::types::NodeId;
 use vltava_requests::api::authentication::direct::Credentials;
@@ -60,9 +61,11 @@ pub async fn serve_console(
 ) -> io::Result<()> {
     let (registry, port) = (spec.registry.clone(), spec.socket.local_addr()?.port());
     let (id, clock) = (registry.context().node_id, registry.context().clock.clone());
+    let access = Access::new("console", spec);
     let service = Rc::new(Service {
-        access: Access::new("console", spec),
-        sessions: Sessions::new(gate.needs_login(), clock.monotonic()),
+        sign_on: gate.provider.clone().map(|provider| SignOn::new(provider, access.clone())),
+        access,
+        sessions: Sessions::new(id, gate.needs_login(), clock.monotonic()),
         cookie: format!("vltava-console-{port}"),
         node: Node { id, status, clock, registry, gate, programs: Programs::default() },
     });
@@ -82,6 +85,7 @@ struct Service {
     access: Rc<Access>,
     node: Node,
     sessions: Sessions,
+    sign_on: Option<Rc<SignOn>>,
     /// The name of the session's cookie. Consoles of several nodes on one machine must not share one.
     cookie: String,
 }
@@ -92,6 +96,7 @@ struct Proof {
     user: Option<String>,
     password: Option<String>,
     token: Option<String>,
+    returned: Option<Returned>,
 }
 
 impl http::Service for Service {
@@ -134,25 +139,30 @@ impl Service {
                 return without_body(upload, Ok(self.describe(known.as_deref())).into()).await;
             }
             ("login", _) => return sent(self.log_in(head, upload, visit.address).await, None),
+            ("sign-on", _) => {
+                let begun = async { self.sign_on()?.begin().await };
+                return without_body(upload, begun.await.into()).await;
+            }
             (_, None) => {
                 return without_body(upload, Err(Fault::login("Log in to see this.")).into()).await;
             }
-            ("logout", Some(_)) => {
-                self.sessions.log_out(guard::cookie(head, &self.cookie));
-                let cookie = Some(self.set_cookie("", "; Max-Age=0"));
-                return without_body(upload, Reply { cookie, ..Ok(json!({})).into() }).await;
+            ("logout", Some(session)) => {
+                return without_body(upload, self.log_out(head, &session)).await;
             }
             (_, Some(session)) => session,
         };
         visit.has_user.set(true);
-        let caller = Caller { principal: session.login.principal.clone(), address: visit.address };
+        let caller =
+            Caller { principal: session.login().principal.clone(), address: visit.address };
         let calling = async {
             let share = self.node.registry.share(&caller);
             let Some(mut ticket) = Ticket::take(share, upload.peer()).await else {
                 return sent(Err(Fault::busy()).into(), None);
             };
             let reply = match ticket.read(upload, routes::bytes_max(name), BODY_MAX).await {
-                Ok(body) => self.call(name, &body, (&session, &caller), &mut ticket).await.into(),
+                Ok(body) => {
+                    self.call(name, &body, (&session, visit.address), &mut ticket).await.into()
+                }
                 Err(unread) => unreadable(&unread),
             };
             sent(reply, Some(ticket))
@@ -160,7 +170,8 @@ impl Service {
         self.access.in_turns(&caller, calling).await
     }
 
-    /// The session of a call, if the call has its token and its login is still valid.
+    /// The session of a call, if the call has its token and its login is still valid. A page that has just been loaded
+    /// gets no session instead of the reason why its last one has ended.
     async fn session(
         &self,
         name: &str,
@@ -185,22 +196,43 @@ impl Service {
                 || name == "session" && !gate.needs_login()
         };
         let found = self.sessions.find(cookie, self.node.clock.monotonic()).filter(has_token);
-        let Some(session) = found else { return Ok(None) };
-        match self.access.holds(&session.login, address).await {
-            Ok(()) => Ok(Some(session)),
-            Err(Refusal::Wrong) => {
-                self.sessions.log_out(cookie);
-                Ok(None)
+        let checked = match (name, &found) {
+            // These work whatever has become of the last session's login.
+            ("login" | "sign-on" | "logout", _) | ("session", None) => Ok(()),
+            (_, Some(session)) => self.check(session, address).await,
+            (_, None) => {
+                check_node(self.node.id, head.header(guard::TOKEN).unwrap_or_default()).map(drop)
             }
-            Err(unavailable) => Err(unavailable.into()),
+        };
+        match checked {
+            Err(fault) if fault.code == Fault::LOGIN => {
+                self.sessions.log_out(cookie.filter(|_| found.is_some()));
+                if name == "session" { Ok(None) } else { Err(fault) }
+            }
+            checked => checked.map(|()| found),
         }
+    }
+
+    /// Refuses a session whose login is not valid now.
+    async fn check(&self, session: &Rc<Session>, address: IpAddr) -> Result<(), Fault> {
+        if let Some(renewal) = &session.renewal {
+            return self.sign_on()?.check((session, renewal), address).await;
+        }
+        self.access.holds(&session.login(), address).await.map_err(|refusal| match refusal {
+            Refusal::Wrong => Fault::login("Your session has ended."),
+            other => other.into(),
+        })
+    }
+
+    fn sign_on(&self) -> Result<&Rc<SignOn>, Fault> {
+        self.sign_on.as_ref().ok_or_else(|| Fault::unknown("This console has no single sign-on."))
     }
 
     async fn call(
         &self,
         name: &str,
         body: &[u8],
-        (session, caller): (&Session, &Caller),
+        (session, address): (&Rc<Session>, IpAddr),
         ticket: &mut Ticket,
     ) -> Result<Value, Fault> {
         let (registry, values) = (&self.node.registry, values_in(body));
@@ -210,9 +242,13 @@ impl Service {
         if !ticket.reserve(cost(body.len(), values) + routes::memory(name)).await {
             return Err(Fault::busy());
         }
+        // The body may have taken minutes to arrive.
+        self.check(session, address).await?;
+        let login = session.login();
+        let caller = &Caller { principal: login.principal.clone(), address };
         let schemas = registry.is_used().then(|| local_registry::schemas(registry, caller));
-        let answer = session.with_cluster(registry, caller, async |cluster| {
-            let mut own = Box::pin(beside_kafka::cluster(&self.node, &session.login, caller)).await;
+        let answer = session.with_cluster(registry, (caller, &login), async |cluster| {
+            let mut own = Box::pin(beside_kafka::cluster(&self.node, &login, caller)).await;
             let cluster = own.as_mut().unwrap_or(cluster);
             Box::pin(routes::answer(name, cluster, body, &self.node, schemas.as_ref())).await
         });
@@ -230,12 +266,17 @@ impl Service {
     fn describe(&self, session: Option<&Session>) -> Value {
         let gate = &self.node.gate;
         let user = |one: &Session| {
-            if gate.needs_login() { one.login.principal.as_str().to_owned() } else { String::new() }
+            if gate.needs_login() {
+                one.login().principal.as_str().to_owned()
+            } else {
+                String::new()
+            }
         };
         json!({
             "login": gate.needs_login(),
             "passwords": gate.takes_passwords,
             "tokens": gate.takes_tokens,
+            "signOn": self.sign_on.as_ref().map(|sign_on| sign_on.address()),
             "user": session.map(user),
             "token": session.map(|session| &session.token),
             "version": env!("CARGO_PKG_VERSION"),
@@ -248,6 +289,13 @@ impl Service {
             Err(unread) => return unreadable(&unread),
         };
         let credentials = match (serde_json::from_slice(&body), head.header("Authorization")) {
+            (Ok(Proof { returned: Some(returned), .. }), _) => {
+                let finished = async { self.sign_on()?.finish(&returned, address).await };
+                return match finished.await {
+                    Ok((login, renewal)) => self.open_session((login, Some(renewal))),
+                    Err(fault) => Err(fault).into(),
+                };
+            }
             (Ok(Proof { token: Some(token), .. }), _) => {
                 Credentials::Token(token.trim().to_owned())
             }
@@ -258,19 +306,33 @@ impl Service {
             _ => return Err(Fault::wrong("user and password are needed, or a token")).into(),
         };
         match self.access.log_in(credentials, address).await {
-            Ok(login) => {
-                let (cookie, session) = self.sessions.add(login, self.node.clock.monotonic());
-                let cookie = Some(self.set_cookie(&cookie, ""));
-                Reply { cookie, ..Ok(self.describe(Some(&session))).into() }
-            }
+            Ok(login) => self.open_session((login, None)),
             Err(refusal) => Err(Fault::from(refusal)).into(),
         }
     }
 
+    fn open_session(&self, login: (Login, Option<Renewal>)) -> Reply {
+        let (cookie, session) = self.sessions.add(login, self.node.clock.monotonic());
+        let cookie = Some(self.set_cookie(&session, &cookie, ""));
+        Reply { cookie, ..Ok(self.describe(Some(&session))).into() }
+    }
+
+    fn log_out(&self, head: &Head, session: &Session) -> Reply {
+        self.sessions.log_out(guard::cookie(head, &self.cookie));
+        let signed_on = self.sign_on.as_ref().zip(session.renewal.as_ref());
+        let provider = signed_on.and_then(|(sign_on, renewal)| sign_on.log_out(renewal));
+        let cookie = Some(self.set_cookie(session, "", "; Max-Age=0"));
+        Reply { cookie, ..Ok(json!({"provider": provider})).into() }
+    }
+
     /// The value of `Set-Cookie`. Without `Path` the cookie applies only to the folder of the calls, wherever a proxy
     /// has put that.
-    fn set_cookie(&self, value: &str, more: &str) -> String {
-        let secure = if self.access.spec.tls.is_some() { "; Secure" } else { "" };
+    fn set_cookie(&self, session: &Session, value: &str, more: &str) -> String {
+        // After a single sign-on the browser's address is known, also behind a proxy that adds TLS.
+        let sign_on = self.sign_on.as_ref().filter(|_| session.renewal.is_some());
+        let address = sign_on.and_then(|sign_on| Url::parse(sign_on.address()));
+        let has_tls = self.access.spec.tls.is_some() || address.is_some_and(|url| url.is_https());
+        let secure = if has_tls { "; Secure" } else { "" };
         format!("{}={value}; HttpOnly; SameSite=Strict{secure}{more}", self.cookie)
     }
 }

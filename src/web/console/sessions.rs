@@ -15,12 +15,13 @@ use tokio::sync::{Mutex, Semaphore};
 use tokio::time::timeout;
 
 use super::fault::Fault;
+use super::sign_on::Renewal;
 use crate::access::logins::Login;
 use vltava_client::Cluster;
 use vltava_metadata::acls::AclsImage;
 use vltava_protocol::clock::Clock;
 use vltava_protocol::principal::Principal;
-use vltava_protocol::types::{Millis, Uuid};
+use vltava_protocol::types::{Millis, NodeId, Uuid};
 use vltava_requests::registry::{Caller, Registry};
 
 const SESSIONS_MAX: usize = 256;
@@ -37,13 +38,32 @@ const COUNTERS_MS: Millis = 5_000;
 /// The inputs that decide a session user's rights: the address of a call, and the ACLs.
 type Rights = (IpAddr, AclsImage);
 
+/// A secret for a page, marked with the node that alone knows it.
+pub(super) fn of_node(node: NodeId, secret: &str) -> String {
+    format!("{node}.{secret}")
+}
+
+/// The secret without its mark. Fails if it is marked with another node: then a proxy has changed the console.
+pub(super) fn check_node(node: NodeId, marked: &str) -> Result<&str, Fault> {
+    let (mark, secret) = marked.split_once('.').unwrap_or_default();
+    match mark.parse::<NodeId>() {
+        Ok(other) if other != node => Err(Fault::login(format!(
+            "You began at the console of node {other}, but node {node} has answered. Consoles do not share logins: \
+             give each its own address, or make the load balancer keep a browser with one node (sticky sessions)."
+        ))),
+        _ => Ok(secret),
+    }
+}
+
 /// The session of one logged-in browser.
 pub(super) struct Session {
-    pub(super) login: Login,
+    login: RefCell<Rc<Login>>,
+    /// The means to get the next login; only after a single sign-on.
+    pub(super) renewal: Option<Renewal>,
     /// The secret that the pages send with each call.
     pub(super) token: String,
-    /// Idle clients of the cluster, with the addresses for which they act. Each serves one call at a time.
-    idle: RefCell<Vec<(IpAddr, Cluster)>>,
+    /// Idle clients of the cluster, with the addresses and logins for which they act. Each serves one call at a time.
+    idle: RefCell<Vec<(IpAddr, Rc<Login>, Cluster)>>,
     places: Semaphore,
     /// The latest counters, and when and with which rights they were read.
     counters: Mutex<Option<(Millis, Rights, Value)>>,
@@ -52,10 +72,11 @@ pub(super) struct Session {
 }
 
 impl Session {
-    fn new(login: Login, now_ms: Millis) -> Self {
+    fn new(node: NodeId, (login, renewal): (Login, Option<Renewal>), now_ms: Millis) -> Self {
         Self {
-            login,
-            token: Uuid::random().to_string(),
+            login: RefCell::new(Rc::new(login)),
+            renewal,
+            token: of_node(node, &Uuid::random().to_string()),
             idle: RefCell::default(),
             places: Semaphore::new(CALLS_MAX),
             counters: Mutex::default(),
@@ -64,24 +85,35 @@ impl Session {
         }
     }
 
+    /// The current login.
+    pub(super) fn login(&self) -> Rc<Login> {
+        self.login.borrow().clone()
+    }
+
+    /// Goes on with a newer login of the same user, who may have other groups now.
+    pub(super) fn replace_login(&self, login: Login) {
+        self.login.replace(Rc::new(login));
+    }
+
     fn is_over(&self, now_ms: Millis) -> bool {
         now_ms - self.began_ms > LIFETIME_MS || now_ms - self.used_ms.get() > IDLE_MS
     }
 
-    /// Runs `work` with an exclusive client of the cluster that acts for `caller`.
+    /// Runs `work` with an exclusive client of the cluster that acts for `caller`, who has `login`.
     pub(super) async fn with_cluster<T>(
         &self,
         registry: &Registry,
-        caller: &Caller,
+        (caller, login): (&Caller, &Rc<Login>),
         work: impl AsyncFnOnce(&mut Cluster) -> Result<T, Fault>,
     ) -> Result<T, Fault> {
         let place = timeout(PLACE_WAIT, self.places.acquire()).await;
         let _place = place.map_err(|_| Fault::busy())?;
         let known = {
             let mut idle = self.idle.borrow_mut();
-            let at = idle.iter().position(|(address, _)| *address == caller.address);
+            idle.retain(|(_, of, _)| Rc::ptr_eq(of, login));
+            let at = idle.iter().position(|(address, ..)| *address == caller.address);
             // Without an idle client for this address, one for another address is dropped.
-            (!idle.is_empty()).then(|| idle.remove(at.unwrap_or(0)).1).filter(|_| at.is_some())
+            (!idle.is_empty()).then(|| idle.remove(at.unwrap_or(0)).2).filter(|_| at.is_some())
         };
         let client_id = match caller.principal == Principal::anonymous() {
             true => "console".to_owned(),
@@ -89,7 +121,7 @@ impl Session {
         };
         let mut cluster = known.unwrap_or_else(|| registry.cluster(caller, client_id));
         let done = work(&mut cluster).await;
-        self.idle.borrow_mut().push((caller.address, cluster));
+        self.idle.borrow_mut().push((caller.address, login.clone(), cluster));
         done
     }
 
@@ -122,12 +154,14 @@ pub(super) struct Sessions {
     open: RefCell<HashMap<String, Rc<Session>>>,
     /// The session that all users share when the console has no logins.
     common: Option<Rc<Session>>,
+    node: NodeId,
 }
 
 impl Sessions {
-    pub(super) fn new(needs_login: bool, now_ms: Millis) -> Self {
-        let common = (!needs_login).then(|| Rc::new(Session::new(Login::anonymous(), now_ms)));
-        Self { open: RefCell::default(), common }
+    pub(super) fn new(node: NodeId, needs_login: bool, now_ms: Millis) -> Self {
+        let common =
+            (!needs_login).then(|| Rc::new(Session::new(node, (Login::anonymous(), None), now_ms)));
+        Self { open: RefCell::default(), common, node }
     }
 
     /// The session of a browser that has this cookie.
@@ -142,20 +176,24 @@ impl Sessions {
     }
 
     /// A new session, with the value of its cookie.
-    pub(super) fn add(&self, login: Login, now_ms: Millis) -> (String, Rc<Session>) {
+    pub(super) fn add(
+        &self,
+        login: (Login, Option<Renewal>),
+        now_ms: Millis,
+    ) -> (String, Rc<Session>) {
         self.forget_old(now_ms);
         let mut open = self.open.borrow_mut();
         if open.len() >= SESSIONS_MAX {
-            let mut counts: HashMap<&str, usize> = HashMap::new();
-            open.values()
-                .for_each(|one| *counts.entry(one.login.principal.as_str()).or_default() += 1);
-            let order =
-                |one: &Session| (counts[one.login.principal.as_str()], Reverse(one.used_ms.get()));
+            let user = |one: &Session| one.login().principal.as_str().to_owned();
+            let mut counts: HashMap<String, usize> = HashMap::new();
+            open.values().for_each(|one| *counts.entry(user(one)).or_default() += 1);
+            let order = |one: &Session| (counts[&user(one)], Reverse(one.used_ms.get()));
             let last =
                 open.iter().max_by_key(|(_, one)| order(one)).map(|(cookie, _)| cookie.clone());
             last.and_then(|cookie| open.remove(&cookie));
         }
-        let (cookie, session) = (Uuid::random().to_string(), Rc::new(Session::new(login, now_ms)));
+        let (cookie, session) =
+            (Uuid::random().to_string(), Rc::new(Session::new(self.node, login, now_ms)));
         open.insert(cookie.clone(), session.clone());
         (cookie, session)
     }
@@ -180,15 +218,15 @@ impl Sessions {
 mod tests {
     use super::*;
 
-    fn user(name: &str) -> Login {
+    fn user(name: &str) -> (Login, Option<Renewal>) {
         let mut login = Login::anonymous();
         login.principal = Principal::user(name);
-        login
+        (login, None)
     }
 
     #[test]
     fn a_session_ends_when_it_is_idle_old_or_logged_out() {
-        let sessions = Sessions::new(true, 0);
+        let sessions = Sessions::new(1, true, 0);
         let (cookie, opened) = sessions.add(user("a"), 0);
         assert!(sessions.find(None, 0).is_none() && sessions.find(Some("x"), 0).is_none());
         let found = |now_ms| sessions.find(Some(&cookie), now_ms).map(|one| one.token.clone());
@@ -213,7 +251,7 @@ mod tests {
 
     #[test]
     fn the_idlest_session_makes_room() {
-        let sessions = Sessions::new(true, 0);
+        let sessions = Sessions::new(1, true, 0);
         let cookies: Vec<_> =
             (0..SESSIONS_MAX as Millis).map(|at| sessions.add(user("a"), at).0).collect();
         assert!(sessions.find(Some(&cookies[0]), 1_000).is_some());
@@ -224,7 +262,7 @@ mod tests {
 
     #[test]
     fn a_user_with_many_sessions_ends_none_of_another() {
-        let sessions = Sessions::new(true, 0);
+        let sessions = Sessions::new(1, true, 0);
         let (cookie, _) = sessions.add(user("quiet"), 0);
         (0..2 * SESSIONS_MAX).for_each(|_| drop(sessions.add(user("busy"), 1)));
         assert!(sessions.find(Some(&cookie), 2).is_some());
@@ -232,7 +270,7 @@ mod tests {
 
     #[test]
     fn where_nobody_logs_in_all_share_a_session() {
-        let sessions = Sessions::new(false, 0);
+        let sessions = Sessions::new(1, false, 0);
         let token = |now_ms| sessions.find(None, now_ms).map(|one| one.token.clone());
         assert!(token(0).is_some());
         assert_eq!(token(0), token(10 * LIFETIME_MS));
@@ -240,7 +278,7 @@ mod tests {
 
     #[tokio::test]
     async fn many_pages_have_the_counters_read_once() {
-        let (session, clock) = (Session::new(user("a"), 0), Clock::manual(0));
+        let (session, clock) = (Session::new(1, user("a"), 0), Clock::manual(0));
         let from = |last: u8| (IpAddr::from([10, 0, 0, last]), AclsImage::default());
         let page = async |read: i64| {
             let counters = session.counters(&clock, from(1), async { Ok(json!({"read": read})) });

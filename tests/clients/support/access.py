@@ -29,7 +29,7 @@ def token(user: str, seconds: float, **claims: Any) -> str:
 class Console(Web):
     """A session of the console."""
 
-    def log_in(self, **proof: str) -> Self:
+    def log_in(self, **proof: Any) -> Self:
         connection = self.connect()
         connection.request("POST", "/api/login", json.dumps(proof), {"Content-Type": "application/json"})
         response = connection.getresponse()
@@ -51,10 +51,11 @@ class AccessNode(Server):
         names = ("USERS", "NODES", "CONTROLLER")
         listeners = [f"{name}://127.0.0.1:{port}" for name, port in zip(names, (self.port, *own), strict=True)]
         known = " ".join(f'user_{user}="{user}"' for user in USERS)
+        node_id = more.get("node.id", 1)
         settings = {
             "process.roles": "broker,controller",
-            "node.id": 1,
-            "controller.quorum.voters": f"1@127.0.0.1:{own[1]}",
+            "node.id": node_id,
+            "controller.quorum.voters": f"{node_id}@127.0.0.1:{own[1]}",
             "controller.listener.names": "CONTROLLER",
             "listeners": ",".join(listeners),
             "listener.security.protocol.map": "USERS:SASL_PLAINTEXT,NODES:PLAINTEXT,CONTROLLER:PLAINTEXT",

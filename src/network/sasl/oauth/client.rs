@@ -378,7 +378,7 @@ fn checked(token: &str) -> Result<String, String> {
 }
 
 /// `URLEncoder.encode`.
-fn encode(text: &str) -> String {
+pub(super) fn encode(text: &str) -> String {
     const ESCAPED: &AsciiSet =
         &NON_ALPHANUMERIC.remove(b'.').remove(b'-').remove(b'*').remove(b'_');
     utf8_percent_encode(text, ESCAPED).to_string().replace("%20", "+")

@@ -12,6 +12,7 @@
 //! | `source` | texts from files and over HTTP, and the list of the addresses that may be read |
 //! | `client` | a client's token, and when it needs a new one |
 //! | `assertion` | signed tokens by which a client proves its name to a token endpoint |
+//! | `oidc` | the tokens of a person at a browser, by OpenID Connect |
 
 mod assertion;
 pub(super) mod client;
@@ -19,6 +20,7 @@ mod fetched;
 pub(super) mod groups;
 mod jwt;
 mod keys;
+pub mod oidc;
 mod signed;
 mod source;
 mod strimzi;

@@ -29,10 +29,10 @@ export async function call(name, body = {}) {
   const isJson = response.headers.get("Content-Type")?.startsWith("application/json");
   const answer = isJson ? parse(text) : { message: text };
   if (response.ok) return answer;
-  // A late refusal of an earlier session does not end the present one.
-  if (answer.error === "LOGIN" && name !== "login" && sent === token) events.dispatchEvent(new Event("login"));
   const error = new Error(answer.message || answer.error);
   error.code = answer.error;
+  // A late refusal of an earlier session does not end the present one.
+  if (answer.error === "LOGIN" && name !== "login" && sent === token) events.dispatchEvent(new CustomEvent("login", { detail: error }));
   throw error;
 }
 
@@ -41,7 +41,7 @@ export async function session() {
   return keep(await call("session"));
 }
 
-/** `proof` has a user and a password, or a token. */
+/** `proof` has a user and a password, a token, or the answer of an identity provider. */
 export async function login(proof) {
   return keep(await call("login", proof));
 }

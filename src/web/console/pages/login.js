@@ -1,14 +1,16 @@
-// The login, with the passwords or tokens of the cluster's users.
+// The login, with the passwords or tokens of the cluster's users, or at an identity provider.
 
 import { login } from "./api.js";
 import { fault, h } from "./dom.js";
+import { signOnControl } from "./sign-on.js";
 
-export function showLogin(main, { passwords, tokens }, entered) {
+/** `notice` is an element that says why the form is shown. */
+export function showLogin(main, { passwords, tokens, signOn }, notice, entered) {
   const user = h("input", { name: "user", autocomplete: "username", required: !tokens });
   const password = h("input", { name: "password", type: "password", autocomplete: "current-password", required: !tokens });
   const token = h("input", { name: "token", type: "password", autocomplete: "off", required: !passwords });
-  const message = h("div");
-  const button = h("button", { class: "main" }, "Log in");
+  const message = h("div", { class: "notice" }, notice);
+  const button = h("button", { class: !signOn && "main" }, "Log in");
 
   async function send(event) {
     event.preventDefault();
@@ -22,14 +24,15 @@ export function showLogin(main, { passwords, tokens }, entered) {
     }
   }
 
+  const provider = signOn && signOnControl(signOn, (error) => message.replaceChildren(fault(error)));
   const fields = [
     ...(passwords ? [h("label", {}, "User", user), h("label", {}, "Password", password)] : []),
-    ...(tokens ? [h("label", {}, passwords ? "Or a token" : "Token", token)] : []),
+    ...(tokens ? [h("label", {}, passwords || signOn ? "Or a token" : "Token", token)] : []),
   ];
   document.title = "Log in · Vltava";
   main.replaceChildren(
     h("form", { class: "panel login", onsubmit: send }, h("h1", {}, "Vltava"),
-      h("div", { class: "fields" }, ...fields, message, button)),
+      h("div", { class: "fields" }, provider, ...fields, message, button)),
   );
-  (passwords ? user : token).focus();
+  (provider || (passwords ? user : token)).focus();
 }

@@ -4,6 +4,7 @@ import { events, call, session } from "./api.js";
 import { fault, h, note, to } from "./dom.js";
 import { showLogin } from "./login.js";
 import * as samples from "./samples.js";
+import { finishSignOn } from "./sign-on.js";
 
 /** The pages by the first part of the address. Each module has `show(main, path, signal)`. */
 const PAGES = {
@@ -35,9 +36,12 @@ function header(current) {
 }
 
 async function logOut() {
-  await call("logout").catch((error) => note(error.message));
-  // A refused call may have shown the form already, and somebody may be typing in it.
-  if (known.token) askForLogin();
+  // Calls that are refused from now on do not show the form: the answer does.
+  known.token = null;
+  const answer = await call("logout").catch((error) => note(error.message));
+  const atProvider = answer?.provider && h("p", {}, "You have left the console. ",
+    h("a", { href: answer.provider }, "Log out at the identity provider too"));
+  askForLogin(atProvider);
 }
 
 /** Ends the page that is shown, with its dialogs: they would act on something that is no longer in sight. */
@@ -46,12 +50,12 @@ function leave() {
   document.querySelectorAll("dialog[open]").forEach((dialog) => dialog.close());
 }
 
-function askForLogin() {
+function askForLogin(notice) {
   known.token = null;
   leave();
   samples.stop();
   document.getElementById("top").replaceChildren();
-  showLogin(main, known, (session) => {
+  showLogin(main, known, notice, (session) => {
     known = session;
     open();
   });
@@ -106,15 +110,16 @@ document.addEventListener("keydown", (event) => {
 });
 
 // The session is over. Where nobody logs in, the node has started again, perhaps with other pages.
-events.addEventListener("login", () => known?.token && (known.login ? askForLogin() : location.reload()));
+events.addEventListener("login", ({ detail }) => known?.token && (known.login ? askForLogin(fault(detail)) : location.reload()));
 window.addEventListener("hashchange", () => known?.token && open());
 
 try {
   // The page is fetched while the node tells who has logged in. Its errors come again when it is shown.
   import(PAGES[place()[0]][1]).catch(() => {});
-  known = await session();
+  let failure;
+  known = (await finishSignOn().catch((error) => void (failure = fault(error)))) ?? (await session());
   if (known.token) await open();
-  else askForLogin();
+  else askForLogin(failure);
 } catch (error) {
   main.append(fault(error));
 }

@@ -1,0 +1,82 @@
+//! A provider's endpoints, from its discovery document (OpenID Connect Discovery 1.0).
+
+use std::sync::Arc;
+
+use serde_json::Value;
+
+use super::settings::Settings;
+use crate::http::{self, Endpoint, Request, Url};
+
+pub(super) struct Endpoints {
+    /// The issuer as its tokens name it.
+    pub(super) issuer: String,
+    /// The page where people log in.
+    pub(super) authorization: String,
+    /// The page where people log out.
+    pub(super) end_session: Option<String>,
+    pub(super) token: Endpoint,
+    pub(super) keys: Endpoint,
+    pub(super) revocation: Option<Endpoint>,
+    /// Whether the client's secret belongs into the form, because the provider does not take it in a header.
+    pub(super) takes_secret_in_form: bool,
+    document: Value,
+}
+
+/// The text at an endpoint.
+pub(super) async fn get(endpoint: &Endpoint) -> Result<String, String> {
+    let request = Request { headers: &[("Accept", "application/json")], body: None };
+    match endpoint.send(&request, [http::TIMEOUT; 2]).await {
+        Ok(response) if response.status == 200 => {
+            Ok(String::from_utf8_lossy(&response.body).into_owned())
+        }
+        Ok(response) => Err(format!("{}: status {}", endpoint.url, response.status)),
+        Err(why) => Err(format!("{}: {why}", endpoint.url)),
+    }
+}
+
+impl Endpoints {
+    /// Fetches the document. Returns `known` if it is unchanged, since new endpoints read their trust store again.
+    pub(super) async fn discover(
+        settings: &Settings,
+        known: Option<Arc<Self>>,
+    ) -> Result<Arc<Self>, String> {
+        let wrong = |why: String| format!("{}: {why}", settings.discovery.url);
+        let document: Value = serde_json::from_str(&get(&settings.discovery).await?)
+            .map_err(|error| wrong(format!("this is not JSON: {error}")))?;
+        match known.filter(|known| known.document == document) {
+            Some(known) => Ok(known),
+            None => Self::read(document, settings).map(Arc::new).map_err(wrong),
+        }
+    }
+
+    fn read(document: Value, settings: &Settings) -> Result<Self, String> {
+        let issuer = document["issuer"].as_str().unwrap_or_default().to_owned();
+        if issuer.trim_end_matches('/') != settings.issuer {
+            return Err(format!("the issuer is {issuer:?}, not that of console.oidc.issuer.url"));
+        }
+        // Browsers are sent to some of these, so no other protocol may pass.
+        let address = |name: &str| {
+            let text = document[name].as_str().ok_or_else(|| format!("{name} is missing"))?;
+            let url = Url::parse(text).filter(|_| !text.contains('#'));
+            let url = url.filter(|url| url.is_https() || !settings.discovery.url.is_https());
+            url.map(|url| (text.to_owned(), url))
+                .ok_or_else(|| format!("{name} is not an https URL"))
+        };
+        let endpoint = |name: &str| {
+            let (_, url) = address(name)?;
+            Endpoint::new(url, &settings.tls).map(Endpoint::for_logins)
+        };
+        let methods = document["token_endpoint_auth_methods_supported"].as_array();
+        let has = |method: &str| methods.into_iter().flatten().any(|one| one == method);
+        Ok(Self {
+            issuer,
+            authorization: address("authorization_endpoint")?.0,
+            end_session: address("end_session_endpoint").ok().map(|(text, _)| text),
+            token: endpoint("token_endpoint")?,
+            keys: endpoint("jwks_uri")?,
+            revocation: endpoint("revocation_endpoint").ok(),
+            takes_secret_in_form: has("client_secret_post") && !has("client_secret_basic"),
+            document,
+        })
+    }
+}

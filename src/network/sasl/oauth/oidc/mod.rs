@@ -1,0 +1,258 @@
+//! A client of OpenID Connect's code flow: gets a person's access token from a provider, and refreshes it.
+//!
+//! | file | job |
+//! |---|---|
+//! | `settings` | the settings below `console.oidc.` |
+//! | `attempt` | the state, the nonce and the PKCE verifier of a login that has begun |
+//! | `discovery` | the provider's endpoints |
+//! | `id_token` | checks that the tokens belong to this login |
+//!
+//! The access token is not judged here: a listener's OAUTHBEARER does that. No error has a token or a secret.
+
+mod attempt;
+mod discovery;
+mod id_token;
+mod settings;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::Value;
+use tokio::sync::Mutex;
+use tokio::time::Instant;
+
+use super::client::encode;
+use super::is_token;
+use super::jwt::Jwt;
+use super::keys::Keys;
+use crate::http::{self, Endpoint, Request};
+use attempt::Attempts;
+use discovery::Endpoints;
+use settings::Settings;
+use vltava_config::Config;
+use vltava_protocol::types::Millis;
+
+/// How long a discovery's result is reused. Anybody may begin a login, and must not flood the provider by it.
+const DISCOVERY_KEPT: Duration = Duration::from_secs(2);
+/// The most characters of a provider's error that are passed on.
+const ERROR_CHARS_MAX: usize = 300;
+/// The errors by which a provider asks to try again.
+const TEMPORARY: [&str; 3] = ["temporarily_unavailable", "server_error", "slow_down"];
+
+/// The reason why there are no tokens.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum NoTokens {
+    /// The login was begun too long ago, before a restart, or by another browser.
+    UnknownAttempt,
+    /// The provider has refused, or its tokens do not belong to this login.
+    Refused(String),
+    /// The provider has given no usable answer. This says nothing about the user.
+    Unavailable(String),
+}
+
+/// The tokens of one person.
+pub struct Tokens {
+    /// The token for the broker.
+    pub access: String,
+    /// When the access token expires, if it says so.
+    pub expires_at_ms: Option<Millis>,
+    /// The token that gets the next access token, if the provider has sent one.
+    pub refresh: Option<String>,
+}
+
+/// An identity provider, and this program's registration there.
+pub struct Provider {
+    settings: Settings,
+    attempts: Attempts,
+    /// The latest endpoints. They stay when the provider is away.
+    known: parking_lot::Mutex<Option<Arc<Endpoints>>>,
+    /// The end and the result of the last discovery. Locked while one is under way.
+    discovered: Mutex<Option<(Instant, Result<(), String>)>>,
+}
+
+impl Provider {
+    /// Reads the settings; none if they name no provider. It sends nothing: the provider may be away.
+    pub fn load(config: &Config) -> Result<Option<Self>, String> {
+        Ok(Settings::load(config)?.map(|settings| Self {
+            settings,
+            attempts: Attempts::new(),
+            known: parking_lot::Mutex::default(),
+            discovered: Mutex::default(),
+        }))
+    }
+
+    /// The address to which the provider sends browsers back.
+    pub fn redirect_url(&self) -> &str {
+        &self.settings.redirect_url
+    }
+
+    /// Begins a login. Returns the provider's page for the browser, and the secret that the browser needs to finish.
+    pub async fn begin_login(&self, monotonic_ms: Millis) -> Result<(String, String), NoTokens> {
+        let endpoints = self.discover().await.map_err(NoTokens::Unavailable)?;
+        let (settings, attempt) = (&self.settings, self.attempts.begin(monotonic_ms));
+        let challenge = attempt.challenge();
+        let mut fields = vec![
+            ("response_type", "code"),
+            ("client_id", settings.client_id.as_str()),
+            ("redirect_uri", settings.redirect_url.as_str()),
+            ("scope", settings.scope.as_str()),
+            ("state", attempt.state.as_str()),
+            ("nonce", attempt.nonce.as_str()),
+            ("code_challenge", challenge.as_str()),
+            ("code_challenge_method", "S256"),
+        ];
+        fields.extend(settings.parameters.iter().map(|(name, value)| (&**name, &**value)));
+        let url = with_query(&endpoints.authorization, &fields);
+        Ok((url, attempt.secret))
+    }
+
+    /// Trades the code of a returning browser for tokens. `secret` is that of [`begin_login`](Self::begin_login).
+    pub async fn finish_login(
+        &self,
+        (code, state, secret): (&str, &str, &str),
+        monotonic_ms: Millis,
+        now_ms: Millis,
+    ) -> Result<Tokens, NoTokens> {
+        let attempt = self.attempts.resume(secret, state, monotonic_ms);
+        let (attempt, endpoints) = attempt.zip(self.endpoints()).ok_or(NoTokens::UnknownAttempt)?;
+        let fields = [
+            ("grant_type", "authorization_code"),
+            ("redirect_uri", self.settings.redirect_url.as_str()),
+        ];
+        let secrets = [("code", code), ("code_verifier", attempt.verifier.as_str())];
+        let answer = self.post(&endpoints, &endpoints.token, &fields, &secrets).await?;
+        let keys = discovery::get(&endpoints.keys).await.and_then(|text| Keys::parse(&text));
+        let keys = keys.map_err(NoTokens::Unavailable)?;
+        let expected = id_token::Expected {
+            issuer: &endpoints.issuer,
+            client_id: &self.settings.client_id,
+            nonce: &attempt.nonce,
+        };
+        id_token::check(answer["id_token"].as_str(), &keys, &expected, now_ms)
+            .map_err(|why| NoTokens::Refused(format!("the ID token is not valid: {why}")))?;
+        Tokens::of(&answer)
+    }
+
+    /// Gets new tokens. The provider may accept `refresh_token` only once, so the call must not be cancelled.
+    pub async fn refresh_tokens(&self, refresh_token: &str) -> Result<Tokens, NoTokens> {
+        let endpoints = self.endpoints().ok_or(NoTokens::UnknownAttempt)?;
+        let (fields, secrets) =
+            ([("grant_type", "refresh_token")], [("refresh_token", refresh_token)]);
+        Tokens::of(&self.post(&endpoints, &endpoints.token, &fields, &secrets).await?)
+    }
+
+    /// Makes a refresh token useless (RFC 7009), if the provider offers that.
+    pub async fn revoke_token(&self, refresh_token: &str) -> Result<(), NoTokens> {
+        let Some(endpoints) = self.endpoints() else { return Ok(()) };
+        let Some(revocation) = &endpoints.revocation else { return Ok(()) };
+        let (fields, secrets) =
+            ([("token_type_hint", "refresh_token")], [("token", refresh_token)]);
+        self.post(&endpoints, revocation, &fields, &secrets).await.map(drop)
+    }
+
+    /// The provider's page that ends a browser's session there, if it has one.
+    pub fn logout_url(&self) -> Option<String> {
+        let endpoints = self.endpoints()?;
+        let fields = [("client_id", self.settings.client_id.as_str())];
+        Some(with_query(endpoints.end_session.as_deref()?, &fields))
+    }
+
+    fn endpoints(&self) -> Option<Arc<Endpoints>> {
+        self.known.lock().clone()
+    }
+
+    /// The current endpoints. Fails while the provider is away, so that no browser is sent to a dead page.
+    async fn discover(&self) -> Result<Arc<Endpoints>, String> {
+        let mut discovered = self.discovered.lock().await;
+        let outcome = match discovered.take_if(|(at, _)| at.elapsed() < DISCOVERY_KEPT) {
+            Some(recent) => recent,
+            None => {
+                let found = Endpoints::discover(&self.settings, self.endpoints()).await;
+                (Instant::now(), found.map(|found| *self.known.lock() = Some(found)))
+            }
+        };
+        discovered.insert(outcome).1.clone()?;
+        Ok(self.endpoints().expect("a discovery that succeeds stores its endpoints"))
+    }
+
+    /// Posts a form as this client. The values of `secrets` are hidden in errors, where some providers repeat them.
+    async fn post(
+        &self,
+        endpoints: &Endpoints,
+        to: &Endpoint,
+        fields: &[(&str, &str)],
+        secrets: &[(&str, &str)],
+    ) -> Result<Value, NoTokens> {
+        let (id, secret) = (self.settings.client_id.as_str(), self.settings.secret.as_deref());
+        let mut fields = [fields, secrets].concat();
+        let mut basic = None;
+        match secret {
+            None => fields.push(("client_id", id)),
+            Some(secret) if endpoints.takes_secret_in_form => {
+                fields.extend([("client_id", id), ("client_secret", secret)]);
+            }
+            Some(secret) => {
+                let pair = format!("{}:{}", encode(id), encode(secret));
+                basic = Some(format!("Basic {}", STANDARD.encode(pair)));
+            }
+        }
+        let mut headers = vec![
+            ("Accept", "application/json"),
+            ("Content-Type", "application/x-www-form-urlencoded"),
+        ];
+        headers.extend(basic.as_deref().map(|basic| ("Authorization", basic)));
+        let body = form(&fields);
+        let request = Request { headers: &headers, body: Some(body.as_bytes()) };
+        let response = to.send(&request, [http::TIMEOUT; 2]).await;
+        let response =
+            response.map_err(|why| NoTokens::Unavailable(format!("{}: {why}", to.url)))?;
+        let hidden: Vec<&str> = secrets.iter().map(|(_, value)| *value).chain(secret).collect();
+        judge(response.status, &response.body, &hidden)
+    }
+}
+
+impl Tokens {
+    fn of(answer: &Value) -> Result<Self, NoTokens> {
+        let text = |name: &str| answer[name].as_str().filter(|text| !text.is_empty());
+        let access = text("access_token").filter(|token| is_token(token));
+        let missing = || NoTokens::Unavailable("the answer has no access token".to_owned());
+        let access = access.ok_or_else(missing)?;
+        Ok(Self {
+            access: access.to_owned(),
+            expires_at_ms: Jwt::parse(access).and_then(|jwt| jwt.time_ms("exp")).ok().flatten(),
+            refresh: text("refresh_token").map(str::to_owned),
+        })
+    }
+}
+
+/// The body of a successful response. Only an error of OAuth is a refusal: a proxy's error page is not.
+fn judge(status: u16, body: &[u8], hidden: &[&str]) -> Result<Value, NoTokens> {
+    let answer: Value = serde_json::from_slice(body).unwrap_or_default();
+    if (200..300).contains(&status) {
+        return Ok(answer);
+    }
+    let Some(error) = answer["error"].as_str() else {
+        return Err(NoTokens::Unavailable(format!("status {status}")));
+    };
+    let mut why = format!("{error} {}", answer["error_description"].as_str().unwrap_or_default());
+    for secret in hidden.iter().filter(|secret| !secret.is_empty()) {
+        why = why.replace(secret, "[hidden]");
+    }
+    let why = why.trim().chars().filter(|letter| !letter.is_control());
+    let why: String = why.take(ERROR_CHARS_MAX).collect();
+    match matches!(status, 400 | 401 | 403) && !TEMPORARY.contains(&error) {
+        true => Err(NoTokens::Refused(why)),
+        false => Err(NoTokens::Unavailable(format!("status {status}: {why}"))),
+    }
+}
+
+fn form(fields: &[(&str, &str)]) -> String {
+    let pairs = fields.iter().map(|(name, value)| format!("{}={}", encode(name), encode(value)));
+    pairs.collect::<Vec<_>>().join("&")
+}
+
+fn with_query(url: &str, fields: &[(&str, &str)]) -> String {
+    format!("{url}{}{}", if url.contains('?') { '&' } else { '?' }, form(fields))
+}

@@ -1,0 +1,110 @@
+"""A real browser for the console's tests."""
+
+import os
+import shutil
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+from selenium.common.exceptions import ElementNotInteractableException, StaleElementReferenceException
+from selenium.webdriver import Chrome, ChromeOptions
+from selenium.webdriver.chrome.service import Service
+from selenium.webdriver.common.by import By
+from selenium.webdriver.remote.webelement import WebElement
+from selenium.webdriver.support.ui import Select
+
+from support.node import until
+
+CHROMIUM, DRIVER = shutil.which("chromium"), shutil.which("chromedriver")
+needs_chromium = pytest.mark.skipif(not (CHROMIUM and DRIVER), reason="there is no Chromium")
+
+# The driver gives one of these when the page redraws an element between the driver's own steps: the element is gone,
+# or the focus has moved to the new one.
+REDRAWN = (StaleElementReferenceException, ElementNotInteractableException)
+
+
+class Element:
+    """An element of a page, found again if the page has redrawn it."""
+
+    def __init__(self, find: Callable[[], WebElement]) -> None:
+        self.find = find
+
+    def __getattr__(self, name: str) -> Any:
+        if callable(self.fresh(lambda element: getattr(element, name))):
+            return lambda *values: self.fresh(lambda element: getattr(element, name)(*values))
+        return self.fresh(lambda element: getattr(element, name))
+
+    def fresh(self, use: Callable[[WebElement], Any]) -> Any:
+        for _ in range(50):
+            try:
+                return use(self.find())
+            except REDRAWN:
+                pass
+        return use(self.find())
+
+
+class Browser:
+    """A browser that reaches nothing but this machine."""
+
+    def __init__(self) -> None:
+        # Selenium would look for other drivers, and count its uses.
+        os.environ.update(SE_OFFLINE="true", SE_AVOID_STATS="true")
+        options = ChromeOptions()
+        options.binary_location = CHROMIUM or ""
+        for switch in (
+            "headless=new",
+            "no-sandbox",
+            "disable-gpu",
+            "disable-dev-shm-usage",
+            "disable-background-networking",
+            "disable-component-update",
+            "disable-sync",
+            "no-first-run",
+            "no-proxy-server",
+            "host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1, EXCLUDE 127.0.0.2",
+            "window-size=1280,900",
+        ):
+            options.add_argument(f"--{switch}")
+        options.set_capability("goog:loggingPrefs", {"browser": "ALL"})
+        self.driver = Chrome(options=options, service=Service(DRIVER))
+        self.url = ""
+
+    def open(self, path: str) -> None:
+        """Shows a page, and waits for its data."""
+        self.driver.get("about:blank")
+        self.driver.get(f"{self.url}/#/{path}")
+        self.settled()
+
+    def settled(self) -> None:
+        is_busy = "return !document.querySelector('h1') || document.querySelector('[aria-busy]') !== null"
+        until("the page is there", lambda: not self.driver.execute_script(is_busy))
+
+    def text(self, selector: str = "main") -> str:
+        return str(self.driver.execute_script("return document.querySelector(arguments[0])?.innerText ?? ''", selector))
+
+    def shows(self, text: str, selector: str = "main") -> None:
+        until(f"the page shows {text!r}", lambda: text in self.text(selector))
+
+    def find(self, selector: str, by: str = By.CSS_SELECTOR) -> Any:
+        return Element(lambda: self.driver.find_element(by, selector))
+
+    def button(self, text: str, within: str = "main") -> Any:
+        return self.find(f"//{within}//button[normalize-space()='{text}']", By.XPATH)
+
+    def fill(self, **fields: str) -> None:
+        """Fills in the open dialog."""
+        for name, text in fields.items():
+            field = self.find(f"dialog [name={name}]")
+            if field.tag_name == "select":
+                Select(field).select_by_visible_text(text)
+            else:
+                field.clear()
+                field.send_keys(text)
+
+    def press(self, *keys: str) -> None:
+        for key in keys:
+            Element(lambda: self.driver.switch_to.active_element).send_keys(key)
+
+    def complaints(self) -> list[str]:
+        """Errors of scripts, and what the page's own policy has stopped."""
+        return [line["message"] for line in self.driver.get_log("browser") if line["level"] == "SEVERE"]
