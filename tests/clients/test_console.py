@@ -139,7 +139,7 @@ def test_schemas_decode_records_and_are_compared_and_checked(browser: Browser, t
         browser.shows('"name": "note"', ".diff")
         assert browser.text(".diff del") == "" and MARKUP in browser.text("h1")
 
-        browser.find("Check a new version", By.LINK_TEXT).click()
+        browser.find("New version", By.LINK_TEXT).click()
         browser.shows("Nothing is registered")
         browser.button("Check").click()
         browser.shows("There is no difference")
@@ -152,6 +152,57 @@ def test_schemas_decode_records_and_are_compared_and_checked(browser: Browser, t
         assert browser.driver.find_elements(By.CSS_SELECTOR, "main img, main script") == []
         assert browser.complaints() == []
     finally:
+        node.end()
+
+
+def test_schemas_are_changed_and_records_are_found_by_a_field(tmp_path: Path, browser: Browser) -> None:
+    node = RegistryNode(str(tmp_path / "data")).start()
+
+    def confirm(button: str, in_dialog: str, **fields: str) -> None:
+        browser.shows(button)
+        browser.button(button).click()
+        browser.fill(**fields)
+        browser.button(in_dialog, "dialog").click()
+        until("the dialog is closed", lambda: browser.text("dialog") == "")
+
+    try:
+        assert node.process.stdout
+        browser.url = str(node.process.stdout.readline()).split(": ")[1].strip()
+        schema = json.dumps({"type": "record", "name": "Order", "fields": [{"name": "id", "type": "int"}]})
+        browser.open("schemas")
+        confirm("Register a schema", "Register", subject="orders-value", schema=schema)
+        confirm("Compatibility: BACKWARD", "Save", value="FULL")
+        browser.shows("Compatibility: FULL")
+        records = [{"value": {"id": number}} for number in range(200)]
+        node.web.ok("POST", "/topics/orders", {"value_schema_id": 1, "records": records}, "avro")
+        browser.open("topics/orders")
+        browser.find("[name=field]").send_keys("id")
+        browser.find("[data-search]").send_keys("17", Keys.ENTER)
+        browser.shows("1 record")
+        browser.button("17").click()
+        assert (browser.text(".json .name"), browser.text(".json .digits")) == ('"id":', "17")
+        browser.find(".fold").send_keys(Keys.ENTER)
+        assert browser.text(".json") == "{}"
+
+        browser.open("schemas/orders-value/check")
+        browser.find("textarea").clear()
+        browser.find("textarea").send_keys(schema.replace("int", "string"))
+        browser.button("Register").click()
+        browser.shows("incompatible")
+        node.web.ok("PUT", "/config/orders-value", {"compatibility": "NONE"})
+        browser.button("Register").click()
+        browser.shows("Version 2")
+        confirm("Compatibility: NONE", "Save", value="Inherit all settings of this kind")
+        browser.shows("Compatibility: FULL")
+        confirm("Delete this version", "Delete")
+        assert node.web.ok("GET", "/subjects/orders-value/versions") == [1]
+        browser.shows("deleted")
+        confirm("Delete the subject", "Delete")
+        confirm("Delete the subject for good", "Delete for good")
+        browser.shows("There are no schemas")
+        assert node.web.ok("GET", "/subjects?deleted=true") == []
+    finally:
+        browser.driver.get("about:blank")
         node.end()
 
 

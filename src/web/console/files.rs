@@ -35,6 +35,7 @@ static FILES: &[File] = files! {
     "/dom.js", SCRIPT, "dom.js";
     "/format.js", SCRIPT, "format.js";
     "/json.js", SCRIPT, "json.js";
+    "/coloured.js", SCRIPT, "coloured.js";
     "/typed.js", SCRIPT, "typed.js";
     "/table.js", SCRIPT, "table.js";
     "/dialog.js", SCRIPT, "dialog.js";
@@ -50,6 +51,7 @@ static FILES: &[File] = files! {
     "/messages.js", SCRIPT, "messages.js";
     "/record.js", SCRIPT, "record.js";
     "/schemas.js", SCRIPT, "schemas.js";
+    "/schema-changes.js", SCRIPT, "schema-changes.js";
     "/groups.js", SCRIPT, "groups.js";
     "/brokers.js", SCRIPT, "brokers.js";
     "/security.js", SCRIPT, "security.js";

@@ -10,6 +10,8 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::fault::Fault;
+use super::field::Field;
+use super::field_search::FieldSearch;
 use super::records::{Filter, Within, shown, shown_framed};
 use super::schemas::decode;
 use super::stretch::{Direction, Stretch, read};
@@ -21,6 +23,7 @@ use vltava_client::partitioner::partition_of;
 use vltava_client::{Cluster, produce};
 use vltava_protocol::types::{Millis, Offset, PartitionId, TopicPartition};
 use vltava_protocol::wire::records::{BatchBuilder, Record, RecordHeader};
+use vltava_schemas::catalog::Part;
 
 const RECORDS_MAX: usize = 50;
 /// A search reads no more bytes than this.
@@ -63,6 +66,25 @@ pub(super) struct Search {
     find: String,
     #[serde(default)]
     within: Within,
+    /// The path of the field that must have the value `find`; empty for a search in the bytes.
+    #[serde(default)]
+    field: String,
+}
+
+impl Search {
+    fn by_field<'a>(
+        &'a self,
+        schemas: Option<&'a Schemas>,
+    ) -> Result<Option<FieldSearch<'a>>, Fault> {
+        let part = match self.within {
+            _ if self.field.trim().is_empty() => return Ok(None),
+            Within::Any | Within::Value => Part::Value,
+            Within::Key => Part::Key,
+            Within::Headers => return Err(Fault::wrong("Only keys and values have fields.")),
+        };
+        let field = Field::new(self.field.trim(), &self.find)?;
+        Ok(Some(FieldSearch::new(field, (self.topic.as_str(), part), schemas)))
+    }
 }
 
 /// The first and the next offset of each partition.
@@ -128,12 +150,17 @@ pub(super) async fn search(
 ) -> Result<Value, Fault> {
     let shown = if schemas.is_some() { shown_framed } else { shown };
     let filter = Filter::new(&asked.find, asked.within)?;
+    let by_field = asked.by_field(schemas)?;
     let limit = asked.limit.unwrap_or(50).clamp(1, RECORDS_MAX);
     let bounds = bounds(cluster, &asked).await?;
     let (direction, first) = start(cluster, &asked, &bounds).await?;
     let each = limit.div_ceil(bounds.len());
-    let least = if filter.is_set() { SEARCHED_AT_ONCE / bounds.len() as i64 } else { 1 };
-    let mut span = least.max(each as i64);
+    let least = if filter.is_set() || by_field.is_some() {
+        SEARCHED_AT_ONCE / bounds.len() as i64
+    } else {
+        1
+    };
+    let (mut span, mut span_max) = (least.max(each as i64), i64::MAX);
     let (mut edges, mut records, mut budget) = (first.clone(), Vec::new(), BYTES_MAX);
     while records.len() < limit && budget > 0 {
         let stretches = edges.iter().filter_map(|(partition, edge)| {
@@ -144,16 +171,23 @@ pub(super) async fn search(
         if stretches.is_empty() {
             break;
         }
-        let show = |partition, record: &Record<'_>| {
-            filter.wants(record).then(|| shown(&asked.topic, partition, record, LISTED_BYTES))
-        };
-        read(cluster, &asked.topic, &mut stretches, &show, &mut budget).await?;
+        let listed = |at, record: &Record<'_>| shown(&asked.topic, at, record, LISTED_BYTES);
+        if let Some(search) = &by_field {
+            if !search.read(cluster, (&mut stretches, span > 1), &listed, &mut budget).await? {
+                span = (span / 4).max(1);
+                span_max = span;
+                continue;
+            }
+        } else {
+            let show = |at, record: &Record<'_>| filter.wants(record).then(|| listed(at, record));
+            read(cluster, &asked.topic, &mut stretches, &show, &mut budget).await?;
+        }
         for stretch in stretches {
             edges.insert(stretch.partition, stretch.edge());
             records.extend(stretch.into_records());
         }
         // Widen the next offset range: transactions and compaction leave gaps without records.
-        span = span.saturating_mul(4);
+        span = span.saturating_mul(4).min(span_max);
     }
     let (before, after) = match direction {
         Direction::Back => (&edges, &first),
@@ -166,7 +200,10 @@ pub(super) async fn search(
     if let Some(schemas) = schemas {
         records = decode(schemas, &asked.topic, records, LISTED_BYTES).await?;
     }
-    Ok(json!({"records": records, "before": before, "after": after, "over": is_over}))
+    let skipped = by_field.and_then(FieldSearch::into_skipped);
+    Ok(
+        json!({"records": records, "before": before, "after": after, "over": is_over, "skipped": skipped}),
+    )
 }
 
 #[derive(Deserialize)]

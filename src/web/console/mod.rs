@@ -35,14 +35,17 @@
 //! | `topic-extend` | `topic`, `partitions` | |
 //! | `configs` | `type` (topic, broker, loggers), `name` | `configs`, as Kafka's |
 //! | `configs-alter` | `type`, `name`, `configs`: null removes a setting | |
-//! | `messages` | `topic`, `from`, [`partition`, `at`, `edges`, `limit`, `find`, `within`] | `records`, edges |
+//! | `messages` | `topic`, `from`, [`partition`, `at`, `edges`, `limit`, `find`, `within`, `field`] | `records` |
 //! | `message` | `topic`, `partition`, `offset` | the whole record |
 //! | `message-send` | `topic`, [`partition`, `key`, `value`, `headers`] | `partition`, `offset` |
-//! | `schemas` | | `subjects` with their latest versions, null without a registry |
+//! | `schemas` | | `subjects` with their latest versions, null without a registry; its `level` and `mode` |
 //! | `subject` | `subject` | its `versions`, the latest first, its `level` and its `mode` |
 //! | `schema` | `subject`, `version`, \[`against`\] | `text`, `references`, `metadata`, `rules`; `lines` of a diff |
 //! | `schema-owners` | `id` | the `versions` that have it |
 //! | `schema-check` | `subject`, `type`, `schema`, \[`references`\] | `compatible`, `reasons`, `lines` |
+//! | `schema-register` | as `schema-check` | `id`, `version` |
+//! | `schema-delete` | `subject`, [`version`, `permanent`] | |
+//! | `schema-configure` | \[`subject`\], `setting` (compatibility, mode), `value`: null inherits | |
 //! | `groups` | | `groups` with type, state and coordinator |
 //! | `group` | `group` | its members, and its offsets by partition |
 //! | `group-reset` | `group`, [`topic`, `partition`], `to`, \[`at`\], `apply` | `offsets`: the old and the new ones |
@@ -69,6 +72,8 @@ mod cluster;
 mod configs;
 mod counters;
 mod fault;
+mod field;
+mod field_search;
 mod files;
 pub mod gate;
 mod groups;
@@ -80,6 +85,7 @@ mod reply;
 mod reset;
 mod rights;
 mod routes;
+mod schema_changes;
 mod schemas;
 mod service;
 mod sessions;

@@ -6,8 +6,8 @@ use serde_json::Value;
 use super::fault::Fault;
 use super::service::Node;
 use super::{
-    cluster as brokers, configs, counters, groups, messages, mirrors, reset, rights, schemas,
-    topics, transactions,
+    cluster as brokers, configs, counters, groups, messages, mirrors, reset, rights,
+    schema_changes, schemas, topics, transactions,
 };
 use crate::local_registry::Schemas;
 use vltava_client::Cluster;
@@ -43,6 +43,9 @@ pub(super) async fn answer(
         "schema" => schemas::version(registry()?, read(body)?).await,
         "schema-owners" => schemas::owners(registry()?, read(body)?).await,
         "schema-check" => schemas::check(registry()?, read(body)?).await,
+        "schema-register" => schema_changes::register(registry()?, read(body)?).await,
+        "schema-delete" => schema_changes::delete(registry()?, read(body)?).await,
+        "schema-configure" => schema_changes::configure(registry()?, read(body)?).await,
         "groups" => groups::list(cluster).await,
         "group" => groups::describe(cluster, &read(body)?).await,
         "group-reset" => reset::reset(cluster, &read(body)?).await,
@@ -65,7 +68,9 @@ pub(super) async fn answer(
 /// The body size limit of a call. A call that produces a record may have a few MB.
 pub(super) fn bytes_max(name: &str) -> usize {
     match name {
-        "message-send" | "schema-check" | "topic-create" | "configs-alter" => 8 << 20,
+        "message-send" | "schema-check" | "schema-register" | "topic-create" | "configs-alter" => {
+            8 << 20
+        }
         _ => 64 << 10,
     }
 }

@@ -69,7 +69,15 @@ struct Summary {
 pub(super) async fn list(schemas: Option<&Schemas>) -> Result<Value, Fault> {
     let Some(schemas) = schemas else { return Ok(json!({"subjects": null})) };
     let target = "/schemas?subjectPrefix=%3A%2A%3A&latestOnly=true";
-    Ok(json!({"subjects": all::<Summary>(schemas, target).await?}))
+    let (level, mode) = settings(schemas, "").await;
+    Ok(json!({"subjects": all::<Summary>(schemas, target).await?, "level": level, "mode": mode}))
+}
+
+/// The compatibility level and the mode below a path. Errors give null: not every user may read them.
+async fn settings(schemas: &Schemas, below: &str) -> (Value, Value) {
+    let config = get(schemas, &format!("/config{below}")).await.unwrap_or_default();
+    let mode = get(schemas, &format!("/mode{below}")).await.unwrap_or_default();
+    (config["compatibilityLevel"].clone(), mode["mode"].clone())
 }
 
 #[derive(Deserialize)]
@@ -86,12 +94,8 @@ pub(super) async fn subject(schemas: &Schemas, asked: Named) -> Result<Value, Fa
         let target = format!("/subjects/{name}/versions/{number}?deleted=true");
         versions.push(schemas.source.get_as(&target).await?);
     }
-    // Ignore errors: not every user may read the compatibility level and mode, and the versions suffice.
-    let config =
-        get(schemas, &format!("/config/{name}?defaultToGlobal=true")).await.unwrap_or_default();
-    let mode =
-        get(schemas, &format!("/mode/{name}?defaultToGlobal=true")).await.unwrap_or_default();
-    Ok(json!({"versions": versions, "level": config["compatibilityLevel"], "mode": mode["mode"]}))
+    let (level, mode) = settings(schemas, &format!("/{name}?defaultToGlobal=true")).await;
+    Ok(json!({"versions": versions, "level": level, "mode": mode}))
 }
 
 #[derive(Deserialize)]
@@ -165,17 +169,23 @@ pub(super) async fn owners(schemas: &Schemas, asked: Id) -> Result<Value, Fault>
 
 #[derive(Deserialize)]
 pub(super) struct Draft {
-    subject: String,
+    pub(super) subject: String,
     r#type: String,
     schema: String,
     #[serde(default)]
     references: Vec<Value>,
 }
 
+impl Draft {
+    /// The schema as the registry takes it.
+    pub(super) fn body(&self) -> Value {
+        json!({"schema": self.schema, "schemaType": self.r#type, "references": self.references})
+    }
+}
+
 /// Whether the subject would take a schema. Nothing is registered.
 pub(super) async fn check(schemas: &Schemas, asked: Draft) -> Result<Value, Fault> {
-    let mut draft =
-        json!({"schema": asked.schema, "schemaType": asked.r#type, "references": asked.references});
+    let mut draft = asked.body();
     let target =
         format!("/compatibility/subjects/{}/versions?verbose=true", escaped(&asked.subject));
     let answer = schemas.source.call("POST", &target, Some(&draft)).await?;

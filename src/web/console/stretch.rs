@@ -104,6 +104,15 @@ impl Stretch {
         }
     }
 
+    /// The part of the range that the search has passed, to be read again.
+    pub(super) fn again(&self) -> Self {
+        let range = match self.direction {
+            Direction::Forth => self.range.start..self.edge(),
+            Direction::Back => self.edge()..self.range.end,
+        };
+        Self::new(self.partition, range, self.direction, self.most)
+    }
+
     pub(super) fn into_records(self) -> impl Iterator<Item = Value> {
         let counts = self.direction == Direction::Forth || self.is_done();
         self.kept.into_iter().filter(move |_| counts).map(|(_, record)| record)

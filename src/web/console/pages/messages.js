@@ -60,6 +60,8 @@ export async function messages(topic, signal) {
   const offset = h("input", { inputmode: "numeric", value: 0, "aria-label": "Offset", hidden: true, onchange: begin });
   const time = h("input", { type: "datetime-local", step: 1, "aria-label": "Time", hidden: true, onchange: begin });
   const find = h("input", { type: "search", placeholder: "Text", "aria-label": "Text to find", "data-search": true });
+  const field = h("input", { type: "search", name: "field", placeholder: "Field, such as to.city", "aria-label": "Field",
+    title: "The field of the value, or of the key, that must be equal to the text. * stands for any text." });
   const within = choice("Where to look", WITHIN);
   const as = choice("Show as", AS, () => show(records));
   const live = h("input", { type: "checkbox", onchange: () => live.checked && begin() });
@@ -67,7 +69,7 @@ export async function messages(topic, signal) {
   const state = h("span", { class: "faint", role: "status" });
   const older = h("button", { onclick: () => read("before") }, "Older");
   const newer = h("button", { onclick: () => read("after") }, "Newer");
-  const keep = keptInAddress({ partition, from, offset, time, find, within }, signal);
+  const keep = keptInAddress({ partition, from, offset, time, find, field, within }, signal);
   let [records, edges, isBusy, isOutdated] = [[], {}, false, false];
 
   function showStart() {
@@ -96,12 +98,13 @@ export async function messages(topic, signal) {
       const at = start === "time" ? moment(time.value) : start === "offset" ? integer(offset.value) : 0;
       const only = partition.value === "" ? null : Number(partition.value);
       const known = start === "before" ? edges.before : edges.after;
-      const answer = await call("messages", { topic, partition: only, from: start, at, edges: known ?? {}, find: find.value, within: within.value });
+      const answer = await call("messages", { topic, partition: only, from: start, at, edges: known ?? {}, find: find.value, field: field.value, within: within.value });
       edges = answer;
       if (isLive && answer.records.length > 0) show([...records, ...answer.records].sort(byTime).slice(-LIVE_MAX));
       if (!isLive) show(answer.records);
-      const rest = answer.over ? "" : find.value ? ", and more to search" : ", and more";
+      const rest = answer.over ? "" : find.value || field.value ? ", and more to search" : ", and more";
       state.textContent = isLive ? "Shows new records as they come." : count(records.length, "record") + rest;
+      if (answer.skipped) state.append(h("span", { class: "warn" }, ` · Some records were not searched: ${answer.skipped}`));
     } catch (error) {
       live.checked = false;
       state.replaceChildren(fault(error));
@@ -118,7 +121,7 @@ export async function messages(topic, signal) {
     return read(from.value);
   }
 
-  const form = h("form", { class: "bar", onsubmit: begin }, partition, from, offset, time, find, within,
+  const form = h("form", { class: "bar", onsubmit: begin }, partition, from, offset, time, find, field, within,
     h("button", { class: "main" }, "Search"), h("label", {}, live, "Live"), h("label", {}, "Show as", as),
     h("button", { type: "button", class: "right", onclick: async () => await send(topic, numbers) && !live.checked && begin() }, "Send a record"));
   every(1000, signal, () => live.checked && read("after", true));

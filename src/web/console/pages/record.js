@@ -1,6 +1,7 @@
 // One record: a row in a list, and all of it below.
 
 import { call } from "./api.js";
+import { coloured } from "./coloured.js";
 import { fault, h, link, note } from "./dom.js";
 import { bytes, count, decode, isCut, preview, read, time } from "./format.js";
 import { stringify } from "./json.js";
@@ -45,7 +46,7 @@ function details(topic, record, as) {
       place.append(fault(error));
     }
   };
-  const content = (piece) => h("pre", {}, orNull(piece, () => read(piece, as)), isCut(piece) && "…");
+  const content = (piece) => h("pre", {}, orNull(piece, () => (as === "text" ? read(piece, as) : coloured(read(piece, as)))), isCut(piece) && "…");
   const part = (title, name) => {
     const onclick = () => download(topic, record, name).catch((error) => note(error.message));
     const about = record[name] && [bytes(record[name].size), " ", h("button", { class: "link", onclick }, "save"), origin(record[name])];
@@ -54,7 +55,7 @@ function details(topic, record, as) {
   const hidden = record.headerCount - record.headers.length;
   place.append(...[
     pieces.some(isCut) && h("p", {}, "Long values are truncated. ", h("button", { onclick: showAll }, "Show all")),
-    record.decoded && [h("h3", {}, "Record of the coordinator"), h("pre", {}, stringify(record.decoded, 2))],
+    record.decoded && [h("h3", {}, "Record of the coordinator"), h("pre", {}, coloured(stringify(record.decoded, 2)))],
     part("Key", "key"),
     part("Value", "value"),
     record.headers.length > 0 && [h("h3", {}, "Headers"),

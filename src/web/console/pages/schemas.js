@@ -1,18 +1,31 @@
-// The subjects of the schema registry; for each its versions, their differences, and a check of a new one.
+// The subjects of the schema registry; for each its versions, their differences, and a new one.
 
 import { call } from "./api.js";
+import { coloured } from "./coloured.js";
 import { fault, h, later, link, panel, tabs, to } from "./dom.js";
 import { time } from "./format.js";
 import { stringify } from "./json.js";
+import { REFERENCES_HINT, TYPES, addSubject, configure, references, register, remove } from "./schema-changes.js";
 import { table } from "./table.js";
-import { pairs } from "./typed.js";
 
-const TYPES = { AVRO: "Avro", PROTOBUF: "Protobuf", JSON: "JSON Schema" };
 /** How many unchanged lines are shown around a change. */
 const CONTEXT = 6;
 
-async function list() {
-  const { subjects } = await call("schemas");
+/** A button for a dialog. `changed` follows if the dialog has changed something. */
+function action(title, dialog, changed, kind) {
+  return h("button", { class: kind, onclick: async () => await dialog() && changed() }, title);
+}
+
+/** The buttons that show and change the settings of a subject, or of the registry without one. */
+function settings(subject, { level, mode }, changed) {
+  return [
+    level && action(`Compatibility: ${level}`, () => configure(subject, "compatibility", level), changed),
+    mode && action(`Mode: ${mode}`, () => configure(subject, "mode", mode), changed),
+  ];
+}
+
+async function list(again) {
+  const { subjects, ...known } = await call("schemas");
   if (!subjects) return h("p", {}, "This cluster has no schema registry. ", h("code", {}, "schema.registry.listener"), " turns it on.");
   const columns = [
     { title: "Subject", value: (one) => one.subject, show: (one) => link(one.subject, "schemas", one.subject) },
@@ -20,7 +33,10 @@ async function list() {
     { title: "Latest version", value: (one) => one.version, number: true },
     { title: "Id", value: (one) => one.id, show: (one) => String(one.id), number: true },
   ];
-  return table({ label: "subjects", columns, rows: subjects, empty: "There are no schemas that you may see." });
+  return [
+    h("div", { class: "bar" }, settings(null, known, again), action("Register a schema", addSubject, again, "main right")),
+    table({ label: "subjects", columns, rows: subjects, empty: "There are no schemas that you may see." }),
+  ];
 }
 
 /** The versions that have the schema of a record. */
@@ -48,14 +64,14 @@ function difference(lines) {
 }
 
 async function content(subject, { version, id, type }) {
-  const { text, references, metadata, rules } = await call("schema", { subject, version });
+  const { text, references: others, metadata, rules } = await call("schema", { subject, version });
   const used = (one) => h("li", {}, h("code", {}, one.name), ": ",
     link(`${one.subject}, version ${one.version}`, "schemas", one.subject, "versions", one.version));
-  const extra = (title, value) => value && [h("h3", {}, title), h("pre", { class: "schema" }, stringify(value, 2))];
+  const extra = (title, value) => value && [h("h3", {}, title), h("pre", { class: "schema" }, coloured(stringify(value, 2)))];
   return [
     h("p", { class: "faint" }, `${TYPES[type]}, id ${id}`),
-    h("pre", { class: "schema", tabindex: 0 }, text),
-    references.length > 0 && [h("h3", {}, "References"), h("ul", {}, references.map(used))],
+    h("pre", { class: "schema", tabindex: 0 }, coloured(text)),
+    others.length > 0 && [h("h3", {}, "References"), h("ul", {}, others.map(used))],
     extra("Metadata", metadata),
     extra("Rules", rules),
   ].flat();
@@ -71,7 +87,14 @@ function changes(subject, versions, { version }) {
   return [h("div", { class: "bar" }, h("label", {}, "Compared with", against)), place];
 }
 
-function history(subject, versions, number) {
+/** Goes to a subject's latest version, or to the list without a subject. */
+function leave(again, subject) {
+  const next = subject ? to("schemas", subject) : to("schemas");
+  if (location.hash === next) again();
+  else location.hash = next;
+}
+
+function history(subject, versions, number, again) {
   const chosen = number ? versions.find((one) => String(one.version) === number) : versions.find((one) => !one.deleted) ?? versions[0];
   const name = (one) => h("a", { href: to("schemas", subject, "versions", one.version), "aria-current": one === chosen && "true" }, `Version ${one.version}`);
   const columns = [
@@ -83,29 +106,31 @@ function history(subject, versions, number) {
   ];
   const all = panel("", table({ label: `versions of ${subject}`, columns, rows: versions, down: true, perPage: 10 }));
   if (!chosen) return [all, fault(new Error(`There is no version ${number} among these.`))];
+  const gone = () => (chosen.deleted ? leave(again, versions.length > 1 && subject) : again());
+  const deletion = action(`Delete this version${chosen.deleted ? " for good" : ""}`, () => remove(subject, chosen.version, chosen.deleted), gone, "danger");
   return [all, h("div", { class: "pair" },
-    panel(`Version ${chosen.version}`, later(() => content(subject, chosen))),
+    panel(`Version ${chosen.version}`, h("div", { class: "bar" }, deletion), later(() => content(subject, chosen))),
     panel("Changes", changes(subject, versions, chosen)))];
 }
 
-/** A reference from its name and `SUBJECT:VERSION`. A subject may have colons of its own. */
-function reference([name, target]) {
-  const [, subject, version] = target.trim().match(/^(.*?)(?::(\d+))?$/s);
-  return { name, subject, version: version ? Number(version) : -1 };
-}
-
-async function check(subject, versions) {
+async function check(subject, versions, again) {
   const latest = versions.find((one) => !one.deleted) ?? versions[0];
   const known = await call("schema", { subject, version: latest.version });
   const type = h("select", { value: latest.type }, Object.entries(TYPES).map(([value, title]) => h("option", { value }, title)));
   const text = h("textarea", { class: "mono", rows: 20, spellcheck: "false", value: known.text });
   const used = known.references.map((one) => `${one.name}=${one.subject}:${one.version}`).join("\n");
-  const references = h("textarea", { class: "mono", rows: 2, spellcheck: "false", value: used });
-  const verdict = h("div", { role: "status" }, h("p", { class: "faint" }, "Change the schema, and check it. Nothing is registered."));
+  const others = h("textarea", { class: "mono", rows: 2, spellcheck: "false", value: used });
+  const verdict = h("div", { role: "status" }, h("p", { class: "faint" }, "Change the schema, and check it. Nothing is registered by a check."));
+  const registering = h("button", {}, "Register");
   const onsubmit = async (event) => {
     event.preventDefault();
     try {
-      const draft = { subject, type: type.value, schema: text.value, references: pairs(references.value).map(reference) };
+      const draft = { subject, type: type.value, schema: text.value, references: references(others.value) };
+      if (event.submitter === registering) {
+        await register(draft);
+        leave(again, subject);
+        return;
+      }
       const { compatible, reasons, lines } = await call("schema-check", draft);
       verdict.replaceChildren(h("div", {},
         h("p", {}, h("span", { class: `tag ${compatible ? "good" : "bad"}` }, compatible ? "compatible" : "not compatible")),
@@ -118,24 +143,27 @@ async function check(subject, versions) {
   const form = h("form", { class: "fields", onsubmit },
     h("label", {}, "Type", type),
     h("label", {}, "Schema", text),
-    h("label", {}, "References", references, h("small", {}, "One a line, such as money.proto=money:2")),
-    h("div", {}, h("button", { class: "main" }, "Check")));
+    h("label", {}, "References", others, h("small", {}, REFERENCES_HINT)),
+    h("div", { class: "bar" }, h("button", { class: "main" }, "Check"), registering));
   return h("div", { class: "pair" }, panel("New version", form), panel("Result", verdict));
 }
 
-async function one(subject, tab, number) {
-  const { versions, level, mode } = await call("subject", { subject });
-  const settings = [level && `Compatibility: ${level}`, mode && `Mode: ${mode}`].filter(Boolean).join(" · ");
+async function one(subject, tab, number, again) {
+  const { versions, ...known } = await call("subject", { subject });
+  const isDeleted = versions.every((version) => version.deleted);
+  const gone = () => (isDeleted ? leave(again) : again());
+  const deletion = action(`Delete the subject${isDeleted ? " for good" : ""}`, () => remove(subject, null, isDeleted), gone, "danger right");
   return [
-    h("p", { class: "faint" }, settings),
-    tabs([["versions", "Versions"], ["check", "Check a new version"]], tab, "schemas", subject),
-    tab === "check" ? await check(subject, versions) : history(subject, versions, number),
+    h("div", { class: "bar" }, settings(subject, known, again), deletion),
+    tabs([["versions", "Versions"], ["check", "New version"]], tab, "schemas", subject),
+    tab === "check" ? await check(subject, versions, again) : history(subject, versions, number, again),
   ].flat();
 }
 
 /** The address is `SUBJECT/TAB/VERSION`, or an empty subject and the id of a schema, with a subject of its context. */
 export async function show(main, [subject, tab, number]) {
-  const place = later(() => (subject ? one(subject, tab ?? "versions", number) : tab ? owners(tab, number) : list()));
+  const again = () => place.again();
+  const place = later(() => (subject ? one(subject, tab ?? "versions", number, again) : tab ? owners(tab, number) : list(again)));
   main.append(h("h1", {}, subject || (tab ? `Schema ${tab}` : "Schemas")), subject ? place : panel("", place));
   return place.ready;
 }

@@ -1,0 +1,81 @@
+//! Changes of the schema registry: new versions, deletions and settings. The registry checks the user's rights.
+
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::fault::Fault;
+use super::schemas::Draft;
+use crate::local_registry::Schemas;
+use vltava_schemas::catalog::{Source as _, escaped};
+
+/// A subject as a part of a path. An empty one would lead to another route.
+fn in_path(subject: &str) -> Result<String, Fault> {
+    match subject.trim().is_empty() {
+        true => Err(Fault::wrong("A subject needs a name.")),
+        false => Ok(escaped(subject)),
+    }
+}
+
+/// Registers a version, or finds the one that has this schema already.
+pub(super) async fn register(schemas: &Schemas, asked: Draft) -> Result<Value, Fault> {
+    let target = format!("/subjects/{}/versions", in_path(&asked.subject)?);
+    let answer = schemas.source.call("POST", &target, Some(&asked.body())).await?;
+    Ok(json!({"id": answer["id"], "version": answer["version"]}))
+}
+
+#[derive(Deserialize)]
+pub(super) struct Deletion {
+    subject: String,
+    /// None for all versions.
+    version: Option<i64>,
+    /// Whether to remove for good what was deleted softly before.
+    #[serde(default)]
+    permanent: bool,
+}
+
+pub(super) async fn delete(schemas: &Schemas, asked: Deletion) -> Result<Value, Fault> {
+    let version = asked.version.map(|number| format!("/versions/{number}")).unwrap_or_default();
+    let (subject, permanent) = (in_path(&asked.subject)?, asked.permanent);
+    let target = format!("/subjects/{subject}{version}?permanent={permanent}");
+    schemas.source.call("DELETE", &target, None).await?;
+    Ok(json!({}))
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Setting {
+    Compatibility,
+    Mode,
+}
+
+#[derive(Deserialize)]
+pub(super) struct Change {
+    /// None for the whole registry.
+    subject: Option<String>,
+    setting: Setting,
+    /// None removes the subject's own settings of this kind.
+    value: Option<String>,
+}
+
+pub(super) async fn configure(schemas: &Schemas, asked: Change) -> Result<Value, Fault> {
+    let (route, field) = match asked.setting {
+        Setting::Compatibility => ("/config", "compatibility"),
+        Setting::Mode => ("/mode", "mode"),
+    };
+    let target = match &asked.subject {
+        Some(subject) => format!("{route}/{}", in_path(subject)?),
+        None => route.to_owned(),
+    };
+    match (asked.value, asked.subject) {
+        (Some(value), _) => {
+            schemas.source.call("PUT", &target, Some(&json!({field: value}))).await?
+        }
+        (None, Some(_)) => match schemas.source.call("DELETE", &target, None).await {
+            // The subject has none of its own.
+            Err(refusal) if refusal.status == 404 => Value::Null,
+            answer => answer?,
+        },
+        (None, None) => return Err(Fault::wrong("The registry's own setting needs a value.")),
+    };
+    Ok(json!({}))
+}
