@@ -17,7 +17,7 @@ use vltava_node::format::{Request, format_with_users, parse_voters, stored_clust
 use vltava_node::joining::FirstStart;
 use vltava_protocol::clock::Clock;
 use vltava_protocol::error::Error;
-use vltava_protocol::types::Uuid;
+use vltava_protocol::types::{Uuid, host_port};
 use vltava_runtime::logging;
 
 const CONTAINER: Program =
@@ -168,25 +168,28 @@ fn first_start(image: Image, config: Config, start: &Start) -> Result<(Config, F
         None if config.controller_quorum_bootstrap_servers().len() > 1 => true,
         None => config.controller_quorum_auto_join_enable() && !is_alone(&config),
     };
-    let config = match !is_chosen && has_peers && config.controller_quorum_voters().is_empty() {
-        true => Config::from_map(
-            start.settings.clone().into_iter().chain([(KEY.into(), "true".into())]),
-        )?,
-        false => config,
-    };
-    if !config.controller_quorum_auto_format_enable() {
+    let is_implied = !is_chosen && has_peers && config.controller_quorum_voters().is_empty();
+    if !is_implied && !config.controller_quorum_auto_format_enable() {
         return format(image, &config, start).map(|()| (config, FirstStart::default()));
     }
-    let mut first = FirstStart::default();
-    if stored_cluster(&config)?.is_none() {
-        let voters = start.initial_controllers.as_deref().map(parse_voters).transpose();
-        let voters = voters.map_err(|failure| Error::Config(failure.to_string()))?;
-        let controllers = voters.into_iter().flatten().map(|one| (one.host, one.port)).collect();
-        first = FirstStart { cluster_id, controllers, users: start.users.clone() };
-    } else {
-        first.cluster_id.clone_from(&start.cluster_id);
+    let is_new = stored_cluster(&config)?.is_none();
+    let voters = match start.initial_controllers.as_deref().map(parse_voters) {
+        Some(Err(failure)) if is_new => return Err(Error::Config(failure.to_string())),
+        voters => voters.and_then(Result::ok).unwrap_or_default(),
+    };
+    let mut settings = start.settings.clone();
+    settings.insert(KEY.to_owned(), "true".to_owned());
+    if !voters.is_empty() && is_alone(&config) {
+        // A new volume does not name the voters, so the node finds their leader only by this setting.
+        let all: Vec<_> = voters.iter().map(|one| host_port(&one.host, one.port)).collect();
+        settings.insert("controller.quorum.bootstrap.servers".to_owned(), all.join(","));
     }
-    Ok((config, first))
+    let first = FirstStart {
+        cluster_id: if is_new { cluster_id } else { start.cluster_id.clone() },
+        controllers: voters.into_iter().map(|one| (one.host, one.port)).collect(),
+        users: start.users.clone(),
+    };
+    Ok((Config::from_map(settings)?, first))
 }
 
 /// Formats the log directories that are new.
@@ -286,6 +289,24 @@ mod tests {
             .map(|file| std::fs::read_to_string(path(file)).unwrap_or_default());
         assert_eq!(found, ["mounted/certs/key", "own/kept", ""]);
         assert_eq!(warnings, [""; 0]);
+    }
+
+    #[test]
+    fn initial_controllers_are_asked_before_a_volume_is_formatted() {
+        let volume = tempfile::tempdir().expect("there is room");
+        let config = Config::combined([
+            ("listeners", "PLAINTEXT://:9092,CONTROLLER://:9093"),
+            ("controller.quorum.bootstrap.servers", "localhost:9093"),
+            ("log.dirs", volume.path().to_str().expect("a plain name")),
+        ]);
+        let voters = format!("1@a:9093:{},2@b:9093:{}", Uuid::random(), Uuid::random());
+        let settings = config.originals().clone();
+        let start = Start { settings, initial_controllers: Some(voters), ..Start::default() };
+        let (config, first) = first_start(Image::Bitnami, config, &start).expect("it is valid");
+        assert!(config.controller_quorum_auto_format_enable());
+        assert_eq!(first.controllers, [("a".to_owned(), 9093), ("b".to_owned(), 9093)]);
+        assert_eq!(config.controller_quorum_bootstrap_servers(), first.controllers);
+        assert_eq!(stored_cluster(&config).expect("it is read"), None);
     }
 
     #[test]

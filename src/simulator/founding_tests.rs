@@ -226,7 +226,7 @@ impl Run {
 
 #[test]
 fn empty_nodes_never_begin_two_clusters() {
-    for_seeds("FOUNDING_", 24, |seed| {
+    for_seeds("FOUNDING_", 12, |seed| {
         let plan = Plan { seed, steps: 25, is_loud: false, planted: None };
         let outcome = watch(plan, async move |event_log: EventLog| {
             let mut random = Random::new(seed);

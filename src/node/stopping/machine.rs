@@ -8,7 +8,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use vltava_client::membership::Stage;
-use vltava_protocol::types::NodeId;
+use vltava_protocol::types::{Millis, NodeId};
+
+/// How long a node that has served counts as serving after its last answer. It may have missed a question, or have been
+/// told to stop and have ended between two questions.
+const SILENCE_MAX_MS: Millis = 10_000;
 
 /// The stages of the other nodes of one role. Those that do not answer, or cannot do their part yet, are missing.
 pub(super) type Peers = BTreeMap<NodeId, Stage>;
@@ -53,15 +57,33 @@ pub(super) struct Machine {
     has_claimed: bool,
     /// Whether another node was seen stopping.
     has_company: bool,
+    /// The other voters that were serving at their last answer, with its time.
+    serving_voters: BTreeMap<NodeId, Millis>,
+    /// The same for brokers.
+    serving_brokers: BTreeMap<NodeId, Millis>,
+}
+
+/// Brings the nodes that count as `serving` up to date.
+fn note_serving(serving: &mut BTreeMap<NodeId, Millis>, peers: &Peers, now: Millis) {
+    serving.retain(|id, at| !peers.contains_key(id) && now - *at < SILENCE_MAX_MS);
+    let answering = peers.iter().filter(|(_, stage)| **stage == Stage::Serving);
+    serving.extend(answering.map(|(id, _)| (*id, now)));
 }
 
 impl Machine {
-    pub(super) const fn new(me: NodeId) -> Self {
-        Self { me, has_claimed: false, has_company: false }
+    pub(super) fn new(me: NodeId) -> Self {
+        let (serving_voters, serving_brokers) = (BTreeMap::new(), BTreeMap::new());
+        Self { me, has_claimed: false, has_company: false, serving_voters, serving_brokers }
     }
 
     /// Takes in a survey that began after the last step was shown to others.
-    pub(super) fn step(&mut self, survey: &Survey) -> Step {
+    pub(super) fn step(&mut self, survey: &Survey, now: Millis) -> Step {
+        note_serving(
+            &mut self.serving_voters,
+            survey.voters.as_ref().unwrap_or(&Peers::new()),
+            now,
+        );
+        note_serving(&mut self.serving_brokers, &survey.brokers, now);
         let mut peers = survey.voters.iter().flatten().chain(&survey.brokers);
         self.has_company |= peers.any(|(_, stage)| *stage != Stage::Serving);
         let step = match self.obstacle(survey, NodeId::MAX) {
@@ -82,12 +104,11 @@ impl Machine {
             _ => false,
         };
         // If all nodes of a role are told to stop, nobody means to keep them available.
-        let all_stop = |peers: &Peers| {
-            (self.has_company || survey.caught_up.is_none())
-                && peers.values().all(|stage| *stage != Stage::Serving)
-        };
-        let voters = survey.voters.as_ref().filter(|voters| !all_stop(voters));
-        let partitions = if all_stop(&survey.brokers) { &[][..] } else { &survey.partitions[..] };
+        let is_ending = self.has_company || survey.caught_up.is_none();
+        let voters =
+            survey.voters.as_ref().filter(|_| !is_ending || !self.serving_voters.is_empty());
+        let are_needed = !is_ending || !self.serving_brokers.is_empty();
+        let partitions = if are_needed { &survey.partitions[..] } else { &[] };
         let Some(caught_up) = &survey.caught_up else {
             let is_needed = voters.is_some() || !partitions.is_empty();
             return is_needed.then(|| "there is no active controller".to_owned());
@@ -133,8 +154,8 @@ mod tests {
 
     fn outcome(survey: &Survey) -> String {
         let mut machine = Machine::new(0);
-        assert_ne!(machine.step(survey), Step::Stop, "a stop without a claim");
-        match machine.step(survey) {
+        assert_ne!(machine.step(survey, 0), Step::Stop, "a stop without a claim");
+        match machine.step(survey, 0) {
             Step::Wait(why) => why,
             step => format!("{step:?}"),
         }
@@ -163,6 +184,17 @@ mod tests {
     }
 
     #[test]
+    fn a_peer_that_misses_a_question_does_not_end_the_wait() {
+        let (up, mut machine) = (|| Some(Stage::Serving), Machine::new(0));
+        let mut waits = |stages: &[Option<Stage>], now| {
+            matches!(machine.step(&survey(0, stages, 2), now), Step::Wait(_))
+        };
+        assert!(waits(&[up(), Some(Stage::Leaving), up()], 0));
+        assert!(waits(&[up(), None, None], SILENCE_MAX_MS - 1));
+        assert!(!waits(&[up(), None, None], SILENCE_MAX_MS));
+    }
+
+    #[test]
     fn of_nodes_that_are_told_together_exactly_those_stop_that_can_be_spared() {
         vltava_testing::for_seeds("STOP_", 500, |seed| {
             let mut random = Random::new(seed);
@@ -179,7 +211,7 @@ mod tests {
                     heard[me].push(stages[next].clone());
                 } else if stages[me] != Some(Stage::Leaving) {
                     let answers = std::mem::take(&mut heard[me]);
-                    stages[me] = Some(match machines[me].step(&survey(me, &answers, 2)) {
+                    stages[me] = Some(match machines[me].step(&survey(me, &answers, 2), 0) {
                         Step::Wait(_) => Stage::Waiting,
                         Step::Claim => Stage::Claiming,
                         Step::Stop => Stage::Leaving,

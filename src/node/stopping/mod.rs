@@ -48,7 +48,8 @@ async fn await_turn(parts: &NodeParts) {
     let (mut machine, mut log_at) = (Machine::new(parts.config.node_id()), Instant::now());
     show(Stage::Waiting);
     loop {
-        match machine.step(&survey(parts, &controllers, &brokers).await) {
+        let survey = survey(parts, &controllers, &brokers).await;
+        match machine.step(&survey, parts.clock.monotonic()) {
             Step::Stop => return,
             Step::Claim => {
                 show(Stage::Claiming);

@@ -126,7 +126,9 @@ impl Machine {
     /// Whether this node looks after its own membership, and is on its way to become a voter.
     pub(crate) fn is_joining(&self) -> bool {
         let (settings, voters) = (&self.settings, self.history.voters());
-        let has_former_self = self.seat != Seat::Held && voters.get(settings.me.id).is_some();
+        // Before its first fetch a node does not know whether it has a former self.
+        let has_former_self =
+            self.seat != Seat::Held && (voters.is_empty() || voters.get(settings.me.id).is_some());
         settings.auto_format
             && settings.is_controller()
             && !voters.contains(settings.me)
