@@ -29,6 +29,8 @@ def node_of(directory: Path, provider: Provider, more: dict[str, Any]) -> Access
         "sasl.oauthbearer.expected.issuer": provider.issuer,
         "sasl.oauthbearer.expected.audience": AUDIENCE,
         "sasl.oauthbearer.clock.skew.seconds": 0,
+        "sasl.oauthbearer.groups.claim.name": "groups",
+        "authorizer.groups.enable": "true",
         "console.listener": f"127.0.0.1:{port}",
         "console.oidc.issuer.url": provider.issuer,
         "console.oidc.client.id": CLIENT,
@@ -48,6 +50,7 @@ def running(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[AccessNo
     with node_of(directory, provider, {}) as node:
         node.web("admin").create("orders")
         node.acl("alice", "DESCRIBE", "orders")
+        node.acl("", "DESCRIBE", "orders", principal="Group:payments")
         yield node, provider
     provider.end()
     log = Path(node.file + ".log").read_text()
@@ -198,6 +201,15 @@ def test_a_refresh_ends_a_session(console: Console, provider: Provider, part: st
     assert console.ask("topics").status == 401
 
 
+def test_a_user_who_leaves_a_group_loses_its_rights(console: Console, provider: Provider) -> None:
+    provider.access_claims = {"groups": ["payments"]}
+    assert topics(console.log_in(returned=visit(console, provider, "bob"))) == ["orders"]
+    provider.access_claims = {"groups": ["analysts"]}
+    until("the right is gone", lambda: topics(console) == [])
+    provider.access_claims = {"groups": ["payments"]}
+    until("the right is back", lambda: topics(console) == ["orders"])
+
+
 def test_an_absent_provider_logs_nobody_out_and_lets_nobody_in(console: Console, provider: Provider) -> None:
     late = visit(console, provider)
     console.log_in(returned=visit(console, provider))
@@ -213,6 +225,7 @@ def test_an_absent_provider_logs_nobody_out_and_lets_nobody_in(console: Console,
     provider.is_away = True
     answer = first_refusal(console)
     assert answer.status == 503 and "cannot be refreshed now" in answer.body["message"], answer
+    assert console.ask("session").body["user"] == "User:alice"
     provider.reset()
     until("the session goes on", lambda: console.ask("topics").status == 200)
     provider.is_away = True

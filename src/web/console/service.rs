@@ -209,6 +209,8 @@ impl Service {
                 self.sessions.log_out(cookie.filter(|_| found.is_some()));
                 if name == "session" { Ok(None) } else { Err(fault) }
             }
+            // A page whose login cannot be checked now must still offer the logout.
+            Err(_) if name == "session" => Ok(found),
             checked => checked.map(|()| found),
         }
     }
