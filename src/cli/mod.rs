@@ -46,7 +46,7 @@ the server
   why QUESTION                     explain the state of a group, a partition or a permission, and what to do
   schemas …                        list, compare, check, register, export and import the schemas of a registry
   storage …                        format and inspect log directories
-  backup, restore                  save topics, offsets and settings to a directory or to S3, and bring them back
+  backup, restore                  save topics, offsets and settings to a directory or a bucket, and bring them back
   sim                              simulate clusters with faults, and look for what goes wrong
 
 Kafka's tools, with their options and output

@@ -15,7 +15,8 @@ from confluent_kafka.admin import AdminClient, NewTopic
 
 from support.node import Node, binary, free_ports, stored_records, until
 from support.released_offers import call
-from support.s3_server import S3Server
+from support.store_server import StoreServer
+from support.stores import new_store
 from support.tiered_cluster import Cluster, values
 from support.web import tool
 from test_transactions import read, send, transactional
@@ -25,8 +26,8 @@ DAY_MS = 86_400_000
 
 
 @pytest.fixture
-def store(monkeypatch: pytest.MonkeyPatch) -> Iterator[S3Server]:
-    with S3Server() as server:
+def store(monkeypatch: pytest.MonkeyPatch) -> Iterator[StoreServer]:
+    with new_store() as server:
         for name, value in server.environment().items():
             monkeypatch.setenv(name, value)
         yield server
@@ -97,8 +98,8 @@ def test_a_backup_comes_back_into_another_cluster(own_node_with: Callable[..., N
     assert refused.returncode == 1 and "already exists" in refused.stderr
 
 
-def test_a_backup_in_a_bucket(own_node_with: Callable[..., Node], store: S3Server) -> None:
-    first, second, bucket = own_node_with(), own_node_with(), f"s3://{store.bucket}/our main"
+def test_a_backup_in_a_bucket(own_node_with: Callable[..., Node], store: StoreServer) -> None:
+    first, second, bucket = own_node_with(), own_node_with(), f"{store.scheme}://{store.bucket}/our main"
     fill(first)
     store.faults(busy=0.1, lost=0.1)
     vltava("backup", "--bootstrap-server", first.address, "--to", bucket)
@@ -159,7 +160,7 @@ def shown(port: int, topic: str) -> list[bytes]:
     return sorted(base64.b64decode(record["value"]["data"]) for record in json.loads(text)["records"])
 
 
-def test_records_that_a_slow_store_holds_back_are_awaited(store: S3Server, tmp_path: Path) -> None:
+def test_records_that_a_slow_store_holds_back_are_awaited(store: StoreServer, tmp_path: Path) -> None:
     [console], place = free_ports(1), tmp_path / "place"
     own = {"diskless.linger.ms": 5, "remote.fetch.max.wait.ms": 20, "console.listener": f"127.0.0.1:{console}"}
     nodes = Cluster(tmp_path, 1, store.properties() | own)
@@ -238,8 +239,8 @@ class Forgetful(dict[str, bytes]):
         super().__setitem__(key, content[:-1] if key.endswith(".log") else content)
 
 
-def test_a_backup_checks_its_files(own_node: Node, store: S3Server) -> None:
-    backup = ["backup", "-b", own_node.address, "--to", f"s3://{store.bucket}/main"]
+def test_a_backup_checks_its_files(own_node: Node, store: StoreServer) -> None:
+    backup = ["backup", "-b", own_node.address, "--to", f"{store.scheme}://{store.bucket}/main"]
     on(own_node, "topics --create --topic t")
     for word in "abc":
         write(own_node, "t", word)

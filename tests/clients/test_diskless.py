@@ -1,4 +1,4 @@
-"""Diskless topics as clients see them. Two brokers share an S3 server."""
+"""Diskless topics as clients see them. Two brokers share an object store."""
 
 from collections.abc import Iterator
 from pathlib import Path
@@ -7,7 +7,8 @@ import pytest
 
 from drills.diskless import is_shared
 from support.node import until
-from support.s3_server import S3Server
+from support.store_server import StoreServer
+from support.stores import new_store
 from support.tiered_cluster import BEGIN, EARLIEST_LOCAL, NEWEST, TIERED, TOPIC, Cluster, value, values
 
 INVALID_CONFIG = 40
@@ -15,13 +16,13 @@ DISKLESS = {"diskless.enable": "true"}
 
 
 @pytest.fixture(scope="module")
-def store() -> Iterator[S3Server]:
-    with S3Server() as server:
+def store() -> Iterator[StoreServer]:
+    with new_store() as server:
         yield server
 
 
 @pytest.fixture(scope="module")
-def nodes(store: S3Server, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+def nodes(store: StoreServer, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     settings = {"diskless.linger.ms": 5, "diskless.sweep.interval.ms": 200, "log.cleaner.backoff.ms": 100}
     settings |= {"auto.leader.rebalance.enable": False}
     cluster = Cluster(tmp_path_factory.mktemp("diskless"), 2, store.properties(chunk_size=4096) | settings)
@@ -33,11 +34,11 @@ def nodes(store: S3Server, tmp_path_factory: pytest.TempPathFactory) -> Iterator
         cluster.end()
 
 
-def shared(store: S3Server) -> list[str]:
+def shared(store: StoreServer) -> list[str]:
     return [key for key in list(store.objects) if is_shared(key)]
 
 
-def test_records_are_in_shared_objects_until_tiered_storage_has_them(nodes: Cluster, store: S3Server) -> None:
+def test_records_are_in_shared_objects_until_tiered_storage_has_them(nodes: Cluster, store: StoreServer) -> None:
     topic = nodes.create([1, 2], settings=DISKLESS).produce(0, 6)
     assert topic.read() == values(0, 6)
     assert not any(value(3) in file.read_bytes() for broker in (1, 2) for file in nodes.segments(topic, broker))
@@ -79,7 +80,7 @@ def test_transactions_and_compaction(nodes: Cluster) -> None:
 
 
 def test_a_broker_refuses_another_prefix_and_its_objects_go_when_it_is_gone(tmp_path: Path) -> None:
-    with S3Server() as store:
+    with new_store() as store:
         settings = {"diskless.linger.ms": 5, "diskless.sweep.interval.ms": 200}
         nodes = Cluster(tmp_path, 2, store.properties() | settings)
         try:

@@ -1,6 +1,6 @@
 """Tiered storage (KIP-405) as clients and tools see it: the scenarios of Kafka's own tests, damage, and a bad store.
 
-Three brokers share an S3 server. STORE_AWAY_SECONDS sets for how long the store is away in the last test.
+Three brokers share an object store. STORE_AWAY_SECONDS sets for how long the store is away in the last test.
 """
 
 import os
@@ -18,7 +18,8 @@ import pytest
 from confluent_kafka import AcknowledgeType, KafkaError, ShareConsumer, TopicPartition
 
 from support.node import binary, until
-from support.s3_server import S3Server
+from support.store_server import StoreServer
+from support.stores import new_store
 from support.tiered_cluster import (
     BEGIN,
     BROKER,
@@ -43,13 +44,13 @@ AT_ONCE = {"remote.storage.enable": "true", "segment.ms": 1, "local.retention.ms
 
 
 @pytest.fixture(scope="module")
-def store() -> Iterator[S3Server]:
-    with S3Server() as server:
+def store() -> Iterator[StoreServer]:
+    with new_store() as server:
         yield server
 
 
 @pytest.fixture(scope="module")
-def nodes(store: S3Server, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+def nodes(store: StoreServer, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     settings = {"producer.id.expiration.check.interval.ms": 200, "auto.leader.rebalance.enable": False}
     # A fetch waits until it has records, however busy the machine is.
     settings |= {"remote.fetch.max.wait.ms": 10_000}
@@ -63,7 +64,7 @@ def nodes(store: S3Server, tmp_path_factory: pytest.TempPathFactory) -> Iterator
 
 
 @pytest.fixture(autouse=True)
-def healed(nodes: Cluster, store: S3Server) -> Iterator[None]:
+def healed(nodes: Cluster, store: StoreServer) -> Iterator[None]:
     yield
     store.faults()
     set_fetch_wait(nodes, None)
@@ -73,18 +74,18 @@ def set_fetch_wait(nodes: Cluster, wait_ms: int | None) -> None:
     assert nodes.alter(BROKER, "", {"remote.fetch.max.wait.ms": wait_ms}) == 0
 
 
-def objects(store: S3Server, topic: Topic, ending: str = ".log") -> list[str]:
+def objects(store: StoreServer, topic: Topic, ending: str = ".log") -> list[str]:
     """The keys of a partition's copies, oldest first."""
     pattern = re.compile(rf"{topic.name}-[^/]+/{topic.partition}/.*{re.escape(ending)}")
     return sorted(filter(pattern.fullmatch, list(store.objects)))
 
 
-def copies(store: S3Server, topic: Topic) -> list[int]:
+def copies(store: StoreServer, topic: Topic) -> list[int]:
     """The first offsets of a partition's finished copies."""
     return sorted({int(key.rsplit("/", 1)[1][:20]) for key in objects(store, topic, ".rsm-manifest")})
 
 
-def until_copies(store: S3Server, topic: Topic, offsets: list[int]) -> None:
+def until_copies(store: StoreServer, topic: Topic, offsets: list[int]) -> None:
     until(f"the copies begin at {offsets}", lambda: copies(store, topic) == offsets)
 
 
@@ -105,7 +106,7 @@ def restart(nodes: Cluster, topic: Topic, broker: int) -> None:
     topic.until_led_by(broker)
 
 
-def test_copied_records_are_read_from_the_leader_and_from_a_follower(nodes: Cluster, store: S3Server) -> None:
+def test_copied_records_are_read_from_the_leader_and_from_a_follower(nodes: Cluster, store: StoreServer) -> None:
     topic = nodes.create([1, 2]).fill()
     assert copies(store, topic) == [0, 2, 4, 6]
     assert (topic.read(), topic.read(5)) == (values(0, 10), values(5, 10))
@@ -133,7 +134,7 @@ def test_remote_storage_is_switched_on_for_an_old_topic(nodes: Cluster) -> None:
     assert topic.read() == values(0, 6)
 
 
-def test_copying_is_switched_off_and_on_and_then_the_copies_are_deleted(nodes: Cluster, store: S3Server) -> None:
+def test_copying_is_switched_off_and_on_and_then_the_copies_are_deleted(nodes: Cluster, store: StoreServer) -> None:
     topic = nodes.create([1, 2]).fill(6)
     off = {"remote.log.copy.disable": "true", "local.retention.bytes": -2}
     topic.alter(off)
@@ -149,7 +150,7 @@ def test_copying_is_switched_off_and_on_and_then_the_copies_are_deleted(nodes: C
 
 
 @pytest.mark.parametrize("limit", ["retention.ms", "retention.bytes"])
-def test_retention_deletes_copies(nodes: Cluster, store: S3Server, limit: str) -> None:
+def test_retention_deletes_copies(nodes: Cluster, store: StoreServer, limit: str) -> None:
     topic = nodes.create([1, 2]).fill()
     size = len(store.objects[objects(store, topic)[0]])
     # Room for the active segment and two copies; or no time for any record.
@@ -162,7 +163,7 @@ def test_retention_deletes_copies(nodes: Cluster, store: S3Server, limit: str) -
     assert topic.fetch({0: 0})[0]["error_code"] == OUT_OF_RANGE
 
 
-def test_deleted_records_stay_deleted_under_the_next_leader(nodes: Cluster, store: S3Server) -> None:
+def test_deleted_records_stay_deleted_under_the_next_leader(nodes: Cluster, store: StoreServer) -> None:
     topic = nodes.create([1, 2]).fill()
     topic.delete_records(3)
     until_copies(store, topic, [2, 4, 6])
@@ -173,7 +174,7 @@ def test_deleted_records_stay_deleted_under_the_next_leader(nodes: Cluster, stor
     assert topic.read() == values(7, 10)
 
 
-def test_a_deleted_topic_leaves_no_objects(nodes: Cluster, store: S3Server) -> None:
+def test_a_deleted_topic_leaves_no_objects(nodes: Cluster, store: StoreServer) -> None:
     topic = nodes.create([1, 2], [2, 1]).fill(4)
     topic.at(1).fill(4)
     tool(nodes, "topics", "--delete", "--topic", topic.name)
@@ -236,7 +237,7 @@ def test_a_new_replica_may_skip_all_copied_records(nodes: Cluster, skips_copied:
     assert (topic.offset(EARLIEST_LOCAL), topic.read()) == (first, values(0, 10))
 
 
-def test_a_replica_moves_to_another_log_directory(nodes: Cluster, store: S3Server) -> None:
+def test_a_replica_moves_to_another_log_directory(nodes: Cluster, store: StoreServer) -> None:
     topic = nodes.create([1, 2]).fill()
     [target] = set(nodes.log_dirs(1)) - {nodes.segments(topic, 1)[0].parents[1]}
     asked = {"dirs": [{"path": str(target), "topics": [{"name": topic.name, "partitions": [0]}]}]}
@@ -259,7 +260,7 @@ def test_a_replica_moves_to_another_log_directory(nodes: Cluster, store: S3Serve
         ({"remote.copy.lag.ms": -1, "remote.copy.lag.bytes": -1, "local.retention.ms": 60_000}, 5),
     ],
 )
-def test_copies_wait_for_their_lag(nodes: Cluster, store: S3Server, lags: dict[str, int], copied: int) -> None:
+def test_copies_wait_for_their_lag(nodes: Cluster, store: StoreServer, lags: dict[str, int], copied: int) -> None:
     # The records are old, so a local time would end segments while they are written.
     settings = TIERED | {"local.retention.bytes": -2} | lags | {"local.retention.ms": -2}
     topic = nodes.create([1], settings=settings).produce(0, 10)
@@ -270,7 +271,7 @@ def test_copies_wait_for_their_lag(nodes: Cluster, store: S3Server, lags: dict[s
     assert topic.read() == values(0, 10)
 
 
-def test_transactions_keep_their_outcome_across_copies_and_replicas(nodes: Cluster, store: S3Server) -> None:
+def test_transactions_keep_their_outcome_across_copies_and_replicas(nodes: Cluster, store: StoreServer) -> None:
     topic = nodes.create([1], settings=AT_ONCE)
     one, other = (nodes.producer(transactional_id=f"{topic.name}-{name}") for name in "ab")
     for producer in (one, other):
@@ -357,7 +358,7 @@ def test_a_share_group_begins_at_a_time_in_a_copy(nodes: Cluster) -> None:
     assert got == [value(number) for number in range(300, 1000, 100)]
 
 
-def test_a_slow_store_holds_up_no_live_partition(nodes: Cluster, store: S3Server) -> None:
+def test_a_slow_store_holds_up_no_live_partition(nodes: Cluster, store: StoreServer) -> None:
     topic = nodes.create([1], [1], [1], [1])
     for partition in range(4):
         topic.at(partition).fill(4)
@@ -407,14 +408,14 @@ def test_reads_beyond_the_quota_get_no_records_and_no_error(nodes: Cluster) -> N
     assert topic.read() == values(0, 4)
 
 
-def test_a_search_by_time_ends_with_the_timeout_of_its_request(nodes: Cluster, store: S3Server) -> None:
+def test_a_search_by_time_ends_with_the_timeout_of_its_request(nodes: Cluster, store: StoreServer) -> None:
     topic = nodes.create([1]).fill(4)
     store.faults(away=True)
     assert topic.find(BEGIN, timeout_ms=50)["error_code"] == TIMED_OUT
     assert topic.find(BEGIN + 3000)["offset"] == 3, "the metadata shows that no copy has it"
 
 
-def test_a_backup_waits_for_a_slow_store(nodes: Cluster, store: S3Server, tmp_path: Path) -> None:
+def test_a_backup_waits_for_a_slow_store(nodes: Cluster, store: StoreServer, tmp_path: Path) -> None:
     set_fetch_wait(nodes, 20)
     topic = nodes.create([1]).fill(4)
     store.faults(delay=0.15)
@@ -423,7 +424,7 @@ def test_a_backup_waits_for_a_slow_store(nodes: Cluster, store: S3Server, tmp_pa
     assert all(one in saved for one in values(0, 4))
 
 
-def test_damaged_and_missing_objects_are_errors_and_never_records(nodes: Cluster, store: S3Server) -> None:
+def test_damaged_and_missing_objects_are_errors_and_never_records(nodes: Cluster, store: StoreServer) -> None:
     topic = nodes.create([1]).fill(10)
     first, _, _, last = objects(store, topic)
     sound = {key: store.objects[key] for key in (first, last)}
@@ -457,7 +458,7 @@ def test_a_single_replica_is_repaired_from_its_copies_and_needs_no_checkpoints(n
     assert topic.produce(10, 12).read() == values(0, 12)
 
 
-def test_nothing_is_lost_or_doubled_while_the_store_fails(nodes: Cluster, store: S3Server) -> None:
+def test_nothing_is_lost_or_doubled_while_the_store_fails(nodes: Cluster, store: StoreServer) -> None:
     away = float(os.environ.get("STORE_AWAY_SECONDS", "2"))
     set_fetch_wait(nodes, 500)
     topic = nodes.create([1, 2], [2, 3], settings=AT_ONCE | {"segment.ms": 200, "min.insync.replicas": 2})
@@ -474,7 +475,8 @@ def test_nothing_is_lost_or_doubled_while_the_store_fails(nodes: Cluster, store:
             producer.produce(topic.name, value(number), partition=number % 2, on_delivery=done)
             producer.poll(0)
             number += 1
-        producer.flush(60)
+        if unanswered := producer.flush(60):
+            errors.append(f"{unanswered} records still wait for an answer")
 
     def consume(seconds: float) -> None:
         end = time.monotonic() + seconds

@@ -9,7 +9,8 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from support.node import Node, binary, until
-from support.s3_server import S3Server
+from support.store_server import StoreServer
+from support.stores import new_store
 from support.tiered_cluster import Cluster, Topic
 from support.web import tool
 from test_transactions import read, send, transactional
@@ -17,7 +18,7 @@ from test_transactions import read, send, transactional
 FIRST = 5_000_000_000
 
 
-def copy(store: S3Server, partition: Path) -> None:
+def copy(store: StoreServer, partition: Path) -> None:
     """Puts a partition's only segment into the bucket, as Aiven's plug-in would, at offsets from FIRST on."""
     log, at, last = bytearray(next(partition.glob("*.log")).read_bytes()), 0, 0
     while at < len(log):
@@ -68,7 +69,7 @@ def test_a_topic_comes_back_with_its_offsets(own_node_with: Callable[..., Node],
     assert read(old, "orders", count=2) == ["a", "b"]
     data = Path(new.directory)
 
-    with S3Server() as store:
+    with new_store() as store:
         copy(store, Path(old.directory) / "orders-0")
         before, file = dict(store.objects), tmp_path / "server.properties"
         settings = store.properties(prefix="old/") | {"log.dirs": str(data)}
@@ -100,7 +101,7 @@ def test_a_topic_comes_back_with_its_offsets(own_node_with: Callable[..., Node],
 
 
 def test_the_second_step_succeeds_only_where_nothing_is_missing(tmp_path: Path) -> None:
-    with S3Server() as store:
+    with new_store() as store:
         nodes = Cluster(tmp_path, 2, store.properties())
         try:
             nodes.start()

@@ -15,6 +15,7 @@
 
 mod cache;
 mod chunks;
+mod cloud_settings;
 mod layout;
 mod listing;
 mod manifest;

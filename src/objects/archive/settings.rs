@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use super::cache::Limits;
 use super::chunks::CHUNK_BYTES_MAX;
+use super::cloud_settings::{read_azure, read_gcs, read_part_bytes};
 use super::layout::{FIELDS, Layout};
 use super::sealing::KeyFiles;
 use crate::object_store::s3::{self, Chain, Keys, Origin, Source};
@@ -20,7 +21,7 @@ const BACKENDS: &str = "io.aiven.kafka.tieredstorage.storage.";
 const CACHES: &str = "io.aiven.kafka.tieredstorage.fetch.cache.";
 const PROVIDERS: &str = "software.amazon.awssdk.auth.credentials.";
 
-const INT_MAX: i64 = i32::MAX as i64;
+pub(super) const INT_MAX: i64 = i32::MAX as i64;
 /// The cap on configured durations, so that no deadline overflows.
 const TIME_MAX_MS: i64 = 24 * 3_600_000;
 /// The suffixes of keys that tune threads and metrics of the plug-ins. They are ignored without a warning.
@@ -71,14 +72,14 @@ pub struct Settings {
 }
 
 /// The plug-in's setting keys that are not parsed yet. An error never quotes a secret.
-struct Unread<'a> {
-    prefix: &'a str,
+pub(super) struct Unread<'a> {
+    pub(super) prefix: &'a str,
     keys: BTreeMap<String, String>,
     warnings: Vec<String>,
 }
 
 impl Unread<'_> {
-    fn text(&mut self, key: &str) -> Option<String> {
+    pub(super) fn text(&mut self, key: &str) -> Option<String> {
         self.keys.remove(key).map(|value| value.trim().to_owned()).filter(|value| !value.is_empty())
     }
 
@@ -86,11 +87,19 @@ impl Unread<'_> {
         self.text(key).ok_or_else(|| self.wrong(key, "is needed"))
     }
 
-    fn wrong(&self, key: &str, why: &str) -> String {
+    /// Reads the name of a bucket or a container.
+    pub(super) fn bucket(&mut self, key: &str) -> Result<String, String> {
+        let why = "must be a name without a slash or a query: key.prefix names a folder";
+        Some(self.needed(key)?)
+            .filter(|name| !name.contains(['/', '?']))
+            .ok_or_else(|| self.wrong(key, why))
+    }
+
+    pub(super) fn wrong(&self, key: &str, why: &str) -> String {
         format!("{}{key} {why}", self.prefix)
     }
 
-    fn warn(&mut self, key: &str, why: &str) {
+    pub(super) fn warn(&mut self, key: &str, why: &str) {
         self.warnings.push(self.wrong(key, why));
     }
 
@@ -99,7 +108,11 @@ impl Unread<'_> {
         parsed.transpose().map_err(|_| self.wrong(key, "must be true or false"))
     }
 
-    fn number(&mut self, key: &str, range: RangeInclusive<i64>) -> Result<Option<i64>, String> {
+    pub(super) fn number(
+        &mut self,
+        key: &str,
+        range: RangeInclusive<i64>,
+    ) -> Result<Option<i64>, String> {
         let Some(text) = self.text(key) else { return Ok(None) };
         let number = text.parse().ok().filter(|number| range.contains(number));
         let why = format!("must be a number from {} to {}, not {text}", range.start(), range.end());
@@ -233,11 +246,8 @@ impl Settings {
         }
         let rate = keys.number("upload.rate.limit.bytes.per.second", 1 << 20..=1_000_000_000)?;
         settings.upload_rate = rate.map(i64::unsigned_abs);
-        if let Some(bytes) =
-            keys.number("storage.s3.multipart.upload.part.size", 5 << 20..=INT_MAX)?
-        {
-            settings.part_bytes = bytes as usize;
-        }
+        settings.part_bytes =
+            read_part_bytes(keys, &settings.place)?.unwrap_or(settings.part_bytes);
         let retry_policy = &mut settings.retry_policy;
         let time = |ms: i64| Duration::from_millis(ms.min(TIME_MAX_MS).unsigned_abs());
         if let Some(ms) = keys.number("storage.s3.api.call.timeout", 1..=i64::MAX)? {
@@ -264,16 +274,12 @@ fn read_place(keys: &mut Unread<'_>) -> Result<Place, String> {
                 must_exist: true,
             });
         }
-        Some("gcs.GcsStorage") => format!(
-            "names Google's own interface, which Vltava does not speak. The same bucket works through its S3 \
-             interface: name {BACKENDS}s3.S3Storage, with storage.s3.endpoint.url=https://storage.googleapis.com, \
-             storage.s3.region=auto, and an HMAC key as storage.aws.access.key.id and storage.aws.secret.access.key"
+        Some("azure.AzureBlobStorage") => return read_azure(keys),
+        Some("gcs.GcsStorage") => return read_gcs(keys),
+        _ => format!(
+            "must be {BACKENDS} with s3.S3Storage, azure.AzureBlobStorage, gcs.GcsStorage or \
+             filesystem.FileSystemStorage"
         ),
-        Some("azure.AzureBlobStorage") => format!(
-            "names Azure's interface, which Vltava does not speak. Put a gateway that speaks S3 before the \
-             container, or mount it and name {BACKENDS}filesystem.FileSystemStorage"
-        ),
-        _ => format!("must be {BACKENDS}s3.S3Storage or {BACKENDS}filesystem.FileSystemStorage"),
     };
     Err(keys.wrong(key, &why))
 }
@@ -281,10 +287,7 @@ fn read_place(keys: &mut Unread<'_>) -> Result<Place, String> {
 fn read_bucket(keys: &mut Unread<'_>) -> Result<s3::Settings, String> {
     let (name, url, class) =
         ("storage.s3.bucket.name", "storage.s3.endpoint.url", "storage.s3.storage.class");
-    let (place, endpoint, storage_class) = (keys.needed(name)?, keys.text(url), keys.text(class));
-    if place.contains('/') {
-        return Err(keys.wrong(name, "must be a name without a slash: key.prefix names a folder"));
-    }
+    let (place, endpoint, storage_class) = (keys.bucket(name)?, keys.text(url), keys.text(class));
     if endpoint.as_ref().is_some_and(|endpoint| Url::parse(endpoint).is_none()) {
         return Err(keys.wrong(url, "must be http(s)://HOST[:PORT], without a user or a password"));
     }

@@ -56,15 +56,17 @@ pub(crate) struct Page {
     pub(super) next: Option<String>,
 }
 
-/// A multipart upload that has begun.
-#[derive(Clone, Debug)]
+/// A multipart upload that has begun. It has no `Debug` text, because its id may be a secret.
+#[derive(Clone)]
 pub(super) struct Begun {
     pub(super) key: String,
     pub(super) id: String,
-    /// The ETag of each part that the store has accepted.
+    /// The tag of each part that the store has accepted.
     pub(super) tags: Vec<String>,
     /// The total size of the parts uploaded so far, in bytes.
     pub(super) size: u64,
+    /// Whether no part follows the one that is being written.
+    pub(super) is_ending: bool,
 }
 
 /// A kind of store.

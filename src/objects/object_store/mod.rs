@@ -1,7 +1,8 @@
 //! Objects by their keys, for backups and for tiered storage.
 //!
 //! Read `backend` (one attempt at a request), then `retry` (all attempts), `receipt` (the proof of a write), `store`
-//! and `upload`. The backends are `s3`, `directory`, and `memory`, which has faults on demand.
+//! and `upload`. The backends are `s3`, `azure` and `gcs`, which share `http` and `xml`; `directory`; and `memory`,
+//! which has faults on demand.
 //!
 //! Invariants:
 //! * An object is there as a whole, or not at all.
@@ -11,17 +12,23 @@
 //! * An answer costs no more memory than the caller has allowed.
 //! * No error, log line or `Debug` text has a secret. Errors do not name the key either: the caller adds it.
 
+pub(crate) mod azure;
 mod backend;
 mod directory;
+pub(crate) mod gcs;
+mod http;
 mod memory;
 mod receipt;
 mod retry;
 pub(crate) mod s3;
 mod store;
 #[cfg(test)]
+mod testing;
+#[cfg(test)]
 mod tests;
 pub(crate) mod tokens;
 mod upload;
+mod xml;
 
 use std::fmt;
 

@@ -25,8 +25,8 @@ pub(super) struct Receipt {
     pub(super) sha256: Option<Vec<u8>>,
     /// Whether the store says that it has encrypted the bytes.
     pub(super) is_encrypted: bool,
-    /// Whether this process has synced the bytes to a file itself.
-    pub(super) is_synced: bool,
+    /// Whether the backend has its own proof: it has synced a file, or compares the store's checksum itself.
+    pub(super) is_verified: bool,
 }
 
 /// The result of comparing a receipt with the bytes that were sent.
@@ -48,14 +48,22 @@ pub(super) fn not_stored(why: &str) -> Error {
     Error::Unavailable(format!("the store does not confirm the upload: {why}"))
 }
 
+pub(super) fn other_checksum() -> Error {
+    not_stored("its checksum differs from that of the bytes sent")
+}
+
 impl Receipt {
     pub(super) fn synced() -> Self {
-        Self { tag: Some(String::new()), is_synced: true, ..Self::default() }
+        Self::verified(String::new())
+    }
+
+    pub(super) fn verified(tag: String) -> Self {
+        Self { tag: Some(tag), is_verified: true, ..Self::default() }
     }
 
     /// Compares the receipt with the bytes that were sent. Error: the store has received other bytes.
     pub(super) async fn compare(&self, body: &Bytes) -> Result<Proof, Error> {
-        if self.is_synced || !is_demanded() {
+        if self.is_verified || !is_demanded() {
             return Ok(Proof::Complete);
         }
         let receipt = self.clone();
@@ -67,7 +75,7 @@ impl Receipt {
         if let Some(named) = &self.sha256 {
             return match *named == sha256(body) {
                 true => Ok(Proof::Complete),
-                false => Err(not_stored("its checksum differs from that of the bytes sent")),
+                false => Err(other_checksum()),
             };
         }
         let md5 = hex(&Md5::digest(body));

@@ -9,8 +9,10 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
+use super::azure::{self, Azure};
 use super::backend::{Backend, Found, Page};
 use super::directory::Directory;
+use super::gcs::{self, Gcs};
 use super::retry::{RetryPolicy, Retrying};
 use super::s3::{self, S3, Variables};
 use super::{Error, receipt};
@@ -37,6 +39,8 @@ impl fmt::Debug for Store {
 #[derive(Clone, Debug)]
 pub(crate) enum Place {
     Bucket(s3::Settings),
+    Azure(Box<azure::Settings>),
+    Gcs(Box<gcs::Settings>),
     Directory { root: PathBuf, must_exist: bool },
 }
 
@@ -48,10 +52,13 @@ impl Store {
 
     /// The store at `place`. It reads files, and sends nothing.
     pub(crate) fn open(place: &Place, retry_policy: RetryPolicy) -> Result<Self, String> {
+        let variables: Variables = Arc::new(|name: &str| std::env::var(name).ok());
         match place {
-            Place::Bucket(bucket) => {
-                Self::s3(bucket, Arc::new(|name: &str| std::env::var(name).ok()), retry_policy)
+            Place::Bucket(bucket) => Self::s3(bucket, variables, retry_policy),
+            Place::Azure(container) => {
+                Ok(Self::new(Azure::new(container, &variables)?, retry_policy))
             }
+            Place::Gcs(bucket) => Ok(Self::new(Gcs::new(bucket, &variables)?, retry_policy)),
             Place::Directory { root, must_exist: true } if !root.is_dir() => {
                 Err(format!("the store {} is not a directory", root.display()))
             }
@@ -64,13 +71,29 @@ impl Store {
         Self::new(Directory::new(root), retry_policy)
     }
 
-    /// A store at `BUCKET/PREFIX`, configured as other S3 tools are. It reads files, and sends nothing.
-    pub fn bucket(
-        place: &str,
+    /// The store at `s3://BUCKET/PREFIX`, `az://CONTAINER/PREFIX` or `gs://BUCKET/PREFIX`, configured as the other
+    /// tools of its cloud are. It reads files, and sends nothing.
+    pub fn at_url(
+        url: &str,
         variables: Variables,
         retry_policy: RetryPolicy,
     ) -> Result<Self, String> {
-        Self::s3(&s3::Settings::of_tools(place)?, variables, retry_policy)
+        match url.split_once("://").unwrap_or_default() {
+            ("s3", place) => Self::s3(&s3::Settings::of_tools(place)?, variables, retry_policy),
+            ("az", place) => {
+                let settings = azure::Settings::of_tools(place, &variables)?;
+                Ok(Self::new(Azure::new(&settings, &variables)?, retry_policy))
+            }
+            ("gs", place) => {
+                let settings = gcs::Settings::of_tools(place, &variables)?;
+                Ok(Self::new(Gcs::new(&settings, &variables)?, retry_policy))
+            }
+            // The rest of the URL is not shown: it may have a password or a SAS token.
+            (scheme, _) => Err(format!(
+                "{scheme}://…: the location must be a directory, s3://BUCKET/PREFIX, az://CONTAINER/PREFIX or \
+                 gs://BUCKET/PREFIX"
+            )),
+        }
     }
 
     pub(crate) fn s3(

@@ -30,7 +30,7 @@ impl Upload {
     pub(crate) async fn write(&mut self, mut bytes: &[u8]) -> Result<(), Error> {
         while !bytes.is_empty() {
             if self.buffer.len() == self.part_bytes {
-                self.send_part().await?;
+                self.send_part(false).await?;
             }
             let (some, rest) = bytes.split_at(bytes.len().min(self.part_bytes - self.buffer.len()));
             self.buffer.reserve_exact(some.len());
@@ -40,15 +40,17 @@ impl Upload {
         Ok(())
     }
 
-    async fn send_part(&mut self) -> Result<(), Error> {
+    async fn send_part(&mut self, is_last: bool) -> Result<(), Error> {
         let (store, key) = (&self.store.0, self.key.as_str());
         let begun = match &mut self.begun {
             Some(begun) => begun,
             none => {
                 let id = store.repeat(key, 0, &|| store.backend.begin(key)).await?;
-                none.insert(Begun { key: key.to_owned(), id, tags: Vec::new(), size: 0 })
+                let (key, tags) = (key.to_owned(), Vec::new());
+                none.insert(Begun { key, id, tags, size: 0, is_ending: false })
             }
         };
+        begun.is_ending = is_last;
         let body = Bytes::from(std::mem::take(&mut self.buffer));
         let (so_far, size) = (&*begun, body.len() as u64);
         let (tag, proof) =
@@ -68,7 +70,7 @@ impl Upload {
     /// Completes the upload, and returns the object's size.
     pub(crate) async fn finish(mut self) -> Result<u64, Error> {
         if self.begun.is_some() {
-            self.send_part().await?;
+            self.send_part(true).await?;
         }
         let Some(begun) = &self.begun else {
             let body = Bytes::from(std::mem::take(&mut self.buffer));

@@ -19,7 +19,8 @@ from typing import Any
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, Producer, TopicPartition
 
 from support.node import Server, free_ports, until
-from support.s3_server import S3Server
+from support.store_server import StoreServer
+from support.stores import new_store
 from support.tiered_cluster import EAGER, Brokers, Topic, replicated
 
 REPLICAS = [[1, 2, 3], [2, 3, 1], [3, 1, 2]]
@@ -143,7 +144,7 @@ def transact(consumer: Any, producer: Any, sink: Topic, counts: Counter[str]) ->
     return True
 
 
-def drill(nodes: Trio, store: S3Server) -> None:
+def drill(nodes: Trio, store: StoreServer) -> None:
     source = nodes.create(*REPLICAS, settings=DISKLESS)
     tiered = {"remote.storage.enable": "true", "segment.ms": 3000, "local.retention.ms": 3000}
     sink = nodes.create(*REPLICAS, settings=DISKLESS | tiered)
@@ -223,7 +224,7 @@ def percentiles(times: list[float]) -> str:
     return "; ".join(f"{ordered[int(len(ordered) * share)] * 1000:.0f}" for share in (0.5, 0.99))
 
 
-def measure(nodes: Trio, store: S3Server, seconds: float, rate: float) -> None:
+def measure(nodes: Trio, store: StoreServer, seconds: float, rate: float) -> None:
     print(f"{rate / 1e6:g} MB/s for {seconds:g} s, linger.ms=100; the store takes {store.delay * 1000:g} ms")
     for kind, settings in ("ordinary", {"min.insync.replicas": 2}), ("diskless", DISKLESS):
         topic = nodes.create(*REPLICAS * (WIDTH // 3), settings=settings)
@@ -244,7 +245,7 @@ def main() -> None:
     parser.add_argument("--latency-ms", type=float, default=100, help="of each request to the store")
     parser.add_argument("--megabytes-per-second", type=float, default=10, help="of all brokers together")
     args = parser.parse_args()
-    with S3Server() as store, tempfile.TemporaryDirectory() as directory:
+    with new_store() as store, tempfile.TemporaryDirectory() as directory:
         store.faults(delay=args.latency_ms / 1000)
         sweeping = {"diskless.sweep.interval.ms": 1000} if args.mode == "drill" else {}
         with closing(Trio(Path(directory), store.properties() | sweeping)) as nodes:

@@ -12,7 +12,7 @@ from typing import Any, Self
 from confluent_kafka import KafkaError, Producer
 
 from support.node import Process, binary, free_ports, listens, until
-from support.s3_server import S3Server
+from support.stores import new_store
 from support.tiered_cluster import BEGIN, EAGER, EARLIEST_LOCAL, LATEST, TIERED, Brokers, Topic
 from support.web import Web, tool
 
@@ -83,7 +83,7 @@ class Site(Brokers, ExitStack):
     def __init__(self, directory: Path, count: int = 1, **more: Any) -> None:
         ExitStack.__init__(self)
         directory.mkdir()
-        self.directory, self.store, self.keys = directory, S3Server(), directory / "keys"
+        self.directory, self.store, self.keys = directory, new_store(), directory / "keys"
         self.keys.write_text("".join(f"{kind} = {os.urandom(32).hex()}\n" for kind in KINDS))
         self.keys.chmod(0o600)
         self.factor = min(count, 2)

@@ -39,9 +39,9 @@ fn an_error_names_the_key_and_the_remedy() {
         ("storage.aws.secret.access.key=hush", "must be set together"),
         ("encryption.enabled=true encryption.key.pair.id=a", "must be one of encryption.key.pairs"),
         ("fetch.chunk.cache.class=Mine", "DiskChunkCache or"),
-        (&format!("{backend}.gcs.GcsStorage"), "https://storage.googleapis.com"),
-        (&format!("{backend}.azure.AzureBlobStorage"), "Azure's interface"),
         (&format!("{provider}.ProcessCredentialsProvider"), "a provider that Vltava does not have"),
+        (&format!("{backend}.gcs.GcsStorage"), "storage.gcs.bucket.name is needed"),
+        (&format!("{backend}.azure.AzureBlobStorage"), "storage.azure.container.name is needed"),
         (
             &format!("{provider}.ProfileCredentialsProvider storage.aws.metadata.url=http://[::1]"),
             "storage.aws.metadata.url excludes the other sources",
@@ -52,6 +52,58 @@ fn an_error_names_the_key_and_the_remedy() {
     }
     assert!(parse(KAFKA, "").expect_err("no directory").starts_with("rsm.config.dir is needed"));
     assert!(parse("com.example.Mine", "").expect_err("no such class").contains(AIVEN));
+}
+
+const IN_AZURE: &str = "chunk.size=4194304 storage.azure.container.name=logs \
+    storage.backend.class=io.aiven.kafka.tieredstorage.storage.azure.AzureBlobStorage";
+const IN_GCS: &str = "chunk.size=4194304 storage.gcs.bucket.name=logs \
+    storage.backend.class=io.aiven.kafka.tieredstorage.storage.gcs.GcsStorage";
+
+#[test]
+fn settings_for_azure_and_google_are_taken_and_never_show_a_secret() {
+    for (base, more, part_bytes) in [
+        (IN_AZURE, "storage.azure.account.name=me storage.azure.account.key=hush", 25 << 20),
+        (IN_AZURE, "storage.azure.account.name=me storage.azure.sas.token=?sig=hush", 25 << 20),
+        (IN_AZURE, "storage.azure.endpoint.url=https://store/?sv=1&sig=hush", 25 << 20),
+        (IN_AZURE, "storage.azure.connection.string=AccountName=me;AccountKey=hush", 25 << 20),
+        (IN_AZURE, "storage.azure.account.name=me storage.azure.upload.block.size=102400", 102_400),
+        (IN_GCS, "storage.gcs.credentials.default=false", 25 << 20),
+        (IN_GCS, "storage.gcs.resumable.upload.chunk.size=524288", 524_288),
+    ] {
+        let settings = parse(AIVEN, &format!("{base} {more}")).expect(more);
+        assert_eq!((settings.warnings(), settings.part_bytes), (&[][..], part_bytes), "{more}");
+        assert!(!format!("{settings:?}").contains("hush"), "{more}");
+    }
+    // Google would refuse chunks of this size.
+    let left_over = format!("{IN_GCS} storage.s3.multipart.upload.part.size=6000000");
+    let settings = parse(AIVEN, &left_over).expect("it is only a warning");
+    assert_eq!((settings.warnings().len(), settings.part_bytes), (1, 25 << 20));
+}
+
+#[test]
+fn errors_in_settings_for_azure_and_google_name_the_key() {
+    let named = &format!("{IN_AZURE} storage.azure.account.name=me");
+    for (base, more, expected) in [
+        (
+            IN_AZURE,
+            "",
+            "rsm.config.storage.azure.account.name or storage.azure.endpoint.url is needed",
+        ),
+        (IN_AZURE, "storage.azure.connection.string=hush", "string is not valid: it must have"),
+        (IN_AZURE, "storage.azure.account.name=hush.example/", "only letters and digits"),
+        (named, "storage.azure.connection.string=a=hush", "cannot be set with"),
+        (named, "storage.azure.account.key=hush!", "account.key must be Base64"),
+        (named, "storage.azure.sas.token=hush", "sas.token must have a SAS token"),
+        (named, "storage.azure.endpoint.url=https://me:hush@store", "without a user"),
+        (named, "storage.azure.container.name=a/b", "without a slash"),
+        (named, "storage.azure.upload.block.size=1000", "from 102400"),
+        (named, "storage.azure.account.key=hush storage.azure.access.token.file=/t", "remove one"),
+        (IN_GCS, "storage.gcs.endpoint.url=https://store/?key=hush", "endpoint.url must be http"),
+        (IN_GCS, "storage.gcs.resumable.upload.chunk.size=300000", "a multiple of 262144"),
+    ] {
+        let error = parse(AIVEN, &format!("{base} {more}")).expect_err(more);
+        assert!(error.contains(expected) && !error.contains("hush"), "{error}");
+    }
 }
 
 #[test]

@@ -1,15 +1,14 @@
 //! Interprets S3 responses, including their XML errors. Pure.
 
 use std::collections::BTreeMap;
-use std::ops::Range;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use bytes::Bytes;
 
 use super::xml;
 use crate::object_store::Error;
 use crate::object_store::backend::{Object, Page};
+use crate::object_store::http::{self, not_deleted, quoted};
 use crate::object_store::receipt::Receipt;
 use vltava_network::http::Response;
 use vltava_protocol::types::Millis;
@@ -23,8 +22,6 @@ const BUSY: [&str; 6] = [
     "InternalError",
     "ServiceUnavailable",
 ];
-/// The most characters of a store's own message that an error quotes.
-const LETTERS_MAX: usize = 600;
 
 /// The text of the XML element `name` in an S3 error response.
 fn part(answer: &Response, name: &str) -> Option<String> {
@@ -83,7 +80,7 @@ pub(super) fn receipt(answer: &Response) -> Receipt {
         tag: answer.header("etag").map(str::to_owned),
         sha256: sha256.map(|text| STANDARD.decode(text).unwrap_or_default()),
         is_encrypted: answer.header("x-amz-server-side-encryption").is_some(),
-        is_synced: false,
+        is_verified: false,
     }
 }
 
@@ -103,10 +100,6 @@ pub(super) fn time_of_store(answer: &Response) -> Option<Millis> {
     })
 }
 
-pub(super) fn not_deleted() -> Error {
-    Error::Unavailable("the store does not confirm the deletion".to_owned())
-}
-
 /// Whether the file may be missing: S3 does not tell that to users who may not list the bucket. An error about the key
 /// of an encrypted file shows that the file is there.
 pub(super) fn may_be_missing(answer: &Response) -> bool {
@@ -116,7 +109,7 @@ pub(super) fn may_be_missing(answer: &Response) -> bool {
 
 /// Whether the same request may succeed later.
 pub(super) fn is_busy(answer: &Response) -> bool {
-    matches!(answer.status, 408 | 429 | 500 | 502..=504 | 509 | 520..) || has_code(answer, &BUSY)
+    http::is_busy(answer.status) || has_code(answer, &BUSY)
 }
 
 /// The region of the bucket, if the answer is an error that names it.
@@ -139,38 +132,12 @@ pub(super) fn refusal(answer: &Response, secrets: &[&str]) -> String {
     let place = part(answer, "Endpoint").or_else(|| Some(answer.header("location")?.to_owned()));
     let place = place.map(|place| format!(" (it points to {place})")).unwrap_or_default();
     let text = format!("the store answers {}{comma}{}{place}", answer.status, why.join(": "));
-    // A short secret is from a test, and would match ordinary words.
-    let secrets = secrets.iter().filter(|secret| secret.len() >= 8);
-    one_line(&secrets.fold(text, |text, secret| text.replace(secret, "[hidden]")))
-}
-
-fn one_line(text: &str) -> String {
-    text.chars().map(|one| if one.is_control() { ' ' } else { one }).take(LETTERS_MAX).collect()
+    quoted(&text, secrets)
 }
 
 /// The error for an S3 response that lacks a required element or header.
 pub(super) fn lacks(part: &str) -> Error {
     Error::Refused(format!("the answer lacks {part}: is this a store that speaks S3?"))
-}
-
-/// The bytes of `range` in the answer to a GET. A store may ignore the range, and send the whole object.
-pub(super) fn content(
-    answer: Response,
-    range: Option<Range<u64>>,
-    bytes_max: usize,
-) -> Result<Bytes, Error> {
-    let Range { start, end } = range.unwrap_or(0..u64::MAX);
-    let is_part = answer.status == 206;
-    let sent = answer.header("content-range").filter(|_| is_part);
-    if sent.is_some_and(|sent| !sent.starts_with(&format!("bytes {start}-"))) {
-        return Err(Error::Damaged(
-            "the store sent a different range than was requested".to_owned(),
-        ));
-    }
-    let body = Bytes::from(answer.body);
-    let within = |position: u64| position.min(body.len() as u64) as usize;
-    let bytes = if is_part { body } else { body.slice(within(start)..within(end)) };
-    if bytes.len() > bytes_max { Err(Error::too_large(bytes_max)) } else { Ok(bytes) }
 }
 
 /// A page of a list, with `base` taken off the front of each key.
@@ -207,7 +174,7 @@ pub(super) fn undeleted(text: &str) -> Result<BTreeMap<String, Error>, Error> {
     }
     let left = xml::elements(text, "Error").filter_map(|entry| {
         let code = xml::text(entry, "Code").unwrap_or_default();
-        let why = one_line(&format!("the store answers {code}"));
+        let why = quoted(&format!("the store answers {code}"), &[]);
         let error = match code.as_str() {
             "NoSuchKey" => return None,
             code if BUSY.contains(&code) => Error::Unavailable(why),

@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
-use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -20,17 +19,14 @@ use super::Settings;
 use super::account::{Account, Variables, amazon};
 use super::answer::{self, has_code, is_busy, is_missing, refusal, region, time_of_store};
 use super::credentials::{Credentials, Keys, Source};
-use super::signature::{Headers, Unsigned, encoded, query, signed};
+use super::signature::{Unsigned, signed};
 use crate::object_store::backend::Failure;
+use crate::object_store::http::{self, ANSWER_MAX, Headers, encoded, query};
 use crate::object_store::receipt::HASHED_HERE_MAX;
 use crate::object_store::{Error, aside};
-use vltava_network::http::{Endpoint, Message, Response, Url};
+use vltava_network::http::{Endpoint, Response, Url};
 use vltava_protocol::clock::Clock;
 
-/// The connect and response timeouts. A request attempt's own deadline expires before the latter.
-const TIMES: [Duration; 2] = [Duration::from_secs(5), Duration::from_secs(24 * 3_600)];
-/// The size limit for a response that is neither an object nor a list.
-const ANSWER_MAX: usize = 256 << 10;
 /// The most adaptations of one request: one each for the region, the clock, the keys and the checksum.
 const ADAPTATIONS_MAX: usize = 4;
 /// The error codes that renewed keys may fix.
@@ -165,10 +161,7 @@ impl Link {
         let region = or_else(&settings.region, &["AWS_REGION", "AWS_DEFAULT_REGION"], "region");
         let region = region.unwrap_or_else(|| "us-east-1".to_owned());
         let credentials = Credentials::new(&settings.keys, &variables, &region)?;
-        let (bucket, prefix) = match settings.place.split_once('/') {
-            Some((bucket, prefix)) => (bucket, format!("{prefix}/")),
-            None => (settings.place.as_str(), String::new()),
-        };
+        let (bucket, prefix) = http::split_place(&settings.place);
         let style = account.setting(&[], "s3.addressing_style");
         let names = ["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"];
         let address = Address {
@@ -326,16 +319,8 @@ impl Link {
         let request = Unsigned { method, path: &path, query: &query, headers, hash: hash.as_ref() };
         let now = Clock::System.now().saturating_add(self.skew_ms.load(Ordering::Relaxed));
         let headers = signed(request, keys, &route.region, now);
-        let headers: Vec<_> = headers.iter().map(|(name, value)| (*name, value.as_str())).collect();
-        let path = &if query.is_empty() { path } else { format!("{path}?{query}") };
-        let message =
-            Message { method, path, headers: &headers, body, answer_max: call.answer_max };
-        route.endpoint.call(&message, TIMES).await.map_err(|why| {
-            match why.starts_with(vltava_network::http::TOO_LONG) {
-                true => Error::too_large(call.answer_max),
-                false => Error::Unavailable(format!("{}: {why}", url.origin())),
-            }
-        })
+        let path = if query.is_empty() { path } else { format!("{path}?{query}") };
+        http::send(&route.endpoint, (method, &path), &headers, body, call.answer_max).await
     }
 }
 

@@ -61,7 +61,7 @@ async fn a_pod_gets_new_keys_with_its_current_token_when_the_store_refuses_the_o
             ("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE", &path),
             ("AWS_CONTAINER_AUTHORIZATION_TOKEN", "unused"),
         ]);
-        let store = Store::bucket("bucket", environment, RetryPolicy::NODE).expect("valid");
+        let store = Store::at_url("s3://bucket", environment, RetryPolicy::NODE).expect("valid");
         assert_eq!(store.get("a", 9).await, Ok("abc".into()));
     })
     .await;

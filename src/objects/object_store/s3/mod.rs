@@ -1,7 +1,7 @@
 //! A bucket of a store that speaks S3.
 //!
 //! This file has the requests. `link` signs and sends them, by `signature`, with the keys of `credentials`; `answer`
-//! and `xml` parse the responses. `account` reads the variables and files that all tools of S3 share.
+//! parses the responses. `account` reads the variables and files that all tools of S3 share.
 
 mod account;
 mod answer;
@@ -14,7 +14,6 @@ mod signature;
 #[cfg(test)]
 mod tests;
 mod web_identity;
-mod xml;
 
 use std::fmt::Write as _;
 use std::ops::Range;
@@ -22,16 +21,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 
-use super::Error;
 use super::backend::{Attempt, Backend, Begun, Failure, Found, Page};
+use super::http::{self, LIST_BYTES_MAX};
 use super::receipt::Receipt;
+use super::{Error, xml};
 pub use account::Variables;
 use answer::{has_code, is_missing, may_be_missing};
 pub(crate) use credentials::{Chain, Keys, Origin, Source};
 use link::{Call, Checksum, Link, STALE_KEYS};
-
-/// The largest list, and the largest answer about deleted objects.
-const LIST_BYTES_MAX: usize = 8 << 20;
 
 /// A bucket, and how to reach it. The environment variables and the profile supply the fields that are none.
 #[derive(Clone, Debug)]
@@ -93,7 +90,7 @@ impl S3 {
             // S3 answers 204. Any other success may be that of a proxy.
             Ok(answer) if answer.status != 204 => match self.get(key, Some(0..1), 1).await? {
                 Found::Missing | Found::Denied(_) => Ok(()),
-                Found::Object(_) | Found::Archived(_) => Err(answer::not_deleted().into()),
+                Found::Object(_) | Found::Archived(_) => Err(http::not_deleted().into()),
             },
             Ok(_) | Err(Failure { error: Error::NotFound(_), .. }) => Ok(()),
             Err(failure) => Err(failure),
@@ -145,12 +142,11 @@ impl Backend for S3 {
     ) -> Attempt<'a, Found> {
         Box::pin(async move {
             let mut call = Call::new("GET", Some(key));
-            let header = |range: &Range<u64>| format!("bytes={}-{}", range.start, range.end - 1);
-            call.headers.extend(range.as_ref().map(|range| ("range", header(range))));
+            call.headers.extend(range.as_ref().map(http::range_header));
             call.answer_max = call.answer_max.max(bytes_max);
             let answer = self.link.send(call).await?;
             match answer.status {
-                200 | 206 => Ok(Found::Object(answer::content(answer, range, bytes_max)?)),
+                200 | 206 => Ok(Found::Object(http::content(answer, range, bytes_max)?)),
                 416 => Ok(Found::Object(Bytes::new())),
                 _ if is_missing(&answer) => Ok(Found::Missing),
                 _ if may_be_missing(&answer) => Ok(Found::Denied(self.link.refusal(&answer))),

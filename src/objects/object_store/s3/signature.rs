@@ -2,24 +2,19 @@
 
 use std::fmt::Write as _;
 
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use ring::digest::{SHA256, digest};
 use ring::hmac;
 
 use super::Keys;
+use crate::object_store::http::Headers;
 use vltava_protocol::calendar;
 use vltava_protocol::encoding::hex;
 use vltava_protocol::types::Millis;
 
-const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
-
-/// HTTP headers: pairs of a lower-case name and a value.
-pub(super) type Headers = Vec<(&'static str, String)>;
-
 pub(super) struct Unsigned<'a> {
     pub(super) method: &'a str,
     pub(super) path: &'a str,
-    /// The canonical query string, from [`query`].
+    /// The canonical query string.
     pub(super) query: &'a str,
     /// The headers, including `host`.
     pub(super) headers: Headers,
@@ -55,21 +50,6 @@ pub(super) fn signed(request: Unsigned<'_>, keys: &Keys, region: &str, now: Mill
 
 fn mac(key: &[u8], text: &str) -> Vec<u8> {
     hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key), text.as_bytes()).as_ref().to_vec()
-}
-
-/// Percent-encodes a path as the signature requires.
-pub(super) fn encoded(path: &str) -> String {
-    const IN_PATH: &AsciiSet = &ESCAPED.remove(b'/');
-    utf8_percent_encode(path, IN_PATH).to_string()
-}
-
-/// The canonical query string: parameters sorted and escaped as the signature requires.
-pub(super) fn query(parameters: &[(&str, String)]) -> String {
-    let mut sorted: Vec<_> = parameters.iter().collect();
-    sorted.sort();
-    let pair =
-        |(name, value): &(&str, String)| format!("{name}={}", utf8_percent_encode(value, ESCAPED));
-    sorted.into_iter().map(pair).collect::<Vec<_>>().join("&")
 }
 
 #[cfg(test)]

@@ -73,7 +73,7 @@ async fn with_server(
     let variables = variables(&[more, &[("AWS_ENDPOINT_URL", &address)]].concat());
     tokio::select! {
         () = serving => panic!("the store has ended"),
-        () = test(Store::bucket("bucket/main", variables, QUICK).expect("it is valid")) => {}
+        () = test(Store::at_url("s3://bucket/main", variables, QUICK).expect("it is valid")) => {}
     }
     connections.get()
 }
@@ -261,8 +261,8 @@ async fn a_store_that_drops_a_leading_slash_is_listed_without_it() {
 
 #[test]
 fn a_directory_bucket_is_refused() {
-    let error =
-        Store::bucket("logs--use1-az4--x-s3", variables(&KEYS), QUICK).expect_err("no sessions");
+    let error = Store::at_url("s3://logs--use1-az4--x-s3", variables(&KEYS), QUICK)
+        .expect_err("no sessions");
     assert!(error.contains("directory bucket"), "{error}");
 }
 
@@ -442,7 +442,7 @@ async fn an_error_names_the_address_that_does_not_answer() {
     socket.bind(([127, 0, 0, 1], 0).into()).expect("a port");
     let address = format!("http://{}", socket.local_addr().expect("it is bound"));
     let variables = variables(&[KEYS[0], KEYS[1], ("AWS_ENDPOINT_URL", &address)]);
-    let store = Store::bucket("bucket", variables, QUICK).expect("it is valid");
+    let store = Store::at_url("s3://bucket", variables, QUICK).expect("it is valid");
     assert!(store.get("a", 9).await.expect_err("nobody listens").to_string().starts_with(&address));
 }
 

@@ -1,7 +1,6 @@
 //! A server that issues credentials: one attempt at a request, and its failure as a message for the operator.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -10,8 +9,8 @@ use serde_json::Value;
 
 use super::input::Named;
 use crate::object_store::Error;
+use crate::object_store::http::is_private;
 use vltava_network::http::{Endpoint, Message, Response, Url};
-use vltava_protocol::types::split_authority;
 
 /// The connect and response timeouts. Short, so that a request that waits for credentials learns why there are none.
 const TIMES: [Duration; 2] = [Duration::from_secs(3), Duration::from_secs(5)];
@@ -47,9 +46,7 @@ impl Server {
         if url.origin().starts_with("https:") {
             return Ok(server);
         }
-        let authority = url.host();
-        let host = split_authority(&authority).0;
-        match host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback()) {
+        match is_private(url) {
             true => Ok(Self { endpoint: server.endpoint.direct(), ..server }),
             false => Err(format!("{} must begin with https://: it is sent secrets", server.name)),
         }

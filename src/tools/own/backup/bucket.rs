@@ -92,8 +92,8 @@ impl Bucket {
         match self.has_probed.get() {
             true => Ok(()),
             false => Err(Error::Refused(format!(
-                "{denial}. Reading needs s3:GetObject and writing s3:PutObject; without s3:ListBucket this is also \
-                 the answer for a file that is not there"
+                "{denial}. Reading needs the right to get objects, and writing the right to create and replace them; without \
+                 the right to list (s3:ListBucket, storage.objects.list) this is also the answer for a missing file"
             ))),
         }
     }
@@ -151,7 +151,7 @@ mod tests {
             "AWS_ACCESS_KEY_ID" | "AWS_SECRET_ACCESS_KEY" => Some("me".to_owned()),
             _ => (name == "AWS_ENDPOINT_URL").then(|| address.clone()),
         });
-        let store = Store::bucket("bucket/main", variables, TIME_LIMIT).expect("it is valid");
+        let store = Store::at_url("s3://bucket/main", variables, TIME_LIMIT).expect("it is valid");
         tokio::select! {
             () = serving => panic!("the store has ended"),
             () = test(Bucket::new(store, true)) => {}

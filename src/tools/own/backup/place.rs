@@ -1,4 +1,4 @@
-//! Where backups are kept: a directory, or a bucket of a store that speaks S3. Both hold the same files.
+//! Where backups are kept: a directory, or a bucket in object storage. Both hold the same files.
 //!
 //! ```text
 //! backups.json                  the names of all backups, the oldest first
@@ -46,19 +46,13 @@ pub(super) enum Place {
 }
 
 impl Place {
-    /// Opens the backup location `s3://BUCKET/PREFIX`, or a path. Only a writer changes anything there.
+    /// Opens a backup location: a bucket's URL, or a path. Only a writer changes anything there.
     pub(super) fn new(text: &str, is_writer: bool) -> Result<Self, Exception> {
-        match text.strip_prefix("s3://") {
-            Some(bucket) => {
-                let store =
-                    Store::bucket(bucket, Arc::new(|name| std::env::var(name).ok()), TIME_LIMIT);
-                Ok(Self::Bucket(Bucket::new(store.map_err(terse)?, is_writer)))
-            }
-            None if text.contains("://") => Err(terse(format!(
-                "{text}: the location must be a directory or s3://BUCKET/PREFIX"
-            ))),
-            None => Ok(Self::Directory(text.into(), Store::directory(text.into(), TIME_LIMIT))),
+        if !text.contains("://") {
+            return Ok(Self::Directory(text.into(), Store::directory(text.into(), TIME_LIMIT)));
         }
+        let store = Store::at_url(text, Arc::new(|name| std::env::var(name).ok()), TIME_LIMIT);
+        Ok(Self::Bucket(Bucket::new(store.map_err(terse)?, is_writer)))
     }
 
     /// Writes a file atomically, and reads it back.

@@ -1,4 +1,5 @@
-//! The little XML that S3 speaks: elements without attributes, which never contain others of their name. Pure.
+//! The little XML that S3 and Azure speak: elements without attributes, which never contain others of their name.
+//! Pure.
 
 use vltava_protocol::der::{self, Element};
 use vltava_protocol::types::Millis;

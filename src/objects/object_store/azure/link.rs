@@ -1,0 +1,214 @@
+//! Authorizes a request and sends it to the container. It adapts to the store's clock, and to an expired token.
+
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::{Duration, UNIX_EPOCH};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use ring::hmac;
+
+use super::account::Access;
+use super::{Settings, answer};
+use crate::object_store::backend::Failure;
+use crate::object_store::http::{self, ANSWER_MAX, Headers, Server, encoded, parameter};
+use crate::object_store::tokens::{Token, Tokens};
+use crate::object_store::{Error, Variables};
+use vltava_network::http::{Response, unescaped};
+use vltava_protocol::clock::Clock;
+use vltava_protocol::types::Millis;
+
+/// The version of the interface. Emulators refuse versions that are newer than they are.
+const VERSION: &str = "2023-11-03";
+/// A refusal is blamed on the clock if the store's differs by more than this. Azure allows 15 minutes.
+const SKEW_MAX_MS: u64 = 5 * 60_000;
+/// The last second that an HTTP date can express, in the year 9999.
+const SECONDS_MAX: i64 = 253_402_300_799;
+/// The standard headers in a signature, in its order.
+const SIGNED: [&str; 11] = [
+    "content-encoding",
+    "content-language",
+    "content-length",
+    "content-md5",
+    "content-type",
+    "date",
+    "if-modified-since",
+    "if-match",
+    "if-none-match",
+    "if-unmodified-since",
+    "range",
+];
+
+pub(super) struct Call<'a> {
+    pub(super) method: &'static str,
+    /// The blob's key; none for a request to the container itself.
+    pub(super) key: Option<&'a str>,
+    pub(super) query: Vec<(&'static str, String)>,
+    pub(super) headers: Headers,
+    pub(super) body: Option<Bytes>,
+    pub(super) answer_max: usize,
+}
+
+impl<'a> Call<'a> {
+    pub(super) fn new(method: &'static str, key: Option<&'a str>) -> Self {
+        let (query, headers) = (Vec::new(), Vec::new());
+        Self { method, key, query, headers, body: None, answer_max: ANSWER_MAX }
+    }
+}
+
+/// The store's answer, and its text as an error without secrets.
+pub(super) struct Answer {
+    pub(super) response: Response,
+    pub(super) refusal: String,
+}
+
+/// The authorized connection to a container.
+pub(super) struct Link {
+    pub(super) server: Server,
+    /// The path of the container, encoded, without a slash at its end.
+    path: String,
+    /// The prefix of all keys: empty, or with a slash at its end.
+    pub(super) prefix: String,
+    access: Access,
+    tokens: Option<Tokens>,
+    /// How far the store's clock is ahead, in ms.
+    skew_ms: AtomicI64,
+}
+
+impl Link {
+    pub(super) fn new(settings: &Settings, variables: &Variables) -> Result<Self, String> {
+        let (container, prefix) = http::split_place(&settings.place);
+        let (url, access) = (&settings.account.url, settings.account.access.clone());
+        let (base, container) = (url.path().trim_end_matches('/'), encoded(container));
+        // Azure's portal shows an address with the container at its end. An emulator's path is the account.
+        let is_azure = url.host().contains(".blob.");
+        if is_azure && !base.is_empty() && base != format!("/{container}") {
+            return Err(format!("the endpoint {url} names another container than {container}"));
+        }
+        let path = format!("{}/{container}", if is_azure { "" } else { base });
+        if matches!(access, Access::Sas(_)) && !http::is_private(url) {
+            tracing::warn!("the SAS token is sent unencrypted to {}: use https://", url.origin());
+        }
+        let tokens = match access {
+            Access::Bearer => Some(Tokens::azure(&settings.identity, variables)?),
+            Access::Key { .. } | Access::Sas(_) => None,
+        };
+        let server = Server::new(url.clone(), "Azure Blob Storage", tokens.is_some())?;
+        Ok(Self { server, path, prefix, access, tokens, skew_ms: 0.into() })
+    }
+
+    /// The URL under which the container's blobs are stored.
+    pub(super) fn location(&self) -> String {
+        format!("{}{}/{}", self.server.endpoint.url.origin(), self.path, encoded(&self.prefix))
+    }
+
+    /// Sends a request, and once more if another token or time may help. A busy store is a failure.
+    pub(super) async fn send(&self, call: Call<'_>) -> Result<Answer, Failure> {
+        let mut may_repeat = true;
+        loop {
+            let token = match &self.tokens {
+                Some(tokens) => Some(tokens.get().await?),
+                None => None,
+            };
+            let now = Clock::System.now().saturating_add(self.skew_ms.load(Ordering::Relaxed));
+            let response = self.send_once(&call, token.as_deref(), now).await?;
+            if answer::is_foreign(&response) {
+                return Err(self.server.foreign(&response).into());
+            }
+            self.server.note_answer();
+            let refusal = self.refusal(&response, token.as_deref());
+            if answer::is_busy(&response) {
+                let (error, pause) = (Error::Unavailable(refusal), response.retry_after());
+                return Err(Failure { error, pause });
+            }
+            let is_corrected = std::mem::take(&mut may_repeat)
+                && answer::is_unauthenticated(&response)
+                && match self.tokens.as_ref().zip(token) {
+                    Some((tokens, refused)) => tokens.replace(&refused).await?,
+                    None => self.adopts_time(&response, now),
+                };
+            if !is_corrected {
+                return Ok(Answer { response, refusal });
+            }
+        }
+    }
+
+    /// Takes the store's time for further requests, if it is far from the time `sent` in a refused one.
+    fn adopts_time(&self, response: &Response, sent: Millis) -> bool {
+        let time = response.header("date").and_then(answer::time);
+        let Some(time) = time.filter(|time| time.abs_diff(sent) > SKEW_MAX_MS) else {
+            return false;
+        };
+        let skew_ms = time.saturating_sub(Clock::System.now());
+        self.skew_ms.store(skew_ms, Ordering::Relaxed);
+        tracing::warn!(
+            seconds = skew_ms / 1_000,
+            "the store's clock differs from this node's: signing requests with the store's time"
+        );
+        true
+    }
+
+    fn refusal(&self, response: &Response, token: Option<&Token>) -> String {
+        let secret = match &self.access {
+            Access::Sas(sas) => parameter(sas, "sig"),
+            Access::Key { .. } | Access::Bearer => token.map(Token::secret),
+        };
+        let secret = secret.unwrap_or_default();
+        match response.status {
+            200..300 => format!("the store answers {}", response.status),
+            _ => http::quoted(&answer::refusal(response), &[secret, &unescaped(secret)]),
+        }
+    }
+
+    async fn send_once(
+        &self,
+        call: &Call<'_>,
+        token: Option<&Token>,
+        now: Millis,
+    ) -> Result<Response, Error> {
+        let path = match call.key {
+            Some(key) => format!("{}/{}{}", self.path, encoded(&self.prefix), encoded(key)),
+            None => self.path.clone(),
+        };
+        let seconds = (now / 1_000).clamp(0, SECONDS_MAX).unsigned_abs();
+        let date = httpdate::fmt_http_date(UNIX_EPOCH + Duration::from_secs(seconds));
+        let (mut headers, mut query) = (call.headers.clone(), http::query(&call.query));
+        headers.extend([("x-ms-date", date), ("x-ms-version", VERSION.to_owned())]);
+        match &self.access {
+            Access::Key { account, key } => {
+                let text = text_to_sign(call, &headers, &format!("/{account}{path}"));
+                let mac = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key), text.as_bytes());
+                let signature = STANDARD.encode(mac);
+                headers.push(("authorization", format!("SharedKey {account}:{signature}")));
+            }
+            Access::Sas(sas) if query.is_empty() => query.clone_from(sas),
+            Access::Sas(sas) => query = format!("{query}&{sas}"),
+            Access::Bearer => {
+                headers.extend(token.map(|token| ("authorization", token.header().to_owned())));
+            }
+        }
+        let path = if query.is_empty() { path } else { format!("{path}?{query}") };
+        let (endpoint, body) = (&self.server.endpoint, call.body.clone());
+        http::send(endpoint, (call.method, &path), &headers, body, call.answer_max).await
+    }
+}
+
+/// The text that an account key signs. `resource` is the account's name and the encoded path.
+fn text_to_sign(call: &Call<'_>, headers: &Headers, resource: &str) -> String {
+    let length = call.body.as_ref().map(Bytes::len).filter(|length| *length > 0);
+    let standard = |name: &str| match name {
+        "content-length" => length.map(|length| length.to_string()),
+        _ => headers.iter().find(|(given, _)| *given == name).map(|(_, value)| value.clone()),
+    };
+    let sorted = |pairs: &[(&'static str, String)], prefix: &str| {
+        let mut pairs: Vec<_> = pairs.iter().filter(|(name, _)| name.starts_with(prefix)).collect();
+        pairs.sort();
+        pairs.iter().map(|(name, value)| format!("{name}:{value}")).collect::<Vec<_>>()
+    };
+    let mut lines = vec![call.method.to_owned()];
+    lines.extend(SIGNED.map(|name| standard(name).unwrap_or_default()));
+    lines.extend(sorted(headers, "x-ms-"));
+    lines.push(resource.to_owned());
+    lines.extend(sorted(&call.query, ""));
+    lines.join("\n")
+}

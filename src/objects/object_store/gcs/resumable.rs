@@ -1,0 +1,104 @@
+//! Resumable uploads: the chunks of an object go to a session in order, and the last one creates the object.
+//!
+//! The store ignores bytes that it already has, so a chunk whose answer is lost is simply sent again. No chunk has a
+//! checksum of its own: the tag of each is the CRC-32C of all bytes so far, and the object must have the last one.
+//!
+//! An upload's id is the query of the session's address. It lets anybody write the object, so no message shows it.
+
+use bytes::Bytes;
+use crc_fast::CrcAlgorithm;
+
+use super::answer::{self, Summary};
+use super::{Call, Gcs, summary};
+use crate::object_store::Error;
+use crate::object_store::backend::{Begun, Failure};
+use crate::object_store::http::parameter;
+use crate::object_store::receipt::{self, Receipt};
+
+/// The status for a chunk that does not end the upload. It is no redirection.
+const INCOMPLETE: u16 = 308;
+/// The status for an upload that was cancelled.
+const CANCELLED: u16 = 499;
+
+/// The summary of the chunks that are uploaded.
+fn uploaded(upload: &Begun) -> Summary {
+    let crc = upload.tags.last().and_then(|tag| tag.parse().ok());
+    Summary { size: upload.size, crc: crc.unwrap_or(0) }
+}
+
+impl Gcs {
+    pub(super) async fn begin_session(&self, key: &str) -> Result<String, Failure> {
+        let mut call = Call::new("POST", self.upload_path(key, "resumable"));
+        call.body = Some(Bytes::new());
+        let answer = self.send(call).await?;
+        // Only the query is taken: the bytes and the token go to the configured server, whichever host is named.
+        let query = answer.response.header("location").and_then(|url| url.split_once('?'));
+        match query.filter(|(_, query)| parameter(query, "upload_id").is_some()) {
+            Some((_, query)) if answer.response.status < 300 => Ok(query.to_owned()),
+            _ => Err(self.failure(answer).into()),
+        }
+    }
+
+    fn in_session(&self, method: &'static str, upload: &Begun, body: Bytes) -> Call {
+        let mut call = Call::new(method, format!("{}?{}", self.uploads, upload.id));
+        call.body = Some(body);
+        call
+    }
+
+    pub(super) async fn send_chunk(&self, upload: &Begun, body: Bytes) -> Result<Receipt, Failure> {
+        let (before, chunk) = (uploaded(upload), summary(&body).await?);
+        let (first, second) = (before.crc.into(), chunk.crc.into());
+        let crc = crc_fast::checksum_combine(CrcAlgorithm::Crc32Iscsi, first, second, chunk.size);
+        let after = Summary { size: before.size + chunk.size, crc: crc as u32 };
+        let total = if upload.is_ending { after.size.to_string() } else { "*".to_owned() };
+        let mut start = before.size;
+        loop {
+            let mut call =
+                self.in_session("PUT", upload, body.slice((start - before.size) as usize..));
+            let last = after.size.saturating_sub(1);
+            call.headers.push(("content-range", format!("bytes {start}-{last}/{total}")));
+            call.headers.extend(upload.is_ending.then(|| after.header()));
+            let answer = self.send(call).await?;
+            match (answer.response.status, answer::received(&answer.response)) {
+                (INCOMPLETE, Some(size)) if size == after.size && !upload.is_ending => break,
+                // The store may keep only the beginning of a chunk.
+                (INCOMPLETE, Some(size)) if start < size && size < after.size => start = size,
+                (INCOMPLETE, _) => {
+                    return Err(receipt::not_stored("it has not received the whole chunk").into());
+                }
+                (200 | 201, _)
+                    if upload.is_ending && Summary::read(&answer.response.body).is_some() =>
+                {
+                    break;
+                }
+                // An attempt whose answer was lost may have ended the session. `check_object` decides.
+                (410, _) if upload.is_ending => break,
+                (404, _) if upload.is_ending && answer::is_json_error(&answer.response) => break,
+                (404, _) if answer::is_json_error(&answer.response) => {
+                    return Err(Error::Refused(answer.refusal).into());
+                }
+                _ => return Err(self.failure(answer).into()),
+            }
+        }
+        Ok(Receipt::verified(after.crc.to_string()))
+    }
+
+    /// Fails unless the store has an object with the bytes of all chunks.
+    pub(super) async fn check_object(&self, upload: &Begun) -> Result<(), Failure> {
+        // Not retriable: the session has ended, so asking again would find the same.
+        let why = match self.describe(&upload.key).await? {
+            Some(stored) if stored == uploaded(upload) => return Ok(()),
+            Some(_) => "the stored bytes differ from those uploaded",
+            None => "the upload has ended, but the store does not have the object",
+        };
+        Err(Error::Refused(why.to_owned()).into())
+    }
+
+    pub(super) async fn cancel_session(&self, upload: &Begun) -> Result<(), Failure> {
+        let answer = self.send(self.in_session("DELETE", upload, Bytes::new())).await?;
+        match answer.response.status {
+            200..300 | 404 | 410 | CANCELLED => Ok(()),
+            _ => Err(self.failure(answer).into()),
+        }
+    }
+}
