@@ -75,7 +75,7 @@ def test_the_operator_finds_all_that_it_expects(pod: Pod) -> None:
     context.load_cert_chain(pod.root / "operator.crt", pod.root / "operator.key")
     assert json.loads(get(state, context)) == {"brokerState": 3}
     assert "brokertopicmetrics_messagesinpersec_total" in get(f"http://127.0.0.1:{pod.metrics_port}/metrics")
-    assert "has no effect" not in pod.log() and "unknown setting" not in pod.log()
+    assert not [noise for noise in ("has no effect", "unknown setting", "secures nothing") if noise in pod.log()]
 
     assert " DEBUG " not in pod.log()
     (pod.given / "log4j2.properties").write_text("rootLogger.level=DEBUG\n")

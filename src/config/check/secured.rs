@@ -80,7 +80,8 @@ pub(super) fn idle(config: &Config) -> impl Iterator<Item = String> {
         config.listeners().iter().any(has)
     };
     let is_idle = move |(key, protocol): &(&str, &str)| {
-        config.originals().contains_key(*key) && !speaks(protocol)
+        config.originals().get(*key).is_some_and(|value| !value.trim().is_empty())
+            && !speaks(protocol)
     };
     ONLY_WITH
         .into_iter()

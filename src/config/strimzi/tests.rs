@@ -25,8 +25,8 @@ fn only_settings_that_kafka_does_not_know_are_added() {
     let mut settings = map(&[FILE]);
     let warnings = complete(&mut settings, &map(&[&POD[..], &others].concat()), None);
     assert!(matches!(warnings.as_deref(), Ok([one]) if one.contains("num.partitions is ignored")));
-    let of_kafka = settings.keys().filter(|name| keys::find(keys::BROKER, name).is_some());
-    assert!(of_kafka.into_iter().all(|name| name == FILE.0));
+    let mut of_kafka = settings.keys().filter(|name| keys::find(keys::BROKER, name).is_some());
+    assert!(of_kafka.all(|name| name == FILE.0));
     assert_eq!((&*settings["healer.level"], &*settings[METRICS_LISTENER]), ("on", ":9404"));
     assert_eq!(
         settings["listener.name.strimzi-agent.ssl.truststore.certificates"],

@@ -115,6 +115,7 @@ class Pod(Process):
             "listener.security.protocol.map": "CONTROLPLANE-9090:SSL,PLAIN-9092:PLAINTEXT",
             "inter.broker.listener.name": "PLAIN-9092",
             "sasl.enabled.mechanisms": "",
+            "min.insync.replicas": "1",
             "log.dirs": f"{self.root}/data-0/kafka-log0,{self.root}/data-1/kafka-log0",
             "metadata.log.dir": f"{self.root}/data-0/kafka-log0",
             "config.providers": "strimzisecrets,maps",

@@ -104,9 +104,9 @@ impl Options<'_> {
     fn check_all_are_known(&self) -> Result<(), String> {
         let is_known =
             |key: &&str| FOLLOWED.iter().chain(&TLS).chain(&NEEDLESS).any(|it| it == key);
-        let given = self.0.options.keys().filter_map(|name| name.strip_prefix("oauth."));
+        let mut given = self.0.options.keys().filter_map(|name| name.strip_prefix("oauth."));
         let mut refused = REFUSED.into_iter().filter(|key| self.text(key).is_some());
-        let unknown = refused.next().or(given.into_iter().find(|key| !is_known(key)));
+        let unknown = refused.next().or(given.find(|key| !is_known(key)));
         if let Some(key) = unknown {
             return Err(format!(
                 "oauth.{key} is not supported, and without it the listener could accept tokens that Kafka refuses"
