@@ -251,6 +251,9 @@ pub(super) async fn fill_new_brokers(job: &Job, cluster: &mut Cluster) -> Result
         return Ok(());
     }
     let targets = vltava_planner::plan(&layout, &goal).targets;
+    if targets.is_empty() {
+        return Ok(());
+    }
     say(&format!("moving {} to {}\n", counted(targets.len(), "partition"), list(&goal.onto)));
     moving::carry_out(cluster, &layout, &targets, job.plan.throttle).await?;
     moving::elect(cluster, &targets.into_keys().collect()).await
