@@ -84,7 +84,7 @@ impl BadToken {
 /// The way in which a listener checks tokens.
 pub(super) enum Validator {
     Unsecured(unsecured::Validator),
-    Signed(signed::Validator),
+    Signed(Box<signed::Validator>),
 }
 
 /// The result of validating the client's first OAUTHBEARER message.
@@ -103,9 +103,10 @@ impl Validator {
     pub(super) fn load(module: &Module, settings: Lookup<'_>) -> Result<Self, String> {
         let class = settings(Mechanism::OAuthBearer, "sasl.server.callback.handler.class");
         let class = class.as_deref().map(|class| class.strip_prefix(PACKAGE).unwrap_or(class));
+        let boxed = |validator| Self::Signed(Box::new(validator));
         match class {
             None if source::setting(settings, signed::KEYS_URL).is_some() => {
-                signed::Validator::load(module, settings).map(Self::Signed)
+                signed::Validator::load(module, settings).map(boxed)
             }
             None if !module.options.keys().any(|option| option.starts_with("unsecured")) => {
                 Err(format!("OAUTHBEARER needs {} to check tokens", signed::KEYS_URL))
@@ -117,8 +118,8 @@ impl Validator {
             Some(
                 "OAuthBearerValidatorCallbackHandler"
                 | "secured.OAuthBearerValidatorCallbackHandler",
-            ) => signed::Validator::load(module, settings).map(Self::Signed),
-            Some(vltava_config::strimzi::OAUTH_HANDLER) => strimzi::load(module).map(Self::Signed),
+            ) => signed::Validator::load(module, settings).map(boxed),
+            Some(vltava_config::strimzi::OAUTH_HANDLER) => strimzi::load(module).map(boxed),
             Some(class) => Err(format!(
                 "OAUTHBEARER cannot use the Java class {class} of sasl.server.callback.handler.class"
             )),
