@@ -3,30 +3,46 @@
 use std::collections::BTreeSet;
 
 use super::{BATCH, Ended, Round, at_source, in_this_cluster, machine};
-use vltava_client::ClientError;
 use vltava_client::admin::acls;
 use vltava_client::admin::quotas::{self, Quota};
+use vltava_client::admin::settings::{self, BROKER};
+use vltava_client::{ClientError, Cluster};
 use vltava_metadata::quotas::QuotaEntity;
 use vltava_protocol::acl::Acl;
-use vltava_protocol::principal::ROLE;
+use vltava_protocol::principal::{ROLE, is_group_or_role};
 
 const DENY: i8 = 2;
 /// The most pairs of an ALLOW and a DENY ACL that one sync round compares.
 const PAIRS_MAX: usize = 10_000_000;
 
-/// The source's ACLs that this cluster lacks: those to copy, and the denials that will not hold here.
-async fn missing_acls(round: &mut Round<'_>) -> Result<(Vec<Acl>, Vec<Acl>), ClientError> {
+/// Whether the source may apply ACLs for groups to their members, as Confluent's authorizers do too. Apache Kafka only
+/// stores them. A source that does not show its settings may.
+async fn may_have_groups(source: &mut Cluster) -> Result<bool, ClientError> {
+    const KEYS: [&str; 2] = ["authorizer.groups.enable", "authorizer.class.name"];
+    let id = source.node_ids().await?.first().copied().unwrap_or_default().to_string();
+    let Ok(found) = settings::values(source, BROKER, &id, &KEYS).await else { return Ok(true) };
+    let [enabled, class] = KEYS.map(|key| found.get(key).cloned().flatten().unwrap_or_default());
+    Ok(enabled.trim().eq_ignore_ascii_case("true") || class.contains("confluent"))
+}
+
+/// The source's ACLs that this cluster lacks: those to copy, and the denials that will not hold here. The flag says
+/// whether groups count in either cluster.
+async fn missing_acls(round: &mut Round<'_>) -> Result<(Vec<Acl>, Vec<Acl>, bool), ClientError> {
     let theirs = acls::describe(&mut round.source, acls::any()).await?;
+    let has_groups = round.context.config.load().authorizer_groups_enable();
+    let names_groups = theirs.iter().any(|acl| is_group_or_role(&acl.principal));
+    let groups_count =
+        has_groups || names_groups && Box::pin(may_have_groups(&mut round.source)).await?;
     let (image, filter) = (round.context.image(), round.link.filter("acls"));
     let (mut missing, mut left_out) = (Vec::new(), Vec::new());
     let lacking =
         theirs.iter().filter(|acl| acl.permission_type != DENY && !image.acls.contains(acl));
     let incomplete_roles: BTreeSet<String> =
         lacking.filter_map(Acl::bound_role).map(|role| format!("{ROLE}{role}")).collect();
-    let has_groups = round.context.config.load().authorizer_groups_enable();
     for acl in theirs.into_iter().filter(|acl| acl.bound_role().is_none()) {
         // A denial for a role holds only for those who have the role here too.
-        if acl.is_group_denial() && (!has_groups || incomplete_roles.contains(&acl.principal)) {
+        let holds_here = has_groups && !incomplete_roles.contains(&acl.principal);
+        if groups_count && acl.is_group_denial() && !holds_here {
             left_out.push(acl.clone());
         }
         if machine::is_acl_wanted(&acl, &filter) {
@@ -36,11 +52,11 @@ async fn missing_acls(round: &mut Round<'_>) -> Result<(Vec<Acl>, Vec<Acl>), Cli
             left_out.push(acl);
         }
     }
-    Ok((missing, left_out))
+    Ok((missing, left_out, groups_count))
 }
 
 pub(super) async fn copy_acls(round: &mut Round<'_>) -> Ended {
-    let (missing, left_out) = missing_acls(round).await.map_err(at_source)?;
+    let (missing, left_out, groups_count) = missing_acls(round).await.map_err(at_source)?;
     let (denials, mut grants): (Vec<_>, Vec<_>) =
         missing.into_iter().partition(|acl| acl.permission_type == DENY);
     // Creates DENY ACLs first: an ALLOW without the DENY that narrows it would allow more than the source does.
@@ -52,10 +68,10 @@ pub(super) async fn copy_acls(round: &mut Round<'_>) -> Ended {
         return Err("The ACL filter excludes too many of the source's DENY entries.".to_owned());
     }
     grants.retain(|grant| {
-        let denial = left_out.iter().find(|denial| machine::narrows(denial, grant));
+        let denial = left_out.iter().find(|denial| machine::narrows(denial, grant, groups_count));
         if let Some(denial) = denial {
             let name = &denial.resource_name;
-            let why = match denial.is_group_denial() {
+            let why = match groups_count && denial.is_group_denial() {
                 true => format!(
                     "The DENY entry of {} on '{name}' restricts this grant, and would not hold here. It needs \
                      authorizer.groups.enable, the filter's consent, and for a role the source's members.",

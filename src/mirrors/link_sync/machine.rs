@@ -105,14 +105,16 @@ pub(super) fn is_acl_wanted(acl: &Acl, filter: &Filter) -> bool {
         && filter.matches(&acl.resource_name)
 }
 
-/// Whether `denial` may refuse something that `grant` allows.
-pub(super) fn narrows(denial: &Acl, grant: &Acl) -> bool {
+/// Whether `denial` may refuse something that `grant` allows. `has_groups`: whether either cluster applies ACLs for
+/// groups and roles to their members.
+pub(super) fn narrows(denial: &Acl, grant: &Acl, has_groups: bool) -> bool {
     let covers = |wide: &Acl, other: &Acl| match wide.pattern_type {
         PREFIXED => other.resource_name.starts_with(wide.resource_name.as_str()),
         _ => wide.resource_name == "*" || wide.resource_name == other.resource_name,
     };
     // Anybody may be in a group.
-    let is_of_all = |acl: &Acl| acl.principal == "User:*" || is_group_or_role(&acl.principal);
+    let is_of_all =
+        |acl: &Acl| acl.principal == "User:*" || has_groups && is_group_or_role(&acl.principal);
     denial.resource_type == grant.resource_type
         && (covers(denial, grant) || covers(grant, denial))
         && (denial.principal == grant.principal || is_of_all(denial) || is_of_all(grant))
@@ -175,13 +177,15 @@ mod tests {
             operation,
             ..Acl::default()
         };
+        let (of_group, of_user) = (acl("*", 3, "Group:g", 3), acl("orders", 3, "User:b", 3));
+        assert!(narrows(&of_group, &of_user, true) && !narrows(&of_group, &of_user, false));
         let grant = acl("orders", PREFIXED, "User:*", 3);
-        assert!(narrows(&acl("*", 3, "User:a", ALL), &grant));
-        assert!(narrows(&acl("ord", PREFIXED, "User:a", 3), &grant));
-        assert!(narrows(&acl("orders-secret", 3, "User:a", 3), &grant));
-        assert!(!narrows(&acl("ord", 3, "User:a", 3), &grant));
-        assert!(!narrows(&acl("*", 3, "User:a", 4), &grant));
-        assert!(!narrows(&acl("*", 3, "User:a", 3), &acl("orders", 3, "User:b", 3)));
+        assert!(narrows(&acl("*", 3, "User:a", ALL), &grant, true));
+        assert!(narrows(&acl("ord", PREFIXED, "User:a", 3), &grant, true));
+        assert!(narrows(&acl("orders-secret", 3, "User:a", 3), &grant, true));
+        assert!(!narrows(&acl("ord", 3, "User:a", 3), &grant, true));
+        assert!(!narrows(&acl("*", 3, "User:a", 4), &grant, true));
+        assert!(!narrows(&acl("*", 3, "User:a", 3), &acl("orders", 3, "User:b", 3), true));
     }
 
     #[test]
