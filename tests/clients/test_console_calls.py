@@ -1,4 +1,4 @@
-"""The console's search by a field and its changes of schemas, by the calls of its pages."""
+"""The console's searches and its changes of schemas, by the calls of its pages."""
 
 import json
 from collections.abc import Iterator
@@ -17,6 +17,12 @@ SCHEMA = json.dumps({"type": "record", "name": "Item", "fields": FIELDS})
 def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[AccessNode]:
     with AccessNode(tmp_path_factory.mktemp("calls")) as node:
         yield node
+
+
+def producer_of(node: AccessNode) -> Producer:
+    login = {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "PLAIN"}
+    login |= {"sasl.username": "admin", "sasl.password": "admin"}
+    return Producer({"bootstrap.servers": f"127.0.0.1:{node.port}", **login})
 
 
 def avro(schema_id: int, *texts: str) -> bytes:
@@ -40,6 +46,7 @@ def found(console: Console, start: str, **search: Any) -> tuple[list[tuple[int, 
         reasons |= {page["skipped"]} - {None}
         if page["over"]:
             return sorted(places), reasons
+        assert page[onward] != asked.get("edges"), "the search does not advance"
         asked = {"from": onward, "edges": page[onward]}
 
 
@@ -47,9 +54,7 @@ def test_a_search_by_field_finds_each_match_once(node: AccessNode) -> None:
     admin = node.console("admin")
     node.web("admin").create("items", 2)
     schema_id = admin.ask("schema-register", subject="items-value", type="AVRO", schema=SCHEMA).body["id"]
-    login = {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "PLAIN"}
-    login |= {"sasl.username": "admin", "sasl.password": "admin"}
-    producer = Producer({"bootstrap.servers": f"127.0.0.1:{node.port}", **login})
+    producer = producer_of(node)
     # Avro and plain JSON in turns, and more bytes than are decoded at once.
     places = [(partition, offset) for partition in (0, 1) for offset in range(600)]
     for partition, offset in places:
@@ -66,6 +71,16 @@ def test_a_search_by_field_finds_each_match_once(node: AccessNode) -> None:
     assert producer.flush(60) == 0
     matches, reasons = found(admin, "oldest", field="kind", find="nothing")
     assert matches == [] and "999" in reasons.pop()
+
+
+def test_a_backward_search_advances_through_large_records(node: AccessNode) -> None:
+    node.web("admin").create("large", 1)
+    producer = producer_of(node)
+    # More bytes than one call reads, in fewer records than its first range has.
+    for offset in range(700):
+        producer.produce("large", (b"needle" if offset in (3, 690) else b"") + b"x" * 100_000, partition=0)
+    assert producer.flush(60) == 0
+    assert found(node.console("admin"), "newest", topic="large", find="needle") == ([(0, 3), (0, 690)], set())
 
 
 def test_changes_of_schemas_need_their_rights(node: AccessNode) -> None:

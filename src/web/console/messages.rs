@@ -26,7 +26,7 @@ use vltava_protocol::wire::records::{BatchBuilder, Record, RecordHeader};
 use vltava_schemas::catalog::Part;
 
 const RECORDS_MAX: usize = 50;
-/// A search reads no more bytes than this.
+/// A search reads no more bytes than this, unless it has to start again with shorter ranges.
 const BYTES_MAX: usize = 64 << 20;
 /// How many bytes of a key or a value are shown in a list, and in the view of one record.
 const LISTED_BYTES: usize = 2 << 10;
@@ -185,6 +185,11 @@ pub(super) async fn search(
         for stretch in stretches {
             edges.insert(stretch.partition, stretch.edge());
             records.extend(stretch.into_records());
+        }
+        // A backward search passes only whole ranges. If none fits into the budget, it would never advance.
+        if budget == 0 && span > 1 && edges == first {
+            span = (span / 16).max(1);
+            (span_max, budget) = (span, BYTES_MAX);
         }
         // Widen the next offset range: transactions and compaction leave gaps without records.
         span = span.saturating_mul(4).min(span_max);
