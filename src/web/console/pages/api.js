@@ -11,7 +11,14 @@ let token = sessionStorage.getItem(KEY) ?? "";
 /** Has the page show the login; set by main.js. */
 export const events = new EventTarget();
 
-/** Asks the console. Numbers beyond 2^53 are BigInts in both directions. Throws an error with the text for the reader, and the code. */
+/**
+ * Asks the console. Numbers beyond 2^53 are BigInts in both directions. Throws an error with the text for the reader,
+ * and the code.
+ * @template {keyof Answers} Name
+ * @param {Name} name
+ * @param {object} body
+ * @returns {Promise<Answers[Name]>}
+ */
 export async function call(name, body = {}) {
   const sent = token;
   let response;
@@ -29,6 +36,7 @@ export async function call(name, body = {}) {
   const isJson = response.headers.get("Content-Type")?.startsWith("application/json");
   const answer = isJson ? parse(text) : { message: text };
   if (response.ok) return answer;
+  /** @type {Error & { code?: string }} */
   const error = new Error(answer.message || answer.error);
   error.code = answer.error;
   // A late refusal of an earlier session does not end the present one.
@@ -41,11 +49,15 @@ export async function session() {
   return keep(await call("session"));
 }
 
-/** `proof` has a user and a password, a token, or the answer of an identity provider. */
+/**
+ * `proof` has a user and a password, a token, or the answer of an identity provider.
+ * @param {object} proof
+ */
 export async function login(proof) {
   return keep(await call("login", proof));
 }
 
+/** @param {Session} known */
 function keep(known) {
   token = known.token ?? "";
   sessionStorage.setItem(KEY, token);

@@ -10,11 +10,15 @@ const TABS = [["settings", "Settings"], ["loggers", "Log levels"]];
 /** The free shares of a disk below which it is shown in yellow, and in red. */
 const [FREE_WARN, FREE_BAD] = [0.2, 0.05];
 
+/** @param {Cluster} cluster */
 function quorum({ quorum }) {
   if (quorum.error) return h("p", { class: "faint" }, quorum.message);
+  /** @type {(name: string) => (one: Voter) => Voter & { role: string }} */
   const role = (name) => (one) => ({ ...one, role: one.replicaId === quorum.leaderId ? "leader" : name });
   const rows = [...quorum.currentVoters.map(role("voter")), ...quorum.observers.map(role("observer"))];
+  /** @param {Voter} one */
   const silence = (one) => (one.lastFetchTimestamp > 0 ? duration(Math.max(0, Date.now() - one.lastFetchTimestamp)) : "–");
+  /** @type {Column<Voter & { role: string }>[]} */
   const columns = [
     { title: "Node", value: (one) => one.replicaId, number: true },
     { title: "Role", value: (one) => one.role },
@@ -27,6 +31,10 @@ function quorum({ quorum }) {
     table({ label: "nodes of the quorum", columns, rows })];
 }
 
+/**
+ * @param {BrokerDisks} broker
+ * @param {LogDir} dir
+ */
 function disk(broker, dir) {
   const free = dir.total > 0 ? Number(dir.usable) / Number(dir.total) : null;
   const meter = free !== null && h("meter", { min: 0, max: 1, low: FREE_BAD, high: FREE_WARN, optimum: 1, value: free, "aria-label": "Free" });
@@ -42,18 +50,24 @@ async function disks() {
   const rows = brokers.flatMap((broker) => (broker.error
     ? h("tr", {}, h("td", { class: "number" }, broker.id), h("td", { colspan: 4, class: "bad" }, broker.error))
     : broker.dirs.map((dir) => disk(broker, dir))));
+  /** @type {[string, boolean?][]} */
   const titles = [["Broker", true], ["Log directory"], ["Partitions", true], ["Size", true], ["Free", true]];
   const head = titles.map(([title, isNumber]) => h("th", { scope: "col", class: isNumber && "number" }, title));
   return h("div", { class: "scroll" }, h("table", { "aria-label": "disks" }, h("thead", {}, h("tr", {}, head)), h("tbody", {}, rows)));
 }
 
-/** The words and the colours for the healer's decisions. */
+/**
+ * The words and the colours for the healer's decisions.
+ * @type {Record<string, string[]>}
+ */
 const DECISIONS = { waits: ["waits", "warn"], stuck: ["is stuck", "bad"], moves: ["moves", "good"], suggests: ["suggests", "warn"], did: ["earlier", "faint"] };
 
 async function healer() {
+  /** @type {Answers["healer"]} */
   const { lines, message } = await call("healer").catch((error) => ({ message: error.message }));
   if (!lines?.length) return h("p", { class: "faint" }, message ?? "");
   const [state, ...rows] = lines;
+  /** @type {Column<Decision>[]} */
   const columns = [
     { title: "Decision", value: (one) => one.kind, show: (one) => h("span", { class: DECISIONS[one.kind]?.[1] }, DECISIONS[one.kind]?.[0]) },
     { title: "Subject", value: (one) => one.detail },
@@ -65,6 +79,7 @@ async function healer() {
 
 async function all() {
   const cluster = await call("cluster");
+  /** @type {Column<Broker>[]} */
   const columns = [
     { title: "Broker", value: (broker) => broker.id, show: (broker) => link(`Broker ${broker.id}`, "brokers", broker.id) },
     { title: "Address", value: (broker) => `${broker.host}:${broker.port}` },
@@ -75,6 +90,11 @@ async function all() {
   return [panel("Brokers", table({ label: "brokers", columns, rows: cluster.brokers })), panel("Quorum", quorum(cluster))];
 }
 
+/**
+ * @param {HTMLElement} main
+ * @param {string[]} path
+ * @param {AbortSignal} signal
+ */
 export async function show(main, [id, tab = "settings"], signal) {
   if (id) {
     main.append(h("h1", {}, `Broker ${id}`), tabs(TABS, tab, "brokers", id));

@@ -2,9 +2,11 @@
 
 import { fault, h } from "./dom.js";
 
+/** @param {Field} field */
 function control(field) {
   const attributes = { name: field.name, value: field.value, required: field.required, placeholder: field.placeholder };
   if (field.options) {
+    /** @param {string} one */
     const option = (one) => h("option", { value: one }, one);
     return h("select", attributes, field.options.map(option));
   }
@@ -15,8 +17,11 @@ function control(field) {
 /**
  * Asks for `fields` and calls `run` with their texts. The dialog stays open with the reason if that fails. Returns
  * whether it was done. `content(values)` may show more below the fields.
+ * @param {Question} question
+ * @returns {Promise<boolean>}
  */
 export function ask({ title, text, fields = [], submit, danger, run }) {
+  /** @type {[Field, Control | HTMLTextAreaElement][]} */
   const controls = fields.map((field) => [field, control(field)]);
   const message = h("div");
   const button = h("button", { class: danger ? "danger" : "main" }, submit);
@@ -25,9 +30,11 @@ export function ask({ title, text, fields = [], submit, danger, run }) {
     h("label", {}, field.label, input, field.hint && h("small", {}, field.hint)));
   const form = h("form", { onsubmit: send }, h("h2", {}, title), text && h("p", {}, text),
     h("div", { class: "fields" }, labels), message, h("div", { class: "bar" }, cancel, button));
+  /** @type {HTMLDialogElement} */
   const dialog = h("dialog", { "aria-label": title }, form);
   let isDone = false;
 
+  /** @param {Event} event */
   async function send(event) {
     event.preventDefault();
     button.disabled = true;
@@ -40,7 +47,7 @@ export function ask({ title, text, fields = [], submit, danger, run }) {
         isDone = true;
         dialog.close();
       }
-    } catch (error) {
+    } catch (/** @type {any} */ error) {
       message.replaceChildren(fault(error));
     }
     button.disabled = false;

@@ -1,62 +1,97 @@
 // Makes elements. Texts become text nodes: no string is ever read as markup.
 
-/** An element with attributes (`on…` are listeners) and children: elements, texts, or lists of them. */
+/**
+ * An element with attributes (`on…` are listeners) and children: elements, texts, or lists of them.
+ * @template {keyof HTMLElementTagNameMap} Name
+ * @param {Name} name
+ * @param {Attributes} attributes
+ * @param {...Child} children
+ */
 export function h(name, attributes = {}, ...children) {
   return fill(document.createElement(name), attributes, children);
 }
 
-/** The same for drawings. */
+/**
+ * The same for drawings.
+ * @param {string} name
+ * @param {Attributes} attributes
+ * @param {...Child} children
+ */
 export function svg(name, attributes = {}, ...children) {
   return fill(document.createElementNS("http://www.w3.org/2000/svg", name), attributes, children);
 }
 
+/**
+ * @template {HTMLElement | SVGElement} Made
+ * @param {Made} element
+ * @param {Record<string, any>} attributes
+ * @param {any[]} children
+ */
 function fill(element, attributes, children) {
+  /** @param {unknown} one */
   const isThere = (one) => one !== undefined && one !== null && one !== false;
   element.append(...children.flat(Infinity).filter(isThere));
   for (const [name, value] of Object.entries(attributes)) {
     if (!isThere(value)) continue;
     if (name.startsWith("on")) element.addEventListener(name.slice(2), value);
-    else if (name === "value") element.value = value;
+    else if (name === "value") /** @type {HTMLInputElement} */ (element).value = value;
     else element.setAttribute(name, value === true ? "" : value);
   }
   return element;
 }
 
-/** A link within the console. The parts of its path may be any text. */
+/**
+ * A link within the console. The parts of its path may be any text.
+ * @param {string} text
+ * @param {...(string | number)} path
+ */
 export function link(text, ...path) {
   return h("a", { href: to(...path) }, text);
 }
 
+/** @param {...(string | number)} path */
 export function to(...path) {
   return `#/${path.map(encodeURIComponent).join("/")}`;
 }
 
-/** A short message that goes by itself. */
+/**
+ * A short message that goes by itself.
+ * @param {string} text
+ */
 export function note(text) {
   const shown = h("div", {}, text);
-  document.getElementById("notes").append(shown);
+  /** @type {HTMLElement} */ (document.getElementById("notes")).append(shown);
   setTimeout(() => shown.remove(), 6000);
 }
 
-/** Redraws a part of the page. The focus stays on the control of the same name. */
+/**
+ * Redraws a part of the page. The focus stays on the control of the same name.
+ * @param {HTMLElement} place
+ * @param {Action} draw
+ */
 export function redraw(place, draw) {
+  /** @param {Element} element */
   const name = (element) => element.getAttribute("aria-label") ?? element.textContent;
   const focused = place.contains(document.activeElement) && document.activeElement;
   draw();
   if (!focused || place.contains(focused)) return;
   const same = [...place.querySelectorAll(focused.tagName)].find((element) => name(element) === name(focused));
-  same?.focus();
+  /** @type {HTMLElement | undefined} */ (same)?.focus();
 }
 
-/** A part of a page that comes when its data has come, or says why it does not. */
+/**
+ * A part of a page that comes when its data has come, or says why it does not.
+ * @param {() => Child | Promise<Child>} make
+ * @param {string} placeholder
+ */
 export function later(make, placeholder = "Loading …") {
-  const place = h("div", { "aria-busy": true }, h("p", { class: "faint" }, placeholder));
+  const place = /** @type {Later} */ (h("div", { "aria-busy": true }, h("p", { class: "faint" }, placeholder)));
   let open = 0;
   const show = async () => {
     open += 1;
     try {
-      place.replaceChildren(...[await make()].flat().filter(Boolean));
-    } catch (error) {
+      place.replaceChildren(.../** @type {(Node | string)[]} */ ([await make()].flat().filter(Boolean)));
+    } catch (/** @type {any} */ error) {
       place.replaceChildren(fault(error));
     }
     open -= 1;
@@ -69,22 +104,38 @@ export function later(make, placeholder = "Loading …") {
   return place;
 }
 
+/** @param {Error} error */
 export function fault(error) {
   return h("p", { class: "fault", role: "alert" }, error.message);
 }
 
-/** Repeats `work` until the reader leaves the page. */
+/**
+ * Repeats `work` until the reader leaves the page.
+ * @param {number} ms
+ * @param {AbortSignal} signal
+ * @param {Action} work
+ */
 export function every(ms, signal, work) {
   const timer = setInterval(() => document.hidden || work(), ms);
   signal.addEventListener("abort", () => clearInterval(timer));
 }
 
-/** A panel with a title. */
+/**
+ * A panel with a title.
+ * @param {string} title
+ * @param {...Child} children
+ */
 export function panel(title, ...children) {
   return h("section", { class: "panel" }, title && h("h2", {}, title), ...children);
 }
 
+/**
+ * @param {string[][]} known
+ * @param {string} current
+ * @param {...(string | number)} path
+ */
 export function tabs(known, current, ...path) {
+  /** @param {string[]} tab */
   const tab = ([name, title]) =>
     h("a", { href: to(...path, name), "aria-current": name === current && "page" }, title);
   return h("nav", { class: "tabs", "aria-label": "Parts of this page" }, known.map(tab));

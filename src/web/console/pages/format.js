@@ -4,30 +4,48 @@ import { indent } from "./json.js";
 
 const grouped = new Intl.NumberFormat("en", { maximumFractionDigits: 1 });
 
+/** @param {Maybe<Long>} value */
 export function number(value) {
   return value === null || value === undefined ? "–" : grouped.format(value);
 }
 
-/** `a − b` of whole numbers of any size; null if one is missing. */
+/**
+ * `a − b` of whole numbers of any size; null if one is missing.
+ * @param {Maybe<Long>} a
+ * @param {Maybe<Long>} b
+ */
 export function difference(a, b) {
-  return (a ?? null) === null || (b ?? null) === null ? null : BigInt(a) - BigInt(b);
+  return (a ?? null) === null || (b ?? null) === null
+    ? null
+    : BigInt(/** @type {Long} */ (a)) - BigInt(/** @type {Long} */ (b));
 }
 
-/** The order of two numbers, either of which may be a BigInt. */
+/**
+ * The order of two numbers, either of which may be a BigInt.
+ * @param {Long} a
+ * @param {Long} b
+ */
 export function ascending(a, b) {
-  return (a > b) - (a < b);
+  return /** @type {any} */ (a > b) - /** @type {any} */ (a < b);
 }
 
-/** `1 topic`, `2 topics`. */
+/**
+ * `1 topic`, `2 topics`.
+ * @param {number} value
+ * @param {string} word
+ */
 export function count(value, word) {
   return `${number(value)} ${word}${value === 1 ? "" : "s"}`;
 }
 
+/** @param {number} value */
 export function short(value) {
-  const [size, unit] = [[1e9, " G"], [1e6, " M"], [1e4, " k"]].find(([size]) => value >= size) ?? [1, ""];
+  const [size, unit] = /** @type {const} */ ([[1e9, " G"], [1e6, " M"], [1e4, " k"]])
+    .find(([size]) => value >= size) ?? [1, ""];
   return number(size === 1e4 ? value / 1e3 : value / size) + unit;
 }
 
+/** @param {Maybe<Long>} value */
 export function bytes(value) {
   if (value === null || value === undefined || value < 0) return "–";
   let [size, unit] = [Number(value), 0];
@@ -38,6 +56,7 @@ export function bytes(value) {
   return `${grouped.format(size)} ${["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"][unit]}`;
 }
 
+/** @param {number} ms */
 export function duration(ms) {
   const seconds = Math.floor(ms / 1000);
   const [minutes, hours] = [Math.floor(seconds / 60), Math.floor(seconds / 3600)];
@@ -47,21 +66,32 @@ export function duration(ms) {
   return `${Math.floor(hours / 24)} d ${hours % 24} h`;
 }
 
-/** A time in this browser's zone. A timestamp that is no such time, such as one in nanoseconds, stays a number. */
+/**
+ * A time in this browser's zone. A timestamp that is no such time, such as one in nanoseconds, stays a number.
+ * @param {Maybe<Long>} ms
+ */
 export function time(ms) {
   if (ms === null || ms === undefined || ms === -1) return "–";
   if (ms < 0 || ms >= Date.UTC(10000, 0)) return String(ms);
+  /** @param {number} value */
   const two = (value, digits = 2) => String(value).padStart(digits, "0");
-  const at = new Date(ms);
+  const at = new Date(/** @type {number} */ (ms));
   const day = `${at.getFullYear()}-${two(at.getMonth() + 1)}-${two(at.getDate())}`;
   return `${day} ${two(at.getHours())}:${two(at.getMinutes())}:${two(at.getSeconds())}.${two(at.getMilliseconds(), 3)}`;
 }
 
-/** The bytes of a key, a value or a header. */
+/**
+ * The bytes of a key, a value or a header.
+ * @param {Piece} piece
+ */
 export function decode(piece) {
   return Uint8Array.from(atob(piece.data), (letter) => letter.charCodeAt(0));
 }
 
+/**
+ * @param {Uint8Array} data
+ * @param {boolean} isPart
+ */
 function strictText(data, isPart) {
   try {
     // The cut may have split a letter.
@@ -71,12 +101,18 @@ function strictText(data, isPart) {
   }
 }
 
-/** Whether the console has sent only the beginning of the bytes. */
+/**
+ * Whether the console has sent only the beginning of the bytes.
+ * @param {Maybe<Piece>} piece
+ */
 export function isCut(piece) {
-  return Boolean(piece) && atob(piece.data).length < piece.size;
+  return Boolean(piece) && atob(/** @type {Piece} */ (piece).data).length < /** @type {Piece} */ (piece).size;
 }
 
-/** Sixteen bytes a line: their place, their numbers, and the letters among them. */
+/**
+ * Sixteen bytes a line: their place, their numbers, and the letters among them.
+ * @param {Uint8Array} data
+ */
 export function hex(data) {
   const lines = [];
   for (let at = 0; at < data.length; at += 16) {
@@ -88,17 +124,25 @@ export function hex(data) {
   return lines.join("\n");
 }
 
-/** The text of the first bytes of `size`, or null where they are to be shown as numbers. */
+/**
+ * The text of the first bytes of `size`, or null where they are to be shown as numbers.
+ * @param {Uint8Array} data
+ * @param {number} size
+ * @param {string} as
+ */
 function textOf(data, size, as) {
   if (as === "hex") return null;
   const text = strictText(data, data.length < size);
   if (as === "text") return text ?? new TextDecoder("utf-8", { ignoreBOM: true }).decode(data);
+  // eslint-disable-next-line no-control-regex -- control characters tell binary data from text
   return as === "auto" && /[\u0000-\u0008\u000b\u000c\u000e-\u001f\u007f]/.test(text ?? "") ? null : text;
 }
 
 /**
  * Bytes as the reader wants them: `auto`, `text`, `json` or `hex`. With `auto`, JSON is laid out, and bytes that are no
  * text are shown as numbers.
+ * @param {Piece} piece
+ * @param {string} as
  */
 export function read(piece, as = "auto") {
   const data = decode(piece);
@@ -107,7 +151,11 @@ export function read(piece, as = "auto") {
   return as === "text" ? text : indent(text) ?? text;
 }
 
-/** The beginning of the same, on one line. */
+/**
+ * The beginning of the same, on one line.
+ * @param {Piece} piece
+ * @param {string} as
+ */
 export function preview(piece, as) {
   const data = decode(piece).subarray(0, 300);
   const text = textOf(data, piece.size, as === "json" ? "auto" : as);

@@ -13,15 +13,22 @@ import { integer, moment } from "./typed.js";
 /** No topic has a space in its name. */
 const ALL_TOPICS = "all topics";
 
-/** A group without members is healthy as long as no records wait for it. */
+/**
+ * A group without members is healthy as long as no records wait for it.
+ * @param {string} text
+ * @param {Maybe<Long>} lag
+ */
 function state(text, lag) {
-  const kind = { stable: "good", empty: lag > 0 ? "warn" : "faint" }[text.toLowerCase()];
+  const kind = { stable: "good", empty: /** @type {Long} */ (lag) > 0 ? "warn" : "faint" }[text.toLowerCase()];
   return h("span", { class: kind ?? "warn" }, text);
 }
 
+/** @param {AbortSignal} signal */
 async function list(signal) {
   const { groups } = await call("groups");
+  /** @param {Group} group */
   const lag = (group) => samples.latest(`lag:${group.group}`);
+  /** @type {Column<Group>[]} */
   const columns = [
     { title: "Group", value: (group) => group.group, show: (group) => link(group.group, "groups", group.group) },
     { title: "State", value: (group) => group.state, show: (group) => state(group.state, lag(group)) },
@@ -34,6 +41,7 @@ async function list(signal) {
   return shown;
 }
 
+/** @param {ResetPlan} answer */
 function plan({ offsets }) {
   const rows = offsets.map((row) => h("tr", {}, h("td", {}, `${row.topic}-${row.partition}`),
     h("td", { class: "number" }, number(row.old)), h("td", { class: "number" }, number(row.new))));
@@ -41,7 +49,11 @@ function plan({ offsets }) {
   return h("div", { class: "scroll" }, h("table", {}, h("thead", {}, h("tr", {}, titles)), h("tbody", {}, rows)));
 }
 
-/** Asks twice: the first answer shows the new offsets, the second commits them. */
+/**
+ * Asks twice: the first answer shows the new offsets, the second commits them.
+ * @param {string} group
+ * @param {string[]} topics
+ */
 async function reset(group, topics) {
   const fields = [
     { name: "topic", label: "Topic", options: [ALL_TOPICS, ...topics] },
@@ -51,8 +63,10 @@ async function reset(group, topics) {
       hint: "Needed for offset, shift and time. A time is in this browser's zone" },
   ];
   let shown = "";
+  /** @param {Texts} values */
   const run = async ({ topic, partition, to, at }) => {
-    const value = { offset: integer, shift: integer, time: moment }[to]?.(at) ?? 0;
+    const value = /** @type {Record<string, (text: string) => Long>} */ (
+      { offset: integer, shift: integer, time: moment })[to]?.(at) ?? 0;
     if (to === "offset" && value < 0) throw new Error("An offset cannot be negative. Choose shift to go back.");
     const asked = { group, topic: topic === ALL_TOPICS ? null : topic, partition: partition === "" ? null : Number(partition), to, at: value };
     const text = stringify(asked);
@@ -65,6 +79,7 @@ async function reset(group, topics) {
   if (await ask({ title: "Reset offsets", text, fields, submit: "Reset", run })) note("The offsets are committed.");
 }
 
+/** @param {string} group */
 async function remove(group) {
   const text = `${group} and its offsets are deleted.`;
   if (!await ask({ title: "Delete the group", text, submit: "Delete", danger: true, run: () => call("group-delete", { group }) })) return;
@@ -72,27 +87,35 @@ async function remove(group) {
   location.hash = to("groups");
 }
 
+/** @param {string} name */
 async function describe(name) {
   const group = await call("group", { group: name });
   const lag = group.offsets.reduce((sum, row) => sum + BigInt(row.lag ?? 0), 0n);
   const isPartial = group.offsets.some((row) => row.committed !== null && row.end === null);
   const topics = [...new Set(group.offsets.map((row) => row.topic))];
   const clients = new Map(group.members.map((member) => [member.id, member.client]));
+  /** @param {Member} member */
   const partitions = (member) => Object.entries(member.partitions).map(([topic, some]) => `${topic}: ${some.join(", ")}`).join("; ");
+  /** @type {Column<Member>[]} */
   const members = [
     { title: "Member", value: (member) => member.id },
     { title: "Client", value: (member) => member.client },
     { title: "Host", value: (member) => member.host },
     { title: "Partitions", value: partitions },
   ];
+  /** @type {Column<GroupOffset>[]} */
   const offsets = [
     { title: "Topic", value: (row) => row.topic, show: (row) => link(row.topic, "topics", row.topic) },
     { title: "Partition", value: (row) => row.partition, number: true },
     { title: "Committed", value: (row) => row.committed, number: true, show: (row) => number(row.committed) },
     { title: "Next offset", value: (row) => row.end, number: true, show: (row) => number(row.end) },
     { title: "Lag", value: (row) => row.lag, number: true, show: (row) => number(row.lag) },
-    { title: "Client", value: (row) => clients.get(row.member) ?? "" },
+    { title: "Client", value: (row) => clients.get(/** @type {string} */ (row.member)) ?? "" },
   ];
+  /**
+   * @param {Child} value
+   * @param {string} title
+   */
   const card = (value, title) => h("div", { class: "card" }, h("strong", {}, value), h("span", {}, title));
   return [
     h("div", { class: "bar" }, h("button", { onclick: () => reset(name, topics) }, "Reset offsets"),
@@ -104,6 +127,11 @@ async function describe(name) {
   ];
 }
 
+/**
+ * @param {HTMLElement} main
+ * @param {string[]} path
+ * @param {AbortSignal} signal
+ */
 export async function show(main, [name], signal) {
   if (!name) {
     const place = later(() => list(signal));

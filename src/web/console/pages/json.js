@@ -7,8 +7,12 @@ const MARK = `bigint-${crypto.getRandomValues(new Uint32Array(4)).join("-")}:`;
 /** Deeper JSON is not laid out: its spaces would grow with the square of its size. */
 const DEPTH_MAX = 64;
 
-/** As `JSON.parse`, but a whole number that would be rounded becomes a BigInt. */
+/**
+ * As `JSON.parse`, but a whole number that would be rounded becomes a BigInt.
+ * @param {string} text
+ */
 export function parse(text) {
+  /** @param {string} token */
   const isLarge = (token) => /^-?\d{16,}$/.test(token) && !Number.isSafeInteger(Number(token));
   const marked = text.replace(TOKEN, (token) => (isLarge(token) ? `"${MARK}${token}"` : token));
   if (marked.length === text.length) return JSON.parse(text);
@@ -16,22 +20,31 @@ export function parse(text) {
     (typeof value === "string" && value.startsWith(MARK) ? BigInt(value.slice(MARK.length)) : value));
 }
 
-/** As `JSON.stringify`, with BigInts as numbers. */
+/**
+ * As `JSON.stringify`, with BigInts as numbers.
+ * @param {unknown} value
+ * @param {number} [spaces]
+ */
 export function stringify(value, spaces) {
   const marked = JSON.stringify(value, (_, one) => (typeof one === "bigint" ? MARK + one : one), spaces);
   return marked.replace(new RegExp(`"${MARK}(-?\\d+)"`, "g"), "$1");
 }
 
-/** JSON with a line for each value; null for other text. Only spaces change: numbers, escapes and keys stay as they are. */
+/**
+ * JSON with a line for each value; null for other text. Only spaces change: numbers, escapes and keys stay as they are.
+ * @param {string} text
+ */
 export function indent(text) {
   let tokens;
   try {
     JSON.parse(text);
-    tokens = text.match(TOKEN);
+    tokens = /** @type {string[]} */ (text.match(TOKEN));
   } catch {
     return null;
   }
+  /** @param {string} token */
   const opens = (token) => token === "{" || token === "[";
+  /** @param {string} token */
   const closes = (token) => token === "}" || token === "]";
   let [laid, depth, before] = ["", 0, ""];
   for (const token of tokens) {

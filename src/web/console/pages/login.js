@@ -4,7 +4,13 @@ import { login } from "./api.js";
 import { fault, h } from "./dom.js";
 import { signOnControl } from "./sign-on.js";
 
-/** `notice` is an element that says why the form is shown. */
+/**
+ * `notice` is an element that says why the form is shown.
+ * @param {HTMLElement} main
+ * @param {Session} session
+ * @param {Child} notice
+ * @param {(session: Session) => void} entered
+ */
 export function showLogin(main, { passwords, tokens, signOn }, notice, entered) {
   const user = h("input", { name: "user", autocomplete: "username", required: !tokens });
   const password = h("input", { name: "password", type: "password", autocomplete: "current-password", required: !tokens });
@@ -12,12 +18,13 @@ export function showLogin(main, { passwords, tokens, signOn }, notice, entered) 
   const message = h("div", { class: "notice" }, notice);
   const button = h("button", { class: !signOn && "main" }, "Log in");
 
+  /** @param {Event} event */
   async function send(event) {
     event.preventDefault();
     button.disabled = true;
     try {
       entered(await login(token.value ? { token: token.value } : { user: user.value, password: password.value }));
-    } catch (error) {
+    } catch (/** @type {any} */ error) {
       message.replaceChildren(fault(error));
       button.disabled = false;
       (token.value ? token : password).select();

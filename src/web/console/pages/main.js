@@ -6,7 +6,10 @@ import { showLogin } from "./login.js";
 import * as samples from "./samples.js";
 import { finishSignOn } from "./sign-on.js";
 
-/** The pages by the first part of the address. Each module has `show(main, path, signal)`. */
+/**
+ * The pages by the first part of the address. Each module has `show(main, path, signal)`.
+ * @type {Record<string, string[]>}
+ */
 const PAGES = {
   "": ["Overview", "./overview.js"],
   topics: ["Topics", "./topics.js"],
@@ -19,16 +22,22 @@ const PAGES = {
   actors: ["Actors", "./actors.js"],
 };
 
-const main = document.getElementById("main");
+const main = /** @type {HTMLElement} */ (document.getElementById("main"));
 let left = new AbortController();
-let known = null;
+/**
+ * Null only until the node has answered, and no page is shown before that.
+ * @type {Session}
+ */
+let known = /** @type {any} */ (null);
 
+/** @param {string} current */
 function header(current) {
+  /** @param {[string, string[]]} page */
   const entry = ([path, [title]]) =>
     h("a", { href: to(path), "aria-current": path === current && "page" }, title);
   const user = known.login && [h("span", {}, known.user), h("button", { onclick: logOut }, "Log out")];
   const brand = h("a", { class: "brand", href: "#/" }, h("img", { src: "./icon.svg", alt: "" }), "Vltava");
-  document.getElementById("top").replaceChildren(
+  /** @type {HTMLElement} */ (document.getElementById("top")).replaceChildren(
     brand,
     h("nav", { "aria-label": "Pages" }, Object.entries(PAGES).map(entry)),
     h("div", { class: "user" }, user, h("span", { title: "version" }, known.version)),
@@ -47,21 +56,25 @@ async function logOut() {
 /** Ends the page that is shown, with its dialogs: they would act on something that is no longer in sight. */
 function leave() {
   left.abort();
-  document.querySelectorAll("dialog[open]").forEach((dialog) => dialog.close());
+  document.querySelectorAll("dialog[open]").forEach((dialog) => /** @type {HTMLDialogElement} */ (dialog).close());
 }
 
+/** @param {Child} notice */
 function askForLogin(notice) {
   known.token = null;
   leave();
   samples.stop();
-  document.getElementById("top").replaceChildren();
+  /** @type {HTMLElement} */ (document.getElementById("top")).replaceChildren();
   showLogin(main, known, notice, (session) => {
     known = session;
     open();
   });
 }
 
-/** A part of the address. Somebody may have typed it. */
+/**
+ * A part of the address. Somebody may have typed it.
+ * @param {string} part
+ */
 function decoded(part) {
   try {
     return decodeURIComponent(part);
@@ -70,7 +83,10 @@ function decoded(part) {
   }
 }
 
-/** The page that the address names, and the rest of the address. */
+/**
+ * The page that the address names, and the rest of the address.
+ * @returns {[string, string[]]}
+ */
 function place() {
   const [first, ...path] = location.hash.replace(/^#\/?/, "").split("?")[0].split("/").map(decoded);
   return [Object.hasOwn(PAGES, first) ? first : "", path];
@@ -89,19 +105,20 @@ async function open() {
     if (leaving.signal.aborted) return;
     main.replaceChildren();
     await page.show(main, path, leaving.signal);
-  } catch (error) {
+  } catch (/** @type {any} */ error) {
     if (!leaving.signal.aborted) main.append(fault(error));
   }
   if (!leaving.signal.aborted) samples.start();
 }
 
-document.getElementById("skip").addEventListener("click", () => {
+/** @type {HTMLElement} */ (document.getElementById("skip")).addEventListener("click", () => {
   main.tabIndex = -1;
   main.focus();
 });
 
 document.addEventListener("keydown", (event) => {
-  const isTyping = event.target.closest("input, textarea, select, dialog");
+  const isTyping = /** @type {Element} */ (event.target).closest("input, textarea, select, dialog");
+  /** @type {HTMLElement | null} */
   const search = main.querySelector("[data-search]");
   if (event.key === "/" && !isTyping && !event.ctrlKey && !event.metaKey && search) {
     event.preventDefault();
@@ -110,7 +127,8 @@ document.addEventListener("keydown", (event) => {
 });
 
 // The session is over. Where nobody logs in, the node has started again, perhaps with other pages.
-events.addEventListener("login", ({ detail }) => known?.token && (known.login ? askForLogin(fault(detail)) : location.reload()));
+events.addEventListener("login", (/** @type {CustomEventInit} */ { detail }) =>
+  known?.token && (known.login ? askForLogin(fault(detail)) : location.reload()));
 window.addEventListener("hashchange", () => known?.token && open());
 
 try {
@@ -120,6 +138,6 @@ try {
   known = (await finishSignOn().catch((error) => void (failure = fault(error)))) ?? (await session());
   if (known.token) await open();
   else askForLogin(failure);
-} catch (error) {
+} catch (/** @type {any} */ error) {
   main.append(fault(error));
 }

@@ -13,21 +13,36 @@ const AS = [["auto", "Automatic"], ["text", "Text"], ["json", "JSON"], ["hex", "
 /** So many records stay on a page that shows new ones. */
 const LIVE_MAX = 500;
 
+/**
+ * @param {string} label
+ * @param {(string | number)[][]} options
+ * @param {Action} [onchange]
+ */
 function choice(label, options, onchange) {
+  /** @param {(string | number)[]} option */
   const option = ([value, title]) => h("option", { value }, title);
   return h("select", { "aria-label": label, onchange }, options.map(option));
 }
 
+/**
+ * @param {Message} a
+ * @param {Message} b
+ */
 function byTime(a, b) {
   return ascending(a.timestamp, b.timestamp) || a.partition - b.partition || ascending(a.offset, b.offset);
 }
 
-/** Sets controls from the address, and returns a function that writes them there: a search can be kept as a link. */
+/**
+ * Sets controls from the address, and returns a function that writes them there: a search can be kept as a link.
+ * @param {Record<string, Control>} controls
+ * @param {AbortSignal} signal
+ */
 function keptInAddress(controls, signal) {
+  /** @type {[string, Control & { selectedIndex?: number }, string][]} */
   const all = Object.entries(controls).map(([name, control]) => [name, control, control.value]);
   const given = new URLSearchParams(location.hash.split("?")[1]);
   for (const [name, control, usual] of all.filter(([name]) => given.has(name))) {
-    control.value = given.get(name);
+    control.value = /** @type {string} */ (given.get(name));
     if (control.selectedIndex === -1) control.value = usual;
   }
   return () => {
@@ -37,6 +52,10 @@ function keptInAddress(controls, signal) {
   };
 }
 
+/**
+ * @param {string} topic
+ * @param {number[]} partitions
+ */
 async function send(topic, partitions) {
   const fields = [
     { name: "partition", label: "Partition", options: ["by the key", ...partitions.map(String)] },
@@ -44,6 +63,7 @@ async function send(topic, partitions) {
     { name: "value", label: "Value", type: "long", rows: 6 },
     { name: "headers", label: "Headers", type: "long", rows: 2, hint: "One a line, such as trace=42" },
   ];
+  /** @param {Texts} values */
   const run = async ({ partition, key, value, headers }) => {
     const chosen = partition === "by the key" ? null : Number(partition);
     const sent = await call("message-send", { topic, partition: chosen, key: key || null, value, headers: pairs(headers) });
@@ -52,6 +72,10 @@ async function send(topic, partitions) {
   return ask({ title: "Send a record", fields, submit: "Send", run });
 }
 
+/**
+ * @param {string} topic
+ * @param {AbortSignal} signal
+ */
 export async function messages(topic, signal) {
   const { partitions } = await call("topic", { topic });
   const numbers = partitions.map((one) => one.partition);
@@ -64,12 +88,14 @@ export async function messages(topic, signal) {
     title: "The field of the value, or of the key, that must be equal to the text. * stands for any text." });
   const within = choice("Where to look", WITHIN);
   const as = choice("Show as", AS, () => show(records));
+  /** @type {HTMLInputElement} */
   const live = h("input", { type: "checkbox", onchange: () => live.checked && begin() });
   const body = h("tbody");
   const state = h("span", { class: "faint", role: "status" });
   const older = h("button", { onclick: () => read("before") }, "Older");
   const newer = h("button", { onclick: () => read("after") }, "Newer");
   const keep = keptInAddress({ partition, from, offset, time, find, field, within }, signal);
+  /** @type {[Message[], Edges, boolean, boolean]} */
   let [records, edges, isBusy, isOutdated] = [[], {}, false, false];
 
   function showStart() {
@@ -82,7 +108,10 @@ export async function messages(topic, signal) {
     if (from.value !== "time" || time.value) begin();
   }
 
-  /** Newest first, except where the reader has chosen a beginning. */
+  /**
+   * Newest first, except where the reader has chosen a beginning.
+   * @param {Message[]} found
+   */
   function show(found) {
     const sign = from.value === "newest" ? -1 : 1;
     records = found.sort((a, b) => sign * byTime(a, b));
@@ -90,6 +119,11 @@ export async function messages(topic, signal) {
     if (records.length === 0) body.append(h("tr", {}, h("td", { colspan: 5, class: "faint" }, "No records here.")));
   }
 
+  /**
+   * @param {string} start
+   * @param {boolean} isLive
+   * @returns {Promise<void>}
+   */
   async function read(start, isLive = false) {
     if (isBusy) return;
     isBusy = true;
@@ -105,7 +139,7 @@ export async function messages(topic, signal) {
       const rest = answer.over ? "" : find.value || field.value ? ", and more to search" : ", and more";
       state.textContent = isLive ? "Shows new records as they come." : count(records.length, "record") + rest;
       if (answer.skipped) state.append(h("span", { class: "warn" }, ` · Some records were not searched: ${answer.skipped}`));
-    } catch (error) {
+    } catch (/** @type {any} */ error) {
       live.checked = false;
       state.replaceChildren(fault(error));
     }
@@ -114,6 +148,7 @@ export async function messages(topic, signal) {
     if (isOutdated) await begin();
   }
 
+  /** @param {Event} [event] */
   function begin(event) {
     event?.preventDefault?.();
     keep();
@@ -127,6 +162,7 @@ export async function messages(topic, signal) {
   every(1000, signal, () => live.checked && read("after", true));
   showStart();
   await begin();
+  /** @type {[string, boolean?][]} */
   const titles = [["Partition", true], ["Offset", true], ["Time", true], ["Key"], ["Value"]];
   const head = titles.map(([title, isNumber]) => h("th", { scope: "col", class: isNumber && "number" }, title));
   return [form,

@@ -6,7 +6,10 @@ import { h, later, link, note, panel } from "./dom.js";
 import { duration, number, time } from "./format.js";
 import { table } from "./table.js";
 
-/** The title of each action, and what it does. */
+/**
+ * The title of each action, and what it does.
+ * @type {Record<string, string[]>}
+ */
 const ACTIONS = {
   pause: ["Pause", "Nothing is copied until you resume."],
   resume: ["Resume", "Records are copied again. A stop that still waits is cancelled."],
@@ -14,18 +17,33 @@ const ACTIONS = {
   stop: ["Stop", "The topic accepts writes once all records have arrived. Stop the source's producers first."],
   "stop-now": ["Fail over", "The topic accepts writes at once. Records that have not arrived are lost, and open transactions are aborted."],
 };
+/** @type {Record<string, string[]>} */
 const BY_PHASE = {
   mirroring: ["pause", "stop", "stop-now"],
   paused: ["resume", "stop", "stop-now"],
   draining: ["resume", "stop-now"],
 };
 
+/** @param {MirrorTopic} topic */
 const hasFailed = (topic) => topic.partitions.some((one) => one.state === "FAILED");
+/**
+ * @param {MirrorTopic} topic
+ * @param {"lag" | "lagMs"} key
+ */
 const known = (topic, key) => topic.partitions.filter((one) => one[key] !== null).map((one) => Number(one[key]));
-const lag = (topic) => known(topic, "lag").reduce((sum, one) => (sum ?? 0) + one, null);
-const lagMs = (topic) => known(topic, "lagMs").reduce((most, one) => Math.max(most ?? 0, one), null);
+/** @param {MirrorTopic} topic */
+const lag = (topic) => known(topic, "lag").reduce((sum, one) => (sum ?? 0) + one, /** @type {number | null} */ (null));
+/** @param {MirrorTopic} topic */
+const lagMs = (topic) => known(topic, "lagMs")
+  .reduce((most, one) => Math.max(most ?? 0, one), /** @type {number | null} */ (null));
+/** @param {Long | null} ms */
 const span = (ms) => (ms === null ? "" : duration(Number(ms)));
 
+/**
+ * @param {string} topic
+ * @param {string} action
+ * @param {Action} again
+ */
 async function change(topic, action, again) {
   const [submit, text] = ACTIONS[action];
   const run = () => call("mirror-change", { topic, action });
@@ -35,8 +53,13 @@ async function change(topic, action, again) {
   }
 }
 
+/**
+ * @param {MirrorTopic} one
+ * @param {Action} again
+ */
 function buttons(one, again) {
   const actions = [...(hasFailed(one) ? ["recover"] : []), ...(BY_PHASE[one.phase] ?? [])];
+  /** @param {string} action */
   const button = (action) => {
     const [title] = ACTIONS[action];
     return h("button", { onclick: () => change(one.topic, action, again), "aria-label": `${title} ${one.topic}` }, title);
@@ -44,11 +67,15 @@ function buttons(one, again) {
   return h("div", { class: "bar" }, actions.map(button));
 }
 
+/** @param {MirrorTopic} topic */
 function states(topic) {
   return [...new Set(topic.partitions.map((one) => one.state))].join(", ");
 }
 
-/** What a fail-over has lost, or why a partition does not get on. */
+/**
+ * What a fail-over has lost, or why a partition does not get on.
+ * @param {MirrorRow} one
+ */
 function remark(one) {
   if (one.state !== "STOPPED") return one.problem ?? (one.leader === null ? "Its leader does not answer." : "");
   if (one.inOrder) return `Stopped gracefully at offset ${number(one.stoppedAt)}.`;
@@ -57,8 +84,13 @@ function remark(one) {
   return `Failed over at offset ${number(one.stoppedAt)}. ${loss}. Transactions that were open there are aborted.`;
 }
 
+/**
+ * @param {string} name
+ * @param {MirrorSync} copier
+ */
 function rounds(name, copier) {
   if (copier.error) return h("p", { class: "bad" }, `The state of the sync is unknown: ${copier.error}`);
+  /** @type {Column<SyncRound>[]} */
   const columns = [
     { title: "Sync", value: (one) => one.part },
     { title: "Last round", value: (one) => one.at, show: (one) => time(one.at) },
@@ -70,7 +102,12 @@ function rounds(name, copier) {
   return table({ label: `sync of ${name}`, columns, rows: copier.parts, empty: "The sync has not run yet." });
 }
 
+/**
+ * @param {Mirror} mirror
+ * @param {Action} again
+ */
 function mirror({ name, source, copier, topics }, again) {
+  /** @type {Column<MirrorTopic>[]} */
   const ofTopics = [
     { title: "Topic", value: (one) => one.topic, show: (one) => link(one.topic, "topics", one.topic) },
     { title: "State", value: states, show: (one) => h("span", { class: hasFailed(one) && "bad" }, states(one)) },
@@ -78,6 +115,7 @@ function mirror({ name, source, copier, topics }, again) {
     { title: "Behind by", value: lagMs, show: (one) => span(lagMs(one)), number: true },
     { title: "", show: (one) => buttons(one, again) },
   ];
+  /** @type {Column<MirrorRow>[]} */
   const ofPartitions = [
     { title: "Partition", value: (one) => `${one.topic}-${one.partition}` },
     { title: "State", value: (one) => one.state },
@@ -95,6 +133,7 @@ function mirror({ name, source, copier, topics }, again) {
     partitions.length > 0 && table({ label: `partitions of ${name}`, columns: ofPartitions, rows: partitions, perPage: 20 }));
 }
 
+/** @param {Action} again */
 async function list(again) {
   const { mirrors } = await call("mirrors");
   const none = "This cluster mirrors no other. The command vltava cluster-mirrors creates a link and starts its topics.";
@@ -102,7 +141,9 @@ async function list(again) {
   return h("div", {}, mirrors.map((one) => mirror(one, again)));
 }
 
+/** @param {HTMLElement} main */
 export async function show(main) {
+  /** @type {Later} */
   const place = later(() => list(() => place.again()));
   main.append(h("h1", {}, "Mirrors"), place);
   return place.ready;

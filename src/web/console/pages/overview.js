@@ -9,10 +9,18 @@ import * as samples from "./samples.js";
 /** A mirror that is further behind is named, as by `vltava cluster status`. */
 const LAGGING_MS = 60_000;
 
-/** The topics of a link that have failed or lag, and the first part of its sync that fails. */
+/**
+ * The topics of a link that have failed or lag, and the first part of its sync that fails.
+ * @param {Mirror} mirror
+ */
 function mirrorProblems({ name, copier, topics }) {
   const live = topics.filter((topic) => topic.phase !== "stopped");
+  /** @type {Problem[]} */
   const found = [];
+  /**
+   * @param {string} kind
+   * @param {string} text
+   */
   const add = (kind, text) => found.push([kind, link(`Mirror ${name}`, "mirrors"), `: ${text}`]);
   for (const { topic, phase, partitions } of live) {
     const failed = partitions.find((one) => one.state === "FAILED");
@@ -25,8 +33,14 @@ function mirrorProblems({ name, copier, topics }) {
   return found;
 }
 
-/** What is wrong, as sentences with links. */
+/**
+ * What is wrong, as sentences with links.
+ * @param {Cluster} cluster
+ * @param {Topic[]} topics
+ * @param {Trouble[]} troubles
+ */
 function problems(cluster, topics, troubles) {
+  /** @type {Problem[]} */
   const found = troubles.map(({ broker, text }) => ["bad", link(`Broker ${broker}`, "brokers", broker), `: ${text}.`]);
   const fenced = cluster.brokers.filter((broker) => broker.fenced);
   for (const broker of fenced) found.push(["bad", link(`Broker ${broker.id}`, "brokers", broker.id), " does not serve."]);
@@ -45,6 +59,7 @@ function problems(cluster, topics, troubles) {
   return found;
 }
 
+/** @param {Problem[]} found */
 function health(found) {
   if (found.length === 0) return h("p", { class: "good" }, "The cluster is healthy.");
   const shown = found.slice(0, 20).map(([kind, ...words]) => h("li", { class: kind }, ...words));
@@ -58,6 +73,10 @@ async function summary() {
     call("mirrors").catch(() => ({ mirrors: [] }))]);
   const visible = topics.filter((topic) => !topic.internal);
   const partitions = topics.reduce((sum, topic) => sum + topic.partitions, 0);
+  /**
+   * @param {string | number | undefined} value
+   * @param {string} title
+   */
   const card = (value, title) => h("div", { class: "card" }, h("strong", {}, typeof value === "string" ? value : number(value)), h("span", {}, title));
   const [serving, all] = [cluster.brokers.filter((broker) => !broker.fenced).length, cluster.brokers.length];
   return [
@@ -69,6 +88,11 @@ async function summary() {
   ];
 }
 
+/**
+ * @param {HTMLElement} main
+ * @param {string[]} _
+ * @param {AbortSignal} signal
+ */
 export async function show(main, _, signal) {
   const facts = later(summary);
   const charts = h("div", { class: "pair" });

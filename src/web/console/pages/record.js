@@ -6,54 +6,87 @@ import { fault, h, link, note } from "./dom.js";
 import { bytes, count, decode, isCut, preview, read, time } from "./format.js";
 import { stringify } from "./json.js";
 
-/** A piece as `show` has it. A missing one looks other than the text "null". */
+/**
+ * A piece as `show` has it. A missing one looks other than the text "null".
+ * @template Part
+ * @param {Maybe<Part>} piece
+ * @param {(piece: Part) => Child} show
+ */
 function orNull(piece, show) {
   return piece ? show(piece) : h("i", { class: "faint" }, "null");
 }
 
-/** The JSON of a piece that has a schema, unless the reader wants its bytes. */
+/**
+ * The JSON of a piece that has a schema, unless the reader wants its bytes.
+ * @param {Piece | null} piece
+ * @param {string} as
+ */
 function meant(piece, as) {
   return piece?.schema?.data && (as === "auto" || as === "json") ? piece.schema : piece;
 }
 
-/** The schema of a piece, or why its bytes, which begin like an id, cannot be decoded. */
+/**
+ * The schema of a piece, or why its bytes, which begin like an id, cannot be decoded.
+ * @param {Piece} piece
+ */
 function origin({ schema }) {
   if (schema?.error) return ` · not decoded: ${schema.error}`;
   return schema && [" · ", link(`schema ${schema.id}`, "schemas", "", schema.id, ...(schema.subject ? [schema.subject] : []))];
 }
 
+/**
+ * @param {string} topic
+ * @param {Message} record
+ */
 function whole(topic, { partition, offset }) {
   return call("message", { topic, partition, offset });
 }
 
-/** Saves the `key` or the `value`, of which a list may have only the beginning. */
+/**
+ * Saves the `key` or the `value`, of which a list may have only the beginning.
+ * @param {string} topic
+ * @param {Message} record
+ * @param {PieceName} name
+ */
 async function download(topic, record, name) {
   const piece = isCut(record[name]) ? (await whole(topic, record))[name] : record[name];
   if (isCut(piece)) throw new Error(`The ${name} is too large for the console. The console consumer can read it.`);
-  const address = URL.createObjectURL(new Blob([decode(piece)]));
+  const address = URL.createObjectURL(new Blob([decode(/** @type {Piece} */ (piece))]));
   h("a", { href: address, download: `${topic}-${record.partition}-${record.offset}-${name}` }).click();
   URL.revokeObjectURL(address);
 }
 
-/** Everything of a record, as the console gives it for a list or alone. */
+/**
+ * Everything of a record, as the console gives it for a list or alone.
+ * @param {string} topic
+ * @param {Message} record
+ * @param {string} as
+ */
 function details(topic, record, as) {
   const place = h("div");
   const pieces = [meant(record.key, as), meant(record.value, as), ...record.headers.map(([, value]) => value)];
   const showAll = async () => {
     try {
       place.replaceWith(details(topic, await whole(topic, record), as));
-    } catch (error) {
+    } catch (/** @type {any} */ error) {
       place.append(fault(error));
     }
   };
-  const content = (piece) => h("pre", {}, orNull(piece, () => (as === "text" ? read(piece, as) : coloured(read(piece, as)))), isCut(piece) && "…");
+  /** @param {Piece | null} piece */
+  const content = (piece) => h("pre", {}, orNull(piece, () => (as === "text"
+    ? read(/** @type {Piece} */ (piece), as)
+    : coloured(read(/** @type {Piece} */ (piece), as)))), isCut(piece) && "…");
+  /**
+   * @param {string} title
+   * @param {PieceName} name
+   */
   const part = (title, name) => {
     const onclick = () => download(topic, record, name).catch((error) => note(error.message));
     const about = record[name] && [bytes(record[name].size), " ", h("button", { class: "link", onclick }, "save"), origin(record[name])];
     return [h("h3", {}, title, " ", h("span", { class: "faint" }, about)), content(meant(record[name], as))];
   };
   const hidden = record.headerCount - record.headers.length;
-  place.append(...[
+  place.append(.../** @type {Node[]} */ ([
     pieces.some(isCut) && h("p", {}, "Long values are truncated. ", h("button", { onclick: showAll }, "Show all")),
     record.decoded && [h("h3", {}, "Record of the coordinator"), h("pre", {}, coloured(stringify(record.decoded, 2)))],
     part("Key", "key"),
@@ -62,16 +95,27 @@ function details(topic, record, as) {
       h("table", {}, h("tbody", {}, record.headers.map(([name, value]) =>
         h("tr", {}, h("th", { scope: "row" }, name), h("td", {}, content(value))))))],
     hidden > 0 && h("p", { class: "faint" }, `Not shown: ${count(hidden, "more header")}.`),
-  ].flat(Infinity).filter(Boolean));
+  ].flat(Infinity).filter(Boolean)));
   return place;
 }
 
+/**
+ * @param {Message} record
+ * @param {string} as
+ */
 function summary(record, as) {
-  if (record.decoded) return [record.decoded.key, record.decoded.value].map((part) => orNull(part, () => stringify(part.data)));
-  return [record.key, record.value].map((piece) => orNull(piece, () => preview(meant(piece, as), as)));
+  if (record.decoded) return [record.decoded.key, record.decoded.value]
+    .map((part) => orNull(part, () => stringify(/** @type {{ data: unknown }} */ (part).data)));
+  return [record.key, record.value]
+    .map((piece) => orNull(piece, () => preview(/** @type {Piece} */ (meant(piece, as)), as)));
 }
 
-/** The rows of a record: one that is always there, and one that opens. */
+/**
+ * The rows of a record: one that is always there, and one that opens.
+ * @param {string} topic
+ * @param {Message} record
+ * @param {string} as
+ */
 export function rows(topic, record, as) {
   if (record.error) {
     const text = `This batch cannot be read: ${record.error}`;
@@ -82,10 +126,14 @@ export function rows(topic, record, as) {
   const open = () => {
     if (more.hidden) more.replaceChildren(h("td", { colspan: 5 }, details(topic, record, as)));
     more.hidden = !more.hidden;
-    button.setAttribute("aria-expanded", !more.hidden);
+    button.setAttribute("aria-expanded", /** @type {any} */ (!more.hidden));
   };
   const button = h("button", { class: "link", "aria-expanded": "false", onclick: open, title: "Show the record" }, record.offset);
   const [key, value] = summary(record, as);
+  /**
+   * @param {Child} text
+   * @param {string} kind
+   */
   const line = (text, kind) => h("td", { class: "text" }, h("span", { class: `preview mono ${kind}` }, text));
   return [
     h("tr", {}, h("td", { class: "number" }, record.partition), h("td", { class: "number" }, button),

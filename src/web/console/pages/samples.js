@@ -10,26 +10,45 @@ const MOST = 360;
 const SERIES_MAX = 5000;
 const KEY = "vltava-samples";
 
+/** @type {number[]} */
 let times = [];
-/** Lists of values, each as long as `times`, under `topic:NAME`, `lag:GROUP`, `records` and `lag`. */
+/**
+ * Lists of values, each as long as `times`, under `topic:NAME`, `lag:GROUP`, `records` and `lag`.
+ * @type {Map<string, (number | null)[]>}
+ */
 let series = new Map();
+/** @type {Set<Action>} */
 const watchers = new Set();
-/** The sampling that goes on; another object after each start. */
+/**
+ * The sampling that goes on; another object after each start.
+ * @type {object | null}
+ */
 let current = null;
 
-/** Null if a part is unknown: the sum of the others would look like a fall. */
+/**
+ * Null if a part is unknown: the sum of the others would look like a fall.
+ * @param {Record<string, Long | null> | (Long | null)[]} values
+ * @returns {number | null}
+ */
 function sum(values) {
   const all = Object.values(values);
-  return all.includes(null) ? null : all.reduce((total, value) => total + Number(value), 0);
+  return all.includes(null)
+    ? null
+    : /** @type {Long[]} */ (all).reduce((/** @type {number} */ total, value) => total + Number(value), 0);
 }
 
+/**
+ * @param {number} at
+ * @param {Counters} counters
+ */
 function add(at, { topics, groups }) {
+  /** @type {[string, number | null][]} */
   const lags = Object.entries(groups).map(([group, lags]) => [`lag:${group}`, sum(lags)]);
-  const now = new Map([
+  const now = new Map(/** @type {[string, number | null][]} */ ([
     ["records", sum(topics)],
     ["lag", sum(lags.map(([, lag]) => lag))],
     ...[...lags, ...Object.entries(topics).map(([topic, records]) => [`topic:${topic}`, sum([records])])].slice(0, SERIES_MAX),
-  ]);
+  ]));
   for (const [name, value] of now) {
     const values = series.get(name) ?? new Array(times.length).fill(null);
     values.push(value);
@@ -52,6 +71,7 @@ function save() {
   }
 }
 
+/** @param {object} own */
 async function sample(own) {
   const began = performance.now();
   try {
@@ -73,7 +93,7 @@ export function start() {
   if (current) return;
   current = {};
   try {
-    const known = JSON.parse(sessionStorage.getItem(KEY));
+    const known = JSON.parse(/** @type {string} */ (sessionStorage.getItem(KEY)));
     if (known && Date.now() - known.times.at(-1) < 60 * 60 * 1000) {
       [times, series] = [known.times, new Map(known.sums)];
     }
@@ -89,38 +109,58 @@ export function stop() {
   sessionStorage.removeItem(KEY);
 }
 
-/** Calls `show` now and with each sample, until the reader leaves the page. */
+/**
+ * Calls `show` now and with each sample, until the reader leaves the page.
+ * @param {AbortSignal} signal
+ * @param {Action} show
+ */
 export function watch(signal, show) {
   watchers.add(show);
   signal.addEventListener("abort", () => watchers.delete(show));
   show();
 }
 
+/** @param {string} name */
 function knownLevels(name) {
   const values = series.get(name) ?? [];
-  return values.map((value, at) => [times[at], value]).filter(([, value]) => value !== null);
+  return /** @type {KnownPoint[]} */ (
+    values.map((value, at) => [times[at], value]).filter(([, value]) => value !== null));
 }
 
-/** A last point without a value, if the counter is unknown now. */
+/**
+ * A last point without a value, if the counter is unknown now.
+ * @param {string} name
+ * @returns {Point[]}
+ */
 function gap(name) {
-  return series.get(name)?.at(-1) === null ? [[times.at(-1), null]] : [];
+  return series.get(name)?.at(-1) === null ? [[/** @type {number} */ (times.at(-1)), null]] : [];
 }
 
-/** The values of a counter as they were. */
+/**
+ * The values of a counter as they were.
+ * @param {string} name
+ */
 export function levels(name) {
   return [...knownLevels(name), ...gap(name)];
 }
 
-/** How much a counter has grown in each second. */
+/**
+ * How much a counter has grown in each second.
+ * @param {string} name
+ * @returns {Point[]}
+ */
 export function rates(name) {
   const known = knownLevels(name);
   return known.slice(1).map(([at, value], before) => {
     const [earlier, old] = known[before];
-    return [at, Math.max(0, ((value - old) * 1000) / Math.max(1, at - earlier))];
+    return /** @type {Point} */ ([at, Math.max(0, ((value - old) * 1000) / Math.max(1, at - earlier))]);
   }).concat(gap(name));
 }
 
-/** The lag of the latest sample, or undefined. */
+/**
+ * The lag of the latest sample, or undefined.
+ * @param {string} name
+ */
 export function latest(name) {
   return series.get(name)?.at(-1) ?? undefined;
 }

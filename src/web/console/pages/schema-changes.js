@@ -5,20 +5,25 @@ import { ask } from "./dialog.js";
 import { note } from "./dom.js";
 import { pairs } from "./typed.js";
 
+/** @type {Texts} */
 export const TYPES = { AVRO: "Avro", PROTOBUF: "Protobuf", JSON: "JSON Schema" };
 export const REFERENCES_HINT = "One a line, such as money.proto=money:2";
 const LEVELS = ["BACKWARD", "FORWARD", "FULL"].flatMap((level) => [level, `${level}_TRANSITIVE`]).concat("NONE");
 const MODES = ["READWRITE", "READONLY", "READONLY_OVERRIDE", "IMPORT"];
 const INHERITED = "Inherit all settings of this kind";
 
-/** References from lines `NAME=SUBJECT:VERSION`. A subject may have colons of its own. */
+/**
+ * References from lines `NAME=SUBJECT:VERSION`. A subject may have colons of its own.
+ * @param {string} text
+ */
 export function references(text) {
   return pairs(text).map(([name, target]) => {
-    const [, subject, version] = target.trim().match(/^(.*?)(?::(\d+))?$/s);
+    const [, subject, version] = /** @type {string[]} */ (target.trim().match(/^(.*?)(?::(\d+))?$/s));
     return { name, subject, version: version ? Number(version) : -1 };
   });
 }
 
+/** @param {SchemaDraft} draft */
 export async function register(draft) {
   const { id, version } = await call("schema-register", draft);
   note(`The schema has the id ${id}${version ? `, and is version ${version}` : ""}.`);
@@ -31,12 +36,18 @@ export function addSubject() {
     { name: "schema", label: "Schema", type: "long", rows: 12, required: true },
     { name: "used", label: "References", type: "long", rows: 2, hint: REFERENCES_HINT },
   ];
+  /** @param {Texts} values */
   const run = ({ subject, type, schema, used }) =>
     register({ subject: subject.trim(), type: Object.keys(TYPES).find((key) => TYPES[key] === type), schema, references: references(used) });
   return ask({ title: "Register a schema", fields, submit: "Register", run });
 }
 
-/** Deletes a version, or all without one. Only what was deleted softly can be deleted for good. */
+/**
+ * Deletes a version, or all without one. Only what was deleted softly can be deleted for good.
+ * @param {string} subject
+ * @param {number | null} version
+ * @param {boolean} permanent
+ */
 export function remove(subject, version, permanent) {
   const name = version ? `Version ${version} of ${subject}` : `Every version of ${subject}`;
   const text = permanent
@@ -46,10 +57,16 @@ export function remove(subject, version, permanent) {
   return ask({ title: submit, text, submit, danger: true, run: () => call("schema-delete", { subject, version, permanent }) });
 }
 
-/** Sets the `compatibility` or the `mode` of a subject, or of the registry without one. */
+/**
+ * Sets the `compatibility` or the `mode` of a subject, or of the registry without one.
+ * @param {string | null} subject
+ * @param {"compatibility" | "mode"} setting
+ * @param {string} current
+ */
 export function configure(subject, setting, current) {
   const [label, known] = setting === "mode" ? ["Mode", MODES] : ["Compatibility", LEVELS];
-  const options = [...new Set([...known, current, subject && INHERITED].filter(Boolean))];
+  const options = /** @type {string[]} */ ([...new Set([...known, current, subject && INHERITED].filter(Boolean))]);
+  /** @param {Texts} values */
   const run = ({ value }) => call("schema-configure", { subject, setting, value: value === INHERITED ? null : value });
   return ask({ title: `${label} of ${subject ?? "the registry"}`, fields: [{ name: "value", label, options, value: current }], submit: "Save", run });
 }

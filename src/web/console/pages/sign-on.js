@@ -6,7 +6,11 @@ import { h } from "./dom.js";
 /** The login that this tab has begun. No other tab and no other site can finish it. */
 const KEY = `vltava-sign-on${location.pathname}`;
 
-/** The button that begins a login. `address` is where the provider sends browsers back to. */
+/**
+ * The button that begins a login. `address` is where the provider sends browsers back to.
+ * @param {string} address
+ * @param {(error: Error) => void} failed
+ */
 export function signOnControl(address, failed) {
   const home = new URL(address);
   if (home.origin !== location.origin || home.pathname !== location.pathname) {
@@ -18,7 +22,7 @@ export function signOnControl(address, failed) {
       const state = new URL(url).searchParams.get("state");
       sessionStorage.setItem(KEY, JSON.stringify({ attempt, state, hash: location.hash }));
       location.assign(url);
-    } catch (error) {
+    } catch (/** @type {any} */ error) {
       failed(error);
     }
   };
@@ -29,7 +33,7 @@ export function signOnControl(address, failed) {
 export async function finishSignOn() {
   const answer = new URLSearchParams(location.search);
   if (!answer.has("code") && !answer.has("error")) return null;
-  const begun = JSON.parse(sessionStorage.getItem(KEY));
+  const begun = JSON.parse(/** @type {string} */ (sessionStorage.getItem(KEY)));
   const isOwn = begun !== null && begun.state === answer.get("state");
   // The code leaves the address, and the page that was asked for comes back.
   const own = new URL(location.href);

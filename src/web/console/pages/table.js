@@ -5,22 +5,33 @@ import { ascending, number } from "./format.js";
 
 const order = new Intl.Collator(undefined, { numeric: true });
 const FEW = 10;
-/** The search, the order and the page of each table, for when the reader comes back. */
+/**
+ * The search, the order and the page of each table, for when the reader comes back.
+ * @type {Map<string, TableState>}
+ */
 const remembered = new Map();
 
+/** @param {unknown} value */
 function isNumber(value) {
   return typeof value === "number" || typeof value === "bigint";
 }
 
+/**
+ * @param {any} a
+ * @param {any} b
+ */
 function compare(a, b) {
+  /** @param {unknown} value */
   const isMissing = (value) => value === null || value === undefined;
-  if (isMissing(a) || isMissing(b)) return isMissing(a) - isMissing(b);
+  if (isMissing(a) || isMissing(b)) return /** @type {any} */ (isMissing(a)) - /** @type {any} */ (isMissing(b));
   return isNumber(a) && isNumber(b) ? ascending(a, b) : order.compare(a, b);
 }
 
 /**
  * `columns` have a `title`, a `value(row)` to sort by, and perhaps `show(row)` for the cell and `number` for figures.
  * The first column names the row. `tools` stand beside the search. `update(rows)` shows other rows in the same way.
+ * @template Row
+ * @param {TableOptions<Row>} options
  */
 export function table({ label, columns, rows, sort = 0, down = false, tools = [], empty = "Nothing here.", perPage = 100 }) {
   const state = remembered.get(label) ?? { find: "", sort, down, page: 0 };
@@ -28,6 +39,7 @@ export function table({ label, columns, rows, sort = 0, down = false, tools = []
   const head = h("tr");
   const body = h("tbody");
   const pages = h("div", { class: "bar" });
+  /** @type {HTMLInputElement} */
   const search = h("input", {
     type: "search", placeholder: "Search", "aria-label": `Search ${label}`, value: state.find, "data-search": true,
     oninput: () => change({ find: search.value, page: 0 }),
@@ -35,11 +47,16 @@ export function table({ label, columns, rows, sort = 0, down = false, tools = []
 
   const bar = h("div", { class: "bar" }, search, tools);
 
+  /** @param {Partial<TableState>} changes */
   function change(changes) {
     Object.assign(state, changes);
     redraw(tableElement, draw);
   }
 
+  /**
+   * @param {Column<Row>} column
+   * @param {number} at
+   */
   function heading(column, at) {
     const isSorted = state.sort === at;
     const direction = state.down ? "descending" : "ascending";
@@ -48,17 +65,23 @@ export function table({ label, columns, rows, sort = 0, down = false, tools = []
     return h("th", attributes, column.value ? h("button", { onclick: press }, column.title) : column.title);
   }
 
+  /**
+   * @param {Row} row
+   * @param {Column<Row>} column
+   * @param {number} at
+   */
   function cell(row, column, at) {
-    const shown = column.show ? column.show(row) : column.value(row);
+    const shown = column.show ? column.show(row) : /** @type {(row: Row) => Child} */ (column.value)(row);
     const content = column.number && isNumber(shown) ? number(shown) : shown;
     return at === 0 ? h("th", { scope: "row" }, content) : h("td", { class: column.number ? "number" : "text" }, content);
   }
 
   function chosen() {
     const wanted = state.find.toLowerCase();
+    /** @param {Row} row */
     const has = (row) => columns.some((column) => column.value && String(column.value(row)).toLowerCase().includes(wanted));
     const found = wanted ? rows.filter(has) : [...rows];
-    const by = columns[state.sort].value;
+    const by = /** @type {(row: Row) => unknown} */ (columns[state.sort].value);
     const sign = state.down ? -1 : 1;
     return found.sort((a, b) => sign * compare(by(a), by(b)));
   }
@@ -75,10 +98,17 @@ export function table({ label, columns, rows, sort = 0, down = false, tools = []
       const text = rows.length === 0 ? empty : "Nothing matches the search.";
       body.append(h("tr", {}, h("td", { colspan: columns.length, class: "faint" }, text)));
     }
+    /**
+     * @param {number} by
+     * @param {string} title
+     * @param {boolean} isPossible
+     */
     const turn = (by, title, isPossible) =>
       h("button", { onclick: () => change({ page: state.page + by }), disabled: !isPossible }, title);
     pages.replaceChildren(
-      h("span", { class: "faint" }, `${number(from + (here.length > 0))}–${number(from + here.length)} of ${number(found.length)}`),
+      h("span", { class: "faint" },
+        `${number(from + /** @type {any} */ (here.length > 0))}–${number(from + here.length)} of ${
+          number(found.length)}`),
       turn(-1, "Previous", state.page > 0),
       turn(1, "Next", state.page < last),
     );
@@ -90,7 +120,7 @@ export function table({ label, columns, rows, sort = 0, down = false, tools = []
 
   draw();
   const tableElement = h("table", { "aria-label": label }, h("thead", {}, head), body);
-  const element = h("div", {}, bar, h("div", { class: "scroll" }, tableElement), pages);
+  const element = /** @type {Table<Row>} */ (h("div", {}, bar, h("div", { class: "scroll" }, tableElement), pages));
   element.update = (newer) => {
     rows = newer;
     redraw(tableElement, draw);

@@ -12,9 +12,15 @@ import { table } from "./table.js";
 
 const TABS = [["messages", "Messages"], ["partitions", "Partitions"], ["consumers", "Consumers"], ["settings", "Settings"]];
 
+/** @param {string} name */
 async function partitions(name) {
   const topic = await call("topic", { topic: name });
+  /**
+   * @param {number[]} ids
+   * @param {number[]} present
+   */
   const nodes = (ids, present) => ids.map((id, at) => [at > 0 && ", ", h("span", { class: !present.includes(id) && "bad" }, id)]);
+  /** @type {Column<Partition>[]} */
   const columns = [
     { title: "Partition", value: (one) => one.partition, number: true },
     { title: "Leader", value: (one) => one.leader, number: true,
@@ -28,9 +34,11 @@ async function partitions(name) {
   return [table({ label: `partitions of ${name}`, columns, rows: topic.partitions }), h("p", { class: "faint" }, "Topic id ", h("code", {}, topic.id))];
 }
 
+/** @param {string} name */
 async function consumers(name) {
   const { groups } = await call("counters");
   const rows = Object.entries(groups).filter(([, lags]) => Object.hasOwn(lags, name)).map(([group, lags]) => ({ group, lag: lags[name] }));
+  /** @type {Column<{ group: string, lag: Long | null }>[]} */
   const columns = [
     { title: "Group", value: (row) => row.group, show: (row) => link(row.group, "groups", row.group) },
     { title: "Lag", value: (row) => row.lag, show: (row) => number(row.lag), number: true },
@@ -38,14 +46,17 @@ async function consumers(name) {
   return table({ label: `consumers of ${name}`, columns, rows, empty: "No group has committed an offset of this topic." });
 }
 
+/** @param {string} name */
 async function extend(name) {
   const known = (await call("topic", { topic: name })).partitions.length;
   const fields = [{ name: "partitions", label: "New number of partitions", type: "number", min: known + 1, value: known + 1, required: true }];
   const text = `There are ${number(known)}. Their number can only grow, and keys may then go to other partitions.`;
+  /** @param {Texts} values */
   const run = ({ partitions }) => call("topic-extend", { topic: name, partitions: Number(partitions) });
   if (await ask({ title: "Add partitions", text, fields, submit: "Add", run })) note("The partitions are added.");
 }
 
+/** @param {string} name */
 async function remove(name) {
   const text = `${name} and all of its records are deleted. This cannot be undone.`;
   const run = () => call("topic-delete", { topic: name });
@@ -54,11 +65,17 @@ async function remove(name) {
   location.hash = to("topics");
 }
 
+/**
+ * @param {HTMLElement} main
+ * @param {string[]} path
+ * @param {AbortSignal} signal
+ */
 export async function show(main, [name, tab = "messages"], signal) {
   const buttons = h("div", { class: "bar" },
     h("button", { onclick: () => extend(name) }, "Add partitions"),
     h("button", { class: "danger", onclick: () => remove(name) }, "Delete"));
   main.append(h("h1", {}, name), buttons, tabs(TABS, tab, "topics", name));
+  /** @type {Record<string, (name: string) => Promise<Child>>} */
   const parts = { messages: () => messages(name, signal), settings: () => settings("topic", name), partitions, consumers };
   const place = later(() => parts[tab](name));
   if (tab === "messages" || tab === "settings") {

@@ -11,6 +11,7 @@ import { pairs } from "./typed.js";
 const HIDE = "vltava-hide-internal";
 
 async function create() {
+  /** @type {string} */
   let name;
   const fields = [
     { name: "topic", label: "Name", required: true },
@@ -18,8 +19,10 @@ async function create() {
     { name: "replicas", label: "Replicas", type: "number", min: 1, placeholder: "the cluster's default" },
     { name: "configs", label: "Settings", type: "long", rows: 3, hint: "One a line, such as retention.ms=86400000" },
   ];
+  /** @param {Texts} values */
   const run = ({ topic, partitions, replicas, configs }) => {
     const settings = pairs(configs).map(([key, value]) => [key, value.trim()]);
+    /** @param {string} text */
     const size = (text) => (text === "" ? -1 : Number(text));
     name = topic;
     return call("topic-create", { topic, partitions: size(partitions), replicas: size(replicas), configs: Object.fromEntries(settings) });
@@ -30,14 +33,17 @@ async function create() {
   setTimeout(() => (location.hash = to("topics", name)), 300);
 }
 
+/** @param {Topic} topic */
 function state(topic) {
   if (topic.leaderless > 0) return h("span", { class: "tag bad" }, `${topic.leaderless} without leader`);
   if (topic.lagging > 0) return h("span", { class: "tag warn" }, `${topic.lagging} lagging`);
   return h("span", { class: "good" }, "healthy");
 }
 
+/** @param {AbortSignal} signal */
 async function list(signal) {
   const { topics } = await call("topics");
+  /** @type {Map<string, Long>} */
   let sizes = new Map();
   const hide = h("input", {
     type: "checkbox", checked: localStorage.getItem(HIDE) !== "no",
@@ -47,7 +53,9 @@ async function list(signal) {
     },
   });
   const rows = () => topics.filter((topic) => !(hide.checked && topic.internal));
+  /** @param {Topic} topic */
   const rate = (topic) => samples.rates(`topic:${topic.name}`).at(-1)?.[1];
+  /** @type {Column<Topic>[]} */
   const columns = [
     { title: "Topic", value: (topic) => topic.name, show: (topic) => link(topic.name, "topics", topic.name) },
     { title: "Partitions", value: (topic) => topic.partitions, number: true },
@@ -74,6 +82,11 @@ async function list(signal) {
   return shown;
 }
 
+/**
+ * @param {HTMLElement} main
+ * @param {string[]} path
+ * @param {AbortSignal} signal
+ */
 export async function show(main, path, signal) {
   if (path.length > 0 && path[0] !== "") {
     // The list does not wait for the files of this page.

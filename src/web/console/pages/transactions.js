@@ -6,6 +6,10 @@ import { h, later, link, note, panel } from "./dom.js";
 import { duration, time } from "./format.js";
 import { table } from "./table.js";
 
+/**
+ * @param {Transaction} one
+ * @param {Action} again
+ */
 async function abort(one, again) {
   const text = `The records of producer ${one.producerId} since offset ${one.startOffset} of ${one.topic}-${one.partition} are aborted.`;
   const run = () => call("transaction-abort", one);
@@ -15,10 +19,14 @@ async function abort(one, again) {
   }
 }
 
+/** @param {Action} again */
 async function list(again) {
   const { open } = await call("transactions");
+  /** @param {Transaction} one */
   const age = (one) => Date.now() - Number(one.lastTimestamp);
+  /** @param {Transaction} one */
   const stop = (one) => one.hangs && h("button", { onclick: () => abort(one, again), "aria-label": `Abort in ${one.topic}` }, "Abort");
+  /** @type {Column<Transaction>[]} */
   const columns = [
     { title: "Topic", value: (one) => one.topic, show: (one) => link(one.topic, "topics", one.topic) },
     { title: "Partition", value: (one) => one.partition, number: true },
@@ -32,7 +40,9 @@ async function list(again) {
   return table({ label: "transactions", columns, rows: open, sort: 2, empty: "No transaction is open." });
 }
 
+/** @param {HTMLElement} main */
 export async function show(main) {
+  /** @type {Later} */
   const place = later(() => list(() => place.again()));
   const text = "A transaction hangs when no coordinator will end it. Consumers of committed records wait for it.";
   main.append(h("h1", {}, "Transactions"), panel("", h("p", { class: "faint" }, text), place));

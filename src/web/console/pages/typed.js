@@ -1,6 +1,9 @@
 // Numbers, times and pairs as people type them. Each throws an error for the reader instead of guessing.
 
-/** A whole number of any size. */
+/**
+ * A whole number of any size.
+ * @param {string} text
+ */
 export function integer(text) {
   const digits = text.trim().replace("−", "-");
   // The pages show numbers with commas, and people copy them.
@@ -8,7 +11,10 @@ export function integer(text) {
   return BigInt(digits.replaceAll(",", ""));
 }
 
-/** A time in ms since 1970. Without a zone it is this browser's, for a day alone too. */
+/**
+ * A time in ms since 1970. Without a zone it is this browser's, for a day alone too.
+ * @param {string} text
+ */
 export function moment(text) {
   const [, day, clock = "00:00"] = text.trim().match(/^(\d{4}-\d\d-\d\d)(?:[T ](\d\d:\d\d.*))?$/) ?? [];
   const ms = new Date(`${day}T${clock}`).getTime();
@@ -17,7 +23,10 @@ export function moment(text) {
   return ms;
 }
 
-/** The names and values of lines such as `name=value`. */
+/**
+ * The names and values of lines such as `name=value`.
+ * @param {string} text
+ */
 export function pairs(text) {
   return text.split("\n").filter((line) => line.trim()).map((line) => {
     const at = line.indexOf("=");

@@ -1,0 +1,164 @@
+// The types that the JSDoc comments in src/web/console/pages name. Only scripts/lint-pages reads this file.
+
+/** A number of 64 bits. It is a BigInt beyond 2^53. */
+type Long = number | bigint;
+type Maybe<T> = T | null | undefined;
+type Texts = Record<string, string>;
+type Action = () => unknown;
+
+// Parts of pages
+
+type Child = Node | string | Long | false | null | undefined | Child[];
+type Attributes = Record<string, Child | true | ((event: never) => unknown)>;
+type Later = HTMLDivElement & { again(): Promise<void>; refresh(): unknown; ready: Promise<void> };
+type Point = [time: number, value: number | null];
+type KnownPoint = [time: number, value: number];
+type Problem = [kind: string, ...words: Child[]];
+type Control = HTMLInputElement | HTMLSelectElement;
+type Table<Row> = HTMLDivElement & { update(rows: Row[]): void };
+interface Chart { title: string; unit?: string; points: Point[]; second?: boolean; room?: number }
+interface Column<Row> { title: string; value?: (row: Row) => unknown; show?: (row: Row) => Child; number?: boolean }
+interface TableState { find: string; sort: number; down: boolean; page: number }
+interface TableOptions<Row> {
+  label: string; columns: Column<Row>[]; rows: Row[];
+  sort?: number; down?: boolean; tools?: Child[]; empty?: string; perPage?: number;
+}
+interface Field {
+  name: string; label: string; type?: string; value?: string | number; options?: string[] | null;
+  required?: boolean; placeholder?: string; hint?: string | null; rows?: number; min?: number; step?: number;
+}
+interface Question {
+  title: string; text?: string; fields?: Field[]; submit: string; danger?: boolean; run: (values: Texts) => unknown;
+}
+
+// Answers of the console
+
+interface Session {
+  login: boolean; passwords: boolean; tokens: boolean; signOn: string | null;
+  user: string | null; token: string | null; version: string;
+}
+interface Actor {
+  name: string; state: string; uptime_ms: number | null; detail: string | null; restarts: number; children: Actor[];
+}
+
+interface Broker { id: number; host: string; port: number; rack: string | null; fenced: boolean }
+interface Voter { replicaId: number; logEndOffset: number; lastFetchTimestamp: number }
+/** With an `error` it has only the `message`. */
+interface Quorum {
+  error?: string; message?: string;
+  leaderId: number; leaderEpoch: number; highWatermark: number; currentVoters: Voter[]; observers: Voter[];
+}
+interface Cluster { id: string; node: number; brokers: Broker[]; quorum: Quorum }
+interface LogDir {
+  path: string; error: string | null; cordoned: boolean; partitions: number; bytes: Long; usable: Long; total: Long;
+}
+interface BrokerDisks { id: number; error?: string; dirs: LogDir[] }
+interface Decision { kind: string; reason: string; detail: string }
+interface Trouble { broker: number; text: string }
+interface Config {
+  name: string; value: string | null; documentation: string | null;
+  configType: number; configSource: number; isSensitive: boolean; readOnly: boolean;
+}
+interface Counters {
+  age: number; topics: Record<string, Long | null>; groups: Record<string, Record<string, Long | null>>;
+}
+
+interface Topic {
+  name: string; internal: boolean; partitions: number; replicas: number; leaderless: number; lagging: number;
+}
+interface Partition {
+  partition: number; leader: number; replicas: number[]; inSync: number[]; begin: Long | null; end: Long | null;
+}
+/** A key, a value or a header's value: its first bytes in Base64, and the number of all. */
+interface Piece { data: string; size: number; schema?: Piece & { id: number; subject?: string; error?: string } }
+type PieceName = "key" | "value";
+/** With an `error` it has only the partition and the offset. */
+interface Message {
+  error?: string; partition: number; offset: Long; timestamp: Long;
+  key: Piece | null; value: Piece | null; headers: [string, Piece | null][]; headerCount: number;
+  decoded?: Record<PieceName, { data: unknown } | null>;
+}
+interface Edges { before?: Record<string, Long>; after?: Record<string, Long> }
+
+interface SchemaSettings { level?: string; mode?: string }
+interface SchemaVersion { version: number; id: number; type: string; time: Long | null; deleted: boolean }
+interface Subject { subject: string; version: number; id: number; type: string }
+interface SchemaOwner { subject: string; version: number }
+interface SchemaReference extends SchemaOwner { name: string }
+interface SchemaDraft { subject: string; type?: string; schema: string; references: SchemaReference[] }
+
+interface Group { group: string; state: string; type: string; coordinator: number }
+interface Member { id: string; client: string; host: string; partitions: Record<string, number[]> }
+interface GroupOffset {
+  topic: string; partition: number; committed: Long | null; end: Long | null; lag: Long | null; member: string | null;
+}
+interface ResetPlan { offsets: { topic: string; partition: number; old: Long | null; new: Long }[] }
+
+interface Acl {
+  permission: string; principal: string; host: string; operation: string;
+  resourceType: string; patternType: string; name: string;
+}
+interface Credentials { user: string; mechanism: string }
+interface Transaction {
+  topic: string; partition: number; producerId: Long; transactionalId: string | null;
+  startOffset: Long; lastTimestamp: Long; hangs: boolean;
+}
+
+interface MirrorPartition {
+  partition: number; state: string; leader: number | null; problem: string | null;
+  sourceEnd: Long | null; end: Long | null; lag: Long | null; lagMs: Long | null; stoppedAt: Long;
+}
+interface MirrorTopic { topic: string; phase: string; inOrder: boolean; partitions: MirrorPartition[] }
+type MirrorRow = MirrorPartition & Pick<MirrorTopic, "topic" | "inOrder">;
+interface SyncRound { part: string; at: Long; seen: number; copied: number; skipped: number; problem: string | null }
+/** With an `error` it has no parts. */
+interface MirrorSync { error?: string; parts: SyncRound[] }
+interface Mirror { name: string; source: string; copier: MirrorSync; topics: MirrorTopic[] }
+
+/** The answer of each call, as far as the pages read it. Keep it in step with src/web/console/routes.rs by hand. */
+interface Answers {
+  "session": Session;
+  "sign-on": { url: string; attempt: string };
+  "login": Session;
+  "logout": { provider?: string | null };
+  "cluster": Cluster;
+  "troubles": Trouble[];
+  "disks": { brokers: BrokerDisks[]; topics: Record<string, Long> };
+  "healer": { lines?: Decision[]; message?: string };
+  "actors": { node: number; tree: Actor };
+  "topics": { topics: Topic[] };
+  "topic": { id: string; partitions: Partition[] };
+  "topic-create": unknown;
+  "topic-delete": unknown;
+  "topic-extend": unknown;
+  "configs": { configs: Config[] };
+  "configs-alter": unknown;
+  "messages": Edges & { records: Message[]; over: boolean; skipped?: string | null };
+  "message": Message;
+  "message-send": { partition: number; offset: Long };
+  "schemas": SchemaSettings & { subjects: Subject[] | null };
+  "subject": SchemaSettings & { versions: SchemaVersion[] };
+  "schema": {
+    text: string; references: SchemaReference[]; metadata: object | null; rules: object | null; lines: string[];
+  };
+  "schema-owners": { versions: SchemaOwner[] };
+  "schema-check": { compatible: boolean; reasons: string[]; lines: string[] | null };
+  "schema-register": { id: number; version: number | null };
+  "schema-delete": unknown;
+  "schema-configure": unknown;
+  "groups": { groups: Group[] };
+  "group": { state: string; coordinator: number; assignor: string | null; members: Member[]; offsets: GroupOffset[] };
+  "group-reset": ResetPlan;
+  "group-delete": unknown;
+  "counters": Counters;
+  "acls": { acls: Acl[] | null };
+  "acl-create": unknown;
+  "acl-delete": unknown;
+  "users": { users: { user: string; mechanisms: string[] }[] };
+  "user-set": unknown;
+  "user-delete": unknown;
+  "transactions": { open: Transaction[] };
+  "transaction-abort": unknown;
+  "mirrors": { mirrors: Mirror[] };
+  "mirror-change": unknown;
+}
