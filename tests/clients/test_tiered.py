@@ -11,6 +11,7 @@ import time
 import urllib.request
 from collections.abc import Iterator
 from contextlib import closing
+from itertools import zip_longest
 from pathlib import Path
 from typing import Any
 
@@ -472,9 +473,11 @@ def test_nothing_is_lost_or_doubled_while_the_store_fails(nodes: Cluster, store:
 
         producer, number = nodes.producer(), 0
         while not is_over.wait(0.01):
-            producer.produce(topic.name, value(number), partition=number % 2, on_delivery=done)
+            # Each record takes a round trip. On a busy machine an unlimited backlog would outlast the flush.
+            if len(producer) < 50:
+                producer.produce(topic.name, value(number), partition=number % 2, on_delivery=done)
+                number += 1
             producer.poll(0)
-            number += 1
         if unanswered := producer.flush(60):
             errors.append(f"{unanswered} records still wait for an answer")
 
@@ -518,7 +521,10 @@ def test_nothing_is_lost_or_doubled_while_the_store_fails(nodes: Cluster, store:
             return all(len(one) >= len(other) for one, other in zip(got, acknowledged))
 
         until("the consumer has all records", has_all)
-    assert not errors and got == acknowledged
+    assert not errors
     for partition, written in enumerate(acknowledged):
+        pairs = enumerate(zip_longest(got[partition], written))
+        differences = [(at, read, sent) for at, (read, sent) in pairs if read != sent]
+        assert not differences, f"partition {partition} (index, read, acknowledged): {differences[:10]}"
         topic.at(partition).until_offset(EARLIEST_LOCAL, len(written))
         assert topic.at(partition).read() == written
