@@ -9,7 +9,7 @@ from pathlib import Path
 
 from kube_drills.commands import run
 from kube_drills.load import Load
-from rig import api
+from rig import api, state
 from rig.api import Object
 
 # The program, and its image as scripts/test-kubernetes has loaded it.
@@ -30,6 +30,10 @@ class Drill:
 
     def objects(self, kind: str, group: str = "api", selector: str = "") -> dict[str, Object]:
         return api.by_name(f"/{group}/v1/namespaces/{self.name}/{kind}?labelSelector={selector}")
+
+    def volume(self, claim: str) -> Path:
+        """The folder that has the files of a claim's volume."""
+        return state() / "volumes" / self.objects("persistentvolumeclaims")[claim]["metadata"]["uid"]
 
     def say(self, text: str) -> None:
         print(f"{time.strftime('%X')} {self.name}: {text}", flush=True)

@@ -7,7 +7,7 @@ from concurrent.futures import Future, ThreadPoolExecutor
 
 from kube_drills.commands import TIMEOUT_SECONDS, run, until
 from kube_drills.drill import IMAGE, VLTAVA, Drill, is_ready, runs
-from rig import TOP, state
+from rig import TOP
 from rig.api import Object
 
 CHART = TOP / "config/helm"
@@ -80,8 +80,7 @@ class Release:
 
     def identity(self, pod: str) -> dict[str, str]:
         """The meta.properties on a pod's volume."""
-        volume = self.drill.objects("persistentvolumeclaims")[f"data-{pod}"]["metadata"]["uid"]
-        file = next((state() / "volumes" / volume).rglob("meta.properties"), None)
+        file = next(self.drill.volume(f"data-{pod}").rglob("meta.properties"), None)
         assert file, f"the volume of {pod} is not formatted"
         return dict(re.findall(r"^([\w.]+)=(.*)$", file.read_text(), re.MULTILINE))
 

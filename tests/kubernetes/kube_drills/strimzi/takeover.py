@@ -6,7 +6,7 @@ from pathlib import Path
 
 from kube_drills import java
 from kube_drills.commands import TIMEOUT_SECONDS, run, until
-from kube_drills.drill import IMAGE, Drill, is_ready, runs
+from kube_drills.drill import IMAGE, VLTAVA, Drill, is_ready, runs
 from kube_drills.strimzi import objects
 from kube_drills.strimzi.settings import Node, server_config
 from rig import KUBE
@@ -35,14 +35,24 @@ def there_and_back(drill: Drill, nodes: list[Node]) -> None:
     load = drill.start_load({"bootstrap.servers": f"c-kafka-bootstrap.{drill.name}.svc:9092"})
     until("Kafka's pods", lambda: all(map(is_ready, drill.objects("pods").values())))
     load.begin()
-    with drill.step("Kafka"):
-        load.let_pass(100)
+    with drill.step("takeover check in Kafka's pods"):
+        for node in {node.roles: node for node in nodes}.values():
+            check_takeover(drill, node)
     for name, image, program in ("to Vltava", IMAGE, "vltava"), ("back to Kafka", kafka_image(), "java"):
         with drill.step(name):
             roll(drill, nodes, image)
             for node in nodes:
                 running = drill.kubectl("exec", node.pod, "--", "cat", "/proc/1/comm").strip()
                 assert running == program, f"{node.pod} runs {running}"
+
+
+def check_takeover(drill: Drill, node: Node) -> None:
+    """As docs/strimzi.md says, the program is copied to the data volume. It fails if it finds an obstacle."""
+    copy = drill.volume(f"data-0-{node.pod}") / "vltava"
+    run("strip", "-o", copy, VLTAVA)
+    check = "/var/lib/kafka/data-0/vltava", "takeover", "check", "/opt/kafka/custom-config/server.config"
+    drill.kubectl("exec", node.pod, "--", *check)
+    copy.unlink()
 
 
 def roll(drill: Drill, nodes: list[Node], image: str) -> None:
