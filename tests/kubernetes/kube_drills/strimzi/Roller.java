@@ -1,5 +1,6 @@
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.time.Duration;
 import java.util.ArrayList;
 import java.util.Collections;
 import java.util.Comparator;
@@ -37,8 +38,8 @@ public final class Roller {
     private final String namespace;
     private final int timeoutSeconds;
     private final List<Member> members = new ArrayList<>();
-    private final Admin brokers;
-    private final Admin controllers;
+    private Admin brokers;
+    private Admin controllers;
 
     public static void main(String[] arguments) throws Exception {
         var pods = List.of(arguments).subList(4, arguments.length);
@@ -62,6 +63,10 @@ public final class Roller {
             int id = Integer.parseInt(settings.getProperty("node.id"));
             members.add(new Member(id, pod, roles.contains("broker"), roles.contains("controller"), settings));
         }
+        connect();
+    }
+
+    private void connect() throws Exception {
         brokers = admin("bootstrap.servers", members.stream().filter(Member::broker).toList(), 9091);
         controllers = admin("bootstrap.controllers", members.stream().filter(Member::controller).toList(), 9090);
     }
@@ -178,6 +183,10 @@ public final class Roller {
                 if (answer != null) return answer;
             } catch (ExecutionException error) {
                 last = error;
+                // The operator's next round has new clients too.
+                brokers.close(Duration.ZERO);
+                controllers.close(Duration.ZERO);
+                connect();
             }
         }
         throw new IllegalStateException("timed out waiting for " + what, last);
