@@ -40,6 +40,8 @@ struct Known {
     keys: Arc<Keys>,
     /// The start time of the request that fetched the current keys.
     since: Option<Instant>,
+    /// The same for keys that were taken over from another listener.
+    inherited_since: Option<Instant>,
     /// The end of the last key request triggered by a login, if it succeeded.
     confirmed: Option<Instant>,
 }
@@ -78,11 +80,12 @@ impl Fetched {
         all.retain(|one| one.strong_count() > 0);
         let other =
             all.iter().filter_map(Weak::upgrade).find(|one| one.endpoint.url == endpoint.url);
+        let inherited_since = other.as_ref().and_then(|other| other.received_at());
         let keys = other.map(|other| other.keys()).unwrap_or_default();
         let fetched = Arc::new(Self {
             endpoint,
             refresh,
-            known: Mutex::new(Known { keys, ..Known::default() }),
+            known: Mutex::new(Known { keys, inherited_since, ..Known::default() }),
             is_wanted: AtomicBool::new(false),
             refreshing: tokio::sync::Mutex::default(),
             asked: tokio::sync::Mutex::default(),
@@ -102,7 +105,12 @@ impl Fetched {
 
     /// Whether the issuer has last sent its keys longer ago than `age`.
     pub(super) fn is_older_than(&self, age: Duration) -> bool {
-        self.known.lock().since.is_some_and(|since| since.elapsed() > age)
+        self.received_at().is_some_and(|since| since.elapsed() > age)
+    }
+
+    fn received_at(&self) -> Option<Instant> {
+        let known = self.known.lock();
+        known.since.or(known.inherited_since)
     }
 
     /// Makes the next [`refresh`](Self::refresh) fetch the keys, with a longer timeout than a login has.
