@@ -7,10 +7,11 @@
 //!   controller.quorum.voters      formatting (−1)      snapshot up to 40 (39)      record 52: in effect
 //! ```
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use crate::control::Control;
-use crate::voters::VoterSet;
+use crate::voters::{ReplicaKey, VoterSet};
 use vltava_protocol::types::Offset;
 
 /// The pseudo-offset of voters that exist only in the bootstrap snapshot.
@@ -69,6 +70,11 @@ impl History {
         let version = before(&self.versions, end).copied().unwrap_or(0);
         let voters = before(&self.sets, end).filter(|_| version > 0);
         (version, voters.map(|voters| &**voters))
+    }
+
+    /// Whether one of the records at these offsets names this voter.
+    pub(crate) fn names(&self, key: ReplicaKey, offsets: Range<Offset>) -> bool {
+        self.sets.iter().any(|(offset, voters)| offsets.contains(offset) && voters.contains(key))
     }
 
     /// Takes in the control record at `offset`.

@@ -101,8 +101,12 @@ impl Machine {
             return;
         };
         let (me, Some(voters)) = (self.settings.me, self.history.at(committed).1) else { return };
+        // A node that lags may learn with one response that it was added and removed.
+        let since = self.seat_at.replace(committed).unwrap_or(committed);
+        let was_voter = self.history.names(me, since..committed);
         self.seat = match (self.seat, voters.get(me.id)) {
             (Seat::Held, _) => Seat::Held,
+            _ if was_voter => Seat::Held,
             (_, Some(_)) if voters.contains(me) => Seat::Held,
             (_, Some(_)) => Seat::Former,
             (Seat::Former, None) => {

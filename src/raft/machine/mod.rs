@@ -84,6 +84,8 @@ pub struct Machine {
     /// When to fetch again, during the backoff after a failed fetch.
     pub(super) retry_at: Option<Millis>,
     pub(super) seat: Seat,
+    /// The end of the committed records from which `seat` is known.
+    pub(super) seat_at: Option<Offset>,
     pub(super) random: Random,
 }
 
@@ -100,9 +102,19 @@ impl Machine {
         let epoch = state.epoch.max(shape.last_epoch());
         let role = Role::Resigned(Resigned { epoch, election_at: None });
         let lost = OffsetAndEpoch::default();
-        let (committed, retry_at, seat) = (None, None, Seat::Unknown);
-        let mut machine =
-            Self { settings, history, shape, role, committed, lost, retry_at, seat, random };
+        let (committed, retry_at, seat, seat_at) = (None, None, Seat::Unknown, None);
+        let mut machine = Self {
+            settings,
+            history,
+            shape,
+            role,
+            committed,
+            lost,
+            retry_at,
+            seat,
+            seat_at,
+            random,
+        };
         machine.role = machine.first_role(epoch, state, now);
         machine
     }
