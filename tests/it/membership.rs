@@ -56,7 +56,11 @@ fn empty_nodes_begin_one_cluster_that_survives_the_loss_of_each_disk() {
     cluster.start_unformatted_controller(4);
     await_voters(&cluster, &[1, 2, 3, 4]);
     until("it is removed", || cluster.remove_controller(4).contains("Removed KRaft controller 4"));
-    until("it observes", || cluster.quorum() == (vec![1, 2, 3], vec![4]));
+    // The leader may still list the lost disks as observers too.
+    until("it observes", || {
+        let (voters, observers) = cluster.quorum();
+        voters == [1, 2, 3] && observers.contains(&4)
+    });
     cluster.stop(4);
     assert_eq!(cluster.quorum().0, [1, 2, 3]);
     cluster.start(4);

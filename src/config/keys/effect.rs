@@ -308,6 +308,14 @@ mod tests {
             let mut topics = TOPIC.iter().filter(|key| effect(key.name) == Effect::Full);
             topics.any(|key| topic_synonyms(key.name).iter().any(|synonym| synonym.name == name))
         };
+        // The LZ4 level is passed to an encoder that has no levels. The others are read to recognise Strimzi's values.
+        let only_read = [
+            "compression.lz4.level",
+            "kafka.metrics.reporters",
+            "metric.reporters",
+            "principal.builder.class",
+            "ssl.secure.random.implementation",
+        ];
         let mut wrong = Vec::new();
         for key in BROKER.iter().chain(OWN) {
             let is_read = read.contains(key.name) || by_topics(key.name);
@@ -315,8 +323,7 @@ mod tests {
                 Effect::Full if !is_read => {
                     wrong.push(format!("{} has no effect: name the reason in this file", key.name));
                 }
-                // The LZ4 level is read and passed to an encoder that has no levels.
-                Effect::Nothing(_) if is_read && key.name != "compression.lz4.level" => {
+                Effect::Nothing(_) if is_read && !only_read.contains(&key.name) => {
                     wrong.push(format!("{} has an effect: take it out of this file", key.name));
                 }
                 _ => {}
