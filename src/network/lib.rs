@@ -21,3 +21,6 @@ pub mod kerberos;
 pub mod sasl;
 
 pub mod transport;
+
+// Passwords and groups from a directory server.
+pub mod ldap;

@@ -194,6 +194,14 @@ async fn refresh_logins(parts: Arc<NodeParts>) {
     }
 }
 
+/// Renews the answers of the directory server, which all listeners share.
+async fn refresh_directory(parts: Arc<NodeParts>) {
+    let directory = parts.bound.lock().iter().find_map(|one| one.security.load().directory.clone());
+    if let Some(directory) = directory {
+        directory.refresh().await;
+    }
+}
+
 impl Actor for Listeners {
     type Context = Context<Self>;
 
@@ -201,6 +209,11 @@ impl Actor for Listeners {
     fn started(&mut self, ctx: &mut Self::Context) {
         self.rebind(ctx);
         ctx.spawn(wrap_future(refresh_logins(self.parts.clone())));
+        if self.parts.config.originals().keys().any(|key| key.starts_with("ldap.")) {
+            ctx.run_interval(Duration::from_secs(1), |listeners, ctx| {
+                ctx.spawn(wrap_future(refresh_directory(listeners.parts.clone())));
+            });
+        }
         ctx.run_interval(RELOAD_EVERY, |listeners, ctx| {
             let (parts, rehearsal) = (listeners.parts.clone(), listeners.rehearsal.clone());
             ctx.wait(wrap_future(reload_certificates(parts, rehearsal)));

@@ -4,11 +4,14 @@
 //! `listener.name.NAME.MECHANISM.`; a key without a prefix is for all listeners.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use vltava_config::{Config, java_switch};
+use vltava_network::ldap::{Directory, Member};
 use vltava_network::sasl::{self, Mechanism};
 use vltava_network::tls;
+use vltava_protocol::principal::Principal;
 use vltava_protocol::types::list_items;
 
 /// The error for a listener that `listener.security.protocol.map` does not have.
@@ -48,6 +51,10 @@ pub struct ListenerSecurity {
     pub tls: Option<tls::Server>,
     /// The SASL configuration; none on a listener without SASL.
     pub logins: Option<Logins>,
+    /// The directory server; none if it gives this listener neither passwords nor groups.
+    pub directory: Option<Arc<Directory>>,
+    /// The users who need no groups, and so never wait for the directory.
+    super_users: Vec<String>,
 }
 
 /// The SASL configuration of a listener.
@@ -67,6 +74,12 @@ impl Logins {
     pub fn reauth_max_ms(&self, mechanism: Mechanism) -> i64 {
         self.reauth_max_ms.get(mechanism.name()).copied().unwrap_or(0)
     }
+}
+
+/// Whether users get groups from a directory server.
+pub fn has_directory_groups(config: &Config) -> bool {
+    let url = config.originals().get("ldap.java.naming.provider.url");
+    config.authorizer_groups_enable() && url.is_some_and(|url| !url.trim().is_empty())
 }
 
 /// The certificate of the listener called `name`; none without TLS.
@@ -95,7 +108,39 @@ impl ListenerSecurity {
         let protocol = config.security_protocol(name).ok_or_else(|| no_protocol(name))?;
         let tls = server_of(config, name)?;
         let logins = protocol.has_sasl().then(|| Self::logins(config, name)).transpose()?;
-        Ok(Self { tls, logins })
+        let has_passwords = logins.as_ref().is_some_and(|logins| logins.server.has_directory());
+        let has_groups = has_directory_groups(config);
+        let directory = (has_passwords || has_groups).then(|| {
+            let given = config.originals().iter();
+            let given = given.filter_map(|(key, text)| {
+                Some((key.strip_prefix("ldap.")?.to_owned(), text.clone()))
+            });
+            Directory::shared(given.collect(), has_groups)
+        });
+        let super_users = config.super_users().map(str::to_owned).collect();
+        Ok(Self { tls, logins, directory: directory.transpose()?, super_users })
+    }
+
+    /// The directory, if it checks passwords for this listener.
+    pub fn password_directory(&self) -> Option<&Directory> {
+        let logins = self.logins.as_ref()?;
+        self.directory.as_deref().filter(|_| logins.server.has_directory())
+    }
+
+    /// Adds the directory's groups to a user who has logged in. `is_listed`: the directory has checked the password.
+    pub async fn member(
+        &self,
+        principal: Principal,
+        is_listed: bool,
+    ) -> Result<Member, sasl::Failure> {
+        let Some(directory) = &self.directory else { return Ok(Member { principal, lease: None }) };
+        let needs_groups = directory.has_groups()
+            && principal != Principal::anonymous()
+            && !self.super_users.iter().any(|user| user == principal.as_str());
+        match is_listed || needs_groups {
+            true => Box::pin(directory.member(principal, is_listed)).await,
+            false => Ok(Member { principal, lease: None }),
+        }
     }
 
     /// Refuses to replace this configuration by `newer` if its certificate is for other names and the settings do not

@@ -89,7 +89,11 @@ impl Gateway {
         let login = match (header, visit.certified()) {
             (Some(header), _) => access.log_in(credentials_in(header), visit.address).await,
             (None, Some(certified)) => {
-                certified.check().map(|()| Login::by_certificate(certified)).or(Err(Refusal::Wrong))
+                let config = access.spec.registry.context().config.load();
+                certified
+                    .check()
+                    .map(|()| Login::by_certificate(certified, &config))
+                    .or(Err(Refusal::Wrong))
             }
             (None, None) => Ok(Login::anonymous()),
         };

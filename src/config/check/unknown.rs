@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use crate::keys::{self, TOPIC, topic_synonyms};
 
 /// Prefixes of keys for plug-ins and tools, which are not judged here.
-const FOREIGN: [&str; 7] = [
+const FOREIGN: [&str; 8] = [
+    "ldap.",
     "cruise.control.",
     "rsm.config.",
     "rlmm.config.",

@@ -151,7 +151,7 @@ pub struct Identity {
 }
 
 impl Identity {
-    fn of_user(user: &str) -> Self {
+    pub(crate) fn of_user(user: &str) -> Self {
         let (principal, groups) = (format!("User:{user}"), Groups::default());
         Self { principal, expires_at_ms: None, by_token: None, groups }
     }
@@ -209,11 +209,17 @@ impl Refusal {
 pub struct Server {
     mechanisms: Vec<Mechanism>,
     plain: Arc<plain::Accounts>,
+    /// Whether a directory checks the passwords of PLAIN's other users.
+    has_directory: bool,
     scram: Arc<scram::server::Keys>,
     oauth: Option<Arc<oauth::Validator>>,
     groups_claim: Option<Arc<oauth::groups::GroupsClaim>>,
     kerberos: Option<kerberos::Acceptor>,
 }
+
+/// The callback handler class by which Confluent Platform checks passwords in a directory.
+pub const LDAP_HANDLER: &str =
+    "io.confluent.security.auth.provider.ldap.LdapAuthenticateCallbackHandler";
 
 /// Kafka's default callback handler classes.
 const HANDLERS: [&str; 3] = [
@@ -236,7 +242,7 @@ impl Server {
             // An OAUTHBEARER class may be set without its mechanism's prefix; the other mechanisms ignore it.
             let is_known =
                 |class: &str| HANDLERS.contains(&class) || class.starts_with(oauth::PACKAGE);
-            if let Some(class) = class.filter(|class| !is_known(class)) {
+            if let Some(class) = class.filter(|class| !is_known(class) && class != LDAP_HANDLER) {
                 return Err(format!(
                     "{} cannot use the Java class {class} of sasl.server.callback.handler.class",
                     mechanism.name()
@@ -259,6 +265,9 @@ impl Server {
         Ok(Self {
             mechanisms: mechanisms.to_vec(),
             plain: Arc::new(plain),
+            has_directory: mechanisms.contains(&Mechanism::Plain)
+                && settings(Mechanism::Plain, "sasl.server.callback.handler.class").as_deref()
+                    == Some(LDAP_HANDLER),
             scram: Arc::new(scram),
             groups_claim: match oauth {
                 Some(_) => oauth::groups::GroupsClaim::load(settings)?.map(Arc::new),
@@ -274,6 +283,11 @@ impl Server {
         if let Some(validator) = &self.oauth {
             validator.refresh().await;
         }
+    }
+
+    /// Whether a directory checks passwords.
+    pub const fn has_directory(&self) -> bool {
+        self.has_directory
     }
 
     /// The mechanisms, in the order of the configuration.
@@ -335,6 +349,15 @@ impl Exchange {
     pub fn key_wait(&self, message: &[u8]) -> Option<KeyWait> {
         let State::OAuth(validator) = &self.state else { return None };
         validator.key_wait(message)
+    }
+
+    /// The user and the password in a message of PLAIN, if the listener's settings do not name that user. This ends the
+    /// exchange: the caller asks the directory in the place of [`step`](Self::step).
+    pub fn for_directory(&mut self, message: &[u8]) -> Option<(String, String)> {
+        let State::Plain(accounts) = &self.state else { return None };
+        let credentials = accounts.stranger(message)?;
+        self.state = State::Over;
+        Some(credentials)
     }
 
     /// Answers the client's next message.

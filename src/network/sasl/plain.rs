@@ -33,6 +33,16 @@ impl Accounts {
         Self { key, digests }
     }
 
+    /// The user and the password of a well-formed message, unless the user is one of these accounts.
+    pub(super) fn stranger(&self, message: &[u8]) -> Option<(String, String)> {
+        let parts: Vec<&str> = str::from_utf8(message).ok()?.splitn(4, '\0').collect();
+        let [asked, user, password] = parts[..] else { return None };
+        let is_whole =
+            !user.is_empty() && !password.is_empty() && (asked.is_empty() || asked == user);
+        (is_whole && !self.digests.contains_key(user))
+            .then(|| (user.to_owned(), password.to_owned()))
+    }
+
     /// Verifies the only PLAIN message: `[authorization id] NUL user NUL password`.
     pub(super) fn check(&self, message: &[u8]) -> Result<Identity, Refusal> {
         let text = String::from_utf8_lossy(message);

@@ -52,10 +52,13 @@ pub(super) async fn greet(
     if security.logins.is_some() {
         return Ok((stream, Authentication::by_login(spec.security.clone())));
     }
+    let member = security.member(principal, false).await.map_err(|failure| failure.logged)?;
     if security.tls.is_some() {
         metrics.succeeded(&spec.name);
     }
-    Ok((stream, Authentication::known(principal)))
+    let authentication = Authentication::known(member.principal);
+    authentication.hold(member.lease);
+    Ok((stream, authentication))
 }
 
 /// Makes the TLS handshake within `limit`.

@@ -22,7 +22,7 @@ use vltava_protocol::principal::Principal;
 use vltava_protocol::types::{Millis, Uuid, list_items};
 use vltava_requests::api::authentication::direct::{Credentials, Grant, report_login};
 use vltava_requests::api::context::Context;
-use vltava_security::listener::{FAILURE_DELAY_DEFAULT, ListenerSecurity};
+use vltava_security::listener::{FAILURE_DELAY_DEFAULT, ListenerSecurity, has_directory_groups};
 
 /// After this time a cached login is written to the audit log again, and its token is checked again.
 const KEPT_MS: Millis = 5_000;
@@ -114,9 +114,12 @@ impl Login {
         Self { principal: Principal::anonymous(), proof: Proof::None }
     }
 
-    pub(crate) fn by_certificate(certified: Rc<Certified>) -> Self {
+    /// The directory is not asked about such a client. If it has groups, all their denials apply.
+    pub(crate) fn by_certificate(certified: Rc<Certified>, config: &Config) -> Self {
+        let groups = certified.groups.clone();
+        let groups = if has_directory_groups(config) { groups.partial() } else { groups };
         Self {
-            principal: Principal::of(&certified.principal).in_groups(certified.groups.clone()),
+            principal: Principal::of(&certified.principal).in_groups(groups),
             proof: Proof::Certificate(certified),
         }
     }

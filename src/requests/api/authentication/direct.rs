@@ -9,6 +9,7 @@ use std::sync::{Arc, Weak};
 use super::{Attempt, session_of};
 use crate::api::authorize::host_of;
 use crate::api::context::Context;
+use vltava_network::ldap::{Lease, Member};
 use vltava_network::sasl::{
     ClientExchange, Exchange, Failure, Identity, Login, Mechanism, ScramCredential, Step,
     Users as _,
@@ -52,6 +53,8 @@ pub struct Grant {
     security: Weak<ListenerSecurity>,
     /// The stored SCRAM credential that the password matched.
     scram: Option<ScramCredential>,
+    /// The directory's answer about the user, if it was asked.
+    lease: Option<Lease>,
 }
 
 fn users(context: &Context) -> UsersOf {
@@ -67,6 +70,7 @@ impl Grant {
     /// again.
     pub fn is_current(&self, context: &Context, security: &Arc<ListenerSecurity>) -> bool {
         self.ends_ms.is_none_or(|end| context.clock.monotonic() < end)
+            && !self.lease.as_ref().is_some_and(Lease::is_over)
             && self.security.ptr_eq(&Arc::downgrade(security))
             && self.scram == users(context).scram(self.mechanism, self.principal.name())
     }
@@ -84,18 +88,32 @@ impl Credentials {
             .as_ref()
             .ok_or_else(|| refusal("the listener has no SASL mechanisms"))?;
         let users = users(context);
+        let mut listed_ms = None;
         let (mechanism, identity) = match self {
             Self::Token(token) => (Mechanism::OAuthBearer, by_token(context, logins, token).await?),
             Self::Password { user, password } => {
-                by_password(logins, user, password, &users).await?
+                match (
+                    by_password(logins, user, password, &users).await,
+                    security.password_directory(),
+                ) {
+                    (Err(_), Some(directory)) if is_stranger(logins, user, password) => {
+                        listed_ms = i64::try_from(directory.refresh_interval().as_millis()).ok();
+                        (Mechanism::Plain, Box::pin(directory.log_in(user, password)).await?)
+                    }
+                    (outcome, _) => outcome?,
+                }
             }
             Self::Unreadable => {
                 return Err(refusal("the Authorization header is neither Basic nor Bearer"));
             }
         };
-        let reauth_max_ms = logins.reauth_max_ms(mechanism);
+        // Only a new check shows that a password has changed in the directory.
+        let limits = listed_ms.into_iter().chain([logins.reauth_max_ms(mechanism)]);
+        let reauth_max_ms = limits.filter(|ms| *ms > 0).min().unwrap_or(0);
         let (principal, session_ms) = session_of(&identity, reauth_max_ms, context.clock.now());
+        let Member { principal, lease } = security.member(principal, listed_ms.is_some()).await?;
         Ok(Grant {
+            lease,
             scram: users.scram(mechanism, principal.name()),
             ends_ms: (session_ms > 0).then(|| context.clock.monotonic().saturating_add(session_ms)),
             security: Arc::downgrade(security),
@@ -131,6 +149,13 @@ async fn by_token(context: &Context, logins: &Logins, token: &str) -> Result<Ide
             Step::Challenge(_) => message = "\u{1}".to_owned(),
         }
     }
+}
+
+/// Whether the password is one for the directory: the listener's settings do not name the user.
+fn is_stranger(logins: &Logins, user: &str, password: &str) -> bool {
+    let message = format!("\0{user}\0{password}");
+    let exchange = logins.server.begin(Mechanism::Plain);
+    exchange.and_then(|mut exchange| exchange.for_directory(message.as_bytes())).is_some()
 }
 
 async fn by_password(

@@ -24,7 +24,8 @@ use tokio::time::Instant;
 
 pub(super) use report::Attempt;
 use vltava_metadata::Image;
-use vltava_network::sasl::{Exchange, Failure, Identity, KeyWait, Mechanism, Step, Users};
+use vltava_network::ldap::Lease;
+use vltava_network::sasl::{Exchange, Failure, Identity, KeyWait, Mechanism, Step};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::principal::{Groups, Principal};
 use vltava_protocol::types::Millis;
@@ -32,6 +33,7 @@ use vltava_protocol::wire::api_key::ApiKey;
 use vltava_security::authorizer::Authorizer;
 use vltava_security::groups::Membership;
 use vltava_security::listener::{ListenerSecurity, Logins};
+use vltava_security::users::UsersOf;
 
 /// The lifetime of a session that never expires.
 const ENDLESS: u64 = u64::MAX;
@@ -49,6 +51,8 @@ pub struct Authentication {
     /// authenticated.
     open_ms: AtomicU64,
     since: Instant,
+    /// The directory's answer about the user, if it was asked.
+    lease: OnceLock<Lease>,
     login: Option<Login>,
 }
 
@@ -109,6 +113,7 @@ impl Authentication {
             principal: principal.into(),
             open_ms: AtomicU64::new(ENDLESS),
             since: Instant::now(),
+            lease: OnceLock::new(),
             login: None,
         }
     }
@@ -120,6 +125,7 @@ impl Authentication {
             current: Mutex::default(),
             open_ms: AtomicU64::new(0),
             since: Instant::now(),
+            lease: OnceLock::new(),
             login: Some(Login { security, stage: Mutex::new(Stage::Waiting) }),
         }
     }
@@ -165,6 +171,9 @@ impl Authentication {
 
     /// Whether a request that arrived at `now` is accepted.
     pub(super) fn admits(&self, api: ApiKey, now: Instant) -> bool {
+        if self.lease.get().is_some_and(Lease::is_over) {
+            return false;
+        }
         let open_ms = self.open_ms.load(Ordering::Acquire);
         if open_ms == ENDLESS {
             return true;
@@ -251,37 +260,63 @@ impl Authentication {
         exchange.key_wait(message)
     }
 
-    /// Gives a message of the client to the exchange.
+    /// Gives a message of the client to the exchange, and asks the directory where the listener has one.
     ///
     /// # Errors `ILLEGAL_SASL_STATE` if no exchange is under way.
-    pub(super) fn step(
+    pub(super) async fn step(
         &self,
         message: &[u8],
-        users: &dyn Users,
-        (now, now_ms): (Instant, Millis),
+        users: &UsersOf,
     ) -> Result<(Mechanism, Progress), ErrorCode> {
         let login = self.login.as_ref().ok_or(ErrorCode::IllegalSaslState)?;
-        let mut stage = login.stage.lock();
-        let Stage::Running { mechanism, exchange, again_at, .. } = &mut *stage else {
-            return Err(ErrorCode::IllegalSaslState);
+        let (security, now) = (login.security.load_full(), Instant::now());
+        let (mechanism, again_at, next) = {
+            let mut stage = login.stage.lock();
+            let Stage::Running { mechanism, exchange, again_at, .. } = &mut *stage else {
+                return Err(ErrorCode::IllegalSaslState);
+            };
+            let asked = security
+                .password_directory()
+                .and_then(|it| Some((it, exchange.for_directory(message)?)));
+            (
+                *mechanism,
+                *again_at,
+                asked.ok_or_else(|| exchange.step(message, users, users.now_ms)),
+            )
         };
-        let (mechanism, again_at) = (*mechanism, *again_at);
-        let progress = match exchange.step(message, users, now_ms) {
-            Step::Challenge(message) => return Ok((mechanism, Progress::Continue(message))),
-            Step::Failed(failure) => Progress::Failed(failure),
-            Step::Done { message, identity } => {
-                let reauth_max_ms = self.logins(|logins| logins.reauth_max_ms(mechanism));
-                let (principal, session_ms) =
-                    session_of(&identity, reauth_max_ms.unwrap_or(0), now_ms);
-                self.admit(principal, session_ms, now)
-                    .map_or_else(Progress::Failed, |()| Progress::Done { message, session_ms })
-            }
+        let is_listed = next.is_ok();
+        let proved = match next {
+            Ok((directory, (user, password))) => Box::pin(directory.log_in(&user, &password))
+                .await
+                .map(|identity| (Vec::new(), identity)),
+            Err(Step::Challenge(message)) => return Ok((mechanism, Progress::Continue(message))),
+            Err(Step::Failed(failure)) => Err(failure),
+            Err(Step::Done { message, identity }) => Ok((message, identity)),
         };
-        *stage = match progress {
+        let admitting = async {
+            let (message, identity) = proved?;
+            let reauth_max_ms = self.logins(|logins| logins.reauth_max_ms(mechanism));
+            let (principal, session_ms) =
+                session_of(&identity, reauth_max_ms.unwrap_or(0), users.now_ms);
+            let member = security.member(principal, is_listed).await?;
+            self.admit(member.principal, session_ms, now)?;
+            self.hold(member.lease);
+            Ok::<_, Failure>(Progress::Done { message, session_ms })
+        };
+        let progress = admitting.await.unwrap_or_else(Progress::Failed);
+        *login.stage.lock() = match progress {
             Progress::Done { .. } => Stage::Done { mechanism, again_at },
             _ => Stage::Failed,
         };
         Ok((mechanism, progress))
+    }
+
+    /// Makes the connection end with the directory's answer about its user.
+    pub(crate) fn hold(&self, lease: Option<Lease>) {
+        if let Some(lease) = lease {
+            // A later login gets the same lease, or else this one has ended.
+            self.lease.get_or_init(|| lease);
+        }
     }
 
     /// Accepts requests of `principal` for `session_ms`; 0 means for ever.

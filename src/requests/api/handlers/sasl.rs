@@ -119,8 +119,7 @@ async fn step(context: &Context, session: &Session, message: &[u8]) -> Result<Pr
         Box::pin(wait.finish()).await;
     }
     let users = UsersOf { image: context.image(), now_ms: context.clock.now() };
-    let now = (Instant::now(), context.clock.now());
-    let (mechanism, progress) = session.authentication.step(message, &users, now)?;
+    let (mechanism, progress) = session.authentication.step(message, &users).await?;
     let principal = session.authentication.with_groups();
     let outcome = match &progress {
         Progress::Continue(_) => return Ok(progress),

@@ -52,6 +52,11 @@ fn own_keys(settings: &Settings, owner: &str, findings: &mut Findings) {
     for (name, value) in settings.iter().filter(|(_, value)| !value.trim().is_empty()) {
         let key = listener_key(name).unwrap_or(name);
         let (level, cause, next) = match key {
+            "ldap.java.naming.provider.url" => (
+                Level::Obstacle,
+                "Kafka asks no directory: its users could not log in, and its groups would not count",
+                "give the users passwords of SCRAM, and remove the settings ldap.* and their callback handler",
+            ),
             _ if keys::find(OWN, key).is_none() => continue,
             "log.encryption.key" if master_key(value).is_some() => (
                 Level::Obstacle,

@@ -88,7 +88,10 @@ pub(super) fn plug_ins(name: &str, value: &str) -> Vec<PlugIn> {
             _ => true,
         };
         let is_built_in = is_short || is_kafkas && class.starts_with("org.apache.kafka.");
-        !class.is_empty() && !is_built_in && !strimzi::is_built_in(key, class)
+        !class.is_empty()
+            && !is_built_in
+            && !strimzi::is_built_in(key, class)
+            && class != vltava_network::sasl::LDAP_HANDLER
     };
     parse_list(value)
         .into_iter()

@@ -1,0 +1,197 @@
+//! One connection to a directory server: TLS, simple binds, and paged searches. One request at a time.
+
+use std::time::Duration;
+
+use bytes::BytesMut;
+use ldap3_proto::LdapCodec;
+use ldap3_proto::control::LdapControl;
+use ldap3_proto::proto::{
+    LdapBindCred, LdapBindRequest, LdapDerefAliases, LdapExtendedRequest, LdapFilter, LdapMsg,
+    LdapOp, LdapResultCode, LdapSearchRequest, LdapSearchResultEntry,
+};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::time::timeout;
+use tokio_util::codec::{Decoder, Encoder};
+
+use super::Trouble;
+use super::settings::{Address, Search, Settings};
+use crate::transport::{Buffers, Stream, Transport};
+use vltava_protocol::principal::GROUPS_MAX;
+
+/// The time after which the next server is tried.
+const OPEN_MAX: Duration = Duration::from_secs(3);
+/// The longest message. Searches ask only for a few short attributes.
+const MESSAGE_BYTES_MAX: usize = 16 * 1024;
+const START_TLS: &str = "1.3.6.1.4.1.1466.20037";
+
+pub(super) struct Connection {
+    stream: Stream,
+    received: BytesMut,
+    codec: LdapCodec,
+    message_id: i32,
+}
+
+fn outage(error: impl std::fmt::Display) -> Trouble {
+    Trouble::Outage(error.to_string())
+}
+
+fn unexpected() -> Trouble {
+    outage("the server has sent an unexpected message")
+}
+
+impl Connection {
+    /// Connects to a server, and binds for searches.
+    pub(super) async fn open(settings: &Settings, server: &Address) -> Result<Self, Trouble> {
+        let opened = timeout(OPEN_MAX, Self::connect(settings, server)).await;
+        opened.unwrap_or_else(|_| Err(outage("no answer in time")))
+    }
+
+    async fn connect(settings: &Settings, server: &Address) -> Result<Self, Trouble> {
+        let address = format!("{}:{}", server.host, server.port);
+        let connected = Transport::Tcp.connect(&address, Buffers::default()).await;
+        let (stream, attempt) = connected.map_err(outage)?;
+        let codec = LdapCodec::new(Some(MESSAGE_BYTES_MAX), None);
+        let mut this = Self { stream, received: BytesMut::new(), codec, message_id: 0 };
+        if settings.start_tls && !server.has_tls {
+            let request = LdapExtendedRequest { name: START_TLS.to_owned(), value: None };
+            this.send(LdapOp::ExtendedRequest(request), Vec::new()).await?;
+            let LdapOp::ExtendedResponse(response) = this.receive().await?.op else {
+                return Err(unexpected());
+            };
+            // Bytes behind the response came in clear text, and must not pass for protected ones.
+            if response.res.code != LdapResultCode::Success || !this.received.is_empty() {
+                return Err(outage(format!("StartTLS has failed: {:?}", response.res.code)));
+            }
+        }
+        if settings.start_tls || server.has_tls {
+            let name = settings.tls.server_name(&server.host).map_err(outage)?;
+            let protected = this.stream.connect_tls(settings.tls.config(), name).await;
+            this.stream = protected.map_err(|error| outage(crate::tls::explain(&error)))?;
+        }
+        if let Some((name, password)) = &settings.account
+            && !this.bind(name, password).await?
+        {
+            return Err(outage("the server refuses ldap.java.naming.security.credentials"));
+        }
+        attempt.answered();
+        Ok(this)
+    }
+
+    async fn send(&mut self, op: LdapOp, ctrl: Vec<LdapControl>) -> Result<(), Trouble> {
+        self.message_id = self.message_id % i32::MAX + 1;
+        let mut bytes = BytesMut::new();
+        self.codec
+            .encode(LdapMsg { msgid: self.message_id, op, ctrl }, &mut bytes)
+            .map_err(outage)?;
+        self.stream.write_all(&bytes).await.map_err(outage)?;
+        self.stream.flush().await.map_err(outage)
+    }
+
+    async fn receive(&mut self) -> Result<LdapMsg, Trouble> {
+        loop {
+            if !self.received.is_empty()
+                && let Some(message) = self.codec.decode(&mut self.received).map_err(outage)?
+            {
+                return if message.msgid == self.message_id {
+                    Ok(message)
+                } else {
+                    Err(unexpected())
+                };
+            }
+            let mut piece = [0; 2048];
+            match self.stream.read(&mut piece).await.map_err(outage)? {
+                0 => return Err(outage("the server has closed the connection")),
+                count => self.received.extend_from_slice(&piece[..count]),
+            }
+        }
+    }
+
+    /// Whether `password` is that of the entry `name`.
+    pub(super) async fn bind(&mut self, name: &str, password: &str) -> Result<bool, Trouble> {
+        use LdapResultCode::{
+            ConstraintViolation, InappropriateAuthentication, InvalidCredentials, Success,
+            UnwillingToPerform,
+        };
+        // A server may answer these with success, and mean an anonymous login.
+        if name.is_empty() || password.is_empty() {
+            return Ok(false);
+        }
+        let cred = LdapBindCred::Simple(password.to_owned());
+        let request = LdapBindRequest { version: 3, dn: name.to_owned(), cred };
+        self.send(LdapOp::BindRequest(request), Vec::new()).await?;
+        let LdapOp::BindResponse(response) = self.receive().await?.op else {
+            return Err(unexpected());
+        };
+        match response.res.code {
+            Success => Ok(true),
+            InvalidCredentials
+            | InappropriateAuthentication
+            | ConstraintViolation
+            | UnwillingToPerform => Ok(false),
+            code => Err(outage(format!("a bind has failed: {code:?}"))),
+        }
+    }
+
+    /// All entries of `search` that meet `condition`, with their name attribute and `more` attributes.
+    pub(super) async fn search(
+        &mut self,
+        (search, size): (&Search, i64),
+        condition: LdapFilter,
+        more: &[&str],
+    ) -> Result<Vec<LdapSearchResultEntry>, Trouble> {
+        let attributes = more.iter().copied().chain([search.name_attribute.as_str()]);
+        let request = LdapSearchRequest {
+            base: search.base.clone(),
+            scope: search.scope.clone(),
+            aliases: LdapDerefAliases::Never,
+            sizelimit: 0,
+            timelimit: 0,
+            typesonly: false,
+            filter: LdapFilter::And([search.filters.clone(), vec![condition]].concat()),
+            attrs: attributes.map(str::to_owned).collect(),
+        };
+        let (mut entries, mut cookie) = (Vec::new(), Vec::new());
+        loop {
+            let paging = LdapControl::SimplePagedResults { size, cookie };
+            self.send(LdapOp::SearchRequest(request.clone()), vec![paging]).await?;
+            cookie = self.page(&search.base, &mut entries).await?;
+            if cookie.is_empty() {
+                return Ok(entries);
+            }
+        }
+    }
+
+    /// Reads one page, and returns the cookie for the next; an empty one after the last.
+    async fn page(
+        &mut self,
+        base: &str,
+        entries: &mut Vec<LdapSearchResultEntry>,
+    ) -> Result<Vec<u8>, Trouble> {
+        use LdapResultCode::{Busy, Other, Success, Unavailable};
+        loop {
+            let message = self.receive().await?;
+            let code = match message.op {
+                LdapOp::SearchResultEntry(_) if entries.len() >= GROUPS_MAX => {
+                    return Err(Trouble::Unusable(format!("more than {GROUPS_MAX} entries match")));
+                }
+                LdapOp::SearchResultEntry(entry) => {
+                    entries.push(entry);
+                    continue;
+                }
+                LdapOp::SearchResultReference(_) => continue,
+                LdapOp::SearchResultDone(result) => result.code,
+                _ => return Err(unexpected()),
+            };
+            let why = format!("the search below {base} has failed: {code:?}");
+            let cookie = message.ctrl.into_iter().find_map(|control| match control {
+                LdapControl::SimplePagedResults { cookie, .. } => Some(cookie),
+                _ => None,
+            });
+            return match code {
+                Success => Ok(cookie.unwrap_or_default()),
+                Busy | Unavailable | Other => Err(Trouble::Outage(why)),
+                _ => Err(Trouble::Unusable(why)),
+            };
+        }
+    }
+}

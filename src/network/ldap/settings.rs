@@ -1,0 +1,180 @@
+//! The settings `ldap.*`. One that is not known is an error: a misspelled filter would let more users in.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use ldap3_proto::proto::{LdapFilter, LdapSearchScope};
+use percent_encoding::percent_decode_str;
+
+use super::filter;
+use crate::tls;
+
+const URL: &str = "java.naming.provider.url";
+
+/// The beginnings of settings that are accepted without being read: they tune Java, or ways of searching that are not
+/// needed where each user is looked up by itself.
+const IGNORED: [&str; 6] = [
+    "com.sun.jndi.",
+    "java.naming.factory.",
+    "java.naming.referral",
+    "retry.backoff.",
+    "group.member.attribute.pattern",
+    "group.authorization.enable",
+];
+
+/// One server.
+pub(super) struct Address {
+    pub(super) host: String,
+    pub(super) port: u16,
+    /// Whether TLS begins at once, as with `ldaps:`.
+    pub(super) has_tls: bool,
+}
+
+/// The place and the kind of users or of groups.
+pub(super) struct Search {
+    pub(super) base: String,
+    pub(super) scope: LdapSearchScope,
+    /// The conditions that every entry must meet.
+    pub(super) filters: Vec<LdapFilter>,
+    pub(super) name_attribute: String,
+}
+
+/// The settings. They hold a password, so they are never shown.
+pub(super) struct Settings {
+    pub(super) servers: Vec<Address>,
+    pub(super) start_tls: bool,
+    pub(super) tls: tls::Client,
+    /// The name and the password for searches; none if they are anonymous.
+    pub(super) account: Option<(String, String)>,
+    pub(super) users: Search,
+    /// None if groups do not count.
+    pub(super) groups: Option<Search>,
+    pub(super) member_attribute: String,
+    pub(super) page_size: i64,
+    pub(super) refresh: Duration,
+    pub(super) retry_timeout: Duration,
+}
+
+/// The settings that have not been read yet, without `ldap.`.
+struct Unread(BTreeMap<String, String>);
+
+impl Unread {
+    fn take(&mut self, key: &str) -> Option<String> {
+        self.0.remove(key).map(|text| text.trim().to_owned()).filter(|text| !text.is_empty())
+    }
+
+    fn text(&mut self, key: &str, default: &str) -> String {
+        self.take(key).unwrap_or_else(|| default.to_owned())
+    }
+
+    /// A number. As in Confluent Platform, 0 asks for the default.
+    fn number(&mut self, key: &str, default: u32) -> Result<u32, String> {
+        match self.text(key, "0").parse() {
+            Ok(0) => Ok(default),
+            number => number.map_err(|_| format!("ldap.{key} is not a positive number")),
+        }
+    }
+
+    /// The value in lower case. The first of `values` is the default.
+    fn one_of(&mut self, key: &str, values: &[&str]) -> Result<String, String> {
+        let value = self.text(key, values[0]).to_lowercase();
+        match values.contains(&value.as_str()) {
+            true => Ok(value),
+            false => Err(format!("ldap.{key} must be {}", values.join(" or "))),
+        }
+    }
+
+    fn search(&mut self, kind: &str, defaults: [&str; 3], root: &str) -> Result<Search, String> {
+        let [base, class, name] = defaults;
+        let class = self.text(&format!("{kind}.object.class"), class);
+        let mut filters = vec![LdapFilter::Equality("objectClass".to_owned(), class)];
+        if let Some(text) = self.take(&format!("{kind}.search.filter")) {
+            let wrong = || format!("ldap.{kind}.search.filter is not a filter of RFC 4515");
+            filters.push(filter::parse(&text).ok_or_else(wrong)?);
+        }
+        let scope = match &*self.one_of(&format!("{kind}.search.scope"), &["1", "0", "2"])? {
+            "0" => LdapSearchScope::Base,
+            "1" => LdapSearchScope::OneLevel,
+            _ => LdapSearchScope::Subtree,
+        };
+        let base = self.text(&format!("{kind}.search.base"), base);
+        let base = if root.is_empty() { base } else { format!("{base},{root}") };
+        let name_attribute = self.text(&format!("{kind}.name.attribute"), name);
+        Ok(Search { base, scope, filters, name_attribute })
+    }
+}
+
+/// The server of a URL, and the name below which its searches are.
+fn address(url: &str, has_tls: bool) -> Option<(Address, String)> {
+    let (scheme, rest) = url.split_once("://")?;
+    let (has_tls, port) = match &*scheme.to_lowercase() {
+        "ldap" => (has_tls, if has_tls { 636 } else { 389 }),
+        "ldaps" => (true, 636),
+        _ => return None,
+    };
+    let (place, root) = rest.split_once('/').unwrap_or((rest, ""));
+    let (host, port) = match place.rsplit_once(':').filter(|_| !place.ends_with(']')) {
+        Some((host, port)) => (host, port.parse().ok()?),
+        None => (place, port),
+    };
+    let root = percent_decode_str(root).decode_utf8().ok()?.into_owned();
+    let is_host = !host.is_empty() && !host.contains('@');
+    is_host.then(|| (Address { host: host.to_owned(), port, has_tls }, root))
+}
+
+impl Settings {
+    /// Reads `given`, whose keys lack the prefix `ldap.`. An error never has a secret.
+    pub(super) fn read(given: &BTreeMap<String, String>, has_groups: bool) -> Result<Self, String> {
+        let tls = tls::Client::load(&|key: &str| given.get(key).cloned());
+        let tls = tls.map_err(|why| format!("the settings ldap.ssl.*: {why}"))?;
+        let mut unread = Unread(given.clone());
+        let has_tls =
+            unread.one_of("java.naming.security.protocol", &["plaintext", "ssl"])? == "ssl";
+        let urls = unread.take(URL).ok_or_else(|| format!("ldap.{URL} is missing"))?;
+        let servers = urls.split_whitespace().map(|url| address(url, has_tls));
+        let servers: Option<Vec<_>> = servers.collect();
+        let servers = servers.ok_or_else(|| {
+            format!("ldap.{URL} must have addresses such as ldaps://host:636, separated by spaces")
+        })?;
+        let root = servers.first().map(|(_, root)| root.clone()).unwrap_or_default();
+        unread.one_of("java.naming.security.authentication", &["simple", "none"])?;
+        unread.one_of("search.mode", &["groups"])?;
+        let name = unread.take("java.naming.security.principal");
+        let account = match (name, unread.take("java.naming.security.credentials")) {
+            (Some(name), Some(password)) => Some((name, password)),
+            (None, None) => None,
+            _ => {
+                return Err(
+                    "ldap.java.naming.security.principal and .credentials need each other".into()
+                );
+            }
+        };
+        let groups = unread.search("group", ["ou=groups", "groupOfNames", "cn"], &root)?;
+        let settings = Self {
+            servers: servers.into_iter().map(|(server, _)| server).collect(),
+            start_tls: unread.one_of("starttls.enable", &["false", "true"])? == "true",
+            tls,
+            account,
+            users: unread.search("user", ["ou=users", "person", "uid"], &root)?,
+            groups: has_groups.then_some(groups),
+            member_attribute: unread.text("group.member.attribute", "member"),
+            page_size: unread.number("search.page.size", 100)?.into(),
+            refresh: Duration::from_millis(unread.number("refresh.interval.ms", 45_000)?.into()),
+            retry_timeout: Duration::from_millis(
+                unread.number("retry.timeout.ms", 86_400_000)?.into(),
+            ),
+        };
+        if settings.retry_timeout < 2 * settings.refresh {
+            return Err(
+                "ldap.retry.timeout.ms must be at least twice ldap.refresh.interval.ms".into()
+            );
+        }
+        let is_known = |key: &str| {
+            key.starts_with("ssl.") || IGNORED.iter().any(|start| key.starts_with(start))
+        };
+        match unread.0.keys().find(|key| !is_known(key)) {
+            Some(key) => Err(format!("ldap.{key} is not supported: see docs/ldap.md")),
+            None => Ok(settings),
+        }
+    }
+}
