@@ -35,6 +35,9 @@ pub trait CommitRequest {
     /// The offsets of all partitions.
     fn offsets(&self) -> impl Iterator<Item = SentOffset<'_>>;
 
+    /// The name and the id of each topic. The request's version has only one of the two.
+    fn topics(&self) -> impl Iterator<Item = (&str, TopicId)> + Clone;
+
     /// The same error for every partition.
     fn refused(&self, code: ErrorCode) -> Self::Response;
 
@@ -65,6 +68,10 @@ macro_rules! commit_messages {
     ($request:ident => $response:ident, $topic:ident, $partition:ident) => {
         impl CommitRequest for $request {
             type Response = $response;
+
+            fn topics(&self) -> impl Iterator<Item = (&str, TopicId)> + Clone {
+                self.topics.iter().map(|topic| (topic.name.as_str(), topic.topic_id))
+            }
 
             fn offsets(&self) -> impl Iterator<Item = SentOffset<'_>> {
                 self.topics.iter().flat_map(|topic| {

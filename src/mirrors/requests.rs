@@ -81,12 +81,14 @@ async fn try_alter(
 ) -> Result<Vec<AlterConfigsResourceResponse>, ApiError> {
     let all = &mut request.resources;
     if all.iter().all(|resource| resource.resource_type == REPORT) {
-        call.check_cluster(&permissions::ALTER_PARTITION)?;
+        call.check_cluster(&permissions::ALTER_PARTITION).await?;
     } else if are_alike(all) {
-        all.retain(|resource| {
-            let allowed = authorize(call, resource);
-            allowed.map_err(|code| refused.push(refusal(resource, &code.into()))).is_ok()
-        });
+        for resource in std::mem::take(all) {
+            match authorize(call, &resource).await {
+                Ok(()) => all.push(resource),
+                Err(code) => refused.push(refusal(&resource, &code.into())),
+            }
+        }
         all.iter_mut().for_each(|resource| link_sync::owner::stamp(call, resource));
         let is_start = all.first().is_some_and(|resource| {
             resource.resource_type == TOPIC && entry_of(resource, ACTION) == Some("start")
@@ -95,7 +97,7 @@ async fn try_alter(
             *all = Box::pin(all_planned(&call.context, all, refused)).await?;
         } else if is_start && call.session.misdirected.is_none() {
             // No broker has validated the source or the nodes for this direct request, so it needs cluster permission.
-            call.check_cluster(&permissions::ALTER_PARTITION)?;
+            call.check_cluster(&permissions::ALTER_PARTITION).await?;
         }
     } else {
         return Err(invalid(SEND_ALONE));
@@ -106,20 +108,20 @@ async fn try_alter(
     Ok(forward::ask(call, request.clone(), None).await?.responses)
 }
 
-fn authorize(call: &Call, resource: &AlterConfigsResource) -> Result<(), ErrorCode> {
-    call.check_cluster(&permissions::INCREMENT_CONFIGS)?;
+async fn authorize(call: &Call, resource: &AlterConfigsResource) -> Result<(), ErrorCode> {
+    call.check_cluster(&permissions::INCREMENT_CONFIGS).await?;
     let name = resource.resource_name.as_str();
     if resource.resource_type != TOPIC {
         return Ok(());
     }
-    call.check(&permissions::INCREMENT_TOPIC_CONFIGS, name)?;
+    call.check(&permissions::INCREMENT_TOPIC_CONFIGS, name).await?;
     let is_start = entry_of(resource, ACTION) == Some("start");
-    if is_start && !call.may_cluster(&permissions::CREATE_ANY_TOPIC) {
-        call.check(&permissions::CREATE_TOPICS, name)?;
+    if is_start && !call.may_cluster(&permissions::CREATE_ANY_TOPIC).await {
+        call.check(&permissions::CREATE_TOPICS, name).await?;
     }
     match entry_of(resource, TRUNCATE) {
         None | Some("false") => Ok(()),
-        Some(_) => call.check(&permissions::DELETE_RECORDS, name),
+        Some(_) => call.check(&permissions::DELETE_RECORDS, name).await,
     }
 }
 
@@ -207,7 +209,7 @@ pub(super) async fn describe(
         all.len() <= TOPICS_MAX && all.iter().all(|resource| resource.resource_type == PREVIEW);
     let found = match all.as_slice() {
         _ if are_previews => Box::pin(previews(call, all)).await,
-        [resource] => Ok(vec![entries(call, resource)]),
+        [resource] => Ok(vec![entries(call, resource).await]),
         _ => Err(invalid(ASK_ALONE)),
     };
     let (found, mut results) = (found.unwrap_or_else(|it| vec![Err(it); all.len()]), Vec::new());
@@ -234,15 +236,15 @@ async fn previews(
     call: &Call,
     all: &[DescribeConfigsResource],
 ) -> Result<Vec<Result<Entries, ApiError>>, ApiError> {
-    call.check_cluster(&permissions::INCREMENT_CONFIGS)?;
+    call.check_cluster(&permissions::INCREMENT_CONFIGS).await?;
     let names: Vec<_> = all.iter().map(|resource| resource.resource_name.as_str()).collect();
     previewing::all(&call.context, &names).await
 }
 
-fn entries(call: &Call, resource: &DescribeConfigsResource) -> Result<Entries, ApiError> {
+async fn entries(call: &Call, resource: &DescribeConfigsResource) -> Result<Entries, ApiError> {
     let (context, name) = (&*call.context, resource.resource_name.as_str());
     let (image, mut entries) = (context.image(), Entries::new());
-    call.check_cluster(&permissions::DESCRIBE_CONFIGS)?;
+    call.check_cluster(&permissions::DESCRIBE_CONFIGS).await?;
     let is_wanted = |other: &str| name.is_empty() || name == other;
     match resource.resource_type {
         LINK => {

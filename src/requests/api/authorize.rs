@@ -1,9 +1,11 @@
 //! Permission checks for handlers, and the audit log. Without an authorizer everything is allowed, at the cost of one
 //! branch. The decisions are made in `security`.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use super::context::Call;
+use super::decision::Decision;
 use super::permissions::{AuditLevel, Permission};
 use crate::audit::Event;
 use vltava_metadata::Image;
@@ -33,53 +35,102 @@ impl Call {
     }
 
     /// Whether the caller has the given permission for `name`.
-    pub(crate) fn may(&self, permission: &Permission, name: &str) -> bool {
+    pub(crate) fn may(&self, permission: &Permission, name: &str) -> Decision<bool> {
         self.may_all(permission, name, 1)
     }
 
     /// Like `may`, for a resource that the request names `references` times.
-    pub(crate) fn may_all(&self, permission: &Permission, name: &str, references: usize) -> bool {
-        let Some(authorizer) = &self.context.authorizer else { return true };
+    pub(crate) fn may_all(
+        &self,
+        permission: &Permission,
+        name: &str,
+        references: usize,
+    ) -> Decision<bool> {
+        let Some(authorizer) = &self.context.authorizer else { return Decision::Known(true) };
         let action = Action {
             operation: permission.operation,
             resource_type: permission.resource_type,
             name,
         };
-        self.with_subject(authorizer, |image, subject| {
+        Decision::Known(self.with_subject(authorizer, |image, subject| {
             let rule = authorizer.decide(image, subject, action);
             self.audit(&Line { subject, permission, action, references, rule: &rule });
             rule.is_allowed()
-        })
+        }))
+    }
+
+    /// Prepares the checks of many resources, given with their references, so that they need not wait one by one.
+    pub(crate) fn look_ahead<'a>(
+        &self,
+        _permission: &Permission,
+        _names: impl Iterator<Item = (&'a str, usize)>,
+    ) -> Decision<()> {
+        Decision::Known(())
+    }
+
+    /// Those of `names` for which the caller lacks the permission.
+    pub(crate) async fn denied<'a>(
+        &self,
+        permission: &Permission,
+        names: impl Iterator<Item = &'a str> + Clone,
+    ) -> BTreeSet<String> {
+        let mut denied = BTreeSet::new();
+        if self.is_guarded() {
+            self.look_ahead(permission, names.clone().map(|name| (name, 1))).await;
+            for name in names {
+                if !self.may(permission, name).await {
+                    denied.insert(name.to_owned());
+                }
+            }
+        }
+        denied
+    }
+
+    /// Whether the caller has the permission for each of `names`.
+    pub(crate) async fn may_each<'a>(
+        &self,
+        permission: &Permission,
+        names: impl Iterator<Item = &'a str>,
+    ) -> bool {
+        for name in names {
+            if !self.may(permission, name).await {
+                return false;
+            }
+        }
+        true
     }
 
     /// Whether the caller has the given permission for the cluster.
-    pub fn may_cluster(&self, permission: &Permission) -> bool {
+    pub fn may_cluster(&self, permission: &Permission) -> Decision<bool> {
         self.may(permission, CLUSTER_NAME)
     }
 
     /// Fails with the permission's error code if the caller lacks the permission for `name`.
-    pub fn check(&self, permission: &Permission, name: &str) -> Result<(), ErrorCode> {
-        if self.may(permission, name) { Ok(()) } else { Err(permission.error) }
+    pub fn check(&self, permission: &Permission, name: &str) -> Decision<Result<(), ErrorCode>> {
+        let error = permission.error;
+        self.may(permission, name).map(move |may| if may { Ok(()) } else { Err(error) })
     }
 
     /// Fails with the permission's error code if the caller lacks the permission for the cluster.
-    pub fn check_cluster(&self, permission: &Permission) -> Result<(), ErrorCode> {
+    pub fn check_cluster(&self, permission: &Permission) -> Decision<Result<(), ErrorCode>> {
         self.check(permission, CLUSTER_NAME)
     }
 
     /// Like `check_cluster`, but the error has a message.
-    pub(crate) fn check_whole(&self, permission: &Permission) -> Result<(), ApiError> {
-        self.check_cluster(permission).map_err(|code| ApiError::new(code, permission.refusal()))
+    pub(crate) async fn check_whole(&self, permission: &Permission) -> Result<(), ApiError> {
+        self.check_cluster(permission)
+            .await
+            .map_err(|code| ApiError::new(code, permission.refusal()))
     }
 
     /// Whether the caller may have the permission for any resource at all.
-    pub(crate) fn may_any(&self, permission: &Permission) -> bool {
+    pub(crate) async fn may_any(&self, permission: &Permission) -> bool {
         // Kafka checks for a grant to all resources with a name that no rule is made for.
         const UNMATCHED_NAME: &str = "hardcode";
         let Some(authorizer) = &self.context.authorizer else { return true };
         // These checks only probe and are not the final decision, so a denial is not logged as one.
         let probe = Permission { audit: AuditLevel::Probe, ..*permission };
-        self.may_all(&probe, UNMATCHED_NAME, 0)
+        self.may_all(&probe, UNMATCHED_NAME, 0).await
             || self.with_subject(authorizer, |image, subject| {
                 let (operation, kind) = (permission.operation, permission.resource_type);
                 authorizer.decide_by_resource_type(image, subject, operation, kind)
@@ -87,19 +138,19 @@ impl Call {
     }
 
     /// The operations that the caller may do on a resource, as bits (KIP-430).
-    pub(crate) fn operations(&self, resource_type: ResourceType, name: &str) -> i32 {
-        match &self.context.authorizer {
+    pub(crate) fn operations(&self, resource_type: ResourceType, name: &str) -> Decision<i32> {
+        Decision::Known(match &self.context.authorizer {
             None => bits(resource_type.operations().iter().copied()),
             Some(authorizer) => self.with_subject(authorizer, |image, subject| {
                 authorizer.operations(image, subject, resource_type, name)
             }),
-        }
+        })
     }
 
     /// The operations that the caller may do on the cluster, as bits; none if the permission is denied.
-    pub(crate) fn cluster_operations(&self, permission: &Permission) -> i32 {
-        if self.may_cluster(permission) {
-            self.operations(ResourceType::Cluster, CLUSTER_NAME)
+    pub(crate) async fn cluster_operations(&self, permission: &Permission) -> i32 {
+        if self.may_cluster(permission).await {
+            self.operations(ResourceType::Cluster, CLUSTER_NAME).await
         } else {
             0
         }

@@ -54,7 +54,7 @@ pub(super) fn meant((kind, name): Id<'_>) -> NormalizedId<'_> {
 /// Validates each resource. It must be named once, and the caller needs the permission. `rows` are the permissions for
 /// the cluster, topics and groups, in this order. `loggers` is the one for log levels, if the request has them, and is
 /// checked first.
-pub(super) fn validate_all<'a, R>(
+pub(super) async fn validate_all<'a, R>(
     call: &Call,
     rows: [&Permission; 3],
     resources: &'a [R],
@@ -66,22 +66,29 @@ pub(super) fn validate_all<'a, R>(
     for resource in resources {
         *named.entry(meant(id(resource))).or_default() += 1;
     }
-    let judge = |resource: &'a R| {
+    let judge = async |resource: &'a R| {
         let own = id(resource);
         let (kind, once) = (ResourceType(own.0), check_once(&named, meant(own)));
         if let Some(ask) = loggers.filter(|_| kind == ResourceType::BROKER_LOGGER) {
-            return check_granted(call, [ask; 3], own).and(once).and_then(|()| judge(resource));
+            return check_granted(call, [ask; 3], own)
+                .await
+                .and(once)
+                .and_then(|()| judge(resource));
         }
         if kind == ResourceType::BROKER {
             // Check the permission first: validation compares new passwords with those in use, so its error would tell
             // an unauthorized caller which guess is right.
-            return once
-                .and_then(|()| check_granted(call, rows, own))
-                .and_then(|()| judge(resource));
+            once?;
+            return check_granted(call, rows, own).await.and_then(|()| judge(resource));
         }
-        once.and_then(|()| judge(resource)).and_then(|()| check_granted(call, rows, own))
+        once.and_then(|()| judge(resource))?;
+        check_granted(call, rows, own).await
     };
-    resources.iter().map(judge).collect()
+    let mut judged = Vec::with_capacity(resources.len());
+    for resource in resources {
+        judged.push(judge(resource).await);
+    }
+    judged
 }
 
 /// Forwards the resources that have no error and no result yet. Returns the results of all, in the request's order.
@@ -113,16 +120,16 @@ pub(super) async fn pass_on<R: Clone, A>(
 }
 
 /// Checks the caller's permission. `rows` are for the cluster, topics and groups, in this order.
-pub(super) fn check_granted(
+pub(super) async fn check_granted(
     call: &Call,
     rows: [&Permission; 3],
     (kind, name): Id<'_>,
 ) -> Result<(), ApiError> {
     let [cluster, topic, group] = rows;
     let granted = match ResourceType(kind) {
-        ResourceType::TOPIC => call.check(topic, name),
-        ResourceType::GROUP => call.check(group, name),
-        _ => call.check_cluster(cluster),
+        ResourceType::TOPIC => call.check(topic, name).await,
+        ResourceType::GROUP => call.check(group, name).await,
+        _ => call.check_cluster(cluster).await,
     };
     granted.map_err(|code| ApiError::new(code, code.message()))
 }

@@ -57,6 +57,7 @@ pub mod auto_create;
 mod config_changes;
 mod coordinating;
 mod deadline;
+pub mod decision;
 mod dedup;
 pub mod fetch_session;
 pub mod forward;

@@ -23,10 +23,11 @@ const TIMEOUT_MS: i32 = 30_000;
 ///
 /// While this node starts it has no ACLs and cannot decide, so the sender must retry: an authorization error would
 /// terminate an Apache Kafka node.
-pub(super) fn check_sender(call: &Call, permission: &Permission) -> Result<(), ErrorCode> {
+pub(super) async fn check_sender(call: &Call, permission: &Permission) -> Result<(), ErrorCode> {
     // Check for loaded metadata before the permission: the ACLs may be loaded between the two checks.
     let is_loaded = call.context.image.load().provenance.offset >= 0;
     call.check_cluster(permission)
+        .await
         .map_err(|code| if is_loaded { code } else { ErrorCode::BrokerNotAvailable })
 }
 

@@ -20,7 +20,7 @@ pub(super) fn is_member_id(id: &str) -> bool {
 /// # Errors
 /// `UNSUPPORTED_VERSION` without share groups, `INVALID_REQUEST` without a group or with a wrong member id, and the
 /// error of the permission.
-pub(super) fn member(
+pub(super) async fn member(
     call: &Call,
     permission: &Permission,
     group: Option<String>,
@@ -30,7 +30,7 @@ pub(super) fn member(
         return Err(ErrorCode::UnsupportedVersion);
     }
     let group = group.ok_or(ErrorCode::InvalidRequest)?;
-    call.check(permission, &group)?;
+    call.check(permission, &group).await?;
     let id = member_id.filter(|id| is_member_id(id)).ok_or(ErrorCode::InvalidRequest)?;
     Ok(Member { group, id })
 }
@@ -54,7 +54,7 @@ pub(super) struct Topics(HashMap<TopicId, Access>);
 
 impl Topics {
     /// Checks the caller's access to the topics of the given partitions.
-    pub(super) fn of(
+    pub(super) async fn of(
         call: &Call,
         permission: &Permission,
         partitions: impl Iterator<Item = TopicIdPartition>,
@@ -64,15 +64,16 @@ impl Topics {
         for id in partitions {
             *counts.entry(id.topic_id).or_default() += 1;
         }
-        let access = |(id, count): (TopicId, usize)| {
+        let mut all = HashMap::with_capacity(counts.len());
+        for (id, count) in counts {
             let access = match image.topics.name(id) {
                 None => Access::Unknown,
-                Some(name) if call.may_all(permission, name, count) => Access::Granted,
+                Some(name) if call.may_all(permission, name, count).await => Access::Granted,
                 Some(_) => Access::Denied,
             };
-            (id, access)
-        };
-        Self(counts.into_iter().map(access).collect())
+            all.insert(id, access);
+        }
+        Self(all)
     }
 
     /// Whether the topic exists.

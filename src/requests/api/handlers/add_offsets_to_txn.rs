@@ -23,8 +23,8 @@ pub(crate) async fn handle(call: Call, request: AddOffsetsToTxnRequest) -> AddOf
 }
 
 async fn add(call: &Call, request: AddOffsetsToTxnRequest) -> Result<(), ErrorCode> {
-    call.check(&permissions::ADD_OFFSETS, &request.transactional_id)?;
-    call.check(&permissions::ADD_OFFSETS_GROUP, &request.group_id)?;
+    call.check(&permissions::ADD_OFFSETS, &request.transactional_id).await?;
+    call.check(&permissions::ADD_OFFSETS_GROUP, &request.group_id).await?;
     let Some(topic) = ensure_topic(call, OFFSETS_TOPIC).await else {
         return Err(ErrorCode::CoordinatorNotAvailable);
     };

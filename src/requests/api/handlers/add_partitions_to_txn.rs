@@ -51,7 +51,7 @@ pub(crate) async fn handle(
         let results_by_topic_v3_and_below = add(&call, transaction).await;
         return AddPartitionsToTxnResponse { results_by_topic_v3_and_below, ..Default::default() };
     }
-    if let Err(code) = call.check_cluster(&permissions::ADD_PARTITIONS_AS_BROKER) {
+    if let Err(code) = call.check_cluster(&permissions::ADD_PARTITIONS_AS_BROKER).await {
         return AddPartitionsToTxnResponse { error_code: code.code(), ..Default::default() };
     }
     let mut response = AddPartitionsToTxnResponse::default();
@@ -81,10 +81,11 @@ async fn add(
 ) -> Vec<AddPartitionsToTxnTopicResult> {
     let AddPartitionsToTxnTransaction { transactional_id, topics, .. } = &transaction;
     let is_client = call.version < BROKERS_FROM;
-    if is_client && let Err(code) = call.check(&permissions::ADD_PARTITIONS, transactional_id) {
+    if is_client && let Err(code) = call.check(&permissions::ADD_PARTITIONS, transactional_id).await
+    {
         return results(named(topics).map(|one| (one, code)));
     }
-    let mut judged = judge(call, topics, is_client);
+    let mut judged = judge(call, topics, is_client).await;
     if judged.values().any(|code| *code != ErrorCode::None) {
         let attempted = judged.values_mut().filter(|code| **code == ErrorCode::None);
         attempted.for_each(|code| *code = ErrorCode::OperationNotAttempted);
@@ -122,7 +123,7 @@ async fn in_time<T>(answer: impl Future<Output = Result<T, ErrorCode>>) -> Resul
 }
 
 /// Checks each partition: it must exist, and the client must be allowed to write to it.
-fn judge<'a>(
+async fn judge<'a>(
     call: &Call,
     topics: &'a [AddPartitionsToTxnTopic],
     is_client: bool,
@@ -132,7 +133,7 @@ fn judge<'a>(
     for topic in topics {
         let may_write = !is_client
             || !is_internal_topic(&topic.name)
-                && call.may(&permissions::ADD_PARTITIONS_TOPIC, &topic.name);
+                && call.may(&permissions::ADD_PARTITIONS_TOPIC, &topic.name).await;
         for partition in &topic.partitions {
             let code = if !may_write {
                 permissions::ADD_PARTITIONS_TOPIC.error

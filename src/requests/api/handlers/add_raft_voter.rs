@@ -24,11 +24,11 @@ pub(crate) async fn handle(
         error_message,
         ..Default::default()
     };
-    change_voters(&call, &request, asked(&call, &request)?, answer).await
+    change_voters(&call, &request, asked(&call, &request).await?, answer).await
 }
 
-fn asked(call: &Call, request: &AddRaftVoterRequest) -> Result<VoterChange, ApiError> {
-    call.check_whole(&permissions::ADD_RAFT_VOTER)?;
+async fn asked(call: &Call, request: &AddRaftVoterRequest) -> Result<VoterChange, ApiError> {
+    call.check_whole(&permissions::ADD_RAFT_VOTER).await?;
     check_cluster_id(&call.context, request.cluster_id.as_deref())?;
     let invalid = |why: String| Err(ApiError::new(ErrorCode::InvalidRequest, why));
     if request.voter_id < 0 || request.voter_directory_id.is_zero() {

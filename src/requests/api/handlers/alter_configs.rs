@@ -28,7 +28,8 @@ pub(crate) async fn handle(call: Call, request: AlterConfigsRequest) -> AlterCon
     let validates_broker_settings = config_changes::validates_broker_settings(&call);
     let judged = config_changes::validate_all(&call, ROWS, resources, id, None, |resource| {
         judge(&config, resource, validates_broker_settings)
-    });
+    })
+    .await;
     let protect = |(resource, judgement): (&AlterConfigsResource, Result<(), ApiError>)| {
         let policy = resource.configs.iter().find(|change| change.name == "cleanup.policy");
         let policy = policy.and_then(|change| change.value.as_deref());

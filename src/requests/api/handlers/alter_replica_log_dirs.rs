@@ -25,7 +25,7 @@ pub(crate) async fn handle(
     request: AlterReplicaLogDirsRequest,
 ) -> AlterReplicaLogDirsResponse {
     let mut response = AlterReplicaLogDirsResponse::default();
-    let refused = call.check_whole(&permissions::ALTER_REPLICA_LOG_DIRS).err();
+    let refused = call.check_whole(&permissions::ALTER_REPLICA_LOG_DIRS).await.err();
     for dir in &request.dirs {
         for topic in &dir.topics {
             let mut partitions = Vec::new();

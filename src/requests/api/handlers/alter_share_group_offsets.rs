@@ -22,16 +22,17 @@ pub(crate) async fn handle(
     if !call.serves_share_groups() {
         return Err(ErrorCode::UnsupportedVersion.into());
     }
-    call.check(&permissions::ALTER_SHARE_OFFSETS, &request.group_id)?;
+    call.check(&permissions::ALTER_SHARE_OFFSETS, &request.group_id).await?;
     let image = call.context.image();
     let mut denied = Vec::new();
-    request.topics.retain(|topic| {
-        let granted = call.check(&permissions::ALTER_SHARE_OFFSETS_TOPIC, &topic.topic_name);
+    for topic in std::mem::take(&mut request.topics) {
+        let granted = call.check(&permissions::ALTER_SHARE_OFFSETS_TOPIC, &topic.topic_name).await;
         let known = image.topics.id(&topic.topic_name).ok_or(ErrorCode::UnknownTopicOrPartition);
-        let refusal = granted.and(known.map(drop)).err();
-        denied.extend(refusal.map(|code| refused_topic(topic, code)));
-        refusal.is_none()
-    });
+        match granted.and(known) {
+            Ok(_) => request.topics.push(topic),
+            Err(code) => denied.push(refused_topic(&topic, code)),
+        }
+    }
     if request.group_id.is_empty() {
         return Err(ErrorCode::InvalidGroupId.into());
     }

@@ -21,12 +21,15 @@ pub(crate) async fn handle(
     call: Call,
     request: BeginQuorumEpochRequest,
 ) -> Result<BeginQuorumEpochResponse, ErrorCode> {
-    let verdict = elect(&call, asked(&call, &request)?).await;
+    let verdict = elect(&call, asked(&call, &request).await?).await;
     Ok(verdict_response!(begin_quorum_epoch::BeginQuorumEpochResponse, verdict))
 }
 
-fn asked(call: &Call, request: &BeginQuorumEpochRequest) -> Result<ElectionRequest, ErrorCode> {
-    check_sender(call, &permissions::BEGIN_QUORUM_EPOCH)?;
+async fn asked(
+    call: &Call,
+    request: &BeginQuorumEpochRequest,
+) -> Result<ElectionRequest, ErrorCode> {
+    check_sender(call, &permissions::BEGIN_QUORUM_EPOCH).await?;
     check_cluster(&call.context, request.cluster_id.as_deref())?;
     let topics =
         request.topics.iter().map(|topic| (topic.topic_name.as_str(), &topic.partitions[..]));

@@ -19,7 +19,7 @@ pub(crate) async fn handle(
     call: Call,
     request: BrokerHeartbeatRequest,
 ) -> Result<BrokerHeartbeatResponse, ErrorCode> {
-    call.check_cluster(&permissions::BROKER_HEARTBEAT)?;
+    call.check_cluster(&permissions::BROKER_HEARTBEAT).await?;
     call.context.quorum.presence().heard(request.broker_id, &call.session.alive);
     let (id, epoch) = (request.broker_id, request.broker_epoch);
     if call.context.image().cluster.broker(id).is_some_and(|known| known.epoch == epoch) {

@@ -26,18 +26,22 @@ pub(crate) async fn handle(
         let described = describe(&call, &group_id).await.unwrap_or_else(|code| {
             vec![DescribedGroup { error_code: code.code(), group_id, ..Default::default() }]
         });
-        response.groups.extend(described.into_iter().map(|one| hide_if_unauthorized(&call, one)));
+        for one in described {
+            response.groups.push(hide_if_unauthorized(&call, one).await);
+        }
     }
     if request.include_authorized_operations {
         for group in response.groups.iter_mut().filter(|group| group.error_code == 0) {
-            group.authorized_operations = call.operations(ResourceType::Group, &group.group_id);
+            group.authorized_operations =
+                call.operations(ResourceType::Group, &group.group_id).await;
         }
     }
     response
 }
 
 async fn describe(call: &Call, group_id: &str) -> Result<Vec<DescribedGroup>, ErrorCode> {
-    check_group(call, call.serves_consumer_groups(), &permissions::CONSUMER_DESCRIBE, group_id)?;
+    check_group(call, call.serves_consumer_groups(), &permissions::CONSUMER_DESCRIBE, group_id)
+        .await?;
     let asked = GroupRequest::DescribeConsumers { group_ids: vec![group_id.to_owned()] };
     match call.context.groups.ask(group_id, asked).await? {
         GroupReply::DescribeConsumers(groups) => Ok(groups),
@@ -46,13 +50,12 @@ async fn describe(call: &Call, group_id: &str) -> Result<Vec<DescribedGroup>, Er
 }
 
 /// Replaces a group by an error if the caller may not see all of its topics.
-fn hide_if_unauthorized(call: &Call, group: DescribedGroup) -> DescribedGroup {
+async fn hide_if_unauthorized(call: &Call, group: DescribedGroup) -> DescribedGroup {
     let assignments =
         group.members.iter().flat_map(|member| [&member.assignment, &member.target_assignment]);
-    let is_seen = assignments
-        .flat_map(|assignment| &assignment.topic_partitions)
-        .all(|topic| call.may(&permissions::CONSUMER_DESCRIBE_TOPIC, &topic.topic_name));
-    if is_seen {
+    let topics = assignments.flat_map(|assignment| &assignment.topic_partitions);
+    let names = topics.map(|topic| topic.topic_name.as_str());
+    if call.may_each(&permissions::CONSUMER_DESCRIBE_TOPIC, names).await {
         return group;
     }
     DescribedGroup {

@@ -34,9 +34,9 @@ pub(crate) async fn handle(
     if !call.serves_consumer_groups() {
         return Err(ErrorCode::UnsupportedVersion.into());
     }
-    call.check(&permissions::CONSUMER_HEARTBEAT, &request.group_id)?;
+    call.check(&permissions::CONSUMER_HEARTBEAT, &request.group_id).await?;
     for name in request.subscribed_topic_names.iter().flatten() {
-        call.check(&permissions::CONSUMER_HEARTBEAT_TOPIC, name)?;
+        call.check(&permissions::CONSUMER_HEARTBEAT_TOPIC, name).await?;
     }
     let group_id = request.group_id.clone();
     let member_epoch = request.member_epoch;

@@ -31,7 +31,7 @@ pub(crate) fn handle(call: Call, reader: Reader) -> Result<Pending, Refusal> {
 }
 
 async fn create(call: Call, request: CreateAclsRequest) -> CreateAclsResponse {
-    if let Err(error) = call.check_whole(&permissions::CREATE_ACLS) {
+    if let Err(error) = call.check_whole(&permissions::CREATE_ACLS).await {
         return refused(&request, error.code, Some(error.text()));
     }
     if !call.is_guarded() {

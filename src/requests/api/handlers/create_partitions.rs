@@ -22,7 +22,7 @@ pub(crate) async fn handle(
     request: CreatePartitionsRequest,
 ) -> CreatePartitionsResponse {
     let mut request = request;
-    let mut denied = take_denied(&call, &mut request);
+    let mut denied = take_denied(&call, &mut request).await;
     if let Some((protected, error)) = schemas::protection::protected(&call.context) {
         let taken = request.topics.extract_if(.., |topic| *topic.name == *protected.name);
         denied.extend(taken.map(|topic| CreatePartitionsTopicResult {
@@ -45,7 +45,7 @@ pub(crate) async fn handle(
 }
 
 /// Removes the topics that the caller may not change. Duplicates stay, and are refused later.
-fn take_denied(
+async fn take_denied(
     call: &Call,
     request: &mut CreatePartitionsRequest,
 ) -> Vec<CreatePartitionsTopicResult> {
@@ -53,10 +53,10 @@ fn take_denied(
     for topic in &request.topics {
         *named.entry(topic.name.clone()).or_default() += 1;
     }
-    let is_denied = |topic: &mut CreatePartitionsTopic| {
-        named.get(&topic.name) == Some(&1)
-            && !call.may(&permissions::CREATE_PARTITIONS, &topic.name)
-    };
+    let names = request.topics.iter().map(|topic| topic.name.as_str());
+    let names = names.filter(|name| named.get(*name) == Some(&1));
+    let denied = call.denied(&permissions::CREATE_PARTITIONS, names).await;
+    let is_denied = |topic: &mut CreatePartitionsTopic| denied.contains(&topic.name);
     let denied = request.topics.extract_if(.., is_denied);
     let result = |topic: CreatePartitionsTopic| CreatePartitionsTopicResult {
         name: topic.name,

@@ -24,12 +24,15 @@ use vltava_protocol::wire::messages::create_topics::{
 const STRICT_SINCE: i16 = 6;
 
 pub(crate) async fn handle(call: Call, request: CreateTopicsRequest) -> CreateTopicsResponse {
-    let (mut request, denied) = granted(&call, request);
+    let (mut request, denied) = granted(&call, request).await;
+    // Asked first: a check that gets no answer ends the request, which must not have created anything by then.
+    let names = request.topics.iter().map(|topic| (topic.name.as_str(), 1));
+    call.look_ahead(&permissions::CREATE_TOPICS_CONFIGS, names).await;
     let unfit = refuse_diskless(&call, &mut request).await;
     let mut response = create(&call, request).await;
     response.topics.extend(unfit);
     for topic in response.topics.iter_mut().filter(|topic| topic.error_code == 0) {
-        if !call.may(&permissions::CREATE_TOPICS_CONFIGS, &topic.name) {
+        if !call.may(&permissions::CREATE_TOPICS_CONFIGS, &topic.name).await {
             hide_configs(topic);
         }
     }
@@ -55,19 +58,21 @@ async fn create(call: &Call, request: CreateTopicsRequest) -> CreateTopicsRespon
 }
 
 /// Removes the topics that the caller may not create. Invalid names and duplicates stay, and are refused later.
-fn granted(call: &Call, mut request: CreateTopicsRequest) -> (CreateTopicsRequest, Vec<String>) {
-    if call.may_cluster(&permissions::CREATE_ANY_TOPIC) {
+async fn granted(
+    call: &Call,
+    mut request: CreateTopicsRequest,
+) -> (CreateTopicsRequest, Vec<String>) {
+    if call.may_cluster(&permissions::CREATE_ANY_TOPIC).await {
         return (request, Vec::new());
     }
     let mut times: BTreeMap<String, usize> = BTreeMap::new();
     for topic in &request.topics {
         *times.entry(topic.name.clone()).or_default() += 1;
     }
-    let is_denied = |topic: &mut CreatableTopic| {
-        topic.name != METADATA_TOPIC
-            && times.get(&topic.name) == Some(&1)
-            && !call.may(&permissions::CREATE_TOPICS, &topic.name)
-    };
+    let names = request.topics.iter().map(|topic| topic.name.as_str());
+    let names = names.filter(|name| *name != METADATA_TOPIC && times.get(*name) == Some(&1));
+    let denied = call.denied(&permissions::CREATE_TOPICS, names).await;
+    let is_denied = |topic: &mut CreatableTopic| denied.contains(&topic.name);
     let denied = request.topics.extract_if(.., is_denied).map(|topic| topic.name).collect();
     (request, denied)
 }

@@ -53,9 +53,10 @@ pub(crate) async fn create(
 ) -> CreateDelegationTokenResponse {
     let caller = call.session.principal().clone();
     let owner = owner(&request, &caller);
-    let checked = check_client(&call).and_then(|()| {
+    let checked = async {
+        check_client(&call)?;
         if owner != caller {
-            call.check(&permissions::CREATE_TOKEN, owner.as_str())?;
+            call.check(&permissions::CREATE_TOKEN, owner.as_str()).await?;
         }
         // Such a token would hand out a group or a role, which takes the permission to change ACLs.
         if is_group_or_role(owner.as_str()) && call.context.config.load().authorizer_groups_enable()
@@ -67,8 +68,8 @@ pub(crate) async fn create(
             true => Ok(()),
             false => Err(ErrorCode::InvalidPrincipalType),
         }
-    });
-    let answer = match checked {
+    };
+    let answer = match checked.await {
         Ok(()) => forward::ask(&call, request, None).await,
         Err(code) => Err(code),
     };
@@ -135,19 +136,23 @@ pub(crate) async fn describe(
         names.collect::<Vec<_>>()
     });
     let caller = call.session.principal().as_str();
-    let may_see = |token: &DelegationToken| {
+    let may_see = async |token: &DelegationToken| {
         let is_asked =
             |owners: &Vec<Principal>| owners.iter().any(|owner| owner.as_str() == token.owner);
         owners.as_ref().is_none_or(is_asked)
             && (token.owner == caller
                 || token.requester == caller
                 || token.renewers.iter().any(|renewer| renewer == caller)
-                || call.may(&permissions::DESCRIBE_TOKEN, &token.token_id)
-                || call.may(&permissions::DESCRIBE_TOKENS, &token.owner))
+                || call.may(&permissions::DESCRIBE_TOKEN, &token.token_id).await
+                || call.may(&permissions::DESCRIBE_TOKENS, &token.owner).await)
     };
     let image = call.context.image();
-    let tokens = image.delegation_tokens.values().filter(|token| may_see(token));
-    let tokens = tokens.map(|token| described(token, &key, call.version)).collect();
+    let mut tokens = Vec::new();
+    for token in image.delegation_tokens.values() {
+        if may_see(token).await {
+            tokens.push(described(token, &key, call.version));
+        }
+    }
     Ok(DescribeDelegationTokenResponse { tokens, ..Default::default() })
 }
 

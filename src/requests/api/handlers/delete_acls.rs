@@ -26,7 +26,7 @@ pub(crate) fn handle(call: Call, reader: Reader) -> Result<Pending, Refusal> {
 }
 
 async fn delete(call: Call, request: DeleteAclsRequest) -> DeleteAclsResponse {
-    if let Err(error) = call.check_whole(&permissions::DELETE_ACLS) {
+    if let Err(error) = call.check_whole(&permissions::DELETE_ACLS).await {
         return refused(&request, error.code, error.text());
     }
     if !call.is_guarded() {

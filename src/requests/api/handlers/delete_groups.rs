@@ -23,7 +23,7 @@ pub(crate) async fn handle(call: Call, mut request: DeleteGroupsRequest) -> Dele
     let mut response = DeleteGroupsResponse::default();
     dedup::keep_first(&mut request.groups_names, String::clone);
     for group_id in request.groups_names {
-        let deleted = match call.check(&permissions::DELETE_GROUPS, &group_id) {
+        let deleted = match call.check(&permissions::DELETE_GROUPS, &group_id).await {
             Ok(()) => delete(&call.context, &group_id).await,
             Err(code) => Err(code),
         };

@@ -65,7 +65,8 @@ async fn delete_in(
     call: &Call,
     topic: &DeleteRecordsTopic,
 ) -> Vec<(PartitionId, Result<Deleted, ErrorCode>)> {
-    let granted = call.may_all(&permissions::DELETE_RECORDS, &topic.name, topic.partitions.len());
+    let granted =
+        call.may_all(&permissions::DELETE_RECORDS, &topic.name, topic.partitions.len()).await;
     let topic_id = call.context.image().topics.id(&topic.name).unwrap_or(Uuid::ZERO);
     let mut deleted = Vec::with_capacity(topic.partitions.len());
     for wanted in &topic.partitions {

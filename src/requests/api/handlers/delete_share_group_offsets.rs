@@ -24,13 +24,14 @@ pub(crate) async fn handle(
     if !call.serves_share_groups() {
         return Err(ErrorCode::UnsupportedVersion.into());
     }
-    call.check(&permissions::DELETE_SHARE_OFFSETS, &request.group_id)?;
+    call.check(&permissions::DELETE_SHARE_OFFSETS, &request.group_id).await?;
     let mut denied = Vec::new();
-    request.topics.retain(|topic| {
-        let refusal = call.check(&permissions::DELETE_SHARE_OFFSETS_TOPIC, &topic.topic_name).err();
-        denied.extend(refusal.map(|code| answer(&topic.topic_name, TopicId::ZERO, code)));
-        refusal.is_none()
-    });
+    for topic in std::mem::take(&mut request.topics) {
+        match call.check(&permissions::DELETE_SHARE_OFFSETS_TOPIC, &topic.topic_name).await {
+            Ok(()) => request.topics.push(topic),
+            Err(code) => denied.push(answer(&topic.topic_name, TopicId::ZERO, code)),
+        }
+    }
     if request.group_id.is_empty() {
         return Err(ErrorCode::InvalidGroupId.into());
     }

@@ -25,8 +25,8 @@ pub(crate) async fn handle(call: Call, request: DeleteTopicsRequest) -> DeleteTo
     let mut request = request;
     let mut denied = Vec::new();
     let enabled = call.context.config.load().delete_topic_enable();
-    if enabled && !call.may_cluster(&permissions::DELETE_ANY_TOPIC) {
-        denied = take_denied(&call, &mut request);
+    if enabled && !call.may_cluster(&permissions::DELETE_ANY_TOPIC).await {
+        denied = take_denied(&call, &mut request).await;
         if request.topic_names.is_empty() && request.topics.is_empty() {
             return DeleteTopicsResponse { responses: denied, ..Default::default() };
         }
@@ -57,7 +57,7 @@ fn take_protected(call: &Call, request: &mut DeleteTopicsRequest) -> Option<Dele
 
 /// Removes the topics that the caller may not delete from the request, and returns their errors. Invalid entries stay,
 /// and are refused later.
-fn take_denied(call: &Call, request: &mut DeleteTopicsRequest) -> Vec<DeletableTopicResult> {
+async fn take_denied(call: &Call, request: &mut DeleteTopicsRequest) -> Vec<DeletableTopicResult> {
     let image = call.context.image();
     let mut times: BTreeMap<(Option<String>, Uuid), usize> = BTreeMap::new();
     let by_name = request.topic_names.iter().map(|name| (Some(name.clone()), Uuid::ZERO));
@@ -67,28 +67,35 @@ fn take_denied(call: &Call, request: &mut DeleteTopicsRequest) -> Vec<DeletableT
     }
     let once = |name: Option<&str>, id: Uuid| times.get(&(name.map(str::to_owned), id)) == Some(&1);
     let mut denied = Vec::new();
-    request.topic_names.retain(|name| {
-        let error = if once(Some(name), Uuid::ZERO) { deny_name(call, &image, name) } else { None };
-        denied.extend(error.clone());
-        error.is_none()
-    });
-    request.topics.retain(|topic| {
+    for name in std::mem::take(&mut request.topic_names) {
+        let error =
+            if once(Some(&name), Uuid::ZERO) { deny_name(call, &image, &name).await } else { None };
+        match error {
+            Some(error) => denied.push(error),
+            None => request.topic_names.push(name),
+        }
+    }
+    for topic in std::mem::take(&mut request.topics) {
         let id = topic.topic_id;
         let error = match topic.name.as_deref() {
-            Some(name) if id.is_zero() && once(Some(name), id) => deny_name(call, &image, name),
-            None if !id.is_zero() && once(None, id) => deny_id(call, &image, id),
+            Some(name) if id.is_zero() && once(Some(name), id) => {
+                deny_name(call, &image, name).await
+            }
+            None if !id.is_zero() && once(None, id) => deny_id(call, &image, id).await,
             _ => None,
         };
-        denied.extend(error.clone());
-        error.is_none()
-    });
+        match error {
+            Some(error) => denied.push(error),
+            None => request.topics.push(topic),
+        }
+    }
     denied
 }
 
 /// The error for a topic that the caller named but may not delete. A topic that is missing in the image counts as
 /// unknown if the caller could see it: the controller may know it already, and would delete it for anybody.
-fn deny_name(call: &Call, image: &Image, name: &str) -> Option<DeletableTopicResult> {
-    let code = match may_delete(call, name) {
+async fn deny_name(call: &Call, image: &Image, name: &str) -> Option<DeletableTopicResult> {
+    let code = match may_delete(call, name).await {
         (true, true) => return None,
         (true, false) if image.topics.by_name(name).is_none() => ErrorCode::UnknownTopicOrPartition,
         _ => permissions::DELETE_TOPICS.error,
@@ -97,19 +104,19 @@ fn deny_name(call: &Call, image: &Image, name: &str) -> Option<DeletableTopicRes
 }
 
 /// Like `deny_name`, for a topic id. The id is resolved first, because permissions apply to names.
-fn deny_id(call: &Call, image: &Image, id: Uuid) -> Option<DeletableTopicResult> {
+async fn deny_id(call: &Call, image: &Image, id: Uuid) -> Option<DeletableTopicResult> {
     let Some(name) = image.topics.name(id) else {
         return Some(denial(None, id, ErrorCode::UnknownTopicId));
     };
-    let (sees, deletes) = may_delete(call, name);
+    let (sees, deletes) = may_delete(call, name).await;
     let name = sees.then(|| name.to_string());
     (!deletes).then(|| denial(name, id, permissions::DELETE_TOPICS.error))
 }
 
 /// Whether the caller may see the topic, and whether it may delete it.
-fn may_delete(call: &Call, name: &str) -> (bool, bool) {
-    let sees = call.may(&permissions::DELETE_TOPICS_SEE, name);
-    let deletes = call.may(&permissions::DELETE_TOPICS, name);
+async fn may_delete(call: &Call, name: &str) -> (bool, bool) {
+    let sees = call.may(&permissions::DELETE_TOPICS_SEE, name).await;
+    let deletes = call.may(&permissions::DELETE_TOPICS, name).await;
     (sees, deletes)
 }
 

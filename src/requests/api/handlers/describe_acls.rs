@@ -35,7 +35,7 @@ pub(crate) fn handle(call: Call, reader: Reader) -> Result<Pending, Refusal> {
 }
 
 async fn describe(call: Call, request: DescribeAclsRequest) -> DescribeAclsResponse {
-    if let Err(error) = call.check_whole(&permissions::DESCRIBE_ACLS) {
+    if let Err(error) = call.check_whole(&permissions::DESCRIBE_ACLS).await {
         return refused(error.code, error.text());
     }
     if !call.is_guarded() {

@@ -29,7 +29,7 @@ pub(crate) async fn handle(
     call: Call,
     request: DescribeClientQuotasRequest,
 ) -> DescribeClientQuotasResponse {
-    if let Err(code) = call.check_cluster(&permissions::DESCRIBE_QUOTAS) {
+    if let Err(code) = call.check_cluster(&permissions::DESCRIBE_QUOTAS).await {
         return refused(&ApiError::new(code, code.message()));
     }
     match wanted(&request.components) {

@@ -25,7 +25,7 @@ pub(crate) async fn handle(
     request: DescribeClusterRequest,
 ) -> Result<DescribeClusterResponse, ApiError> {
     if call.session.kind == ListenerKind::Controller {
-        call.check_whole(&permissions::DESCRIBE_CONTROLLERS)?;
+        call.check_whole(&permissions::DESCRIBE_CONTROLLERS).await?;
     }
     let endpoint_type = if call.version >= 1 { request.endpoint_type } else { BROKERS };
     let served = match call.session.kind {
@@ -64,7 +64,7 @@ pub(crate) async fn handle(
     // The endpoints of a new leader may not be known yet.
     let controller_id = controller_id.filter(|id| brokers.iter().any(|one| one.broker_id == *id));
     let operations = if request.include_cluster_authorized_operations {
-        call.cluster_operations(&permissions::DESCRIBE_CLUSTER)
+        call.cluster_operations(&permissions::DESCRIBE_CLUSTER).await
     } else {
         i32::MIN
     };

@@ -45,14 +45,17 @@ pub(crate) async fn handle(call: Call, request: DescribeConfigsRequest) -> Descr
         let (kind, name) = meant((one.resource_type, &one.resource_name));
         (kind, name.map_err(str::to_owned))
     });
-    let denied = take_denied(&call, &mut request);
+    let denied = take_denied(&call, &mut request).await;
     let mut response = answer(&View { config: &config, image: &image }, &request);
     response.results.extend(denied);
     response
 }
 
 /// Removes the resources that the caller may not see, and returns their errors.
-fn take_denied(call: &Call, request: &mut DescribeConfigsRequest) -> Vec<DescribeConfigsResult> {
+async fn take_denied(
+    call: &Call,
+    request: &mut DescribeConfigsRequest,
+) -> Vec<DescribeConfigsResult> {
     // An unknown resource type is an error of the whole request.
     let known = |resource: &DescribeConfigsResource| {
         ResourceType(resource.resource_type).name() != "UNKNOWN"
@@ -66,20 +69,19 @@ fn take_denied(call: &Call, request: &mut DescribeConfigsRequest) -> Vec<Describ
         &permissions::DESCRIBE_GROUP_CONFIGS,
     ];
     let mut denied = Vec::new();
-    request.resources.retain(|resource| {
+    for resource in std::mem::take(&mut request.resources) {
         let (resource_type, name) = (resource.resource_type, resource.resource_name.as_str());
-        let granted = check_granted(call, ROWS, (resource_type, name));
-        if let Err(error) = &granted {
-            denied.push(DescribeConfigsResult {
+        match check_granted(call, ROWS, (resource_type, name)).await {
+            Ok(()) => request.resources.push(resource),
+            Err(error) => denied.push(DescribeConfigsResult {
                 error_code: error.code.code(),
-                error_message: error.message.clone(),
+                error_message: error.message,
                 resource_type,
                 resource_name: name.to_owned(),
                 ..Default::default()
-            });
+            }),
         }
-        granted.is_ok()
-    });
+    }
     denied
 }
 

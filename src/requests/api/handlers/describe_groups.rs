@@ -23,7 +23,7 @@ pub(crate) async fn handle(
     dedup::keep_first(&mut request.groups, String::clone);
     let mut response = DescribeGroupsResponse::default();
     for group_id in request.groups {
-        if let Err(code) = call.check(&permissions::DESCRIBE_GROUPS, &group_id) {
+        if let Err(code) = call.check(&permissions::DESCRIBE_GROUPS, &group_id).await {
             response.groups.push(refused(group_id, code));
             continue;
         }
@@ -38,7 +38,8 @@ pub(crate) async fn handle(
     }
     if call.version >= 3 && request.include_authorized_operations {
         for group in response.groups.iter_mut().filter(|group| group.error_code == 0) {
-            group.authorized_operations = call.operations(ResourceType::Group, &group.group_id);
+            group.authorized_operations =
+                call.operations(ResourceType::Group, &group.group_id).await;
         }
     }
     response
@@ -49,7 +50,7 @@ fn refused(group_id: String, code: ErrorCode) -> DescribedGroup {
 }
 
 /// The checks before a consumer, share or streams group is described. `is_served` says whether its type is enabled.
-pub(super) fn check_group(
+pub(super) async fn check_group(
     call: &Call,
     is_served: bool,
     permission: &Permission,
@@ -58,6 +59,6 @@ pub(super) fn check_group(
     if !is_served {
         return Err(ErrorCode::UnsupportedVersion);
     }
-    call.check(permission, group_id)?;
+    call.check(permission, group_id).await?;
     if group_id.is_empty() { Err(ErrorCode::InvalidGroupId) } else { Ok(()) }
 }

@@ -27,7 +27,7 @@ pub(crate) async fn handle(
     call: Call,
     request: DescribeLogDirsRequest,
 ) -> Result<DescribeLogDirsResponse, ErrorCode> {
-    call.check_cluster(&permissions::DESCRIBE_LOG_DIRS)?;
+    call.check_cluster(&permissions::DESCRIBE_LOG_DIRS).await?;
     let mut response = DescribeLogDirsResponse::default();
     let Some(logs) = &call.context.logs else { return Ok(response) };
     problems::check_free_space(&call.context).await;

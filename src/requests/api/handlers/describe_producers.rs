@@ -26,7 +26,7 @@ pub(crate) async fn handle(
     });
     let mut response = DescribeProducersResponse::default();
     for topic in request.topics {
-        let granted = call.check(&permissions::DESCRIBE_PRODUCERS, &topic.name);
+        let granted = call.check(&permissions::DESCRIBE_PRODUCERS, &topic.name).await;
         let known = granted.map_err(ApiError::from).and_then(|()| topic_id(&call, &topic.name));
         let mut partitions = Vec::with_capacity(topic.partition_indexes.len());
         for partition in topic.partition_indexes {

@@ -25,7 +25,7 @@ use vltava_raft::voters::ReplicaKey;
 const TIMEOUT_MS: i32 = 30_000;
 
 pub(crate) async fn handle(call: Call, request: DescribeQuorumRequest) -> DescribeQuorumResponse {
-    if let Err(code) = call.check_cluster(&permissions::DESCRIBE_QUORUM) {
+    if let Err(code) = call.check_cluster(&permissions::DESCRIBE_QUORUM).await {
         return refused(code);
     }
     if !is_metadata_log(&request) {

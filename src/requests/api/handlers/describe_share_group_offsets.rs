@@ -52,7 +52,7 @@ async fn describe(
     if !call.serves_share_groups() {
         return Err(ErrorCode::UnsupportedVersion);
     }
-    call.check(&permissions::DESCRIBE_SHARE_OFFSETS, &group.group_id)?;
+    call.check(&permissions::DESCRIBE_SHARE_OFFSETS, &group.group_id).await?;
     let image = call.context.image();
     let mut wanted: BTreeMap<TopicId, Vec<PartitionId>> = BTreeMap::new();
     let mut others = Vec::new();
@@ -66,7 +66,9 @@ async fn describe(
             for (topic, partitions) in all {
                 let name = image.topics.name(topic);
                 let permission = &permissions::DESCRIBE_SHARE_OFFSETS_TOPIC;
-                if name.is_some_and(|name| call.may(permission, name)) {
+                if let Some(name) = name
+                    && call.may(permission, name).await
+                {
                     wanted.insert(topic, partitions.into_iter().collect());
                 }
             }
@@ -74,7 +76,7 @@ async fn describe(
         Some(topics) => {
             for topic in topics {
                 let name = &topic.topic_name;
-                match call.check(&permissions::DESCRIBE_SHARE_OFFSETS_TOPIC, name) {
+                match call.check(&permissions::DESCRIBE_SHARE_OFFSETS_TOPIC, name).await {
                     Err(code) => others.push(without_state(topic, code)),
                     Ok(()) => match image.topics.id(name) {
                         Some(id) => wanted.entry(id).or_default().extend(&topic.partitions),

@@ -42,7 +42,7 @@ pub(crate) async fn handle(
     for name in listed(&image, request.topics, &first_topic) {
         // Yields to other tasks, because there may be a million topics.
         slice.pause_at_end().await;
-        match call.may(&permissions::DESCRIBE_TOPICS, &name) {
+        match call.may(&permissions::DESCRIBE_TOPICS, &name).await {
             true => names.push(name),
             false => hidden.push(name),
         }
@@ -61,12 +61,12 @@ pub(crate) async fn handle(
         let start = if name == first_topic { first_partition } else { 0 };
         first_partition = 0;
         let Some(topic) = image.topics.by_name(&name) else {
-            let topic_authorized_operations = call.operations(ResourceType::Topic, &name);
+            let topic_authorized_operations = call.operations(ResourceType::Topic, &name).await;
             response.topics.push(ResponseTopic { topic_authorized_operations, ..unknown(name) });
             continue;
         };
         let (mut described, next) = describe(&image, topic, &call.session.listener, start, left);
-        described.topic_authorized_operations = call.operations(ResourceType::Topic, &name);
+        described.topic_authorized_operations = call.operations(ResourceType::Topic, &name).await;
         left -= described.partitions.len();
         response.topics.push(described);
         if let Some(partition_index) = next {

@@ -25,15 +25,16 @@ pub(crate) async fn handle(
                 TransactionState { error_code: code.code(), transactional_id, ..Default::default() }
             }
         };
-        let is_shown = |topic: &str| call.may(&permissions::DESCRIBE_TRANSACTION_TOPICS, topic);
-        described.topics.retain(|topic| is_shown(&topic.topic));
+        let names = described.topics.iter().map(|topic| topic.topic.as_str());
+        let hidden = call.denied(&permissions::DESCRIBE_TRANSACTION_TOPICS, names).await;
+        described.topics.retain(|topic| !hidden.contains(&topic.topic));
         response.transaction_states.push(described);
     }
     response
 }
 
 async fn describe(call: &Call, transactional_id: &str) -> Result<TransactionState, ErrorCode> {
-    call.check(&permissions::DESCRIBE_TRANSACTIONS, transactional_id)?;
+    call.check(&permissions::DESCRIBE_TRANSACTIONS, transactional_id).await?;
     if transactional_id.is_empty() {
         return Err(ErrorCode::InvalidRequest);
     }

@@ -16,7 +16,7 @@ pub(crate) async fn handle(
     call: Call,
     request: DescribeUserScramCredentialsRequest,
 ) -> DescribeUserScramCredentialsResponse {
-    if let Err(code) = call.check_cluster(&permissions::DESCRIBE_SCRAM) {
+    if let Err(code) = call.check_cluster(&permissions::DESCRIBE_SCRAM).await {
         return refused(&request, code);
     }
     answer(&call.context.image(), request.users.as_deref().unwrap_or_default())

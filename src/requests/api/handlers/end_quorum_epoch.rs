@@ -20,12 +20,12 @@ pub(crate) async fn handle(
     call: Call,
     request: EndQuorumEpochRequest,
 ) -> Result<EndQuorumEpochResponse, ErrorCode> {
-    let verdict = elect(&call, asked(&call, &request)?).await;
+    let verdict = elect(&call, asked(&call, &request).await?).await;
     Ok(verdict_response!(end_quorum_epoch::EndQuorumEpochResponse, verdict))
 }
 
-fn asked(call: &Call, request: &EndQuorumEpochRequest) -> Result<ElectionRequest, ErrorCode> {
-    check_sender(call, &permissions::END_QUORUM_EPOCH)?;
+async fn asked(call: &Call, request: &EndQuorumEpochRequest) -> Result<ElectionRequest, ErrorCode> {
+    check_sender(call, &permissions::END_QUORUM_EPOCH).await?;
     check_cluster(&call.context, request.cluster_id.as_deref())?;
     let topics =
         request.topics.iter().map(|topic| (topic.topic_name.as_str(), &topic.partitions[..]));

@@ -27,7 +27,7 @@ pub(crate) async fn handle(call: Call, request: EndTxnRequest) -> EndTxnResponse
 
 async fn end(call: &Call, request: &EndTxnRequest) -> Result<Producer, ErrorCode> {
     let transactional_id = &request.transactional_id;
-    call.check(&permissions::END_TRANSACTION, transactional_id)?;
+    call.check(&permissions::END_TRANSACTION, transactional_id).await?;
     let reply = ask(call, transactional_id, |fresh_id| TransactionRequest::End {
         transactional_id: transactional_id.clone(),
         producer_id: request.producer_id,

@@ -33,7 +33,7 @@ use vltava_protocol::wire::stored::principal::DefaultPrincipalData;
 pub(crate) fn handle(call: Call, reader: Reader) -> Result<Pending, Refusal> {
     let request: EnvelopeRequest = decode(&call, reader)?;
     Ok(Box::pin(async move {
-        let response = match open(&call, request) {
+        let response = match open(&call, request).await {
             Ok((pending, session)) => {
                 let answer = pending.await;
                 // Not the active controller: for example, this node has won the election but has not become active yet.
@@ -49,14 +49,14 @@ pub(crate) fn handle(call: Call, reader: Reader) -> Result<Pending, Refusal> {
 }
 
 /// Starts the inner request.
-fn open(call: &Call, request: EnvelopeRequest) -> Result<(Pending, Arc<Session>), ErrorCode> {
+async fn open(call: &Call, request: EnvelopeRequest) -> Result<(Pending, Arc<Session>), ErrorCode> {
     let leader = call.context.quorum.leader_and_epoch().leader_id;
     // Before the metadata are loaded nobody has a permission.
     let is_loaded = call.context.image.load().provenance.offset >= 0;
     if leader != Some(call.context.node_id) || !is_loaded {
         return Err(ErrorCode::NotController);
     }
-    call.check_cluster(&permissions::ENVELOPE)?;
+    call.check_cluster(&permissions::ENVELOPE).await?;
     let api = request.request_data.first_chunk().map(|code| i16::from_be_bytes(*code));
     if !api.and_then(ApiKey::from_code).is_some_and(ApiKey::is_forwardable) {
         return Err(ErrorCode::InvalidRequest);

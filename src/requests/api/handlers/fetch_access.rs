@@ -1,6 +1,6 @@
 //! Finds the replicas for a fetch request, and the partitions that the fetching client may not read.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::api::context::Call;
@@ -13,12 +13,12 @@ use vltava_replicas::partition::replica::Replica;
 
 /// The partitions that the caller may not read; empty without an authorizer. Checked once for each topic, however long
 /// the request waits.
-pub(super) fn refused(call: &Call, wanted: &[Wanted], from_follower: bool) -> Vec<bool> {
+pub(super) async fn refused(call: &Call, wanted: &[Wanted], from_follower: bool) -> Vec<bool> {
     if !call.is_guarded() {
         return Vec::new();
     }
     if from_follower {
-        return vec![!call.may_cluster(&permissions::FETCH_AS_FOLLOWER); wanted.len()];
+        return vec![!call.may_cluster(&permissions::FETCH_AS_FOLLOWER).await; wanted.len()];
     }
     let image = call.context.image();
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
@@ -26,13 +26,15 @@ pub(super) fn refused(call: &Call, wanted: &[Wanted], from_follower: bool) -> Ve
     for name in names.iter().flatten() {
         *counts.entry(name).or_default() += 1;
     }
-    let granted: BTreeMap<&str, bool> = counts
-        .iter()
-        .map(|(name, count)| (*name, call.may_all(&permissions::FETCH, name, *count)))
-        .collect();
+    call.look_ahead(&permissions::FETCH, counts.iter().map(|(name, count)| (*name, *count))).await;
+    let mut denied = BTreeSet::new();
+    for (name, count) in counts {
+        if !call.may_all(&permissions::FETCH, name, count).await {
+            denied.insert(name);
+        }
+    }
     // An unknown topic is not denied: it gets an error of its own.
-    let is_refused =
-        |name: &Option<&str>| name.is_some_and(|name| granted.get(name) == Some(&false));
+    let is_refused = |name: &Option<&str>| name.is_some_and(|name| denied.contains(name));
     names.iter().map(is_refused).collect()
 }
 

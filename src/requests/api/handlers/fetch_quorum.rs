@@ -29,7 +29,7 @@ const BYTES_MAX: usize = 8 << 20;
 
 pub(crate) async fn handle(call: Call, request: FetchRequest) -> FetchResponse {
     let whole = |code: ErrorCode| FetchResponse { error_code: code.code(), ..Default::default() };
-    if let Err(code) = check_sender(&call, &permissions::FETCH_METADATA) {
+    if let Err(code) = check_sender(&call, &permissions::FETCH_METADATA).await {
         let responses = if call.version < 13 { denied(&request, code) } else { Vec::new() };
         return FetchResponse { responses, ..whole(code) };
     }

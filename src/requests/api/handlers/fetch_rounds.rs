@@ -99,7 +99,7 @@ impl Rounds<'_> {
     async fn read(&mut self, plan: &mut Plan) {
         let new = &plan.wanted[self.steps.len()..];
         if !new.is_empty() {
-            let refused = refused(self.call, new, self.limits.follower.is_some());
+            let refused = refused(self.call, new, self.limits.follower.is_some()).await;
             let is_refused = (0..new.len()).map(|at| refused.get(at) == Some(&true));
             self.steps
                 .extend(is_refused.map(|is_refused| Steps { is_refused, ..Steps::default() }));

@@ -21,7 +21,7 @@ use vltava_raft::voters::ReplicaKey;
 pub(crate) async fn handle(call: Call, request: FetchSnapshotRequest) -> FetchSnapshotResponse {
     let whole =
         |code: ErrorCode| FetchSnapshotResponse { error_code: code.code(), ..Default::default() };
-    if let Err(code) = check_sender(&call, &permissions::FETCH_SNAPSHOT) {
+    if let Err(code) = check_sender(&call, &permissions::FETCH_SNAPSHOT).await {
         return whole(code);
     }
     if let Err(code) = check_cluster(&call.context, request.cluster_id.as_deref()) {

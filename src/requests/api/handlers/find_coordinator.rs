@@ -72,18 +72,18 @@ type Topic = Option<Option<Arc<TopicImage>>>;
 async fn find(call: &Call, key_type: i8, key: String, topic: &mut Topic) -> Coordinator {
     let name = match key_type {
         GROUP => {
-            if let Err(code) = call.check(&permissions::FIND_GROUP, &key) {
+            if let Err(code) = call.check(&permissions::FIND_GROUP, &key).await {
                 return nobody(key, code);
             }
             OFFSETS_TOPIC
         }
         TRANSACTION => {
-            if let Err(code) = call.check(&permissions::FIND_TRANSACTION, &key) {
+            if let Err(code) = call.check(&permissions::FIND_TRANSACTION, &key).await {
                 return nobody(key, code);
             }
             TRANSACTION_TOPIC
         }
-        SHARE if call.version >= 6 && !call.may_cluster(&permissions::FIND_SHARE) => {
+        SHARE if call.version >= 6 && !call.may_cluster(&permissions::FIND_SHARE).await => {
             return nobody(key, permissions::FIND_SHARE.error);
         }
         SHARE if call.version >= 6 && key.parse::<SharePartition>().is_ok() => SHARE_TOPIC,

@@ -41,7 +41,7 @@ pub(super) async fn ask_if_allowed<E>(
 where
     E: Exchange + Request<Response = <E as Exchange>::Reply> + Clone,
 {
-    call.check_whole(permission)?;
+    call.check_whole(permission).await?;
     Ok(forward::ask(call, request.clone(), timeout_ms).await?)
 }
 
@@ -52,7 +52,7 @@ pub(crate) async fn allocate_producer_ids(
     call: Call,
     request: AllocateProducerIdsRequest,
 ) -> Result<AllocateProducerIdsResponse, ErrorCode> {
-    call.check_cluster(&permissions::ALLOCATE_PRODUCER_IDS)?;
+    call.check_cluster(&permissions::ALLOCATE_PRODUCER_IDS).await?;
     forward::ask(&call, request, None).await
 }
 
@@ -64,7 +64,7 @@ pub(crate) async fn alter_partition(
     call: Call,
     request: AlterPartitionRequest,
 ) -> Result<AlterPartitionResponse, ErrorCode> {
-    call.check_cluster(&permissions::ALTER_PARTITION)?;
+    call.check_cluster(&permissions::ALTER_PARTITION).await?;
     forward::ask(&call, request, None).await
 }
 
@@ -73,7 +73,7 @@ pub(crate) async fn assign_replicas_to_dirs(
     call: Call,
     request: AssignReplicasToDirsRequest,
 ) -> Result<AssignReplicasToDirsResponse, ErrorCode> {
-    call.check_cluster(&permissions::ASSIGN_REPLICAS_TO_DIRS)?;
+    call.check_cluster(&permissions::ASSIGN_REPLICAS_TO_DIRS).await?;
     forward::ask(&call, request, None).await
 }
 
@@ -87,7 +87,7 @@ pub(crate) async fn broker_registration(
     call: Call,
     request: BrokerRegistrationRequest,
 ) -> Result<BrokerRegistrationResponse, ErrorCode> {
-    call.check_cluster(&permissions::BROKER_REGISTRATION)?;
+    call.check_cluster(&permissions::BROKER_REGISTRATION).await?;
     forward::ask(&call, request, None).await
 }
 
@@ -96,7 +96,7 @@ pub(crate) async fn controller_registration(
     call: Call,
     request: ControllerRegistrationRequest,
 ) -> Result<ControllerRegistrationResponse, ApiError> {
-    call.check_cluster(&permissions::CONTROLLER_REGISTRATION)?;
+    call.check_cluster(&permissions::CONTROLLER_REGISTRATION).await?;
     Ok(forward::ask(&call, request, None).await?)
 }
 

@@ -20,7 +20,7 @@ pub(crate) async fn handle(
     request: HeartbeatRequest,
 ) -> Result<HeartbeatResponse, ErrorCode> {
     let group_id = request.group_id.clone();
-    call.check(&permissions::HEARTBEAT, &group_id)?;
+    call.check(&permissions::HEARTBEAT, &group_id).await?;
     match call.context.groups.ask(&group_id, GroupRequest::Heartbeat(request)).await? {
         GroupReply::Heartbeat(response) => Ok(response),
         _ => Err(ErrorCode::UnknownServerError),

@@ -45,7 +45,8 @@ pub(crate) async fn handle(
         false => &permissions::INCREMENT_LOGGERS,
     };
     let judge = |resource: &_| judge(&config, &image, resource, validates_broker_settings);
-    let judged = config_changes::validate_all(&call, ROWS, resources, id, Some(loggers), judge);
+    let judged =
+        config_changes::validate_all(&call, ROWS, resources, id, Some(loggers), judge).await;
     let answer_loggers = |(resource, judgement): (&_, Result<(), _>)| {
         let judgement = judgement.and_then(|()| protect(&call, resource));
         judgement.map(|()| is_logger(resource).then(|| done(resource, request.validate_only)))

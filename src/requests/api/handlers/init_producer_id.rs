@@ -35,17 +35,17 @@ pub(crate) async fn handle(call: Call, request: InitProducerIdRequest) -> InitPr
 
 async fn initialise(call: &Call, request: &InitProducerIdRequest) -> Result<Producer, ErrorCode> {
     let Some(id) = request.transactional_id.as_deref() else {
-        let granted = call.may_cluster(&permissions::INIT_PRODUCER)
-            || call.may_any(&permissions::INIT_PRODUCER_ANY_TOPIC);
+        let granted = call.may_cluster(&permissions::INIT_PRODUCER).await
+            || call.may_any(&permissions::INIT_PRODUCER_ANY_TOPIC).await;
         if !granted {
             return Err(permissions::INIT_PRODUCER.error);
         }
         expected(request)?;
         return Ok((call.context.producer_ids.next(&call.context).await?, 0));
     };
-    call.check(&permissions::INIT_TRANSACTION, id)?;
+    call.check(&permissions::INIT_TRANSACTION, id).await?;
     if request.enable2_pc {
-        call.check(&permissions::INIT_TWO_PHASE, id)?;
+        call.check(&permissions::INIT_TWO_PHASE, id).await?;
     }
     let expected = expected(request)?;
     if id.is_empty() {

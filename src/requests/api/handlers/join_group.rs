@@ -20,7 +20,7 @@ use vltava_protocol::wire::messages::join_group::{JoinGroupRequest, JoinGroupRes
 
 pub(crate) async fn handle(call: Call, request: JoinGroupRequest) -> JoinGroupResponse {
     let (version, group_id) = (call.version, request.group_id.clone());
-    if let Err(code) = call.check(&permissions::JOIN_GROUP, &group_id) {
+    if let Err(code) = call.check(&permissions::JOIN_GROUP, &group_id).await {
         return refused(version, code);
     }
     let asked = GroupRequest::Join { request, context: request_context(&call) };
@@ -51,7 +51,9 @@ fn filter(call: &Call) -> TopicFilter {
         client_id: None,
         meter: None,
     };
-    TopicFilter(Arc::new(move |name| call.may(&permissions::CONSUMER_REGEX_TOPIC, name)))
+    TopicFilter(Arc::new(move |name| {
+        call.may(&permissions::CONSUMER_REGEX_TOPIC, name).known() == Some(true)
+    }))
 }
 
 fn refused(version: i16, code: ErrorCode) -> JoinGroupResponse {

@@ -22,7 +22,7 @@ pub(crate) async fn handle(
         request.members = vec![MemberIdentity { member_id, ..MemberIdentity::default() }];
     }
     let group_id = request.group_id.clone();
-    call.check(&permissions::LEAVE_GROUP, &group_id)?;
+    call.check(&permissions::LEAVE_GROUP, &group_id).await?;
     match call.context.groups.ask(&group_id, GroupRequest::Leave(request)).await? {
         GroupReply::Leave(response) if call.version < 3 => Ok(alone(response)),
         GroupReply::Leave(response) => Ok(response),

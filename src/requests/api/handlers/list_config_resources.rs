@@ -23,7 +23,7 @@ pub(crate) async fn handle(
     call: Call,
     request: ListConfigResourcesRequest,
 ) -> ListConfigResourcesResponse {
-    if let Err(code) = call.check_cluster(&permissions::LIST_CONFIG_RESOURCES) {
+    if let Err(code) = call.check_cluster(&permissions::LIST_CONFIG_RESOURCES).await {
         return ListConfigResourcesResponse { error_code: code.code(), ..Default::default() };
     }
     answer(&call.context.image(), &request, call.version)

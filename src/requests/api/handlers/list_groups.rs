@@ -16,7 +16,7 @@ use vltava_protocol::wire::messages::list_groups::{
 };
 
 pub(crate) async fn handle(call: Call, request: ListGroupsRequest) -> ListGroupsResponse {
-    let sees_all = call.may_cluster(&permissions::LIST_ALL_GROUPS);
+    let sees_all = call.may_cluster(&permissions::LIST_ALL_GROUPS).await;
     let mut all = ListGroupsResponse::default();
     let filters = Arc::new(Filters::new(&request));
     for answer in call.context.groups.ask_all(|| GroupRequest::List(filters.clone())).await {
@@ -27,9 +27,10 @@ pub(crate) async fn handle(call: Call, request: ListGroupsRequest) -> ListGroups
         };
         match ErrorCode::from_code(response.error_code) {
             Some(ErrorCode::None) => {
-                let shown = |group: &ListedGroup| {
-                    sees_all || call.may(&permissions::LIST_GROUPS, &group.group_id)
-                };
+                let names = response.groups.iter().filter(|_| !sees_all);
+                let names = names.map(|group| group.group_id.as_str());
+                let hidden = call.denied(&permissions::LIST_GROUPS, names).await;
+                let shown = |group: &ListedGroup| !hidden.contains(&group.group_id);
                 all.groups.extend(response.groups.into_iter().filter(shown));
             }
             // The shard has moved, and its new coordinator lists its groups.

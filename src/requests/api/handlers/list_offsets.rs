@@ -73,7 +73,7 @@ pub(crate) async fn handle(call: Call, request: ListOffsetsRequest) -> ListOffse
     let (repeated, mut remote) = (repeated(&request), Vec::new());
     for topic in &request.topics {
         let repeated = repeated.get(&*topic.name);
-        let granted = call.check(&permissions::LIST_OFFSETS, &topic.name);
+        let granted = call.check(&permissions::LIST_OFFSETS, &topic.name).await;
         let topic_id = call.context.image().topics.id(&topic.name).unwrap_or(Uuid::ZERO);
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for wanted in &topic.partitions {

@@ -17,7 +17,7 @@ pub(crate) async fn handle(
     call: Call,
     request: ListPartitionReassignmentsRequest,
 ) -> Result<ListPartitionReassignmentsResponse, ApiError> {
-    call.check_whole(&permissions::LIST_REASSIGNMENTS)?;
+    call.check_whole(&permissions::LIST_REASSIGNMENTS).await?;
     let topics = answer(&call.context.image(), request.topics);
     Ok(ListPartitionReassignmentsResponse { topics, error_message: None, ..Default::default() })
 }

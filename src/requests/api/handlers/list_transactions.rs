@@ -26,10 +26,11 @@ pub(crate) async fn handle(
     let mut all = ListTransactionsResponse { unknown_state_filters, ..Default::default() };
     let ask = || TransactionRequest::List(filters.clone());
     for answer in call.context.transactions.ask_all(ask).await {
-        let is_shown = |one: &TransactionState| {
-            call.may(&permissions::LIST_TRANSACTIONS, &one.transactional_id)
-        };
-        all.transaction_states.extend(found(answer)?.into_iter().filter(is_shown));
+        let found = found(answer)?;
+        let names = found.iter().map(|one| one.transactional_id.as_str());
+        let hidden = call.denied(&permissions::LIST_TRANSACTIONS, names).await;
+        let is_shown = |one: &TransactionState| !hidden.contains(&one.transactional_id);
+        all.transaction_states.extend(found.into_iter().filter(is_shown));
     }
     Ok(all)
 }

@@ -41,8 +41,8 @@ pub(crate) async fn handle(call: Call, request: MetadataRequest) -> MetadataResp
         return invalid(topics);
     }
     let mut topics = match &request.topics {
-        None => all_topics(&call),
-        Some(topics) if topics.is_empty() && call.version == 0 => all_topics(&call),
+        None => all_topics(&call).await,
+        Some(topics) if topics.is_empty() && call.version == 0 => all_topics(&call).await,
         Some(topics) => {
             let may_create = request.allow_auto_topic_creation || call.version < 4;
             some_topics(&call, topics, may_create).await
@@ -53,7 +53,8 @@ pub(crate) async fn handle(call: Call, request: MetadataRequest) -> MetadataResp
         for topic in topics.iter_mut().filter(|topic| topic.error_code != denied) {
             // A client that may describe a topic gets its authorized operations, even before the topic exists.
             if let Some(name) = topic.name.as_deref() {
-                topic.topic_authorized_operations = call.operations(ResourceType::Topic, name);
+                topic.topic_authorized_operations =
+                    call.operations(ResourceType::Topic, name).await;
             }
         }
     }
@@ -64,7 +65,7 @@ pub(crate) async fn handle(call: Call, request: MetadataRequest) -> MetadataResp
         controller_id: call.context.some_controller(),
         topics,
         cluster_authorized_operations: if request.include_cluster_authorized_operations {
-            call.cluster_operations(&permissions::METADATA_OPERATIONS)
+            call.cluster_operations(&permissions::METADATA_OPERATIONS).await
         } else {
             i32::MIN
         },
@@ -97,14 +98,17 @@ fn brokers(image: &Image, listener: &str) -> Vec<MetadataResponseBroker> {
     image.cluster.alive_brokers().filter_map(row).collect()
 }
 
-fn all_topics(call: &Call) -> Vec<MetadataResponseTopic> {
+async fn all_topics(call: &Call) -> Vec<MetadataResponseTopic> {
     let image = call.context.image();
-    image
-        .topics
-        .iter()
-        .filter(|topic| call.may(&permissions::METADATA_OF_ALL, &topic.name))
-        .map(|topic| describe(call, &image, topic))
-        .collect()
+    let permission = &permissions::METADATA_OF_ALL;
+    call.look_ahead(permission, image.topics.iter().map(|topic| (&*topic.name, 1))).await;
+    let mut described = Vec::new();
+    for topic in image.topics.iter() {
+        if call.may(permission, &topic.name).await {
+            described.push(describe(call, &image, topic));
+        }
+    }
+    described
 }
 
 async fn some_topics(
@@ -112,6 +116,9 @@ async fn some_topics(
     topics: &[MetadataRequestTopic],
     may_create: bool,
 ) -> Vec<MetadataResponseTopic> {
+    let names = topics.iter().filter(|topic| topic.topic_id.is_zero());
+    let names = names.filter_map(|topic| Some((topic.name.as_deref()?, 1)));
+    call.look_ahead(&permissions::METADATA, names).await;
     let mut image = call.context.image();
     let (mut seen, mut visible, mut hidden) = (HashSet::new(), Vec::new(), Vec::new());
     let mut slice = TimeSlice::default();
@@ -123,7 +130,7 @@ async fn some_topics(
         let name = topic.name.as_deref().filter(|_| topic.topic_id.is_zero());
         if seen.insert((topic.topic_id, name)) {
             // Checked before a topic is created, so that a hidden topic cannot be created by asking for it.
-            match may_describe(call, &image, topic) {
+            match may_describe(call, &image, topic).await {
                 true => visible.push(topic),
                 false => hidden.push(topic),
             }
@@ -139,7 +146,7 @@ async fn some_topics(
         visible.iter().copied().filter(missing).filter_map(|topic| topic.name.clone()).collect();
     let mut failed = HashMap::new();
     if may_create && !wanted.is_empty() && call.context.config.load().auto_create_topics_enable() {
-        let (wanted, refused) = creatable(call, wanted);
+        let (wanted, refused) = creatable(call, wanted).await;
         if !wanted.is_empty() {
             // The permissions of CreateTopics apply here too.
             failed = auto_create::create(call, wanted, call.mutations(0)).await;
@@ -167,13 +174,13 @@ async fn some_topics(
 }
 
 /// Whether the caller may see the topic. An unknown id reveals nothing.
-fn may_describe(call: &Call, image: &Image, topic: &MetadataRequestTopic) -> bool {
+async fn may_describe(call: &Call, image: &Image, topic: &MetadataRequestTopic) -> bool {
     match topic.name.as_deref() {
-        Some(name) if topic.topic_id.is_zero() => call.may(&permissions::METADATA, name),
-        _ => image
-            .topics
-            .by_id(topic.topic_id)
-            .is_none_or(|found| call.may(&permissions::METADATA, &found.name)),
+        Some(name) if topic.topic_id.is_zero() => call.may(&permissions::METADATA, name).await,
+        _ => match image.topics.by_id(topic.topic_id) {
+            Some(found) => call.may(&permissions::METADATA, &found.name).await,
+            None => true,
+        },
     }
 }
 
@@ -189,11 +196,12 @@ fn refused(topic: &MetadataRequestTopic) -> MetadataResponseTopic {
 }
 
 /// The topics that the caller may create, and the others.
-fn creatable(call: &Call, names: BTreeSet<String>) -> (BTreeSet<String>, BTreeSet<String>) {
-    if call.may_cluster(&permissions::METADATA_CREATE_ANY) {
+async fn creatable(call: &Call, names: BTreeSet<String>) -> (BTreeSet<String>, BTreeSet<String>) {
+    if call.may_cluster(&permissions::METADATA_CREATE_ANY).await {
         return (names, BTreeSet::new());
     }
-    names.into_iter().partition(|name| call.may(&permissions::METADATA_CREATE, name))
+    let denied = call.denied(&permissions::METADATA_CREATE, names.iter().map(String::as_str)).await;
+    names.into_iter().partition(|name| !denied.contains(name))
 }
 
 fn unknown(

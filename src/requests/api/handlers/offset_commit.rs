@@ -17,12 +17,12 @@ use vltava_protocol::error::ErrorCode;
 use vltava_protocol::wire::messages::offset_commit::{OffsetCommitRequest, OffsetCommitResponse};
 
 pub(crate) async fn handle(call: Call, mut request: OffsetCommitRequest) -> OffsetCommitResponse {
-    if let Err(code) = call.check(&permissions::OFFSET_COMMIT, &request.group_id) {
+    if let Err(code) = call.check(&permissions::OFFSET_COMMIT, &request.group_id).await {
         return request.refused(code);
     }
     let has_ids = call.version >= 10;
     let mut response =
-        remove_refused(&call, &mut request, &permissions::OFFSET_COMMIT_TOPIC, has_ids);
+        remove_refused(&call, &mut request, &permissions::OFFSET_COMMIT_TOPIC, has_ids).await;
     if request.topics.is_empty() {
         return response;
     }
@@ -39,18 +39,25 @@ pub(crate) async fn handle(call: Call, mut request: OffsetCommitRequest) -> Offs
 
 /// Removes partitions that do not exist or may not be read, and returns their errors. The other topics get both their
 /// name and their id. `has_ids` says by which of the two the request names them.
-pub(in crate::api) fn remove_refused<R: CommitRequest>(
+pub(in crate::api) async fn remove_refused<R: CommitRequest>(
     call: &Call,
     request: &mut R,
     permission: &Permission,
     has_ids: bool,
 ) -> R::Response {
     let image = call.context.image();
+    let names = request.topics().filter_map(|(name, id)| match has_ids {
+        true => image.topics.by_id(id).map(|topic| &*topic.name),
+        false => Some(name),
+    });
+    let denied = call.denied(permission, names).await;
     request.remove_refused(|name, id| {
         if has_ids {
             *name = image.topics.by_id(*id).ok_or(ErrorCode::UnknownTopicId)?.name.as_ref().into();
         }
-        call.check(permission, name)?;
+        if denied.contains(name) {
+            return Err(permission.error);
+        }
         let topic = image.topics.by_name(name).ok_or(ErrorCode::UnknownTopicOrPartition)?;
         // Set even if the client uses names: the id distinguishes the topic from a later one with the same name.
         *id = topic.id;

@@ -19,11 +19,11 @@ pub(crate) async fn handle(
     call: Call,
     mut request: OffsetDeleteRequest,
 ) -> Result<OffsetDeleteResponse, ErrorCode> {
-    call.check(&permissions::OFFSET_DELETE, &request.group_id)?;
+    call.check(&permissions::OFFSET_DELETE, &request.group_id).await?;
     let mut refused = Vec::new();
     let image = call.context.image();
     for mut topic in std::mem::take(&mut request.topics) {
-        let granted = call.check(&permissions::OFFSET_DELETE_TOPIC, &topic.name);
+        let granted = call.check(&permissions::OFFSET_DELETE_TOPIC, &topic.name).await;
         refused.extend(sift(&image, granted, &mut topic));
         if !topic.partitions.is_empty() {
             request.topics.push(topic);

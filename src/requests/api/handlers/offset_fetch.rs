@@ -84,7 +84,7 @@ async fn fetch(
     let unknown = if call.version >= 10 { name_topics(&image, &mut group) } else { Vec::new() };
     // Version 1 has no top-level error, only errors of partitions.
     let asked = if call.version < 2 { group.topics.clone() } else { None };
-    let mut response = match call.check(&permissions::OFFSET_FETCH, &group_id) {
+    let mut response = match call.check(&permissions::OFFSET_FETCH, &group_id).await {
         Ok(()) => fetch_granted(call, group, require_stable).await,
         Err(code) => refused(group_id, code),
     };
@@ -111,10 +111,11 @@ async fn fetch_granted(
     require_stable: bool,
 ) -> OffsetFetchResponseGroup {
     let group_id = group.group_id.clone();
-    let may_see = |name: &str| call.may(&permissions::OFFSET_FETCH_TOPIC, name);
+    let permission = &permissions::OFFSET_FETCH_TOPIC;
     let mut hidden = Vec::new();
     if let Some(topics) = &mut group.topics {
-        hidden = topics.extract_if(.., |topic| !may_see(&topic.name)).collect();
+        let denied = call.denied(permission, topics.iter().map(|topic| topic.name.as_str())).await;
+        hidden = topics.extract_if(.., |topic| denied.contains(&topic.name)).collect();
     }
     let all = group.topics.is_none();
     let request = GroupRequest::FetchOffsets { request: group, require_stable };
@@ -131,9 +132,11 @@ async fn fetch_granted(
     };
     if response.error_code == 0 {
         if all {
-            response.topics.retain(|topic| may_see(&topic.name));
+            let names = response.topics.iter().map(|topic| topic.name.as_str());
+            let denied = call.denied(permission, names).await;
+            response.topics.retain(|topic| !denied.contains(&topic.name));
         }
-        let code = permissions::OFFSET_FETCH_TOPIC.error.code();
+        let code = permission.error.code();
         response.topics.extend(hidden.iter().map(|topic| with_code(topic, code)));
     }
     response

@@ -20,11 +20,11 @@ pub(crate) async fn handle(
     request: OffsetForLeaderEpochRequest,
 ) -> OffsetForLeaderEpochResponse {
     let mut response = OffsetForLeaderEpochResponse::default();
-    let is_node = call.may_cluster(&permissions::EPOCH_END_AS_FOLLOWER);
+    let is_node = call.may_cluster(&permissions::EPOCH_END_AS_FOLLOWER).await;
     for topic in request.topics {
         let granted = match is_node {
             true => Ok(()),
-            false => call.check(&permissions::EPOCH_END, &topic.topic),
+            false => call.check(&permissions::EPOCH_END, &topic.topic).await,
         };
         let topic_id = call.context.image().topics.id(&topic.topic).unwrap_or(Uuid::ZERO);
         let mut partitions = Vec::with_capacity(topic.partitions.len());

@@ -240,7 +240,7 @@ fn check_transaction(
     for header in batches {
         if !any {
             let ask = &permissions::PRODUCE_TRANSACTION;
-            call.check(ask, id.ok_or(ask.error)?)?;
+            call.check(ask, id.ok_or(ask.error)?).known().unwrap_or(Err(ask.error))?;
             any = true;
         }
         let this = (header.producer_id, header.producer_epoch);
@@ -266,7 +266,10 @@ fn start_topic(
         (name, image.topics.id(name).unwrap_or(Uuid::ZERO))
     };
     let named = !name.is_empty() || !by_id;
-    if named && !call.may_all(&permissions::PRODUCE, name, topic.partition_data.len()) {
+    if named
+        && call.may_all(&permissions::PRODUCE, name, topic.partition_data.len()).known()
+            != Some(true)
+    {
         terms.granted = terms.granted.and(Err(permissions::PRODUCE.error));
     }
     let mut partitions: SmallVec<[Started; 1]> = SmallVec::new();

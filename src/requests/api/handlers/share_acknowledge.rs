@@ -63,12 +63,12 @@ pub(in crate::api) async fn handle(
     request: ShareAcknowledgeRequest,
 ) -> Result<ShareAcknowledgeResponse, ErrorCode> {
     let (group, id) = (request.group_id, request.member_id);
-    let member = share_access::member(&call, &permissions::SHARE_ACKNOWLEDGE, group, id)?;
+    let member = share_access::member(&call, &permissions::SHARE_ACKNOWLEDGE, group, id).await?;
     let epoch = request.share_session_epoch;
     call.context.share_sessions.lock().acknowledge(&member, epoch)?;
     let named: Vec<_> = request.topics.into_iter().flat_map(named).collect();
     let partitions = named.iter().map(|named| named.id);
-    let topics = Topics::of(&call, &permissions::SHARE_ACKNOWLEDGE_TOPIC, partitions);
+    let topics = Topics::of(&call, &permissions::SHARE_ACKNOWLEDGE_TOPIC, partitions).await;
     let applied = apply(&call, &member, &topics, request.is_renew_ack, named).await;
     if epoch == FINAL_EPOCH {
         share_end::end(&call.context, &member);

@@ -55,7 +55,7 @@ pub(crate) fn handle(call: Call, reader: Reader) -> Result<Pending, Refusal> {
 
 async fn serve(call: &Call, mut request: ShareFetchRequest) -> Result<Answer, ErrorCode> {
     let (group, id) = (request.group_id.take(), request.member_id.take());
-    let member = share_access::member(call, &permissions::SHARE_FETCH, group, id)?;
+    let member = share_access::member(call, &permissions::SHARE_FETCH, group, id).await?;
     check_renewal(&request)?;
     let limits = limits(call, &request);
     let is_renewal = request.is_renew_ack;
@@ -67,7 +67,8 @@ async fn serve(call: &Call, mut request: ShareFetchRequest) -> Result<Answer, Er
         call,
         &permissions::SHARE_FETCH_TOPIC,
         known.chain(acknowledged.iter().map(|named| named.id)),
-    );
+    )
+    .await;
     let applied = share_acknowledge::apply(call, &member, &topics, is_renewal, acknowledged).await;
     let settings = share_access::settings(call, &member);
     let mut frame =
@@ -106,7 +107,8 @@ async fn acquire(
         let news = sessions.lock().extend(member, plan);
         if plan.partitions.len() > known {
             topics =
-                Topics::of(call, &permissions::SHARE_FETCH_TOPIC, plan.partitions.iter().copied());
+                Topics::of(call, &permissions::SHARE_FETCH_TOPIC, plan.partitions.iter().copied())
+                    .await;
         }
         let is_awaited = || sessions.lock().is_awaited(member, plan, &call.session.alive);
         let asker = Acquirer { member, topics: &topics, is_awaited: &is_awaited };

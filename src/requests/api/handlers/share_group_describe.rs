@@ -23,7 +23,7 @@ pub(crate) async fn handle(
     let mut response = ShareGroupDescribeResponse::default();
     for group_id in request.group_ids {
         let described = match describe(&call, &group_id).await {
-            Ok(group) => hide_if_unauthorized(&call, group),
+            Ok(group) => hide_if_unauthorized(&call, group).await,
             Err(code) => {
                 DescribedGroup { error_code: code.code(), group_id, ..DescribedGroup::default() }
             }
@@ -32,14 +32,15 @@ pub(crate) async fn handle(
     }
     if request.include_authorized_operations {
         for group in response.groups.iter_mut().filter(|group| group.error_code == 0) {
-            group.authorized_operations = call.operations(ResourceType::Group, &group.group_id);
+            group.authorized_operations =
+                call.operations(ResourceType::Group, &group.group_id).await;
         }
     }
     response
 }
 
 async fn describe(call: &Call, group_id: &str) -> Result<DescribedGroup, ErrorCode> {
-    check_group(call, call.serves_share_groups(), &permissions::SHARE_DESCRIBE, group_id)?;
+    check_group(call, call.serves_share_groups(), &permissions::SHARE_DESCRIBE, group_id).await?;
     let asked = ShareRequest::Describe { group_id: group_id.into() };
     match ask(&call.context, group_id, asked).await? {
         ShareReply::Describe(group) => Ok(group),
@@ -48,9 +49,10 @@ async fn describe(call: &Call, group_id: &str) -> Result<DescribedGroup, ErrorCo
 }
 
 /// Replaces a group by an error if the caller may not see all of its topics.
-fn hide_if_unauthorized(call: &Call, group: DescribedGroup) -> DescribedGroup {
-    let mut topics = group.members.iter().flat_map(|member| &member.assignment.topic_partitions);
-    if topics.all(|topic| call.may(&permissions::SHARE_DESCRIBE_TOPIC, &topic.topic_name)) {
+async fn hide_if_unauthorized(call: &Call, group: DescribedGroup) -> DescribedGroup {
+    let topics = group.members.iter().flat_map(|member| &member.assignment.topic_partitions);
+    let names = topics.map(|topic| topic.topic_name.as_str());
+    if call.may_each(&permissions::SHARE_DESCRIBE_TOPIC, names).await {
         return group;
     }
     DescribedGroup {

@@ -27,7 +27,7 @@ pub(crate) async fn handle(
     call: Call,
     request: ShareGroupHeartbeatRequest,
 ) -> ShareGroupHeartbeatResponse {
-    if let Err(code) = check(&call, &request) {
+    if let Err(code) = check(&call, &request).await {
         // As in Kafka, only errors that come from the group itself have a message.
         return ShareGroupHeartbeatResponse { error_message: None, ..refused(code) };
     }
@@ -48,16 +48,16 @@ pub(crate) async fn handle(
     }
 }
 
-fn check(call: &Call, request: &ShareGroupHeartbeatRequest) -> Result<(), ErrorCode> {
+async fn check(call: &Call, request: &ShareGroupHeartbeatRequest) -> Result<(), ErrorCode> {
     if !call.serves_share_groups() {
         return Err(ErrorCode::UnsupportedVersion);
     }
-    call.check(&permissions::SHARE_HEARTBEAT, &request.group_id)?;
+    call.check(&permissions::SHARE_HEARTBEAT, &request.group_id).await?;
     if !share_access::is_member_id(&request.member_id) {
         return Err(ErrorCode::InvalidRequest);
     }
     for name in request.subscribed_topic_names.iter().flatten() {
-        call.check(&permissions::SHARE_HEARTBEAT_TOPIC, name)?;
+        call.check(&permissions::SHARE_HEARTBEAT_TOPIC, name).await?;
     }
     Ok(())
 }

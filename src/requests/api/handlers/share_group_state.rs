@@ -14,7 +14,7 @@ use vltava_protocol::wire::api_key::ApiKey;
 use vltava_share::coordinator::by_partition::{ByPartition, refuse};
 
 pub(crate) async fn handle<R: ByPartition>(call: Call, request: R) -> R::Response {
-    match call.check_cluster(permission(R::KEY)) {
+    match call.check_cluster(permission(R::KEY)).await {
         Ok(()) => call.context.share_coordinator.serve(request).await,
         Err(code) => refuse(request, code),
     }

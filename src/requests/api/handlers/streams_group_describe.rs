@@ -27,7 +27,9 @@ pub(crate) async fn handle(
         let described = describe(&call, &group_id).await.unwrap_or_else(|code| {
             vec![DescribedGroup { error_code: code.code(), group_id, ..Default::default() }]
         });
-        response.groups.extend(described.into_iter().map(|one| hide_if_unauthorized(&call, one)));
+        for one in described {
+            response.groups.push(hide_if_unauthorized(&call, one).await);
+        }
     }
     if request.include_topology_description {
         for group in response.groups.iter_mut().filter(|group| group.error_code == 0) {
@@ -36,14 +38,16 @@ pub(crate) async fn handle(
     }
     if request.include_authorized_operations {
         for group in response.groups.iter_mut().filter(|group| group.error_code == 0) {
-            group.authorized_operations = call.operations(ResourceType::Group, &group.group_id);
+            group.authorized_operations =
+                call.operations(ResourceType::Group, &group.group_id).await;
         }
     }
     response
 }
 
 async fn describe(call: &Call, group_id: &str) -> Result<Vec<DescribedGroup>, ErrorCode> {
-    check_group(call, call.serves_streams_groups(), &permissions::STREAMS_DESCRIBE, group_id)?;
+    check_group(call, call.serves_streams_groups(), &permissions::STREAMS_DESCRIBE, group_id)
+        .await?;
     let asked = GroupRequest::DescribeStreams { group_ids: vec![group_id.to_owned()] };
     match call.context.groups.ask(group_id, asked).await? {
         GroupReply::DescribeStreams(groups) => Ok(groups),
@@ -52,15 +56,14 @@ async fn describe(call: &Call, group_id: &str) -> Result<Vec<DescribedGroup>, Er
 }
 
 /// Replaces a group by an error if the caller may not see all of its topics.
-fn hide_if_unauthorized(call: &Call, group: DescribedGroup) -> DescribedGroup {
+async fn hide_if_unauthorized(call: &Call, group: DescribedGroup) -> DescribedGroup {
     let subtopologies = group.topology.iter().flat_map(|one| one.subtopologies.iter().flatten());
-    let may = |topic: &str| call.may(&permissions::STREAMS_DESCRIBE_TOPIC, topic);
-    let is_seen = subtopologies.into_iter().all(|one| {
+    let names = subtopologies.flat_map(|one| {
         let internal = one.repartition_source_topics.iter().chain(&one.state_changelog_topics);
-        one.source_topics.iter().chain(&one.repartition_sink_topics).all(|topic| may(topic))
-            && internal.into_iter().all(|topic| may(&topic.name))
+        let named = one.source_topics.iter().chain(&one.repartition_sink_topics);
+        named.chain(internal.map(|topic| &topic.name)).map(String::as_str)
     });
-    if is_seen {
+    if call.may_each(&permissions::STREAMS_DESCRIBE_TOPIC, names).await {
         return group;
     }
     DescribedGroup {

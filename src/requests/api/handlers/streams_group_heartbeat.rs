@@ -39,11 +39,11 @@ pub(crate) async fn handle(
     if !call.serves_streams_groups() {
         return refused(ErrorCode::UnsupportedVersion);
     }
-    if let Err(code) = call.check(&permissions::STREAMS_HEARTBEAT, &request.group_id) {
+    if let Err(code) = call.check(&permissions::STREAMS_HEARTBEAT, &request.group_id).await {
         return refused(code);
     }
     if let Some(topology) = &request.topology
-        && let Err(error) = check_topics(&call, topology)
+        && let Err(error) = check_topics(&call, topology).await
     {
         return StreamsAnswer::refused(&error).response;
     }
@@ -70,7 +70,7 @@ fn refused(code: ErrorCode) -> StreamsGroupHeartbeatResponse {
 }
 
 /// Checks the names of all topics of a topology, and that the client may see them.
-fn check_topics(call: &Call, topology: &Topology) -> Result<(), ApiError> {
+async fn check_topics(call: &Call, topology: &Topology) -> Result<(), ApiError> {
     let mut topics = BTreeSet::new();
     for subtopology in &topology.subtopologies {
         let internal =
@@ -91,9 +91,10 @@ fn check_topics(call: &Call, topology: &Topology) -> Result<(), ApiError> {
         let text = format!("Topic names {invalid} are not valid topic names.");
         return Err(ApiError::new(ErrorCode::StreamsInvalidTopology, text));
     }
-    let mut topics = topics.into_iter();
-    let denied = topics.find_map(|topic| call.check(&permissions::STREAMS_TOPIC, topic).err());
-    denied.map_or(Ok(()), |code| Err(code.into()))
+    for topic in topics {
+        call.check(&permissions::STREAMS_TOPIC, topic).await?;
+    }
+    Ok(())
 }
 
 fn joined(topics: &BTreeSet<&str>, between: &str, is_meant: impl Fn(&str) -> bool) -> String {
@@ -104,11 +105,11 @@ fn joined(topics: &BTreeSet<&str>, between: &str, is_meant: impl Fn(&str) -> boo
 /// Creates internal topics. The error is the message for the application.
 async fn create(call: &Call, topics: Vec<CreatableTopic>) -> Result<(), String> {
     let names: Vec<String> = topics.iter().map(|topic| topic.name.clone()).collect();
-    if !call.may_cluster(&permissions::STREAMS_CREATE_ANY) {
-        let all = names.iter().map(String::as_str).collect();
-        let denied =
-            joined(&all, ", ", |topic| !call.may(&permissions::STREAMS_CREATE_TOPIC, topic));
+    if !call.may_cluster(&permissions::STREAMS_CREATE_ANY).await {
+        let all = names.iter().map(String::as_str);
+        let denied = call.denied(&permissions::STREAMS_CREATE_TOPIC, all).await;
         if !denied.is_empty() {
+            let denied = Vec::from_iter(denied).join(", ");
             return Err(format!("Unauthorized to CREATE on topics {denied}."));
         }
     }

@@ -24,7 +24,7 @@ pub(crate) async fn handle(
     if !call.serves_streams_groups() {
         return refused(ErrorCode::UnsupportedVersion, None);
     }
-    match call.check(&permissions::STREAMS_TOPOLOGY, &request.group_id) {
+    match call.check(&permissions::STREAMS_TOPOLOGY, &request.group_id).await {
         Err(code) => refused(code, None),
         Ok(()) => refused(
             ErrorCode::UnsupportedVersion,

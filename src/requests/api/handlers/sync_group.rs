@@ -21,7 +21,7 @@ pub(crate) async fn handle(
         return Err(ErrorCode::InconsistentGroupProtocol);
     }
     let group_id = request.group_id.clone();
-    call.check(&permissions::SYNC_GROUP, &group_id)?;
+    call.check(&permissions::SYNC_GROUP, &group_id).await?;
     match call.context.groups.ask(&group_id, GroupRequest::Sync(request)).await? {
         GroupReply::Sync(response) => Ok(response),
         _ => Err(ErrorCode::UnknownServerError),

@@ -26,14 +26,16 @@ pub(crate) async fn handle(
     call: Call,
     mut request: TxnOffsetCommitRequest,
 ) -> TxnOffsetCommitResponse {
-    let granted = call
-        .check(&permissions::COMMIT_IN_TRANSACTION, &request.transactional_id)
-        .and_then(|()| call.check(&permissions::COMMIT_IN_TRANSACTION_GROUP, &request.group_id));
+    let mut granted =
+        call.check(&permissions::COMMIT_IN_TRANSACTION, &request.transactional_id).await;
+    if granted.is_ok() {
+        granted = call.check(&permissions::COMMIT_IN_TRANSACTION_GROUP, &request.group_id).await;
+    }
     if let Err(code) = granted {
         return request.refused(code);
     }
     let (permission, has_ids) = (&permissions::COMMIT_IN_TRANSACTION_TOPIC, call.version >= 6);
-    let mut response = remove_refused(&call, &mut request, permission, has_ids);
+    let mut response = remove_refused(&call, &mut request, permission, has_ids).await;
     if !request.topics.is_empty() {
         response.merge(commit(&call, request).await);
     }

@@ -18,7 +18,7 @@ use vltava_raft::machine::step::VoterChange;
 use vltava_raft::voters::{Endpoint, ReplicaKey, Voter};
 
 pub(crate) async fn handle(call: Call, request: UpdateRaftVoterRequest) -> UpdateRaftVoterResponse {
-    let outcome = match asked(&call, &request) {
+    let outcome = match asked(&call, &request).await {
         Ok(change) => call.context.quorum.change_voters(change).await.map_err(|error| error.code),
         Err(code) => Err(code),
     };
@@ -37,8 +37,8 @@ pub(crate) async fn handle(call: Call, request: UpdateRaftVoterRequest) -> Updat
     }
 }
 
-fn asked(call: &Call, request: &UpdateRaftVoterRequest) -> Result<VoterChange, ErrorCode> {
-    check_sender(call, &permissions::UPDATE_RAFT_VOTER)?;
+async fn asked(call: &Call, request: &UpdateRaftVoterRequest) -> Result<VoterChange, ErrorCode> {
+    check_sender(call, &permissions::UPDATE_RAFT_VOTER).await?;
     check_cluster(&call.context, request.cluster_id.as_deref())?;
     let listener = call.context.config.load().controller_listener_name();
     let endpoints = request.listeners.iter().map(|listener| Endpoint {

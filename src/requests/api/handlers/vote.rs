@@ -19,7 +19,7 @@ use vltava_raft::machine::step::ElectionRequest;
 use vltava_raft::voters::ReplicaKey;
 
 pub(crate) async fn handle(call: Call, request: VoteRequest) -> Result<VoteResponse, ErrorCode> {
-    let verdict = elect(&call, asked(&call, &request)?).await;
+    let verdict = elect(&call, asked(&call, &request).await?).await;
     let granted = verdict.granted;
     let mut response = verdict_response!(vote::VoteResponse, verdict);
     let partitions = response.topics.iter_mut().flat_map(|topic| &mut topic.partitions);
@@ -27,8 +27,8 @@ pub(crate) async fn handle(call: Call, request: VoteRequest) -> Result<VoteRespo
     Ok(response)
 }
 
-fn asked(call: &Call, request: &VoteRequest) -> Result<ElectionRequest, ErrorCode> {
-    check_sender(call, &permissions::VOTE)?;
+async fn asked(call: &Call, request: &VoteRequest) -> Result<ElectionRequest, ErrorCode> {
+    check_sender(call, &permissions::VOTE).await?;
     check_cluster(&call.context, request.cluster_id.as_deref())?;
     let topics =
         request.topics.iter().map(|topic| (topic.topic_name.as_str(), &topic.partitions[..]));

@@ -35,9 +35,9 @@ const COMMIT_WAIT: Duration = Duration::from_secs(5);
 
 /// Serves a request of another coordinator, or of an administrator who aborts a hanging transaction.
 pub(crate) async fn handle(call: Call, request: WriteTxnMarkersRequest) -> WriteTxnMarkersResponse {
-    let granted = match call.may_cluster(&permissions::ABORT_TRANSACTION) {
+    let granted = match call.may_cluster(&permissions::ABORT_TRANSACTION).await {
         true => Ok(()),
-        false => call.check_cluster(&permissions::WRITE_TXN_MARKERS),
+        false => call.check_cluster(&permissions::WRITE_TXN_MARKERS).await,
     };
     write_if(&call.context, granted, request).await
 }

@@ -89,9 +89,10 @@ fn serve(call: Call, reader: Reader) -> Result<Pending, Refusal> {
         data if data == ACT => None,
         data => Some(read_change(data).ok_or_else(unknown)?),
     };
-    let granted = call.check_cluster(&permissions::ENVELOPE);
-    let session = granted.and_then(|()| handlers::envelope::session(&call, &envelope));
     Ok(Box::pin(async move {
+        let granted = call.check_cluster(&permissions::ENVELOPE).await;
+        let session = granted.and_then(|()| handlers::envelope::session(&call, &envelope));
+        drop(envelope);
         let answered = match (session, request) {
             (Err(code), _) => Err(code),
             (Ok(session), None) => {
