@@ -3,6 +3,7 @@
 Maven fetches the jars of a release once, into the user's cache.
 """
 
+import contextlib
 import functools
 import hashlib
 import os
@@ -45,8 +46,10 @@ def class_path(release: str = RELEASE, more: tuple[str, ...] = ()) -> str:
             )
             copy = ["dependency:copy-dependencies", f"-DoutputDirectory={fetched}"]
             subprocess.run(["mvn", "--quiet", "--batch-mode", "--file", str(pom), *copy], check=True)
-            if not jars.is_dir():
+            # Another test may have fetched them meanwhile.
+            with contextlib.suppress(OSError):
                 fetched.rename(jars)
+            assert jars.is_dir(), f"{jars} cannot be made"
     return f"{jars}/*"
 
 

@@ -15,7 +15,7 @@ import sys
 from pathlib import Path
 from typing import Self
 
-from support.node import Process, listens, until
+from support.node import Process, free_ports, listens, until
 
 REALM = "TEST.VLTAVA"
 
@@ -73,8 +73,8 @@ def programs() -> str:
 def free_port() -> int:
     """A port that is free for TCP and for UDP."""
     while True:
-        with socket.create_server(("127.0.0.1", 0)) as tcp, socket.socket(type=socket.SOCK_DGRAM) as udp:
-            port: int = tcp.getsockname()[1]
+        [port] = free_ports(1)
+        with socket.socket(type=socket.SOCK_DGRAM) as udp:
             try:
                 udp.bind(("127.0.0.1", port))
             except OSError:

@@ -16,11 +16,16 @@ def binary() -> str:
 
 
 def free_ports(count: int) -> list[int]:
-    """Finds free ports. All are held until the last is found, so that they differ."""
-    held = [socket.create_server(("127.0.0.1", 0)) for _ in range(count)]
-    ports = [one.getsockname()[1] for one in held]
-    for one in held:
-        one.close()
+    """Finds free ports, and keeps them from other tests for a minute.
+
+    Each is left with a connection in TIME_WAIT: the kernel gives it to nobody who asks for any port, but a server that
+    names it and sets SO_REUSEADDR may listen.
+    """
+    ports = []
+    for _ in range(count):
+        with socket.create_server(("127.0.0.1", 0)) as server, socket.create_connection(server.getsockname()):
+            server.accept()[0].close()
+            ports.append(server.getsockname()[1])
     return ports
 
 
