@@ -8,7 +8,7 @@ use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use rustix::fs::{Advice, fadvise};
+use vltava_runtime::system::{Advice, system};
 
 use crate::Log;
 use crate::segment::Segment;
@@ -31,7 +31,7 @@ impl Eviction {
     pub fn run(self) {
         let Ok(file) = self.segment.file() else { return };
         if let Some(file) = file.as_std() {
-            let _ = fadvise(file, 0, Some(self.len), Advice::DontNeed);
+            system().advise(file, 0, Some(self.len), Advice::DontNeed);
         }
     }
 }

@@ -2,7 +2,6 @@
 //!
 //! A connection thread never waits for a disk, and a writer thread only for the disk of its log directory.
 
-use std::ffi::CString;
 use std::sync::Arc;
 
 use actix_rt::{Arbiter, ArbiterHandle};
@@ -68,9 +67,8 @@ impl Threads {
             return given.clone();
         }
         let arbiter = Arbiter::new();
-        let (handle, name) = (arbiter.handle(), CString::new(name).unwrap_or_default());
-        // Ignores a failure to set the thread's name.
-        handle.spawn_fn(move || rustix::thread::set_name(&name).unwrap_or_default());
+        let (handle, name) = (arbiter.handle(), name.to_owned());
+        handle.spawn_fn(move || vltava_runtime::system::system().name_thread(&name));
         self.own.push(arbiter);
         handle
     }

@@ -12,14 +12,9 @@ use vltava_log::manager::LogManager;
 use vltava_protocol::error::Error;
 use vltava_protocol::types::{METADATA_TOPIC, TopicPartition, Uuid};
 
-/// The limits on open files of logs. Raises the process's limit on descriptors as far as the system allows, as Java
-/// does, and leaves most of them to connections.
+/// The limits on open files of logs. Most of the process's descriptors are left to connections.
 fn limits() -> Limits {
-    use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-    let limit = getrlimit(Resource::Nofile);
-    // If the system refuses, the limit on open files stays as it was.
-    let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
-    let allowed = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+    let allowed = vltava_runtime::system::raise_open_files_limit();
     let usual = Limits::default();
     let files_max =
         usize::try_from(allowed / 4).map_or(usual.files_max, |a| a.min(usual.files_max));

@@ -3,6 +3,7 @@
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use vltava_runtime::supervision::StatusTree;
+use vltava_runtime::system::system;
 
 /// Keeps the process alive when a write goes beyond its limit on file sizes (`ulimit -f`): such a write then fails with
 /// `EFBIG`, which concerns one partition. The default action of `SIGXFSZ` ends the process.
@@ -39,7 +40,8 @@ impl StopSignals {
     /// Waits for a signal to stop. `SIGHUP` counts only as the first one: a closed terminal may send it twice.
     pub(super) async fn next(&mut self) {
         if self.taken.is_none() {
-            let heeds_hangup = heeds_hangup();
+            // Asked before the handler is installed, which would change the answer.
+            let heeds_hangup = system().ignores_hangup() != Some(true);
             let kinds = [SignalKind::terminate(), SignalKind::interrupt(), SignalKind::hangup()];
             if let [Ok(terminate), Ok(interrupt), Ok(hangup)] = kinds.map(signal) {
                 self.taken = Some(([terminate, interrupt, hangup], heeds_hangup));
@@ -55,13 +57,4 @@ impl StopSignals {
         }
         *heeds_hangup = false;
     }
-}
-
-/// Whether `SIGHUP` ends the node: not if it was started with that signal ignored, as by `nohup`. Only Linux reveals
-/// that; elsewhere the signal always counts. Must be called before [`StopSignals`] listens, which changes the answer.
-fn heeds_hangup() -> bool {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    let ignored = ignored.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
-    ignored.is_none_or(|mask| mask & 1 == 0)
 }

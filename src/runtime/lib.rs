@@ -1,5 +1,8 @@
 //! The services of a process: supervisors, threads that may wait for a disk, log levels, and planted faults.
 
+// The calls that differ between operating systems.
+pub mod system;
+
 // Work that waits for disks, on threads of its own.
 pub mod blocking;
 

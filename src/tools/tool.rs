@@ -60,21 +60,14 @@ pub async fn interrupted() -> i32 {
 pub async fn told_to_end() -> i32 {
     use tokio::signal::unix::{SignalKind, signal};
     const SIGHUP: i32 = 129;
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let Some(Ok(mut hangup)) = heeds_hangup(&status).then(|| signal(SignalKind::hangup())) else {
+    let is_heeded = vltava_runtime::system::system().ignores_hangup() == Some(false);
+    let Some(Ok(mut hangup)) = is_heeded.then(|| signal(SignalKind::hangup())) else {
         return interrupted().await;
     };
     tokio::select! {
         code = interrupted() => code,
         _ = hangup.recv() => SIGHUP,
     }
-}
-
-/// Whether a process with this status in `/proc` does not ignore SIGHUP, which is signal 1.
-fn heeds_hangup(status: &str) -> bool {
-    let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    let ignored = ignored.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
-    ignored.is_some_and(|mask| mask & 1 == 0)
 }
 
 /// Finishes a tool's work, unless another signal arrives: `code` becomes the exit code of that signal.
@@ -399,13 +392,6 @@ mod tests {
         let list = IncludeList::new("(?!_).*").expect("Java's expressions look ahead");
         assert_eq!(list.includes("orders"), Ok(true));
         assert_eq!(list.includes("__consumer_offsets"), Ok(false));
-    }
-
-    #[test]
-    fn nohup_keeps_a_tool_running() {
-        assert!(heeds_hangup("Name:\tvltava\nSigIgn:\t0000000000001000\nSigCgt:\t0"));
-        assert!(!heeds_hangup("SigIgn:\t0000000000001001\n"));
-        assert!(!heeds_hangup(""), "another system does not tell");
     }
 
     #[test]

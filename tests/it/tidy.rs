@@ -176,6 +176,33 @@ fn only_the_clock_reads_real_time() {
     report("time", &complaints);
 }
 
+/// CI does not build for macOS, so this keeps the usual mistakes out. `scripts/test-platforms macos` is the proof.
+#[test]
+fn only_one_module_needs_linux() {
+    // `takeover` looks at the process of a Kafka on a server.
+    let allowed = ["runtime/system", "testing", "tools/own/takeover"];
+    let names = [
+        "/proc/",
+        "target_os",
+        "fadvise(",
+        "fallocate(",
+        "::sendfile(",
+        "preadv2(",
+        "rustix::thread",
+    ];
+    let mut complaints = Vec::new();
+    for (path, text) in sources() {
+        if is_test(&path) || is_in(&path, &allowed) {
+            continue;
+        }
+        for (number, line) in code_lines(&text) {
+            let used = names.iter().filter(|name| line.contains(**name));
+            complaints.extend(used.map(|name| format!("{}:{number}: {name}", path.display())));
+        }
+    }
+    report("calls of Linux outside runtime::system", &complaints);
+}
+
 /// The name of the function that a line begins, if any.
 fn function_name(line: &str) -> Option<&str> {
     let (before, rest) = line.split_once("fn ")?;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use super::Findings;
-use super::host::{FileSystem, Host, Volume};
+use super::host::{Host, Volume};
 use vltava_config::Config;
 use vltava_log::files::Files;
 use vltava_log::files::disk::Disk;
@@ -12,6 +12,7 @@ use vltava_log::log_dir::LOCK;
 use vltava_log::meta_properties::{META_PROPERTIES, MetaProperties};
 use vltava_node::format::misread;
 use vltava_protocol::types::Millis;
+use vltava_runtime::system::FileSystem;
 
 /// The free space below which the check warns: a busy node fills this much within hours.
 const FREE_BYTES_MIN: u64 = 1 << 30;

@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use rustix::fs::{Access, access, statfs, statvfs};
+use rustix::fs::{Access, access, statvfs};
 use rustix::process::{Resource, getrlimit};
 use socket2::{Domain, Protocol, Socket, Type};
 
@@ -13,17 +13,7 @@ use vltava_log::files::Files;
 use vltava_log::files::disk::Disk;
 use vltava_protocol::clock::Clock;
 use vltava_protocol::types::Millis;
-
-/// The kinds of file systems that matter to a log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum FileSystem {
-    /// In memory: lost when the machine stops.
-    Memory,
-    /// The writable layer of a container: gone with the container.
-    Container,
-    Network,
-    Disk,
-}
+use vltava_runtime::system::{FileSystem, system};
 
 /// The file system under a directory.
 #[derive(Clone, Copy, Debug)]
@@ -94,14 +84,8 @@ impl Host for System {
 
     fn volume(&self, directory: &Path) -> io::Result<Volume> {
         let space = statvfs(directory)?;
-        let kind = match statfs(directory)?.f_type {
-            0x0102_1994 => FileSystem::Memory,
-            0x794c_7630 => FileSystem::Container,
-            0x6969 => FileSystem::Network,
-            _ => FileSystem::Disk,
-        };
         Ok(Volume {
-            kind,
+            kind: system().file_system(directory)?,
             device: directory.metadata()?.dev(),
             bytes: space.f_blocks.saturating_mul(space.f_frsize),
             free_bytes: space.f_bavail.saturating_mul(space.f_frsize),

@@ -4,13 +4,14 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
-use super::host::{FileSystem, Host, Volume};
+use super::host::{Host, Volume};
 use super::*;
 use vltava_log::files::disk::Disk;
 use vltava_log::meta_properties::MetaProperties;
 use vltava_node::format::format_if_new;
 use vltava_protocol::clock::Clock;
 use vltava_protocol::types::{Millis, Uuid};
+use vltava_runtime::system::FileSystem;
 
 struct Fake {
     hosts: &'static [&'static str],

@@ -3,18 +3,19 @@
 //! Files are not mapped into memory, so an error of the disk is the error of a call and not a signal.
 
 use std::fs;
-use std::io::{self, IoSlice, IoSliceMut};
+use std::io::{self, IoSlice};
 use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
-use rustix::fs::{FallocateFlags, FlockOperation, OFlags};
-use rustix::io::{Errno, ReadWriteFlags};
+use rustix::fs::FlockOperation;
+use rustix::io::Errno;
 
 use super::{Entry, File, Files, Volume};
 use vltava_protocol::types::Millis;
 use vltava_runtime::blocking::DropAside;
+use vltava_runtime::system::system;
 
 /// The most slices that one call of `pwritev` takes (`IOV_MAX`).
 const SLICES_MAX: usize = 1_024;
@@ -39,46 +40,35 @@ impl Disk {
 struct DiskFile(DropAside<fs::File>);
 
 fn opened(file: fs::File) -> Arc<dyn File> {
-    // Without `O_NOATIME`, each read after a write updates the inode's access time, which waits for the file system's
-    // journal. Only the file's owner may set this flag.
-    let _ = rustix::fs::fcntl_setfl(&file, OFlags::NOATIME);
+    system().keep_access_time(&file);
     Arc::new(DiskFile(DropAside::new(file)))
+}
+
+/// Reads until `buffer` is full or the file ends.
+fn fill(
+    buffer: &mut [u8],
+    position: u64,
+    read_at: impl Fn(&mut [u8], u64) -> io::Result<usize>,
+) -> io::Result<usize> {
+    let mut read = 0;
+    while read < buffer.len() {
+        match read_at(&mut buffer[read..], position + read as u64) {
+            Ok(0) => break,
+            Ok(more) => read += more,
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(read)
 }
 
 impl File for DiskFile {
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
-        let mut read = 0;
-        while read < buffer.len() {
-            match self.0.read_at(&mut buffer[read..], position + read as u64) {
-                Ok(0) => break,
-                Ok(more) => read += more,
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) => return Err(error),
-            }
-        }
-        Ok(read)
+        fill(buffer, position, |rest, at| self.0.read_at(rest, at))
     }
 
     fn read_cached_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
-        let mut read = 0;
-        while read < buffer.len() {
-            let rest = &mut [IoSliceMut::new(&mut buffer[read..])];
-            match rustix::io::preadv2(
-                &*self.0,
-                rest,
-                position + read as u64,
-                ReadWriteFlags::NOWAIT,
-            ) {
-                Ok(0) => break,
-                Ok(more) => read += more,
-                Err(Errno::INTR) => {}
-                Err(Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL | Errno::PERM) => {
-                    return Err(io::ErrorKind::Unsupported.into());
-                }
-                Err(error) => return Err(error.into()),
-            }
-        }
-        Ok(read)
+        fill(buffer, position, |rest, at| system().read_cached(&self.0, rest, at))
     }
 
     fn write_at(&self, bytes: &[u8], position: u64) -> io::Result<()> {
@@ -107,11 +97,7 @@ impl File for DiskFile {
     }
 
     fn allocate(&self, position: u64, len: u64) -> io::Result<()> {
-        // The size stays the same, so that a reader never finds zeros after the last batch.
-        match rustix::fs::fallocate(&*self.0, FallocateFlags::KEEP_SIZE, position, len) {
-            Err(Errno::OPNOTSUPP | Errno::NOSYS) => Ok(()),
-            other => Ok(other?),
-        }
+        system().allocate(&self.0, position, len)
     }
 
     fn truncate(&self, len: u64) -> io::Result<()> {

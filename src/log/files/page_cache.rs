@@ -7,9 +7,8 @@ use std::cell::Cell;
 use std::io;
 use std::num::NonZeroU64;
 
-use rustix::fs::{Advice, fadvise};
-
 use super::{File, read_exact_at};
+use vltava_runtime::system::{Advice, system};
 
 /// The distance between the bytes that are sampled to tell whether a range is cached. The kernel reads and evicts
 /// neighbouring pages together.
@@ -91,14 +90,13 @@ pub fn load(file: &dyn File, position: u64, len: usize) -> io::Result<bool> {
         .read_cached_at(&mut [0], ahead)
         .is_err_and(|it| it.kind() == io::ErrorKind::WouldBlock);
     if let Some(file) = file.as_std().filter(|_| is_old) {
-        // Errors are ignored: a failed page cache hint costs only time or memory.
         for from in (position..ahead).step_by(STEP_BYTES as usize) {
-            let _ = fadvise(file, from, NonZeroU64::new(STEP_BYTES), Advice::WillNeed);
+            system().advise(file, from, NonZeroU64::new(STEP_BYTES), Advice::WillNeed);
         }
         let passed = |at: u64| at.saturating_sub(BEHIND_BYTES) / FOLIO_BYTES * FOLIO_BYTES;
         let from = passed(position.saturating_sub(len as u64));
         if let Some(len) = NonZeroU64::new(passed(position) - from) {
-            let _ = fadvise(file, from, Some(len), Advice::DontNeed);
+            system().advise(file, from, Some(len), Advice::DontNeed);
         }
     }
     let mut buffer = vec![0; len.min(STEP_BYTES as usize)];

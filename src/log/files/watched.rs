@@ -44,28 +44,15 @@ impl fmt::Debug for Failures {
     }
 }
 
-/// Errors that only a broken device or file system causes. They include those by which Linux reports failures of the
-/// medium, the target and the transport (`blk_errors` in block/blk-core.c), which some file systems pass on unchanged.
-const BROKEN: [Errno; 13] = [
-    Errno::IO,
-    Errno::NXIO,
-    Errno::NODEV,
-    Errno::ROFS,
-    Errno::STALE,
-    Errno::UCLEAN,
-    Errno::BADMSG,
-    Errno::NODATA,
-    Errno::REMOTEIO,
-    Errno::NOLINK,
-    Errno::TIMEDOUT,
-    Errno::ILSEQ,
-    Errno::BADE,
-];
+/// Errors that only a broken device or file system causes, on any system.
+const BROKEN: [Errno; 6] =
+    [Errno::IO, Errno::NXIO, Errno::NODEV, Errno::ROFS, Errno::STALE, Errno::TIMEDOUT];
 
 /// Whether any call may fail with `error` because of the device alone.
 fn is_of_device(error: &io::Error) -> bool {
     let code = error.raw_os_error();
-    BROKEN.iter().any(|errno| code == Some(errno.raw_os_error()))
+    let of_system = vltava_runtime::system::system().device_errors();
+    BROKEN.iter().chain(of_system).any(|errno| code == Some(errno.raw_os_error()))
 }
 
 /// Whether a sync has failed because of the device. A sync has no arguments that could be wrong, so every error counts

@@ -3,7 +3,6 @@
 //! The sizes here are for a process with [`UNIT_BYTES`] of memory. They grow with it, up to [`SCALE_MAX`] times. To
 //! avoid deadlock, a request acquires its resources in the order of [`Share`]'s functions.
 
-use std::path::Path;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
@@ -125,52 +124,15 @@ impl Share {
 
 /// The least of the machine's memory, the limits of the process, and those of its control groups.
 fn memory_limit() -> usize {
-    let read = |path: &Path| std::fs::read_to_string(path).ok();
     let of_process = [Resource::Data, Resource::As].map(|kind| getrlimit(kind).current);
-    let limits = of_process.into_iter().flatten().chain(limits_in_files(&read));
+    let limits =
+        of_process.into_iter().flatten().chain(vltava_runtime::system::system().memory_limits());
     limits.min().and_then(|bytes| usize::try_from(bytes).ok()).unwrap_or(usize::MAX)
-}
-
-fn limits_in_files(read: &dyn Fn(&Path) -> Option<String>) -> Vec<u64> {
-    let machine = read(Path::new("/proc/meminfo")).and_then(|text| {
-        let kib = text.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
-        Some(kib.split_whitespace().next()?.parse::<u64>().ok()? << 10)
-    });
-    let mut found = Vec::from_iter(machine);
-    for line in read(Path::new("/proc/self/cgroup")).unwrap_or_default().lines() {
-        let (root, file, group) = match line.splitn(3, ':').collect::<Vec<_>>()[..] {
-            [_, "", group] => ("/sys/fs/cgroup", "memory.max", group),
-            [_, "memory", group] => ("/sys/fs/cgroup/memory", "memory.limit_in_bytes", group),
-            _ => continue,
-        };
-        let groups = Path::new(group.trim_start_matches('/')).ancestors();
-        let texts = groups.filter_map(|group| read(&Path::new(root).join(group).join(file)));
-        found.extend(texts.filter_map(|text| text.trim().parse::<u64>().ok()));
-    }
-    found
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn the_limit_of_a_parent_cgroup_applies() {
-        let files = [
-            ("/proc/meminfo", "MemTotal:  4 kB\nMemFree: 1 kB\n"),
-            (
-                "/proc/self/cgroup",
-                "5:memory:/docker/x\n3:cpu:/y\n0::/system.slice/vltava.service\n",
-            ),
-            ("/sys/fs/cgroup/memory/memory.limit_in_bytes", "3000\n"),
-            ("/sys/fs/cgroup/system.slice/vltava.service/memory.max", "max\n"),
-            ("/sys/fs/cgroup/system.slice/memory.max", "2000\n"),
-        ];
-        let read = |path: &Path| {
-            files.iter().find(|(name, _)| Path::new(name) == path).map(|file| file.1.to_owned())
-        };
-        assert_eq!(limits_in_files(&read), [4_096, 3_000, 2_000]);
-    }
 
     #[tokio::test]
     async fn a_user_with_endless_work_leaves_a_thread_to_others() {

@@ -1,12 +1,10 @@
 //! The process and its disks, as the system reports them. Series that the system does not offer are left out.
 
-use std::sync::OnceLock;
-
 use vltava_config::Config;
 use vltava_log::manager::LogManager;
 use vltava_metrics::{Family, Sample};
-use vltava_protocol::clock::Clock;
 use vltava_runtime::device::{Health, Waits};
+use vltava_runtime::system::system;
 
 pub(super) fn families(logs: &LogManager, config: &Config) -> Vec<Family> {
     let mut families = process();
@@ -16,77 +14,40 @@ pub(super) fn families(logs: &LogManager, config: &Config) -> Vec<Family> {
 }
 
 fn process() -> Vec<Family> {
-    let mut families = Vec::new();
-    let page = rustix::param::page_size() as f64;
-    let resident = std::fs::read_to_string("/proc/self/statm")
-        .ok()
-        .and_then(|text| text.split_whitespace().nth(1)?.parse::<f64>().ok());
-    if let Some(pages) = resident {
-        families.push(Family::gauge(
-            "process_resident_memory_bytes",
-            "Memory in use.",
-            pages * page,
-        ));
-    }
-    // The fields after the name, which may contain anything, are those of proc(5) from the third on.
-    let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
-    let fields: Vec<f64> = stat
-        .rsplit_once(')')
-        .map(|(_, rest)| {
-            rest.split_whitespace().map(|field| field.parse().unwrap_or(0.0)).collect()
-        })
-        .unwrap_or_default();
-    if let (Some(user), Some(system)) = (fields.get(11), fields.get(12)) {
-        let seconds = (user + system) / rustix::param::clock_ticks_per_second() as f64;
-        families.push(Family::counter("process_cpu_seconds_total", "CPU time used.", seconds));
-    }
-    if let Some(threads) = fields.get(17) {
-        families.push(Family::gauge("process_threads", "Threads.", *threads));
-    }
-    if let Some(ticks) = fields.get(19) {
-        // Cached: the fallback boot time can vary by a second between readings, which would look like a restart.
-        static BOOT: OnceLock<f64> = OnceLock::new();
-        let boot = BOOT.get_or_init(|| {
-            boot_seconds(&std::fs::read_to_string("/proc/stat").unwrap_or_default())
-        });
-        families.push(Family::gauge(
+    let usage = system().usage();
+    let files_max = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
+    let gauge = |name: &str, help: &'static str, value: Option<f64>| {
+        value.map(|value| Family::gauge(name, help, value))
+    };
+    let cpu = |seconds| Family::counter("process_cpu_seconds_total", "CPU time used.", seconds);
+    let families = [
+        gauge("process_resident_memory_bytes", "Memory in use.", usage.resident_bytes),
+        usage.cpu_seconds.map(cpu),
+        gauge("process_threads", "Threads.", usage.threads),
+        gauge(
             "process_start_time_seconds",
             "When the process was started, in seconds since 1970.",
-            boot + ticks / rustix::param::clock_ticks_per_second() as f64,
-        ));
-    }
-    let help = "Cores that the process may use, within the limits of its container.";
-    families.push(Family::gauge("vltava_process_cores", help, crate::io_threads::cores() as f64));
-    families.extend(disk_traffic());
-    if let Ok(open) = std::fs::read_dir("/proc/self/fd") {
-        families.push(Family::gauge("process_open_fds", "Open files.", open.count() as f64));
-    }
-    if let Some(max) = rustix::process::getrlimit(rustix::process::Resource::Nofile).current {
-        families.push(Family::gauge("process_max_fds", "Files that may be open.", max as f64));
-    }
-    families
-}
-
-/// The start of the system in seconds since 1970, by the text of `/proc/stat`, which `ProcSubset=pid` hides.
-fn boot_seconds(stat: &str) -> f64 {
-    let stated = stat.lines().find_map(|line| line.strip_prefix("btime ")?.parse().ok());
-    stated.unwrap_or_else(|| {
-        (Clock::System.now() / 1000) as f64 - rustix::system::sysinfo().uptime as f64
-    })
-}
-
-/// The bytes that the process has read from and written to disks. Reads served by the page cache do not count.
-fn disk_traffic() -> Vec<Family> {
-    let text = std::fs::read_to_string("/proc/self/io").unwrap_or_default();
-    let row = |(field, name, help): (&str, &str, &'static str)| {
-        let value = text.lines().find_map(|line| line.strip_prefix(field)?.trim().parse().ok())?;
-        Some(Family::gauge(&format!("kafka_server_kafkaserver_linux_disk_{name}"), help, value))
-    };
-    let rows = [
-        ("read_bytes:", "read_bytes", "Bytes read from disks by the process."),
-        ("write_bytes:", "write_bytes", "Bytes written to disks by the process."),
+            usage.start_seconds,
+        ),
+        gauge(
+            "vltava_process_cores",
+            "Cores that the process may use, within the limits of its container.",
+            Some(crate::io_threads::cores() as f64),
+        ),
+        gauge(
+            "kafka_server_kafkaserver_linux_disk_read_bytes",
+            "Bytes read from disks by the process.",
+            usage.read_bytes,
+        ),
+        gauge(
+            "kafka_server_kafkaserver_linux_disk_write_bytes",
+            "Bytes written to disks by the process.",
+            usage.written_bytes,
+        ),
+        gauge("process_open_fds", "Open files.", usage.open_files),
+        gauge("process_max_fds", "Files that may be open.", files_max.map(|max| max as f64)),
     ];
-    rows.into_iter().filter_map(row).collect()
+    families.into_iter().flatten().collect()
 }
 
 /// The state and the free space of log directories. Kafka does not report the space, but dashboards want it.
@@ -171,18 +132,4 @@ fn cordoned(logs: &LogManager, config: &Config) -> [Family; 2] {
             samples,
         ),
     ]
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_start_of_the_system_is_known_without_proc_stat() {
-        assert_eq!(boot_seconds("cpu 1\nbtime 17\n").to_string(), "17");
-        let uptime = std::fs::read_to_string("/proc/uptime").expect("the system has it");
-        let uptime: f64 = uptime.split(' ').next().and_then(|it| it.parse().ok()).expect("seconds");
-        let expected = (Clock::System.now() / 1000) as f64 - uptime;
-        assert!((boot_seconds("") - expected).abs() < 60.0);
-    }
 }

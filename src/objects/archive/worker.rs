@@ -87,9 +87,7 @@ impl Worker {
     }
 }
 
-/// Lowers the thread's priority, so that threads that serve clients come first when cores are short. On Linux this
-/// concerns only the calling thread, and those that it starts.
+/// Lets the threads that serve clients come first when cores are short.
 fn give_way() {
-    #[cfg(target_os = "linux")]
-    let _ = rustix::process::nice(5);
+    vltava_runtime::system::system().lower_thread_priority();
 }

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io;
-use std::os::fd::{AsFd, AsRawFd};
+use std::os::fd::AsFd;
 use std::os::unix::fs::MetadataExt;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -119,14 +119,14 @@ pub(super) fn poll_send(
     }
 }
 
-/// Calls the `sendfile` system call.
+/// Calls `sendfile`, or its alternative on systems without it.
 pub(super) fn system(
     stream: &TcpStream,
     file: &File,
-    mut position: u64,
+    position: u64,
     count: usize,
 ) -> io::Result<usize> {
-    Ok(rustix::fs::sendfile(stream.as_fd(), file.as_fd(), Some(&mut position), count)?)
+    vltava_runtime::system::system().send_file(stream.as_fd(), file, position, count)
 }
 
 /// Whether the error says that the file system, or a sandbox, does not allow `sendfile`.
@@ -143,8 +143,7 @@ fn remember(file: &File, error: &io::Error) {
     let Ok(metadata) = file.metadata() else { return };
     IS_EVER_REFUSED.store(true, Ordering::Relaxed);
     if WITHOUT_SENDFILE.lock().insert(metadata.dev()) {
-        let path = std::fs::read_link(format!("/proc/self/fd/{}", file.as_raw_fd()));
-        let path = path.unwrap_or_default();
+        let path = vltava_runtime::system::system().path_of(file).unwrap_or_default();
         tracing::warn!(
             path = %path.display(), %error,
             "sendfile does not work on this file system: its records are read and written instead"

@@ -5,14 +5,13 @@
 
 use std::collections::VecDeque;
 use std::io;
-use std::num::NonZeroU64;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use rustix::fs::{Advice, fadvise};
+use vltava_runtime::system::{Advice, system};
 
 use vltava_log::files::{File, Files, read_exact_at};
 use vltava_protocol::types::Uuid;
@@ -46,8 +45,7 @@ pub(super) struct Disk {
 
 fn advise(file: &dyn File, advice: Advice) {
     if let Some(file) = file.as_std() {
-        // Ignores errors: a failed `fadvise` only wastes page cache.
-        let _ = fadvise(file, 0, None::<NonZeroU64>, advice);
+        system().advise(file, 0, None, advice);
     }
 }
 

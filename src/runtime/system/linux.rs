@@ -1,0 +1,209 @@
+//! Linux: `sendfile`, control of the page cache, and the files of `/proc` and of control groups.
+
+use std::ffi::CString;
+use std::fs::{File, read_link, read_to_string};
+use std::io::{self, IoSliceMut};
+use std::num::NonZeroU64;
+use std::os::fd::{AsRawFd as _, BorrowedFd};
+use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
+
+use rustix::fs::{FallocateFlags, OFlags};
+use rustix::io::{Errno, ReadWriteFlags};
+
+use super::{Advice, FileSystem, System, Usage};
+use vltava_protocol::clock::Clock;
+
+pub(super) struct Linux;
+
+/// Whether a test has asked for the portable alternatives.
+pub(super) fn is_turned_off() -> bool {
+    static IS_SET: LazyLock<bool> =
+        LazyLock::new(|| std::env::var_os("PORTABLE_SYSTEM_CALLS").is_some());
+    cfg!(debug_assertions) && *IS_SET
+}
+
+impl System for Linux {
+    fn send_file(
+        &self,
+        socket: BorrowedFd<'_>,
+        file: &File,
+        mut position: u64,
+        count: usize,
+    ) -> io::Result<usize> {
+        Ok(rustix::fs::sendfile(socket, file, Some(&mut position), count)?)
+    }
+
+    fn read_cached(&self, file: &File, buffer: &mut [u8], position: u64) -> io::Result<usize> {
+        let buffers = &mut [IoSliceMut::new(buffer)];
+        match rustix::io::preadv2(file, buffers, position, ReadWriteFlags::NOWAIT) {
+            Err(Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL | Errno::PERM) => {
+                Err(io::ErrorKind::Unsupported.into())
+            }
+            read => Ok(read?),
+        }
+    }
+
+    fn advise(&self, file: &File, position: u64, len: Option<NonZeroU64>, advice: Advice) {
+        let advice = match advice {
+            Advice::WillNeed => rustix::fs::Advice::WillNeed,
+            Advice::DontNeed => rustix::fs::Advice::DontNeed,
+            Advice::Random => rustix::fs::Advice::Random,
+        };
+        let _ = rustix::fs::fadvise(file, position, len, advice);
+    }
+
+    fn allocate(&self, file: &File, position: u64, len: u64) -> io::Result<()> {
+        match rustix::fs::fallocate(file, FallocateFlags::KEEP_SIZE, position, len) {
+            Err(Errno::OPNOTSUPP | Errno::NOSYS) => Ok(()),
+            other => Ok(other?),
+        }
+    }
+
+    fn keep_access_time(&self, file: &File) {
+        // Only the file's owner may set this flag.
+        let _ = rustix::fs::fcntl_setfl(file, OFlags::NOATIME);
+    }
+
+    /// Failures of the medium, the target and the transport (`blk_errors` in block/blk-core.c), which some file systems
+    /// pass on unchanged.
+    fn device_errors(&self) -> &'static [Errno] {
+        &[
+            Errno::UCLEAN,
+            Errno::BADMSG,
+            Errno::NODATA,
+            Errno::REMOTEIO,
+            Errno::NOLINK,
+            Errno::ILSEQ,
+            Errno::BADE,
+        ]
+    }
+
+    fn path_of(&self, file: &File) -> Option<PathBuf> {
+        read_link(format!("/proc/self/fd/{}", file.as_raw_fd())).ok()
+    }
+
+    fn file_system(&self, directory: &Path) -> io::Result<FileSystem> {
+        Ok(match rustix::fs::statfs(directory)?.f_type {
+            0x0102_1994 => FileSystem::Memory,
+            0x794c_7630 => FileSystem::Container,
+            0x6969 => FileSystem::Network,
+            _ => FileSystem::Disk,
+        })
+    }
+
+    fn name_thread(&self, name: &str) {
+        let _ = rustix::thread::set_name(&CString::new(name).unwrap_or_default());
+    }
+
+    fn lower_thread_priority(&self) {
+        let _ = rustix::process::nice(5);
+    }
+
+    fn ignores_hangup(&self) -> Option<bool> {
+        ignores_hangup(&text("/proc/self/status"))
+    }
+
+    fn memory_limits(&self) -> Vec<u64> {
+        memory_limits(&|path| read_to_string(path).ok())
+    }
+
+    fn usage(&self) -> Usage {
+        // Read once: the fallback can vary by a second between readings, which would look like a restart.
+        static BOOT: LazyLock<f64> = LazyLock::new(|| boot_seconds(&text("/proc/stat")));
+        let (stat, traffic) = (text("/proc/self/stat"), text("/proc/self/io"));
+        // The fields after the name, which may contain anything, are those of proc(5) from the third on.
+        let fields = stat.rsplit_once(')').map_or("", |(_, rest)| rest);
+        let field = |at: usize| fields.split_whitespace().nth(at)?.parse::<f64>().ok();
+        let seconds = |at| Some(field(at)? / rustix::param::clock_ticks_per_second() as f64);
+        let statm = text("/proc/self/statm");
+        let pages = statm.split_whitespace().nth(1).and_then(|pages| pages.parse::<f64>().ok());
+        Usage {
+            resident_bytes: pages.map(|pages| pages * rustix::param::page_size() as f64),
+            cpu_seconds: seconds(11).zip(seconds(12)).map(|(user, system)| user + system),
+            threads: field(17),
+            start_seconds: seconds(19).map(|since_boot| *BOOT + since_boot),
+            read_bytes: value(&traffic, "read_bytes:").and_then(|it| it.parse().ok()),
+            written_bytes: value(&traffic, "write_bytes:").and_then(|it| it.parse().ok()),
+            open_files: super::entries("/proc/self/fd"),
+        }
+    }
+}
+
+fn text(path: &str) -> String {
+    read_to_string(path).unwrap_or_default()
+}
+
+/// The word after `name` in the line that begins with it.
+fn value<'a>(text: &'a str, name: &str) -> Option<&'a str> {
+    text.lines().find_map(|line| line.strip_prefix(name))?.split_whitespace().next()
+}
+
+/// Reads the text of `/proc/self/status`. `SIGHUP` is signal 1.
+fn ignores_hangup(status: &str) -> Option<bool> {
+    u64::from_str_radix(value(status, "SigIgn:")?, 16).ok().map(|mask| mask & 1 == 1)
+}
+
+/// The start of the system in seconds since 1970, by the text of `/proc/stat`, which `ProcSubset=pid` hides.
+fn boot_seconds(stat: &str) -> f64 {
+    value(stat, "btime ").and_then(|seconds| seconds.parse().ok()).unwrap_or_else(|| {
+        (Clock::System.now() / 1000) as f64 - rustix::system::sysinfo().uptime as f64
+    })
+}
+
+fn memory_limits(read: &dyn Fn(&Path) -> Option<String>) -> Vec<u64> {
+    let machine = read(Path::new("/proc/meminfo"))
+        .and_then(|text| Some(value(&text, "MemTotal:")?.parse::<u64>().ok()? << 10));
+    let mut found = Vec::from_iter(machine);
+    for line in read(Path::new("/proc/self/cgroup")).unwrap_or_default().lines() {
+        let (root, file, group) = match line.splitn(3, ':').collect::<Vec<_>>()[..] {
+            [_, "", group] => ("/sys/fs/cgroup", "memory.max", group),
+            [_, "memory", group] => ("/sys/fs/cgroup/memory", "memory.limit_in_bytes", group),
+            _ => continue,
+        };
+        let groups = Path::new(group.trim_start_matches('/')).ancestors();
+        let texts = groups.filter_map(|group| read(&Path::new(root).join(group).join(file)));
+        found.extend(texts.filter_map(|text| text.trim().parse::<u64>().ok()));
+    }
+    found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nohup_is_recognised() {
+        let status = "Name:\tvltava\nSigIgn:\t0000000000001000\nSigCgt:\t0";
+        assert_eq!(ignores_hangup(status), Some(false));
+        assert_eq!(ignores_hangup("SigIgn:\t0000000000001001\n"), Some(true));
+        assert_eq!(ignores_hangup(""), None);
+    }
+
+    #[test]
+    fn the_start_of_the_system_is_known_without_proc_stat() {
+        assert_eq!(boot_seconds("cpu 1\nbtime 17\n").to_string(), "17");
+        let uptime = text("/proc/uptime");
+        let uptime: f64 = uptime.split(' ').next().and_then(|it| it.parse().ok()).expect("seconds");
+        let expected = (Clock::System.now() / 1000) as f64 - uptime;
+        assert!((boot_seconds("") - expected).abs() < 60.0);
+    }
+
+    #[test]
+    fn the_limit_of_a_parent_cgroup_applies() {
+        let files = [
+            ("/proc/meminfo", "MemTotal:  4 kB\nMemFree: 1 kB\n"),
+            (
+                "/proc/self/cgroup",
+                "5:memory:/docker/x\n3:cpu:/y\n0::/system.slice/vltava.service\n",
+            ),
+            ("/sys/fs/cgroup/memory/memory.limit_in_bytes", "3000\n"),
+            ("/sys/fs/cgroup/system.slice/vltava.service/memory.max", "max\n"),
+            ("/sys/fs/cgroup/system.slice/memory.max", "2000\n"),
+        ];
+        let read = |path: &Path| {
+            files.iter().find(|(name, _)| Path::new(name) == path).map(|file| file.1.to_owned())
+        };
+        assert_eq!(memory_limits(&read), [4_096, 3_000, 2_000]);
+    }
+}

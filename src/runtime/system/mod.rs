@@ -1,0 +1,167 @@
+//! The calls that differ between operating systems.
+//!
+//! The default methods of [`System`] are the portable alternatives, which need only POSIX. `linux` overrides them with
+//! faster or more telling calls. So that the alternatives are tested too, a debug build on Linux uses them if the
+//! variable `PORTABLE_SYSTEM_CALLS` is set.
+
+#[cfg(target_os = "linux")]
+mod linux;
+#[cfg(test)]
+mod tests;
+
+use std::fs::File;
+use std::io;
+use std::num::NonZeroU64;
+use std::os::fd::BorrowedFd;
+use std::os::unix::fs::FileExt as _;
+use std::path::{Path, PathBuf};
+
+use rustix::io::Errno;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+
+/// The most bytes that the alternative to `sendfile` copies at once. Those that the socket refuses are read again.
+const COPY_BYTES_MAX: usize = 64 << 10;
+/// `OPEN_MAX` of macOS, whose hard limit on open files is "unlimited" but refuses that as the soft limit.
+const OPEN_FILES_FALLBACK: u64 = 10_240;
+
+/// A hint for the page cache.
+#[derive(Clone, Copy, Debug)]
+pub enum Advice {
+    /// Read these bytes ahead.
+    WillNeed,
+    /// Drop these bytes, and start writing those that are not on the disk yet.
+    DontNeed,
+    /// Read nothing ahead.
+    Random,
+}
+
+/// The kinds of file systems that matter to a log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FileSystem {
+    /// In memory: lost when the machine stops.
+    Memory,
+    /// The writable layer of a container: gone with the container.
+    Container,
+    /// On another machine.
+    Network,
+    /// Any other.
+    Disk,
+}
+
+/// What this process uses. A figure is none if the system does not report it.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Usage {
+    /// Memory in use.
+    pub resident_bytes: Option<f64>,
+    /// CPU time, in the program and in the kernel.
+    pub cpu_seconds: Option<f64>,
+    /// Threads.
+    pub threads: Option<f64>,
+    /// When the process was started, in seconds since 1970.
+    pub start_seconds: Option<f64>,
+    /// Bytes read from disks. Reads served by the page cache do not count.
+    pub read_bytes: Option<f64>,
+    /// Bytes written to disks.
+    pub written_bytes: Option<f64>,
+    /// Open files.
+    pub open_files: Option<f64>,
+}
+
+/// An operating system.
+pub trait System: Sync {
+    /// Sends up to `count` bytes of `file` from `position`, and returns how many. 0 at the end of the file.
+    fn send_file(
+        &self,
+        socket: BorrowedFd<'_>,
+        file: &File,
+        position: u64,
+        count: usize,
+    ) -> io::Result<usize> {
+        let mut bytes = vec![0; count.min(COPY_BYTES_MAX)];
+        let read = file.read_at(&mut bytes, position)?;
+        Ok(rustix::io::write(socket, &bytes[..read])?)
+    }
+
+    /// Reads without waiting for the disk. Errors: `WouldBlock` if the bytes are not in the page cache; `Unsupported`
+    /// if the system cannot tell.
+    fn read_cached(&self, _file: &File, _buffer: &mut [u8], _position: u64) -> io::Result<usize> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    /// Gives a hint for `len` bytes, or for the rest of the file. A hint that fails costs only time or memory.
+    fn advise(&self, _file: &File, _position: u64, _len: Option<NonZeroU64>, _advice: Advice) {}
+
+    /// Reserves space where that is possible. The size stays, so that a reader never finds zeros after the last batch.
+    fn allocate(&self, _file: &File, _position: u64, _len: u64) -> io::Result<()> {
+        Ok(())
+    }
+
+    /// Keeps reads from updating the file's access time, which waits for the file system's journal.
+    fn keep_access_time(&self, _file: &File) {}
+
+    /// The errors by which only this system reports a broken device or file system.
+    fn device_errors(&self) -> &'static [Errno] {
+        &[]
+    }
+
+    /// The path of an open file, for messages.
+    fn path_of(&self, _file: &File) -> Option<PathBuf> {
+        None
+    }
+
+    /// The kind of file system under an existing directory.
+    fn file_system(&self, _directory: &Path) -> io::Result<FileSystem> {
+        Ok(FileSystem::Disk)
+    }
+
+    /// Names the calling thread for `top` and `perf`.
+    fn name_thread(&self, _name: &str) {}
+
+    /// Lowers the priority of the calling thread, and of those that it starts. POSIX can do that only for a process.
+    fn lower_thread_priority(&self) {}
+
+    /// Whether `SIGHUP` is ignored, as after `nohup`; none if the system does not say. A handler changes the answer.
+    fn ignores_hangup(&self) -> Option<bool> {
+        None
+    }
+
+    /// The machine's memory and the limits of the process's container, in bytes, as far as they are known.
+    fn memory_limits(&self) -> Vec<u64> {
+        Vec::new()
+    }
+
+    /// What this process uses.
+    fn usage(&self) -> Usage {
+        Usage { open_files: entries("/dev/fd"), ..Usage::default() }
+    }
+}
+
+/// Any POSIX system.
+struct Portable;
+
+impl System for Portable {}
+
+/// The system that this process runs on.
+pub fn system() -> &'static dyn System {
+    #[cfg(target_os = "linux")]
+    if !linux::is_turned_off() {
+        return &linux::Linux;
+    }
+    &Portable
+}
+
+/// Raises the limit on open files as far as the system allows, as Java does, and returns it.
+pub fn raise_open_files_limit() -> u64 {
+    let current = || getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+    let maximum = getrlimit(Resource::Nofile).maximum;
+    let raise = |current| setrlimit(Resource::Nofile, Rlimit { current, maximum });
+    if raise(maximum).is_err() && current() < OPEN_FILES_FALLBACK {
+        // If the system refuses this too, the limit stays as it was.
+        let _ = raise(Some(OPEN_FILES_FALLBACK));
+    }
+    current()
+}
+
+fn entries(directory: &str) -> Option<f64> {
+    std::fs::read_dir(directory).ok().map(|entries| entries.count() as f64)
+}
