@@ -78,8 +78,10 @@ impl Logins {
 
 /// Whether users get groups from a directory server.
 pub fn has_directory_groups(config: &Config) -> bool {
-    let url = config.originals().get("ldap.java.naming.provider.url");
-    config.authorizer_groups_enable() && url.is_some_and(|url| !url.trim().is_empty())
+    let given = |key: &str| config.originals().get(key).map_or("", |text| text.trim());
+    config.authorizer_groups_enable()
+        && !given("ldap.java.naming.provider.url").is_empty()
+        && !given("ldap.group.authorization.enable").eq_ignore_ascii_case("false")
 }
 
 /// The certificate of the listener called `name`; none without TLS.
@@ -134,6 +136,15 @@ impl ListenerSecurity {
         is_listed: bool,
     ) -> Result<Member, sasl::Failure> {
         let Some(directory) = &self.directory else { return Ok(Member { principal, lease: None }) };
+        // With another case, the name of such an account gets as far as the directory.
+        let is_account = |logins: &Logins| logins.server.has_account(principal.name());
+        if is_listed && self.logins.as_ref().is_some_and(is_account) {
+            return Err(sasl::Failure {
+                is_temporary: false,
+                told: "Authentication failed: Invalid username or password".to_owned(),
+                logged: format!("{:?} is a user of the JAAS entry", principal.name()),
+            });
+        }
         let needs_groups = directory.has_groups()
             && principal != Principal::anonymous()
             && !self.super_users.iter().any(|user| user == principal.as_str());

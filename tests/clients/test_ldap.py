@@ -1,20 +1,24 @@
-"""Passwords and groups from OpenLDAP."""
+"""Passwords and groups from OpenLDAP. scripts/ldap-drill has the long outage."""
 
 from collections.abc import Iterator
+from contextlib import ExitStack
 from pathlib import Path
-from typing import Any
 
 import pytest
-from confluent_kafka import KafkaError, Producer
 
-from support.access import AccessNode, Console, token
+from drills.ldap_drill import Revocation, outage, refuse_tricks
+from support import apache_kafka
+from support.access import AccessNode, token
 from support.directory import SLAPD, Directory, group, user
+from support.directory_users import Librdkafka, allow, log_of, node_of
 from support.node import until
 from support.web import Web, tool
 
-pytestmark = pytest.mark.skipif(not SLAPD.exists(), reason="needs the packages slapd and ldap-utils")
-HANDLER = "io.confluent.security.auth.provider.ldap.LdapAuthenticateCallbackHandler"
-PLAIN = "org.apache.kafka.common.security.plain.PlainLoginModule required"
+pytestmark = [
+    pytest.mark.skipif(not SLAPD.exists(), reason="needs the packages slapd and ldap-utils"),
+    pytest.mark.skipif(bool(apache_kafka.missing()), reason=apache_kafka.missing()),
+]
+QUICK = {"ldap.refresh.interval.ms": 500}
 
 
 @pytest.fixture
@@ -23,83 +27,91 @@ def directory(tmp_path: Path) -> Iterator[Directory]:
         yield started
 
 
-def node_of(tmp_path: Path, settings: dict[str, Any]) -> AccessNode:
-    own = {
-        "authorizer.groups.enable": "true",
-        "listener.name.users.plain.sasl.jaas.config": f'{PLAIN} user_admin="admin";',
-        "listener.name.users.plain.sasl.server.callback.handler.class": HANDLER,
-    }
-    return AccessNode(tmp_path, "PLAIN,OAUTHBEARER", **own | settings)
-
-
-def allow(node: AccessNode, name: str) -> None:
-    node.web("admin").create("pay")
-    node.acl("", "ALL", "pay", principal=f"Group:{name}")
+@pytest.fixture(scope="module", autouse=True)
+def revocation(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Revocation]:
+    """The default settings take 45 s, so this begins before all tests, and the last one ends it."""
+    folder = tmp_path_factory.mktemp("defaults")
+    with ExitStack() as stack:
+        directory = stack.enter_context(Directory(folder / "ldap"))
+        node = stack.enter_context(node_of(folder, directory.settings()))
+        allow(node, "staff")
+        yield Revocation(node, directory, stack)
 
 
 def status(node: AccessNode, login: str) -> int:
     return Web(node.registry_port, login).call("GET", "/topics/pay").status
 
 
-def producer(node: AccessNode, name: str) -> Producer:
-    login = {"sasl.mechanism": "PLAIN", "sasl.username": name, "sasl.password": f"{name.strip().lower()}-secret"}
-    return Producer({"bootstrap.servers": f"127.0.0.1:{node.port}", "security.protocol": "SASL_PLAINTEXT"} | login)
-
-
-def write(client: Producer) -> int:
-    errors: list[KafkaError | None] = []
-    client.produce("pay", b"1", on_delivery=lambda error, _: errors.append(error))
-    assert client.flush(60) == 0
-    return int(errors[0].code()) if errors[0] else 0
-
-
 def test_passwords_and_nested_groups_count_until_they_change(tmp_path: Path, directory: Directory) -> None:
-    with node_of(tmp_path, directory.settings()) as node:
+    with node_of(tmp_path, directory.settings() | QUICK) as node:
         allow(node, "staff")
-        for login in ("alice:", "alice:wrong", "*:alice-secret", "al*:alice-secret", "alice)(sn=*:alice-secret"):
-            assert status(node, login) == 401, login
+        refuse_tricks(node)
         assert [status(node, f"{name}:{name}-secret") for name in ("alice", "bob")] == [200, 403]
         by_token = Web(node.registry_port)
         for name, wanted in (("alice", 200), ("ALICE", 403), ("nobody", 403)):
             by_token.login = {"Authorization": f"Bearer {token(name, 600)}"}
             assert by_token.call("GET", "/topics/pay").status == wanted, name
 
-        client, console = (
-            producer(node, "alice"),
-            Console(node.console_port).log_in(user="alice", password="alice-secret"),
-        )
-        assert write(client) == 0
-        directory.change(group("payments"), "changetype: modify", "delete: member", f"member: {user('alice')}")
-        until("the open connection has lost the right", lambda: write(client) == KafkaError.TOPIC_AUTHORIZATION_FAILED)
-        assert (status(node, "alice:alice-secret"), console.ask("topics").status) == (403, 401)
-
-        assert status(node, " DORA :dora-secret") == 200
+        assert status(node, "DORA:dora-secret") == 200
         node.acl("dora", "ALL", "pay", permission="DENY")
-        assert status(node, " DORA :dora-secret") == 403
+        assert status(node, "DORA:dora-secret") == 403
         directory.change(user("dora"), "changetype: modify", "replace: userPassword", "userPassword: new")
         until("the old password is refused", lambda: status(node, "dora:dora-secret") == 401)
         directory.change(user("bob"), "changetype: modify", "add: description", "description: has left (in May)")
         until("the filter leaves bob out", lambda: status(node, "bob:bob-secret") == 401)
 
+        admin = node.console("admin")
+        found = admin.ok("POST", "/api/permissions", {"principal": "alice"})
+        assert found["groups"] == ["payments", "staff"]
+        assert {one["through"] for one in found["resources"][0]["decisions"]} == {"Group:staff"}
+        directory.disable("carol")
+        assert "disabled" in admin.ok("POST", "/api/permissions", {"principal": "carol"})["refusal"]
+
+
+def test_an_entry_cannot_stand_in_for_a_user_of_the_settings(tmp_path: Path, directory: Directory) -> None:
+    with node_of(tmp_path, directory.settings() | {"ldap.group.authorization.enable": "false"}) as node:
+        allow(node, "staff")
+        assert [status(node, f"{name}:admin-secret") for name in ("admin", "ADMIN")] == [401, 401]
+        assert Librdkafka(node, "Admin", "admin-secret").write("1") == "refused"
+        assert status(node, "alice:alice-secret") == 403
+
+
+def test_a_fetch_that_waits_ends_with_its_login(tmp_path: Path, directory: Directory) -> None:
+    with node_of(tmp_path, directory.settings() | QUICK) as node:
+        allow(node, "staff")
+        alice = Librdkafka(node, "alice", "alice-secret")
+        assert alice.write("1") == "written"
+        reader = alice.reader(**{"fetch.wait.max.ms": 290_000, "socket.timeout.ms": 300_000})
+        assert reader.poll(60)
+        directory.leave("alice", "payments")
+        assert "TOPIC_AUTHORIZATION_FAILED" in str((message := reader.poll(60)) and message.error())
+        reader.close()
+
+
+def test_a_user_whose_search_fails_does_not_keep_the_others_in(tmp_path: Path, directory: Directory) -> None:
+    with node_of(tmp_path, directory.settings() | QUICK) as node:
+        allow(node, "staff")
+        assert [status(node, f"{name}:{name}-secret") for name in ("bob", "alice")] == [403, 200]
+        names = [f"cn: {number}{'x' * 400}" for number in range(100)]
+        directory.change(group("big"), "changetype: add", "objectClass: groupOfNames", f"member: {user('bob')}", *names)
+        until("the answer is too long", lambda: "too large" in log_of(node))
+        directory.leave("alice", "payments")
+        until("alice has lost the right", lambda: status(node, "alice:alice-secret") == 403)
+
 
 def test_known_users_go_on_in_an_outage_and_no_stranger_comes_in(tmp_path: Path, directory: Directory) -> None:
     start_tls = {"ldap.java.naming.provider.url": f"ldap://localhost:{directory.port}", "ldap.starttls.enable": "true"}
-    with node_of(tmp_path, directory.settings() | start_tls) as node:
-        allow(node, "many-149")
-        client = producer(node, "carol")
-        assert write(client) == 0
+    with node_of(tmp_path, directory.settings() | start_tls | QUICK) as node:
+        allow(node, "staff")
+        node.acl("", "DESCRIBE", "pay", principal="Group:many-149")
+        assert status(node, "carol:carol-secret") == 200
         assert "STARTTLS" in directory.log.read_text()
-        directory.kill()
-        until("the node has noticed", lambda: "does not answer" in Path(f"{node.file}.log").read_text())
-        assert (write(client), write(producer(node, "carol")), status(node, "admin:admin")) == (0, 0, 200)
-        assert [status(node, login) for login in ("carol:wrong", "bob:bob-secret")] == [503, 503]
-        with directory:
-            until("others can log in again", lambda: status(node, "bob:bob-secret") == 403)
-        assert "-secret" not in Path(f"{node.file}.log").read_text()
+        outage(node, directory, 0)
+        assert "-secret" not in log_of(node)
 
 
 def test_a_cut_list_and_an_old_answer_let_nobody_in(tmp_path: Path, directory: Directory) -> None:
-    with node_of(tmp_path, directory.settings("limited") | {"ldap.retry.timeout.ms": 3000}) as node:
+    with node_of(tmp_path, directory.settings("limited") | QUICK | {"ldap.retry.timeout.ms": 3000}) as node:
         allow(node, "many-1")
         assert status(node, "carol:carol-secret") == 503
         until("alice is in", lambda: status(node, "alice:alice-secret") == 403)
@@ -108,3 +120,7 @@ def test_a_cut_list_and_an_old_answer_let_nobody_in(tmp_path: Path, directory: D
         with open(node.file, "a") as file:
             file.write("ldap.user.search.filtre=(a=b)\n")
         assert "ldap.user.search.filtre is not supported" in tool("config", "check", node.file).stdout
+
+
+def test_a_user_who_leaves_a_group_or_is_disabled_loses_the_right(revocation: Revocation) -> None:
+    revocation.finish()

@@ -20,6 +20,8 @@ use vltava_protocol::principal::GROUPS_MAX;
 
 /// The time after which the next server is tried.
 const OPEN_MAX: Duration = Duration::from_secs(3);
+/// The same for each further message, on a connection that is open.
+const MESSAGE_MAX: Duration = Duration::from_secs(5);
 /// The longest message. Searches ask only for a few short attributes.
 const MESSAGE_BYTES_MAX: usize = 16 * 1024;
 const START_TLS: &str = "1.3.6.1.4.1.1466.20037";
@@ -68,10 +70,16 @@ impl Connection {
             let protected = this.stream.connect_tls(settings.tls.config(), name).await;
             this.stream = protected.map_err(|error| outage(crate::tls::explain(&error)))?;
         }
-        if let Some((name, password)) = &settings.account
-            && !this.bind(name, password).await?
-        {
-            return Err(outage("the server refuses ldap.java.naming.security.credentials"));
+        match &settings.account {
+            Some((name, password)) => {
+                if !this.bind(name, password).await? {
+                    return Err(outage("the server refuses ldap.java.naming.security.credentials"));
+                }
+            }
+            // The system accepts connections also for a server that hangs. Any answer shows that it does not.
+            None => {
+                this.send_bind("", "").await?;
+            }
         }
         attempt.answered();
         Ok(this)
@@ -88,6 +96,11 @@ impl Connection {
     }
 
     async fn receive(&mut self) -> Result<LdapMsg, Trouble> {
+        let received = timeout(MESSAGE_MAX, self.read_message()).await;
+        received.unwrap_or_else(|_| Err(outage("no answer in time")))
+    }
+
+    async fn read_message(&mut self) -> Result<LdapMsg, Trouble> {
         loop {
             if !self.received.is_empty()
                 && let Some(message) = self.codec.decode(&mut self.received).map_err(outage)?
@@ -106,6 +119,16 @@ impl Connection {
         }
     }
 
+    async fn send_bind(&mut self, name: &str, password: &str) -> Result<LdapResultCode, Trouble> {
+        let cred = LdapBindCred::Simple(password.to_owned());
+        let request = LdapBindRequest { version: 3, dn: name.to_owned(), cred };
+        self.send(LdapOp::BindRequest(request), Vec::new()).await?;
+        match self.receive().await?.op {
+            LdapOp::BindResponse(response) => Ok(response.res.code),
+            _ => Err(unexpected()),
+        }
+    }
+
     /// Whether `password` is that of the entry `name`.
     pub(super) async fn bind(&mut self, name: &str, password: &str) -> Result<bool, Trouble> {
         use LdapResultCode::{
@@ -116,13 +139,7 @@ impl Connection {
         if name.is_empty() || password.is_empty() {
             return Ok(false);
         }
-        let cred = LdapBindCred::Simple(password.to_owned());
-        let request = LdapBindRequest { version: 3, dn: name.to_owned(), cred };
-        self.send(LdapOp::BindRequest(request), Vec::new()).await?;
-        let LdapOp::BindResponse(response) = self.receive().await?.op else {
-            return Err(unexpected());
-        };
-        match response.res.code {
+        match self.send_bind(name, password).await? {
             Success => Ok(true),
             InvalidCredentials
             | InappropriateAuthentication

@@ -4,7 +4,7 @@
 //! logins that rest on it end too. Their clients log in again.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -16,6 +16,7 @@ use tokio::time::{Instant, timeout};
 use super::Trouble;
 use super::connection::Connection;
 use super::lookup::{self, Entry};
+use super::servers::Servers;
 use super::settings::Settings;
 use crate::sasl::{Failure, Identity};
 use vltava_protocol::principal::{Groups, Principal};
@@ -30,7 +31,8 @@ const USERS_MAX: usize = 100_000;
 const IDLE_MAX: Duration = Duration::from_secs(3_600);
 /// The most wrong passwords that are remembered for one user.
 const WRONG_MAX: usize = 8;
-const NAME_BYTES_MAX: usize = 1_024;
+/// The longest name, and the longest password.
+const TEXT_BYTES_MAX: usize = 1_024;
 
 /// A login's hold on an answer of the directory.
 #[derive(Clone, Debug, Default)]
@@ -55,10 +57,18 @@ pub struct Member {
 struct Known {
     entry: Option<Entry>,
     lease: Lease,
-    /// When the directory last gave this answer, and when a login last needed it.
-    times: Mutex<(Instant, Instant)>,
+    times: Mutex<Times>,
     /// Locked during a bind, so that a client that retries does not lock its account.
     passwords: tokio::sync::Mutex<Passwords>,
+}
+
+struct Times {
+    /// When the directory last gave this answer.
+    confirmed: Instant,
+    /// When a login last needed it.
+    used: Instant,
+    /// When to try again, after a renewal has failed for this user alone.
+    retry_at: Option<Instant>,
 }
 
 /// The keyed hashes of the passwords that the directory has judged, with the times.
@@ -74,11 +84,12 @@ pub struct Directory {
     settings: Settings,
     key: hmac::Key,
     users: Mutex<HashMap<String, Arc<Known>>>,
-    /// The server that answered last.
-    preferred: AtomicUsize,
+    /// The names in `users`, by the other spellings with which their users have logged in.
+    spellings: Mutex<HashMap<String, String>>,
+    servers: Servers,
     asking: Semaphore,
-    /// Locked while answers are renewed. It holds whether the last attempt failed.
-    renewing: tokio::sync::Mutex<bool>,
+    /// Locked while answers are renewed.
+    renewing: tokio::sync::Mutex<()>,
 }
 
 fn refusal(logged: String) -> Failure {
@@ -117,7 +128,8 @@ impl Directory {
             settings,
             key: hmac::Key::new(hmac::HMAC_SHA256, &vltava_protocol::random::entropy()),
             users: Mutex::default(),
-            preferred: AtomicUsize::new(0),
+            spellings: Mutex::default(),
+            servers: Servers::default(),
             asking: Semaphore::new(ASKING_MAX),
             renewing: tokio::sync::Mutex::default(),
         });
@@ -130,25 +142,44 @@ impl Directory {
         self.settings.groups.is_some()
     }
 
-    /// How long a checked password counts before it is checked again.
-    pub const fn refresh_interval(&self) -> Duration {
-        self.settings.refresh
+    /// How long a caller may keep the result of [`log_in`](Self::log_in), which may be an interval old already.
+    pub fn login_age_max(&self) -> Duration {
+        (self.settings.refresh / 4).max(Duration::from_millis(1))
     }
 
-    /// Connects to the first server that answers.
-    async fn connect(&self) -> Result<Connection, Trouble> {
-        let (servers, first) = (&self.settings.servers, self.preferred.load(Ordering::Relaxed));
-        let mut errors = Vec::new();
-        for at in (first..servers.len()).chain(0..first) {
-            // Set before the attempt: a question that runs out of time leaves the next one a start further on.
-            self.preferred.store(at, Ordering::Relaxed);
-            let server = &servers[at];
-            match Connection::open(&self.settings, server).await {
-                Ok(connection) => return Ok(connection),
-                Err(why) => errors.push(format!("{}:{}: {}", server.host, server.port, why.text())),
+    /// Finds a user, on the `open` connection or else on any server. Leaves the connection there if it is still usable.
+    async fn look_up(
+        &self,
+        open: &mut Option<Connection>,
+        name: &str,
+    ) -> Result<Option<Entry>, Trouble> {
+        let mut attempts = self.servers.attempts(&self.settings);
+        loop {
+            let mut connection = match open.take() {
+                Some(connection) => connection,
+                None => attempts.connect().await?,
+            };
+            match lookup::user(&mut connection, &self.settings, name).await {
+                Err(Trouble::Outage(why)) => attempts.errors.push(why),
+                outcome => {
+                    *open = outcome.is_ok().then_some(connection);
+                    return outcome;
+                }
             }
         }
-        Err(Trouble::Outage(errors.join("; ")))
+    }
+
+    /// Whether any server accepts the password of an entry.
+    async fn bind(&self, entry: &Entry, password: &str) -> Result<bool, Trouble> {
+        let _turn = self.asking.acquire().await;
+        self.servers.check()?;
+        let mut attempts = self.servers.attempts(&self.settings);
+        loop {
+            match attempts.connect().await?.bind(&entry.distinguished_name, password).await {
+                Err(Trouble::Outage(why)) => attempts.errors.push(why),
+                outcome => return outcome,
+            }
+        }
     }
 
     /// The kept answer about `name`, unless it is too old.
@@ -156,8 +187,8 @@ impl Directory {
         let known = self.users.lock().get(name)?.clone();
         let confirmed = {
             let mut times = known.times.lock();
-            times.1 = Instant::now();
-            times.0
+            times.used = Instant::now();
+            times.confirmed
         };
         (confirmed.elapsed() < self.settings.retry_timeout).then_some(known)
     }
@@ -165,7 +196,8 @@ impl Directory {
     async fn ask(&self, name: &str) -> Result<Option<Entry>, Failure> {
         let asking = async {
             let _turn = self.asking.acquire().await;
-            lookup::user(&mut self.connect().await?, &self.settings, name).await
+            self.servers.check()?;
+            self.look_up(&mut None, name).await
         };
         in_time(asking).await.map_err(|trouble| unknown(name, &trouble))
     }
@@ -173,8 +205,9 @@ impl Directory {
     /// Keeps an answer, and ends the lease of a different one.
     fn keep(&self, name: &str, entry: Option<Entry>) -> Result<Arc<Known>, Failure> {
         let (mut users, now) = (self.users.lock(), Instant::now());
+        let times = Times { confirmed: now, used: now, retry_at: None };
         if let Some(same) = users.get(name).filter(|known| known.entry == entry) {
-            *same.times.lock() = (now, now);
+            *same.times.lock() = times;
             return Ok(same.clone());
         }
         if users.len() >= USERS_MAX {
@@ -187,24 +220,31 @@ impl Directory {
             ));
         }
         let (lease, passwords) = Default::default();
-        let known = Arc::new(Known { entry, lease, times: Mutex::new((now, now)), passwords });
+        let known = Arc::new(Known { entry, lease, times: Mutex::new(times), passwords });
         if let Some(former) = users.insert(name.to_owned(), known.clone()) {
             former.lease.0.store(true, Ordering::Release);
         }
         Ok(known)
     }
 
-    /// Checks a password. The identity has the name as the directory spells it.
+    /// Checks a password. The name may have any case; the identity has it as the directory spells it.
     pub async fn log_in(&self, name: &str, password: &str) -> Result<Identity, Failure> {
-        if name.is_empty() || password.is_empty() || name.len() > NAME_BYTES_MAX {
-            return Err(refusal("an empty password, or an empty or too long name".to_owned()));
+        // A server may end a text at a zero byte, and so see an empty password.
+        let is_bad =
+            |text: &str| text.is_empty() || text.len() > TEXT_BYTES_MAX || text.contains('\0');
+        if is_bad(name) || is_bad(password) {
+            let why = "a name or a password that is empty, too long, or has a zero byte";
+            return Err(refusal(why.to_owned()));
         }
         let stranger = || refusal(format!("an unknown user, {name:?}"));
-        let is_own = |known: &Arc<Known>| known.entry.as_ref().is_some_and(|it| it.name == name);
-        let known = match self.kept(name).filter(is_own) {
+        let own = self.spellings.lock().get(name).cloned().unwrap_or_else(|| name.to_owned());
+        let is_own = |known: &Arc<Known>| known.entry.as_ref().is_some_and(|it| it.name == own);
+        let known = match self.kept(&own).filter(is_own) {
             Some(known) => known,
             None => {
-                let entry = self.ask(name).await?.ok_or_else(stranger)?;
+                // The directory also finds a name with added spaces, or with similar characters.
+                let is_meant = |entry: &Entry| entry.name.to_lowercase() == name.to_lowercase();
+                let entry = self.ask(name).await?.filter(is_meant).ok_or_else(stranger)?;
                 self.keep(&entry.name.clone(), Some(entry))?
             }
         };
@@ -214,7 +254,13 @@ impl Directory {
             return Err(refusal(format!("a disabled user, {name:?}")));
         }
         match self.check(&known, entry, password).await {
-            Ok(true) => Ok(Identity::of_user(&entry.name)),
+            Ok(true) => {
+                let mut spellings = self.spellings.lock();
+                if entry.name != name && spellings.len() < USERS_MAX {
+                    spellings.insert(name.to_owned(), entry.name.clone());
+                }
+                Ok(Identity::of_user(&entry.name))
+            }
             Ok(false) => Err(refusal(format!("a wrong password, {name:?}"))),
             Err(trouble) => Err(unknown(name, &trouble)),
         }
@@ -234,11 +280,7 @@ impl Directory {
             return Ok(false);
         }
         let was_right = passwords.right.as_ref().is_some_and(|right| matches(right, retry_timeout));
-        let binding = async {
-            let _turn = self.asking.acquire().await;
-            self.connect().await?.bind(&entry.distinguished_name, password).await
-        };
-        let is_right = match in_time(binding).await {
+        let is_right = match in_time(self.bind(entry, password)).await {
             Err(_) if was_right => return Ok(true),
             outcome => outcome?,
         };
@@ -288,63 +330,69 @@ impl Directory {
         known.lease.0.store(true, Ordering::Release);
     }
 
-    /// Renews the answers that are due. Call it each second. Does nothing while another call is under way.
-    pub async fn refresh(&self) {
-        let Ok(mut has_failed) = self.renewing.try_lock() else { return };
-        let mut due = Vec::new();
-        self.users.lock().retain(|name, known| {
+    /// Drops the answers that are too old or unused, and returns those to renew: first those that logins rest on.
+    fn due(&self) -> Vec<(String, Arc<Known>)> {
+        let (mut users, mut due, now) = (self.users.lock(), Vec::new(), Instant::now());
+        users.retain(|name, known| {
             let mut times = known.times.lock();
             if known.is_in_use() {
-                times.1 = Instant::now();
+                times.used = now;
             }
             let is_kept =
-                times.0.elapsed() < self.settings.retry_timeout && times.1.elapsed() < IDLE_MAX;
+                now - times.confirmed < self.settings.retry_timeout && now - times.used < IDLE_MAX;
             known.lease.0.fetch_or(!is_kept, Ordering::AcqRel);
-            if is_kept && times.0.elapsed() >= self.settings.refresh {
-                due.push((times.0, name.clone(), known.clone()));
+            if is_kept && now >= times.retry_at.unwrap_or(times.confirmed + self.settings.refresh) {
+                due.push(((!known.is_in_use(), times.confirmed), (name.clone(), known.clone())));
             }
             is_kept
         });
-        if due.is_empty() {
-            return;
-        }
-        due.sort_by_key(|(confirmed, ..)| *confirmed);
-        let outcome = self.renew(due).await;
-        match (&outcome, *has_failed) {
-            (Err(trouble), false) => {
-                let why = trouble.text();
-                tracing::warn!(why, "the directory does not answer; its last answers still count");
-            }
-            (Ok(()), true) => tracing::info!("the directory answers again"),
-            _ => {}
-        }
-        *has_failed = outcome.is_err();
+        self.spellings.lock().retain(|_, name| users.contains_key(name.as_str()));
+        drop(users);
+        due.sort_by_key(|(order, _)| *order);
+        due.into_iter().map(|(_, user)| user).collect()
     }
 
-    async fn renew(&self, due: Vec<(Instant, String, Arc<Known>)>) -> Result<(), Trouble> {
-        let mut connection = in_time(self.connect()).await?;
-        for (_, name, known) in due {
-            match in_time(lookup::user(&mut connection, &self.settings, &name)).await {
-                Ok(entry) if entry == known.entry => known.times.lock().0 = Instant::now(),
-                Ok(_) => {
-                    tracing::info!(user = ?name, "a user has changed in the directory; its logins end");
-                    self.end(&name, &known);
-                }
-                Err(Trouble::Unusable(why)) => {
-                    tracing::warn!(user = ?name, why, "the directory's answer is unusable; the user's logins end");
-                    self.end(&name, &known);
-                    // The rest of the answer may be unread.
-                    connection = in_time(self.connect()).await?;
-                }
-                Err(outage) => {
-                    let next =
-                        (self.preferred.load(Ordering::Relaxed) + 1) % self.settings.servers.len();
-                    self.preferred.store(next, Ordering::Relaxed);
-                    return Err(outage);
+    /// Renews the answers that are due, and looks for the end of an outage. Call it each second.
+    pub async fn refresh(&self) {
+        // Old answers end even while an earlier call waits for the directory.
+        let due = self.due();
+        let Ok(_renewing) = self.renewing.try_lock() else { return };
+        let mut open = None;
+        if self.servers.check().is_err() {
+            open = self.servers.attempts(&self.settings).connect().await.ok();
+        }
+        for (name, known) in due {
+            if self.servers.check().is_err() {
+                return;
+            }
+            let answer = in_time(self.look_up(&mut open, &name)).await;
+            self.renew(&name, &known, answer);
+        }
+    }
+
+    fn renew(&self, name: &str, known: &Arc<Known>, answer: Result<Option<Entry>, Trouble>) {
+        match answer {
+            Ok(entry) if entry == known.entry => {
+                let mut times = known.times.lock();
+                (times.confirmed, times.retry_at) = (Instant::now(), None);
+            }
+            Ok(_) => {
+                tracing::info!(user = ?name, "a user has changed in the directory; its logins end");
+                self.end(name, known);
+            }
+            Err(Trouble::Unusable(why)) => {
+                tracing::warn!(user = ?name, why, "the directory's answer is unusable; the user's logins end");
+                self.end(name, known);
+            }
+            Err(Trouble::Outage(_)) if self.servers.check().is_err() => {}
+            // The search for one user must not hold up the others.
+            Err(Trouble::Outage(why)) => {
+                let retry_at = Instant::now() + self.settings.refresh / 4;
+                if known.times.lock().retry_at.replace(retry_at).is_none() {
+                    tracing::warn!(user = ?name, why, "a search has failed; the last answer still counts");
                 }
             }
         }
-        Ok(())
     }
 }
 

@@ -5,6 +5,7 @@
 //! | `settings` | reads `ldap.*`, by the names of Confluent Platform |
 //! | `filter` | reads the search filters of the settings |
 //! | `connection` | one connection: TLS, binds, paged searches |
+//! | `servers` | tries one server after the other, and knows whether all are away |
 //! | `lookup` | finds a user's entry and its groups |
 //! | `directory` | keeps the answers, renews them, and checks passwords |
 //!
@@ -19,6 +20,7 @@ mod connection;
 mod directory;
 mod filter;
 mod lookup;
+mod servers;
 mod settings;
 
 pub use directory::{Directory, Lease, Member};

@@ -13,13 +13,12 @@ const URL: &str = "java.naming.provider.url";
 
 /// The beginnings of settings that are accepted without being read: they tune Java, or ways of searching that are not
 /// needed where each user is looked up by itself.
-const IGNORED: [&str; 6] = [
+const IGNORED: [&str; 5] = [
     "com.sun.jndi.",
     "java.naming.factory.",
     "java.naming.referral",
     "retry.backoff.",
     "group.member.attribute.pattern",
-    "group.authorization.enable",
 ];
 
 /// One server.
@@ -138,6 +137,8 @@ impl Settings {
         })?;
         let root = servers.first().map(|(_, root)| root.clone()).unwrap_or_default();
         unread.one_of("java.naming.security.authentication", &["simple", "none"])?;
+        // The caller has decided by it whether groups count.
+        unread.one_of("group.authorization.enable", &["true", "false"])?;
         unread.one_of("search.mode", &["groups"])?;
         let name = unread.take("java.naming.security.principal");
         let account = match (name, unread.take("java.naming.security.credentials")) {

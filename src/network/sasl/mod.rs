@@ -285,6 +285,11 @@ impl Server {
         }
     }
 
+    /// Whether the listener's settings have a password of PLAIN for `user`.
+    pub fn has_account(&self, user: &str) -> bool {
+        self.plain.has(user)
+    }
+
     /// Whether a directory checks passwords.
     pub const fn has_directory(&self) -> bool {
         self.has_directory

@@ -33,14 +33,17 @@ impl Accounts {
         Self { key, digests }
     }
 
+    pub(super) fn has(&self, user: &str) -> bool {
+        self.digests.contains_key(user)
+    }
+
     /// The user and the password of a well-formed message, unless the user is one of these accounts.
     pub(super) fn stranger(&self, message: &[u8]) -> Option<(String, String)> {
         let parts: Vec<&str> = str::from_utf8(message).ok()?.splitn(4, '\0').collect();
         let [asked, user, password] = parts[..] else { return None };
         let is_whole =
             !user.is_empty() && !password.is_empty() && (asked.is_empty() || asked == user);
-        (is_whole && !self.digests.contains_key(user))
-            .then(|| (user.to_owned(), password.to_owned()))
+        (is_whole && !self.has(user)).then(|| (user.to_owned(), password.to_owned()))
     }
 
     /// Verifies the only PLAIN message: `[authorization id] NUL user NUL password`.

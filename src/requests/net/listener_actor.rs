@@ -261,10 +261,15 @@ async fn serve(
     let context = spec.context.clone();
     let revoked = PeerChain::of(stream.peer_certificates())
         .until_revoked(|chain| spec.security.load().tls.as_ref()?.revocation(chain));
+    let has_directory = spec.security.load().directory.is_some();
     let connection = Connection::new(stream, spec.context, session.clone(), settings, &spec.limits);
     tokio::select! {
         biased;
         why = revoked => tracing::info!(listener = %session.listener, %peer, why, "connection closed"),
+        () = session.authentication.until_lease_is_over(), if has_directory => {
+            let why = "the directory's answer about the user has changed or expired";
+            tracing::info!(listener = %session.listener, %peer, why, "connection closed");
+        }
         closed = connection.serve(shutdown) => log_close(&session, &closed),
     }
     share_end::disconnected(&context, &session);

@@ -1,9 +1,10 @@
 """A directory server for tests: OpenLDAP in a folder of its own, on free ports of 127.0.0.1.
 
-On Debian it needs the packages slapd and ldap-utils. A password is NAME-secret. alice is in payments, and through it in
-staff. carol is in 150 groups, which take two pages. The account `limited` may not read that many.
+On Debian it needs the packages slapd and ldap-utils. A password is NAME-secret. alice and dora are in payments, and
+through it in staff. carol is in 150 groups, which take two pages. The account `limited` may not read that many.
 """
 
+import signal
 import subprocess
 from pathlib import Path
 from typing import Any, Self
@@ -20,6 +21,7 @@ include /etc/ldap/schema/cosine.schema
 include /etc/ldap/schema/inetorgperson.schema
 modulepath /usr/lib/ldap
 moduleload back_mdb
+moduleload ppolicy
 TLSCertificateFile {directory}/tls/localhost.pem
 TLSCertificateKeyFile {directory}/tls/localhost.pem
 # A name with an empty password binds, as nobody.
@@ -33,6 +35,7 @@ limits dn.exact="cn=limited,{base}" size=120 size.prtotal=120
 limits users size=100 size.pr=100 size.prtotal=unlimited
 access to attrs=userPassword by anonymous auth
 access to * by users read
+overlay ppolicy
 """
 
 
@@ -49,7 +52,7 @@ def entries() -> str:
     found |= {f"ou={name},{BASE}": ["objectClass: organizationalUnit"] for name in ("users", "groups")}
     for name in ("reader", "limited"):
         found[f"cn={name},{BASE}"] = ["objectClass: person", f"sn: {name}", f"userPassword: {name}-secret"]
-    for name in ("alice", "bob", "carol", "dora"):
+    for name in ("alice", "bob", "carol", "dora", "admin"):
         found[user(name)] = ["objectClass: inetOrgPerson", f"cn: {name}", f"sn: {name}", f"userPassword: {name}-secret"]
     members = {"payments": [user("alice"), user("dora")], "staff": [group("payments"), group("staff")]}
     for name, all_ in (members | {f"many-{number}": [user("carol")] for number in range(150)}).items():
@@ -83,6 +86,18 @@ class Directory(Process):
         text = "\n".join([f"dn: {name}", *lines, ""])
         subprocess.run(["ldapmodify", *login], input=text, text=True, check=True, capture_output=True)
 
+    def leave(self, name: str, former: str) -> None:
+        self.change(group(former), "changetype: modify", "delete: member", f"member: {user(name)}")
+
+    def disable(self, name: str) -> None:
+        self.change(
+            user(name), "changetype: modify", "add: pwdAccountLockedTime", "pwdAccountLockedTime: 000001010000Z"
+        )
+
+    def hang(self) -> None:
+        """Connections are still accepted, but get no answer."""
+        self.process.send_signal(signal.SIGSTOP)
+
     def settings(self, account: str = "reader") -> dict[str, Any]:
         """The settings of a node. Its first server is one that is down."""
         settings = {
@@ -94,6 +109,5 @@ class Directory(Process):
             "user.search.base": f"ou=users,{BASE}",
             "user.search.filter": r"(&(sn=*)(!(description=has left \\28*)))",
             "group.search.base": f"ou=groups,{BASE}",
-            "refresh.interval.ms": 500,
         }
         return {f"ldap.{key}": value for key, value in settings.items()}

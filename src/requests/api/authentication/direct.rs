@@ -96,8 +96,8 @@ impl Credentials {
                     by_password(logins, user, password, &users).await,
                     security.password_directory(),
                 ) {
-                    (Err(_), Some(directory)) if is_stranger(logins, user, password) => {
-                        listed_ms = i64::try_from(directory.refresh_interval().as_millis()).ok();
+                    (Err(_), Some(directory)) if !logins.server.has_account(user) => {
+                        listed_ms = i64::try_from(directory.login_age_max().as_millis()).ok();
                         (Mechanism::Plain, Box::pin(directory.log_in(user, password)).await?)
                     }
                     (outcome, _) => outcome?,
@@ -149,13 +149,6 @@ async fn by_token(context: &Context, logins: &Logins, token: &str) -> Result<Ide
             Step::Challenge(_) => message = "\u{1}".to_owned(),
         }
     }
-}
-
-/// Whether the password is one for the directory: the listener's settings do not name the user.
-fn is_stranger(logins: &Logins, user: &str, password: &str) -> bool {
-    let message = format!("\0{user}\0{password}");
-    let exchange = logins.server.begin(Mechanism::Plain);
-    exchange.and_then(|mut exchange| exchange.for_directory(message.as_bytes())).is_some()
 }
 
 async fn by_password(

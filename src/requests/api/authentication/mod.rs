@@ -40,6 +40,9 @@ const ENDLESS: u64 = u64::MAX;
 /// The shortest time between two logins on one connection, as in Kafka.
 const LOGIN_INTERVAL: Duration = Duration::from_secs(1);
 
+/// How often a connection looks whether the directory's answer about its user still counts.
+const LEASE_INTERVAL: Duration = Duration::from_secs(1);
+
 /// The authentication state of one connection.
 #[derive(Debug)]
 pub struct Authentication {
@@ -316,6 +319,14 @@ impl Authentication {
         if let Some(lease) = lease {
             // A later login gets the same lease, or else this one has ended.
             self.lease.get_or_init(|| lease);
+        }
+    }
+
+    /// Waits until that answer no longer counts. A fetch may wait for records for as long as its client likes, so a
+    /// check at the next request is not enough.
+    pub(crate) async fn until_lease_is_over(&self) {
+        while !self.lease.get().is_some_and(Lease::is_over) {
+            tokio::time::sleep(LEASE_INTERVAL).await;
         }
     }
 

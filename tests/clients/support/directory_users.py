@@ -1,0 +1,123 @@
+"""A node that asks a directory, and its users' clients: librdkafka, Java, REST and the console."""
+
+import subprocess
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Any
+
+from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
+
+from support import apache_kafka
+from support.access import PLAIN, AccessNode, Console
+from support.node import until
+from support.web import Web
+
+HANDLER = "io.confluent.security.auth.provider.ldap.LdapAuthenticateCallbackHandler"
+TOPIC = "pay"
+STATUSES = {200: "written", 401: "refused", 403: "denied", 503: "unknown"}
+
+
+def node_of(folder: Path, settings: dict[str, Any]) -> AccessNode:
+    own = {
+        "authorizer.groups.enable": "true",
+        "listener.name.users.plain.sasl.jaas.config": f'{PLAIN} user_admin="admin";',
+        "listener.name.users.plain.sasl.server.callback.handler.class": HANDLER,
+    }
+    return AccessNode(folder, "PLAIN,OAUTHBEARER", **own | settings)
+
+
+def allow(node: AccessNode, group: str) -> None:
+    """Creates the topic, for one group."""
+    node.web("admin").create(TOPIC)
+    node.acl("", "ALL", TOPIC, principal=f"Group:{group}")
+
+
+def log_of(node: AccessNode) -> str:
+    return Path(f"{node.file}.log").read_text()
+
+
+def connection_of(node: AccessNode) -> dict[str, Any]:
+    login = {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "PLAIN", "reconnect.backoff.max.ms": 500}
+    return {"bootstrap.servers": f"127.0.0.1:{node.port}"} | login
+
+
+class Librdkafka:
+    """A producer. Like the other writers, it answers "written", "denied" by an ACL, or "refused" at the login."""
+
+    def __init__(self, node: AccessNode, name: str, password: str) -> None:
+        self.is_refused = False
+        login = {"sasl.username": name, "sasl.password": password, "log_level": 0, "error_cb": self.note}
+        self.settings = connection_of(node) | login
+        self.producer = Producer(self.settings | {"enable.idempotence": True})
+
+    def note(self, error: KafkaError) -> None:
+        # It reports a connection that ends during a login with the same code.
+        self.is_refused |= error.code() == KafkaError._AUTHENTICATION and "Invalid username" in str(error)
+
+    def write(self, value: str) -> str:
+        errors: list[KafkaError | None] = []
+        self.producer.produce(TOPIC, value, on_delivery=lambda error, _: errors.append(error))
+        until("the record has an outcome", lambda: self.producer.flush(0.1) == 0 or self.is_refused)
+        if not errors:
+            return "refused"
+        if errors[0] is None:
+            return "written"
+        return "denied" if errors[0].code() == KafkaError.TOPIC_AUTHORIZATION_FAILED else str(errors[0])
+
+    def reader(self, **more: Any) -> Consumer:
+        consumer = Consumer(self.settings | {"group.id": "none", "enable.auto.commit": False} | more)
+        consumer.assign([TopicPartition(TOPIC, 0, 0)])
+        return consumer
+
+
+class Java:
+    def __init__(self, node: AccessNode, name: str, stack: ExitStack) -> None:
+        folder, jars = Path(node.file).parent, apache_kafka.class_path()
+        if not (folder / "LineWriter.class").exists():
+            options = ["-J-XX:TieredStopAtLevel=1", "-Xlint:all,-path", "-Werror", "-proc:none", "-cp", jars, "-d"]
+            subprocess.run(["javac", *options, folder, Path(__file__).with_name("LineWriter.java")], check=True)
+        login = {"sasl.jaas.config": f'{PLAIN} username="{name}" password="{name}-secret";'}
+        settings = [f"{key}={value}" for key, value in (connection_of(node) | login).items()]
+        command = ["java", *apache_kafka.SWITCHES, "-cp", f"{jars}:{folder}", "LineWriter", TOPIC, *settings]
+        with open(folder / f"java-{name}.log", "w") as log:
+            pipe = subprocess.PIPE
+            self.process = stack.enter_context(subprocess.Popen(command, 0, None, pipe, pipe, log))
+        stack.callback(self.process.kill)
+
+    def write(self, value: str) -> str:
+        assert self.process.stdin and self.process.stdout
+        self.process.stdin.write(f"{value}\n".encode())
+        return str(self.process.stdout.readline().decode().strip())
+
+
+class Rest:
+    def __init__(self, node: AccessNode, name: str, password: str) -> None:
+        self.web = Web(node.registry_port, f"{name}:{password}")
+
+    def write(self, value: str) -> str:
+        answer = self.web.call("POST", f"/topics/{TOPIC}", {"records": [{"value": value}]}, "json")
+        return STATUSES[answer.status]
+
+
+class ConsoleSession:
+    def __init__(self, node: AccessNode, name: str) -> None:
+        self.console = Console(node.console_port).log_in(user=name, password=f"{name}-secret")
+
+    def write(self, value: str) -> str:
+        return STATUSES[self.console.ask("message-send", topic=TOPIC, value=value).status]
+
+
+Writer = Librdkafka | Java | Rest | ConsoleSession
+
+
+def writers_of(node: AccessNode, name: str, stack: ExitStack) -> dict[str, Writer]:
+    """A writer of each kind, with an open connection."""
+    password = f"{name}-secret"
+    writers: dict[str, Writer] = {
+        "Java": Java(node, name, stack),
+        "librdkafka": Librdkafka(node, name, password),
+        "REST": Rest(node, name, password),
+        "console": ConsoleSession(node, name),
+    }
+    assert {kind: writer.write("first") for kind, writer in writers.items()} == dict.fromkeys(writers, "written")
+    return writers
