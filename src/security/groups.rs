@@ -98,6 +98,11 @@ impl Membership {
         self.acls.is_unchanged(acls)
     }
 
+    /// Each `Role:NAME` of the login, with the user or the group that has it.
+    pub fn roles(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.roles.iter().map(|(role, holder)| (role.as_str(), holder.as_str()))
+    }
+
     /// Whether the login certainly has this group or role.
     pub fn has(&self, principal: &str) -> bool {
         self.roles.contains_key(principal)

@@ -7,6 +7,7 @@ pub mod filter;
 pub mod groups;
 pub mod listener;
 pub mod outbound;
+pub mod presets;
 pub mod users;
 pub mod vocabulary;
 

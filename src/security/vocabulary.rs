@@ -3,6 +3,8 @@
 
 use std::fmt::{self, Write};
 
+use vltava_protocol::acl::Acl;
+
 /// Prints a name that a client chose on one line of a log. Control characters are escaped, so that no name can forge a
 /// line.
 #[derive(Clone, Copy, Debug)]
@@ -160,6 +162,18 @@ impl ResourceType {
 /// A set of operations as responses carry it: one bit for the number of each (KIP-430).
 pub fn bits(operations: impl IntoIterator<Item = Operation>) -> i32 {
     operations.into_iter().fold(0, |bits, operation| bits | 1 << operation.code())
+}
+
+/// An ACL in words.
+pub fn in_words(acl: &Acl) -> String {
+    let says = PermissionType::from_code(acl.permission_type).map_or("?", PermissionType::name);
+    let operation = Operation::from_code(acl.operation).map_or("?", Operation::spelled);
+    let kind = ResourceType::from_code(acl.resource_type).map_or("?", ResourceType::spelled);
+    let pattern = if acl.pattern_type == PatternType::Prefixed.code() { " prefix" } else { "" };
+    format!(
+        "{says} {} {operation} on {kind}{pattern} {} from {}",
+        acl.principal, acl.resource_name, acl.host
+    )
 }
 
 /// The numbers of a resource type, a pattern type, an operation and a permission. The error is an unknown name.

@@ -12,6 +12,7 @@ from confluent_kafka.admin import AdminClient, NewTopic
 from selenium.webdriver.common.by import By
 from selenium.webdriver.common.keys import Keys
 
+from support.access import AccessNode
 from support.browser import Browser, needs_chromium
 from support.node import Node, Server, free_ports, until
 from support.web import RegistryNode, tool
@@ -20,7 +21,7 @@ pytestmark = needs_chromium
 
 TOPICS = 1000
 PAGES = ["", "topics", "groups", "brokers", "brokers/1", "brokers/1/loggers", "security", "transactions", "actors"]
-PAGES += ["schemas", "mirrors"]
+PAGES += ["schemas", "mirrors", "security/roles", "security/permissions"]
 MARKUP = "<img src=x onerror=\"document.title='caught'\"><script>document.title='caught'</script>&amp;"
 # JSON that changes when it is parsed and printed, and a timestamp that a JavaScript number cannot hold.
 EXACT = r'{"id":9007199254740993,"price":1.10,"a":1,"a":[],"2":"\u00e9,  {"}'
@@ -411,3 +412,45 @@ def test_a_user_sees_only_resources_that_acls_allow(tmp_path: Path, browser: Bro
         browser.shows("secret")
     finally:
         node.end()
+
+
+def test_a_role_is_made_and_the_permissions_of_its_members_are_explained(tmp_path: Path, browser: Browser) -> None:
+    def submit(button: str, in_dialog: str, **fields: str) -> None:
+        browser.shows(button)
+        browser.button(button).click()
+        browser.fill(**fields)
+        browser.button(in_dialog, "dialog").click()
+
+    with AccessNode(tmp_path, **{"authorizer.groups.enable": "true"}) as node:
+        node.acl("", "READ", "pay.secret", principal=f"Group:{MARKUP}", permission="DENY")
+        browser.url = f"http://127.0.0.1:{node.console_port}"
+        browser.open("security/roles")
+        browser.find("[name=user]").send_keys("admin")
+        browser.find("[name=password]").send_keys("admin", Keys.ENTER)
+        browser.shows("No ACL names a role")
+        browser.complaints()
+        submit("Assign a role", "Assign", role="reader", principal="Group:/staff")
+        browser.shows("Group:/staff")
+        browser.find("Role:reader", By.LINK_TEXT).click()
+        submit("Add a preset", "Add", patternType="Prefixed", Topic="pay.")
+        browser.shows("Topic pay.…: Read, Describe", "dialog")
+        browser.button("Add", "dialog").click()
+        browser.shows("Describe", "[aria-label='ACLs of Role:reader']")
+        browser.open("security/groups")
+        assert MARKUP in browser.text() and "Role:reader" in browser.text()
+
+        browser.open(f"security/permissions/User:ann?groups={quote(f'/staff,{MARKUP}')}")
+        assert "Role:reader (through Group:/staff)" in browser.text()
+        assert "Topic pay.…\tRead, Describe\tnone" in browser.text()
+        assert "Topic pay.secret\tDescribe\tRead" in browser.text()
+        browser.find("[name=resourceType]").send_keys("Topic")
+        browser.find("[name=name]").send_keys("pay.in", Keys.ENTER)
+        browser.shows("on Topic prefix pay. from *, through Role:reader of Group:/staff")
+
+        browser.open("security/groups/%2Fstaff")
+        submit("Remove", "Remove")
+        browser.shows("There are none")
+        browser.open("security/permissions/User:ann?groups=/staff")
+        assert "No ACL applies" in browser.text()
+        assert (browser.driver.title != "caught", browser.complaints()) == (True, [])
+        browser.driver.get("about:blank")

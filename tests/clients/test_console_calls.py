@@ -8,6 +8,7 @@ import pytest
 from confluent_kafka import Producer
 
 from support.access import AccessNode, Console
+from support.node import until
 
 FIELDS = [{"name": "kind", "type": "string"}, {"name": "pad", "type": "string"}]
 SCHEMA = json.dumps({"type": "record", "name": "Item", "fields": FIELDS})
@@ -96,3 +97,21 @@ def test_changes_of_schemas_need_their_rights(node: AccessNode) -> None:
     for name, fields in changes:
         assert (bob.ask(name, **fields).status, admin.ask(name, **fields).status) == (403, 200), (name, fields)
     assert admin.ask("schema-configure", subject="", setting="mode", value="READONLY").status == 400
+
+
+def test_permissions_are_shown_only_to_those_with_the_right_to_list_acls(node: AccessNode) -> None:
+    admin, bob = node.console("admin"), node.console("bob")
+    grant = {"principal": "User:bob", "preset": "SecurityAdmin"}
+    assert [bob.ask(call, **grant).status for call in ("permissions", "acl-preset")] == [403, 403]
+    for wrong in ({"preset": "King"}, {"preset": "DeveloperRead"}, {"names": {"Topic": "a"}}):
+        assert admin.ask("acl-preset", **grant | wrong).status == 400
+    assert admin.ask("acl-preset", **grant).status == 200
+    until("bob may ask", lambda: bob.ask("permissions", principal="admin").body.get("isSuperUser"))
+
+    node.acl("carol", "WRITE", "near", host="10.0.0.1")
+    for host, allowed in (("10.0.0.1", ["Write", "Describe"]), (None, [])):
+        found = bob.ask("permissions", principal="User:carol", host=host, resourceType="Topic", name="near").body
+        assert [one["operation"] for one in found["resources"][0]["decisions"] if one["isAllowed"]] == allowed
+        assert found["hosts"] == ["10.0.0.1"]
+    for wrong in ({"resourceType": "Any"}, {"resourceType": "Topic"}, {"groups": ["x" * 513]}):
+        assert bob.ask("permissions", principal="User:carol", **wrong).status == 400

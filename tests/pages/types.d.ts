@@ -5,6 +5,8 @@ type Long = number | bigint;
 type Maybe<T> = T | null | undefined;
 type Texts = Record<string, string>;
 type Action = () => unknown;
+/** Reports a change with this text, and shows its result. */
+type Changed = (text: string) => void;
 
 // Parts of pages
 
@@ -35,7 +37,7 @@ interface Question {
 
 interface Session {
   login: boolean; passwords: boolean; tokens: boolean; signOn: string | null;
-  user: string | null; token: string | null; version: string;
+  user: string | null; groups: string[] | null; token: string | null; version: string;
 }
 interface Actor {
   name: string; state: string; uptime_ms: number | null; detail: string | null; restarts: number; children: Actor[];
@@ -97,7 +99,14 @@ interface ResetPlan { offsets: { topic: string; partition: number; old: Long | n
 interface Acl {
   permission: string; principal: string; host: string; operation: string;
   resourceType: string; patternType: string; name: string;
+  /** The role that the ACL gives or withholds. */
+  role: string | null;
 }
+interface Preset { name: string; isForAll: boolean; grants: { resourceType: string; operations: string[] }[] }
+type PrincipalKind = "Role" | "Group";
+interface PrincipalRow { principal: string; assigned: Acl[]; acls: number }
+interface Verdict { operation: string; isAllowed: boolean; hasAcl: boolean; reason: string; through: string | null }
+interface ResourceVerdicts { resourceType: string; patternType: string; name: string; decisions: Verdict[] }
 interface Credentials { user: string; mechanism: string }
 interface Transaction {
   topic: string; partition: number; producerId: Long; transactionalId: string | null;
@@ -151,9 +160,15 @@ interface Answers {
   "group-reset": ResetPlan;
   "group-delete": unknown;
   "counters": Counters;
-  "acls": { acls: Acl[] | null };
+  "acls": { acls: Acl[] | null; policy?: boolean; hasGroups: boolean; presets: Preset[] };
   "acl-create": unknown;
   "acl-delete": unknown;
+  "acl-preset": unknown;
+  "permissions": {
+    principal: string; groups: string[]; hasUnknownGroups: boolean; refusal: string | null;
+    roles: { role: string; through: string }[]; hosts: string[]; isSuperUser: boolean; allowsEveryone: boolean;
+    resources: ResourceVerdicts[]; isCut: boolean;
+  };
   "users": { users: { user: string; mechanisms: string[] }[] };
   "user-set": unknown;
   "user-delete": unknown;

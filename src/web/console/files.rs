@@ -54,6 +54,9 @@ static FILES: &[File] = files! {
     "/schema-changes.js", SCRIPT, "schema-changes.js";
     "/groups.js", SCRIPT, "groups.js";
     "/brokers.js", SCRIPT, "brokers.js";
+    "/acls.js", SCRIPT, "acls.js";
+    "/roles.js", SCRIPT, "roles.js";
+    "/permissions.js", SCRIPT, "permissions.js";
     "/security.js", SCRIPT, "security.js";
     "/transactions.js", SCRIPT, "transactions.js";
     "/actors.js", SCRIPT, "actors.js";

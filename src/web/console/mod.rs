@@ -20,7 +20,7 @@
 //!
 //! | name | asks with | answer |
 //! |---|---|---|
-//! | `session` | | `login` (whether one is needed), `passwords`, `tokens`, `signOn`, `user`, `token`, `version` |
+//! | `session` | | `login` (if one is needed), `passwords`, `tokens`, `signOn`, `user`, `groups`, `token`, `version` |
 //! | `sign-on` | | `url` of the identity provider's page, and the `attempt` that the tab keeps |
 //! | `login` | `user` and `password`; `token`; or `returned` with `code`, `state` and `attempt` | as `session` |
 //! | `logout` | | `provider`: the page that logs out there too, if there is one |
@@ -51,8 +51,10 @@
 //! | `group-reset` | `group`, [`topic`, `partition`], `to`, \[`at`\], `apply` | `offsets`: the old and the new ones |
 //! | `group-delete` | `group` | |
 //! | `counters` | | `topics`: the records of each; `groups`: the lag of each, by topic; null if unknown; `age` in ms |
-//! | `acls` | | `acls`, null without an authorizer |
+//! | `acls` | | `acls`, null without an authorizer; `hasGroups`: whether groups and roles count; `presets` |
 //! | `acl-create`, `acl-delete` | an ACL | |
+//! | `acl-preset` | `principal`, `preset`, [`patternType`, `names` by kind of resource] | |
+//! | `permissions` | `principal`, [`groups`, `host`, `resourceType`, `name`] | `groups`, `roles`, `resources` |
 //! | `users` | | `users` with their SCRAM mechanisms |
 //! | `user-set` | `user`, `password`, `mechanism` | |
 //! | `user-delete` | `user`, `mechanism` | |
@@ -80,6 +82,7 @@ mod groups;
 mod guard;
 mod messages;
 mod mirrors;
+mod permissions;
 mod records;
 mod reply;
 mod reset;

@@ -1,15 +1,20 @@
 //! ACLs, and users with SCRAM credentials.
 
+use std::collections::BTreeMap;
+
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::fault::Fault;
+use super::service::Node;
 use vltava_client::Cluster;
 use vltava_client::admin::{acls, users};
 use vltava_network::sasl::scram::Mechanism;
 use vltava_protocol::acl;
 use vltava_protocol::error::ErrorCode;
-use vltava_security::vocabulary;
+use vltava_protocol::principal::ROLE;
+use vltava_security::presets::{self, PRESETS, Preset};
+use vltava_security::vocabulary::{self, CLUSTER_NAME, ResourceType, WILDCARD};
 
 /// The number of iterations for hashing a password.
 const ITERATIONS: i32 = 8192;
@@ -30,16 +35,23 @@ pub(super) struct Acl {
 impl Acl {
     fn parsed(&self) -> Result<acl::Acl, Fault> {
         let words = [&self.resource_type, &self.pattern_type, &self.operation, &self.permission];
-        let unknown = |word| Fault::wrong(format!("{word:?} is not a valid value in an ACL"));
-        let codes = vocabulary::codes(words.map(String::as_str)).map_err(unknown)?;
-        Ok(acl::Acl::new(codes, [&self.name, &self.principal, &self.host].map(String::clone)))
+        let texts = [&self.name, &self.principal, &self.host];
+        parsed(words.map(String::as_str), texts.map(String::as_str))
     }
 }
 
-pub(super) async fn acls(cluster: &mut Cluster) -> Result<Value, Fault> {
+/// The ACL of words and texts in the order of [`acl::Acl::new`].
+fn parsed(words: [&str; 4], texts: [&str; 3]) -> Result<acl::Acl, Fault> {
+    let unknown = |word| Fault::wrong(format!("{word:?} is not a valid value in an ACL"));
+    let codes = vocabulary::codes(words).map_err(unknown)?;
+    Ok(acl::Acl::new(codes, texts.map(str::to_owned)))
+}
+
+pub(super) async fn acls(cluster: &mut Cluster, node: &Node) -> Result<Value, Fault> {
     let shown = |acl: acl::Acl| {
         let [resource, pattern, operation, permission] = vocabulary::spelled(acl.codes());
         json!({
+            "role": acl.bound_role().map(|name| format!("{ROLE}{name}")),
             "resourceType": resource,
             "patternType": pattern,
             "name": acl.resource_name,
@@ -50,7 +62,60 @@ pub(super) async fn acls(cluster: &mut Cluster) -> Result<Value, Fault> {
         })
     };
     let acls = acls::all(cluster).await?.map(|all| Value::from_iter(all.into_iter().map(shown)));
-    Ok(json!({"acls": acls}))
+    let has_groups = node.registry.context().config.load().authorizer_groups_enable();
+    let presets = Value::from_iter(PRESETS.iter().map(preset));
+    Ok(json!({"acls": acls, "hasGroups": has_groups, "presets": presets}))
+}
+
+fn preset(preset: &Preset) -> Value {
+    let grants = preset.grants.iter().map(|(kind, operations)| {
+        let operations: Vec<_> = operations.iter().map(|one| one.spelled()).collect();
+        json!({"resourceType": kind.spelled(), "operations": operations})
+    });
+    json!({"name": preset.name, "isForAll": preset.is_for_all, "grants": Value::from_iter(grants)})
+}
+
+/// A preset for a principal, with the name of a resource for some of its kinds, such as `Topic`.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Grant {
+    principal: String,
+    preset: String,
+    pattern_type: Option<String>,
+    #[serde(default)]
+    names: BTreeMap<String, String>,
+}
+
+/// Adds the ACLs of a preset, as `vltava acls --preset` does.
+pub(super) async fn grant_preset(cluster: &mut Cluster, asked: &Grant) -> Result<Value, Fault> {
+    let preset = presets::find(&asked.preset).map_err(Fault::wrong)?;
+    let wrong = |why: &str| Fault::wrong(format!("{} {why}.", preset.name));
+    let is_granted = |named: &String| preset.grants.iter().any(|(it, _)| it.spelled() == named);
+    if preset.is_for_all != asked.names.is_empty() {
+        return Err(wrong(match preset.is_for_all {
+            true => "is for the whole cluster: name no resource",
+            false => "needs a topic, a group or a transactional id",
+        }));
+    }
+    if let Some(kind) = asked.names.keys().find(|named| !is_granted(named)) {
+        return Err(wrong(&format!("allows nothing on a {kind}")));
+    }
+    let mut all = Vec::new();
+    for (kind, operations) in preset.grants {
+        let (pattern, name) = match (kind, asked.names.get(kind.spelled())) {
+            (_, None) if !preset.is_for_all => continue,
+            (ResourceType::Cluster, _) => (None, CLUSTER_NAME),
+            (_, None) => (None, WILDCARD),
+            (_, Some(name)) => (asked.pattern_type.as_deref(), name.as_str()),
+        };
+        for operation in *operations {
+            let words =
+                [kind.spelled(), pattern.unwrap_or("Literal"), operation.spelled(), "Allow"];
+            all.push(parsed(words, [name, asked.principal.as_str(), WILDCARD])?);
+        }
+    }
+    cluster.call(&acls::create_request(all)).await?;
+    Ok(json!({}))
 }
 
 pub(super) async fn create_acl(cluster: &mut Cluster, acl: &Acl) -> Result<Value, Fault> {

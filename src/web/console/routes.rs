@@ -6,7 +6,7 @@ use serde_json::Value;
 use super::fault::Fault;
 use super::service::Node;
 use super::{
-    cluster as brokers, configs, counters, groups, messages, mirrors, reset, rights,
+    cluster as brokers, configs, counters, groups, messages, mirrors, permissions, reset, rights,
     schema_changes, schemas, topics, transactions,
 };
 use crate::local_registry::Schemas;
@@ -51,9 +51,11 @@ pub(super) async fn answer(
         "group-reset" => reset::reset(cluster, &read(body)?).await,
         "group-delete" => groups::delete(cluster, &read(body)?).await,
         "counters" => counters::count(cluster).await,
-        "acls" => rights::acls(cluster).await,
+        "acls" => rights::acls(cluster, node).await,
         "acl-create" => rights::create_acl(cluster, &read(body)?).await,
         "acl-delete" => rights::delete_acl(cluster, &read(body)?).await,
+        "acl-preset" => rights::grant_preset(cluster, &read(body)?).await,
+        "permissions" => permissions::describe(cluster, &read(body)?, node).await,
         "users" => rights::users(cluster).await,
         "user-set" => rights::set_user(cluster, read(body)?).await,
         "user-delete" => rights::delete_user(cluster, read(body)?).await,
@@ -78,7 +80,7 @@ pub(super) fn bytes_max(name: &str) -> usize {
 /// The memory that a call may need besides that for its body.
 pub(super) fn memory(name: &str) -> usize {
     match name {
-        "messages" | "message" | "schemas" | "schema" | "schema-check" => 24 << 20,
+        "messages" | "message" | "schemas" | "schema" | "schema-check" | "permissions" => 24 << 20,
         _ => 2 << 20,
     }
 }

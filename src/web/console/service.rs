@@ -17,7 +17,7 @@ use super::reply::Reply;
 use super::sessions::{Session, Sessions, check_node};
 use super::sign_on::{Renewal, Returned, SignOn};
 use super::{files, guard, routes};
-use crate::access::logins::{Login, Refusal, credentials_in, is_secured};
+use crate::access::logins::{Login, Refusal, Users, credentials_in, is_secured};
 use crate::access::ticket::{Ticket, cost};
 use crate::access::{Access, HttpListenerSpec};
 use crate::local_registry;
@@ -51,6 +51,8 @@ pub(super) struct Node {
     pub(super) registry: Registry,
     pub(super) gate: Gate,
     pub(super) programs: Programs,
+    /// The security of the gate's listener, with its directory server.
+    pub(super) users: Option<Users>,
 }
 
 /// Serves until the socket fails.
@@ -61,13 +63,14 @@ pub async fn serve_console(
 ) -> io::Result<()> {
     let (registry, port) = (spec.registry.clone(), spec.socket.local_addr()?.port());
     let (id, clock) = (registry.context().node_id, registry.context().clock.clone());
+    let users = spec.users.clone();
     let access = Access::new("console", spec);
     let service = Rc::new(Service {
         sign_on: gate.provider.clone().map(|provider| SignOn::new(provider, access.clone())),
         access,
         sessions: Sessions::new(id, gate.needs_login(), clock.monotonic()),
         cookie: format!("vltava-console-{port}"),
-        node: Node { id, status, clock, registry, gate, programs: Programs::default() },
+        node: Node { id, status, clock, registry, gate, programs: Programs::default(), users },
     });
     let forgetting = async {
         loop {
@@ -274,12 +277,14 @@ impl Service {
                 String::new()
             }
         };
+        let groups = |one: &Session| Value::from_iter(one.login().principal.groups().names());
         json!({
             "login": gate.needs_login(),
             "passwords": gate.takes_passwords,
             "tokens": gate.takes_tokens,
             "signOn": self.sign_on.as_ref().map(|sign_on| sign_on.address()),
             "user": session.map(user),
+            "groups": session.map(groups),
             "token": session.map(|session| &session.token),
             "version": env!("CARGO_PKG_VERSION"),
         })

@@ -2,7 +2,6 @@
 
 mod options;
 mod plan;
-mod presets;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::IsTerminal;

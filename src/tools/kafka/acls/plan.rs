@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use super::presets::{self, Preset};
 use crate::options::{Exception, Given, Stop};
 use vltava_client::admin::acls::{self, Filter};
 use vltava_protocol::acl::{Acl, ROLES};
 use vltava_protocol::principal::ROLE;
+use vltava_security::presets::{self, Preset};
 use vltava_security::vocabulary::{
     CLUSTER_NAME, Operation, PatternType, PermissionType, ResourceType, WILDCARD,
 };
@@ -106,7 +106,7 @@ pub(super) fn to_remove(given: &Given) -> Result<BTreeMap<Resource, BTreeSet<Ent
     let (producer, consumer) = (given.has("producer"), given.has("consumer"));
     let resources = resources(given)?;
     if let Some(name) = given.value("preset")? {
-        return of_preset(given, presets::find(name)?, resources);
+        return of_preset(given, presets::find(name).map_err(Stop::Usage)?, resources);
     }
     if given.has("role") {
         return of_roles(given, resources);

@@ -11,7 +11,7 @@ use vltava_security::authorizer::{Action, Authorizer, Rule, Subject};
 use vltava_security::groups::Membership;
 use vltava_security::vocabulary::{
     CLUSTER_NAME, Operation, PatternType, PermissionType, ResourceType, WILDCARD,
-    WILDCARD_PRINCIPAL,
+    WILDCARD_PRINCIPAL, in_words,
 };
 
 /// An authorization question, and all the facts that decide it.
@@ -90,11 +90,11 @@ pub(crate) fn explain(facts: &Facts) -> Answer {
             "{allowed}: the resource has no ACL, and allow.everyone.if.no.acl.found is true"
         )),
         Rule::Acl(acl) if rule.is_allowed() => {
-            Answer::new(format!("{allowed}: {} allows it{through}", shown(acl)))
+            Answer::new(format!("{allowed}: {} allows it{through}", in_words(acl)))
         }
         Rule::Acl(acl) => denied.because(
             Cause::new("an ACL denies it, and a denial wins over all permissions")
-                .seen(format!("{}{through}", shown(acl)))
+                .seen(format!("{}{through}", in_words(acl)))
                 .next(format!("if it is wrong: vltava acls --remove {}", options(acl))),
         ),
         Rule::DefaultDeny | Rule::NotReady => denied.because(lacking(facts, membership.as_ref())),
@@ -129,7 +129,8 @@ fn other_groups(
 fn lacking(facts: &Facts, membership: Option<&Membership>) -> Cause {
     let cause = Cause::new("no ACL allows it");
     let near = facts.acls.iter().filter_map(|acl| Some((acl, miss(facts, acl, membership)?)));
-    let cause = near.fold(cause, |cause, (acl, why)| cause.seen(format!("{}: {why}", shown(acl))));
+    let cause =
+        near.fold(cause, |cause, (acl, why)| cause.seen(format!("{}: {why}", in_words(acl))));
     let secret = |cause: Cause, key: &&str| {
         cause.seen(format!("the brokers keep {key} secret: it may allow more than the ACLs"))
     };
@@ -178,18 +179,6 @@ fn miss(facts: &Facts, acl: &Acl, membership: Option<&Membership>) -> Option<&'s
         (true, true) => Some("it is for another operation"),
         _ => None,
     }
-}
-
-/// An ACL in words.
-fn shown(acl: &Acl) -> String {
-    let says = PermissionType::from_code(acl.permission_type).map_or("?", PermissionType::name);
-    let operation = Operation::from_code(acl.operation).map_or("?", Operation::spelled);
-    let kind = ResourceType::from_code(acl.resource_type).map_or("?", ResourceType::spelled);
-    let pattern = if acl.pattern_type == PatternType::Prefixed.code() { " prefix" } else { "" };
-    format!(
-        "{says} {} {operation} on {kind}{pattern} {} from {}",
-        acl.principal, acl.resource_name, acl.host
-    )
 }
 
 /// The options of `acls` for an ACL.

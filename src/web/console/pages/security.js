@@ -1,67 +1,25 @@
-// ACLs, and users with passwords of their own (SCRAM).
+// ACLs, users with passwords of their own (SCRAM), and the tabs for roles, groups and permissions.
 
+import { aclTable, noAcls, principalLink } from "./acls.js";
 import { call } from "./api.js";
 import { ask } from "./dialog.js";
-import { h, later, note, panel } from "./dom.js";
+import { h, later, note, panel, tabs } from "./dom.js";
+import { permissions } from "./permissions.js";
+import { principals } from "./roles.js";
 import { table } from "./table.js";
 
-const RESOURCES = ["Topic", "Group", "Cluster", "TransactionalId", "DelegationToken", "User"];
-const OPERATIONS = ["All", "Read", "Write", "Create", "Delete", "Alter", "Describe", "ClusterAction", "DescribeConfigs", "AlterConfigs",
-  "IdempotentWrite", "CreateTokens", "DescribeTokens", "TwoPhaseCommit"];
+const TABS = [["", "ACLs and users"], ["roles", "Roles"], ["groups", "Groups of users"], ["permissions", "What may a user do?"]];
 const MECHANISMS = ["SCRAM-SHA-512", "SCRAM-SHA-256"];
-/** The only name of a cluster as a resource. */
-const CLUSTER = "kafka-cluster";
 
-/** @param {(text: string) => void} again */
-async function addAcl(again) {
-  const fields = [
-    { name: "permission", label: "Permission", options: ["Allow", "Deny"] },
-    { name: "principal", label: "Principal", placeholder: "User:alice", required: true },
-    { name: "host", label: "Host", value: "*", required: true },
-    { name: "operation", label: "Operation", options: OPERATIONS },
-    { name: "resourceType", label: "Resource", options: RESOURCES },
-    { name: "patternType", label: "Pattern", options: ["Literal", "Prefixed"] },
-    { name: "name", label: "Name", hint: "* for all. A cluster needs no name" },
-  ];
-  /** @param {Texts} acl */
-  const run = (acl) => call("acl-create", { ...acl, name: acl.resourceType === "Cluster" ? CLUSTER : acl.name });
-  if (await ask({ title: "Add an ACL", fields, submit: "Add", run })) again("The ACL is added.");
-}
-
-/**
- * @param {Acl} acl
- * @param {(text: string) => void} again
- */
-async function removeAcl(acl, again) {
-  const text = `${acl.permission} ${acl.principal} from ${acl.host}: ${acl.operation} on ${acl.resourceType} ${acl.name}`;
-  if (await ask({ title: "Delete the ACL", text, submit: "Delete", danger: true, run: () => call("acl-delete", acl) })) again("The ACL is deleted.");
-}
-
-/** @param {(text: string) => void} again */
+/** @param {Changed} again */
 async function acls(again) {
-  const { acls } = await call("acls");
-  if (!acls) return h("p", { class: "faint" }, "The brokers have no authorizer: everybody may do everything.");
-  /** @param {Acl} acl */
-  const name = (acl) => acl.name + (acl.patternType === "Prefixed" ? "…" : "");
-  /** @param {Acl} acl */
-  const remove = (acl) => h("button", { onclick: () => removeAcl(acl, again), "aria-label": `Delete the ACL of ${acl.principal}` }, "Delete");
-  /** @type {Column<Acl>[]} */
-  const columns = [
-    { title: "Principal", value: (acl) => acl.principal },
-    { title: "Permission", value: (acl) => acl.permission, show: (acl) => h("span", { class: acl.permission === "Deny" ? "bad" : "good" }, acl.permission) },
-    { title: "Operation", value: (acl) => acl.operation },
-    { title: "Resource", value: (acl) => acl.resourceType },
-    { title: "Name", value: name },
-    { title: "Host", value: (acl) => acl.host },
-    { title: "", show: remove },
-  ];
-  const tools = [h("button", { class: "main right", onclick: () => addAcl(again) }, "Add an ACL")];
-  return table({ label: "ACLs", columns, rows: acls, tools, empty: "There are no ACLs." });
+  const { acls, presets, policy } = await call("acls");
+  return acls ? aclTable(acls, presets, again) : noAcls(policy);
 }
 
 /**
  * @param {string} user
- * @param {(text: string) => void} again
+ * @param {Changed} again
  */
 async function setUser(user, again) {
   const fields = [
@@ -77,7 +35,7 @@ async function setUser(user, again) {
 /**
  * @param {string} user
  * @param {string} mechanism
- * @param {(text: string) => void} again
+ * @param {Changed} again
  */
 async function removeUser(user, mechanism, again) {
   const text = `${user} cannot log in by ${mechanism} any more.`;
@@ -86,7 +44,7 @@ async function removeUser(user, mechanism, again) {
   }
 }
 
-/** @param {(text: string) => void} again */
+/** @param {Changed} again */
 async function users(again) {
   const { users } = await call("users");
   const rows = users.flatMap(({ user, mechanisms }) => mechanisms.map((mechanism) => ({ user, mechanism })));
@@ -97,7 +55,7 @@ async function users(again) {
   ];
   /** @type {Column<Credentials>[]} */
   const columns = [
-    { title: "User", value: (row) => row.user },
+    { title: "User", value: (row) => row.user, show: (row) => principalLink(`User:${row.user}`) },
     { title: "Mechanism", value: (row) => row.mechanism },
     { title: "", show: actions },
   ];
@@ -105,16 +63,34 @@ async function users(again) {
   return table({ label: "users", columns, rows, tools, empty: "No user has a SCRAM password." });
 }
 
-/** @param {HTMLElement} main */
-export async function show(main) {
-  /** @type {(place: () => Later) => (text: string) => void} */
-  const reload = (place) => (text) => {
+/**
+ * A part of the page that is drawn again after each change that it makes.
+ * @param {(changed: Changed) => Promise<Child>} make
+ */
+function changing(make) {
+  /** @type {Later} */
+  const place = later(() => make((text) => {
     note(text);
     // The broker shows a change a moment after the controller has accepted it.
-    setTimeout(place().again, 300);
+    setTimeout(place.again, 300);
+  }));
+  return place;
+}
+
+/**
+ * @param {HTMLElement} main
+ * @param {string[]} path
+ */
+export async function show(main, [tab, name]) {
+  /** @type {Record<string, (changed: Changed) => Promise<Child>>} */
+  const parts = {
+    roles: (changed) => principals("Role", name, changed),
+    groups: (changed) => principals("Group", name, changed),
+    permissions: () => permissions(name),
   };
-  /** @type {Later[]} */
-  const places = [later(() => acls(reload(() => places[0]))), later(() => users(reload(() => places[1])))];
-  main.append(h("h1", {}, "Security"), panel("ACLs", places[0]), panel("Users", places[1]));
+  const isPart = Object.hasOwn(parts, tab);
+  const places = (isPart ? [parts[tab]] : [acls, users]).map(changing);
+  main.append(h("h1", {}, "Security"), tabs(TABS, isPart ? tab : "", "security"),
+    ...(isPart ? places : [panel("ACLs", places[0]), panel("Users", places[1])]));
   return Promise.all(places.map((place) => place.ready));
 }

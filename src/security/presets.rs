@@ -1,28 +1,29 @@
-//! `--preset`: the usual roles of Confluent Platform as sets of ACLs. Sends no request.
+//! The usual roles of Confluent Platform as sets of ACLs, for `vltava acls --preset` and the console.
 
-use crate::options::Stop;
-use vltava_security::vocabulary::Operation::{
+use crate::vocabulary::Operation::{
     self, All, Alter, AlterConfigs, Create, Delete, Describe, DescribeConfigs, IdempotentWrite,
     Read, Write,
 };
-use vltava_security::vocabulary::ResourceType::{
+use crate::vocabulary::ResourceType::{
     self, Cluster, DelegationToken, Group, Topic, TransactionalId, User,
 };
 
 /// The operations that a preset allows on each kind of resource.
-pub(super) struct Preset {
-    pub(super) name: &'static str,
-    /// Whether it is for all resources of the cluster, and not for those on the command line.
-    pub(super) is_for_all: bool,
-    pub(super) grants: &'static [(ResourceType, &'static [Operation])],
+pub struct Preset {
+    /// The name of the role in Confluent Platform.
+    pub name: &'static str,
+    /// Whether it is for all resources of the cluster, and not for named ones.
+    pub is_for_all: bool,
+    /// The operations, by kind of resource.
+    pub grants: &'static [(ResourceType, &'static [Operation])],
 }
 
 const MANAGE: &[Operation] = &[Create, Delete, Alter, Describe, DescribeConfigs, AlterConfigs];
 const WATCH: &[Operation] = &[Describe, DescribeConfigs];
 
-/// `Alter` on the cluster changes ACLs, so only the last two have it.
+/// All presets. `Alter` on the cluster changes ACLs, so only the last two have it.
 #[rustfmt::skip]
-static PRESETS: [Preset; 9] = [
+pub static PRESETS: [Preset; 9] = [
     Preset { name: "DeveloperRead", is_for_all: false, grants:
         &[(Topic, &[Read, Describe]), (Group, &[Read, Describe]), (TransactionalId, &[Describe])] },
     Preset { name: "DeveloperWrite", is_for_all: false, grants:
@@ -44,10 +45,10 @@ static PRESETS: [Preset; 9] = [
 ];
 
 /// The preset with this name, in any case.
-pub(super) fn find(name: &str) -> Result<&'static Preset, Stop> {
+pub fn find(name: &str) -> Result<&'static Preset, String> {
     let found = PRESETS.iter().find(|preset| preset.name.eq_ignore_ascii_case(name.trim()));
     found.ok_or_else(|| {
         let names: Vec<_> = PRESETS.iter().map(|preset| preset.name).collect();
-        Stop::Usage(format!("There is no preset {name}. The presets are {}.", names.join(", ")))
+        format!("There is no preset {name}. The presets are {}.", names.join(", "))
     })
 }

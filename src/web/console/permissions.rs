@@ -1,0 +1,182 @@
+//! The permissions of a user, a group or a role, with the rule behind each. The broker's own authorizer decides them.
+
+use std::collections::BTreeSet;
+
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::fault::Fault;
+use super::service::Node;
+use vltava_client::Cluster;
+use vltava_client::admin::acls;
+use vltava_metadata::Image;
+use vltava_metadata::acls::{LITERAL, PREFIXED};
+use vltava_protocol::acl::{Acl, ROLES};
+use vltava_protocol::principal::{GROUP, Groups, Principal};
+use vltava_security::authorizer::{Action, Authorizer, Rule, Subject};
+use vltava_security::vocabulary::{
+    CLUSTER_NAME, Operation, ResourceType, WILDCARD, WILDCARD_PRINCIPAL, in_words,
+};
+
+/// The most resources in one answer.
+const RESOURCES_MAX: usize = 1_000;
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Question {
+    principal: String,
+    /// The groups of a token or a certificate. The cluster cannot know them.
+    #[serde(default)]
+    groups: Vec<String>,
+    host: Option<String>,
+    /// Without it the answer has all resources whose ACLs apply.
+    resource_type: Option<String>,
+    #[serde(default)]
+    name: String,
+}
+
+impl Question {
+    fn resource(&self) -> Result<Option<(ResourceType, &str)>, Fault> {
+        let Some(word) = &self.resource_type else { return Ok(None) };
+        match ResourceType::from_name(word) {
+            None | Some(ResourceType::Any) => {
+                Err(Fault::wrong(format!("{word:?} is not a kind of resource.")))
+            }
+            Some(ResourceType::Cluster) => Ok(Some((ResourceType::Cluster, CLUSTER_NAME))),
+            Some(_) if self.name.is_empty() => Err(Fault::wrong("The resource needs a name.")),
+            Some(_) if self.name.starts_with(ROLES) => {
+                Err(Fault::wrong("That is a role. Each answer lists the roles."))
+            }
+            Some(kind) => Ok(Some((kind, &self.name))),
+        }
+    }
+}
+
+/// Answers those who may list the ACLs.
+pub(super) async fn describe(
+    cluster: &mut Cluster,
+    asked: &Question,
+    node: &Node,
+) -> Result<Value, Fault> {
+    // This filter matches next to nothing: the request is for the broker's check of the permission.
+    acls::describe(cluster, acls::Filter { host_filter: Some(String::new()), ..acls::any() })
+        .await?;
+    let context = node.registry.context();
+    let authorizer = Authorizer::of(&context.config.load())
+        .ok_or_else(|| Fault::unknown("No ACLs decide on this broker."))?;
+    let resource = asked.resource()?;
+    let names = asked.groups.iter().map(|name| name.strip_prefix(GROUP).unwrap_or(name));
+    let given = Principal::of(&asked.principal);
+    let given = match given.as_str().strip_prefix(GROUP) {
+        // A group has its roles only as a group of a login.
+        Some(own) => given.clone().in_groups(Groups::new([own]).map_err(Fault::wrong)?),
+        None => given.clone().in_groups(Groups::new(names).map_err(Fault::wrong)?),
+    };
+    let (login, refusal) = with_directory(given, node).await?;
+
+    let (image, host) = (context.image(), asked.host.as_deref().unwrap_or(WILDCARD));
+    let membership = authorizer.membership(&image, &login, host);
+    let subject = Subject { principal: login.as_str(), host, membership: membership.as_ref() };
+    let judge = Judge { authorizer: &authorizer, image: &image, subject };
+    let patterns: BTreeSet<_> = judge
+        .acls()
+        .filter(|acl| acl.bound_role().is_none())
+        .map(|acl| (acl.resource_type, acl.resource_name.as_str(), acl.pattern_type))
+        .collect();
+    let resources: Vec<Value> = match resource {
+        Some((kind, name)) => vec![judge.resource(kind, name, LITERAL)],
+        None => (patterns.iter().take(RESOURCES_MAX))
+            .filter_map(|&(kind, name, pattern)| {
+                Some(judge.resource(ResourceType::from_code(kind)?, name, pattern))
+            })
+            .collect(),
+    };
+    let roles = membership.iter().flat_map(|it| it.roles());
+    let roles = roles.map(|(role, holder)| json!({"role": role, "through": holder}));
+    let hosts: BTreeSet<_> = judge.acls().map(|acl| acl.host.as_str()).collect();
+    let hosts = hosts.into_iter().filter(|one| *one != WILDCARD).take(RESOURCES_MAX);
+    let anything = judge.decide(ResourceType::Any, "", Operation::All);
+    Ok(json!({
+        "principal": login.as_str(),
+        "groups": Value::from_iter(login.groups().names()),
+        "hasUnknownGroups": login.groups().is_partial(),
+        "refusal": refusal,
+        "roles": Value::from_iter(roles),
+        "hosts": Value::from_iter(hosts),
+        "isSuperUser": anything == Rule::SuperUser,
+        "allowsEveryone": anything == Rule::DefaultAllow,
+        "resources": resources,
+        "isCut": resource.is_none() && patterns.len() > RESOURCES_MAX,
+    }))
+}
+
+/// The user with the groups that a login would get from the directory server, and the reason if that would refuse it.
+async fn with_directory(
+    user: Principal,
+    node: &Node,
+) -> Result<(Principal, Option<String>), Fault> {
+    let security = node.users.as_ref().and_then(|users| users());
+    let Some(security) = security.filter(|_| user.kind() == Principal::USER) else {
+        return Ok((user, None));
+    };
+    match security.member(user.clone(), false).await {
+        Ok(member) => Ok((member.principal, None)),
+        Err(failure) if failure.is_temporary => {
+            Err(Fault::unavailable(format!("The groups are unknown: {}.", failure.logged)))
+        }
+        Err(failure) => Ok((user, Some(failure.logged))),
+    }
+}
+
+/// The authorizer, for one subject and one state of the ACLs.
+struct Judge<'a> {
+    authorizer: &'a Authorizer,
+    image: &'a Image,
+    subject: Subject<'a>,
+}
+
+impl<'a> Judge<'a> {
+    /// The ACLs for the subject, its groups and its roles, from any host.
+    fn acls(&self) -> impl Iterator<Item = &'a Acl> + use<'a> {
+        let subject = self.subject;
+        self.image.acls.by_id().values().map(|acl| &**acl).filter(move |acl| {
+            [subject.principal, WILDCARD_PRINCIPAL].contains(&acl.principal.as_str())
+                || subject.through(&Rule::Acl(acl)).is_some()
+        })
+    }
+
+    fn decide(&self, resource_type: ResourceType, name: &str, operation: Operation) -> Rule<'a> {
+        self.authorizer.decide(self.image, self.subject, Action { operation, resource_type, name })
+    }
+
+    /// The decision for each operation on a resource, or on the names of a pattern that have no ACLs of their own.
+    fn resource(&self, kind: ResourceType, name: &str, pattern: i8) -> Value {
+        let example = match (kind, pattern) {
+            (ResourceType::Cluster, _) if name == WILDCARD => CLUSTER_NAME.to_owned(),
+            (_, PREFIXED) => format!("{name}\0"),
+            _ => name.to_owned(),
+        };
+        let decisions = kind.operations().iter().map(|operation| {
+            let rule = self.decide(kind, &example, *operation);
+            let (has_acl, reason) = match rule {
+                Rule::Acl(acl) => (true, in_words(acl)),
+                Rule::SuperUser => (false, "it is one of super.users".to_owned()),
+                Rule::DefaultAllow => (false, "allow.everyone.if.no.acl.found is true".to_owned()),
+                _ => (false, "no ACL allows it".to_owned()),
+            };
+            json!({
+                "operation": operation.spelled(),
+                "isAllowed": rule.is_allowed(),
+                "hasAcl": has_acl,
+                "reason": reason,
+                "through": self.subject.through(&rule),
+            })
+        });
+        json!({
+            "resourceType": kind.spelled(),
+            "patternType": if pattern == PREFIXED { "Prefixed" } else { "Literal" },
+            "name": name,
+            "decisions": Value::from_iter(decisions),
+        })
+    }
+}
