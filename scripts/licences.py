@@ -1,7 +1,11 @@
-"""Prints the licences of all libraries in the program, each text once with the libraries that it covers."""
+"""Prints the licences of all libraries in the program, each text once with the libraries that it covers.
+
+An argument names the Rust target of the program. The default is this machine's.
+"""
 
 import json
 import subprocess
+import sys
 from collections import defaultdict
 from pathlib import Path
 
@@ -12,7 +16,8 @@ def libraries() -> list[dict]:
     """The packages that are linked into the program: its dependencies, without its own crates and those of tests."""
     rustc = subprocess.run(["rustc", "-vV"], check=True, capture_output=True, text=True).stdout
     host = next(line.removeprefix("host: ") for line in rustc.splitlines() if line.startswith("host: "))
-    command = ["cargo", "metadata", "--format-version", "1", "--locked", "--filter-platform", host]
+    target = sys.argv[1] if len(sys.argv) > 1 else host
+    command = ["cargo", "metadata", "--format-version", "1", "--locked", "--filter-platform", target]
     metadata = json.loads(subprocess.run(command, check=True, capture_output=True).stdout)
     nodes = {node["id"]: node for node in metadata["resolve"]["nodes"]}
     root = metadata["resolve"]["root"]

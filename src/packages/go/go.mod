@@ -1,0 +1,3 @@
+module vltava/vltavatest
+
+go 1.21
