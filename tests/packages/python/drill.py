@@ -4,8 +4,9 @@ import time
 
 import pytest
 from confluent_kafka import Producer
-from example_support import send
 from vltava import Cluster
+
+from example_support import send
 
 
 # The drill runs eight processes of these.

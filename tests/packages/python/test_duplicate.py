@@ -1,8 +1,9 @@
 """The broker stores a record, but its answer is lost. The producer sends the record again."""
 
 from confluent_kafka import Producer
-from example_support import CAREFUL, read_all, send
 from vltava import Cluster
+
+from example_support import CAREFUL, read_all, send
 
 
 class Shop:

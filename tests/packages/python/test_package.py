@@ -10,8 +10,9 @@ from pathlib import Path
 
 import pytest
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
-from example_support import read_all, send
 from vltava import Cluster, VltavaError
+
+from example_support import read_all, send
 
 
 def test_the_wheel_has_the_command_and_types() -> None:

@@ -4,8 +4,9 @@ import contextlib
 from collections.abc import Callable
 
 from confluent_kafka import Consumer, KafkaException, Producer
-from example_support import CAREFUL, send
 from vltava import Cluster
+
+from example_support import CAREFUL, send
 
 
 class Account:

@@ -3,8 +3,9 @@
 from collections.abc import Callable
 
 from confluent_kafka import KafkaException, Producer
-from example_support import CAREFUL, read_all, send
 from vltava import Cluster
+
+from example_support import CAREFUL, read_all, send
 
 
 def transfer(servers: str, after_first_write: Callable[[], None]) -> None:

@@ -1,0 +1,25 @@
+"""The code in docs/testing.md is that of the examples, which scripts/test-packages runs."""
+
+import re
+
+from support import TOP
+
+PAGE = (TOP / "docs/testing.md").read_text()
+
+
+def unindented(text: str) -> str:
+    return "\n".join(line.strip() for line in text.splitlines())
+
+
+def test_each_listing_is_part_of_the_file_that_is_linked_above_it() -> None:
+    listings = re.findall(r"([^\n]*)\n\n```(?:python|js|go|java)\n(.*?)```", PAGE, re.DOTALL)
+    assert len(listings) >= 12
+    for introduction, code in listings:
+        link = re.search(r"\]\(\.\./(tests/packages/[^)]+)\):$", introduction)
+        assert link, f"no file is linked above this listing:\n{code}"
+        assert unindented(code) in unindented((TOP / link[1]).read_text()), f"{link[1]} differs from the page"
+
+
+def test_the_files_to_install_have_the_current_version() -> None:
+    versions = set(re.findall(r"vltava[a-z0-9-]*-(\d+\.\d+\.\d+)", PAGE))
+    assert versions == set(re.findall(r'^version = "(.*)"$', (TOP / "Cargo.toml").read_text(), re.MULTILINE))
