@@ -46,6 +46,7 @@ the server
   why QUESTION                     explain the state of a group, a partition or a permission, and what to do
   schemas …                        list, compare, check, register, export and import the schemas of a registry
   storage …                        format and inspect log directories
+  master-keys …                    make, wrap and check the master keys for encryption at rest
   backup, restore                  save topics, offsets and settings to a directory or a bucket, and bring them back
   sim                              simulate clusters with faults, and look for what goes wrong
 
@@ -70,6 +71,7 @@ Console producers and consumers with a schema
 /// Runs the command of `arguments`, which begin with the program's own name. Returns the exit code.
 pub(crate) fn run(arguments: &[String]) -> i32 {
     vltava_config::read_objects_with(strimzi::read_object);
+    vltava_config::read_secrets_with(vltava_network::vault::read_secret);
     let (program, rest) = arguments
         .split_first()
         .map_or(("vltava", arguments), |(first, rest)| (first.as_str(), rest));

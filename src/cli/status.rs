@@ -90,7 +90,7 @@ fn address(options: &Options) -> Result<String, String> {
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
     let file = options.config.as_deref();
     let sources = Sources { file, variables: variables.collect(), overrides: Vec::new() };
-    let (settings, _) = sources.settings().map_err(|error| error.to_string())?;
+    let settings = sources.settings_without_vault().map_err(|error| error.to_string())?;
     match (settings.get(KEY).filter(|address| !address.trim().is_empty()), file) {
         (Some(address), _) => reachable(address),
         (None, None) => Ok(format!("127.0.0.1:{DEFAULT_PORT}")),

@@ -340,6 +340,7 @@ accessors! {
     pub diskless_sweep_interval_ms: i64 = "diskless.sweep.interval.ms";
     pub diskless_upload_timeout_ms: i32 = "diskless.upload.timeout.ms";
     pub encryption_keys_location: text = "encryption.keys.location";
+    pub vault_refresh_interval_ms: i32 = "vault.refresh.interval.ms";
     pub log_encryption_key: text = "log.encryption.key";
     pub logging_format: text = "logging.format";
     pub(super) metrics_prometheus_listener_text: text = "metrics.prometheus.listener";

@@ -3,7 +3,7 @@
 //! Reads a [`Config`] and dynamic settings; sends nothing. Entries are sorted by name.
 //!
 //! Synonyms are listed as in Kafka, the strongest first, since tools show them to explain a value. The value of an
-//! unknown key is kept secret, since it may be a password.
+//! unknown key is kept secret, since it may be a password. So is every value that comes from Vault.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,6 +12,7 @@ use crate::keys::{
     self, BROKER, CLIENT_METRICS, Fallback, GROUP, Key, Kind, QUOTA, TOPIC, UpdateMode,
 };
 use crate::log_config;
+use crate::providers::{FROM_VAULT, from_vault};
 use crate::server::Config;
 use crate::strimzi;
 use crate::value::{self, Value};
@@ -108,7 +109,11 @@ pub fn describe_broker(config: &Config) -> Vec<Entry> {
         .into_iter()
         .flat_map(BTreeMap::keys);
     let names: BTreeSet<&str> = known.chain(set.map(String::as_str)).collect();
-    names.into_iter().map(|name| broker_entry(config, name)).collect()
+    names
+        .into_iter()
+        .filter(|name| *name != FROM_VAULT)
+        .map(|name| broker_entry(config, name))
+        .collect()
 }
 
 /// The settings that are set for all brokers, and no others.
@@ -130,8 +135,11 @@ pub fn describe_broker_default(config: &Config) -> Vec<Entry> {
 fn broker_entry(config: &Config, name: &str) -> Entry {
     let key = keys::find_setting(name);
     let kind = keys::broker_kind(name).or(strimzi::is_public(name).then_some(Kind::String));
-    let sensitive = is_sensitive(kind);
-    let synonyms = synonyms(config, name, &keys::broker_synonyms(name, true), sensitive);
+    let names = keys::broker_synonyms(name, true);
+    let is_from_vault =
+        from_vault(config.originals()).iter().any(|one| one == name || names.contains(one));
+    let sensitive = is_sensitive(kind) || is_from_vault;
+    let synonyms = synonyms(config, name, &names, sensitive);
     Entry {
         name: name.to_string(),
         value: config.get(name).filter(|_| !sensitive),

@@ -52,6 +52,7 @@ pub mod strimzi;
 mod testing;
 mod tiered;
 mod value;
+pub mod vault;
 
 pub use check::refused_by_kafka;
 pub use diskless::{DISKLESS_ENABLE, DISKLESS_IN_CLEAR};
@@ -64,7 +65,9 @@ pub use log_config::{
     validate_topic_values,
 };
 pub use properties::{parse_properties, path_in_java};
-pub use providers::{ReadObject, read_objects_with, resolve as resolve_references};
+pub use providers::{
+    ReadObject, ReadSecret, read_objects_with, read_secrets_with, resolve as resolve_references,
+};
 pub use record_filter::RecordFilter;
 pub use reference::page as reference_page;
 pub use remote_metadata::MetadataSettings;

@@ -7,6 +7,9 @@
 //! Strimzi's providers of Secrets and ConfigMaps work where `config.providers` names them, with the path
 //! `NAMESPACE/NAME`. The program supplies the function that asks Kubernetes.
 //!
+//! `${vault:PATH:KEY}` reads a secret of Vault, by another function of the program. It works whatever
+//! `config.providers` lists, because the chart and Strimzi own that list. DescribeConfigs hides such a setting.
+//!
 //! References are resolved once, when the node starts: a changed secret needs a new start.
 
 use std::collections::BTreeMap;
@@ -21,13 +24,43 @@ use regex::{Captures, Regex};
 use crate::keys::{self, Kind};
 use crate::properties::parse_properties;
 use crate::value::parse_list;
+use crate::vault;
 
 /// Reads the values of an object of Kubernetes. Its arguments are the variables, the resource (`secrets` or
 /// `configmaps`), and the path of a reference.
 pub type ReadObject = fn(&BTreeMap<String, String>, &str, &str) -> Result<Values, String>;
 type Values = BTreeMap<String, Vec<u8>>;
 
+/// Reads the values of a secret of Vault. Its arguments are the settings and the path of a reference.
+pub type ReadSecret = fn(&Settings, &str) -> Result<Settings, String>;
+type Settings = BTreeMap<String, String>;
+
+/// Lists the settings with a value from Vault. It is a setting itself, so that every copy of the settings has it.
+pub(crate) const FROM_VAULT: &str = "config.providers.from.vault";
+
 static READ_OBJECT: OnceLock<ReadObject> = OnceLock::new();
+static READ_SECRET: OnceLock<ReadSecret> = OnceLock::new();
+
+/// Sets the function by which this process reads secrets of Vault.
+pub fn read_secrets_with(read: ReadSecret) {
+    READ_SECRET.get_or_init(|| read);
+}
+
+/// The names of the settings with a value from Vault.
+pub(crate) fn from_vault(settings: &Settings) -> Vec<String> {
+    settings.get(FROM_VAULT).map(|list| parse_list(list)).unwrap_or_default()
+}
+
+/// A message about these settings, without the values that come from Vault.
+pub(crate) fn without_secrets(settings: &Settings, message: String) -> String {
+    from_vault(settings).iter().fold(message, |message, name| {
+        let value = settings.get(name).map_or("", |value| value.trim());
+        // A message may quote one element of a list. Shorter texts would match in its own words.
+        let parts = std::iter::once(value.to_owned()).chain(parse_list(value));
+        let parts = parts.filter(|part| part.len() > 3);
+        parts.fold(message, |message, part| message.replace(&part, "[hidden]"))
+    })
+}
 
 /// Sets the function by which this process reads Secrets and ConfigMaps. This crate opens no socket itself.
 pub fn read_objects_with(read: ReadObject) {
@@ -39,6 +72,15 @@ pub fn resolve(
     settings: &mut BTreeMap<String, String>,
     variables: &BTreeMap<String, String>,
 ) -> Result<Vec<String>, String> {
+    resolve_some(settings, variables, true)
+}
+
+/// As [`resolve`]. Unless `asks_vault` is set, references to Vault stay as they are.
+pub(crate) fn resolve_some(
+    settings: &mut Settings,
+    variables: &BTreeMap<String, String>,
+    asks_vault: bool,
+) -> Result<Vec<String>, String> {
     let reference =
         Regex::new(r"\$\{([^}:]*):(?:([^}]*):)?([^}:]*)\}").expect("the pattern is a constant");
     let mut providers = Providers {
@@ -46,9 +88,14 @@ pub fn resolve(
         variables,
         objects: BTreeMap::new(),
         open_files: Vec::new(),
+        secrets: asks_vault.then(BTreeMap::new),
+        from_vault: Vec::new(),
     };
     let mut warnings = Vec::new();
-    for (name, value) in settings.iter_mut() {
+    // The login to Vault comes first: it may be in a file or a variable.
+    let mut in_order: Vec<_> = settings.iter_mut().collect();
+    in_order.sort_by_key(|(name, _)| !name.starts_with(vault::PREFIX));
+    for (name, value) in in_order {
         // The settings of providers cannot use a provider themselves.
         if !value.contains("${") || name.starts_with("config.providers") {
             continue;
@@ -56,7 +103,7 @@ pub fn resolve(
         let mut problem = None;
         let resolved = reference.replace_all(value, |found: &Captures<'_>| {
             let part = |at: usize| found.get(at).map_or("", |part| part.as_str());
-            match providers.get(part(1), part(2), part(3)) {
+            match providers.get(name, part(1), part(2), part(3)) {
                 Ok(Some(text)) => text,
                 Ok(None) => part(0).to_string(),
                 Err(why) => {
@@ -70,6 +117,9 @@ pub fn resolve(
             return Err(problem);
         }
         *value = resolved;
+        if name.starts_with(vault::PREFIX) {
+            providers.settings.insert(name.clone(), value.clone());
+        }
         // A rack or an address in a file is no secret. An unknown setting may be one.
         let is_secret = matches!(keys::broker_kind(name), None | Some(Kind::Password));
         for file in std::mem::take(&mut providers.open_files) {
@@ -79,25 +129,46 @@ pub fn resolve(
             }
         }
     }
+    if !providers.from_vault.is_empty() {
+        settings.insert(FROM_VAULT.to_owned(), providers.from_vault.join(","));
+    }
     Ok(warnings)
 }
 
+/// Whether topics or groups take their default from this setting.
+fn is_inherited(name: &str) -> bool {
+    let mut of_topics = keys::TOPIC.iter().flat_map(|key| keys::topic_synonyms(key.name));
+    of_topics.any(|synonym| synonym.name == name)
+        || keys::GROUP.iter().any(|key| keys::group_synonym(key.name) == Some(name))
+}
+
 struct Providers<'a> {
-    /// The settings before any replacement, since they configure the providers too.
+    /// The settings that configure the providers. Only those for Vault have their references replaced.
     settings: BTreeMap<String, String>,
     variables: &'a BTreeMap<String, String>,
     /// The objects of Kubernetes by resource and path. Each is read once, so that a key and its certificate match.
     objects: BTreeMap<(&'static str, String), Values>,
     /// The files of the current setting that everyone may read.
     open_files: Vec<String>,
+    /// The secrets of Vault by their paths, each read once; none if Vault is not to be asked.
+    secrets: Option<BTreeMap<String, Settings>>,
+    /// The settings that have got a value from Vault.
+    from_vault: Vec<String>,
 }
 
 impl Providers<'_> {
-    /// The value of a reference; none if it belongs to no provider and stays as it is.
-    fn get(&mut self, provider: &str, path: &str, key: &str) -> Result<Option<String>, String> {
+    /// The value of a reference in the setting `name`; none if it belongs to no provider and stays as it is.
+    fn get(
+        &mut self,
+        name: &str,
+        provider: &str,
+        path: &str,
+        key: &str,
+    ) -> Result<Option<String>, String> {
         let Some(kind) = self.kind(provider)? else { return Ok(None) };
         match kind {
             "env" => self.variable(provider, key).map(Some),
+            "vault" => self.of_vault(name, path, key),
             "secrets" | "configmaps" => self.of_object(provider, kind, path, key).map(Some),
             "dir" => {
                 let file = Path::new(path).join(key);
@@ -123,13 +194,16 @@ impl Providers<'_> {
     fn kind(&self, provider: &str) -> Result<Option<&'static str>, String> {
         let named =
             self.settings.get("config.providers").map(|list| parse_list(list)).unwrap_or_default();
+        let class = self.settings.get(&format!("config.providers.{provider}.class"));
+        if provider == "vault" && (class.is_none() || !named.iter().any(|name| name == provider)) {
+            return Ok(Some("vault"));
+        }
         if named.is_empty() {
             return Ok(["file", "dir", "env"].into_iter().find(|kind| *kind == provider));
         }
         if !named.iter().any(|name| name == provider) {
             return Ok(None);
         }
-        let class = self.settings.get(&format!("config.providers.{provider}.class"));
         let class = class.map(String::as_str).unwrap_or_default();
         match class.rsplit('.').next().unwrap_or_default() {
             "FileConfigProvider" => Ok(Some("file")),
@@ -140,9 +214,35 @@ impl Providers<'_> {
             // Refuse an unknown provider class, or the unresolved reference would be used as the value.
             _ => Err(format!(
                 "config.providers.{provider}.class={class} is not supported: only FileConfigProvider, \
-                 DirectoryConfigProvider, EnvVarConfigProvider and Strimzi's for Secrets and ConfigMaps are"
+                 DirectoryConfigProvider, EnvVarConfigProvider and Strimzi's for Secrets and ConfigMaps are. \
+                 Vault needs no class, only the settings vault.*"
             )),
         }
+    }
+
+    fn of_vault(&mut self, name: &str, path: &str, key: &str) -> Result<Option<String>, String> {
+        if name.starts_with(vault::PREFIX) {
+            return Err("the settings for Vault cannot come from Vault".to_owned());
+        }
+        let Some(secrets) = &mut self.secrets else { return Ok(None) };
+        if path.is_empty() || key.is_empty() {
+            return Err("the reference must be ${vault:PATH:KEY}".to_owned());
+        }
+        if is_inherited(name) {
+            return Err(
+                "clients see this setting as a default, so it cannot be a secret".to_owned()
+            );
+        }
+        let values = match secrets.entry(path.to_owned()) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(place) => {
+                let read = READ_SECRET.get().ok_or("this program cannot ask Vault")?;
+                place.insert(read(&self.settings, path)?)
+            }
+        };
+        let value = values.get(key).ok_or_else(|| format!("that secret of Vault has no {key}"))?;
+        self.from_vault.push(name.to_owned());
+        Ok(Some(value.clone()))
     }
 
     /// The values of an object whose keys match `pattern`, in the order of the keys.
@@ -242,7 +342,7 @@ mod tests {
         for (value, expected) in [
             (format!("${{file:{at}/secrets:keystore.password}}"), "s3cret"),
             (format!("<${{dir:{at}:token}}-${{env:SECRET}}>"), "<t0ken-from-env>"),
-            ("${vault:a:b} $x {y}".to_string(), "${vault:a:b} $x {y}"),
+            ("${other:a:b} $x {y}".to_string(), "${other:a:b} $x {y}"),
         ] {
             assert_eq!(resolved(&[("x", &value)]).as_deref(), Ok(expected), "{value}");
         }

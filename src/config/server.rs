@@ -17,6 +17,7 @@ use crate::listener::{
     Listener, SecurityProtocol, Voter, check_http, parse_listeners, parse_protocol_map,
     parse_servers, parse_voters,
 };
+use crate::providers::{FROM_VAULT, without_secrets};
 use crate::value::{self, Value};
 use vltava_protocol::error::Error;
 use vltava_protocol::types::{Address, NodeId};
@@ -105,7 +106,18 @@ impl Config {
             .map_err(|why| Error::Config(advice.unwrap_or_default() + &why))
     }
 
-    fn build(mut originals: BTreeMap<String, String>, overlay: Overlay) -> Result<Self, String> {
+    fn build(originals: BTreeMap<String, String>, overlay: Overlay) -> Result<Self, String> {
+        if !originals.contains_key(FROM_VAULT) {
+            return Self::checked(originals, overlay);
+        }
+        // Clients see these messages too, when a dynamic setting conflicts with the file.
+        let hide = |message: String| without_secrets(&originals, message);
+        let mut config = Self::checked(originals.clone(), overlay).map_err(hide)?;
+        config.warnings = config.warnings.into_iter().map(hide).collect();
+        Ok(config)
+    }
+
+    fn checked(mut originals: BTreeMap<String, String>, overlay: Overlay) -> Result<Self, String> {
         tie_node_id(&mut originals);
         let mut warnings = check::unknown_keys(&originals);
         let given = overlay.clone();
@@ -550,7 +562,8 @@ fn parse_key(key: &Key, settings: &BTreeMap<String, String>) -> Result<Option<Va
 pub(super) fn invalid_values(mut settings: BTreeMap<String, String>) -> Vec<String> {
     tie_node_id(&mut settings);
     let keys = keys::definition_order().iter().filter_map(|at| BROKER.get(*at)).chain(OWN);
-    keys.filter_map(|key| parse_key(key, &settings).err()).collect()
+    let errors = keys.filter_map(|key| parse_key(key, &settings).err());
+    errors.map(|why| without_secrets(&settings, why)).collect()
 }
 
 #[cfg(test)]

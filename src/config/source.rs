@@ -72,10 +72,20 @@ impl Sources<'_> {
 
     /// The layered settings, references resolved, not yet checked; and remarks for the operator.
     pub fn settings(&self) -> Result<(BTreeMap<String, String>, Remarks), Error> {
-        self.layered(is_container(&self.variables))
+        self.layered(is_container(&self.variables), true)
     }
 
-    fn layered(&self, in_container: bool) -> Result<(BTreeMap<String, String>, Remarks), Error> {
+    /// As [`Sources::settings`], but references to Vault stay as they are. For commands that need none of them, and
+    /// must work while Vault is away.
+    pub fn settings_without_vault(&self) -> Result<BTreeMap<String, String>, Error> {
+        self.layered(is_container(&self.variables), false).map(|(settings, _)| settings)
+    }
+
+    fn layered(
+        &self,
+        in_container: bool,
+        asks_vault: bool,
+    ) -> Result<(BTreeMap<String, String>, Remarks), Error> {
         let file = match self.file {
             Some(path) => Layer { origin: path.display().to_string(), settings: read(path)? },
             None => Layer { origin: "no file".to_string(), settings: BTreeMap::new() },
@@ -99,8 +109,8 @@ impl Sources<'_> {
             .map(text)
             .collect::<Result<_, _>>()
             .map_err(|error| Error::Config(error.to_string()))?;
-        let warnings = providers::resolve(&mut settings, &self.variables).map_err(Error::Config)?;
-        remarks.warnings.extend(warnings);
+        let warnings = providers::resolve_some(&mut settings, &self.variables, asks_vault);
+        remarks.warnings.extend(warnings.map_err(Error::Config)?);
         remarks.warnings.extend(java_switches::ignored(&self.variables));
         Ok((settings, remarks))
     }

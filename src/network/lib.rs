@@ -15,6 +15,9 @@ pub mod http;
 // Kubernetes' API, for a program in a pod.
 pub mod kubernetes;
 
+// HashiCorp Vault: secrets of settings, and wrapped master keys.
+pub mod vault;
+
 // Kerberos 5, for the mechanism GSSAPI: both sides, without a library of the system.
 pub mod kerberos;
 

@@ -4,11 +4,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::format::misread;
+use crate::wiring;
 use vltava_config::{Config, NO_MASTER_KEYS, master_key};
 use vltava_log::cache::Limits;
 use vltava_log::encryption::{KeyFile, MasterKeys};
 use vltava_log::files::Files;
 use vltava_log::manager::LogManager;
+use vltava_network::vault::wait_for;
 use vltava_protocol::error::Error;
 use vltava_protocol::types::{METADATA_TOPIC, TopicPartition, Uuid};
 
@@ -49,7 +51,7 @@ pub(super) fn directories(
     Ok((Arc::new(logs), cluster_id, directory_ids))
 }
 
-/// The master keys for encrypted topics.
+/// The master keys for encrypted topics. A broker asks Vault once for the wrapped ones, and can start without them.
 pub(super) fn master_keys(config: &Config) -> Result<MasterKeys, Error> {
     let path = Path::new(config.encryption_keys_location());
     if path.as_os_str().is_empty() {
@@ -63,7 +65,12 @@ pub(super) fn master_keys(config: &Config) -> Result<MasterKeys, Error> {
     }
     let keys = KeyFile::open(path);
     let keys = keys.map_err(|why| Error::Config(format!("encryption.keys.location: {why}")))?;
-    Ok(MasterKeys::of(Arc::new(keys)))
+    let keys = MasterKeys::of(Arc::new(keys));
+    let wrapped = keys.wrapped();
+    if config.is_broker() && !wrapped.is_empty() {
+        wait_for(wiring::master_keys::ask(config, &keys, &wrapped));
+    }
+    Ok(keys)
 }
 
 /// The cluster's id and the ids of the directories, as `storage format` has written them.

@@ -1,5 +1,5 @@
 //! A dry run of the startup steps for the console, the schema registry, master keys and remote storage, for `vltava
-//! config check`. Opens no port, sends nothing, and changes no file.
+//! config check`. Opens no port, asks no server but Vault, and changes no file.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -9,6 +9,7 @@ use crate::wiring::console::Console;
 use crate::wiring::registry::Gateway;
 use crate::wiring::tiering;
 use vltava_config::{Config, MetadataSettings};
+use vltava_log::encryption::MasterKeys;
 use vltava_log::files::disk::Disk;
 use vltava_objects::archive::{self, Archive};
 use vltava_protocol::clock::Clock;
@@ -20,6 +21,8 @@ pub struct Rehearsal {
     pub errors: Vec<String>,
     /// The problems that would not prevent the node's start.
     pub warnings: Vec<String>,
+    /// The problems of master keys that Vault has not given.
+    pub missing_keys: Vec<String>,
 }
 
 /// Dry-runs a node's start. `resolve` gives a host's address; a listener whose host has none is skipped.
@@ -29,13 +32,16 @@ pub fn rehearse(config: &Config, resolve: &dyn Fn(&str) -> Option<IpAddr>) -> Re
     };
     let console = address(config.console_listener());
     let registry = address(config.schema_registry_listener().filter(|_| config.is_broker()));
+    let keys = opening::master_keys(config);
+    let wrapped = keys.iter().flat_map(MasterKeys::wrapped);
+    let missing_keys = wrapped.filter_map(|key| key.problem_line()).collect();
     let errors = [
         console.and_then(|at| Console::protect(config, at).err()),
         registry.and_then(|at| Gateway::protect(config, at).err()),
-        opening::master_keys(config).err(),
+        keys.err(),
     ];
     let errors = errors.iter().flatten().map(ToString::to_string).collect();
-    let mut found = Rehearsal { errors, warnings: Vec::new() };
+    let mut found = Rehearsal { errors, warnings: Vec::new(), missing_keys };
     if tiering::is_on(config) {
         let of_metadata = MetadataSettings::of(config).map(|settings| settings.warnings);
         for outcome in [open_store(config), of_metadata] {

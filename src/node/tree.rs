@@ -20,8 +20,8 @@ use std::time::Duration;
 
 use crate::parts::NodeParts;
 use crate::wiring::{
-    audit, broker, console, controller, groups, healer, listeners, metrics, mirrors, publisher,
-    quorum, registry, replicas, share, strimzi, tiering, transactions,
+    audit, broker, console, controller, groups, healer, listeners, master_keys, metrics, mirrors,
+    publisher, quorum, registry, replicas, share, strimzi, tiering, transactions,
 };
 use vltava_config::Config;
 use vltava_runtime::supervision::{Child, Handle, Intensity, Supervisor};
@@ -89,6 +89,9 @@ fn children(shape: &Shape<'_>) -> Vec<Entry> {
             actor("registrar", "broker: registers this controller", controller::registrar),
             actor("healer", "healer: moves replicas where needed", healer::actor),
         ]);
+    }
+    if config.is_broker() && !config.encryption_keys_location().is_empty() {
+        all.push(actor("master-keys", "node: has Vault unwrap master keys", master_keys::actor));
     }
     if config.is_broker() {
         all.push(supervisor("broker", "", 3, broker));

@@ -49,6 +49,7 @@ pub const HELP: &[(&str, &[&str])] = &[
     ("kubernetes", &[include_str!("usage/kubernetes.txt")]),
     ("link", &[include_str!("usage/link.txt")]),
     ("log-dirs", &[include_str!("usage/log-dirs.txt")]),
+    ("master-keys", &[include_str!("usage/master-keys.txt")]),
     (
         "metadata-quorum",
         &[

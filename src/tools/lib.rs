@@ -73,6 +73,7 @@ pub static TOOLS: &[Command] = &[
     ("takeover", own::takeover::run),
     ("cluster-mirrors", own::mirrors::run),
     ("link", own::link::run),
+    ("master-keys", own::master_keys::run),
     ("why", own::why::run),
     ("schemas", own::schemas::run),
     ("avro-console-producer", |args| kafka::console_producer::run_with(Format::Avro, args)),

@@ -149,6 +149,9 @@ fn parts(config: &Config, machine: &dyn Host, findings: &mut Findings) {
     for error in found.errors {
         findings.error(error, "correct it: the node does not start");
     }
+    for problem in found.missing_keys {
+        findings.error(problem, "look at Vault and the settings vault.*: see docs/vault.md");
+    }
     for warning in found.warnings {
         findings.warning(warning, "correct it or leave it out: see docs/tiered-storage.md");
     }

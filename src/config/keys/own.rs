@@ -67,7 +67,7 @@ pub static OWN: &[Key] = keys! {
         "How long the upload of a shared object may take, before its producers must try again.";
     "encryption.keys.location": String = "", Any, Medium, ReadOnly,
         "The file with the master keys for encrypted topics. Each line is NAME=KEY, with a key of 32 bytes in base64 \
-         or hex.";
+         or hex, or one that Vault has wrapped.";
     "group.classic.heartbeat.wait.max.ms": Int = "0", Between(0, 2500), Low, ReadOnly,
         "Without effect: heartbeats are answered at once.";
     "healer.broker.gone.ms": Long = "1800000", AtLeast(1000), Medium, ClusterWide,
@@ -148,4 +148,32 @@ pub static OWN: &[Key] = keys! {
     "strimzi.agent.listener": String = "", Endpoint, Low, ReadOnly,
         "The address at which Strimzi's operator asks for the broker's state, with the ssl settings of a listener \
          called strimzi-agent. The container image sets it in Strimzi's pods. Empty: disabled.";
+    "vault.address": String = "", Any, Medium, ReadOnly,
+        "The URL of Vault, for references to its secrets and for wrapped master keys. Empty: that of VAULT_ADDR.";
+    "vault.approle.role.id": Password = null, Any, Medium, ReadOnly,
+        "The role id, for a login to Vault by AppRole.";
+    "vault.approle.secret.id": Password = null, Any, Medium, ReadOnly,
+        "The secret id, for a login to Vault by AppRole.";
+    "vault.approle.secret.id.file": String = "", Any, Medium, ReadOnly,
+        "A file with the secret id, in place of vault.approle.secret.id. It is read for each login.";
+    "vault.auth.path": String = "", Any, Low, ReadOnly,
+        "The path of Vault's login method. Empty: approle or kubernetes.";
+    "vault.ca.file": String = "", Any, Medium, ReadOnly,
+        "A PEM file with the authorities of Vault's certificate. Empty: that of VAULT_CACERT, or the system's.";
+    "vault.kubernetes.role": String = "", Any, Medium, ReadOnly,
+        "The role, for a login to Vault with the pod's service account.";
+    "vault.kubernetes.token.file": String = "/var/run/secrets/kubernetes.io/serviceaccount/token", Any, Low, ReadOnly,
+        "The file with the token of the pod's service account.";
+    "vault.namespace": String = "", Any, Low, ReadOnly,
+        "The namespace in Vault. Empty: that of VAULT_NAMESPACE, or none.";
+    "vault.refresh.interval.ms": Int = "120000", AtLeast(250), Low, ReadOnly,
+        "How often a broker has Vault unwrap its master keys again. It drops those that Vault refuses.";
+    "vault.retry.timeout.ms": Int = "10000", AtLeast(0), Low, ReadOnly,
+        "How long a start retries to read the secrets of its settings while Vault is away.";
+    "vault.token.file": String = "", Any, Medium, ReadOnly,
+        "A file with a token for Vault, such as the one that Vault's agent writes.";
+    "vault.transit.key": String = "vltava", Any, Medium, ReadOnly,
+        "The key of Vault's transit engine that wraps the master keys.";
+    "vault.transit.path": String = "transit", Any, Low, ReadOnly,
+        "The path of Vault's transit engine.";
 };

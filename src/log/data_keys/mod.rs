@@ -36,7 +36,7 @@ use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 
 pub use upkeep::KeysTask;
 
-use crate::encryption::{DataKey, MasterKeys, is_encrypted, key_id};
+use crate::encryption::{DataKey, KeyError, MasterKeys, is_encrypted, key_id};
 use crate::files::disk::Disk;
 use crate::files::{Durability, page_cache, write_new};
 use crate::names::{self, Directory};
@@ -237,7 +237,8 @@ impl Place {
         Ok(self.table()?.find(id).is_some())
     }
 
-    /// The data key `id`. Errors: `Io`; `Corrupt` if it is missing, or its master key is.
+    /// The data key `id`. Errors: `Io`; `Corrupt` if it is missing, or its master key is; `KAFKA_STORAGE_ERROR` while
+    /// Vault has not given that master key, so that nobody takes the records for damaged.
     pub(crate) fn data_key(&self, id: u32) -> Result<Arc<DataKey>, Error> {
         let keys = &self.data_keys;
         let mut table = self.table()?;
@@ -258,7 +259,13 @@ impl Place {
         })?;
         let context = keys.context(line.base_offset, id);
         let opened = DataKey::open(&keys.masters, &line.master, id, &context, &line.wrapped);
-        let opened = Arc::new(opened.map_err(|why| unreadable(&why))?);
+        let opened = Arc::new(opened.map_err(|error| match error {
+            KeyError::Lost(why) => unreadable(&why),
+            KeyError::Unavailable(why) => {
+                let text = format!("records of {} cannot be read now: {why}", keys.partition);
+                ApiError::new(ErrorCode::KafkaStorageError, text).into()
+            }
+        })?);
         if table.open.len() >= OPEN_MAX {
             table.open.clear();
         }

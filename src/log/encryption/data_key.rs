@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use ring::aead::{AES_256_GCM, LessSafeKey, UnboundKey};
 
-use super::provider::{KEY_BYTES, MasterKeys};
+use super::provider::{KEY_BYTES, KeyError, MasterKeys};
 use vltava_protocol::random;
 
 /// A key that encrypts batches.
@@ -51,7 +51,7 @@ impl DataKey {
         id: u32,
         context: &str,
         wrapped: &[u8],
-    ) -> Result<Self, String> {
+    ) -> Result<Self, KeyError> {
         // Read before the key is unwrapped, so that a change in between marks the key as outdated.
         let changes = keys.changes();
         let key = keys.unwrap(master, context, wrapped)?;

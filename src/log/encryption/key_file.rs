@@ -3,6 +3,8 @@
 //! ```text
 //! # openssl rand -base64 32
 //! orders-2026 = 8pZ0hTZ4o6bYb1k0m2CqQ4yR9c7f0lWn3xUuKpVtE1A=
+//! # wrapped by Vault: see `wrapped`
+//! orders-2027 = vault:v1:Xk3…
 //! ```
 //!
 //! The key file is read again when it changes. A new key takes effect at once. A missing or different key takes effect
@@ -20,10 +22,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use base64::{Engine, alphabet};
 use parking_lot::{Mutex, RwLock};
-use ring::aead::{Aad, LessSafeKey, NONCE_LEN, Nonce};
+use ring::aead::{Aad, NONCE_LEN, Nonce};
 
 use super::data_key::cipher;
-use super::provider::{KEY_BYTES, KeyProvider};
+use super::provider::{KEY_BYTES, KeyError, KeyProvider};
+use super::wrapped::{Answer, Held, WrappedKey, is_wrapped};
 use vltava_config::parse_properties;
 use vltava_protocol::encoding::from_hex;
 use vltava_protocol::random;
@@ -31,12 +34,47 @@ use vltava_protocol::random;
 /// The largest file that is read, in bytes.
 const SIZE_MAX: u64 = 1 << 20;
 
-type Key = [u8; KEY_BYTES];
+pub(super) type Key = [u8; KEY_BYTES];
+type Lines = BTreeMap<String, Line>;
+
+/// A key as the file has it.
+#[derive(Clone, PartialEq, Eq)]
+#[cfg_attr(test, derive(Debug))]
+pub(super) enum Line {
+    Plain(Key),
+    Wrapped(String),
+}
+
+/// The lines in use, and the state of the wrapped ones.
+#[derive(Default)]
+struct Keys {
+    lines: Lines,
+    wrapped: BTreeMap<String, Held>,
+}
+
+impl Keys {
+    fn get(&self, name: &str) -> Option<Key> {
+        match self.lines.get(name)? {
+            Line::Plain(key) => Some(*key),
+            Line::Wrapped(_) => self.wrapped.get(name)?.key,
+        }
+    }
+
+    /// The keys after the file has changed to `lines`.
+    fn with(&self, lines: Lines) -> Self {
+        let state = |(name, line): (&String, &Line)| {
+            let Line::Wrapped(text) = line else { return None };
+            let same = self.wrapped.get(name).filter(|held| held.state.text == *text).cloned();
+            Some((name.clone(), same.unwrap_or_else(|| Held::new(name, text, self.get(name)))))
+        };
+        Self { wrapped: lines.iter().filter_map(state).collect(), lines }
+    }
+}
 
 /// The master keys of a file.
 pub struct KeyFile {
     path: PathBuf,
-    keys: RwLock<BTreeMap<String, Key>>,
+    keys: RwLock<Keys>,
     changes: AtomicU64,
     looks: Mutex<Looks>,
 }
@@ -45,7 +83,7 @@ pub struct KeyFile {
 #[derive(Default)]
 struct Looks {
     /// The keys of the last read, if it dropped or changed a key that is in use.
-    doubted: Option<BTreeMap<String, Key>>,
+    doubted: Option<Lines>,
     /// The reason why the file could not be read.
     problem: Option<String>,
 }
@@ -69,7 +107,7 @@ impl KeyFile {
         tracing::info!(path = %path.display(), keys = keys.len(), "read the master keys");
         Ok(Self {
             path: path.to_owned(),
-            keys: RwLock::new(keys),
+            keys: RwLock::new(Keys::default().with(keys)),
             changes: AtomicU64::new(0),
             looks: Mutex::default(),
         })
@@ -80,7 +118,7 @@ impl KeyFile {
     pub(crate) fn in_memory(text: &str) -> Self {
         Self {
             path: PathBuf::new(),
-            keys: RwLock::new(parse(text.as_bytes()).expect("keys")),
+            keys: RwLock::new(Keys::default().with(parse(text.as_bytes()).expect("keys"))),
             changes: AtomicU64::new(0),
             looks: Mutex::default(),
         }
@@ -88,21 +126,39 @@ impl KeyFile {
 
     #[cfg(test)]
     pub(crate) fn replace(&self, text: &str) {
-        *self.keys.write() = parse(text.as_bytes()).expect("keys");
+        self.use_lines(parse(text.as_bytes()).expect("keys"));
+    }
+
+    fn use_lines(&self, lines: Lines) {
+        let mut keys = self.keys.write();
+        *keys = keys.with(lines);
         self.changes.fetch_add(1, Ordering::AcqRel);
     }
 
-    fn cipher(&self, master: &str) -> Result<LessSafeKey, String> {
+    /// Every master key itself, for the tool that wraps them.
+    pub fn all_keys(&self) -> BTreeMap<String, Result<[u8; KEY_BYTES], KeyError>> {
+        let names: Vec<_> = self.keys.read().lines.keys().cloned().collect();
+        names.into_iter().map(|name| (name.clone(), self.key(&name))).collect()
+    }
+
+    fn key(&self, master: &str) -> Result<Key, KeyError> {
         let keys = self.keys.read();
-        let key = keys.get(master);
-        key.map(cipher)
-            .ok_or_else(|| format!("there is no master key {master} in {}", self.path.display()))
+        keys.get(master).ok_or_else(|| match keys.wrapped.get(master) {
+            Some(held) => {
+                let why = held.state.problem.as_deref().unwrap_or("Vault has not answered yet");
+                KeyError::Unavailable(format!("the master key {master} is not unwrapped: {why}"))
+            }
+            None => KeyError::Lost(format!(
+                "there is no master key {master} in {}",
+                self.path.display()
+            )),
+        })
     }
 }
 
 impl KeyProvider for KeyFile {
     fn wrap(&self, master: &str, context: &str, data_key: &Key) -> Result<Vec<u8>, String> {
-        let cipher = self.cipher(master)?;
+        let cipher = cipher(&self.key(master).map_err(|error| error.to_string())?);
         let mut wrapped = random::entropy()[..NONCE_LEN].to_vec();
         let mut nonce = [0; NONCE_LEN];
         nonce.copy_from_slice(&wrapped);
@@ -116,9 +172,13 @@ impl KeyProvider for KeyFile {
         Ok(wrapped)
     }
 
-    fn unwrap(&self, master: &str, context: &str, wrapped: &[u8]) -> Result<Key, String> {
-        let cipher = self.cipher(master)?;
-        let bad = || format!("the master key {master} is not the key that wrapped this data key");
+    fn unwrap(&self, master: &str, context: &str, wrapped: &[u8]) -> Result<Key, KeyError> {
+        let cipher = cipher(&self.key(master)?);
+        let bad = || {
+            KeyError::Lost(format!(
+                "the master key {master} is not the key that wrapped this data key"
+            ))
+        };
         let (nonce, rest) = wrapped.split_first_chunk::<NONCE_LEN>().ok_or_else(bad)?;
         let mut rest = rest.to_vec();
         let nonce = Nonce::assume_unique_for_key(*nonce);
@@ -128,6 +188,33 @@ impl KeyProvider for KeyFile {
 
     fn changes(&self) -> u64 {
         self.changes.load(Ordering::Acquire)
+    }
+
+    fn wrapped(&self) -> Vec<WrappedKey> {
+        self.keys.read().wrapped.values().map(|held| held.state.clone()).collect()
+    }
+
+    fn take_answer(&self, asked: &WrappedKey, answer: Answer) {
+        let mut keys = self.keys.write();
+        let held = keys.wrapped.get_mut(&asked.name).filter(|held| held.state.text == asked.text);
+        let Some(held) = held else { return };
+        let before = held.clone();
+        held.take(answer);
+        let after = held.clone();
+        drop(keys);
+        if after.key != before.key {
+            self.changes.fetch_add(1, Ordering::AcqRel);
+        }
+        match after.state.problem_line() {
+            _ if after.state == before.state => {}
+            Some(line) if after.state.is_held => tracing::warn!("{line}"),
+            Some(line) => tracing::error!("{line}"),
+            None => tracing::info!(key = asked.name, "Vault has unwrapped a master key"),
+        }
+    }
+
+    fn is_unavailable(&self, master: &str) -> bool {
+        self.keys.read().wrapped.get(master).is_some_and(|held| held.key.is_none())
     }
 
     fn look(&self) {
@@ -143,10 +230,10 @@ impl KeyProvider for KeyFile {
             }
         };
         looks.problem = None;
-        let has_all = |found: &BTreeMap<String, Key>, keys: &BTreeMap<String, Key>| {
+        let has_all = |found: &Lines, keys: &Lines| {
             keys.iter().all(|(name, key)| found.get(name) == Some(key))
         };
-        let known = self.keys.read().clone();
+        let known = self.keys.read().lines.clone();
         if found == known {
             looks.doubted = None;
             return;
@@ -156,18 +243,17 @@ impl KeyProvider for KeyFile {
             return;
         }
         looks.doubted = None;
-        let lacking = |of: &BTreeMap<String, Key>, keys: &BTreeMap<String, Key>| {
+        let lacking = |of: &Lines, keys: &Lines| {
             let names = keys.iter().filter(|(name, key)| of.get(*name) != Some(key));
             names.map(|(name, _)| name.clone()).collect::<Vec<_>>().join(", ")
         };
         let (new, gone) = (lacking(&known, &found), lacking(&found, &known));
         tracing::info!(path = %self.path.display(), new, gone, "the master keys have changed");
-        *self.keys.write() = found;
-        self.changes.fetch_add(1, Ordering::AcqRel);
+        self.use_lines(found);
     }
 }
 
-fn read(path: &Path) -> Result<BTreeMap<String, Key>, String> {
+fn read(path: &Path) -> Result<Lines, String> {
     let in_file = |why: &dyn fmt::Display| format!("{}: {why}", path.display());
     let mut bytes = Vec::new();
     let file = File::open(path).map_err(|error| in_file(&error))?;
@@ -178,27 +264,33 @@ fn read(path: &Path) -> Result<BTreeMap<String, Key>, String> {
     parse(&bytes).map_err(|why| in_file(&why))
 }
 
-pub(super) fn parse(bytes: &[u8]) -> Result<BTreeMap<String, Key>, String> {
+pub(super) fn parse(bytes: &[u8]) -> Result<Lines, String> {
     let mut keys = BTreeMap::new();
     for (name, text) in parse_properties(bytes)? {
         if name.is_empty() || name.contains(char::is_control) {
             return Err("a key has no name".to_owned());
         }
-        let key = parse_key(&text).ok_or_else(|| {
-            format!("{name} is not a key of 32 bytes in base64 or hex: openssl rand -base64 32 makes one")
+        let wrapped =
+            is_wrapped(unquoted(&text)).then(|| Line::Wrapped(unquoted(&text).to_owned()));
+        let line = wrapped.or_else(|| parse_key(&text).map(Line::Plain)).ok_or_else(|| {
+            format!("{name} is not a key of 32 bytes in base64 or hex, nor vault:v1:…: vltava master-keys makes one")
         })?;
-        if keys.insert(name.clone(), key).is_some_and(|other| other != key) {
+        if keys.insert(name.clone(), line.clone()).is_some_and(|other| other != line) {
             return Err(format!("the key {name} is defined twice"));
         }
     }
     Ok(keys)
 }
 
-/// The key in `text`, in hex or in either alphabet of base64, with quotes or without.
-fn parse_key(text: &str) -> Option<Key> {
+fn unquoted(text: &str) -> &str {
     let text = text.trim();
     let quoted = |mark| text.strip_prefix(mark).and_then(|rest: &str| rest.strip_suffix(mark));
-    let text = quoted('"').or_else(|| quoted('\'')).unwrap_or(text);
+    quoted('"').or_else(|| quoted('\'')).unwrap_or(text)
+}
+
+/// The key in `text`, in hex or in either alphabet of base64, with quotes or without.
+pub(super) fn parse_key(text: &str) -> Option<Key> {
+    let text = unquoted(text);
     if text.len() == 2 * KEY_BYTES {
         return from_hex(text)?.try_into().ok();
     }

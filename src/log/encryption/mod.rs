@@ -21,12 +21,14 @@ mod batch;
 mod data_key;
 mod key_file;
 mod provider;
+mod wrapped;
 
 pub(crate) use batch::key_id;
 pub use batch::{Nonces, OVERHEAD, control_batch, is_encrypted};
 pub use data_key::DataKey;
 pub use key_file::KeyFile;
-pub use provider::{KeyProvider, MasterKeys};
+pub use provider::{KeyError, KeyProvider, MasterKeys};
+pub use wrapped::{Answer, WrappedKey};
 
 #[cfg(test)]
 mod tests;

@@ -1,10 +1,28 @@
-//! The source of master keys. A file is the only one so far; a key service would be another.
+//! The source of master keys. A file is the only one; Vault's answers for its wrapped keys are passed in.
 
 use std::fmt;
 use std::sync::Arc;
 
+use super::wrapped::{Answer, WrappedKey};
+
 /// The size of every key in bytes.
 pub(crate) const KEY_BYTES: usize = 32;
+
+/// The reason why a data key cannot be unwrapped.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum KeyError {
+    /// The master key is not in the file, or is not the one that has wrapped the data key.
+    Lost(String),
+    /// Vault has not given the master key, and may do so later. This says nothing about the stored data.
+    Unavailable(String),
+}
+
+impl fmt::Display for KeyError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (Self::Lost(why) | Self::Unavailable(why)) = self;
+        f.write_str(why)
+    }
+}
 
 /// Wraps data keys with master keys, which never leave it. Errors are texts for the operator, without secrets.
 ///
@@ -25,7 +43,7 @@ pub trait KeyProvider: Send + Sync + fmt::Debug {
         master: &str,
         context: &str,
         wrapped: &[u8],
-    ) -> Result<[u8; KEY_BYTES], String>;
+    ) -> Result<[u8; KEY_BYTES], KeyError>;
 
     /// Counts the changes of the master keys. A data key that was unwrapped before the last one may not be used any
     /// more.
@@ -33,6 +51,15 @@ pub trait KeyProvider: Send + Sync + fmt::Debug {
 
     /// Checks for changed master keys. Called every second, on a thread that may block.
     fn look(&self);
+
+    /// The master keys that Vault wraps.
+    fn wrapped(&self) -> Vec<WrappedKey>;
+
+    /// Applies Vault's answer for a key, unless its line has changed since.
+    fn take_answer(&self, asked: &WrappedKey, answer: Answer);
+
+    /// Whether this master key is wrapped, and Vault has not given it.
+    fn is_unavailable(&self, master: &str) -> bool;
 }
 
 /// The master keys of a node. By default it has none.
@@ -67,8 +94,8 @@ impl MasterKeys {
         master: &str,
         context: &str,
         wrapped: &[u8],
-    ) -> Result<[u8; KEY_BYTES], String> {
-        self.provider()?.unwrap(master, context, wrapped)
+    ) -> Result<[u8; KEY_BYTES], KeyError> {
+        self.provider().map_err(KeyError::Lost)?.unwrap(master, context, wrapped)
     }
 
     /// Wraps a data key with another master key.
@@ -78,12 +105,29 @@ impl MasterKeys {
         context: &str,
         wrapped: &[u8],
     ) -> Result<Vec<u8>, String> {
-        self.wrap(to, context, &self.unwrap(from, context, wrapped)?)
+        let key = self.unwrap(from, context, wrapped).map_err(|error| error.to_string())?;
+        self.wrap(to, context, &key)
     }
 
     /// See [`KeyProvider::changes`].
     pub fn changes(&self) -> u64 {
         self.0.as_ref().map_or(0, |provider| provider.changes())
+    }
+
+    /// See [`KeyProvider::wrapped`].
+    pub fn wrapped(&self) -> Vec<WrappedKey> {
+        self.0.as_ref().map(|provider| provider.wrapped()).unwrap_or_default()
+    }
+
+    /// Applies Vault's answers, one for each key of `asked`.
+    pub fn take_answers(&self, asked: &[WrappedKey], answers: Vec<Answer>) {
+        let Some(provider) = &self.0 else { return };
+        asked.iter().zip(answers).for_each(|(key, answer)| provider.take_answer(key, answer));
+    }
+
+    /// See [`KeyProvider::is_unavailable`].
+    pub fn is_unavailable(&self, master: &str) -> bool {
+        self.0.as_ref().is_some_and(|provider| provider.is_unavailable(master))
     }
 
     /// See [`KeyProvider::look`].

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 
-use super::key_file::parse;
+use super::key_file::{Line, parse};
 use super::*;
 use vltava_protocol::wire::records::{Batch, BatchBuilder, BatchHeader, ControlType, EndTxnMarker};
 
@@ -91,7 +91,8 @@ fn key_files_are_parsed_in_all_common_notations() {
     for bytes in [text.as_bytes(), &[b"\xef\xbb\xbf", text.as_bytes()].concat(), &utf16] {
         let keys = parse(bytes).unwrap();
         assert_eq!(keys.keys().collect::<Vec<_>>(), ["one", "three", "two"]);
-        assert_eq!((keys["one"][31], keys["two"][31], keys["two"]), (31, 16, keys["three"]));
+        let (Line::Plain(one), Line::Plain(two)) = (&keys["one"], &keys["two"]) else { panic!() };
+        assert_eq!((one[31], two[31], &keys["two"]), (31, 16, &keys["three"]));
     }
     assert_eq!(parse(b""), Ok(Default::default()));
     for (text, says) in [("a = secret", "a is not a key"), ("a =", "a is not a key")] {
@@ -126,7 +127,7 @@ fn data_keys_unwrap_only_with_their_master_key_and_context() {
     DataKey::create(&keys, &Arc::from("three"), 8, "t-0").unwrap();
     fs::write(&path, TWO).unwrap();
     (0..2).for_each(|_| keys.look());
-    let why = DataKey::open(&keys, &one, 7, "t-0", &wrapped).unwrap_err();
+    let why = DataKey::open(&keys, &one, 7, "t-0", &wrapped).unwrap_err().to_string();
     assert!(why.starts_with("there is no master key one in "), "{why}");
     let last = DataKey::open(&keys, &two, 7, "t-0", &rewrapped).unwrap();
     assert_eq!(opened(&last, &batch), Some(marker()));

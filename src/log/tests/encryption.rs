@@ -387,3 +387,30 @@ fn damage_never_removes_a_data_key() {
     };
     assert_eq!(lines(&files.read(&keys).unwrap()), lines(&before));
 }
+
+#[test]
+fn a_key_that_vault_does_not_give_is_never_damage() {
+    use vltava_config::vault::Failure;
+    let (files, mut log) = new_log(settings(Some("one")));
+    let keys = MasterKeys::of(master_keys());
+    let answer = |answer| keys.take_answers(&keys.wrapped(), vec![answer]);
+    write(&mut log, 4);
+    // The key stays while it is being wrapped, during an outage, and if Vault answers with another one.
+    master_keys().replace("one = vault:v1:AAAA");
+    for said in [Err(Failure::Unknown("away".to_owned())), Ok(vec![1; 32]), Ok(vec![9; 32])] {
+        answer(said);
+        assert_eq!(count(&log, 0), 4);
+    }
+    answer(Err(Failure::Refused("withdrawn".to_owned())));
+    assert_eq!(append(&mut log, secret(b"a")).unwrap_err().code, ErrorCode::KafkaStorageError);
+    // Recovery and the maintenance of data keys remove nothing meanwhile.
+    log.abandon();
+    let mut log = open(&files, settings(Some("one")));
+    tend(&mut log);
+    let slices = log.view().read(0, 700, true, Offset::MAX).unwrap().slices;
+    assert_eq!(code(decrypt(slices)), ErrorCode::KafkaStorageError);
+    answer(Ok(vec![1; 32]));
+    write(&mut log, 1);
+    assert_eq!(count(&log, 0), 5);
+    master_keys().replace(KEYS);
+}

@@ -103,8 +103,9 @@ impl RecordsSlice {
     }
 }
 
-/// Decrypts the slices of a read that need it, up to the first batch that cannot be decrypted. Errors: `Io`; `Corrupt`
-/// if that is the first batch of all. Waits for the disk.
+/// Decrypts the slices of a read that need it, up to the first batch that cannot be decrypted. Errors: `Io`; `Corrupt`,
+/// or `KAFKA_STORAGE_ERROR` for a key that Vault has not given, if that is the first batch of all.
+/// Waits for the disk.
 pub fn decrypt(slices: Vec<RecordsSlice>) -> Result<Vec<RecordsSlice>, Error> {
     let mut plain = Vec::with_capacity(slices.len());
     for slice in slices {
@@ -122,7 +123,7 @@ pub fn decrypt(slices: Vec<RecordsSlice>) -> Result<Vec<RecordsSlice>, Error> {
         match decrypted {
             Ok(()) => {}
             // Return the batches so far; the next read begins with the undecryptable one, and gets the error.
-            Err(Error::Corrupt(_)) if has_some => break,
+            Err(Error::Corrupt(_) | Error::Api(_)) if has_some => break,
             Err(error) => return Err(error),
         }
     }

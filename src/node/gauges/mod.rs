@@ -24,6 +24,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use crate::parts::NodeParts;
+use crate::wiring::master_keys;
 use vltava_groups::request::{GroupReply, GroupRequest};
 use vltava_log::manager::LogManager;
 use vltava_metrics::{Family, Found, Metrics, Page, Sample};
@@ -54,6 +55,7 @@ pub(super) fn install(metrics: &Metrics, parts: &Arc<NodeParts>) {
     metrics.on_scrape(reading(parts, move |parts| threads.families(parts.clock.monotonic())));
     metrics.on_scrape(reading(parts, node));
     metrics.on_scrape(reading(parts, healer::families));
+    metrics.on_scrape(reading(parts, master_keys::families));
     metrics.on_scrape(reading(parts, |parts| Registry::of(parts.context.clone()).families()));
     metrics
         .on_scrape(reading(parts, |parts| share_partitions::page(&parts.context.share_partitions)));

@@ -201,7 +201,12 @@ fn the_page_has_the_series_of_a_node() {
         // Free disk space is read from the operating system, even if the files are in memory.
         let (disk, keys) = (tempfile::tempdir().expect("a folder"), certificate("node.pem"));
         let bucket = disk.path().to_str().expect("a plain path");
+        let master_keys = tempfile::NamedTempFile::new().expect("a file");
+        std::fs::write(master_keys.path(), "k = vault:v1:AAAA").expect("written");
         let settings = [
+            ("encryption.keys.location", master_keys.path().to_str().expect("a plain path")),
+            // No URL, so that nothing is asked, whatever VAULT_ADDR says.
+            ("vault.address", "nowhere"),
             ("rsm.config.storage.root", bucket),
             ("log.dirs", disk.path().to_str().expect("a plain path")),
             ("listeners", "PLAINTEXT://127.0.0.1:0,SSL://127.0.0.1:0,CONTROLLER://127.0.0.1:0"),

@@ -12,6 +12,7 @@ pub(crate) mod groups;
 pub(crate) mod healer;
 mod http;
 pub(crate) mod listeners;
+pub(crate) mod master_keys;
 pub(crate) mod metrics;
 pub(crate) mod mirrors;
 pub(crate) mod publisher;

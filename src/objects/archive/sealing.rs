@@ -14,7 +14,7 @@ use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 
 use super::rsa::KeyPair;
 use super::{Error, damaged};
-use vltava_log::encryption::MasterKeys;
+use vltava_log::encryption::{KeyError, MasterKeys};
 use vltava_protocol::encoding;
 use vltava_protocol::random::entropy;
 
@@ -133,7 +133,8 @@ impl KeyRing {
         self.open(wrapped, masters).map(|(key, aad)| DataKey::new(&key, aad))
     }
 
-    /// Unwraps a data key and its AAD. Without its master key, a remote segment counts as damaged, like a local one.
+    /// Unwraps a data key and its AAD. Without its master key, a remote segment counts as damaged, like a local one,
+    /// unless Vault may still give that key.
     fn open(&self, wrapped: &Wrapped, masters: &MasterKeys) -> Result<([u8; 32], Vec<u8>), Error> {
         let parts = wrapped.data_key.split_once(':').and_then(|(id, key)| {
             let id = if wrapped.master.is_some() { id.strip_suffix(SPLIT)? } else { id };
@@ -153,7 +154,10 @@ impl KeyRing {
         let Some((name, share)) = &wrapped.master else { return Ok((key, aad)) };
         let is_name = name.len() <= 1_024 && !name.contains(char::is_control);
         let share = STANDARD.decode(share).ok().filter(|_| is_name).ok_or_else(invalid)?;
-        let share = masters.unwrap(name, &wrapped.aad, &share).map_err(damaged)?;
+        let share = masters.unwrap(name, &wrapped.aad, &share).map_err(|error| match error {
+            KeyError::Lost(why) => damaged(why),
+            KeyError::Unavailable(why) => Error::Unavailable(why),
+        })?;
         Ok((xor(key, share), aad))
     }
 }

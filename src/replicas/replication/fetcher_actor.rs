@@ -320,7 +320,7 @@ async fn work(spec: Rc<FetcherSpec>, counts: Arc<FetcherCounts>, job: Job) -> Do
         let result = Err(Failure::Refused(ErrorCode::UnknownTopicOrPartition));
         return Done::Job { id, epoch, result, pause: 0 };
     };
-    if replica.stays_away() {
+    if replica.stays_away() || matches!(task, Task::Locate) && lacks_master_key(&spec, &replica) {
         let result = Err(Failure::Refused(ErrorCode::KafkaStorageError));
         return Done::Job { id, epoch, result, pause: 0 };
     }
@@ -344,6 +344,14 @@ async fn work(spec: Rc<FetcherSpec>, counts: Arc<FetcherCounts>, job: Job) -> Do
         _ => 0,
     };
     Done::Job { id, epoch, result, pause }
+}
+
+/// Whether Vault has not given the topic's master key. Such a replica must not fetch: in an idle partition it would
+/// join the in-sync set, and then take the leadership from one that has the key.
+fn lacks_master_key(spec: &FetcherSpec, replica: &Replica) -> bool {
+    let settings = replica.settings();
+    let master = settings.log.encryption_key.as_ref();
+    master.is_some_and(|master| spec.logs.master_keys().is_unavailable(master))
 }
 
 /// How long the replica must pause after `bytes` of records, to keep to the quota.

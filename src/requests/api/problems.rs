@@ -38,12 +38,14 @@ pub fn all(context: &Context) -> Vec<String> {
     find(context, |_| true)
 }
 
-/// The problems that DescribeLogDirs has no field for. Tiered storage problems are listed only here: an unavailable
-/// object store must not take all brokers out of service at once.
+/// The problems that DescribeLogDirs has no field for. Those of tiered storage and of Vault are listed only here: a
+/// service that is away must not take all brokers out of service at once.
 pub(super) fn beside_log_dirs(context: &Context) -> Vec<String> {
     let listed = context.config.load().log_dirs();
     let mut problems = find(context, |dir| listed.iter().all(|path| path != dir.path()));
     problems.extend(of_tiered_storage(context));
+    let wrapped = context.logs.iter().flat_map(|logs| logs.master_keys().wrapped());
+    problems.extend(wrapped.filter_map(|key| key.problem_line()).take(NAMED_MAX));
     problems
 }
 

@@ -7,6 +7,7 @@ pub(super) mod command;
 pub(super) mod drain;
 pub(super) mod kubernetes;
 pub(super) mod link;
+pub(super) mod master_keys;
 pub(super) mod mirrors;
 pub(super) mod progress;
 pub(super) mod rebalance;

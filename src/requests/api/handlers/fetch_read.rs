@@ -281,7 +281,12 @@ pub(in crate::api) async fn decrypted(mut reads: Vec<Read>) -> Vec<Read> {
         match decrypted.unwrap_or_else(|_| Err(ErrorCode::UnknownServerError.into())) {
             Ok(slices) => read.slices = slices,
             Err(error) => {
-                tracing::error!(%error, "the log cannot be read");
+                // A key that Vault has not given is reported once, and not for each retry of each client.
+                match error.code() == ErrorCode::KafkaStorageError && matches!(error, Error::Api(_))
+                {
+                    true => tracing::debug!(%error, "the log cannot be read"),
+                    false => tracing::error!(%error, "the log cannot be read"),
+                }
                 let traffic = read.traffic.take();
                 *read = Read::failed(read.data.partition_index, error.code());
                 read.traffic = traffic;

@@ -3,16 +3,16 @@
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
-use std::sync::Arc;
 
 use super::options::number;
 use super::{
     Dump, Failure, absolute, base_offset, complain, decoders, exception, file_name, number_in_name,
     refused,
 };
+use crate::own::master_keys::{self, vault_settings};
 use crate::own::progress::Progress;
 use vltava_log::data_keys::KeyReader;
-use vltava_log::encryption::{KeyFile, MasterKeys, is_encrypted};
+use vltava_log::encryption::{MasterKeys, is_encrypted};
 use vltava_log::reference::{Reference, is_reference};
 use vltava_protocol::wire::records::{
     Batch, BatchHeader, ControlType, EndTxnMarker, Record, RecordsError,
@@ -149,11 +149,12 @@ impl Dump<'_> {
     /// The data keys beside `file`, if the options name the master keys.
     fn keys(&self, file: &Path) -> Result<Option<KeyReader>, Failure> {
         let Some(path) = &self.options.encryption_keys else { return Ok(None) };
-        let masters = KeyFile::open(Path::new(path));
+        let masters =
+            master_keys::open(path, || vault_settings(self.options.vault_config.as_deref()));
         let masters = masters.map_err(|why| exception("java.io.IOException", why))?;
         let file = absolute(file);
         let dir = Path::new(&file).parent().unwrap_or(Path::new("/"));
-        Ok(KeyReader::open(dir, MasterKeys::of(Arc::new(masters))))
+        Ok(KeyReader::open(dir, MasterKeys::of(masters)))
     }
 
     fn head(&mut self, file: &Path) -> Result<(), Failure> {

@@ -26,6 +26,8 @@ pub(super) struct Options {
     pub(super) decoder: Decoder,
     /// The file with the master keys of encrypted records. Vltava's own option, which the usage does not list.
     pub(super) encryption_keys: Option<String>,
+    /// The file with the settings for Vault. Vltava's own option too.
+    pub(super) vault_config: Option<String>,
     /// A decoder class that is not Kafka's own.
     pub(super) foreign_class: Option<String>,
 }
@@ -60,7 +62,9 @@ fn takes(name: &str) -> Option<Takes> {
         | "transaction-log-decoder"
         | "verify-index-only"
         | "version" => Takes::Nothing,
-        "encryption-keys" | "files" | "max-bytes" | "max-message-size" => Takes::Something,
+        "encryption-keys" | "files" | "max-bytes" | "max-message-size" | "vault-config" => {
+            Takes::Something
+        }
         "key-decoder-class" | "value-decoder-class" => Takes::Perhaps,
         _ => return None,
     })
@@ -105,6 +109,7 @@ pub(super) fn parse(args: &[String]) -> Result<Asked, String> {
         max_bytes: value("max-bytes"),
         decoder,
         encryption_keys: value("encryption-keys"),
+        vault_config: value("vault-config"),
         foreign_class: classes
             .iter()
             .filter_map(|name| value(name))

@@ -1,22 +1,22 @@
 //! The backup files of an encrypted topic. Each has its own data key, wrapped by the topic's master key, and its
 //! batches have the same form as in a log. So destroying the master key makes them unreadable too.
 
-use std::path::Path;
-use std::sync::Arc;
-
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
 use super::manifest::{File, FileKey};
+use crate::argparse::Parsed;
 use crate::options::Exception;
+use crate::own::master_keys::{self, vault_settings};
 use crate::tool::terse;
-use vltava_log::encryption::{DataKey, KeyFile, MasterKeys, Nonces};
+use vltava_log::encryption::{DataKey, MasterKeys, Nonces};
 use vltava_protocol::wire::records::{BatchHeader, split};
 
 /// The master keys in the file of `--encryption-keys`, if there is one.
-pub(super) fn master_keys(path: Option<&str>) -> Result<Option<MasterKeys>, Exception> {
-    let file = path.map(|path| KeyFile::open(Path::new(path))).transpose().map_err(terse)?;
-    Ok(file.map(|file| MasterKeys::of(Arc::new(file))))
+pub(super) fn master_keys(parsed: &Parsed) -> Result<Option<MasterKeys>, Exception> {
+    let Some(path) = parsed.value("encryption-keys") else { return Ok(None) };
+    let file = master_keys::open(path, || vault_settings(parsed.value("vault-config")));
+    Ok(Some(MasterKeys::of(file.map_err(terse)?)))
 }
 
 /// The stored form of the batches for the file `name`, and its key.
@@ -40,7 +40,8 @@ pub(super) fn key_of(file: &File, keys: Option<&MasterKeys>) -> Result<Option<Da
     let wrong = |why: String| terse(format!("{} is encrypted with {master}: {why}", file.name));
     let keys = keys.ok_or_else(|| wrong("give --encryption-keys".to_owned()))?;
     let wrapped = STANDARD.decode(wrapped).map_err(|error| wrong(error.to_string()))?;
-    DataKey::open(keys, &master.as_str().into(), 0, &file.name, &wrapped).map(Some).map_err(wrong)
+    let key = DataKey::open(keys, &master.as_str().into(), 0, &file.name, &wrapped);
+    key.map(Some).map_err(|error| wrong(error.to_string()))
 }
 
 /// The plain batches of a file with these bytes.

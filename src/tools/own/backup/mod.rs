@@ -70,7 +70,7 @@ pub(crate) fn run_restore(args: &[String]) -> i32 {
 
 async fn backup(place: &Place, parsed: &Parsed) -> Result<(), Exception> {
     let mut cluster = tool::cluster_of(parsed, parsed.value("command-config"))?;
-    let keys = encrypted::master_keys(parsed.value("encryption-keys"))?;
+    let keys = encrypted::master_keys(parsed)?;
     let order = Order::new(parsed.value("topics"), keys, Clock::System.now())?;
     let mut tell = |line: String| say(&format!("{line}\n"));
     let saved = save::save(&mut cluster, place, &order, &mut tell).await?;
@@ -118,7 +118,7 @@ async fn restore(parsed: &Parsed) -> Result<(), Exception> {
         topics: parsed.value("topics").map(IncludeList::new).transpose()?,
         replication_factor: factor.transpose()?,
         keeps_retention: parsed.has("keep-retention"),
-        keys: encrypted::master_keys(parsed.value("encryption-keys"))?,
+        keys: encrypted::master_keys(parsed)?,
         now: Clock::System.now(),
     };
     let place = Place::new(parsed.value("from").unwrap_or_default(), false)?;

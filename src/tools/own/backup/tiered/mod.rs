@@ -35,7 +35,7 @@ use vltava_client::Cluster;
 use vltava_client::offsets::{LATEST, list_offset};
 use vltava_config::{Sources, master_key, parse_list};
 use vltava_log::cache::Limits;
-use vltava_log::encryption::{KeyFile, MasterKeys};
+use vltava_log::encryption::MasterKeys;
 use vltava_log::files::disk::Disk;
 use vltava_log::manager::LogManager;
 use vltava_log::names::Directory;
@@ -137,8 +137,8 @@ fn key_for_records<'a>(
 fn master_keys(settings: &BTreeMap<String, String>) -> Result<MasterKeys, Failure> {
     let lack = || Failure::new(format!("the settings lack {KEYS_LOCATION}"));
     let path = settings.get(KEYS_LOCATION).ok_or_else(lack)?;
-    let keys = KeyFile::open(Path::new(path.trim())).map_err(Failure::new)?;
-    Ok(MasterKeys::of(Arc::new(keys)))
+    let keys = crate::own::master_keys::open(path.trim(), || Ok(settings.clone()));
+    Ok(MasterKeys::of(keys.map_err(Failure::new)?))
 }
 
 fn open(settings: &BTreeMap<String, String>) -> Result<Archive, Failure> {

@@ -73,8 +73,8 @@ impl Written {
 
     /// The directories of the node, as far as they are known before its process is found.
     pub(crate) fn log_dirs(&self) -> Vec<PathBuf> {
-        let resolved = self.sources(own_variables()).settings().ok();
-        let settings = resolved.as_ref().map_or(&self.settings, |(settings, _)| settings);
+        let resolved = self.sources(own_variables()).settings_without_vault().ok();
+        let settings = resolved.as_ref().unwrap_or(&self.settings);
         let lists = DIRECTORIES.iter().filter_map(|key| settings.get(*key));
         lists.flat_map(|list| parse_list(list)).map(PathBuf::from).collect()
     }
@@ -244,6 +244,9 @@ fn resolve(
         }
         let next = match why.contains("service account") || why.contains("API server") {
             true => "run the check in the node's own pod, whose role must allow it to read this",
+            false if rest.starts_with("vault:") => {
+                "look at Vault and the settings vault.*: see docs/vault.md"
+            }
             false => {
                 "correct the reference, or put the value into a file and name it by ${file:PATH:KEY}"
             }

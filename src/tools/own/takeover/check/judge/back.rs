@@ -45,6 +45,16 @@ pub(crate) fn of_file(settings: &Settings, findings: &mut Findings) {
             next,
         );
     }
+    let from_vault = settings.iter().filter(|(_, value)| value.contains("${vault:"));
+    let names: Vec<_> = from_vault.map(|(name, _)| name).collect();
+    if !names.is_empty() && !settings.contains_key("config.providers.vault.class") {
+        findings.obstacle(
+            "provider",
+            list(names),
+            "Kafka does not ask Vault, and would take the reference itself as the value",
+            "have Vault's agent write the secrets to a file, and name it by ${file:PATH:KEY}",
+        );
+    }
 }
 
 /// Reports the settings of a broker that only Vltava has. `owner` is appended to the key in the finding.

@@ -230,7 +230,7 @@ fn providers(settings: &Settings, findings: &mut Findings) {
         let key = format!("config.providers.{provider}.class");
         if resolve_references(&mut trial, &BTreeMap::new()).is_err_and(|why| why.contains(&key)) {
             let class = settings.get(&key).cloned().unwrap_or_default();
-            let next = "remove it from config.providers: Vltava reads files, directories, variables, Secrets and ConfigMaps";
+            let next = "remove it from config.providers: Vltava reads files, directories, variables, Secrets, ConfigMaps and, by the settings vault.*, Vault";
             findings.obstacle(
                 "plug-in",
                 key,

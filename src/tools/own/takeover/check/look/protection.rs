@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
+use crate::own::master_keys;
 use crate::user_file;
 use vltava_config::Config;
-use vltava_log::encryption::KeyFile;
+use vltava_log::encryption::{KeyFile, MasterKeys, WrappedKey};
 use vltava_log::files::disk::Disk;
 use vltava_objects::archive::{self, Archive, Dependencies};
 use vltava_protocol::clock::Clock;
@@ -41,11 +42,26 @@ pub(crate) fn look(config: &Config) -> Protection {
     if let Err(why) = Outbound::load(config) {
         found.errors.entry(why).or_default().push("connections to other nodes".to_owned());
     }
-    let keys = config.encryption_keys_location();
-    if let Some(Err(why)) = (!keys.is_empty()).then(|| KeyFile::open(Path::new(keys))) {
+    for why in problems_of_keys(config) {
         found.errors.entry(why).or_default().push("encryption.keys.location".to_owned());
     }
     found
+}
+
+/// The problems of the key file, and of the master keys that a broker would not get from Vault.
+fn problems_of_keys(config: &Config) -> Vec<String> {
+    let path = config.encryption_keys_location();
+    let settings = || Ok(config.originals().clone());
+    match path {
+        "" => Vec::new(),
+        _ if !config.is_broker() => KeyFile::open(Path::new(path)).err().into_iter().collect(),
+        _ => match master_keys::open(path, settings) {
+            Ok(file) => {
+                MasterKeys::of(file).wrapped().iter().filter_map(WrappedKey::problem_line).collect()
+            }
+            Err(why) => vec![why],
+        },
+    }
 }
 
 /// The reason why remote storage with valid settings cannot be opened, such as a wrong key. Sends no request.

@@ -1,0 +1,180 @@
+//! The settings `vault.*`: where HashiCorp Vault is, and how to log in. The client is `network::vault`.
+//!
+//! They come only from a node's file, its variables and its command line. No dynamic setting counts, so a client can
+//! neither send the node's login elsewhere nor have it read another secret.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use crate::keys::{self, Fallback};
+
+/// The prefix of the settings.
+pub const PREFIX: &str = "vault.";
+
+/// The reason why Vault has not given what it was asked for.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Failure {
+    /// Vault has said no. A key that it gave earlier must not be used any more.
+    Refused(String),
+    /// Vault's decision is unknown: it is away, sealed, or cannot be asked.
+    Unknown(String),
+}
+
+impl fmt::Display for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (Self::Refused(why) | Self::Unknown(why)) = self;
+        f.write_str(why)
+    }
+}
+
+/// A secret for the login.
+#[derive(Clone, PartialEq, Eq)]
+pub enum Credential {
+    /// The secret itself.
+    Text(String),
+    /// A file with the secret. It is read again for each login, because another program may renew it.
+    File(PathBuf),
+}
+
+/// The way to get a token.
+#[derive(Clone, PartialEq, Eq)]
+pub enum Login {
+    /// The credential is the token.
+    Token,
+    /// AppRole, with this role id. The credential is the secret id.
+    AppRole(String),
+    /// Kubernetes, with this role. The credential is the token of the pod's service account.
+    Kubernetes(String),
+}
+
+/// The checked settings. They have secrets, so they are never shown.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Settings {
+    /// Vault's URL.
+    pub address: String,
+    /// The namespace of all requests.
+    pub namespace: Option<String>,
+    /// The file with the authorities of Vault's certificate; none for the system's.
+    pub authorities: Option<String>,
+    /// The way to get a token.
+    pub login: Login,
+    /// The secret for the login.
+    pub credential: Credential,
+    /// The path of the login method, below `auth/`.
+    pub login_path: String,
+    /// The path of the transit engine.
+    pub transit_path: String,
+    /// The transit key that wraps master keys.
+    pub transit_key: String,
+    /// How long the reading of a secret is retried.
+    pub retry_time: Duration,
+}
+
+impl Settings {
+    /// Reads the settings. `variable` gives the variables of Vault's own tools, which count where a setting is missing.
+    pub fn read(
+        settings: &BTreeMap<String, String>,
+        variable: &dyn Fn(&str) -> Option<String>,
+    ) -> Result<Self, String> {
+        let filled = |text: &str| Some(text.trim().to_owned()).filter(|text| !text.is_empty());
+        let get = |name: &str| {
+            settings.get(name).and_then(|text| filled(text)).or_else(|| filled(default(name)))
+        };
+        let variable = |name: &str| filled(&variable(name)?);
+        let address = get("vault.address").or_else(|| variable("VAULT_ADDR"));
+        let address = address.ok_or("neither vault.address nor VAULT_ADDR says where Vault is")?;
+        let (login, credential) = login(&get, variable("VAULT_TOKEN"))?;
+        let method = if matches!(login, Login::AppRole(_)) { "approle" } else { "kubernetes" };
+        let login_path = get("vault.auth.path").unwrap_or_else(|| method.to_owned());
+        let login_path = login_path.trim_matches('/');
+        let retry_ms = get("vault.retry.timeout.ms").and_then(|text| text.parse::<u32>().ok());
+        let retry_ms = retry_ms.ok_or("vault.retry.timeout.ms must be a number from 0 on")?;
+        Ok(Self {
+            address,
+            namespace: get("vault.namespace").or_else(|| variable("VAULT_NAMESPACE")),
+            authorities: get("vault.ca.file").or_else(|| variable("VAULT_CACERT")),
+            login,
+            credential,
+            login_path: login_path.strip_prefix("auth/").unwrap_or(login_path).to_owned(),
+            transit_path: get("vault.transit.path").unwrap_or_default(),
+            transit_key: get("vault.transit.key").unwrap_or_default(),
+            retry_time: Duration::from_millis(retry_ms.into()),
+        })
+    }
+}
+
+fn default(name: &str) -> &'static str {
+    match keys::find_setting(name).map(|key| key.default) {
+        Some(Fallback::Value(text)) => text,
+        _ => "",
+    }
+}
+
+/// The one login that the settings choose; without any, `token`.
+fn login(
+    get: &dyn Fn(&str) -> Option<String>,
+    token: Option<String>,
+) -> Result<(Login, Credential), String> {
+    const WAYS: &str = "vault.token.file, vault.approle.role.id and vault.kubernetes.role";
+    match (get("vault.token.file"), get("vault.approle.role.id"), get("vault.kubernetes.role")) {
+        (Some(file), None, None) => Ok((Login::Token, Credential::File(file.into()))),
+        (None, Some(role), None) => {
+            match (get("vault.approle.secret.id"), get("vault.approle.secret.id.file")) {
+                (Some(text), None) => Ok((Login::AppRole(role), Credential::Text(text))),
+                (None, Some(file)) => Ok((Login::AppRole(role), Credential::File(file.into()))),
+                _ => {
+                    Err("set one of vault.approle.secret.id and vault.approle.secret.id.file"
+                        .into())
+                }
+            }
+        }
+        (None, None, Some(role)) => {
+            let file = get("vault.kubernetes.token.file").unwrap_or_default();
+            Ok((Login::Kubernetes(role), Credential::File(file.into())))
+        }
+        (None, None, None) => match token {
+            Some(token) => Ok((Login::Token, Credential::Text(token))),
+            None => Err(format!("there is no login to Vault: set VAULT_TOKEN, or one of {WAYS}")),
+        },
+        _ => Err(format!("only one of {WAYS} may be set")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read(settings: &str, variables: &str) -> Result<Settings, String> {
+        let map = |text: &str| -> BTreeMap<String, String> {
+            let pairs = text.split_whitespace().filter_map(|pair| pair.split_once('='));
+            pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
+        };
+        let variables = map(variables);
+        Settings::read(&map(settings), &|name| variables.get(name).cloned())
+    }
+
+    #[test]
+    fn settings_win_over_variables_and_there_is_no_default_address() {
+        let variables = "VAULT_ADDR=https://b VAULT_TOKEN=t VAULT_NAMESPACE=n";
+        let found = read("vault.address=https://a vault.kubernetes.role=r", variables).unwrap();
+        assert_eq!((&*found.address, &*found.login_path), ("https://a", "kubernetes"));
+        assert_eq!((found.namespace.as_deref(), &*found.transit_key), (Some("n"), "vltava"));
+        assert!(found.login == Login::Kubernetes("r".to_owned()));
+        assert!(read("", variables).unwrap().credential == Credential::Text("t".to_owned()));
+        assert!(read("vault.token.file=/t", "").is_err_and(|why| why.contains("VAULT_ADDR")));
+    }
+
+    #[test]
+    fn exactly_one_whole_login_is_needed() {
+        for (settings, says) in [
+            ("", "there is no login"),
+            ("vault.token.file=/t vault.kubernetes.role=r", "only one of"),
+            ("vault.approle.role.id=r", "vault.approle.secret.id.file"),
+        ] {
+            let found = read(settings, "VAULT_ADDR=https://b");
+            assert!(found.is_err_and(|why| why.contains(says)), "{settings}");
+        }
+    }
+}

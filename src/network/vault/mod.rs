@@ -1,0 +1,160 @@
+//! A client of HashiCorp Vault: secrets of KV version 2 for settings, and the transit engine for master keys.
+//!
+//! `session` logs in and sends requests. The address is only ever that of the settings or of `VAULT_ADDR`, and no
+//! redirection is followed. No error has a token, a secret or a key.
+
+mod session;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use parking_lot::Mutex;
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep};
+
+use session::{Answer, Session};
+use vltava_config::vault::{Failure, Settings};
+use vltava_protocol::backoff::Backoff;
+
+/// The pauses between attempts to read a secret.
+const BACKOFF: Backoff = Backoff::new(200, 2_000);
+
+type Map = BTreeMap<String, String>;
+
+/// One Vault, with the token of this process.
+pub struct Vault {
+    session: Session,
+    /// Whether the retries for a secret have run out. Checks go on after an error, and must not wait at each reference.
+    has_given_up: AtomicBool,
+}
+
+impl Vault {
+    /// The Vault of a node's settings and of the variables of this process. Sends no request.
+    pub fn of(settings: &Map) -> Result<Arc<Self>, String> {
+        // Settings and master keys share one login: a secret id may be good for a single use.
+        static LAST: Mutex<Option<Arc<Vault>>> = Mutex::new(None);
+        let settings = Settings::read(settings, &|name| std::env::var(name).ok())?;
+        let mut last = LAST.lock();
+        if let Some(last) = last.as_ref().filter(|last| last.session.settings == settings) {
+            return Ok(last.clone());
+        }
+        let vault = Self { session: Session::new(settings)?, has_given_up: false.into() };
+        Ok(last.insert(Arc::new(vault)).clone())
+    }
+
+    /// Renews the token if half of its time has passed.
+    pub async fn renew_token(&self) {
+        self.session.renew().await;
+    }
+
+    /// Wraps a key with the newest version of the transit key.
+    pub async fn wrap_key(&self, key: &[u8]) -> Result<String, Failure> {
+        let answer = self.transit("encrypt", json!({"plaintext": STANDARD.encode(key)})).await?;
+        let text = answer.text("/data/ciphertext")?;
+        Ok(text.to_owned())
+    }
+
+    async fn transit(&self, verb: &str, body: Value) -> Result<Answer, Failure> {
+        let Settings { transit_path, transit_key, .. } = &self.session.settings;
+        let path = format!("{}/{verb}/{transit_key}", transit_path.trim_matches('/'));
+        self.session.call(&path, Some(&body)).await
+    }
+
+    /// The values of a secret. `path` is that of Vault's command line, or that of its API, with `/data/`.
+    async fn secret(&self, path: &str) -> Result<Map, Failure> {
+        let path = path.trim_matches('/');
+        let path =
+            if path.contains("/data/") { path.to_owned() } else { self.in_api(path).await? };
+        let answer = self.session.call(&path, None).await?;
+        if answer.status == 404 {
+            return Err(Failure::Refused(format!("Vault has no secret at {path}")));
+        }
+        let values = answer.body()?.pointer("/data/data").and_then(Value::as_object);
+        let values = values.ok_or_else(|| not_kv(&path))?;
+        let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+        let given = values.iter().filter(|(_, value)| !value.is_null());
+        Ok(given.map(|(key, value)| (key.clone(), text(value))).collect())
+    }
+
+    /// The path with `data` after that of its engine, which may have several parts.
+    async fn in_api(&self, path: &str) -> Result<String, Failure> {
+        // Vault answers this for every token with any right in the engine.
+        let answer = self.session.call(&format!("sys/internal/ui/mounts/{path}"), None).await?;
+        if answer.status == 403 {
+            return Err(Failure::Refused(format!(
+                "Vault has no engine at {path}, or the token may not use it"
+            )));
+        }
+        let engine = answer.text("/data/path")?;
+        let is_kv = answer.text("/data/options/version").is_ok_and(|version| version == "2");
+        match path.strip_prefix(engine).filter(|_| is_kv) {
+            Some(rest) => Ok(format!("{engine}data/{rest}")),
+            None => Err(not_kv(path)),
+        }
+    }
+}
+
+fn not_kv(path: &str) -> Failure {
+    Failure::Refused(format!("{path} is not a secret of the engine KV, version 2"))
+}
+
+/// Reads the secret of a reference `${vault:PATH:KEY}`, and retries for a while if Vault is away. Blocks the thread.
+pub fn read_secret(settings: &Map, path: &str) -> Result<Map, String> {
+    let vault = Vault::of(settings)?;
+    wait_for(async {
+        let (deadline, mut backoff) = (Instant::now() + vault.session.settings.retry_time, BACKOFF);
+        loop {
+            let why = match vault.secret(path).await {
+                Err(Failure::Unknown(why)) => why,
+                decided => return decided.map_err(|refusal| refusal.to_string()),
+            };
+            let pause = backoff.next_delay();
+            if Instant::now() + pause > deadline || vault.has_given_up.load(Ordering::Relaxed) {
+                vault.has_given_up.store(true, Ordering::Relaxed);
+                return Err(why);
+            }
+            sleep(pause).await;
+        }
+    })
+}
+
+/// Asks the Vault of `settings` once for the key in each of these texts, such as `vault:v1:…`.
+pub async fn unwrap_keys(settings: &Map, texts: &[String]) -> Vec<Result<Vec<u8>, Failure>> {
+    let vault = match Vault::of(settings) {
+        Ok(vault) => vault,
+        Err(why) => return vec![Err(Failure::Unknown(why)); texts.len()],
+    };
+    let mut keys = Vec::with_capacity(texts.len());
+    for text in texts {
+        match vault.transit("decrypt", json!({"ciphertext": text})).await {
+            Ok(answer) => keys.push(answer.text("/data/plaintext").and_then(|key| {
+                let unreadable = |_| Failure::Unknown("Vault's answer has no key".to_owned());
+                STANDARD.decode(key).map_err(unreadable)
+            })),
+            // The connection or the login has failed, so the other keys would only wait for the same.
+            Err(failure) => {
+                keys.resize(texts.len(), Err(failure));
+                break;
+            }
+        }
+    }
+    keys
+}
+
+/// Runs requests to their end, and blocks the thread meanwhile. It is for the start of a program.
+pub fn wait_for<T: Send>(work: impl Future<Output = T> + Send) -> T {
+    // The caller may be inside a runtime already.
+    let run = || {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+        let runtime = runtime.expect("a single-threaded runtime can always be built");
+        let done = runtime.block_on(work);
+        // The look-up of a name may still hang.
+        runtime.shutdown_background();
+        done
+    };
+    let done = std::thread::scope(|scope| scope.spawn(run).join());
+    done.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+}

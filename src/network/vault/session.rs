@@ -1,0 +1,267 @@
+//! Requests to Vault with a token: the login, the token's renewal, and the meaning of each status.
+//!
+//! Only Vault's own 400, and its 403 for a token that is fresh, are refusals. All else leaves its decision unknown.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::Read;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use serde_json::{Value, json};
+use tokio::time::Instant;
+
+use crate::http::{Endpoint, Message, Url};
+use vltava_config::vault::{Credential, Failure, Login, Settings};
+use vltava_protocol::encoding;
+use vltava_runtime::blocking::spawn_blocking;
+
+/// The timeouts for the connection and for the answer.
+const TIMEOUTS: [Duration; 2] = [Duration::from_secs(3), Duration::from_secs(10)];
+/// The size limit of an answer. A secret has at most 1 MiB, which JSON may enlarge.
+const ANSWER_MAX: usize = 4 << 20;
+/// The size limit of a file with a token or a secret id.
+const CREDENTIAL_MAX: u64 = 64 << 10;
+/// The most characters of Vault's own error that are passed on.
+const ERROR_MAX: usize = 200;
+/// How long a rejected credential is not sent again: Vault locks a role after some failed logins.
+const LOGIN_PAUSE: Duration = Duration::from_secs(60);
+/// The pause after a renewal that Vault has not answered.
+const RENEWAL_PAUSE: Duration = Duration::from_secs(5);
+/// A token with a longer life is renewed as if it had this one, in seconds.
+const LIFE_MAX_S: u64 = 86_400;
+const IN_PATHS: &AsciiSet =
+    &NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'_').remove(b'.').remove(b'~');
+
+/// An answer with any status.
+pub(super) struct Answer {
+    pub(super) status: u16,
+    /// Null if the answer has no JSON.
+    json: Value,
+    /// The failure that a status other than 200 stands for.
+    failure: Failure,
+}
+
+impl Answer {
+    /// The JSON of a success.
+    pub(super) fn body(&self) -> Result<&Value, Failure> {
+        if self.status == 200 { Ok(&self.json) } else { Err(self.failure.clone()) }
+    }
+
+    /// The text at a JSON pointer in a success.
+    pub(super) fn text(&self, pointer: &str) -> Result<&str, Failure> {
+        let text = self.body()?.pointer(pointer).and_then(Value::as_str);
+        text.ok_or_else(|| Failure::Unknown(format!("Vault's answer lacks {pointer}")))
+    }
+
+    /// The time for the next renewal of the token in this answer; none if it can have no more.
+    fn renew_at(&self) -> Option<Instant> {
+        let life_s = self.json.pointer("/auth/lease_duration")?.as_u64()?.min(LIFE_MAX_S);
+        let is_renewable = self.json.pointer("/auth/renewable")?.as_bool()?;
+        (is_renewable && life_s > 1).then(|| Instant::now() + Duration::from_secs(life_s) / 2)
+    }
+}
+
+#[derive(Default)]
+struct State {
+    /// None after a failed request, so that the next one reads the authorities again.
+    endpoint: Option<Arc<Endpoint>>,
+    token: Option<String>,
+    renew_at: Option<Instant>,
+    /// The last credential that Vault has rejected, with the failure and its time.
+    rejected: Option<(String, Failure, Instant)>,
+}
+
+/// The connection to one Vault.
+pub(super) struct Session {
+    pub(super) settings: Settings,
+    url: Url,
+    state: Mutex<State>,
+}
+
+impl Session {
+    pub(super) fn new(settings: Settings) -> Result<Self, String> {
+        let url = Url::parse(&settings.address)
+            .ok_or("the address of Vault must be a URL such as https://HOST:8200")?;
+        Ok(Self { settings, url, state: Mutex::default() })
+    }
+
+    /// Sends a GET, or a POST if there is a body. After a 403 it logs in again, because the token may have expired.
+    /// The error is that of the connection or of the login.
+    pub(super) async fn call(&self, path: &str, body: Option<&Value>) -> Result<Answer, Failure> {
+        let old = self.state.lock().token.clone();
+        if let Some(old) = &old {
+            let answer = self.send(path, Some(old), body).await?;
+            if answer.status != 403 {
+                return Ok(answer);
+            }
+        }
+        let token = self.log_in().await?;
+        if let Some(old) = old.filter(|old| *old != token && self.settings.login != Login::Token) {
+            // If a policy is the cause, the old token is still valid, and each attempt would leave another one.
+            drop(self.send("auth/token/revoke-self", Some(&old), Some(&json!({}))).await);
+        }
+        self.send(path, Some(&token), body).await
+    }
+
+    /// Renews the token if that is due. One that cannot be renewed is replaced at the first 403.
+    pub(super) async fn renew(&self) {
+        let token = {
+            let state = self.state.lock();
+            state.token.clone().filter(|_| state.renew_at.is_some_and(|at| at <= Instant::now()))
+        };
+        let Some(token) = token else { return };
+        let next = match self.send("auth/token/renew-self", Some(&token), Some(&json!({}))).await {
+            Ok(answer) if matches!(answer.status, 200 | 400 | 403) => answer.renew_at(),
+            _ => Some(Instant::now() + RENEWAL_PAUSE),
+        };
+        self.state.lock().renew_at = next;
+    }
+
+    async fn log_in(&self) -> Result<String, Failure> {
+        let secret = match self.settings.credential.clone() {
+            Credential::Text(text) => text,
+            Credential::File(path) => aside(move || read_credential(&path)).await?,
+        };
+        let body = match &self.settings.login {
+            Login::Token => return Ok(self.keep(secret, Some(Instant::now()))),
+            Login::AppRole(role) => json!({"role_id": role, "secret_id": secret}),
+            Login::Kubernetes(role) => json!({"role": role, "jwt": secret}),
+        };
+        let rejected = self.state.lock().rejected.clone();
+        if let Some((same, failure, at)) = rejected
+            && same == secret
+            && at.elapsed() < LOGIN_PAUSE
+        {
+            return Err(failure);
+        }
+        let path = format!("auth/{}/login", self.settings.login_path);
+        let answer = self.send(&path, None, Some(&body)).await?;
+        let failure = match answer.text("/auth/client_token") {
+            Ok(token) => return Ok(self.keep(token.to_owned(), answer.renew_at())),
+            // Vault also says 403 if it cannot reach Kubernetes, or has locked the role for another node's mistakes.
+            Err(Failure::Refused(why)) if answer.status == 403 => Failure::Unknown(why),
+            Err(failure) => failure,
+        };
+        if matches!(answer.status, 400 | 403) {
+            self.state.lock().rejected = Some((secret, failure.clone(), Instant::now()));
+        }
+        Err(failure)
+    }
+
+    fn keep(&self, token: String, renew_at: Option<Instant>) -> String {
+        let mut state = self.state.lock();
+        (state.token, state.renew_at, state.rejected) = (Some(token.clone()), renew_at, None);
+        token
+    }
+
+    async fn endpoint(&self) -> Result<Arc<Endpoint>, Failure> {
+        let known = self.state.lock().endpoint.clone();
+        if let Some(endpoint) = known {
+            return Ok(endpoint);
+        }
+        let (url, mut trust) = (self.url.clone(), BTreeMap::new());
+        if let Some(file) = &self.settings.authorities {
+            trust.insert("ssl.truststore.type".to_owned(), "PEM".to_owned());
+            trust.insert("ssl.truststore.location".to_owned(), file.clone());
+        }
+        let named = |why: String| why.replace("ssl.truststore.location", "vault.ca.file");
+        let made = aside(move || Endpoint::new(url, &trust).map_err(named)).await?;
+        Ok(self.state.lock().endpoint.insert(Arc::new(made.for_logins())).clone())
+    }
+
+    async fn send(
+        &self,
+        path: &str,
+        token: Option<&String>,
+        body: Option<&Value>,
+    ) -> Result<Answer, Failure> {
+        let endpoint = self.endpoint().await?;
+        let mut headers = vec![("X-Vault-Request", "true")];
+        headers.extend(token.map(|token| ("X-Vault-Token", token.as_str())));
+        headers.extend(self.settings.namespace.as_deref().map(|it| ("X-Vault-Namespace", it)));
+        headers.extend(body.map(|_| ("Content-Type", "application/json")));
+        let base = self.url.path().trim_end_matches('/');
+        let target = format!("{base}/v1/{}", utf8_percent_encode(path, IN_PATHS));
+        let message = Message {
+            method: if body.is_some() { "POST" } else { "GET" },
+            path: &target,
+            headers: &headers,
+            body: body.map(|body| body.to_string().into()),
+            answer_max: ANSWER_MAX,
+        };
+        let response = endpoint.call(&message, TIMEOUTS).await.map_err(|why| {
+            self.state.lock().endpoint = None;
+            Failure::Unknown(format!("Vault at {} cannot be reached: {why}", self.url.host()))
+        })?;
+        let json = serde_json::from_slice(&response.body).unwrap_or_default();
+        let sent = ["secret_id", "jwt", "plaintext"].map(|name| body?.get(name)?.as_str());
+        let secrets: Vec<_> = sent.into_iter().flatten().chain(token.map(String::as_str)).collect();
+        let failure = failure(path, response.status, &json, &secrets);
+        Ok(Answer { status: response.status, json, failure })
+    }
+}
+
+/// The failure that an answer stands for. An error may quote the request, so `secrets` are taken out of it.
+fn failure(path: &str, status: u16, json: &Value, secrets: &[&str]) -> Failure {
+    // A proxy in front of Vault has errors of its own, which decide nothing.
+    let Some(errors) = json.get("errors").and_then(Value::as_array) else {
+        let hint = match status {
+            300..400 => ": redirections are not followed, so name the active server",
+            400 => ": does the address need https?",
+            _ => "",
+        };
+        return Failure::Unknown(format!(
+            "{path} has status {status}, and no answer of Vault{hint}"
+        ));
+    };
+    let said = errors.iter().filter_map(Value::as_str).collect::<Vec<_>>().join("; ");
+    let secrets = secrets.iter().filter(|secret| !secret.is_empty());
+    let said = secrets.fold(said, |said, secret| said.replace(*secret, "[hidden]"));
+    let words = said.split(|c: char| c.is_whitespace() || c.is_control());
+    let said = words.filter(|word| !word.is_empty()).collect::<Vec<_>>().join(" ");
+    let said: String = said.chars().take(ERROR_MAX).collect();
+    let why = format!("Vault answers {path} with status {status}: {said}");
+    if matches!(status, 400 | 403) { Failure::Refused(why) } else { Failure::Unknown(why) }
+}
+
+/// Runs work that waits for a disk.
+async fn aside<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, String> + Send + 'static,
+) -> Result<T, Failure> {
+    let done = spawn_blocking(work).await.unwrap_or_else(|error| Err(error.to_string()));
+    done.map_err(Failure::Unknown)
+}
+
+fn read_credential(path: &Path) -> Result<String, String> {
+    let mut bytes = Vec::new();
+    let read = File::open(path).and_then(|file| file.take(CREDENTIAL_MAX).read_to_end(&mut bytes));
+    read.map_err(|error| {
+        format!("cannot read {} for the login to Vault: {error}", path.display())
+    })?;
+    let text = encoding::decode(&bytes).unwrap_or_default();
+    let text = text.trim();
+    match !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic()) {
+        true => Ok(text.to_owned()),
+        false => Err(format!("{} must have a token or a secret id, and no more", path.display())),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_vault_itself_refuses_and_its_errors_lose_their_secrets() {
+        let errors = json!({"errors": ["1 error:\n\t* invalid secret id \"s3cret\"\n"]});
+        let why = "Vault answers p with status 400: 1 error: * invalid secret id \"[hidden]\"";
+        assert_eq!(failure("p", 400, &errors, &["s3cret", ""]), Failure::Refused(why.to_owned()));
+        let none = Value::Null;
+        for (status, json) in [(400, &none), (403, &none), (404, &errors), (503, &errors)] {
+            assert!(matches!(failure("p", status, json, &[]), Failure::Unknown(_)), "{status}");
+        }
+    }
+}

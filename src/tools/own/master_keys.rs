@@ -1,0 +1,135 @@
+//! `vltava master-keys`, and the master keys of all tools that read a key file.
+//!
+//! No wrapped key is printed or written before Vault has unwrapped it again.
+
+use std::collections::BTreeMap;
+use std::fs::OpenOptions;
+use std::io::Write;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+use std::sync::Arc;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+
+use super::command::{self, FAILED, Failure, counted};
+use crate::argparse::{Parsed, Program};
+use crate::say;
+use vltava_config::{Sources, master_key};
+use vltava_log::encryption::{KeyFile, MasterKeys};
+use vltava_network::vault::{Vault, unwrap_keys, wait_for};
+use vltava_protocol::random;
+
+const TOOL: Program = Program {
+    name: "vltava master-keys",
+    help: include_str!("../usage/master-keys.txt"),
+    commands: &[],
+};
+
+type Settings = BTreeMap<String, String>;
+
+/// The settings for Vault: those of the file of `--vault-config`, and of the variables.
+pub(crate) fn vault_settings(file: Option<&str>) -> Result<Settings, String> {
+    let variables = std::env::vars_os()
+        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
+    let sources =
+        Sources { file: file.map(Path::new), variables: variables.collect(), overrides: vec![] };
+    sources.settings_without_vault().map_err(|error| error.to_string())
+}
+
+/// Reads a key file, and asks Vault once for its wrapped keys. One that Vault does not give is an error only when it is
+/// used. `settings` is called only if there are such keys.
+pub(crate) fn open(
+    path: &str,
+    settings: impl FnOnce() -> Result<Settings, String>,
+) -> Result<Arc<KeyFile>, String> {
+    let file = Arc::new(KeyFile::open(Path::new(path))?);
+    let keys = MasterKeys::of(file.clone());
+    let wrapped = keys.wrapped();
+    if !wrapped.is_empty() {
+        let texts: Vec<_> = wrapped.iter().map(|key| key.text.clone()).collect();
+        keys.take_answers(&wrapped, wait_for(unwrap_keys(&settings()?, &texts)));
+    }
+    Ok(file)
+}
+
+/// Runs the command and returns the exit code.
+pub(crate) fn run(args: &[String]) -> i32 {
+    command::execute(&TOOL, args, async |parsed| {
+        let words: Vec<_> = parsed.arguments.iter().map(String::as_str).collect();
+        match (&words[..], parsed.has("wrap"), parsed.value("to")) {
+            (["new", name], _, None) => new(name, parsed).await,
+            (["wrap", file], false, Some(to)) => wrap_file(file, to, parsed).await,
+            (["check", file], false, None) => check(file, parsed),
+            _ => Err(Failure::misread("say new NAME [--wrap], wrap FILE --to FILE, or check FILE")),
+        }
+    })
+}
+
+fn settings(parsed: &Parsed) -> Result<Settings, String> {
+    vault_settings(parsed.value("vault-config"))
+}
+
+async fn new(name: &str, parsed: &Parsed) -> Result<i32, Failure> {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
+    if !name.chars().all(is_plain) || master_key(name).is_none() {
+        return Err(Failure::misread(
+            "a name has letters, digits, '.', '_' and '-', and is not none",
+        ));
+    }
+    let key = [random::entropy(), random::entropy()].concat();
+    let text = match parsed.has("wrap") {
+        true => wrap(&settings(parsed).map_err(Failure::new)?, &key).await.map_err(Failure::new)?,
+        false => STANDARD.encode(key),
+    };
+    let mut out = std::io::stdout().lock();
+    let written = writeln!(out, "{name} = {text}").and_then(|()| out.flush());
+    written.map(|()| 0).map_err(|error| Failure::new(format!("cannot write the key: {error}")))
+}
+
+async fn wrap(settings: &Settings, key: &[u8]) -> Result<String, String> {
+    let text = Vault::of(settings)?.wrap_key(key).await.map_err(|failure| failure.to_string())?;
+    match unwrap_keys(settings, std::slice::from_ref(&text)).await.pop() {
+        Some(Ok(back)) if back == key => Ok(text),
+        Some(Err(failure)) => Err(format!("the wrapped key cannot be checked: {failure}")),
+        _ => Err("Vault unwraps another key than it was given".to_owned()),
+    }
+}
+
+async fn wrap_file(from: &str, to: &str, parsed: &Parsed) -> Result<i32, Failure> {
+    let settings = settings(parsed).map_err(Failure::new)?;
+    let keys = open(from, || Ok(settings.clone())).map_err(Failure::new)?.all_keys();
+    let mut text = String::new();
+    for (name, key) in &keys {
+        let key = key.as_ref().map_err(|error| Failure::new(error.to_string()))?;
+        let wrapped = wrap(&settings, key).await.map_err(Failure::new)?;
+        let escape = |c: char| " =:#!\\".contains(c).then_some('\\').into_iter().chain([c]);
+        text.extend(name.chars().flat_map(escape));
+        text.push_str(&format!(" = {wrapped}\n"));
+    }
+    let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(to);
+    let written =
+        file.and_then(|mut file| file.write_all(text.as_bytes()).and_then(|()| file.sync_all()));
+    written.map_err(|error| Failure::new(format!("cannot create {to}: {error}")))?;
+    if open(to, || Ok(settings.clone())).map_err(Failure::new)?.all_keys() != keys {
+        return Err(Failure::new(format!("{to} does not give the keys of {from}: do not use it")));
+    }
+    say(&format!("{to} has {}\n", counted(keys.len(), "wrapped key")));
+    Ok(0)
+}
+
+fn check(path: &str, parsed: &Parsed) -> Result<i32, Failure> {
+    let file = open(path, || settings(parsed)).map_err(Failure::new)?;
+    let wrapped = MasterKeys::of(file.clone()).wrapped();
+    for name in file.all_keys().keys() {
+        let state = match wrapped.iter().find(|key| key.name == *name) {
+            None => "not wrapped".to_owned(),
+            Some(key) => key.problem.clone().unwrap_or_else(|| {
+                let version = key.text.split(':').nth(1).unwrap_or_default();
+                format!("wrapped by {version}, and Vault unwraps it")
+            }),
+        };
+        say(&format!("{name}: {state}\n"));
+    }
+    Ok(if wrapped.iter().all(|key| key.is_held) { 0 } else { FAILED })
+}
