@@ -10,6 +10,7 @@ import java.nio.file.Path;
 import java.time.Duration;
 import java.util.List;
 import java.util.Map;
+import java.util.Optional;
 import java.util.OptionalInt;
 import org.apache.kafka.clients.admin.Admin;
 import org.apache.kafka.common.config.ConfigResource;
@@ -89,10 +90,12 @@ class CommandsTest {
     }
 
     @Test
-    void aClosedClusterLeavesNoFilesAndTakesNoCommands(VltavaCluster kafka) {
+    void aClosedClusterLeavesNothingAndTakesNoCommands(VltavaCluster kafka) {
         Path log = kafka.nodes().get(0).log().orElseThrow();
         assertTrue(Files.exists(log));
+        long pid = kafka.nodes().get(0).pid().orElseThrow();
         kafka.close();
+        assertEquals(Optional.empty(), ProcessHandle.of(pid));
         assertFalse(Files.exists(log.getParent()));
         assertEquals("the cluster is closed", assertThrows(VltavaException.class, kafka::nodes).getMessage());
     }

@@ -35,9 +35,10 @@ public final class VltavaCluster implements AutoCloseable {
      * @param id its number
      * @param address its host and port, for clients
      * @param state {@code running}, {@code paused} or {@code down}
+     * @param pid the id of its process, unless it is down
      * @param log the file of its log, which is deleted with the cluster
      */
-    public record Node(int id, String address, String state, Optional<Path> log) {
+    public record Node(int id, String address, String state, Optional<Long> pid, Optional<Path> log) {
     }
 
     /**
@@ -142,6 +143,7 @@ public final class VltavaCluster implements AutoCloseable {
     public List<Node> nodes() {
         return objects(ask("nodes").get("nodes"))
                 .map(node -> new Node(number(node.get("id")), (String) node.get("address"), (String) node.get("state"),
+                        Optional.ofNullable((Long) node.get("pid")),
                         Optional.ofNullable((String) node.get("log")).map(Path::of)))
                 .toList();
     }
