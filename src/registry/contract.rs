@@ -13,7 +13,7 @@ pub(super) const VERSION_PROPERTY: &str = "confluent:version";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Metadata {
-    tags: BTreeMap<String, BTreeSet<String>>,
+    pub(super) tags: BTreeMap<String, BTreeSet<String>>,
     pub(super) properties: BTreeMap<String, String>,
     sensitive: BTreeSet<String>,
 }

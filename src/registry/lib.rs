@@ -2,7 +2,8 @@
 //!
 //! ```text
 //! records of the topic ─► State::apply ─► State ─┬─► answer(request) ─► an answer, and the records to write first
-//!                                                └─► Validator ─► may a producer's record use this schema id?
+//!                                                ├─► Validator ─► may a producer's record use this schema id?
+//!                                                └─► Masks ─► Masker ─► a record without its hidden fields
 //! ```
 //!
 //! Read `content` and `records`, then `state`. `routes` has the table of requests, and a file for each kind. They share
@@ -25,6 +26,8 @@ mod content;
 mod contract;
 mod fault;
 mod json;
+mod masker;
+mod masks;
 mod names;
 mod parsing;
 mod records;
@@ -37,6 +40,8 @@ mod state;
 mod tests;
 mod validator;
 
+pub use masker::{Masked, MaskedTopic, Masker};
+pub use masks::Masks;
 pub use records::Record;
 pub use request::{Answer, Request};
 pub use routes::{Need, Outcome, Rights, Setup, answer};

@@ -26,6 +26,8 @@ struct Search<'a> {
     names: BTreeSet<&'a str>,
     /// The schemas found so far, each after the schemas that it references.
     found: Vec<vltava_schemas::Reference<'a>>,
+    /// The subject of each of them.
+    subjects: Vec<&'a str>,
     bytes: usize,
 }
 
@@ -54,6 +56,7 @@ impl<'a> Search<'a> {
             self.chain.push(version);
             self.visit(&version.subject, &version.content)?;
             self.chain.pop();
+            self.subjects.push(&version.subject);
             self.found.push(vltava_schemas::Reference {
                 name: &reference.name,
                 text: &version.content.text,
@@ -103,10 +106,29 @@ fn references<'a>(
     content: &'a Content,
     is_new: bool,
 ) -> Result<Vec<vltava_schemas::Reference<'a>>, Fault> {
-    let (chain, names, found) = Default::default();
-    let mut search = Search { scope, with_deleted: !is_new, chain, names, found, bytes: 0 };
+    Ok(search(scope, subject, content, is_new)?.found)
+}
+
+fn search<'a>(
+    scope: Scope<'a>,
+    subject: &str,
+    content: &'a Content,
+    is_new: bool,
+) -> Result<Search<'a>, Fault> {
+    let (chain, names, found, subjects) = Default::default();
+    let with_deleted = !is_new;
+    let mut search = Search { scope, with_deleted, chain, names, found, subjects, bytes: 0 };
     search.visit(subject, content)?;
-    Ok(search.found)
+    Ok(search)
+}
+
+/// The texts of all schemas that a stored version references, and the subject of each.
+pub(super) fn stored_references<'a>(
+    scope: Scope<'a>,
+    version: &'a Version,
+) -> Result<(Vec<vltava_schemas::Reference<'a>>, Vec<&'a str>), Fault> {
+    let search = search(scope, &version.subject, &version.content, false)?;
+    Ok((search.found, search.subjects))
 }
 
 pub(super) fn parse_stored(scope: Scope<'_>, version: &Version) -> Result<Schema, Fault> {

@@ -300,6 +300,11 @@ impl State {
         listed(self.subjects.get(subject))
     }
 
+    /// The list of a subject's versions. While it is held, any change of the subject makes another list.
+    pub(super) fn version_list(&self, subject: &str) -> Option<&Arc<Vec<Arc<Version>>>> {
+        self.subjects.get(subject)
+    }
+
     pub(super) fn live(
         &self,
         subject: &str,

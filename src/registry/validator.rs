@@ -93,7 +93,7 @@ impl<'a> Validator<'a> {
             return Ok(());
         }
         let side = if self.is_key { "key" } else { "value" };
-        let prefix = Frame::read(header, data)
+        let (prefix, _) = Frame::read(header, data)
             .map_err(|error| error.message)
             .and_then(|frame| self.check_frame(&frame, side))
             .map_err(|why| format!("The {side} of the record has no valid schema: {why}"))?;
@@ -104,8 +104,12 @@ impl<'a> Validator<'a> {
         Ok(())
     }
 
-    /// Validates the frame's schema id. Returns the prefix bytes that decided the result, for caching.
-    fn check_frame(&mut self, frame: &Frame<'_>, side: &str) -> Result<Vec<u8>, String> {
+    /// Validates the frame's schema id. Returns the prefix bytes that decided the result, for caching, and the version.
+    pub(super) fn check_frame(
+        &mut self,
+        frame: &Frame<'_>,
+        side: &str,
+    ) -> Result<(Vec<u8>, &'a Arc<Version>), String> {
         let (state, topic) = (self.state, self.topic);
         let (holders, mut prefix) = match frame.id {
             SchemaId::Id(id) => (state.with_id(id), [&[0][..], &id.to_be_bytes()].concat()),
@@ -133,7 +137,7 @@ impl<'a> Validator<'a> {
                     named.context() == holders[at].context() || named.guid == holders[at].guid
                 }) =>
             {
-                Ok(prefix)
+                Ok((prefix, &holders[at]))
             }
             _ => {
                 Err(self.miss(frame.id, format!("is not registered under the subject '{subject}'")))

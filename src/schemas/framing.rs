@@ -71,6 +71,25 @@ impl<'a> Frame<'a> {
         };
         Ok((indexes, self.bare.unwrap_or(rest)))
     }
+
+    /// The data without its prefix, in a format that has no message indexes.
+    pub(crate) fn after_id(&self) -> &'a [u8] {
+        self.bare.unwrap_or(self.rest)
+    }
+
+    /// Like [`Self::payload`] for Protobuf, but allocates nothing: `step` gets each index, and may refuse it.
+    pub(crate) fn follow_indexes(
+        &self,
+        mut step: impl FnMut(usize) -> Option<()>,
+    ) -> Option<&'a [u8]> {
+        let mut rest = if self.bare.is_some() && self.rest.is_empty() { &[0] } else { self.rest };
+        let mut next = || usize::try_from(read_zigzag(&mut rest)?).ok();
+        match next()? {
+            0 => step(0)?,
+            count => (0..count).try_for_each(|_| step(next()?))?,
+        }
+        Some(self.bare.unwrap_or(rest))
+    }
 }
 
 /// Sixteen bytes in the usual form of a UUID.
@@ -116,6 +135,7 @@ pub fn write_prefix(id: SchemaId, format: Format, indexes: &[i32], out: &mut Vec
 }
 
 /// Takes a zigzag varint off the front. `None` if it is cut off or has more than 64 bits.
+#[inline]
 pub(super) fn read_zigzag(bytes: &mut &[u8]) -> Option<i64> {
     let mut number = 0_u64;
     for shift in (0..64).step_by(7) {

@@ -3,7 +3,7 @@
 //! Read this file first, then `framing` (how a record names its schema) and `limits`. Each format has a folder with a
 //! parser, a printer, a comparer and a codec. Avro and JSON Schema share `document` (JSON as Java reads and prints it),
 //! `comparison` (the walk over two schemas), `decimal` and `mismatch`. `spelling` keeps the digits of numbers in
-//! records.
+//! records. `masking` hides tagged fields.
 //!
 //! Invariants:
 //! * No input or output, and no clock. A reference is resolved only among the texts that the caller passes in.
@@ -21,6 +21,7 @@ mod document;
 pub mod framing;
 mod json;
 mod limits;
+pub mod masking;
 mod mismatch;
 mod protobuf;
 mod record_names;

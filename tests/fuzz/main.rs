@@ -15,6 +15,7 @@ mod table;
 mod coordinators;
 mod files;
 mod kerberos;
+mod masks;
 mod mutate;
 mod requests;
 mod targets;

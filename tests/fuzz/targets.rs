@@ -10,7 +10,7 @@ use vltava_raft::quorum_state::ElectionState;
 
 use crate::messages::unhex;
 use crate::table::{self, ALL};
-use crate::{coordinators, files, kerberos, requests};
+use crate::{coordinators, files, kerberos, masks, requests};
 
 /// Something that reads bytes.
 pub(crate) struct Target {
@@ -38,6 +38,7 @@ pub(crate) const TARGETS: &[Target] = &[
     target("pushes", coordinators::pushes, coordinators::push),
     target("requests", requests::corpus, requests::run),
     target("kerberos", kerberos::corpus, kerberos::run),
+    target("masks", masks::corpus, masks::run),
 ];
 
 const NOW: i64 = 1_700_000_000_000;

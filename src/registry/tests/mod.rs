@@ -3,6 +3,7 @@
 mod contexts;
 mod copies;
 mod limits;
+mod masks;
 mod routes;
 mod scopes;
 mod spellings;

@@ -2,7 +2,7 @@
 //!
 //! This file has the model. `parse` builds it and `defaults` checks it, `print` gives its texts, `compare` has the
 //! rules of schema resolution, and `decode` and `encode` turn records into JSON and back. `logical` has dates and
-//! decimals.
+//! decimals. `mask` hides tagged fields.
 //!
 //! The crate apache-avro is not used: it cannot print Java's text, has no lenient mode for stored schemas, and lets a
 //! payload decide how deep its decoder recurses.
@@ -14,6 +14,7 @@ mod decode;
 mod defaults;
 mod encode;
 mod logical;
+pub(crate) mod mask;
 mod parse;
 mod print;
 #[cfg(test)]

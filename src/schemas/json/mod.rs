@@ -2,7 +2,7 @@
 //!
 //! `model` has the nodes that `load` makes of a text, with `refs` for `$ref` and `pattern` for regular expressions.
 //! `compare` and `compare_contents` have the rules of compatibility, and `explain` their messages.
-//! `validate` checks a value.
+//! `validate` checks a value. `tags` and `mask` hide tagged properties.
 //!
 //! The crate jsonschema is not used: the comparer needs a model of its own in any case, and that crate is slow to build
 //! and puts no bound on the work for a value.
@@ -13,9 +13,11 @@ mod compare;
 mod compare_contents;
 mod explain;
 mod load;
+pub(crate) mod mask;
 mod model;
 mod pattern;
 mod refs;
+pub(crate) mod tags;
 #[cfg(test)]
 mod tests;
 mod validate;

@@ -6,7 +6,7 @@
 //!    and `check_options`.
 //! 3. Writing: `print`, `normalize`, `to_descriptor`. `option_bytes` reads and writes the options of descriptors.
 //! 4. `compare`: compatibility.
-//! 5. Records: `wire`, `table`, `decode`, `encode`, `time`.
+//! 5. Records: `wire`, `table`, `decode`, `encode`, `time`. `tags` and `mask` hide tagged fields.
 //!
 //! Invariants:
 //! * Every syntax tree comes from a text whose size and depth `outline` has checked; a descriptor is printed and
@@ -23,12 +23,14 @@ mod decode;
 mod encode;
 mod from_descriptor;
 mod from_text;
+pub(crate) mod mask;
 mod names;
 mod normalize;
 mod option_bytes;
 mod outline;
 mod print;
 mod table;
+mod tags;
 #[cfg(test)]
 mod tests;
 mod time;

@@ -1,0 +1,209 @@
+//! Gathers the versions whose tags count for a record, and keeps the plans that are compiled from them.
+//!
+//! The versions are all those of the record's subjects and of the subjects that these reference, with the softly
+//! deleted ones. A plan is used only while each of these subjects is unchanged.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+
+use crate::content::Version;
+use crate::parsing::stored_references;
+use crate::scope::Scope;
+use crate::state::State;
+use vltava_schemas::Format;
+use vltava_schemas::masking::{Hidden, Plan, Source, Tagging};
+
+/// The limits of the cache. The entries that were not used for longest go first.
+const FAMILIES_MAX: usize = 4_096;
+const BYTES_MAX: usize = 128 << 20;
+/// The most versions whose tags count for one record.
+const VERSIONS_MAX: usize = 20_000;
+
+/// The subjects of a record, and the hidden tags. Both are sorted.
+type Key = (Vec<String>, Vec<String>);
+type Versions = Option<Arc<Vec<Arc<Version>>>>;
+
+/// A bounded cache of the plans for masking records. One serves a whole broker.
+#[derive(Default)]
+pub struct Masks(Mutex<Cache>);
+
+#[derive(Default)]
+struct Cache {
+    /// The families, each with the time of its last use, counted in `uses`.
+    families: BTreeMap<Key, (u64, Arc<Family>)>,
+    uses: u64,
+}
+
+/// The versions whose tags count for each other, with their plans for one set of hidden tags.
+pub(super) struct Family {
+    key: Key,
+    subjects: BTreeMap<String, Versions>,
+    found: OnceLock<Result<Found, String>>,
+    bytes: AtomicUsize,
+}
+
+struct Found {
+    tagging: Tagging,
+    /// The versions that `tagging` has, in the order of subjects and numbers.
+    versions: Vec<(Arc<Version>, OnceLock<Result<Arc<Plan>, String>>)>,
+}
+
+impl Masks {
+    /// The family of `subjects`, as they are in `state`.
+    pub(super) fn family(
+        &self,
+        state: &State,
+        subjects: BTreeSet<String>,
+        hidden: &[String],
+    ) -> Arc<Family> {
+        let hidden: BTreeSet<_> = hidden.iter().map(|tag| tag.to_ascii_lowercase()).collect();
+        let key: Key = (subjects.into_iter().collect(), hidden.into_iter().collect());
+        let lock = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = lock().used(&key);
+        known.filter(|family| family.is_current(state)).unwrap_or_else(|| {
+            let family = Arc::new(Family::gather(state, key));
+            lock().insert(family.clone());
+            family
+        })
+    }
+
+    /// Makes room after a family has grown.
+    pub(super) fn trim(&self) {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).trim();
+    }
+}
+
+impl Cache {
+    fn used(&mut self, key: &Key) -> Option<Arc<Family>> {
+        self.uses += 1;
+        let (used, family) = self.families.get_mut(key)?;
+        *used = self.uses;
+        Some(family.clone())
+    }
+
+    fn insert(&mut self, family: Arc<Family>) {
+        self.families.insert(family.key.clone(), (self.uses, family));
+        self.trim();
+    }
+
+    fn trim(&mut self) {
+        let mut bytes: usize = self.families.values().map(|(_, family)| family.bytes()).sum();
+        while bytes > BYTES_MAX || self.families.len() > FAMILIES_MAX {
+            let oldest = self.families.values().min_by_key(|(used, _)| *used);
+            let Some((_, family)) = oldest.cloned() else { return };
+            bytes = bytes.saturating_sub(family.bytes());
+            self.families.remove(&family.key);
+        }
+    }
+}
+
+impl Family {
+    fn gather(state: &State, key: Key) -> Self {
+        let (mut left, mut subjects, mut bytes) = (key.0.clone(), BTreeMap::new(), 512);
+        while let Some(subject) = left.pop() {
+            if subjects.contains_key(&subject) {
+                continue;
+            }
+            for version in state.versions(&subject) {
+                let references = version.content.references.iter();
+                left.extend(references.map(|reference| reference.subject_from(&subject)));
+                bytes += 64;
+            }
+            bytes += 128 + subject.len();
+            let versions = state.version_list(&subject).cloned();
+            subjects.insert(subject, versions);
+        }
+        Self { key, subjects, found: OnceLock::new(), bytes: bytes.into() }
+    }
+
+    fn is_current(&self, state: &State) -> bool {
+        self.subjects.iter().all(|(subject, versions)| {
+            state.version_list(subject).map(Arc::as_ptr) == versions.as_ref().map(Arc::as_ptr)
+        })
+    }
+
+    /// The approximate memory, which grows as plans are compiled.
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes.load(Ordering::Relaxed)
+    }
+
+    /// The name of a subject in a [`Source`].
+    fn label<'a>(&self, subject: &'a str) -> &'a str {
+        if self.key.0.iter().any(|own| own == subject) { "" } else { subject }
+    }
+
+    fn source<'a>(&self, state: &'a State, version: &'a Version) -> Result<Source<'a>, String> {
+        let content = &*version.content;
+        let format = Format::from_name(&content.kind).ok_or("its schema type is not known")?;
+        let (references, subjects) =
+            stored_references(Scope::whole(state), version).map_err(|fault| fault.message)?;
+        let reference_subjects = subjects.into_iter().map(|it| self.label(it)).collect();
+        let subject = self.label(&version.subject);
+        Ok(Source { format, text: &content.text, subject, references, reference_subjects })
+    }
+
+    fn find(&self, state: &State) -> Result<Found, String> {
+        let hidden = Hidden(&self.key.1);
+        let all: Vec<_> = self.subjects.values().flatten().flat_map(|list| list.iter()).collect();
+        if all.len() > VERSIONS_MAX {
+            return Err(format!(
+                "its subject and references have more than {VERSIONS_MAX} versions"
+            ));
+        }
+        let (mut sources, mut paths, mut versions) = (Vec::new(), Vec::new(), Vec::new());
+        let mut references = 0;
+        for version in all {
+            let tags = version.content.metadata.iter().flat_map(|metadata| &metadata.tags);
+            let tags = tags.filter(|(_, tags)| tags.iter().any(|tag| hidden.has(tag)));
+            paths.extend(tags.map(|(path, _)| (self.label(&version.subject), path.as_str())));
+            match self.source(state, version) {
+                Ok(source) => {
+                    references += source.references.len();
+                    sources.push(source);
+                    versions.push((version.clone(), OnceLock::new()));
+                }
+                Err(why) if hidden.may_be_in(&version.content.text) => {
+                    let Version { subject, number, .. } = &**version;
+                    return Err(format!(
+                        "the tags of '{subject}' version {number} are unknown: {why}"
+                    ));
+                }
+                Err(_) => {}
+            }
+            if references > 50 * VERSIONS_MAX {
+                return Err("the versions of its subject have too many references".to_owned());
+            }
+        }
+        let tagging = Tagging::new(hidden, &sources, &paths)
+            .map_err(|error| format!("the tags of its subject are unknown: {error}"))?;
+        self.bytes.fetch_add(tagging.bytes(), Ordering::Relaxed);
+        Ok(Found { tagging, versions })
+    }
+
+    fn found(&self, state: &State) -> Result<&Found, String> {
+        self.found.get_or_init(|| self.find(state)).as_ref().map_err(String::clone)
+    }
+
+    /// Whether any version has a hidden field, or may have one.
+    pub(super) fn may_hide(&self, state: &State) -> bool {
+        self.found(state).ok().is_none_or(|found| found.tagging.hides_any_field())
+    }
+
+    /// The plan for one of the family's versions.
+    pub(super) fn plan(&self, state: &State, version: &Version) -> Result<Arc<Plan>, String> {
+        let Found { tagging, versions } = self.found(state)?;
+        let index = versions
+            .binary_search_by(|(it, _)| {
+                (&it.subject, it.number).cmp(&(&version.subject, version.number))
+            })
+            .map_err(|_| "its schema cannot be parsed")?;
+        let compile = || {
+            let plan = tagging.plan(index, &self.source(state, version)?);
+            let plan = plan.map_err(|error| format!("its schema cannot be masked: {error}"))?;
+            self.bytes.fetch_add(plan.bytes(), Ordering::Relaxed);
+            Ok(Arc::new(plan))
+        };
+        versions[index].1.get_or_init(compile).clone()
+    }
+}

@@ -1,0 +1,302 @@
+//! Masks Avro: copies the bytes between hidden fields, which get null where that is allowed, and else an empty value.
+
+use std::collections::HashSet;
+
+use super::{AvroSchema, Id, Kind, Primitive};
+use crate::SchemaError;
+use crate::framing::{read_zigzag, write_zigzag};
+use crate::limits::{DEPTH_MAX, VALUE_DEPTH_MAX};
+use crate::masking::lineage::{Field, Outline, Place, Record};
+use crate::masking::{CUT_OFF, Hidden, Misfit, Outcome, Output, TOO_DEEP, Work};
+
+/// The value for `uuid`, whose readers refuse an empty string.
+const NIL_UUID: &[u8] = b"\x4800000000-0000-0000-0000-000000000000";
+
+/// The encoding of a type.
+enum Step {
+    Fixed(usize),
+    Number,
+    Bytes,
+    Array(Id),
+    Map(Id),
+    Union(Box<[Id]>),
+    Record(Box<[Member]>),
+}
+
+struct Member {
+    id: Id,
+    /// The bytes that replace the value, if the field is hidden.
+    blank: Option<Box<[u8]>>,
+}
+
+pub(crate) struct AvroPlan {
+    /// The step of each type. The last one is a record whose only field is the whole value.
+    steps: Vec<Step>,
+    has_hidden: bool,
+    is_bare_bytes: bool,
+    pub(crate) bytes: usize,
+}
+
+impl AvroSchema {
+    /// The outline, with a record for each type. A tag on a record type counts for all its fields.
+    pub(crate) fn outline(&self, hidden: Hidden<'_>) -> Outline {
+        let holding = |id, mut field: Field| {
+            self.describe(id, hidden, &mut field);
+            field
+        };
+        let records = self.types.iter().map(|this| {
+            let (Kind::Record(record), Some(name)) = (&this.kind, &this.name) else {
+                return Record::default();
+            };
+            let is_tagged = hidden.is_among(&this.properties);
+            let fields = record.fields.iter().map(|field| {
+                let names = [&field.name].into_iter().chain(&field.aliases).cloned().collect();
+                let is_tagged = is_tagged || hidden.is_among(&field.properties);
+                holding(field.id, Field { names, is_tagged, ..Field::default() })
+            });
+            let names = [&name.full].into_iter().chain(&name.aliases).cloned().collect();
+            Record { names, fields: fields.collect() }
+        });
+        let whole =
+            Record { names: Vec::new(), fields: vec![holding(self.root, Field::default())] };
+        Outline(records.chain([whole]).collect())
+    }
+
+    /// Notes in `field` the records that a type holds, and the tags of the other types in it.
+    fn describe(&self, id: Id, hidden: Hidden<'_>, field: &mut Field) {
+        match &self.types[id].kind {
+            Kind::Record(_) => return field.holds.push(id),
+            Kind::Array(inner) | Kind::Map(inner) => self.describe(*inner, hidden, field),
+            Kind::Union(all) => all.iter().for_each(|one| self.describe(*one, hidden, field)),
+            Kind::Primitive(_) | Kind::Enum(_) | Kind::Fixed(_) => {}
+        }
+        field.is_tagged |= hidden.is_among(&self.types[id].properties);
+    }
+
+    pub(crate) fn plan(
+        &self,
+        hidden: &HashSet<Place>,
+        work: &mut Work,
+    ) -> Result<AvroPlan, SchemaError> {
+        let (mut steps, mut bytes) = (Vec::new(), 64 * self.types.len());
+        let mut member = |place: Place, id: Id| {
+            let mut blank = Vec::new();
+            let is_hidden = hidden.contains(&place);
+            if is_hidden && !self.put_empty(id, &mut Vec::new(), &mut blank, work)? {
+                return Err(SchemaError::invalid("the type of a hidden field has no empty value"));
+            }
+            bytes += size_of::<Member>() + blank.len();
+            Ok(Member { id, blank: is_hidden.then(|| blank.into()) })
+        };
+        for (id, this) in self.types.iter().enumerate() {
+            steps.push(match &this.kind {
+                Kind::Primitive(Primitive::Null) => Step::Fixed(0),
+                Kind::Primitive(Primitive::Boolean) => Step::Fixed(1),
+                Kind::Primitive(Primitive::Float) => Step::Fixed(4),
+                Kind::Primitive(Primitive::Double) => Step::Fixed(8),
+                Kind::Primitive(Primitive::Int | Primitive::Long) | Kind::Enum(_) => Step::Number,
+                Kind::Primitive(Primitive::Bytes | Primitive::String) => Step::Bytes,
+                Kind::Fixed(size) => Step::Fixed(*size),
+                Kind::Array(items) => Step::Array(*items),
+                Kind::Map(values) => Step::Map(*values),
+                Kind::Union(branches) => Step::Union(branches.as_slice().into()),
+                Kind::Record(record) => {
+                    let fields = record.fields.iter().enumerate();
+                    let members = fields.map(|(index, field)| member((id, index), field.id));
+                    Step::Record(members.collect::<Result<_, _>>()?)
+                }
+            });
+        }
+        steps.push(Step::Record([member((self.types.len(), 0), self.root)?].into()));
+        let has_hidden = reaches_hidden(&steps);
+        Ok(AvroPlan { steps, has_hidden, is_bare_bytes: self.is_bare_bytes(), bytes })
+    }
+
+    /// Appends the empty value of a type. False if it would contain one of the records in `open` again.
+    fn put_empty(
+        &self,
+        id: Id,
+        open: &mut Vec<Id>,
+        out: &mut Vec<u8>,
+        work: &mut Work,
+    ) -> Result<bool, SchemaError> {
+        work.spend(16)?;
+        let this = &self.types[id];
+        let logical = this.properties.iter().find(|(name, _)| name == "logicalType");
+        match (&this.kind, logical.and_then(|(_, name)| name.as_str())) {
+            (Kind::Primitive(Primitive::Null), _) => {}
+            (Kind::Primitive(Primitive::Float), _) => out.extend([0; 4]),
+            (Kind::Primitive(Primitive::Double), _) => out.extend([0; 8]),
+            (Kind::Primitive(Primitive::String), Some("uuid")) => out.extend(NIL_UUID),
+            // Java refuses a decimal without digits.
+            (Kind::Primitive(Primitive::Bytes), Some("decimal")) => out.extend([2, 0]),
+            (Kind::Primitive(Primitive::Bytes), Some("big-decimal")) => out.extend([6, 2, 0, 0]),
+            (Kind::Primitive(_) | Kind::Array(_) | Kind::Map(_), _) => out.push(0),
+            (Kind::Fixed(size), _) => {
+                work.spend(size.saturating_mul(4))?;
+                out.resize(out.len() + size, 0);
+            }
+            (Kind::Enum(symbols), _) => {
+                let default = symbols.default.as_ref().and_then(|it| symbols.positions.get(it));
+                write_zigzag(default.map_or(0, |index| *index as i64), out);
+            }
+            (Kind::Union(branches), _) => {
+                work.spend(branches.len())?;
+                let null = branches.iter().position(|it| self.types[*it].is(Primitive::Null));
+                let start = out.len();
+                for index in null.into_iter().chain(0..branches.len()) {
+                    write_zigzag(index as i64, out);
+                    if self.put_empty(branches[index], open, out, work)? {
+                        return Ok(true);
+                    }
+                    out.truncate(start);
+                }
+                return Ok(false);
+            }
+            (Kind::Record(_), _) if open.len() > DEPTH_MAX || open.contains(&id) => {
+                return Ok(false);
+            }
+            (Kind::Record(record), _) => {
+                open.push(id);
+                let mut is_finite = true;
+                for field in &record.fields {
+                    is_finite = is_finite && self.put_empty(field.id, open, out, work)?;
+                }
+                open.pop();
+                return Ok(is_finite);
+            }
+        }
+        Ok(true)
+    }
+}
+
+/// Whether the whole value can have a hidden field. A reference may define types that it does not use.
+fn reaches_hidden(steps: &[Step]) -> bool {
+    let (mut left, mut seen) = (vec![steps.len() - 1], HashSet::new());
+    while let Some(id) = left.pop() {
+        match &steps[id] {
+            _ if !seen.insert(id) => {}
+            Step::Record(members) if members.iter().any(|it| it.blank.is_some()) => return true,
+            Step::Record(members) => left.extend(members.iter().map(|member| member.id)),
+            Step::Array(inner) | Step::Map(inner) => left.push(*inner),
+            Step::Union(branches) => left.extend(branches.iter().copied()),
+            Step::Fixed(_) | Step::Number | Step::Bytes => {}
+        }
+    }
+    false
+}
+
+impl AvroPlan {
+    pub(crate) fn run(&self, payload: &[u8], out: Output<'_>) -> Result<Outcome, Misfit> {
+        let has_hidden = self.has_hidden;
+        if self.is_bare_bytes {
+            return Ok(Outcome { is_changed: has_hidden, has_hidden });
+        }
+        let values_left = 16 * payload.len() + 1_024;
+        let mut run = Run { steps: &self.steps, rest: payload, pending: payload, out, values_left };
+        run.value::<true>(self.steps.len() - 1, 0)?;
+        run.flush();
+        Ok(Outcome { is_changed: has_hidden || !run.rest.is_empty(), has_hidden })
+    }
+}
+
+struct Run<'a, 'o> {
+    steps: &'a [Step],
+    rest: &'a [u8],
+    /// The payload from the first byte that is neither copied nor skipped.
+    pending: &'a [u8],
+    out: Output<'o>,
+    /// A few bytes can announce a billion empty values.
+    values_left: usize,
+}
+
+impl Run<'_, '_> {
+    /// Copies the bytes that were read since the last copy or hidden value.
+    fn flush(&mut self) {
+        self.out.bytes.extend_from_slice(&self.pending[..self.pending.len() - self.rest.len()]);
+        self.pending = self.rest;
+    }
+
+    /// Reads over a value. Unless it is `SHOWN` it lies in a hidden field, and nothing is written.
+    #[inline(always)]
+    fn value<const SHOWN: bool>(&mut self, id: Id, depth: usize) -> Result<(), Misfit> {
+        self.values_left = self.values_left.checked_sub(1).ok_or("it has too many empty values")?;
+        match &self.steps[id] {
+            Step::Fixed(size) => self.skip(*size),
+            Step::Number => self.number().map(drop),
+            Step::Bytes => self.skip_bytes(),
+            _ => self.nested::<SHOWN>(id, depth + 1),
+        }
+    }
+
+    fn nested<const SHOWN: bool>(&mut self, id: Id, depth: usize) -> Result<(), Misfit> {
+        if depth > 2 * VALUE_DEPTH_MAX {
+            return Err(TOO_DEEP);
+        }
+        let steps = self.steps;
+        match &steps[id] {
+            Step::Union(branches) => {
+                let index = usize::try_from(self.number()?).map_err(|_| CUT_OFF)?;
+                self.value::<SHOWN>(*branches.get(index).ok_or(CUT_OFF)?, depth)
+            }
+            Step::Record(members) => members.iter().try_for_each(|member| match &member.blank {
+                Some(blank) if SHOWN => {
+                    self.flush();
+                    self.value::<false>(member.id, depth)?;
+                    self.pending = self.rest;
+                    self.out.put_blank(blank)
+                }
+                _ => self.value::<SHOWN>(member.id, depth),
+            }),
+            step @ (Step::Array(inner) | Step::Map(inner)) => loop {
+                let count = self.block::<SHOWN>()?;
+                if count == 0 {
+                    return Ok(());
+                }
+                for _ in 0..count {
+                    if matches!(step, Step::Map(_)) {
+                        self.skip_bytes()?;
+                    }
+                    self.value::<SHOWN>(*inner, depth)?;
+                }
+            },
+            Step::Fixed(_) | Step::Number | Step::Bytes => self.value::<SHOWN>(id, depth),
+        }
+    }
+
+    /// Reads the number of elements in the next block. The block's size in bytes is left out: it would be wrong, and
+    /// tell the length of hidden values.
+    fn block<const SHOWN: bool>(&mut self) -> Result<i64, Misfit> {
+        let before = self.rest;
+        let count = self.number()?;
+        if count >= 0 {
+            return Ok(count);
+        }
+        let count = count.checked_neg().ok_or(CUT_OFF)?;
+        self.number()?;
+        if SHOWN {
+            let after = std::mem::replace(&mut self.rest, before);
+            self.flush();
+            write_zigzag(count, self.out.bytes);
+            (self.rest, self.pending) = (after, after);
+        }
+        Ok(count)
+    }
+
+    #[inline]
+    fn number(&mut self) -> Result<i64, Misfit> {
+        read_zigzag(&mut self.rest).ok_or(CUT_OFF)
+    }
+
+    #[inline]
+    fn skip(&mut self, length: usize) -> Result<(), Misfit> {
+        self.rest = self.rest.get(length..).ok_or(CUT_OFF)?;
+        Ok(())
+    }
+
+    #[inline]
+    fn skip_bytes(&mut self) -> Result<(), Misfit> {
+        let length = usize::try_from(self.number()?).map_err(|_| CUT_OFF)?;
+        self.skip(length)
+    }
+}

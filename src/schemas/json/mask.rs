@@ -1,0 +1,315 @@
+//! Masks JSON in one pass: copies the properties that the schema names and that are not hidden. `tags` compiles the
+//! plan.
+
+use std::sync::Arc;
+
+use super::pattern::{PatternId, Patterns};
+use crate::limits::VALUE_DEPTH_MAX;
+use crate::masking::paths::Paths;
+use crate::masking::{Misfit, Outcome, Output, TOO_DEEP};
+
+/// The kinds of values, as bits. Null is allowed everywhere.
+pub(super) const SCALAR: u8 = 1;
+pub(super) const ARRAY: u8 = 2;
+pub(super) const OBJECT: u8 = 4;
+
+/// The state that describes nothing: it allows any value, and names no property.
+const UNDESCRIBED: usize = 0;
+const NOT_JSON: Misfit = "it is not JSON";
+
+/// The paths and the patterns of all versions.
+#[derive(Default)]
+pub(super) struct Matchers {
+    pub(super) paths: Paths,
+    pub(super) patterns: Patterns,
+}
+
+/// The plan for the values at one place.
+#[derive(Default)]
+pub(super) struct State {
+    pub(super) kinds: u8,
+    pub(super) is_hidden: bool,
+    /// The text that replaces a hidden value which cannot be left out.
+    pub(super) blank: Vec<u8>,
+    pub(super) items: usize,
+    /// The properties, by the length of their names and then by name.
+    pub(super) properties: Vec<Property>,
+    /// The state of the other properties. They are kept if the schema describes them all, or a pattern in `naming`
+    /// finds them, unless one in `hiding` does.
+    pub(super) rest: usize,
+    pub(super) names_all: bool,
+    pub(super) naming: Vec<PatternId>,
+    pub(super) hiding: Vec<PatternId>,
+}
+
+pub(super) struct Property {
+    pub(super) name: Box<[u8]>,
+    /// None if only other versions name it.
+    pub(super) state: Option<usize>,
+    pub(super) is_required: bool,
+}
+
+pub(crate) struct JsonPlan {
+    pub(super) states: Vec<State>,
+    pub(super) root: usize,
+    pub(super) has_tags: bool,
+    pub(super) matchers: Arc<Matchers>,
+    pub(crate) bytes: usize,
+}
+
+/// Buffers that are used again for each record.
+#[derive(Default)]
+pub struct Scratch {
+    /// The name of a property without its escapes.
+    name: Vec<u8>,
+    /// The states of the paths: one for the record, and one for each property that is open.
+    paths: Vec<u64>,
+}
+
+impl JsonPlan {
+    pub(crate) fn run(
+        &self,
+        payload: &[u8],
+        scratch: &mut Scratch,
+        out: Output<'_>,
+    ) -> Result<Outcome, Misfit> {
+        let paths = &self.matchers.paths;
+        scratch.paths.clear();
+        scratch.paths.extend(paths.start());
+        paths.advance(&mut scratch.paths, b"$");
+        let rest = payload.strip_prefix("\u{feff}".as_bytes()).unwrap_or(payload);
+        let (steps_left, outcome) = (64 * payload.len() + 10_000, Outcome::default());
+        let mut run = Run { plan: self, rest, out, scratch, steps_left, outcome };
+        if self.states[self.root].is_hidden {
+            run.pass(0)?;
+            run.out.put_blank(&self.states[self.root].blank)?;
+        } else {
+            run.value(self.root, 0)?;
+        }
+        let may_hide = self.has_tags || paths.words() > 0;
+        Ok(Outcome {
+            is_changed: may_hide || run.outcome.is_changed || run.peek().is_some(),
+            has_hidden: self.has_tags || run.outcome.has_hidden,
+        })
+    }
+}
+
+struct Run<'a, 'o> {
+    plan: &'a JsonPlan,
+    rest: &'a [u8],
+    out: Output<'o>,
+    scratch: &'a mut Scratch,
+    /// The work that patterns may still take.
+    steps_left: usize,
+    outcome: Outcome,
+}
+
+impl<'a> Run<'a, '_> {
+    /// The next byte behind white space.
+    #[inline]
+    fn peek(&mut self) -> Option<u8> {
+        while let [b' ' | b'\t' | b'\n' | b'\r', rest @ ..] = self.rest {
+            self.rest = rest;
+        }
+        self.rest.first().copied()
+    }
+
+    #[inline]
+    fn takes(&mut self, byte: u8) -> bool {
+        let is_next = self.peek() == Some(byte);
+        self.rest = &self.rest[usize::from(is_next)..];
+        is_next
+    }
+
+    /// Reads a string, with its quotes. Also returns whether it has an escape.
+    fn string(&mut self) -> Result<(&'a [u8], bool), Misfit> {
+        if self.peek() != Some(b'"') {
+            return Err(NOT_JSON);
+        }
+        let (mut end, mut has_escape) = (1, false);
+        loop {
+            let rest = self.rest.get(end..).ok_or(NOT_JSON)?;
+            end += rest.iter().position(|byte| matches!(byte, b'"' | b'\\')).ok_or(NOT_JSON)?;
+            if self.rest[end] == b'"' {
+                return Ok((self.rest.split_off(..=end).ok_or(NOT_JSON)?, has_escape));
+            }
+            (end, has_escape) = (end + 2, true);
+        }
+    }
+
+    /// Reads a string, a number or a word.
+    fn scalar(&mut self) -> Result<&'a [u8], Misfit> {
+        let is_digit = |byte: &&u8| matches!(byte, b'0'..=b'9' | b'-' | b'+' | b'.' | b'e' | b'E');
+        // Python writes the last three for numbers that JSON lacks.
+        let words = ["null", "true", "false", "NaN", "Infinity", "-Infinity"];
+        let length = match self.rest {
+            [b'"', ..] => return Ok(self.string()?.0),
+            [b'0'..=b'9', ..] | [b'-', b'0'..=b'9', ..] => {
+                self.rest.iter().take_while(is_digit).count()
+            }
+            rest => words.iter().find(|it| rest.starts_with(it.as_bytes())).ok_or(NOT_JSON)?.len(),
+        };
+        self.rest.split_off(..length).ok_or(NOT_JSON)
+    }
+
+    /// Reads over a value without copying it.
+    fn pass(&mut self, depth: usize) -> Result<(), Misfit> {
+        let start = self.out.bytes.len();
+        match self.peek() {
+            Some(b'{' | b'[') => self.value(UNDESCRIBED, depth)?,
+            _ => _ = self.scalar()?,
+        }
+        self.out.bytes.truncate(start);
+        Ok(())
+    }
+
+    fn value(&mut self, state: usize, depth: usize) -> Result<(), Misfit> {
+        let plan = self.plan;
+        let state = &plan.states[state];
+        let first = self.peek().ok_or(NOT_JSON)?;
+        let (kind, close) = match first {
+            b'{' => (OBJECT, b'}'),
+            b'[' => (ARRAY, b']'),
+            _ => (SCALAR, 0),
+        };
+        // A text in the place of an object may be that object, encoded twice.
+        if state.kinds & kind == 0 && first != b'n' {
+            return Err("a value has another type than its schema");
+        }
+        if kind == SCALAR {
+            let text = self.scalar()?;
+            self.out.bytes.extend_from_slice(text);
+            return Ok(());
+        }
+        if depth > VALUE_DEPTH_MAX {
+            return Err(TOO_DEEP);
+        }
+        self.rest = &self.rest[1..];
+        self.out.bytes.push(first);
+        let (start, mut is_closed) = (self.out.bytes.len(), self.takes(close));
+        while !is_closed {
+            if kind == OBJECT {
+                self.property(state, depth + 1)?;
+            } else if plan.states[state.items].is_hidden {
+                self.pass(depth + 1)?;
+            } else {
+                self.value(state.items, depth + 1)?;
+                self.out.bytes.push(b',');
+            }
+            is_closed = !self.takes(b',');
+            if is_closed && !self.takes(close) {
+                return Err(NOT_JSON);
+            }
+        }
+        // Takes back the comma behind the last member.
+        self.out.bytes.truncate(start.max(self.out.bytes.len() - 1));
+        self.out.bytes.push(close);
+        Ok(())
+    }
+
+    /// Reads a property. Unless it is left out, appends it with a comma.
+    fn property(&mut self, owner: &State, depth: usize) -> Result<(), Misfit> {
+        let (plan, (quoted, has_escape)) = (self.plan, self.string()?);
+        if !self.takes(b':') {
+            return Err(NOT_JSON);
+        }
+        let Scratch { name: unescaped, paths: open } = &mut *self.scratch;
+        let mut name = &quoted[1..quoted.len() - 1];
+        if has_escape {
+            unescape(name, unescaped).ok_or(NOT_JSON)?;
+            name = unescaped.as_slice();
+        }
+        let (paths, outer) = (&plan.matchers.paths, open.len());
+        let is_on_path = paths.words() > 0 && {
+            open.extend_from_within(outer - paths.words()..);
+            paths.advance(&mut open[outer..], b".");
+            paths.advance(&mut open[outer..], name)
+        };
+        self.outcome.has_hidden |= is_on_path;
+        let found = plan.find(owner, name, &mut self.steps_left)?;
+        match found.map(|(id, is_required)| (id, &plan.states[id], is_required)) {
+            Some((id, state, is_required)) if is_required || !(is_on_path || state.is_hidden) => {
+                self.out.bytes.extend_from_slice(quoted);
+                self.out.bytes.push(b':');
+                if is_on_path || state.is_hidden {
+                    self.pass(depth)?;
+                    self.out.put_blank(&state.blank)?;
+                } else {
+                    self.value(id, depth)?;
+                }
+                self.out.bytes.push(b',');
+            }
+            _ => {
+                self.outcome.is_changed = true;
+                self.pass(depth)?;
+            }
+        }
+        self.scratch.paths.truncate(outer);
+        Ok(())
+    }
+}
+
+impl JsonPlan {
+    /// The state of a property, and whether it is required. None if it is left out.
+    fn find(
+        &self,
+        owner: &State,
+        name: &[u8],
+        steps_left: &mut usize,
+    ) -> Result<Option<(usize, bool)>, Misfit> {
+        let order = |it: &Property| (it.name.len(), &*it.name).cmp(&(name.len(), name));
+        if let Ok(at) = owner.properties.binary_search_by(order) {
+            let property = &owner.properties[at];
+            return Ok(property.state.map(|state| (state, property.is_required)));
+        }
+        let mut any_finds = |patterns: &[PatternId]| -> Result<bool, Misfit> {
+            for pattern in patterns {
+                let name = str::from_utf8(name).map_err(|_| NOT_JSON)?;
+                let spend =
+                    |steps| steps_left.checked_sub(steps).map(|it| *steps_left = it).is_some();
+                let finds = self.matchers.patterns.finds(*pattern, name, spend);
+                if finds.map_err(|_| "a pattern of its schema takes too long")? {
+                    return Ok(true);
+                }
+            }
+            Ok(false)
+        };
+        let is_named = owner.names_all || any_finds(&owner.naming)?;
+        Ok((is_named && !any_finds(&owner.hiding)?).then_some((owner.rest, false)))
+    }
+}
+
+/// Replaces `out` by the content of a string.
+fn unescape(mut text: &[u8], out: &mut Vec<u8>) -> Option<()> {
+    let unit = |text: &mut &[u8]| {
+        text.split_off(..4)?
+            .iter()
+            .try_fold(0, |unit, digit| Some(unit * 16 + char::from(*digit).to_digit(16)?))
+    };
+    out.clear();
+    while let Some(&byte) = text.split_off_first() {
+        if byte != b'\\' {
+            out.push(byte);
+            continue;
+        }
+        let character = match *text.split_off_first()? {
+            b'u' => match unit(&mut text)? {
+                high @ 0xd800..0xdc00 => {
+                    text = text.strip_prefix(b"\\u")?;
+                    let low = unit(&mut text)?.checked_sub(0xdc00).filter(|low| *low < 0x400)?;
+                    char::from_u32(0x10000 + ((high - 0xd800) << 10) + low)?
+                }
+                unit => char::from_u32(unit)?,
+            },
+            b'b' => '\u{8}',
+            b'f' => '\u{c}',
+            b'n' => '\n',
+            b'r' => '\r',
+            b't' => '\t',
+            sign @ (b'"' | b'\\' | b'/') => char::from(sign),
+            _ => return None,
+        };
+        out.extend(character.encode_utf8(&mut [0; 4]).as_bytes());
+    }
+    Some(())
+}

@@ -1,0 +1,276 @@
+//! Masked fields: finds the fields that have a hidden tag, and rewrites records without their values.
+//!
+//! A [`Tagging`] is made from all versions of a subject, and gives a [`Plan`] for each. `paths` matches the paths of
+//! `metadata.tags`. `lineage` follows a field of Avro or Protobuf through the versions. Each format's `mask` compiles
+//! and runs its plans.
+//!
+//! Invariants:
+//! * In doubt a field is hidden, and a record that does not fit its schema is an error.
+//! * Whether a record counts as changed never depends on the value of a hidden field, nor on its absence.
+//! * No error has bytes of a record, and running a plan allocates nothing once its buffers have grown.
+
+pub(crate) mod lineage;
+pub(crate) mod paths;
+
+use std::collections::{BTreeSet, HashSet};
+
+use crate::avro::mask::AvroPlan;
+use crate::document::Json;
+use crate::framing::Frame;
+use crate::json::mask::JsonPlan;
+pub use crate::json::mask::Scratch;
+use crate::json::tags::Graph;
+use crate::protobuf::mask::ProtobufPlan;
+use crate::{Format, Parsed, Reference, Schema, SchemaError, Strictness};
+use lineage::{Outline, Place};
+use paths::Paths;
+
+/// The size limit of all versions of a subject together, each with its references.
+const TEXTS_BYTES_MAX: usize = 32 << 20;
+/// The most steps for finding the tags of a subject, and for compiling one plan.
+const STEPS_MAX: usize = 50_000_000;
+
+/// One version of a subject.
+pub struct Source<'a> {
+    /// The format of the schema.
+    pub format: Format,
+    /// The text of the schema.
+    pub text: &'a str,
+    /// The version's subject. Empty for the subjects of the records themselves, which count as one.
+    pub subject: &'a str,
+    /// The references, as [`Schema::parse`] takes them.
+    pub references: Vec<Reference<'a>>,
+    /// The subject of each reference, named as in `subject`.
+    pub reference_subjects: Vec<&'a str>,
+}
+
+impl Source<'_> {
+    fn parse(&self) -> Result<Parsed, SchemaError> {
+        Ok(Schema::parse(self.format, self.text, &self.references, Strictness::Lenient)?.0)
+    }
+}
+
+/// The tags that a reader may not see. Case is ignored, so that a difference in spelling shows nothing.
+#[derive(Clone, Copy)]
+pub struct Hidden<'a>(pub &'a [String]);
+
+impl Hidden<'_> {
+    /// Whether `tag` is one of them.
+    pub fn has(self, tag: &str) -> bool {
+        self.0.iter().any(|hidden| hidden.eq_ignore_ascii_case(tag.trim()))
+    }
+
+    /// Whether a text that cannot be parsed may have one of them.
+    pub fn may_be_in(self, text: &str) -> bool {
+        let text = text.to_ascii_lowercase();
+        self.0.iter().any(|hidden| text.contains(&hidden.to_ascii_lowercase()))
+    }
+
+    /// Whether the attributes of an Avro or a JSON schema have one of them.
+    pub(crate) fn is_among(self, attributes: &[(String, Json)]) -> bool {
+        let lists = attributes.iter().filter(|(name, _)| name == "confluent:tags");
+        let tags =
+            lists.flat_map(|(_, tags)| tags.as_array().unwrap_or(std::slice::from_ref(tags)));
+        tags.filter_map(Json::as_str).any(|tag| self.has(tag))
+    }
+}
+
+/// The steps that may still be taken.
+pub(crate) struct Work(usize);
+
+impl Work {
+    pub(crate) const fn new() -> Self {
+        Self(STEPS_MAX)
+    }
+
+    pub(crate) fn spend(&mut self, steps: usize) -> Result<(), SchemaError> {
+        self.0 = self.0.checked_sub(steps).ok_or_else(too_large)?;
+        Ok(())
+    }
+}
+
+fn too_large() -> SchemaError {
+    SchemaError::too_large(
+        "the versions of the subject are too many or too large to find their tags",
+    )
+}
+
+/// The hidden fields in all versions of a subject.
+pub struct Tagging {
+    /// For each version of Avro or Protobuf, its hidden fields.
+    places: Vec<HashSet<Place>>,
+    graph: Graph,
+    has_hidden: bool,
+    bytes: usize,
+}
+
+impl Tagging {
+    /// Finds the hidden fields. `sources` has the versions of the referenced subjects too. `paths` has the paths that
+    /// any version's metadata gives a hidden tag, each with its subject as in [`Source::subject`].
+    pub fn new(
+        hidden: Hidden<'_>,
+        sources: &[Source<'_>],
+        paths: &[(&str, &str)],
+    ) -> Result<Self, SchemaError> {
+        let (mut outlines, mut graph, mut bytes) = (Vec::new(), Graph::default(), 0);
+        for source in sources {
+            bytes += source.references.iter().map(|it| it.text.len()).sum::<usize>();
+            bytes += source.text.len();
+            if bytes > TEXTS_BYTES_MAX {
+                return Err(too_large());
+            }
+            let outline = source.parse().and_then(|parsed| match parsed {
+                Parsed::Avro(schema) => Ok(schema.outline(hidden)),
+                Parsed::Protobuf(schema) => Ok(schema.outline(hidden)),
+                Parsed::Json(_) => {
+                    graph.add(outlines.len(), source, hidden).map(|()| Outline::default())
+                }
+            });
+            outlines.push(match outline {
+                Err(error) if hidden.may_be_in(source.text) => return Err(error),
+                outline => outline.unwrap_or_default(),
+            });
+        }
+        let mut work = Work::new();
+        let mut by_name = BTreeSet::new();
+        // Between two formats only the name of a field tells that it is the same.
+        if sources.iter().any(|source| source.format != sources[0].format) {
+            let names = outlines.iter().flat_map(Outline::tagged_names);
+            let last_parts = paths.iter().filter_map(|(_, path)| path.rsplit('.').next());
+            let names = names.chain(last_parts).chain(graph.tagged_names(&mut work)?);
+            by_name.extend(names.map(|name| format!("**.{name}")));
+        }
+        let typed = paths.iter().map(|(_, path)| path.trim_start_matches('.').to_owned());
+        let typed = Paths::new(&typed.chain(by_name.iter().cloned()).collect())?;
+        by_name.extend(paths.iter().map(|(subject, path)| json_path(subject, path)));
+        if !graph.is_empty() {
+            graph.set_paths(Paths::new(&by_name)?);
+        }
+        let subjects: Vec<_> = sources.iter().map(|it| (it.format, it.subject)).collect();
+        let places = lineage::hidden_places(&outlines, &subjects, &typed, &mut work)?;
+        let has_hidden = graph.has_tags() || places.iter().any(|places| !places.is_empty());
+        let bytes = graph.bytes() + places.iter().map(|it| 64 + 32 * it.len()).sum::<usize>();
+        Ok(Self { places, graph, has_hidden, bytes })
+    }
+
+    /// Whether any version has a hidden field.
+    pub const fn hides_any_field(&self) -> bool {
+        self.has_hidden
+    }
+
+    /// The approximate memory.
+    pub const fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Compiles the plan for `source`, which was at `index` among the sources.
+    pub fn plan(&self, index: usize, source: &Source<'_>) -> Result<Plan, SchemaError> {
+        let (places, mut work) = (&self.places[index], Work::new());
+        let compiled = match source.parse()? {
+            Parsed::Avro(schema) => Compiled::Avro(schema.plan(places, &mut work)?),
+            Parsed::Protobuf(schema) => Compiled::Protobuf(schema.plan(places, &mut work)?),
+            Parsed::Json(_) => Compiled::Json(self.graph.plan(index, &mut work)?),
+        };
+        Ok(Plan(compiled))
+    }
+}
+
+/// A path as it is matched in JSON, where the record is `$` and arrays add nothing. The path of a referenced schema
+/// counts at any depth.
+fn json_path(subject: &str, path: &str) -> String {
+    let path = path.replace("[*]", "").replace("[]", "");
+    let start = if subject.is_empty() { "$" } else { "**" };
+    match path.strip_prefix("$.").or_else(|| path.strip_prefix("*.")) {
+        None if path.starts_with("**") => path,
+        rest => format!("{start}.{}", rest.unwrap_or(&path)),
+    }
+}
+
+/// The way to mask the records of one schema.
+pub struct Plan(Compiled);
+
+enum Compiled {
+    Avro(AvroPlan),
+    Protobuf(ProtobufPlan),
+    Json(JsonPlan),
+}
+
+/// The result of masking a record that fits its schema.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Outcome {
+    /// Whether the new record must replace the old one.
+    pub is_changed: bool,
+    /// Whether the type of the record has a hidden field.
+    pub has_hidden: bool,
+}
+
+/// The reason why a record does not fit its schema.
+pub(crate) type Misfit = &'static str;
+
+pub(crate) const CUT_OFF: Misfit = "it is cut off, or was not written with its schema";
+pub(crate) const TOO_DEEP: Misfit = "it is nested too deeply";
+
+/// The buffer for a masked record, which cannot grow far beyond the original.
+pub(crate) struct Output<'a> {
+    pub(crate) bytes: &'a mut Vec<u8>,
+    end_max: usize,
+}
+
+impl Output<'_> {
+    /// Appends the value that replaces a hidden one.
+    pub(crate) fn put_blank(&mut self, blank: &[u8]) -> Result<(), Misfit> {
+        if self.bytes.len() + blank.len() > self.end_max {
+            return Err("it would grow too much with empty values");
+        }
+        self.bytes.extend_from_slice(blank);
+        Ok(())
+    }
+}
+
+impl Plan {
+    /// Appends the masked form of `data`, whose schema `frame` names. Appends nothing if it is unchanged.
+    ///
+    /// # Errors
+    /// The reason why the record does not fit the schema. Nothing is appended.
+    pub fn mask(
+        &self,
+        frame: &Frame<'_>,
+        data: &[u8],
+        scratch: &mut Scratch,
+        out: &mut Vec<u8>,
+    ) -> Result<Outcome, &'static str> {
+        let start = out.len();
+        let output = Output { bytes: out, end_max: start + 7 * data.len() + 64 };
+        let mut put_prefix = |payload: &[u8]| {
+            output.bytes.extend_from_slice(&data[..data.len() - payload.len()]);
+        };
+        let result = match &self.0 {
+            Compiled::Avro(plan) => {
+                put_prefix(frame.after_id());
+                plan.run(frame.after_id(), output)
+            }
+            Compiled::Json(plan) => {
+                put_prefix(frame.after_id());
+                plan.run(frame.after_id(), scratch, output)
+            }
+            Compiled::Protobuf(plan) => {
+                let (message, payload) = plan.message_of(frame)?;
+                put_prefix(payload);
+                plan.run(message, payload, output)
+            }
+        };
+        if !result.is_ok_and(|outcome| outcome.is_changed) {
+            out.truncate(start);
+        }
+        result
+    }
+
+    /// The approximate memory.
+    pub fn bytes(&self) -> usize {
+        match &self.0 {
+            Compiled::Avro(plan) => plan.bytes,
+            Compiled::Protobuf(plan) => plan.bytes,
+            Compiled::Json(plan) => plan.bytes,
+        }
+    }
+}

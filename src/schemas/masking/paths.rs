@@ -1,0 +1,137 @@
+//! The paths of `metadata.tags`, such as `**.ssn`. `*` stands for any text without a dot, and `**` for any text.
+//!
+//! All paths are matched at once, with a bit for each place in each of them, so no text is read twice.
+
+use std::collections::BTreeSet;
+
+use crate::SchemaError;
+
+/// The size limit of all paths together.
+const BYTES_MAX: usize = 64 << 10;
+
+#[derive(Clone, Copy, PartialEq)]
+enum Part {
+    Byte(u8),
+    /// Any text without a dot.
+    Name,
+    /// Any text.
+    Deep,
+}
+
+/// A set of paths. Each vector of bits has [`Paths::words`] words.
+#[derive(Default)]
+pub(crate) struct Paths {
+    start: Vec<u64>,
+    ends: Vec<u64>,
+    /// The places of `*` and `**`.
+    stars: Vec<u64>,
+    /// The places of `**`.
+    deep: Vec<u64>,
+    /// For each byte, the places that have it.
+    bytes: Vec<u64>,
+}
+
+fn parts(path: &str) -> Vec<Part> {
+    let (path, mut parts) = (path.replace("**.*", "**"), Vec::new());
+    let mut bytes = path.bytes();
+    while let Some(byte) = bytes.next() {
+        match (byte, parts.last_mut()) {
+            (b'*', Some(last @ (Part::Name | Part::Deep))) => *last = Part::Deep,
+            (b'?', Some(Part::Name | Part::Deep)) => {}
+            // `?` is one character, of any number of bytes. As `*` it hides no less.
+            (b'*' | b'?', _) => parts.push(Part::Name),
+            (b'\\', _) => parts.push(Part::Byte(bytes.next().unwrap_or(byte))),
+            _ => parts.push(Part::Byte(byte)),
+        }
+    }
+    parts
+}
+
+impl Paths {
+    pub(crate) fn new(paths: &BTreeSet<String>) -> Result<Self, SchemaError> {
+        let places: usize = paths.iter().map(|path| path.len() + 1).sum();
+        if places > BYTES_MAX {
+            let why = format!("the paths in the metadata have more than {BYTES_MAX} bytes");
+            return Err(SchemaError::too_large(why));
+        }
+        let words = places.div_ceil(64);
+        let [mut start, mut ends, mut stars, mut deep] = [(); 4].map(|()| vec![0; words]);
+        let (mut bytes, mut place) = (vec![0; 256 * words], 0);
+        let set = |bits: &mut [u64], place: usize| bits[place / 64] |= 1 << (place % 64);
+        for parts in paths.iter().map(|path| parts(path)) {
+            set(&mut start, place);
+            if matches!(parts.first(), Some(Part::Name | Part::Deep)) {
+                set(&mut start, place + 1);
+            }
+            for part in parts {
+                match part {
+                    Part::Byte(byte) => set(&mut bytes[usize::from(byte) * words..], place),
+                    Part::Name | Part::Deep => set(&mut stars, place),
+                }
+                if part == Part::Deep {
+                    set(&mut deep, place);
+                }
+                place += 1;
+            }
+            set(&mut ends, place);
+            place += 1;
+        }
+        Ok(Self { start, ends, stars, deep, bytes })
+    }
+
+    /// The length of a state; 0 if there is no path.
+    pub(crate) fn words(&self) -> usize {
+        self.start.len()
+    }
+
+    /// The state before any text.
+    pub(crate) fn start(&self) -> &[u64] {
+        &self.start
+    }
+
+    /// Moves `state` over `text`. Returns whether a path matches all the text so far.
+    pub(crate) fn advance(&self, state: &mut [u64], text: &[u8]) -> bool {
+        for &byte in text {
+            let having = &self.bytes[usize::from(byte) * self.words()..];
+            let staying = if byte == b'.' { &self.deep } else { &self.stars };
+            let mut carry = 0;
+            for (word, bits) in state.iter_mut().enumerate() {
+                let moved = *bits & having[word];
+                let next = (moved << 1) | carry | (*bits & staying[word]);
+                // A star may stand for nothing, and is never followed by another.
+                let passed = next & self.stars[word];
+                (*bits, carry) = (next | (passed << 1), (moved | passed) >> 63);
+            }
+        }
+        state.iter().zip(&self.ends).any(|(bits, ends)| bits & ends != 0)
+    }
+
+    pub(crate) fn matches(&self, text: &str) -> bool {
+        self.advance(&mut self.start.clone(), text.as_bytes())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn wildcards_respect_dots_wherever_a_path_lies_in_the_words() {
+        let cases = [
+            ("**.ssn", "a.b.ssn", true),
+            ("**.ssn", "a.b.ssn2", false),
+            ("**.ssn", "a.xssn", false),
+            ("*.ssn", "a.b.ssn", false),
+            ("a*.b.e*", "alice.b.e", true),
+            ("a.**.*", "a.b", true),
+            ("a.s?n", "a.sün", true),
+            ("a.\\*", "a.b", false),
+        ];
+        for (path, text, expected) in cases {
+            for padding in 0..130 {
+                let paths = Paths::new(&["!".repeat(padding), path.to_owned()].into()).unwrap();
+                assert_eq!(paths.matches(text), expected, "{path} {text} {padding}");
+            }
+        }
+    }
+}

@@ -1,0 +1,164 @@
+//! Masks Protobuf: copies the fields that the schema names and that are not hidden. `tags` compiles the plan.
+
+use std::collections::HashMap;
+
+use super::wire::{Input, Raw};
+use crate::framing::{Frame, write_varint};
+use crate::limits::VALUE_DEPTH_MAX;
+use crate::masking::{CUT_OFF, Misfit, Outcome, Output, TOO_DEEP};
+
+/// The fields of `google.protobuf.Any`.
+const ANY_URL: i32 = 1;
+const ANY_VALUE: i32 = 2;
+
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Action {
+    Drop,
+    Copy {
+        wire_type: u64,
+        may_be_packed: bool,
+    },
+    /// Masks a message by the layout with this index.
+    Enter(usize),
+}
+
+/// The plan for one message.
+#[derive(Default)]
+pub(super) struct Layout {
+    /// The fields, in the order of their numbers.
+    pub(super) fields: Vec<(i32, Action)>,
+    /// The hidden fields that are required, with empty values.
+    pub(super) blank: Vec<u8>,
+    /// The layouts of the messages that are declared in this one.
+    pub(super) nested: Vec<usize>,
+    pub(super) is_any: bool,
+    pub(super) has_hidden: bool,
+}
+
+impl Layout {
+    fn action(&self, number: i32) -> Action {
+        match self.fields.get(number as usize - 1) {
+            Some((own, action)) if *own == number => *action,
+            _ => {
+                let found = self.fields.binary_search_by_key(&number, |(own, _)| *own);
+                found.map_or(Action::Drop, |at| self.fields[at].1)
+            }
+        }
+    }
+}
+
+pub(crate) struct ProtobufPlan {
+    pub(super) layouts: Vec<Layout>,
+    /// The layouts of the file's own messages.
+    pub(super) outermost: Vec<usize>,
+    pub(super) by_name: HashMap<Vec<u8>, usize>,
+    pub(crate) bytes: usize,
+}
+
+impl ProtobufPlan {
+    /// The layout that the message indexes of a record name, and the payload behind them.
+    pub(crate) fn message_of<'a>(&self, frame: &Frame<'a>) -> Result<(usize, &'a [u8]), Misfit> {
+        let (mut layout, mut candidates) = (0, &self.outermost);
+        let payload = frame.follow_indexes(|index| {
+            layout = *candidates.get(index)?;
+            candidates = &self.layouts[layout].nested;
+            Some(())
+        });
+        Ok((layout, payload.ok_or("its message indexes name no message of its schema")?))
+    }
+
+    pub(crate) fn run(
+        &self,
+        layout: usize,
+        payload: &[u8],
+        out: Output<'_>,
+    ) -> Result<Outcome, Misfit> {
+        let mut run = Run { plan: self, out, has_dropped: false };
+        run.message(layout, payload, 0)?;
+        let has_hidden = self.layouts[layout].has_hidden;
+        Ok(Outcome { is_changed: has_hidden || run.has_dropped, has_hidden })
+    }
+
+    /// The action for the value of an `Any`, which is dropped unless the schema has its type.
+    fn packed(&self, bytes: &[u8]) -> Result<Action, Misfit> {
+        let (mut input, mut url) = (Input(bytes), &[][..]);
+        while let Some((number, raw)) = input.field().map_err(|_| CUT_OFF)? {
+            if let (ANY_URL, Raw::Bytes(text)) = (number, raw) {
+                url = text;
+            }
+        }
+        let name = url.rsplit(|byte| *byte == b'/').next().unwrap_or_default();
+        Ok(self.by_name.get(name).map_or(Action::Drop, |layout| Action::Enter(*layout)))
+    }
+}
+
+struct Run<'a, 'o> {
+    plan: &'a ProtobufPlan,
+    out: Output<'o>,
+    has_dropped: bool,
+}
+
+impl Run<'_, '_> {
+    fn message(&mut self, layout: usize, bytes: &[u8], depth: usize) -> Result<(), Misfit> {
+        if depth > VALUE_DEPTH_MAX {
+            return Err(TOO_DEEP);
+        }
+        let plan = self.plan;
+        let layout = &plan.layouts[layout];
+        let packed = if layout.is_any { Some(plan.packed(bytes)?) } else { None };
+        // `pending` begins at the first byte that is neither copied nor dropped.
+        let (mut input, mut pending) = (Input(bytes), bytes);
+        loop {
+            let before = input.0.len();
+            let Some((number, raw)) = input.field().map_err(|_| CUT_OFF)? else { break };
+            let action = match (layout.action(number), packed) {
+                (Action::Copy { .. }, Some(packed)) if number == ANY_VALUE => packed,
+                (action, _) => action,
+            };
+            if let Action::Copy { wire_type, may_be_packed } = action
+                && (raw.wire_type() == wire_type || may_be_packed && matches!(raw, Raw::Bytes(_)))
+            {
+                continue;
+            }
+            self.out.bytes.extend_from_slice(&pending[..pending.len() - before]);
+            pending = input.0;
+            let tag = u64::from(number.unsigned_abs()) << 3 | raw.wire_type();
+            match (action, raw) {
+                (Action::Enter(inner), Raw::Bytes(bytes)) => {
+                    write_varint(tag, self.out.bytes);
+                    self.with_length(inner, bytes, depth + 1)?;
+                }
+                (Action::Enter(inner), Raw::Group(bytes)) => {
+                    write_varint(tag, self.out.bytes);
+                    self.message(inner, bytes, depth + 1)?;
+                    write_varint(tag + 1, self.out.bytes);
+                }
+                // A value of another wire type counts as an unknown field.
+                _ => self.has_dropped = true,
+            }
+        }
+        self.out.bytes.extend_from_slice(pending);
+        if layout.blank.is_empty() { Ok(()) } else { self.out.put_blank(&layout.blank) }
+    }
+
+    /// Appends a message behind its length, in the shortest form: a longer one would tell the former length.
+    fn with_length(&mut self, layout: usize, bytes: &[u8], depth: usize) -> Result<(), Misfit> {
+        let start = self.out.bytes.len();
+        self.out.bytes.push(0);
+        self.message(layout, bytes, depth)?;
+        let out = &mut *self.out.bytes;
+        let end = out.len();
+        match end - start - 1 {
+            length @ ..0x80 => out[start] = length as u8,
+            length => {
+                write_varint(length as u64, out);
+                let (mut digits, count) = ([0; 10], out.len() - end);
+                digits[..count].copy_from_slice(&out[end..]);
+                out.copy_within(start + 1..end, start + count);
+                out[start..start + count].copy_from_slice(&digits[..count]);
+                out.pop();
+            }
+        }
+        Ok(())
+    }
+}
