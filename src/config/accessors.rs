@@ -81,6 +81,14 @@ accessors! {
     pub delegation_token_expiry_time_ms: i64 = "delegation.token.expiry.time.ms";
     pub delegation_token_max_lifetime_ms: i64 = "delegation.token.max.lifetime.ms";
     pub delegation_token_secret_key: secret = "delegation.token.secret.key";
+    pub opa_authorizer_allow_on_error: bool = "opa.authorizer.allow.on.error";
+    pub opa_authorizer_cache_expire_after_seconds: i32 = "opa.authorizer.cache.expire.after.seconds";
+    pub opa_authorizer_cache_maximum_size: i32 = "opa.authorizer.cache.maximum.size";
+    pub opa_authorizer_cache_refresh_interval_ms: i32 = "opa.authorizer.cache.refresh.interval.ms";
+    pub opa_authorizer_truststore_password: secret = "opa.authorizer.truststore.password";
+    pub opa_authorizer_truststore_path: text = "opa.authorizer.truststore.path";
+    pub opa_authorizer_truststore_type: text = "opa.authorizer.truststore.type";
+    pub opa_authorizer_url: text = "opa.authorizer.url";
 
     // The quorum.
     pub(super) controller_quorum_voters_list: list = "controller.quorum.voters";
@@ -397,6 +405,11 @@ impl Config {
     /// Whether requests need authorization: `authorizer.class.name` names an authorizer.
     pub fn has_authorizer(&self) -> bool {
         !self.authorizer_class_name().is_empty()
+    }
+
+    /// Whether Open Policy Agent decides about permissions, in the place of ACLs.
+    pub fn has_opa(&self) -> bool {
+        self.authorizer_class_name() == crate::OPA_AUTHORIZER
     }
 
     /// Whether consumers may read from a replica in their rack: `replica.selector.class` names Kafka's class for that.

@@ -8,6 +8,7 @@
 use std::path::Path;
 
 use crate::server::Config;
+pub use secured::OPA_AUTHORIZER;
 pub(super) use unknown::{nearest, unknown_keys};
 
 type Checked = Result<(), String>;
@@ -384,7 +385,11 @@ pub(super) fn dubious(config: &Config) -> Vec<String> {
         );
     }
     let is_one_of_several = config.is_controller() && config.controller_quorum_voters().len() > 1;
-    if config.has_authorizer() && is_one_of_several && config.super_users().next().is_none() {
+    if config.has_authorizer()
+        && !config.has_opa()
+        && is_one_of_several
+        && config.super_users().next().is_none()
+    {
         warnings.push(
             "super.users should name the controllers' principal (User:ANONYMOUS without authentication): until they \
              know the ACLs, controllers refuse each other, and a new cluster never starts"

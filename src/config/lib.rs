@@ -54,7 +54,7 @@ mod tiered;
 mod value;
 pub mod vault;
 
-pub use check::refused_by_kafka;
+pub use check::{OPA_AUTHORIZER, refused_by_kafka};
 pub use diskless::{DISKLESS_ENABLE, DISKLESS_IN_CLEAR};
 pub use environment::JAAS_FILE;
 pub(crate) use environment::settings_in_container;

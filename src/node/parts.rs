@@ -99,7 +99,7 @@ impl NodeParts {
         let bound = Arc::new(Mutex::new(bind(&config, &transport)?));
         let (controller, stored) =
             (Handle::default(), (cluster_id.as_str(), &logs, remote.as_ref()));
-        let context = wiring::context::build(&config, stored, &controller, (&clock, &routes));
+        let context = wiring::context::build(&config, stored, &controller, (&clock, &routes))?;
         let (mut all_threads, dirs) = (io_threads::Threads::new(threads), (&*logs, directory_ids));
         let features =
             Features::prepare((&context, controller), dirs, remote, &routes, &mut all_threads)?;

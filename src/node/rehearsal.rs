@@ -13,6 +13,8 @@ use vltava_log::encryption::MasterKeys;
 use vltava_log::files::disk::Disk;
 use vltava_objects::archive::{self, Archive};
 use vltava_protocol::clock::Clock;
+use vltava_protocol::error::Error;
+use vltava_requests::api::policy::Policy;
 
 /// The errors and warnings that a start would produce.
 #[derive(Debug, Default)]
@@ -39,6 +41,7 @@ pub fn rehearse(config: &Config, resolve: &dyn Fn(&str) -> Option<IpAddr>) -> Re
         console.and_then(|at| Console::protect(config, at).err()),
         registry.and_then(|at| Gateway::protect(config, at).err()),
         keys.err(),
+        Policy::of(config, &Clock::System).err().map(Error::Config),
     ];
     let errors = errors.iter().flatten().map(ToString::to_string).collect();
     let mut found = Rehearsal { errors, warnings: Vec::new(), missing_keys };

@@ -70,13 +70,18 @@ pub enum Rule<'a> {
     DefaultDeny,
     /// This node has not loaded the ACLs yet.
     NotReady,
+    /// Open Policy Agent allows the action, or denies it.
+    Policy(bool),
+    /// Open Policy Agent cannot be reached, and `opa.authorizer.allow.on.error` is set.
+    AllowOnError,
 }
 
 impl Rule<'_> {
     /// Whether the action is allowed.
     pub fn is_allowed(&self) -> bool {
         match self {
-            Self::SuperUser | Self::DefaultAllow => true,
+            Self::SuperUser | Self::DefaultAllow | Self::AllowOnError => true,
+            Self::Policy(is_allowed) => *is_allowed,
             Self::Acl(acl) => acl.permission_type == PermissionType::Allow.code(),
             Self::DefaultDeny | Self::NotReady => false,
         }
@@ -92,6 +97,8 @@ impl fmt::Display for Rule<'_> {
             Self::DefaultAllow => f.write_str("DefaultAllow"),
             Self::DefaultDeny => f.write_str("DefaultDeny"),
             Self::NotReady => f.write_str("NotReady"),
+            Self::Policy(_) => f.write_str("OpaPolicy"),
+            Self::AllowOnError => f.write_str("OpaAllowOnError"),
         }
     }
 }
@@ -123,6 +130,8 @@ pub struct Authorizer {
     super_users: BTreeSet<String>,
     allow_everyone_if_no_acl_found: bool,
     has_groups: bool,
+    /// Whether Open Policy Agent decides. Stored ACLs then allow nothing.
+    ignores_acls: bool,
 }
 
 /// The result so far of a search through the patterns.
@@ -138,7 +147,11 @@ impl Authorizer {
     pub fn of(config: &Config) -> Option<Self> {
         let users = config.super_users().map(str::to_owned);
         let authorizer = Self::new(users, config.allow_everyone_if_no_acl_found());
-        config.has_authorizer().then(|| authorizer.with_groups(config.authorizer_groups_enable()))
+        let authorizer = match config.has_opa() {
+            true => Self { ignores_acls: true, ..authorizer },
+            false => authorizer.with_groups(config.authorizer_groups_enable()),
+        };
+        config.has_authorizer().then_some(authorizer)
     }
 
     /// An authorizer with the values of `super.users` and `allow.everyone.if.no.acl.found`.
@@ -147,6 +160,7 @@ impl Authorizer {
             super_users: super_users.into_iter().collect(),
             allow_everyone_if_no_acl_found: allow_everyone,
             has_groups: false,
+            ignores_acls: false,
         }
     }
 
@@ -165,10 +179,18 @@ impl Authorizer {
         self.has_groups.then(|| Membership::new(&image.acls, who, host))
     }
 
+    /// Whether `super.users` has this principal.
+    pub fn is_super_user(&self, principal: &str) -> bool {
+        self.super_users.contains(principal)
+    }
+
     /// Whether `who` may perform `action`, and why.
     pub fn decide<'a>(&self, image: &'a Image, who: Subject<'_>, action: Action<'_>) -> Rule<'a> {
-        if self.super_users.contains(who.principal) {
+        if self.is_super_user(who.principal) {
             return Rule::SuperUser;
+        }
+        if self.ignores_acls {
+            return Rule::DefaultDeny;
         }
         if image.provenance.offset < 0 {
             return Rule::NotReady;

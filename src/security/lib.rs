@@ -6,6 +6,7 @@ pub mod cidr;
 pub mod filter;
 pub mod groups;
 pub mod listener;
+pub mod opa;
 pub mod outbound;
 pub mod presets;
 pub mod users;

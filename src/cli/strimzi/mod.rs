@@ -4,6 +4,7 @@
 //! follows `log4j2.properties`. The scripts that call this are in `config/container/install`.
 
 mod log_levels;
+mod opa_trust;
 mod volumes;
 
 use std::collections::BTreeMap;
@@ -50,6 +51,7 @@ fn prepare() -> Result<Config, Error> {
     let agent = agent.map(|file| properties(&file)).transpose()?;
     let mut warnings =
         strimzi::complete(&mut settings, &variables, agent).map_err(Error::Config)?;
+    opa_trust::prepare(&mut settings, Path::new(home), &std::env::temp_dir())?;
     // The log starts first: the API server may keep the node waiting.
     start_logging(
         server::LOG,

@@ -1,5 +1,6 @@
 //! Describes, creates and deletes ACLs.
 
+use super::settings::{self, BROKER};
 use crate::{ClientError, Cluster};
 use vltava_protocol::acl::Acl;
 use vltava_protocol::error::ErrorCode;
@@ -61,10 +62,25 @@ pub async fn describe(cluster: &mut Cluster, filter: Filter) -> Result<Vec<Acl>,
     Ok(acls)
 }
 
-/// All ACLs; none if the cluster has no authorizer.
+/// Whether Open Policy Agent decides in the place of ACLs. False if the brokers do not show their settings.
+pub async fn has_policy(cluster: &mut Cluster) -> Result<bool, ClientError> {
+    const KEY: &str = "authorizer.class.name";
+    let id = cluster.node_ids().await?.first().copied().unwrap_or_default().to_string();
+    let found = settings::values(cluster, BROKER, &id, &[KEY]).await.unwrap_or_default();
+    Ok(found
+        .get(KEY)
+        .and_then(Option::as_ref)
+        .is_some_and(|class| class.ends_with(".OpaAuthorizer")))
+}
+
+/// All ACLs; none if the cluster has no authorizer, or one without ACLs.
 pub async fn all(cluster: &mut Cluster) -> Result<Option<Vec<Acl>>, ClientError> {
     match describe(cluster, any()).await {
         Err(error) if error.code() == Some(ErrorCode::SecurityDisabled) => Ok(None),
+        // Kafka's answer with the plug-in of Open Policy Agent.
+        Err(error) if error.code() == Some(ErrorCode::UnknownServerError) => {
+            if Box::pin(has_policy(cluster)).await? { Ok(None) } else { Err(error) }
+        }
         found => found.map(Some),
     }
 }

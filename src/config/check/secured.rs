@@ -40,12 +40,20 @@ fn check_inter_broker_login(config: &Config) -> Checked {
 }
 
 const STANDARD_AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+/// The class of Open Policy Agent's plug-in for Kafka, which is built in.
+pub const OPA_AUTHORIZER: &str = "org.openpolicyagent.kafka.OpaAuthorizer";
 
 fn check_authorizer(config: &Config) -> Checked {
     let class = config.authorizer_class_name();
     demand(
-        class.is_empty() || class == STANDARD_AUTHORIZER,
-        format!("authorizer.class.name={class} is not supported: only {STANDARD_AUTHORIZER} is"),
+        class.is_empty() || class == STANDARD_AUTHORIZER || config.has_opa(),
+        format!(
+            "authorizer.class.name={class} is not supported: only {STANDARD_AUTHORIZER} and {OPA_AUTHORIZER} are"
+        ),
+    )?;
+    demand(
+        !config.has_opa() || !config.opa_authorizer_url().is_empty(),
+        format!("authorizer.class.name={OPA_AUTHORIZER} needs opa.authorizer.url"),
     )?;
     demand(
         config.has_authorizer() || !config.authorizer_groups_enable(),
@@ -88,6 +96,37 @@ pub(super) fn idle(config: &Config) -> impl Iterator<Item = String> {
         .filter(is_idle)
         .map(|(key, protocol)| format!("{key} secures nothing: no listener speaks {protocol}"))
         .chain(idle_groups(config))
+        .chain(dubious_opa(config).into_iter().map(str::to_owned))
+}
+
+/// Settings around Open Policy Agent that are risky, or do nothing.
+fn dubious_opa(config: &Config) -> Vec<&'static str> {
+    if !config.has_opa() {
+        let why = "opa.authorizer.url has no effect: authorizer.class.name does not name Open Policy Agent";
+        return Vec::from_iter((!config.opa_authorizer_url().is_empty()).then_some(why));
+    }
+    let is_cached = config.opa_authorizer_cache_expire_after_seconds() > 0
+        && config.opa_authorizer_cache_maximum_size() > 0;
+    let all = [
+        (
+            config.super_users().next().is_none(),
+            "super.users should name the nodes' principal: otherwise the cluster does not start while Open Policy \
+             Agent is away",
+        ),
+        (
+            config.opa_authorizer_allow_on_error(),
+            "opa.authorizer.allow.on.error=true lets every client do everything while Open Policy Agent is away",
+        ),
+        (
+            !is_cached,
+            "opa.authorizer.cache: without a cache every request waits for Open Policy Agent",
+        ),
+        (
+            config.allow_everyone_if_no_acl_found(),
+            "allow.everyone.if.no.acl.found has no effect: Open Policy Agent decides",
+        ),
+    ];
+    all.into_iter().filter_map(|(applies, why)| applies.then_some(why)).collect()
 }
 
 /// Settings about groups that do not do what they seem to.

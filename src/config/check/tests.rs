@@ -61,7 +61,11 @@ fn unsupported_settings_are_refused_with_a_reason() {
         (
             "authorizer.class.name=com.example.Authorizer",
             "authorizer.class.name=com.example.Authorizer is not supported: only \
-             org.apache.kafka.metadata.authorizer.StandardAuthorizer is",
+             org.apache.kafka.metadata.authorizer.StandardAuthorizer and org.openpolicyagent.kafka.OpaAuthorizer are",
+        ),
+        (
+            "authorizer.class.name=org.openpolicyagent.kafka.OpaAuthorizer",
+            "authorizer.class.name=org.openpolicyagent.kafka.OpaAuthorizer needs opa.authorizer.url",
         ),
         (
             "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer super.users=User:a;bob",

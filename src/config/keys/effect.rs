@@ -48,6 +48,7 @@ const IDLE: Reasons = &[
             "log.cleaner.io.buffer.size",
             "num.io.threads",
             "offsets.load.buffer.size",
+            "opa.authorizer.cache.initial.capacity",
             "producer.purgatory.purge.interval.requests",
             "queued.max.requests",
             "remote.log.manager.follower.thread.pool.size",
@@ -87,6 +88,7 @@ const IDLE: Reasons = &[
         "remote log metadata goes through the listener between brokers",
         &["remote.log.metadata.manager.listener.name"],
     ),
+    ("the metrics of Open Policy Agent are always there", &["opa.authorizer.metrics.enabled"]),
     ("the settings of the store size its caches", &["remote.log.index.file.cache."]),
     (
         "metrics are counters, and the monitoring system makes rates of them",

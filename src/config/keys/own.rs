@@ -101,6 +101,26 @@ pub static OWN: &[Key] = keys! {
     "metrics.prometheus.listener": String = "", Endpoint, Medium, ReadOnly,
         "The address of the monitoring endpoints (GET /metrics, /status, /healthz, /readyz): host:port, or :port for \
          every address. Empty: disabled.";
+    "opa.authorizer.allow.on.error": Boolean = "false", Any, Medium, ReadOnly,
+        "Whether a request is allowed if Open Policy Agent cannot be reached and no answer is cached.";
+    "opa.authorizer.cache.expire.after.seconds": Int = "3600", AtLeast(0), Medium, ReadOnly,
+        "How long an answer of Open Policy Agent is used if it cannot be renewed. 0: no cache.";
+    "opa.authorizer.cache.initial.capacity": Int = "5000", AtLeast(0), Low, ReadOnly,
+        "The number of answers that the plug-in's cache has room for at the start.";
+    "opa.authorizer.cache.maximum.size": Int = "50000", AtLeast(0), Low, ReadOnly,
+        "The most answers of Open Policy Agent in the cache.";
+    "opa.authorizer.cache.refresh.interval.ms": Int = "20000", AtLeast(1), Low, ReadOnly,
+        "The age at which an answer in use is renewed. A changed policy takes effect within twice this time.";
+    "opa.authorizer.metrics.enabled": Boolean = "false", Any, Low, ReadOnly,
+        "Whether the plug-in has metrics.";
+    "opa.authorizer.truststore.password": Password = null, Any, Low, ReadOnly,
+        "The password of opa.authorizer.truststore.path; changeit if it is not set.";
+    "opa.authorizer.truststore.path": String = "", Any, Low, ReadOnly,
+        "The authorities to trust for an https URL of Open Policy Agent. Empty: those of the system.";
+    "opa.authorizer.truststore.type": String = "PKCS12", Any, Low, ReadOnly,
+        "The format of opa.authorizer.truststore.path: PKCS12, JKS or PEM.";
+    "opa.authorizer.url": String = "", Any, Medium, ReadOnly,
+        "The URL of the rule in Open Policy Agent that decides, if authorizer.class.name names its plug-in.";
     "remote.log.orphan.sweep.interval.ms": Long = "86400000", AtLeast(-1), Low, ReadOnly,
         "How often a leader looks for leftovers of unfinished uploads in remote storage. -1: never.";
     "replica.page.cache.bytes": Long = "67108864", AtLeast(-1), Low, ClusterWide,

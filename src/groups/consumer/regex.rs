@@ -9,9 +9,9 @@ use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::re2::{self, Pattern};
 use vltava_protocol::types::{Millis, Offset};
 
-/// Whether the client may see a topic, by the topic's name.
+/// Whether the client may see a topic, by the topic's name; none if that is not known yet.
 #[derive(Clone)]
-pub struct TopicFilter(pub Arc<dyn Fn(&str) -> bool + Send + Sync>);
+pub struct TopicFilter(pub Arc<dyn Fn(&str) -> Option<bool> + Send + Sync>);
 
 impl fmt::Debug for TopicFilter {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -22,7 +22,7 @@ impl fmt::Debug for TopicFilter {
 impl Default for TopicFilter {
     /// The client may see all topics.
     fn default() -> Self {
-        Self(Arc::new(|_| true))
+        Self(Arc::new(|_| Some(true)))
     }
 }
 
@@ -54,23 +54,31 @@ pub(crate) fn compile(expression: &str) -> Result<Pattern, ApiError> {
 }
 
 /// The matching topics that the client may see. Empty if the expression cannot be compiled (an earlier release may have
-/// accepted it) or needs too much memory.
-pub(crate) fn resolve(expression: &str, filter: &TopicFilter, image: &Image) -> BTreeSet<String> {
-    let Ok(pattern) = re2::compile(expression) else { return BTreeSet::new() };
-    let mut topics = BTreeSet::new();
+/// accepted it) or needs too much memory. None while a permission is not known.
+pub(crate) fn resolve(
+    expression: &str,
+    filter: &TopicFilter,
+    image: &Image,
+) -> Option<BTreeSet<String>> {
+    let Ok(pattern) = re2::compile(expression) else { return Some(BTreeSet::new()) };
+    let (mut topics, mut is_known) = (BTreeSet::new(), true);
     for name in image.topics.iter().map(|topic| &*topic.name) {
         match pattern.is_match(name) {
-            Ok(true) if (filter.0)(name) => drop(topics.insert(name.to_owned())),
-            Ok(_) => {}
+            Ok(true) => match (filter.0)(name) {
+                Some(may_see) => topics.extend(may_see.then(|| name.to_owned())),
+                // Goes on, so that the filter learns of all topics that the next attempt needs.
+                None => is_known = false,
+            },
+            Ok(false) => {}
             Err(why) => {
                 tracing::warn!(
                     expression,
                     why,
                     "cannot match a subscription's regular expression; it matches no topics"
                 );
-                return BTreeSet::new();
+                return Some(BTreeSet::new());
             }
         }
     }
-    topics
+    is_known.then_some(topics)
 }

@@ -41,23 +41,23 @@ impl ConsumerGroup {
         if regex_changed {
             self.write_unused_regexes(&mut step.out.records);
         }
-        let resolved_again = self.resolve(later.as_deref(), filter, inputs, step);
+        let (resolved_again, is_complete) = self.resolve(later.as_deref(), filter, inputs, step);
         let changed = names_changed || regex_changed;
         let must = changed || resolved_again || is_other_assignor || self.epochs.group == 0;
         self.bump_if(must, inputs.image, step);
-        self.is_fresh = true;
+        self.is_fresh = is_complete;
         changed
     }
 
     /// Resolves expressions that are new, except for `later`, or whose topics may have changed. Returns whether any
-    /// topics have changed.
+    /// topics have changed, and whether no expression has to wait for a permission.
     fn resolve(
         &mut self,
         later: Option<&str>,
         filter: &TopicFilter,
         inputs: Inputs<'_>,
         step: &mut Step,
-    ) -> bool {
+    ) -> (bool, bool) {
         let refresh_ms = inputs.settings.regex_refresh_interval_ms;
         let is_due = |expression: &str, known: Option<&Resolved>| match known {
             None => later != Some(expression),
@@ -73,9 +73,12 @@ impl ConsumerGroup {
             .filter(|expression| is_due(expression, self.own.resolved.get(*expression)))
             .cloned()
             .collect();
-        let mut changed = false;
+        let (mut changed, mut is_complete) = (false, true);
         for expression in due {
-            let topics = regex::resolve(&expression, filter, inputs.image);
+            let Some(topics) = regex::resolve(&expression, filter, inputs.image) else {
+                is_complete = false;
+                continue;
+            };
             let known = self.own.resolved.get(&expression);
             let is_same = known.is_some_and(|known| known.topics == topics);
             let is_old =
@@ -87,7 +90,7 @@ impl ConsumerGroup {
                 self.write_regex(expression, resolved, &mut step.out.records);
             }
         }
-        changed
+        (changed, is_complete)
     }
 
     /// Raises the group's epoch if `must` is set, or if its topics have changed.

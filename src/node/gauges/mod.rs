@@ -41,6 +41,9 @@ const LATE_MS: Millis = 5 * 60_000;
 pub(super) fn install(metrics: &Metrics, parts: &Arc<NodeParts>) {
     let (quotas, clock) = (parts.context.quotas.clone(), parts.clock.clone());
     metrics.on_scrape(move || quotas.families(clock.monotonic()));
+    if let Some(policy) = parts.context.policy.clone() {
+        metrics.on_scrape(move || policy.families());
+    }
     if let Some(telemetry) = parts.context.telemetry.clone() {
         let clock = parts.clock.clone();
         metrics.on_scrape(move || telemetry.families(clock.monotonic()));

@@ -55,7 +55,7 @@ impl Answering {
         let nowhere = [PathBuf::from("/empty")];
         let logs = LogManager::open(Arc::new(MemoryFiles::new()), &nowhere, Limits::default())?;
         let stored = ("", &Arc::new(logs), None);
-        let context = wiring::context::build(&config, stored, &Handle::default(), (clock, routes));
+        let context = wiring::context::build(&config, stored, &Handle::default(), (clock, routes))?;
         *context.stage.lock() = stage;
         let mut root = Supervisor::new("node", Intensity::per_minute(30), clock.clone());
         let limits = ConnectionLimits::new(connection_bounds(&config));

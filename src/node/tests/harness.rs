@@ -240,6 +240,7 @@ pub(super) fn session(kind: ListenerKind, principal: &str) -> Arc<Session> {
         alive: Arc::default(),
         misdirected: None,
         successor: Default::default(),
+        is_on_behalf: false,
     })
 }
 

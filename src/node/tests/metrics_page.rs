@@ -13,11 +13,13 @@ use super::requests::{CREATE, create};
 use crate::gauges;
 use vltava_client::mirrors::{self, Start};
 use vltava_client::{Cluster, Settings};
+use vltava_config::{Config, OPA_AUTHORIZER};
 use vltava_metrics::{Lag, Page, RemoteEvent};
 use vltava_mirrors::described;
 use vltava_protocol::mirrors::link::{BOOTSTRAP, Link, SYNC_MS};
 use vltava_protocol::types::{SHARE_TOPIC, TopicPartition};
 use vltava_quotas::{Client, Kind};
+use vltava_requests::api::policy::Policy;
 use vltava_testing::{repository_file, until};
 
 const PAGE: &str = "docs/metrics.md";
@@ -219,6 +221,12 @@ fn the_page_has_the_series_of_a_node() {
         let node = Node::fresh(&[&super::tiering::ON[..], &settings].concat()).await;
         let metrics = node.parts.context.metrics.clone();
         gauges::install(&metrics, &node.parts);
+        let opa = [
+            ("authorizer.class.name", OPA_AUTHORIZER),
+            ("opa.authorizer.url", "http://localhost/"),
+        ];
+        let policy = Policy::of(&Config::combined(opa), &node.parts.clock).expect("valid settings");
+        metrics.on_scrape(move || policy.as_ref().expect("they name a policy").families());
         let _client = node.connect("client").await;
         let source = mirror(&node).await;
         use_everything(&node).await;

@@ -16,6 +16,7 @@ use vltava_metadata::Image;
 use vltava_metrics::Metrics;
 use vltava_mirrors::Mirrors;
 use vltava_protocol::clock::Clock;
+use vltava_protocol::error::Error;
 use vltava_protocol::types::Uuid;
 use vltava_quotas::{Quotas, SharedLimits};
 use vltava_raft::Quorum;
@@ -24,6 +25,7 @@ use vltava_replicas::coordinator_runtime::shards::Shards;
 use vltava_replicas::partition::table::PartitionTable;
 use vltava_requests::api::context::Context;
 use vltava_requests::api::fetch_session::FetchSessions;
+use vltava_requests::api::policy::Policy;
 use vltava_requests::api::schemas;
 use vltava_requests::audit::Audit;
 use vltava_requests::telemetry::Telemetry;
@@ -35,14 +37,15 @@ pub(crate) fn build(
     (cluster_id, logs, remote): (&str, &Arc<LogManager>, Option<&Opened>),
     controller: &Handle<Controller>,
     (clock, routes): (&Clock, &Routes),
-) -> Arc<Context> {
+) -> Result<Arc<Context>, Error> {
+    let policy = Policy::of(config, clock).map_err(Error::Config)?;
     let current = Arc::new(ArcSwap::new(config.clone()));
     let (image, quorum) = (Arc::<ArcSwap<Image>>::default(), Quorum::default());
     let metrics = Metrics::new();
     let tier = remote.map(|remote| remote.tier(cluster_id, &current, clock, &metrics));
     let partitions = Arc::new(PartitionTable::with_tier(tier));
     let share_coordinator = share::coordinator(&current, clock, &metrics);
-    Arc::new_cyclic(|context| {
+    Ok(Arc::new_cyclic(|context| {
         let to_brokers = || connections::to_brokers(&current, &image, routes);
         let here = &share_coordinator;
         let cluster = (config.node_id(), &image);
@@ -76,6 +79,7 @@ pub(crate) fn build(
             producer_ids: Default::default(),
             metrics,
             authorizer: Authorizer::of(config),
+            policy,
             audit: Audit::of(config).map(Arc::new),
             quotas: quotas(config),
             healer: Arc::default(),
@@ -87,7 +91,7 @@ pub(crate) fn build(
             image,
             quorum,
         }
-    })
+    }))
 }
 
 fn fetch_sessions(config: &Config) -> FetchSessions {

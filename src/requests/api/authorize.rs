@@ -1,5 +1,5 @@
 //! Permission checks for handlers, and the audit log. Without an authorizer everything is allowed, at the cost of one
-//! branch. The decisions are made in `security`.
+//! branch. The decisions are made in `security`, or by a [`policy`](super::policy).
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -34,6 +34,17 @@ impl Call {
         self.context.authorizer.is_some()
     }
 
+    /// Fails if the node has no use for ACLs. `missing` is Kafka's text for a node without an authorizer.
+    pub(crate) fn check_has_acls(&self, missing: &'static str) -> Result<(), &'static str> {
+        match self.context.policy {
+            Some(_) => Err(
+                "Open Policy Agent decides about permissions, so ACLs have no effect: change its policy.",
+            ),
+            None if self.is_guarded() => Ok(()),
+            None => Err(missing),
+        }
+    }
+
     /// Whether the caller has the given permission for `name`.
     pub(crate) fn may(&self, permission: &Permission, name: &str) -> Decision<bool> {
         self.may_all(permission, name, 1)
@@ -47,6 +58,9 @@ impl Call {
         references: usize,
     ) -> Decision<bool> {
         let Some(authorizer) = &self.context.authorizer else { return Decision::Known(true) };
+        if let Some(policy) = &self.context.policy {
+            return self.may_by_policy(policy, permission, Some(name), references);
+        }
         let action = Action {
             operation: permission.operation,
             resource_type: permission.resource_type,
@@ -60,12 +74,14 @@ impl Call {
     }
 
     /// Prepares the checks of many resources, given with their references, so that they need not wait one by one.
-    pub(crate) fn look_ahead<'a>(
+    pub(crate) async fn look_ahead<'a>(
         &self,
-        _permission: &Permission,
-        _names: impl Iterator<Item = (&'a str, usize)>,
-    ) -> Decision<()> {
-        Decision::Known(())
+        permission: &Permission,
+        names: impl Iterator<Item = (&'a str, usize)>,
+    ) {
+        if let Some(policy) = &self.context.policy {
+            Box::pin(self.ask_ahead(policy, permission, names)).await;
+        }
     }
 
     /// Those of `names` for which the caller lacks the permission.
@@ -128,6 +144,9 @@ impl Call {
         // Kafka checks for a grant to all resources with a name that no rule is made for.
         const UNMATCHED_NAME: &str = "hardcode";
         let Some(authorizer) = &self.context.authorizer else { return true };
+        if let Some(policy) = &self.context.policy {
+            return self.may_by_policy(policy, permission, None, 0).await;
+        }
         // These checks only probe and are not the final decision, so a denial is not logged as one.
         let probe = Permission { audit: AuditLevel::Probe, ..*permission };
         self.may_all(&probe, UNMATCHED_NAME, 0).await
@@ -139,6 +158,9 @@ impl Call {
 
     /// The operations that the caller may do on a resource, as bits (KIP-430).
     pub(crate) fn operations(&self, resource_type: ResourceType, name: &str) -> Decision<i32> {
+        if let Some(policy) = &self.context.policy {
+            return self.operations_by_policy(policy, resource_type, name);
+        }
         Decision::Known(match &self.context.authorizer {
             None => bits(resource_type.operations().iter().copied()),
             Some(authorizer) => self.with_subject(authorizer, |image, subject| {
@@ -154,6 +176,25 @@ impl Call {
         } else {
             0
         }
+    }
+
+    /// Logs a decision that needed no ACLs, and returns whether it allows.
+    pub(super) fn audited(
+        &self,
+        permission: &Permission,
+        name: &str,
+        references: usize,
+        rule: &Rule<'_>,
+    ) -> bool {
+        let (principal, host) = (self.session.principal().as_str(), self.session.host.as_str());
+        let subject = Subject { principal, host, membership: None };
+        let action = Action {
+            operation: permission.operation,
+            resource_type: permission.resource_type,
+            name,
+        };
+        self.audit(&Line { subject, permission, action, references, rule });
+        rule.is_allowed()
     }
 
     /// Records an authorization decision in the audit topic.

@@ -19,6 +19,7 @@ use tokio::time::Instant;
 
 use super::authentication::Authentication;
 use super::fetch_session::FetchSessions;
+use super::policy::Policy;
 use super::producer_ids::ProducerIds;
 use super::schemas::Store;
 use super::share_session::ShareSessions;
@@ -66,7 +67,7 @@ use vltava_share::coordinator::service::ShareCoordinator;
 use vltava_share::partition::registry::SharePartitions;
 use vltava_transactions::machine::TransactionMachine;
 
-use vltava_protocol::wire::api_key::ListenerKind;
+use vltava_protocol::wire::api_key::{ApiKey, ListenerKind};
 
 /// One connection.
 #[derive(Debug)]
@@ -104,6 +105,8 @@ pub struct Session {
     /// The session for all further requests, once a broker has declared that it sends them on behalf of one of its
     /// clients.
     pub successor: OnceLock<Arc<Self>>,
+    /// Whether this is such a successor.
+    pub is_on_behalf: bool,
 }
 
 /// Longer client ids are not kept between requests, in bytes.
@@ -191,6 +194,8 @@ pub struct Call {
     pub context: Arc<Context>,
     /// The connection.
     pub session: Arc<Session>,
+    /// The API of the request.
+    pub(crate) api: ApiKey,
     /// The version of the request and of its response.
     pub version: i16,
     /// The id by which the client matches responses with requests.
@@ -199,6 +204,8 @@ pub struct Call {
     pub client_id: Option<Arc<str>>,
     /// Measures the thread time of the request; none if no quota needs it.
     pub(crate) meter: Option<Arc<Meter>>,
+    /// Set by a permission check that has got no answer; none without a policy server.
+    pub(crate) is_undecided: Option<Arc<AtomicBool>>,
 }
 
 /// The parts of a request that its response needs.
@@ -209,6 +216,18 @@ pub(crate) struct Head {
 }
 
 impl Call {
+    /// The same request, for a permission check that may outlive the handler's borrow. Its time is not measured.
+    pub(super) fn copy(&self) -> Self {
+        Self {
+            context: self.context.clone(),
+            session: self.session.clone(),
+            client_id: self.client_id.clone(),
+            meter: None,
+            is_undecided: self.is_undecided.clone(),
+            ..*self
+        }
+    }
+
     /// Whether the consumer group protocol (KIP-848) is enabled, in the cluster's features and in this node's
     /// configuration.
     pub(crate) fn serves_consumer_groups(&self) -> bool {
@@ -339,6 +358,8 @@ pub struct Context {
     pub metrics: Arc<Metrics>,
     /// Decides about permissions; none if everything is allowed.
     pub authorizer: Option<Authorizer>,
+    /// Open Policy Agent, if it decides in the place of ACLs. Then `authorizer` knows only the super users.
+    pub policy: Option<Arc<Policy>>,
     /// The writer of the audit topic; none if there is no audit topic.
     pub audit: Option<Arc<Audit>>,
     /// Quotas of clients.

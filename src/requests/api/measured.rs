@@ -6,6 +6,7 @@
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -45,6 +46,8 @@ pub struct Measured {
     waited_from: Option<Instant>,
     /// Measures thread time, if a quota limits that (KIP-124): only while the future is polled, not while it waits.
     meter: Option<Arc<Meter>>,
+    /// Set by a permission check that has got no answer; none without a policy server.
+    is_undecided: Option<Arc<AtomicBool>>,
     /// The request, if it is traced.
     #[cfg(feature = "otel")]
     asked: Option<Box<crate::traces::Asked>>,
@@ -64,9 +67,15 @@ impl Measured {
             queued_us: 0,
             waited_from: None,
             meter,
+            is_undecided: None,
             #[cfg(feature = "otel")]
             asked: None,
         }
+    }
+
+    /// Makes the request end with its connection once the handler sets `is_undecided`.
+    pub(super) fn unless(self, is_undecided: Option<Arc<AtomicBool>>) -> Self {
+        Self { is_undecided, ..self }
     }
 
     /// Attaches trace data, so that a span is sent when the request is answered.
@@ -103,6 +112,9 @@ impl Measured {
             }
         };
         let Poll::Ready(answer) = polled else {
+            if self.is_undecided.as_ref().is_some_and(|it| it.load(Ordering::Relaxed)) {
+                return Poll::Ready(Answer::Close);
+            }
             self.waited_from.get_or_insert_with(|| moment.now());
             return Poll::Pending;
         };

@@ -38,6 +38,7 @@
 //! - Handlers run on the connection's thread, beside thousands of others, and never block. Work that may wait for a
 //!   disk goes to the blocking pool.
 //! - Permissions are checked first, so that a refusal does not reveal whether the resource exists.
+//! - A permission check that gets no answer from a [`policy`] never returns, and the connection is closed.
 //! - The image may change at every `await`. Values that must be consistent come from one load.
 //! - Each resource that a request names gets its own result or error, because clients wait for each.
 //! - No input can cause a panic. Bytes that are not a request end the connection, as in Kafka. A request that makes no
@@ -67,6 +68,7 @@ pub mod node_topics;
 mod only_vltava;
 mod outdated;
 pub mod permissions;
+pub mod policy;
 pub(crate) mod producer_ids;
 mod quorum;
 mod rope;
@@ -195,13 +197,16 @@ pub fn dispatch(
         principal: session.authentication.principal().clone(),
         peer: session.peer.ip(),
     });
+    let is_undecided = context.policy.as_ref().map(|_| Arc::default());
     let call = Call {
+        api: row.key,
         context: context.clone(),
         session: session.clone(),
         version,
         correlation_id,
         client_id,
         meter: meter.clone(),
+        is_undecided: is_undecided.clone(),
     };
     let software = session.software.get().map(|(name, _)| name.as_str());
     let away = (row.key == ApiKey::Metadata).then(|| outdated::send_away(&call, software));
@@ -213,7 +218,7 @@ pub fn dispatch(
     if let Some(meter) = &meter {
         meter.leave();
     }
-    let measured = Measured::new(answer, slot, began, meter);
+    let measured = Measured::new(answer, slot, began, meter).unless(is_undecided);
     #[cfg(feature = "otel")]
     let measured = measured.traced(asked);
     Ok(measured)

@@ -72,10 +72,13 @@ impl Event {
         if is_allowed { "allowed" } else { "denied" }
     }
 
-    /// Adds the group or role whose ACL has decided, if one has.
+    /// Adds the group or role whose ACL has decided, if one has, or that Open Policy Agent has.
     pub(crate) fn decided_by(self, who: Subject<'_>, rule: &Rule<'_>) -> Self {
         match who.through(rule) {
             Some(through) => Self { through, rule: rule.to_string(), ..self },
+            None if matches!(rule, Rule::Policy(_) | Rule::AllowOnError) => {
+                Self { rule: rule.to_string(), ..self }
+            }
             None => self,
         }
     }

@@ -73,7 +73,7 @@ pub(crate) enum Closed {
     SlowFrame,
     /// The node or the listener stops, and all requests are answered.
     ShuttingDown,
-    /// A handler had an error that no response can report: Produce with `acks=0`.
+    /// A handler had an error that no response can report: Produce with `acks=0`, or an unknown permission.
     Asked,
     /// The stream has an invalid frame.
     Frame(FrameError),
@@ -332,6 +332,8 @@ impl Connection {
         };
         *moment = Moment::default();
         if let Poll::Ready(answer) = last.answer.poll(cx, &self.context.metrics, moment) {
+            // No later batch may be written if this request has ended without writing its own.
+            last.barrier |= matches!(answer, Answer::Close);
             last.early = Some(Box::new(answer));
         }
         last.is_starting = last.early.is_none() && self.session.is_long.load(Ordering::Relaxed);

@@ -255,6 +255,7 @@ async fn serve(
         alive: Arc::default(),
         misdirected: None,
         successor: OnceLock::new(),
+        is_on_behalf: false,
     });
     let settings =
         ConnectionSettings { request_bytes_max: spec.request_bytes_max, idle_max: spec.idle_max };

@@ -128,11 +128,11 @@ impl Changes {
         }
         if may_forward && Place::of(context).is_none() {
             // Only a change that will be written creates the schemas topic: a restore from backup needs the name free.
-            let outcome = call.work_out(context, Arc::default()).await.ok();
-            if let Some(outcome) = outcome.filter(|outcome| outcome.records.is_empty()) {
-                return Ok((outcome.answer, 0));
+            match call.work_out(context, Arc::default()).await {
+                Ok(outcome) if outcome.records.is_empty() => return Ok((outcome.answer, 0)),
+                Err(answer) => return Ok((answer, 0)),
+                Ok(_) => topic::create(context).await?,
             }
-            topic::create(context).await?;
         }
         match Place::of(context) {
             Some(place) if place.leader == context.node_id => self.write(place, call).await,

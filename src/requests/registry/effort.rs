@@ -18,8 +18,8 @@ pub(super) const WEIGHT_MAX: usize = 80 << 20;
 /// A change that parses more than this, or takes longer, is heavy: it is decided without holding the writer.
 pub(super) const LIGHT_WEIGHT_MAX: usize = 32 << 20;
 pub(super) const LIGHT_TIME_MAX: Duration = Duration::from_millis(250);
-/// The client id of the quotas for this work.
-const CLIENT_ID: &str = "registry";
+/// The client id of this work, for quotas and for a policy.
+pub(super) const CLIENT_ID: &str = "registry";
 
 /// The work budget for evaluating one registry request.
 #[derive(Clone, Copy)]
@@ -68,6 +68,19 @@ impl Caller {
 impl Asked {
     /// Evaluates the request against the given registry state, within the caller's share of the resources.
     pub(super) async fn work_out(
+        self: &Arc<Self>,
+        context: &Arc<Context>,
+        loaded: Arc<Loaded>,
+    ) -> Result<Outcome, Answer> {
+        loop {
+            let outcome = self.work_out_once(context, loaded.clone()).await?;
+            if !self.ask_policy(context).await? {
+                return Ok(outcome);
+            }
+        }
+    }
+
+    async fn work_out_once(
         self: &Arc<Self>,
         context: &Arc<Context>,
         loaded: Arc<Loaded>,

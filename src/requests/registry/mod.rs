@@ -25,6 +25,7 @@
 //! - A broker whose registry nobody uses reads nothing.
 
 pub mod actor;
+mod by_policy;
 mod effort;
 mod reader;
 mod rights;
@@ -61,7 +62,13 @@ impl Asked {
         let level = config.schema_registry_compatibility_level();
         let bytes_max = STATE_BYTES_MAX.min(context.schemas.budget.memory() / 8);
         let setup = Setup { cluster_id: &context.cluster_id, level, bytes_max };
-        vltava_registry::answer(state, setup, &Acls::new(context, self, effort), &self.request)
+        let rights = Acls::new(context, self, effort);
+        let outcome = vltava_registry::answer(state, setup, &rights, &self.request);
+        if rights.is_incomplete() {
+            let answer = by_policy::undecided();
+            return Outcome { answer, records: Vec::new(), is_cut_short: true, ..outcome };
+        }
+        outcome
     }
 }
 
@@ -129,9 +136,10 @@ impl Registry {
         caller.work(&self.0, work).await
     }
 
-    /// Whether `caller` may read the records of a topic now. For records that were fetched a while ago.
-    pub fn may_read(&self, caller: &Caller, topic: &str) -> bool {
-        rights::may_read(&self.0, caller, topic)
+    /// Whether `caller` may read the records of a topic now. For records that were fetched a while ago. None if
+    /// Open Policy Agent gives no decision.
+    pub async fn may_read(&self, caller: &Caller, client_id: &str, topic: &str) -> Option<bool> {
+        rights::may_read(&self.0, caller, client_id, topic).await
     }
 
     /// Answers a request with the rights of `caller`.

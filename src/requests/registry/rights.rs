@@ -2,13 +2,15 @@
 //!
 //! The subject `S` is the topic `/subjects/S`. No topic has a slash in its name, so no ACL for a real topic or its
 //! prefix means a subject by accident. The subjects `T-key` and `T-value` also follow the ACLs of the topic `T`. A
-//! denial for either resource wins.
+//! denial for either resource wins. A policy cannot tell a denial from a missing permission, so it is asked about one
+//! resource: the topic if there is one.
 
 use std::cell::Cell;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use super::effort::{Effort, LIGHT_WEIGHT_MAX, WEIGHT_MAX};
+use super::by_policy::Asker;
+use super::effort::{CLIENT_ID, Effort, LIGHT_WEIGHT_MAX, WEIGHT_MAX};
 use super::{Asked, Caller};
 use crate::api::authorize::{AUDIT, host_of};
 use crate::api::context::Context;
@@ -31,6 +33,9 @@ pub(super) struct Acls<'a> {
     effort: Effort<'a>,
     /// The memory of the schemas that the request has parsed so far.
     spent: Cell<usize>,
+    asker: Option<Asker<'a>>,
+    /// Whether a decision of the policy was missing, and has counted as a denial.
+    is_incomplete: Cell<bool>,
 }
 
 impl<'a> Acls<'a> {
@@ -39,7 +44,24 @@ impl<'a> Acls<'a> {
         let authorizer = context.authorizer.as_ref();
         let membership =
             authorizer.and_then(|it| it.membership(&image, &call.caller.principal, &host));
-        Self { context, call, image, host, membership, effort, spent: Cell::new(0) }
+        let (asker, is_incomplete) =
+            (Asker::of(context, &call.caller, CLIENT_ID), Cell::new(false));
+        Self {
+            context,
+            call,
+            image,
+            host,
+            membership,
+            effort,
+            spent: Cell::new(0),
+            asker,
+            is_incomplete,
+        }
+    }
+
+    /// Whether the request's outcome is invalid, because it has lacked a decision of the policy.
+    pub(super) const fn is_incomplete(&self) -> bool {
+        self.is_incomplete.get()
     }
 
     fn sender(&self) -> Subject<'_> {
@@ -48,16 +70,26 @@ impl<'a> Acls<'a> {
     }
 
     fn decide(&self, authorizer: &Authorizer, action: Action<'_>) -> Rule<'_> {
-        authorizer.decide(&self.image, self.sender(), action)
+        let Some(asker) = &self.asker else {
+            return authorizer.decide(&self.image, self.sender(), action);
+        };
+        asker.known(self.call, action).unwrap_or_else(|| {
+            self.is_incomplete.set(true);
+            Rule::NotReady
+        })
     }
 
     fn of_subject(&self, authorizer: &Authorizer, operation: Operation, subject: &str) -> Rule<'_> {
         let of_topic = |name: &str| {
             self.decide(authorizer, Action { operation, resource_type: ResourceType::Topic, name })
         };
-        let own = of_topic(&resource(subject));
         let topic = subject.strip_suffix("-value").or_else(|| subject.strip_suffix("-key"));
-        match topic.filter(|topic| names::validate(topic).is_ok()).map(of_topic) {
+        let topic = topic.filter(|topic| names::validate(topic).is_ok());
+        if let Some(topic) = topic.filter(|_| self.asker.is_some()) {
+            return of_topic(topic);
+        }
+        let own = of_topic(&resource(subject));
+        match topic.map(of_topic) {
             Some(inherited) if weight(&inherited) > weight(&own) => inherited,
             _ => own,
         }
@@ -65,6 +97,12 @@ impl<'a> Acls<'a> {
 
     /// Records a decision in the authorizer's log and the audit log.
     fn record(&self, action: Action<'_>, rule: &Rule<'_>) {
+        if self.is_incomplete() {
+            return;
+        }
+        if let Some(policy) = &self.context.policy {
+            policy.count(Some(*rule));
+        }
         let (principal, is_allowed) = (self.call.caller.principal.as_str(), rule.is_allowed());
         let (operation, kind) = (action.operation.name(), action.resource_type.spelled());
         let (shown, host, name) = (OnOneLine(principal), &self.host, OnOneLine(action.name));
@@ -102,14 +140,22 @@ impl<'a> Acls<'a> {
     }
 }
 
-pub(super) fn may_read(context: &Context, caller: &Caller, name: &str) -> bool {
-    let Some(authorizer) = &context.authorizer else { return true };
-    let (image, host) = (context.image(), host_of(caller.address));
+pub(super) async fn may_read(
+    context: &Context,
+    caller: &Caller,
+    client_id: &str,
+    name: &str,
+) -> Option<bool> {
+    let Some(authorizer) = &context.authorizer else { return Some(true) };
     let action = Action { operation: Operation::Read, resource_type: ResourceType::Topic, name };
+    if let Some(asker) = Asker::of(context, caller, client_id) {
+        return asker.ask(action).await.map(|rule| rule.is_allowed());
+    }
+    let (image, host) = (context.image(), host_of(caller.address));
     let membership = authorizer.membership(&image, &caller.principal, &host);
     let principal = caller.principal.as_str();
     let sender = Subject { principal, host: &host, membership: membership.as_ref() };
-    authorizer.decide(&image, sender, action).is_allowed()
+    Some(authorizer.decide(&image, sender, action).is_allowed())
 }
 
 fn resource(subject: &str) -> String {

@@ -67,8 +67,11 @@ pub struct HttpListenerSpec {
 }
 
 /// Whether an ACL for the user, for one of its groups or for a role names a host. Other users may change their
-/// address, as behind a proxy.
+/// address, as behind a proxy. A policy of Open Policy Agent may name any.
 pub(crate) fn rights_differ_by_host(registry: &Registry, caller: &Caller) -> bool {
+    if registry.context().policy.is_some() {
+        return true;
+    }
     let (image, user) = (registry.context().image(), caller.principal.as_str());
     let mut acls = image.acls.by_id().values();
     let has_groups = registry.context().config.load().authorizer_groups_enable();

@@ -51,7 +51,7 @@
 //! | `group-reset` | `group`, [`topic`, `partition`], `to`, \[`at`\], `apply` | `offsets`: the old and the new ones |
 //! | `group-delete` | `group` | |
 //! | `counters` | | `topics`: the records of each; `groups`: the lag of each, by topic; null if unknown; `age` in ms |
-//! | `acls` | | `acls`, null without an authorizer; `hasGroups`: whether groups and roles count; `presets` |
+//! | `acls` | | `acls`, null unless they decide; `policy`: OPA does; `hasGroups`: groups count; `presets` |
 //! | `acl-create`, `acl-delete` | an ACL | |
 //! | `acl-preset` | `principal`, `preset`, [`patternType`, `names` by kind of resource] | |
 //! | `permissions` | `principal`, [`groups`, `host`, `resourceType`, `name`] | `groups`, `roles`, `resources` |

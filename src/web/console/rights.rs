@@ -64,7 +64,9 @@ pub(super) async fn acls(cluster: &mut Cluster, node: &Node) -> Result<Value, Fa
     let acls = acls::all(cluster).await?.map(|all| Value::from_iter(all.into_iter().map(shown)));
     let has_groups = node.registry.context().config.load().authorizer_groups_enable();
     let presets = Value::from_iter(PRESETS.iter().map(preset));
-    Ok(json!({"acls": acls, "hasGroups": has_groups, "presets": presets}))
+    Ok(
+        json!({"acls": acls, "policy": node.registry.context().policy.is_some(), "hasGroups": has_groups, "presets": presets}),
+    )
 }
 
 fn preset(preset: &Preset) -> Value {

@@ -12,6 +12,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use super::body_limits::BODY_MAX;
 use super::call::Answer;
+use super::clients::CLIENT_ID;
 use super::failure::Failure;
 use super::handout;
 use super::payload::Embedded;
@@ -275,11 +276,9 @@ impl Instance {
             };
             chunks.extend(consumer.take_buffered());
             // Check the rights again: some chunks were fetched for an earlier call.
-            let Local { registry, caller } = &self.schemas.source;
-            if chunks.iter().any(|chunk| !registry.may_read(caller, &chunk.place.topic)) {
+            if let Err(failure) = check_readable(&self.schemas.source, &chunks).await {
                 settle(consumer, chunks, &[]);
-                let denied = ClientError::Api(ErrorCode::TopicAuthorizationFailed.into());
-                return drop(reply.send(Err(denied.into())));
+                return drop(reply.send(Err(failure)));
             }
             if !chunks.is_empty() {
                 let making = handout::make(&self.schemas, chunks.clone(), self.form, bytes_max);
@@ -338,6 +337,27 @@ async fn deliver(mut records: Vec<u8>, form: Embedded, reply: Reply) -> bool {
     (answer.media_type, answer.sent) = (Some(form.names().1), Some(sent));
     drop(reply.send(Ok(answer)));
     matches!(timeout(2 * BODY_MAX, has_left).await, Ok(Ok(())))
+}
+
+/// Fails unless the user may read the topics of `chunks` now.
+async fn check_readable(
+    Local { registry, caller }: &Local,
+    chunks: &[Chunk],
+) -> Result<(), Failure> {
+    for chunk in chunks {
+        match registry.may_read(caller, CLIENT_ID, &chunk.place.topic).await {
+            Some(true) => {}
+            Some(false) => {
+                return Err(ClientError::Api(ErrorCode::TopicAuthorizationFailed.into()).into());
+            }
+            None => {
+                return Err(Failure::passing(
+                    "Open Policy Agent gives no decision right now: try again.",
+                ));
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Marks each leading chunk as consumed up to its offset in `ends`, and puts unsent records back into the consumer.

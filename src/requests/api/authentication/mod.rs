@@ -22,6 +22,7 @@ use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use super::policy::{Key, Policy};
 pub(super) use report::Attempt;
 use vltava_metadata::Image;
 use vltava_network::ldap::Lease;
@@ -64,6 +65,8 @@ pub struct Authentication {
 struct Current {
     groups: Groups,
     membership: Option<Arc<Membership>>,
+    /// The digest of the user and these groups, for the cache of a policy's answers.
+    policy_key: Option<Key>,
 }
 
 /// The login of one connection.
@@ -112,7 +115,10 @@ impl Authentication {
     /// The state of a connection that is already authenticated as `principal`.
     pub fn known(principal: Principal) -> Self {
         Self {
-            current: Mutex::new(Current { groups: principal.groups().clone(), membership: None }),
+            current: Mutex::new(Current {
+                groups: principal.groups().clone(),
+                ..Current::default()
+            }),
             principal: principal.into(),
             open_ms: AtomicU64::new(ENDLESS),
             since: Instant::now(),
@@ -162,6 +168,14 @@ impl Authentication {
             current.membership = authorizer.membership(image, &who, host).map(Arc::new);
         }
         current.membership.clone()
+    }
+
+    /// The digest of the user and its groups. It is worked out again only after a login.
+    pub(super) fn login_key(&self, policy: &Policy) -> Key {
+        let Current { groups, policy_key, .. } = &mut *self.current.lock();
+        *policy_key.get_or_insert_with(|| {
+            policy.login_key(&self.principal().clone().in_groups(groups.clone()))
+        })
     }
 
     /// The request size limit for an unauthenticated peer; none after authentication.
@@ -346,7 +360,7 @@ impl Authentication {
                 is_temporary: false,
             });
         }
-        *self.current.lock() = Current { groups: principal.groups().clone(), membership: None };
+        *self.current.lock() = Current { groups: principal.groups().clone(), ..Current::default() };
         let age = u64::try_from(now.saturating_duration_since(self.since).as_millis());
         let open_ms = match u64::try_from(session_ms) {
             Ok(0) | Err(_) => ENDLESS,

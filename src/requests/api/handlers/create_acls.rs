@@ -34,8 +34,7 @@ async fn create(call: Call, request: CreateAclsRequest) -> CreateAclsResponse {
     if let Err(error) = call.check_whole(&permissions::CREATE_ACLS).await {
         return refused(&request, error.code, Some(error.text()));
     }
-    if !call.is_guarded() {
-        let why = "No Authorizer is configured.";
+    if let Err(why) = call.check_has_acls("No Authorizer is configured.") {
         return refused(&request, ErrorCode::SecurityDisabled, Some(why));
     }
     if request.creations.iter().any(has_filter_only_value) {

@@ -29,8 +29,7 @@ async fn delete(call: Call, request: DeleteAclsRequest) -> DeleteAclsResponse {
     if let Err(error) = call.check_whole(&permissions::DELETE_ACLS).await {
         return refused(&request, error.code, error.text());
     }
-    if !call.is_guarded() {
-        let why = "No Authorizer is configured.";
+    if let Err(why) = call.check_has_acls("No Authorizer is configured.") {
         return refused(&request, ErrorCode::SecurityDisabled, why);
     }
     match forward::ask(&call, request.clone(), None).await {

@@ -38,8 +38,7 @@ async fn describe(call: Call, request: DescribeAclsRequest) -> DescribeAclsRespo
     if let Err(error) = call.check_whole(&permissions::DESCRIBE_ACLS).await {
         return refused(error.code, error.text());
     }
-    if !call.is_guarded() {
-        let why = "No Authorizer is configured on the broker";
+    if let Err(why) = call.check_has_acls("No Authorizer is configured on the broker") {
         return refused(ErrorCode::SecurityDisabled, why);
     }
     // There are no entries for unknown types and operations.

@@ -8,7 +8,8 @@
 //! forwards can be enclosed: no other envelope, and no request that brokers answer themselves.
 //!
 //! Errors of the envelope: CLUSTER_AUTHORIZATION_FAILED; NOT_CONTROLLER; INVALID_REQUEST and UNSUPPORTED_VERSION for
-//! the inner request; PRINCIPAL_DESERIALIZATION_FAILURE. All others are in the inner response.
+//! the inner request; PRINCIPAL_DESERIALIZATION_FAILURE; REQUEST_TIMED_OUT if Open Policy Agent does not answer.
+//! All others are in the inner response.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
@@ -39,6 +40,10 @@ pub(crate) fn handle(call: Call, reader: Reader) -> Result<Pending, Refusal> {
                 // Not the active controller: for example, this node has won the election but has not become active yet.
                 match session.misdirected.as_ref().is_some_and(|it| it.load(Ordering::Acquire)) {
                     true => refused(ErrorCode::NotController),
+                    // The policy has not answered. Closing would fail all requests that the broker forwards.
+                    false if matches!(answer, Answer::Close) && call.context.policy.is_some() => {
+                        refused(ErrorCode::RequestTimedOut)
+                    }
                     false => enclosed(answer),
                 }
             }
@@ -99,6 +104,7 @@ pub(in crate::api) fn session(
         alive: Arc::default(),
         misdirected: Some(Arc::default()),
         successor: Default::default(),
+        is_on_behalf: false,
     })
 }
 

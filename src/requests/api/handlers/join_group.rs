@@ -43,17 +43,8 @@ pub(in crate::api) fn request_context(call: &Call) -> RequestContext {
 
 /// The topics that the caller may see. A regular expression is resolved with its permissions.
 fn filter(call: &Call) -> TopicFilter {
-    let call = Call {
-        context: call.context.clone(),
-        session: call.session.clone(),
-        version: call.version,
-        correlation_id: call.correlation_id,
-        client_id: None,
-        meter: None,
-    };
-    TopicFilter(Arc::new(move |name| {
-        call.may(&permissions::CONSUMER_REGEX_TOPIC, name).known() == Some(true)
-    }))
+    let call = call.copy();
+    TopicFilter(Arc::new(move |name| call.may_now(&permissions::CONSUMER_REGEX_TOPIC, name)))
 }
 
 fn refused(version: i16, code: ErrorCode) -> JoinGroupResponse {

@@ -39,6 +39,7 @@ use smallvec::SmallVec;
 use tokio::sync::oneshot::{self, error::TryRecvError};
 use tokio::time::Instant;
 
+use super::produce_access::{self, Grants};
 use super::produce_answer::ProduceAnswer;
 use super::produce_check::{self, Check};
 use super::produce_errors::{failure, rejection, tell_leaders};
@@ -53,7 +54,9 @@ use vltava_log::append::Appended;
 use vltava_log::producers::{Beginning, VerificationGuard};
 use vltava_metadata::Image;
 use vltava_protocol::error::ErrorCode;
-use vltava_protocol::types::{METADATA_TOPIC, NONE, TopicIdPartition, Uuid, is_internal_topic};
+use vltava_protocol::types::{
+    METADATA_TOPIC, Millis, NONE, TopicIdPartition, Uuid, is_internal_topic,
+};
 use vltava_protocol::wire::codec::{Reader, Text};
 use vltava_protocol::wire::messages::produce::{
     PartitionProduceData, PartitionProduceResponse, ProduceRequest, ProduceResponse,
@@ -165,15 +168,30 @@ struct Terms<'a> {
 
 pub(crate) fn handle(call: Call, reader: Reader) -> Result<Pending, Refusal> {
     let bytes = reader.remaining();
-    let mut request: ProduceRequest = decode(&call, reader)?;
+    let request: ProduceRequest = decode(&call, reader)?;
     // Charged before the next request is read, so that requests in a row cannot all exceed the quota.
     let throttle_ms = call.charge(Kind::Produce, bytes as f64);
+    if call.context.policy.is_some() {
+        let then =
+            move |call, request, grants: &Grants| start(call, request, throttle_ms, Some(grants));
+        return Ok(produce_access::when_granted(call, request, then));
+    }
+    Ok(start(call, request, throttle_ms, None))
+}
+
+/// Passes the batches to their partitions. Without `grants` the ACLs decide, which never have to wait.
+fn start(
+    call: Call,
+    mut request: ProduceRequest,
+    throttle_ms: Millis,
+    grants: Option<&Grants>,
+) -> Pending {
     let image = call.context.image.load();
     let acks = request.acks;
     let timeout_ms = u64::try_from(request.timeout_ms).unwrap_or(0);
     let deadline = Instant::now() + Duration::from_millis(timeout_ms);
     let id: Option<Arc<str>> = request.transactional_id.as_deref().map(Into::into);
-    let mut granted = check_transaction(&call, id.as_deref(), &request);
+    let mut granted = check_transaction(&call, id.as_deref(), &request, grants);
     if call.context.quotas.is_stopped(call.quota_client()) {
         // As for a full disk: producers retry.
         granted = granted.and(Err(ErrorCode::KafkaStorageError));
@@ -182,8 +200,9 @@ pub(crate) fn handle(call: Call, reader: Reader) -> Result<Pending, Refusal> {
     // All partitions get their batch before any reply is awaited. So they write at the same time, and the batches of
     // the next request come behind these in every inbox.
     let (mut topics, mut slice) = (SmallVec::<[StartedTopic; 1]>::new(), TimeSlice::default());
-    for topic in request.topic_data.iter_mut() {
-        topics.push(start_topic(&call, &image, terms, topic, &mut slice));
+    for (at, topic) in request.topic_data.iter_mut().enumerate() {
+        let granted = grants.map(|grants| grants.topics[at]);
+        topics.push(start_topic(&call, &image, terms, granted, topic, &mut slice));
     }
     if call.session.collected.load(Ordering::Relaxed) > 0 {
         // Copy the topic names: they borrow from the request frame, and would keep it in memory after the upload.
@@ -196,7 +215,7 @@ pub(crate) fn handle(call: Call, reader: Reader) -> Result<Pending, Refusal> {
         // The next request must not overtake this one.
         call.session.is_long.store(true, Ordering::Relaxed);
     }
-    Ok(Box::pin(async move {
+    Box::pin(async move {
         if is_long {
             start_late(&call, acks, id.as_ref(), &mut topics).await;
             call.session.is_long.store(false, Ordering::Relaxed);
@@ -218,7 +237,7 @@ pub(crate) fn handle(call: Call, reader: Reader) -> Result<Pending, Refusal> {
             tell_leaders(&call, &mut response);
             frame::<ProduceRequest>(call.head(), &response)
         }
-    }))
+    })
 }
 
 /// Checks the permission for the transaction of the batches, if any, and that they have one producer. Invalid batches
@@ -227,20 +246,17 @@ fn check_transaction(
     call: &Call,
     id: Option<&str>,
     request: &ProduceRequest,
+    grants: Option<&Grants>,
 ) -> Result<(), ErrorCode> {
-    let partitions = request.topic_data.iter().flat_map(|topic| topic.partition_data.iter());
-    let batches =
-        partitions.filter_map(|partition| partition.records.as_deref()).filter_map(|records| {
-            match BatchHeader::parse(records) {
-                Ok(Some(header)) if header.is_transactional() => Some(header),
-                _ => None,
-            }
-        });
     let (mut any, mut producer) = (false, None);
-    for header in batches {
+    for header in produce_access::transactional(request) {
         if !any {
             let ask = &permissions::PRODUCE_TRANSACTION;
-            call.check(ask, id.ok_or(ask.error)?).known().unwrap_or(Err(ask.error))?;
+            let id = id.ok_or(ask.error)?;
+            if !grants.map_or_else(|| call.may(ask, id).known() == Some(true), |it| it.transaction)
+            {
+                return Err(ask.error);
+            }
             any = true;
         }
         let this = (header.producer_id, header.producer_epoch);
@@ -255,6 +271,7 @@ fn start_topic(
     call: &Call,
     image: &Image,
     mut terms: Terms<'_>,
+    granted: Option<Result<(), ErrorCode>>,
     topic: &mut TopicProduceData,
     slice: &mut TimeSlice,
 ) -> StartedTopic {
@@ -266,7 +283,9 @@ fn start_topic(
         (name, image.topics.id(name).unwrap_or(Uuid::ZERO))
     };
     let named = !name.is_empty() || !by_id;
-    if named
+    if let Some(granted) = granted {
+        terms.granted = terms.granted.and(granted);
+    } else if named
         && call.may_all(&permissions::PRODUCE, name, topic.partition_data.len()).known()
             != Some(true)
     {

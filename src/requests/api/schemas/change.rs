@@ -1,14 +1,18 @@
 //! A change of the registry on its way to the writer, and its result.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use super::Caller;
+use crate::api::policy::Verdict;
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::types::Offset;
 use vltava_registry::{Answer, Request};
+use vltava_security::vocabulary::{Operation, ResourceType};
 
 /// A request to the schema registry, with the client that sent it.
 pub(crate) struct Asked {
@@ -16,11 +20,13 @@ pub(crate) struct Asked {
     pub(crate) request: Request,
     /// Whether an earlier attempt has shown that the request is expensive to evaluate.
     pub(crate) is_heavy: AtomicBool,
+    /// The decisions of Open Policy Agent that an earlier attempt has needed; none for those not asked yet.
+    pub(crate) verdicts: Mutex<BTreeMap<(Operation, ResourceType, String), Verdict>>,
 }
 
 impl Asked {
-    pub(crate) const fn new(caller: Caller, request: Request) -> Self {
-        Self { caller, request, is_heavy: AtomicBool::new(false) }
+    pub(crate) fn new(caller: Caller, request: Request) -> Self {
+        Self { caller, request, is_heavy: AtomicBool::new(false), verdicts: Mutex::default() }
     }
 }
 

@@ -98,6 +98,7 @@ fn serve(call: Call, reader: Reader) -> Result<Pending, Refusal> {
             (Ok(session), None) => {
                 let successor = Arc::new(Session {
                     misdirected: None,
+                    is_on_behalf: true,
                     software: Default::default(),
                     ..session
                 });

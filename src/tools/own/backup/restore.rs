@@ -293,7 +293,9 @@ async fn create_acls(cluster: &mut Cluster, manifest: &Manifest) -> Result<(), E
     for some in manifest.acls.chunks(RIGHTS_MAX) {
         match cluster.call(&acls::create_request(some.iter().map(acl))).await {
             Err(error) if error.code() == Some(ErrorCode::SecurityDisabled) => {
-                return Err(terse("the backup has ACLs, and the cluster has no authorizer"));
+                return Err(terse(
+                    "the backup has ACLs, and the cluster has no authorizer that uses them",
+                ));
             }
             created => created?,
         };

@@ -307,6 +307,18 @@ fn missing_acl(notes: &mut Notes, acl: &Acl, accepted: &Accepted) {
 
 fn rights(notes: &mut Notes, source: &Side, destination: &Side, accepted: &Accepted) {
     match notes.both("acls", &source.acls, &destination.acls) {
+        Some((_, None)) if destination.has_policy => {
+            let cause = "Open Policy Agent decides there, and its policy cannot be compared";
+            let next = "make sure that it allows the same as the source";
+            notes.add((Difference, "acls"), "the destination", cause, next);
+        }
+        Some((_, _)) if source.has_policy => {
+            let cause =
+                "Open Policy Agent decides in the source, and not there: its policy would not hold";
+            let next = "set authorizer.class.name and opa.authorizer.url as in the source";
+            let level = if matches!(destination.acls, Ok(None)) { Obstacle } else { Difference };
+            notes.add((level, "acls"), "the destination", cause, next);
+        }
         Some((Some(theirs), Some(ours))) => {
             for acl in theirs.difference(ours) {
                 missing_acl(notes, acl, accepted);

@@ -76,6 +76,8 @@ pub(super) struct Side {
     pub(super) groups: Asked<Groups>,
     /// The ACLs; none without an authorizer.
     pub(super) acls: Asked<Option<BTreeSet<Acl>>>,
+    /// Whether Open Policy Agent decides in the place of ACLs.
+    pub(super) has_policy: bool,
     pub(super) quotas: Asked<Names>,
     pub(super) users: Asked<Names>,
     /// The schemas; none if no registry was named.
@@ -91,6 +93,7 @@ pub(super) async fn side(cluster: &mut Cluster) -> Result<Side, ClientError> {
         topics: topics(cluster).await?,
         groups: groups(cluster).await.map_err(why),
         acls: acls(cluster).await.map_err(why),
+        has_policy: admin::acls::has_policy(cluster).await?,
         quotas: quotas(cluster).await.map_err(why),
         users: users(cluster).await.map_err(why),
         schemas: None,

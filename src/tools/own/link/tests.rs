@@ -33,6 +33,7 @@ fn side() -> Side {
             .into(),
         groups: Ok(offsets(5)),
         acls: Ok(Some([Acl::default()].into())),
+        has_policy: false,
         quotas: Ok(one()),
         users: Ok(one()),
         schemas: None,
@@ -93,6 +94,12 @@ fn each_fault_of_the_destination_is_found() {
     assert_eq!(planted(|it| it.acls = Ok(Some([].into()))), [(Obstacle, "acls")]);
     assert_eq!(planted(|it| it.acls = Ok(None)), [(Obstacle, "acls")]);
     assert_eq!(planted(|it| it.acls = Err("denied".to_owned())), [(Unchecked, "acls")]);
+    assert_eq!(planted(|it| (it.acls, it.has_policy) = (Ok(None), true)), [(Difference, "acls")]);
+    let by_policy = Side { acls: Ok(None), has_policy: true, ..side() };
+    assert_eq!(
+        found(&by_policy, &Side { acls: Ok(None), ..side() }, level()),
+        [(Obstacle, "acls")]
+    );
     assert_eq!(planted(|it| it.quotas = Ok(Names::new())), [(Difference, "quotas")]);
     assert_eq!(planted(|it| it.users = Ok(Names::new())), [(Obstacle, "users")]);
     assert_eq!(planted(|it| with_schema(it, 2, "a")), [(Obstacle, "schemas")]);

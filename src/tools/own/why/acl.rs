@@ -3,12 +3,14 @@
 use std::collections::BTreeSet;
 
 use super::answer::{Answer, Cause};
+use vltava_config::OPA_AUTHORIZER;
 use vltava_metadata::Image;
 use vltava_protocol::acl::Acl;
 use vltava_protocol::principal::{GROUP, Groups, Principal, is_group_or_role};
 use vltava_protocol::types::Uuid;
 use vltava_security::authorizer::{Action, Authorizer, Rule, Subject};
 use vltava_security::groups::Membership;
+use vltava_security::opa::{self, Question, Sender};
 use vltava_security::vocabulary::{
     CLUSTER_NAME, Operation, PatternType, PermissionType, ResourceType, WILDCARD,
     WILDCARD_PRINCIPAL, in_words,
@@ -59,6 +61,9 @@ pub(crate) fn explain(facts: &Facts) -> Answer {
             "{who} may {what}: the brokers have no authorizer, so everybody may"
         ));
     }
+    if facts.authorizer == OPA_AUTHORIZER && !facts.super_users.contains(who) {
+        return by_policy(facts, &what);
+    }
     let mut image = Image::default();
     image.provenance.offset = 0;
     for (number, acl) in (1_u128..).zip(&facts.acls) {
@@ -97,8 +102,23 @@ pub(crate) fn explain(facts: &Facts) -> Answer {
                 .seen(format!("{}{through}", in_words(acl)))
                 .next(format!("if it is wrong: vltava acls --remove {}", options(acl))),
         ),
-        Rule::DefaultDeny | Rule::NotReady => denied.because(lacking(facts, membership.as_ref())),
+        _ => denied.because(lacking(facts, membership.as_ref())),
     }
+}
+
+/// The question for Open Policy Agent. The tool does not send it: the server's address is often valid only on a node.
+fn by_policy(facts: &Facts, action: &str) -> Answer {
+    let login = Principal::of(&facts.principal).in_groups(facts.groups.clone());
+    let sender =
+        Sender { has_groups: facts.has_groups, ..Sender::over_http(&login, &facts.host, "") };
+    let (operation, resource_type) = (facts.operation, facts.resource_type);
+    let input =
+        opa::input(&sender, &Question::of(Action { operation, resource_type, name: &facts.name }));
+    let cause = Cause::new("Open Policy Agent decides, and ACLs have no effect")
+        .next("see its decision log, which has the listener and the client id of each real request")
+        .next(format!("or post this to opa.authorizer.url, with the client's values: {input}"));
+    Answer::new(format!("whether {} may {action} depends on the policy", facts.principal))
+        .because(cause)
 }
 
 /// Some groups that would change the answer, if the question names none.

@@ -253,7 +253,7 @@ pub(super) async fn route(
     {
         return Err(Failure::new(
             Failure::DENIED,
-            "The ACLs of this user name hosts, so an instance serves only the address that created it.",
+            "The rights of this user may depend on its host, so an instance serves only the address that created it.",
         ));
     }
     // The instance's connections have the groups of the login that created it.

@@ -7,6 +7,7 @@ use super::super::look::disks::Dir;
 use super::super::report::{Findings, Level, some};
 use super::super::settings::Settings;
 use crate::own::command::list;
+use vltava_config::OPA_AUTHORIZER;
 use vltava_config::keys::{self, OWN, listener_key};
 use vltava_config::{Config, DISKLESS_ENABLE, JAAS_FILE, is_true, master_key, refused_by_kafka};
 use vltava_metadata::configs::ResourceType;
@@ -59,6 +60,8 @@ pub(crate) fn of_file(settings: &Settings, findings: &mut Findings) {
 
 /// Reports the settings of a broker that only Vltava has. `owner` is appended to the key in the finding.
 fn own_keys(settings: &Settings, owner: &str, findings: &mut Findings) {
+    let has_opa =
+        settings.get("authorizer.class.name").is_some_and(|it| it.trim() == OPA_AUTHORIZER);
     for (name, value) in settings.iter().filter(|(_, value)| !value.trim().is_empty()) {
         let key = listener_key(name).unwrap_or(name);
         let (level, cause, next) = match key {
@@ -67,6 +70,20 @@ fn own_keys(settings: &Settings, owner: &str, findings: &mut Findings) {
                 "Kafka asks no directory: its users could not log in, and its groups would not count",
                 "give the users passwords of SCRAM, and remove the settings ldap.* and their callback handler",
             ),
+            "authorizer.class.name" if value.trim() == OPA_AUTHORIZER => (
+                Level::Difference,
+                "Vltava has this plug-in built in, and Kafka does not start without its files",
+                "put opa-authorizer and the libraries that it needs on Kafka's class path",
+            ),
+            "authorizer.groups.enable" if has_opa && is_true(value) => (
+                Level::Obstacle,
+                "Kafka's plug-in sends no groups to Open Policy Agent, so a rule that denies a group would not hold",
+                "make the policy independent of principal.groups, then remove it",
+            ),
+            // The plug-in reads these, except for the one that is ours.
+            _ if key.starts_with("opa.authorizer.") && !key.ends_with(".refresh.interval.ms") => {
+                continue;
+            }
             _ if keys::find(OWN, key).is_none() => continue,
             "log.encryption.key" if master_key(value).is_some() => (
                 Level::Obstacle,

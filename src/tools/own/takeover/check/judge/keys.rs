@@ -91,6 +91,7 @@ pub(super) fn plug_ins(name: &str, value: &str) -> Vec<PlugIn> {
         !class.is_empty()
             && !is_built_in
             && !strimzi::is_built_in(key, class)
+            && class != vltava_config::OPA_AUTHORIZER
             && class != vltava_network::sasl::LDAP_HANDLER
     };
     parse_list(value)

@@ -1,0 +1,194 @@
+//! Turns the permission checks of a request into questions for the policy.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use super::{AT_ONCE, Key, Policy, Verdict};
+use crate::api::context::Call;
+use crate::api::decision::Decision;
+use crate::api::permissions::{AuditLevel, Permission};
+use crate::api::time_slice::TimeSlice;
+use vltava_config::Config;
+use vltava_protocol::types::host_port;
+use vltava_security::authorizer::Rule;
+use vltava_security::opa::{self, HTTP, Header, Question, Sender};
+use vltava_security::vocabulary::{ResourceType, bits};
+
+fn question<'a>(permission: &Permission, name: Option<&'a str>, references: usize) -> Question<'a> {
+    Question {
+        operation: permission.operation,
+        resource_type: permission.resource_type,
+        name,
+        references,
+        log_if_allowed: true,
+        log_if_denied: permission.audit == AuditLevel::Decisive,
+    }
+}
+
+impl Call {
+    /// The controller's listener, if Kafka would check this request there and not on this broker's listener.
+    fn controller_listener(&self, config: &Config) -> Option<String> {
+        let is_forwarded = self.api.is_forwardable() && !self.session.is_controllers();
+        is_forwarded.then(|| config.controller_listener_name())
+    }
+
+    /// The listener that the policy sees.
+    fn shown_listener<'a>(&'a self, controllers: Option<&'a str>) -> &'a str {
+        match self.session.is_on_behalf {
+            true => HTTP,
+            false => controllers.unwrap_or(&self.session.listener),
+        }
+    }
+
+    fn policy_key(&self, policy: &Policy, question: &Question<'_>) -> Key {
+        let login = self.session.authentication.login_key(policy);
+        let controllers = self.controller_listener(&self.context.config.load());
+        let listener = self.shown_listener(controllers.as_deref());
+        let client_id = self.client_id.as_deref().unwrap_or_default();
+        policy.key(login, [self.session.host.as_str(), listener, client_id], question)
+    }
+
+    fn policy_input(&self, question: &Question<'_>) -> String {
+        let (session, config) = (&self.session, self.context.config.load());
+        let controllers = self.controller_listener(&config);
+        let listener = self.shown_listener(controllers.as_deref());
+        let protocol = config.security_protocol(listener).filter(|_| !session.is_on_behalf);
+        let own = config.listeners().iter().find(|one| *one.name == *session.listener);
+        let own = own.map(|one| host_port(&one.host, one.port)).unwrap_or_default();
+        // An envelope does not carry the client's software.
+        let is_direct = controllers.is_none() && session.misdirected.is_none();
+        let software = session.software.get().filter(|_| is_direct);
+        let sender = Sender {
+            principal: &session.authentication.with_groups(),
+            has_groups: config.authorizer_groups_enable(),
+            host: &session.host,
+            listener,
+            security_protocol: protocol.map_or(HTTP, |protocol| protocol.name()),
+            connection_id: &format!("{own}-{}:{}-0-0", session.host, session.peer.port()),
+            software: software.map(|(name, version)| (name.as_str(), version.as_str())),
+            client_id: self.client_id.as_deref().unwrap_or_default(),
+            header: Header {
+                version: self.api.request_header_version(self.version),
+                api_key: self.api.code(),
+                api_version: self.version,
+                correlation_id: self.correlation_id,
+            },
+        };
+        opa::input(&sender, question)
+    }
+
+    fn is_super_user(&self) -> bool {
+        let principal = self.session.principal().as_str();
+        self.context.authorizer.as_ref().is_some_and(|it| it.is_super_user(principal))
+    }
+
+    fn ask(&self, policy: &Arc<Policy>, question: &Question<'_>) -> Decision<Verdict> {
+        if self.is_super_user() {
+            return Decision::Known(Some(Rule::SuperUser));
+        }
+        policy.ask(self.policy_key(policy, question), || self.policy_input(question))
+    }
+
+    /// The rule that decides. If it is unknown this never returns, and the request ends by closing the connection.
+    async fn decided(&self, policy: &Policy, verdict: Decision<Verdict>) -> Rule<'static> {
+        if let Some(rule) = verdict.await {
+            return rule;
+        }
+        policy.count(None);
+        if let Some(is_undecided) = &self.is_undecided {
+            is_undecided.store(true, Ordering::Relaxed);
+        }
+        std::future::pending().await
+    }
+
+    /// Asks whether the caller has the permission for `name`, or without a name for any resource.
+    pub(in crate::api) fn may_by_policy(
+        &self,
+        policy: &Arc<Policy>,
+        permission: &Permission,
+        name: Option<&str>,
+        references: usize,
+    ) -> Decision<bool> {
+        let (verdict, name) =
+            (self.ask(policy, &question(permission, name, references)), name.unwrap_or_default());
+        if let Decision::Known(Some(rule)) = verdict {
+            policy.count(Some(rule));
+            return Decision::Known(self.audited(permission, name, references, &rule));
+        }
+        let (call, policy, permission, name) =
+            (self.copy(), policy.clone(), *permission, name.to_owned());
+        Decision::Asked(Box::pin(async move {
+            let rule = call.decided(&policy, verdict).await;
+            policy.count(Some(rule));
+            call.audited(&permission, &name, references, &rule)
+        }))
+    }
+
+    /// Like `may`, for a caller that cannot wait: none while the policy is being asked, so try again later.
+    pub(in crate::api) fn may_now(&self, permission: &Permission, name: &str) -> Option<bool> {
+        let Some(policy) = &self.context.policy else { return self.may(permission, name).known() };
+        let question = question(permission, Some(name), 1);
+        let (key, now) = (self.policy_key(policy, &question), policy.clock.monotonic());
+        let recent = policy.state.lock().cache.recent(key, now).map(Rule::Policy);
+        let rule = self.ask(policy, &question).known().flatten().or(recent)?;
+        policy.count(Some(rule));
+        Some(self.audited(permission, name, 1, &rule))
+    }
+
+    /// Asks about many resources, some at a time, so that their checks find the answers in the cache.
+    pub(in crate::api) async fn ask_ahead<'a>(
+        &self,
+        policy: &Arc<Policy>,
+        permission: &Permission,
+        names: impl Iterator<Item = (&'a str, usize)>,
+    ) {
+        let room = if self.is_super_user() { 0 } else { policy.state.lock().cache.room_ahead() };
+        let (mut open, mut slice) = (std::collections::VecDeque::new(), TimeSlice::default());
+        for (name, references) in names.take(room) {
+            match self.ask(policy, &question(permission, Some(name), references)) {
+                Decision::Known(Some(_)) => slice.pause_at_end().await,
+                verdict => open.push_back(verdict),
+            }
+            if open.len() == AT_ONCE
+                && let Some(first) = open.pop_front()
+            {
+                self.decided(policy, first).await;
+            }
+        }
+        for verdict in open {
+            self.decided(policy, verdict).await;
+        }
+    }
+
+    /// The operations that the policy allows on a resource, as bits.
+    pub(in crate::api) fn operations_by_policy(
+        &self,
+        policy: &Arc<Policy>,
+        resource_type: ResourceType,
+        name: &str,
+    ) -> Decision<i32> {
+        let ask = |&operation: &_| {
+            let (name, log_if_allowed, log_if_denied) = (Some(name), false, false);
+            let question = Question {
+                operation,
+                resource_type,
+                name,
+                references: 1,
+                log_if_allowed,
+                log_if_denied,
+            };
+            (operation, self.ask(policy, &question))
+        };
+        let verdicts: Vec<_> = resource_type.operations().iter().map(ask).collect();
+        let (call, policy) = (self.copy(), policy.clone());
+        Decision::Asked(Box::pin(async move {
+            let mut allowed = Vec::new();
+            for (operation, verdict) in verdicts {
+                if call.decided(&policy, verdict).await.is_allowed() {
+                    allowed.push(operation);
+                }
+            }
+            bits(allowed.into_iter())
+        }))
+    }
+}

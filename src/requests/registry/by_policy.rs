@@ -1,0 +1,92 @@
+//! The permissions of HTTP clients where Open Policy Agent decides.
+//!
+//! The registry evaluates a request without waiting. So an attempt notes the decisions that it lacks, its outcome is
+//! dropped, and the request is evaluated again once the policy has answered.
+
+use std::sync::Arc;
+
+use super::effort::CLIENT_ID;
+use super::{Asked, Caller};
+use crate::api::authorize::host_of;
+use crate::api::context::Context;
+use crate::api::decision::Decision;
+use crate::api::policy::{AT_ONCE, Key, Policy, Verdict};
+use vltava_registry::Answer;
+use vltava_security::authorizer::{Action, Rule};
+use vltava_security::opa::{self, HTTP, Question, Sender};
+
+/// An HTTP client as the policy knows it.
+pub(super) struct Asker<'a> {
+    policy: &'a Arc<Policy>,
+    caller: &'a Caller,
+    host: String,
+    client_id: &'a str,
+    login: Key,
+    has_groups: bool,
+}
+
+/// The response to a request whose permissions are unknown.
+pub(super) fn undecided() -> Answer {
+    Answer::error(50002, "Open Policy Agent gives no decision right now: try again")
+}
+
+impl<'a> Asker<'a> {
+    /// None unless the policy decides about `caller`: it does not for super users.
+    pub(super) fn of(context: &'a Context, caller: &'a Caller, client_id: &'a str) -> Option<Self> {
+        let policy = context.policy.as_ref()?;
+        if context.authorizer.as_ref()?.is_super_user(caller.principal.as_str()) {
+            return None;
+        }
+        let (host, login) = (host_of(caller.address), policy.login_key(&caller.principal));
+        let has_groups = context.config.load().authorizer_groups_enable();
+        Some(Self { policy, caller, host, client_id, login, has_groups })
+    }
+
+    fn key(&self, question: &Question<'_>) -> Key {
+        self.policy.key(self.login, [self.host.as_str(), HTTP, self.client_id], question)
+    }
+
+    pub(super) fn ask(&self, action: Action<'_>) -> Decision<Verdict> {
+        let question = Question::of(action);
+        let sender = Sender::over_http(&self.caller.principal, &self.host, self.client_id);
+        let sender = Sender { has_groups: self.has_groups, ..sender };
+        self.policy.ask(self.key(&question), || opa::input(&sender, &question))
+    }
+
+    /// The decision, if it is at hand. Otherwise `call` notes that it is needed.
+    pub(super) fn known(&self, call: &Asked, action: Action<'_>) -> Option<Rule<'static>> {
+        let Action { operation, resource_type, name } = action;
+        let mut verdicts = call.verdicts.lock();
+        *verdicts
+            .entry((operation, resource_type, name.to_owned()))
+            .or_insert_with(|| self.policy.fresh(self.key(&Question::of(action))))
+    }
+}
+
+impl Asked {
+    /// Gets the decisions that earlier attempts have lacked. Returns whether there were any.
+    pub(super) async fn ask_policy(&self, context: &Context) -> Result<bool, Answer> {
+        let Some(asker) = Asker::of(context, &self.caller, CLIENT_ID) else { return Ok(false) };
+        let lacking: Vec<_> = {
+            let verdicts = self.verdicts.lock();
+            verdicts
+                .iter()
+                .filter(|(_, verdict)| verdict.is_none())
+                .map(|(key, _)| key.clone())
+                .collect()
+        };
+        for some in lacking.chunks(AT_ONCE) {
+            let asked = some.iter().map(|(operation, resource_type, name)| {
+                asker.ask(Action { operation: *operation, resource_type: *resource_type, name })
+            });
+            for (key, verdict) in some.iter().zip(asked.collect::<Vec<_>>()) {
+                let Some(rule) = verdict.await else {
+                    asker.policy.count(None);
+                    return Err(undecided());
+                };
+                self.verdicts.lock().insert(key.clone(), Some(rule));
+            }
+        }
+        Ok(!lacking.is_empty())
+    }
+}

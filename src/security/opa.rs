@@ -1,0 +1,209 @@
+//! The messages of Open Policy Agent: the input that its plug-in for Kafka sends, and the response. Pure.
+//!
+//! The names and shapes are those of opa-kafka-plugin 1.5.1, so that its policies work unchanged.
+
+use serde_json::{Value, json};
+
+use crate::authorizer::Action;
+use crate::vocabulary::{Operation, ResourceType};
+use vltava_protocol::principal::Principal;
+
+/// The listener and the security protocol of a client for which a broker acts: in the console, the REST proxy and the
+/// registry, and a mirror link's owner. Many policies allow everything on the listener between brokers.
+pub const HTTP: &str = "HTTP";
+/// The start of the names by which ACLs grant a tag of masked fields.
+const TAGS: &str = "/tags/";
+
+/// One question for the policy.
+#[derive(Clone, Copy, Debug)]
+pub struct Question<'a> {
+    /// The operation.
+    pub operation: Operation,
+    /// The kind of resource.
+    pub resource_type: ResourceType,
+    /// The name of the resource; none to ask about any resource of its kind.
+    pub name: Option<&'a str>,
+    /// How often the request names the resource.
+    pub references: usize,
+    /// Whether Kafka would log a permission.
+    pub log_if_allowed: bool,
+    /// Whether Kafka would log a denial.
+    pub log_if_denied: bool,
+}
+
+impl<'a> Question<'a> {
+    /// The question about an action that decides its request.
+    pub const fn of(action: Action<'a>) -> Self {
+        Self {
+            operation: action.operation,
+            resource_type: action.resource_type,
+            name: Some(action.name),
+            references: 1,
+            log_if_allowed: true,
+            log_if_denied: true,
+        }
+    }
+}
+
+/// The sender of a request, and the request's header.
+#[derive(Clone, Copy, Debug)]
+pub struct Sender<'a> {
+    /// The user.
+    pub principal: &'a Principal,
+    /// Whether the policy gets the user's groups: `authorizer.groups.enable`.
+    pub has_groups: bool,
+    /// The client's IP address, as Java formats it.
+    pub host: &'a str,
+    /// The name of the listener.
+    pub listener: &'a str,
+    /// The listener's security protocol.
+    pub security_protocol: &'a str,
+    /// Both ends of the connection.
+    pub connection_id: &'a str,
+    /// The name and version of the client's software.
+    pub software: Option<(&'a str, &'a str)>,
+    /// The client id.
+    pub client_id: &'a str,
+    /// The header of the request.
+    pub header: Header,
+}
+
+/// The numbers in a request's header.
+#[derive(Clone, Copy, Debug)]
+pub struct Header {
+    /// The version of the header itself.
+    pub version: i16,
+    /// The API.
+    pub api_key: i16,
+    /// The version of the request.
+    pub api_version: i16,
+    /// The client's number for the request.
+    pub correlation_id: i32,
+}
+
+impl<'a> Sender<'a> {
+    /// A sender whose request is not in Kafka's protocol.
+    pub const fn over_http(principal: &'a Principal, host: &'a str, client_id: &'a str) -> Self {
+        Self {
+            principal,
+            has_groups: false,
+            host,
+            listener: HTTP,
+            security_protocol: HTTP,
+            connection_id: "",
+            software: None,
+            client_id,
+            header: Header { version: 0, api_key: -1, api_version: 0, correlation_id: 0 },
+        }
+    }
+}
+
+/// The body of the request to Open Policy Agent.
+pub fn input(sender: &Sender<'_>, question: &Question<'_>) -> String {
+    let mut principal =
+        json!({"principalType": sender.principal.kind(), "name": sender.principal.name()});
+    if sender.has_groups {
+        let groups = sender.principal.groups();
+        principal["groups"] = Value::from_iter(groups.names());
+        principal["groupsComplete"] = Value::from(!groups.is_partial());
+    }
+    // A tag has a resource type of its own, so that a rule for all topics does not reveal masked fields.
+    let tag = question.name.and_then(|name| name.strip_prefix(TAGS));
+    let tag = tag.filter(|_| question.resource_type == ResourceType::Topic);
+    let (software, version) = sender.software.unwrap_or(("unknown", "unknown"));
+    let action = json!({
+        "resourcePattern": {
+            "resourceType": if tag.is_some() { "TAG" } else { question.resource_type.name() },
+            "name": tag.or(question.name).unwrap_or_default(),
+            "patternType": if question.name.is_some() { "LITERAL" } else { "PREFIXED" },
+            "unknown": false,
+        },
+        "operation": question.operation.name(),
+        "resourceReferenceCount": question.references,
+        "logIfAllowed": question.log_if_allowed,
+        "logIfDenied": question.log_if_denied,
+    });
+    let context = json!({
+        "clientAddress": format!("/{}", sender.host),
+        "clientInformation": {"softwareName": software, "softwareVersion": version},
+        "connectionId": sender.connection_id,
+        "header": {
+            "name": {
+                "clientId": sender.client_id,
+                "correlationId": sender.header.correlation_id,
+                "requestApiKey": sender.header.api_key,
+                "requestApiVersion": sender.header.api_version,
+            },
+            "headerVersion": sender.header.version,
+        },
+        "listenerName": sender.listener,
+        "principal": principal,
+        "securityProtocol": sender.security_protocol,
+    });
+    json!({"input": {"requestContext": context, "action": action}}).to_string()
+}
+
+/// The decision in the body of a response with status 200; none if the body is no JSON object.
+///
+/// An undefined rule has no result, and denies. Texts and numbers count as they do in the plug-in.
+pub fn is_allowed_by(body: &[u8]) -> Option<bool> {
+    let response: Value = serde_json::from_slice(body).ok()?;
+    Some(match response.as_object()?.get("result") {
+        Some(Value::Bool(is_allowed)) => *is_allowed,
+        Some(Value::String(text)) => text.trim() == "true",
+        Some(Value::Number(number)) => number.as_i64().is_some_and(|number| number != 0),
+        _ => false,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use vltava_protocol::principal::Groups;
+
+    fn sent(sender: &Sender<'_>, resource_type: ResourceType, name: &str) -> Value {
+        let action = Action { operation: Operation::Read, resource_type, name };
+        let mut body: Value = serde_json::from_str(&input(sender, &Question::of(action))).unwrap();
+        body["input"].take()
+    }
+
+    #[test]
+    fn a_tag_is_not_a_topic() {
+        let alice = Principal::user("alice");
+        let sender = Sender::over_http(&alice, "10.0.0.1", "rest");
+        let pattern = |kind, name| {
+            let pattern = &sent(&sender, kind, name)["action"]["resourcePattern"];
+            format!("{} {}", pattern["resourceType"], pattern["name"])
+        };
+        assert_eq!(pattern(ResourceType::Topic, "/tags/PII/t"), r#""TAG" "PII/t""#);
+        assert_eq!(pattern(ResourceType::Topic, "t"), r#""TOPIC" "t""#);
+        assert_eq!(pattern(ResourceType::Group, "/tags/PII/t"), r#""GROUP" "/tags/PII/t""#);
+    }
+
+    #[test]
+    fn groups_are_sent_only_if_enabled_and_say_whether_they_are_complete() {
+        let alice = Principal::user("alice").in_groups(Groups::new(["b", "a"]).unwrap());
+        let shown = |principal: &Principal, has_groups| {
+            let sender = Sender { has_groups, ..Sender::over_http(principal, "10.0.0.1", "") };
+            sent(&sender, ResourceType::Topic, "t")["requestContext"]["principal"].take()
+        };
+        assert_eq!(shown(&alice, false), json!({"principalType": "User", "name": "alice"}));
+        assert_eq!(shown(&alice, true)["groups"], json!(["a", "b"]));
+        assert_eq!(shown(&alice, true)["groupsComplete"], json!(true));
+        assert_eq!(shown(&alice.by_token(true), true)["groupsComplete"], json!(false));
+    }
+
+    #[test]
+    fn only_a_true_result_allows() {
+        for body in [r#"{"result":true}"#, r#"{"result":"true"}"#, r#"{"result":1}"#] {
+            assert_eq!(is_allowed_by(body.as_bytes()), Some(true), "{body}");
+        }
+        for body in ["{}", r#"{"result":false}"#, r#"{"result":{"allow":true}}"#, r#"{"result":0}"#]
+        {
+            assert_eq!(is_allowed_by(body.as_bytes()), Some(false), "{body}");
+        }
+        for body in ["", "true", "<html>", r#"{"result":tr"#] {
+            assert_eq!(is_allowed_by(body.as_bytes()), None, "{body}");
+        }
+    }
+}
