@@ -1,7 +1,7 @@
 //! `vltava dev`: a combined node for a developer's machine.
 //!
 //! Formats a new directory, runs broker and controller in one process, and prints the next steps. `dev_cluster` runs
-//! several nodes.
+//! several nodes, and `dev_test` the cluster of an application's tests.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt;
@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use super::argparse::{Parsed, Program, Stop};
 use super::client_config::{Client, ClientConfig};
-use super::{complain, dev_cluster, dev_secure, hello, say, server, status, tool};
+use super::{complain, dev_cluster, dev_secure, dev_test, hello, say, server, status, tool};
 use vltava_config::{Config, Sources};
 use vltava_protocol::clock::Clock;
 use vltava_protocol::error::Error;
@@ -40,14 +40,22 @@ pub(super) struct Options {
     pub(super) log: bool,
     pub(super) nodes: u16,
     pub(super) secure: bool,
+    /// The options of `--test`, which replace the others.
+    pub(super) test: Option<dev_test::Options>,
 }
 
 /// Runs a development node until it is told to stop, and returns the exit code.
 pub(super) fn run(arguments: &[String]) -> i32 {
+    if let Some(code) = dev_test::child::run(arguments) {
+        return code;
+    }
     let options = match DEV.parse(arguments).and_then(options) {
         Ok(options) => options,
         Err(stop) => return server::unparsed(stop),
     };
+    if let Some(test) = &options.test {
+        return dev_test::run(test);
+    }
     let outcome = match options.nodes {
         1 => run_one(options),
         _ => dev_cluster::run(&options).map(|()| 0),
@@ -81,7 +89,24 @@ fn options(parsed: Parsed) -> Result<Options, Stop> {
         log: parsed.has("log"),
         nodes,
         secure: parsed.has("secure"),
+        test: test_options(&parsed, nodes)?,
     })
+}
+
+fn test_options(parsed: &Parsed, nodes: u16) -> Result<Option<dev_test::Options>, Stop> {
+    if !parsed.has("test") {
+        return if parsed.has("from") { Err(DEV.wrong("--from needs --test")) } else { Ok(None) };
+    }
+    if let Some(name) = ["dir", "hello", "secure"].into_iter().find(|name| parsed.has(name)) {
+        return Err(DEV.wrong(format!("--{name} cannot be used with --test")));
+    }
+    Ok(Some(dev_test::Options {
+        nodes: parsed.has("nodes").then_some(nodes),
+        port: DEV.number(parsed, "port", "Integer")?.unwrap_or(0),
+        overrides: parsed.values("override").to_vec(),
+        log: parsed.has("log"),
+        from: parsed.value("from").map(PathBuf::from),
+    }))
 }
 
 /// The configuration of a single node whose topics need no second replica, and the file with a client's settings if the

@@ -24,12 +24,13 @@ use vltava_node::format::format_if_new;
 use vltava_protocol::clock::Clock;
 use vltava_protocol::error::Error;
 use vltava_protocol::types::{Address, host_port};
+use vltava_runtime::system::system;
 use vltava_web::console::gate;
 
 /// The most nodes of a development cluster.
 pub(super) const NODES_MAX: u16 = 9;
 /// The most controllers: three survive the loss of one.
-const CONTROLLERS_MAX: u16 = 3;
+pub(super) const CONTROLLERS_MAX: u16 = 3;
 /// The timeout for the nodes to start serving.
 const START_MAX: Duration = Duration::from_secs(60);
 /// The interval between two checks of the node processes.
@@ -60,16 +61,42 @@ pub(super) fn run(options: &Options) -> Result<(), Error> {
     tool::run(serve(members, options))
 }
 
-/// In a node of a dev cluster, has the kernel kill the node when its parent `vltava dev` is gone, even after `kill -9`
-/// and while the node is paused. False if the parent is gone already.
+/// In a node of a dev cluster, makes the node end when its parent `vltava dev` is gone, even after `kill -9` and
+/// while the node is paused. False if the parent is gone already.
 pub(super) fn end_with_parent() -> bool {
     let Some(parent) = std::env::var(PARENT).ok().and_then(|pid| pid.parse::<u32>().ok()) else {
         return true;
     };
-    // Setting the parent death signal fails only for an invalid signal.
-    #[cfg(target_os = "linux")]
-    let _ = rustix::process::set_parent_process_death_signal(Some(Signal::KILL));
+    if !system().kill_with_parent() {
+        // POSIX continues a paused node when its process group has lost its parent.
+        exit_without(parent);
+    }
     std::os::unix::process::parent_id() == parent
+}
+
+/// Ends this process soon after the process `parent` has stopped being its parent.
+pub(super) fn exit_without(parent: u32) {
+    std::thread::spawn(move || {
+        while std::os::unix::process::parent_id() == parent {
+            std::thread::sleep(CHECK);
+        }
+        std::process::exit(1);
+    });
+}
+
+/// A command that runs this program as a child that [`end_with_parent`] can end.
+pub(super) fn own_command() -> Result<Command, Error> {
+    let mut command = Command::new(std::env::current_exe()?);
+    // Settings in environment variables are not meant for these nodes.
+    for (name, _) in std::env::vars_os() {
+        let text = name.to_string_lossy();
+        if text.starts_with("KAFKA_") || text.starts_with("VLTAVA_") {
+            command.env_remove(&name);
+        }
+    }
+    // Ctrl-C reaches only this process, which stops the nodes.
+    command.env(PARENT, std::process::id().to_string()).process_group(0);
+    Ok(command)
 }
 
 /// The ports of the brokers and of the controllers: `port` and the following ones, or free ones for 0.
@@ -100,7 +127,7 @@ fn known_port(port: u16) -> Result<u16, Error> {
 }
 
 /// Whether an override names a port of the console, the registry or the metrics. Only one node can have it.
-fn is_for_first_node(setting: &str) -> bool {
+pub(super) fn is_for_first_node(setting: &str) -> bool {
     let Some((name, value)) = setting.split_once('=') else { return false };
     matches!(
         name.trim(),
@@ -108,7 +135,7 @@ fn is_for_first_node(setting: &str) -> bool {
     ) && Address::of_http(value).is_some_and(|address| address.port != 0)
 }
 
-fn url(listener: Option<(&str, u16)>, protocol: &str) -> Option<String> {
+pub(super) fn url(listener: Option<(&str, u16)>, protocol: &str) -> Option<String> {
     let (host, port) = listener.filter(|(_, port)| *port != 0)?;
     let is_secure = protocol == "SSL";
     let host = if matches!(host, "" | "0.0.0.0") { "127.0.0.1" } else { host };
@@ -363,18 +390,9 @@ impl Member {
         if self.process.is_some() {
             return Err(Error::Config(format!("node {} is already running", self.id)));
         }
-        let mut command = Command::new(std::env::current_exe()?);
+        let mut command = own_command()?;
         command.arg("server").arg(self.dir.join("server.properties"));
-        // Settings in environment variables are not meant for these nodes.
-        for (name, _) in std::env::vars_os() {
-            let text = name.to_string_lossy();
-            if text.starts_with("KAFKA_") || text.starts_with("VLTAVA_") {
-                command.env_remove(&name);
-            }
-        }
-        command.env(PARENT, std::process::id().to_string());
-        // Ctrl-C reaches only this process, which stops the nodes gracefully.
-        command.process_group(0).stdin(Stdio::null()).stdout(Stdio::null());
+        command.stdin(Stdio::null()).stdout(Stdio::null());
         if !self.logs_here {
             command.stderr(log_file(&self.dir)?);
         }
@@ -410,10 +428,8 @@ impl Member {
             return String::new();
         }
         let path = self.dir.join("log");
-        let lines = File::open(&path).into_iter().flat_map(|file| BufReader::new(file).lines());
-        let last = lines.map_while(Result::ok).last().unwrap_or_default();
-        let last = last.strip_prefix("vltava: ").unwrap_or(&last);
-        format!(": {last}{}\nits log is {}", dev::advice(last), path.display())
+        let last = last_line(&path);
+        format!(": {last}{}\nits log is {}", dev::advice(&last), path.display())
     }
 
     fn line(&self) -> String {
@@ -425,7 +441,14 @@ impl Member {
     }
 }
 
-fn log_file(dir: &Path) -> Result<File, Error> {
+/// The last line of a node's log, which says why it has ended.
+pub(super) fn last_line(log: &Path) -> String {
+    let lines = File::open(log).into_iter().flat_map(|file| BufReader::new(file).lines());
+    let last = lines.map_while(Result::ok).last().unwrap_or_default();
+    last.strip_prefix("vltava: ").unwrap_or(&last).to_owned()
+}
+
+pub(super) fn log_file(dir: &Path) -> Result<File, Error> {
     Ok(OpenOptions::new().create(true).append(true).open(dir.join("log"))?)
 }
 

@@ -9,6 +9,7 @@ mod container;
 mod dev;
 mod dev_cluster;
 mod dev_secure;
+mod dev_test;
 mod hello;
 mod log_names;
 mod log_writer;
@@ -31,6 +32,7 @@ the server
   server FILE [--override K=V]…    run the node that FILE (server.properties) describes
   server FILE --print-tree         print the node's supervision tree, and do not run it
   dev [--dir DIR] [--port PORT]    run a node for development, and print how to use it; a cluster with --nodes 3
+  dev --test                       run a temporary cluster for the tests of an application, with faults on request
   container                        run a node from a container's variables, as Kafka's images do
   kubernetes STEP                  run a node or a Job of the Helm chart
   config check FILE                find what will go wrong before a node starts; config docs explains all settings

@@ -288,6 +288,7 @@ impl Machine for GroupMachine {
                 GroupReply::Heartbeat(self.heartbeat(&request, &mut step))
             }
             GroupRequest::Leave(request) => GroupReply::Leave(self.leave(&request, &mut step)),
+            GroupRequest::ExpireSessions(group) => self.expire_sessions(&group, &mut step),
             GroupRequest::List(request) => GroupReply::List(self.list(&request)),
             GroupRequest::Survey => GroupReply::Survey(self.survey()),
             GroupRequest::Describe { group_ids, version } => GroupReply::Describe(

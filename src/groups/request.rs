@@ -80,6 +80,8 @@ pub enum GroupRequest {
     },
     /// Leave. The leaving members are in `members`, whatever the version.
     Leave(LeaveGroupRequest),
+    /// End the sessions of a group's members now, as if they had timed out. Only `vltava dev --test` asks for that.
+    ExpireSessions(String),
     /// List the groups of this shard that match the filters.
     List(Arc<Filters>),
     /// The state of every group in this shard, for metrics.
@@ -159,6 +161,8 @@ pub enum GroupReply {
     DescribeStreams(Vec<DescribedStreamsGroup>),
     /// To [`GroupRequest::Leave`].
     Leave(LeaveGroupResponse),
+    /// To [`GroupRequest::ExpireSessions`]. The error for a group without members is `UNKNOWN_MEMBER_ID`.
+    ExpireSessions(ErrorCode),
     /// To [`GroupRequest::List`].
     List(ListGroupsResponse),
     /// To [`GroupRequest::Survey`], one for each group.
@@ -230,6 +234,7 @@ impl GroupRequest {
             Self::List(_) => {
                 GroupReply::List(ListGroupsResponse { error_code, ..ListGroupsResponse::default() })
             }
+            Self::ExpireSessions(_) => GroupReply::ExpireSessions(code),
             Self::Survey => GroupReply::Survey(Vec::new()),
             Self::Describe { group_ids, .. } => {
                 let describe = |group_id: &String| DescribedGroup {

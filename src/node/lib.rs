@@ -26,6 +26,7 @@
 mod binding;
 mod connection_bounds;
 mod connections;
+pub mod controls;
 mod directories;
 pub mod embedded;
 pub mod format;
@@ -55,6 +56,7 @@ use std::time::Duration;
 use actix::{Actor, Addr};
 use tokio::sync::oneshot;
 
+use controls::Controls;
 use joining::FirstStart;
 use notify::Notifier;
 pub use parts::Environment;
@@ -87,11 +89,13 @@ pub struct Running {
     metrics_address: Option<std::net::SocketAddr>,
     console_url: Option<String>,
     registry_url: Option<String>,
+    controls: Controls,
 }
 
 impl Running {
-    fn of(parts: &NodeParts) -> Self {
+    fn of(parts: &Arc<NodeParts>) -> Self {
         Self {
+            controls: Controls(parts.clone()),
             addresses: parts.addresses(),
             metrics_address: parts
                 .features
@@ -105,6 +109,11 @@ impl Running {
                 .as_ref()
                 .and_then(|gateway| gateway.endpoint.url()),
         }
+    }
+
+    /// The controls for tests.
+    pub fn controls(&self) -> Controls {
+        self.controls.clone()
     }
 
     /// The address of its first broker listener: `host:port`.

@@ -181,6 +181,21 @@ impl TransactionMachine {
         out
     }
 
+    /// Aborts a transaction as if it had exceeded its time limit. Error: `INVALID_TXN_STATE` if none is open.
+    pub(super) fn time_out(
+        &mut self,
+        transactional_id: &str,
+        fresh_id: i64,
+        now: Millis,
+        out: &mut Decision<Self>,
+    ) -> TransactionReply {
+        if !self.ongoing.contains(transactional_id) {
+            return TransactionReply::Refused(ErrorCode::InvalidTxnState);
+        }
+        let aborted = self.abort_as_server(transactional_id, Some(fresh_id), now, out);
+        aborted.map_or_else(TransactionReply::Refused, |_| TransactionReply::Done)
+    }
+
     /// Aborts a timed-out transaction that waited for a new producer id, because its epochs are exhausted.
     pub(super) fn abort_with_fresh_id(
         &mut self,

@@ -196,6 +196,7 @@ impl Machine for TransactionMachine {
         match request {
             TransactionRequest::Init { .. }
             | TransactionRequest::End { .. }
+            | TransactionRequest::Expire { .. }
             | TransactionRequest::MarkersWritten(_)
             | TransactionRequest::ProducerId(_) => true,
             TransactionRequest::AddPartitions { verify_only, .. } => !verify_only,
@@ -245,6 +246,9 @@ impl Machine for TransactionMachine {
                     fresh_id,
                 };
                 self.end(&transactional_id, &end, now, &mut out)
+            }
+            TransactionRequest::Expire { transactional_id, fresh_id } => {
+                self.time_out(&transactional_id, fresh_id, now, &mut out)
             }
             TransactionRequest::Describe { transactional_id } => {
                 TransactionReply::Describe(self.describe(transactional_id))

@@ -58,6 +58,13 @@ pub enum TransactionRequest {
         /// A new producer id, after the machine has asked for one.
         fresh_id: Option<i64>,
     },
+    /// Abort the open transaction now, as if it had timed out. Only `vltava dev --test` asks for that.
+    Expire {
+        /// The transactional id.
+        transactional_id: String,
+        /// A new producer id, in case the epochs are exhausted.
+        fresh_id: i64,
+    },
     /// Describe one id.
     Describe {
         /// The transactional id.
@@ -135,8 +142,8 @@ pub enum TransactionReply {
         /// Whether the shard needs a new producer id.
         needs_producer_id: bool,
     },
-    /// Answers [`TransactionRequest::MarkersWritten`], [`TransactionRequest::ProducerId`], and a
-    /// [`TransactionRequest::AwaitMarkers`] that a later one replaces.
+    /// Answers [`TransactionRequest::MarkersWritten`], [`TransactionRequest::ProducerId`],
+    /// [`TransactionRequest::Expire`], and a [`TransactionRequest::AwaitMarkers`] that a later one replaces.
     Done,
     /// Answers [`TransactionRequest::MarkersWritten`]: the final state of these transactions cannot be written. The
     /// others are complete.

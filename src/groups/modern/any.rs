@@ -27,6 +27,9 @@ pub(crate) trait ModernGroup: Any {
 
     fn member_count(&self) -> usize;
 
+    /// The ids of all members, sorted.
+    fn member_ids(&self) -> Vec<Arc<str>>;
+
     /// Whether members subscribe to the topic.
     fn is_subscribed(&self, topic: &str) -> bool;
 
@@ -70,6 +73,10 @@ impl<P: Protocol> ModernGroup for GroupOf<P> {
 
     fn member_count(&self) -> usize {
         self.members.len()
+    }
+
+    fn member_ids(&self) -> Vec<Arc<str>> {
+        self.members.keys().cloned().collect()
     }
 
     fn is_subscribed(&self, topic: &str) -> bool {

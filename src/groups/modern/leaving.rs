@@ -10,8 +10,9 @@ use super::member::{Current, LEFT_TEMPORARILY};
 use super::protocol::Protocol;
 use super::records::Change;
 use crate::machine::{Group, GroupMachine};
+use crate::request::GroupReply;
 use crate::step::Step;
-use vltava_protocol::error::ApiError;
+use vltava_protocol::error::{ApiError, ErrorCode};
 
 impl GroupMachine {
     /// Handles a heartbeat with a negative epoch.
@@ -58,6 +59,25 @@ impl GroupMachine {
             info!(group = group_id, member = %member_id, why, "a member is fenced and removed from the group");
             self.fence(group_id, slice::from_ref(member_id), step);
         }
+    }
+
+    /// Ends the sessions of all members of a group of any protocol, as their timers would.
+    pub(crate) fn expire_sessions(&mut self, group_id: &str, step: &mut Step) -> GroupReply {
+        let code = match self.groups.get_mut(group_id) {
+            None => ErrorCode::GroupIdNotFound,
+            Some(group) if group.member_count() == 0 => ErrorCode::UnknownMemberId,
+            Some(Group::Classic(group)) => {
+                let members: Vec<_> = group.members.keys().cloned().collect();
+                members.iter().for_each(|member| group.session_ended(member, step));
+                ErrorCode::None
+            }
+            Some(group) => {
+                let members = group.modern().map(|group| group.member_ids()).unwrap_or_default();
+                self.fence(group_id, &members, step);
+                ErrorCode::None
+            }
+        };
+        GroupReply::ExpireSessions(code)
     }
 
     /// Handles a member's revocation timeout for partitions or tasks.

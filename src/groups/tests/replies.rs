@@ -70,6 +70,7 @@ fn show_one(reply: &GroupReply) -> String {
             });
             format!("list {}{}", code(reply.error_code), groups.collect::<String>())
         }
+        GroupReply::ExpireSessions(code) => format!("expire sessions {code}"),
         GroupReply::Survey(groups) => format!("survey {groups:?}"),
         GroupReply::Describe(groups) => {
             groups.iter().map(show_described).collect::<Vec<_>>().join("\n")

@@ -7,6 +7,7 @@ use std::io::{self, IoSlice};
 use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt};
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::UNIX_EPOCH;
 
 use rustix::fs::FlockOperation;
@@ -24,11 +25,24 @@ const SLICES_MAX: usize = 1_024;
 /// and its extent metadata.
 const OVERHEAD: u64 = 64 << 10;
 
+/// Whether the files of this process are removed when it has ended.
+static IS_TEMPORARY: AtomicBool = AtomicBool::new(false);
+
+fn is_temporary() -> bool {
+    IS_TEMPORARY.load(Ordering::Relaxed)
+}
+
 /// The real file system.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Disk;
 
 impl Disk {
+    /// Makes this process skip syncs, and reserve no space. Only for `vltava dev --test`: its files must survive a
+    /// killed process, which the page cache sees to, but not a power failure.
+    pub fn treat_as_temporary() {
+        IS_TEMPORARY.store(true, Ordering::Relaxed);
+    }
+
     /// Opens a file for reading alone, which needs no right to write it.
     pub fn open_to_read(path: &Path) -> io::Result<Arc<dyn File>> {
         fs::File::open(path).map(opened)
@@ -93,10 +107,16 @@ impl File for DiskFile {
     }
 
     fn fdatasync(&self) -> io::Result<()> {
+        if is_temporary() {
+            return Ok(());
+        }
         self.0.sync_data()
     }
 
     fn allocate(&self, position: u64, len: u64) -> io::Result<()> {
+        if is_temporary() {
+            return Ok(());
+        }
         system().allocate(&self.0, position, len)
     }
 
@@ -165,6 +185,9 @@ impl Files for Disk {
     }
 
     fn fsync_dir(&self, dir: &Path) -> io::Result<()> {
+        if is_temporary() {
+            return Ok(());
+        }
         fs::File::open(dir)?.sync_all()
     }
 

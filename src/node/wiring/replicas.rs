@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::{MAILBOX, child};
 use crate::parts::NodeParts;
-use vltava_replicas::partition::cleaner_actor::{Cleaner, CleanerSpec};
+use vltava_replicas::partition::cleaner_actor::{Cleaner, CleanerSpec, CleanerState};
 use vltava_replicas::partition::disk_health::actor::{DiskWatch, DiskWatchSpec};
 use vltava_replicas::partition::manager_actor::{ManagerSpec, PartitionManager};
 use vltava_replicas::partition::mover_actor::{Mover, MoverSpec};
@@ -17,11 +17,17 @@ pub(crate) struct Parts {
     pub(crate) manager: Handle<PartitionManager>,
     pub(crate) fetchers: Handle<FetcherManager>,
     writers: Writers,
+    cleaner: Arc<CleanerState>,
 }
 
 impl Parts {
     pub(super) fn new(writers: Writers) -> Self {
-        Self { manager: Handle::default(), fetchers: Handle::default(), writers }
+        Self {
+            manager: Handle::default(),
+            fetchers: Handle::default(),
+            writers,
+            cleaner: Arc::default(),
+        }
     }
 }
 
@@ -83,15 +89,18 @@ pub(crate) fn disks(parts: &Arc<NodeParts>, name: &str) -> Child {
 }
 
 pub(crate) fn cleaner(parts: &Arc<NodeParts>, name: &str) -> Child {
-    let spec = CleanerSpec {
+    child(name, 16, &Handle::default(), cleaner_spec(parts), Cleaner::new)
+}
+
+pub(crate) fn cleaner_spec(parts: &NodeParts) -> CleanerSpec {
+    CleanerSpec {
         config: parts.current.clone(),
         logs: parts.logs.clone(),
         table: parts.table.clone(),
         clock: parts.clock.clone(),
         metrics: parts.context.metrics.clone(),
-        state: Arc::default(),
-    };
-    child(name, 16, &Handle::default(), spec, Cleaner::new)
+        state: parts.features.replicas.cleaner.clone(),
+    }
 }
 
 pub(crate) fn mover(parts: &Arc<NodeParts>, name: &str) -> Child {

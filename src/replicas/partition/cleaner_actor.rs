@@ -162,6 +162,14 @@ pub(super) struct Taken {
     pub(super) id: TopicIdPartition,
 }
 
+impl Taken {
+    /// Marks a partition as being compacted; none if it is already.
+    pub(super) fn if_free(state: &Arc<CleanerState>, id: TopicIdPartition) -> Option<Self> {
+        let is_free = state.registry.lock().begin(id);
+        is_free.then(|| Self { state: state.clone(), id })
+    }
+}
+
 impl Drop for Taken {
     fn drop(&mut self) {
         self.state.registry.lock().end(&self.id);

@@ -91,6 +91,16 @@ impl Compaction {
         }
     }
 
+    /// Compacts the log as at the time `now`, and leaves the outcome to the caller.
+    pub(super) async fn run_at(self, now: Millis) -> Result<(), Error> {
+        match self.clean(now).await {
+            Ok(_) => Ok(()),
+            Err(Early::Moot(ErrorCode::None)) => Err(ErrorCode::ReplicaNotAvailable.into()),
+            Err(Early::Moot(code)) => Err(code.into()),
+            Err(Early::Failed(error)) => Err(error),
+        }
+    }
+
     async fn clean(&self, now: Millis) -> Result<Stats, Early> {
         let prepare = |log: &mut Log| Ok::<_, Error>((log.prepare_cleaning()?, log.truncations()));
         let (basis, truncations) = self.replica.with_log(prepare).await??;

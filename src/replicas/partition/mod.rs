@@ -18,7 +18,7 @@
 //!    [`reports`] what the controller must know of them, and `directories` creates and removes the partitions' own.
 //! 5. Three actors work on all partitions: [`upkeep_actor`] (retention, syncs, checkpoints; scheduled by `upkeep`),
 //!    [`cleaner_actor`] (`cleaner` picks the logs, `compaction` compacts one), [`mover_actor`] (moves to other log
-//!    directories; [`future_log`] is the copy).
+//!    directories; [`future_log`] is the copy). [`expiry`] runs retention and compaction when a test asks for it.
 //! 6. [`writers`] are the threads of each log directory. [`disk_health`] takes a hung disk's replicas out of the ISR.
 //!
 //! # The lifecycle of a replica
@@ -56,6 +56,7 @@ pub(crate) mod damage;
 mod deletion;
 mod directories;
 pub mod disk_health;
+pub mod expiry;
 pub mod future_log;
 mod home;
 mod leadership_check;

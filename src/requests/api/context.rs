@@ -189,6 +189,7 @@ impl Session {
 }
 
 /// One request.
+#[derive(Clone)]
 pub struct Call {
     /// The node's shared state.
     pub context: Arc<Context>,

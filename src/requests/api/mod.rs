@@ -62,6 +62,7 @@ pub mod decision;
 mod dedup;
 pub mod fetch_session;
 pub mod forward;
+pub mod injected;
 mod isolation;
 mod latest_offsets;
 pub mod node_topics;
@@ -210,7 +211,7 @@ pub fn dispatch(
     };
     let software = session.software.get().map(|(name, _)| name.as_str());
     let away = (row.key == ApiKey::Metadata).then(|| outdated::send_away(&call, software));
-    let answer = away.flatten().map_or_else(|| (row.serve)(call, reader), Ok)?;
+    let answer = away.flatten().map_or_else(|| injected::serve(row, call, reader), Ok)?;
     // On a broker listener, the fetch handler records whether the sender is a follower.
     let by_follower = session.is_controllers() || session.by_follower.load(Ordering::Relaxed);
     let slot = ApiSlot::new(api_key, row.key.name(), by_follower);

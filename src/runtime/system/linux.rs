@@ -104,6 +104,15 @@ impl System for Linux {
         ignores_hangup(&text("/proc/self/status"))
     }
 
+    fn kill_with_parent(&self) -> bool {
+        rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL))
+            .is_ok()
+    }
+
+    fn shares_bound_ports(&self) -> bool {
+        true
+    }
+
     fn memory_limits(&self) -> Vec<u64> {
         memory_limits(&|path| read_to_string(path).ok())
     }

@@ -125,6 +125,17 @@ pub trait System: Sync {
         None
     }
 
+    /// Has the system kill this process when the thread that started it ends, even while it is paused. False if it
+    /// cannot.
+    fn kill_with_parent(&self) -> bool {
+        false
+    }
+
+    /// Whether a socket can listen on a port to which another is bound without listening, both with `SO_REUSEADDR`.
+    fn shares_bound_ports(&self) -> bool {
+        false
+    }
+
     /// The machine's memory and the limits of the process's container, in bytes, as far as they are known.
     fn memory_limits(&self) -> Vec<u64> {
         Vec::new()

@@ -1,0 +1,149 @@
+//! The files of a test cluster: its temporary directory, and the copies that `save` writes and `--from` reads.
+//!
+//! The directory is removed by a process of its own, the remover, so that `kill -9` of `vltava dev` leaves no file. The
+//! remover reads a pipe that `vltava dev` and all nodes hold open. The pipe ends when the last of them is gone.
+
+use std::fs::{self, DirBuilder};
+use std::io::{self, PipeWriter};
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Stdio};
+
+use serde_json::{Value, json};
+
+use super::refuse;
+use crate::cli::dev_cluster::{NODES_MAX, own_command};
+use vltava_protocol::error::Error;
+use vltava_protocol::types::{NodeId, Uuid};
+
+/// The first argument of `vltava dev` that makes it the remover.
+pub(super) const REMOVER: &str = "--test-remover";
+/// The start of the directory's name.
+const PREFIX: &str = "vltava-test-";
+/// The file that describes a saved cluster. It is written last, so a directory that has it is complete.
+const SAVED: &str = "saved.json";
+
+/// The temporary directory. It is removed when this is dropped, after the nodes have ended.
+pub(super) struct Directory {
+    path: PathBuf,
+    /// None only while this is dropped.
+    pipe: Option<PipeWriter>,
+    remover: Child,
+}
+
+impl Directory {
+    pub(super) fn create() -> Result<Self, Error> {
+        let temporary = std::env::temp_dir();
+        let place = format!("the temporary directory {} (TMPDIR)", temporary.display());
+        let temporary = temporary.canonicalize().map_err(Error::io(&place))?;
+        // `log.dirs` is a list with commas.
+        if temporary.to_str().is_none_or(|text| text.contains(',')) {
+            return refuse(format!("the name of {place} must be UTF-8 without a comma"));
+        }
+        let path = temporary.join(format!("{PREFIX}{}", Uuid::random()));
+        let (reader, pipe) = io::pipe()?;
+        let mut command = own_command()?;
+        command.args(["dev", REMOVER]).arg(&path);
+        // The remover starts first, so that the directory never exists without it.
+        let remover = command.stdin(reader).stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
+        let directory = Self { path, pipe: Some(pipe), remover };
+        DirBuilder::new().mode(0o700).create(&directory.path).map_err(Error::io(place))?;
+        Ok(directory)
+    }
+
+    pub(super) fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// The standard output for a node, which keeps the directory until the node has ended.
+    pub(super) fn keeper(&self) -> io::Result<PipeWriter> {
+        self.pipe.as_ref().ok_or(io::ErrorKind::BrokenPipe)?.try_clone()
+    }
+
+    /// Checks that `target` can take a copy, and creates it.
+    pub(super) fn prepare_copy(&self, target: &Path) -> Result<(), Error> {
+        let name = target.display();
+        fs::create_dir_all(target).map_err(Error::io(&name))?;
+        if target.canonicalize()?.starts_with(&self.path) {
+            return refuse(format!("{name} would be removed with the cluster; choose another"));
+        }
+        match fs::read_dir(target).map_err(Error::io(&name))?.next() {
+            Some(_) => refuse(format!("{name} is not empty; save needs a new or empty directory")),
+            None => Ok(()),
+        }
+    }
+}
+
+impl Drop for Directory {
+    fn drop(&mut self) {
+        self.pipe = None;
+        if !self.remover.wait().is_ok_and(|status| status.success()) {
+            // The remover was killed. Nobody is left to be told of an error.
+            let _ = fs::remove_dir_all(&self.path);
+        }
+    }
+}
+
+/// The remover: waits for the end of its input, and removes the directory. Returns the exit code.
+pub(super) fn remove_at_end(path: &Path) -> i32 {
+    let is_ours = path.file_name().is_some_and(|name| name.to_string_lossy().starts_with(PREFIX));
+    let has_ended = is_ours && io::copy(&mut io::stdin(), &mut io::sink()).is_ok();
+    i32::from(!(has_ended && fs::remove_dir_all(path).is_ok()))
+}
+
+/// The identity of a cluster whose data is copied.
+pub(super) struct Saved {
+    pub(super) cluster_id: String,
+    pub(super) nodes: u16,
+}
+
+impl Saved {
+    /// Reads the description of the cluster that was saved in `dir`.
+    pub(super) fn read(dir: &Path) -> Result<Self, Error> {
+        let unusable = format!("{} was not written by the command save", dir.display());
+        let bytes = fs::read(dir.join(SAVED)).map_err(Error::io(format!("{unusable}: {SAVED}")))?;
+        let saved: Value = serde_json::from_slice(&bytes).unwrap_or_default();
+        let nodes = saved["nodes"].as_u64().and_then(|nodes| u16::try_from(nodes).ok());
+        match (saved["cluster_id"].as_str(), nodes) {
+            (Some(id), Some(nodes @ 1..=NODES_MAX)) => {
+                Ok(Self { cluster_id: id.to_owned(), nodes })
+            }
+            _ => refuse(format!("{unusable}: {SAVED} is damaged")),
+        }
+    }
+
+    /// Copies the data of all nodes, none of which runs, and then writes the description.
+    pub(super) fn copy(&self, from: &Path, to: &Path) -> Result<(), Error> {
+        for id in 1..=NodeId::from(self.nodes) {
+            copy_tree(&node_dir(from, id).join("data"), &node_dir(to, id).join("data"))?;
+        }
+        let saved = json!({ "cluster_id": self.cluster_id, "nodes": self.nodes });
+        fs::write(to.join(SAVED), format!("{saved}\n")).map_err(Error::io(to.display()))
+    }
+}
+
+/// The directory of one node's data and log.
+pub(super) fn node_dir(root: &Path, id: NodeId) -> PathBuf {
+    root.join(format!("node-{id}"))
+}
+
+fn copy_tree(from: &Path, to: &Path) -> Result<(), Error> {
+    let entries = fs::read_dir(from).map_err(Error::io(from.display()))?;
+    fs::create_dir_all(to).map_err(Error::io(to.display()))?;
+    for entry in entries {
+        let entry = entry?;
+        let (from, to) = (entry.path(), to.join(entry.file_name()));
+        if entry.file_type()?.is_dir() {
+            copy_tree(&from, &to)?;
+            continue;
+        }
+        // `fs::copy` would keep the permissions, and build tools make the files of tests read-only.
+        let copy = || io::copy(&mut fs::File::open(&from)?, &mut fs::File::create(&to)?);
+        copy().map_err(Error::io(format!(
+            "{} cannot be copied to {}",
+            from.display(),
+            to.display()
+        )))?;
+    }
+    Ok(())
+}

@@ -1,0 +1,145 @@
+//! `vltava dev --test`: a cluster for the tests of an application, which obeys lines of its standard input.
+//!
+//! Standard output has one line of JSON when the cluster serves, and one for each command. Nothing else is printed.
+//! docs/test-commands.md is the reference.
+//!
+//! `command` parses a line. `cluster` runs it, with `topics` for those about topics. `process` is one node as seen from
+//! here, `child` the other side of it. `settings` has the nodes' ports and configuration, `directory` their files.
+//!
+//! # Nothing is left behind
+//!
+//! This process ends when its input closes, at a signal, or when its parent is gone. The nodes end with this process,
+//! however it ends: see `child`. A process of its own removes the files after the last of them: see `directory`.
+
+pub(super) mod child;
+mod cluster;
+mod command;
+mod directory;
+mod process;
+mod settings;
+mod topics;
+
+use std::io::{BufRead as _, Read as _};
+use std::path::PathBuf;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use tokio::sync::mpsc;
+
+use super::{dev_cluster, say, tool};
+use cluster::TestCluster;
+use command::Command;
+use vltava_protocol::backoff::Backoff;
+use vltava_protocol::error::Error;
+
+/// The version of the line protocol. It changes only if a package for the previous one would break.
+const PROTOCOL: u32 = 1;
+/// The timeout for the start, and for each command.
+const TIMEOUT: Duration = Duration::from_secs(60);
+/// The longest line of input, in bytes.
+const LINE_BYTES_MAX: usize = 64 << 10;
+/// The backoff between two checks of a condition that a command waits for.
+const POLL: Backoff = Backoff::new(1, 50);
+
+pub(super) struct Options {
+    /// The number of nodes, if it was given.
+    pub(super) nodes: Option<u16>,
+    /// The port of the first broker; 0 for free ports.
+    pub(super) port: u16,
+    pub(super) overrides: Vec<String>,
+    pub(super) log: bool,
+    /// The directory that `save` has written.
+    pub(super) from: Option<PathBuf>,
+}
+
+/// Runs the cluster until it is no longer needed, and returns the exit code.
+pub(super) fn run(options: &Options) -> i32 {
+    // The end of the input is not enough: another child of the parent may have inherited the pipe.
+    dev_cluster::exit_without(std::os::unix::process::parent_id());
+    tool::run(async {
+        tokio::select! {
+            biased;
+            _ = tool::told_to_end() => 0,
+            code = serve(options) => code,
+        }
+    })
+}
+
+async fn serve(options: &Options) -> i32 {
+    let mut cluster = match in_time(TestCluster::start(options)).await {
+        Ok(cluster) => cluster,
+        Err(error) => {
+            answer(Err(error));
+            return 1;
+        }
+    };
+    answer(Ok(cluster.description()));
+    let mut lines = lines_of_input();
+    while let Some(line) = lines.recv().await {
+        match line.and_then(|line| Command::parse(&line)) {
+            Ok(None) => {}
+            Ok(Some(command)) => answer(in_time(cluster.obey(command)).await),
+            Err(why) => answer(Err(Error::Config(why))),
+        }
+    }
+    0
+}
+
+async fn in_time<T>(work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+    let done = tokio::time::timeout(TIMEOUT, work).await;
+    done.unwrap_or_else(|_| {
+        refuse(format!("not done after {TIMEOUT:?}; --log shows the nodes' logs"))
+    })
+}
+
+/// Prints the fields of a result, or an error, as one line.
+fn answer(outcome: Result<Value, Error>) {
+    let mut line = json!({ "ok": outcome.is_ok() });
+    let fields =
+        outcome.unwrap_or_else(|error| json!({ "error": error.to_string().replace('\n', "; ") }));
+    for (name, value) in fields.as_object().into_iter().flatten() {
+        line[name] = value.clone();
+    }
+    say(&format!("{line}\n"));
+}
+
+/// An error with a message for the user.
+fn refuse<T>(why: impl Into<String>) -> Result<T, Error> {
+    Err(Error::Config(why.into()))
+}
+
+/// Repeats `check` until it has a result. The timeout of the command ends the wait.
+async fn until<T>(mut check: impl AsyncFnMut() -> Result<Option<T>, Error>) -> Result<T, Error> {
+    let mut backoff = POLL;
+    loop {
+        if let Some(result) = check().await? {
+            return Ok(result);
+        }
+        tokio::time::sleep(backoff.next_delay()).await;
+    }
+}
+
+/// The lines of standard input. One that is too long, or is not text, becomes an error.
+fn lines_of_input() -> mpsc::Receiver<Result<String, String>> {
+    let (sender, lines) = mpsc::channel(1);
+    std::thread::spawn(move || {
+        let mut input = std::io::stdin().lock();
+        loop {
+            let mut bytes = Vec::new();
+            let read = input.by_ref().take(LINE_BYTES_MAX as u64).read_until(b'\n', &mut bytes);
+            let line = match read {
+                Ok(0) | Err(_) => return,
+                Ok(LINE_BYTES_MAX) if !bytes.ends_with(b"\n") => {
+                    // After an error the next read ends the input.
+                    let _ = input.skip_until(b'\n');
+                    Err(format!("a line must be shorter than {LINE_BYTES_MAX} bytes"))
+                }
+                Ok(_) => String::from_utf8(bytes).map_err(|_| "a line must be UTF-8".to_owned()),
+            };
+            if sender.blocking_send(line).is_err() {
+                return;
+            }
+        }
+    });
+    lines
+}

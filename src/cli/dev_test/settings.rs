@@ -1,0 +1,185 @@
+//! The ports and the configuration of the nodes of a test cluster. Starts nothing.
+
+use std::collections::BTreeMap;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::Path;
+
+use socket2::{Domain, Socket, Type};
+
+use super::{Options, refuse};
+use crate::cli::dev;
+use crate::cli::dev_cluster::{CONTROLLERS_MAX, is_for_first_node, url};
+use vltava_config::{Config, Sources};
+use vltava_protocol::error::Error;
+use vltava_requests::api::injected::INTERNAL_LISTENER;
+use vltava_runtime::system::system;
+
+/// The settings that the commands rely on, and that cannot be overridden.
+const FIXED: [&str; 13] = [
+    "node.id",
+    "broker.id",
+    "process.roles",
+    "listeners",
+    "advertised.listeners",
+    "controller.listener.names",
+    "inter.broker.listener.name",
+    "security.inter.broker.protocol",
+    "controller.quorum.voters",
+    "controller.quorum.bootstrap.servers",
+    "log.dirs",
+    "log.dir",
+    "metadata.log.dir",
+];
+
+/// The defaults that differ from a server's, so that tests do not wait.
+const DEFAULTS: [&str; 18] = [
+    "serving.threads=2",
+    "broker.heartbeat.interval.ms=250",
+    "broker.session.timeout.ms=3000",
+    // A follower that learns of a new partition before its leader would delay the first record by a second.
+    "replica.fetch.backoff.ms=10",
+    "controller.quorum.retry.backoff.ms=5",
+    // Without sessions every fetch names its topics, which rules with `topic=` need.
+    "max.incremental.fetch.session.cache.slots=0",
+    "transaction.abort.timed.out.transaction.cleanup.interval.ms=500",
+    "group.streams.initial.rebalance.delay.ms=0",
+    "group.consumer.assignment.interval.ms=0",
+    "group.share.assignment.interval.ms=0",
+    "group.streams.assignment.interval.ms=0",
+    "group.consumer.heartbeat.interval.ms=200",
+    "group.share.heartbeat.interval.ms=200",
+    "group.streams.heartbeat.interval.ms=200",
+    "group.consumer.min.heartbeat.interval.ms=1",
+    "group.share.min.heartbeat.interval.ms=1",
+    "group.streams.min.heartbeat.interval.ms=1",
+    "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,INTERNAL:PLAINTEXT,CONTROLLER:PLAINTEXT",
+];
+
+/// The configuration of one node.
+pub(super) struct NodePlan {
+    /// The address for clients.
+    pub(super) address: String,
+    /// The address for other nodes and for the commands, where no rule applies.
+    pub(super) internal_address: String,
+    pub(super) settings: Vec<String>,
+}
+
+/// The configuration of all nodes.
+pub(super) struct Plan {
+    pub(super) nodes: Vec<NodePlan>,
+    pub(super) registry: Option<String>,
+    pub(super) ports: Ports,
+}
+
+/// Sockets that are bound and never listen. The system gives their ports to nobody who asks for a free one, while a
+/// node can still listen on them. So no other test takes the port of a node that starts, or is down.
+#[derive(Default)]
+pub(super) struct Ports(Vec<Socket>);
+
+impl Ports {
+    /// Reserves `port`, or a free one for 0.
+    fn reserve(&mut self, port: u16) -> Result<u16, Error> {
+        let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
+        socket.set_reuse_address(true)?;
+        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
+        socket.bind(&address.into()).map_err(Error::io(format!("port {port} cannot be used")))?;
+        let bound = socket.local_addr()?.as_socket().map_or(port, |address| address.port());
+        self.0.push(socket);
+        Ok(bound)
+    }
+}
+
+/// Plans `count` nodes with their data in `root`.
+pub(super) fn plan(options: &Options, count: u16, root: &Path) -> Result<Plan, Error> {
+    check(options, count)?;
+    let mut ports = Ports::default();
+    let wanted = |at| if options.port == 0 { 0 } else { options.port + at };
+    let clients = (0..count).map(|at| ports.reserve(wanted(at))).collect::<Result<Vec<_>, _>>()?;
+    let controllers = (0..count.min(CONTROLLERS_MAX)).map(|_| ports.reserve(0));
+    let controllers = controllers.collect::<Result<Vec<_>, _>>()?;
+    let voters =
+        (1..).zip(&controllers).map(|(id, port): (u16, _)| format!("{id}@127.0.0.1:{port}"));
+    let voters = voters.collect::<Vec<_>>().join(",");
+    let (mut nodes, mut registry) = (Vec::new(), None);
+    for (id, port) in (1..=count).zip(clients) {
+        let address = format!("127.0.0.1:{port}");
+        let internal_address = format!("127.0.0.1:{}", ports.reserve(0)?);
+        let listeners =
+            format!("listeners=PLAINTEXT://{address},{INTERNAL_LISTENER}://{internal_address}");
+        let mut settings = defaults(id, count, options);
+        settings.extend(match controllers.get(usize::from(id) - 1) {
+            Some(port) => [
+                "process.roles=broker,controller".to_owned(),
+                format!("{listeners},CONTROLLER://127.0.0.1:{port}"),
+            ],
+            None => ["process.roles=broker".to_owned(), listeners],
+        });
+        settings.push(format!("controller.quorum.voters={voters}"));
+        settings.push(format!("log.dirs={}/node-{id}/data", root.display()));
+        if id == 1 {
+            settings.push(format!("schema.registry.listener=127.0.0.1:{}", ports.reserve(0)?));
+        }
+        let overrides = options.overrides.iter().filter(|one| id == 1 || !is_for_first_node(one));
+        settings.extend(overrides.cloned());
+        if id == 1 {
+            registry = registry_url(&mut settings)?;
+        }
+        nodes.push(NodePlan { address, internal_address, settings });
+    }
+    if !system().shares_bound_ports() {
+        ports = Ports::default();
+    }
+    Ok(Plan { nodes, registry, ports })
+}
+
+/// The configuration that these settings make.
+pub(super) fn load(settings: &[String]) -> Result<Config, Error> {
+    Sources { file: None, variables: BTreeMap::new(), overrides: settings.to_vec() }.load()
+}
+
+fn check(options: &Options, count: u16) -> Result<(), Error> {
+    if options.port.checked_add(count - 1).is_none() {
+        return refuse(format!("there are no {count} ports from {} on", options.port));
+    }
+    let mut keys = options.overrides.iter().filter_map(|one| Some(one.split_once('=')?.0.trim()));
+    match keys.find(|key| FIXED.contains(key)) {
+        Some(key) => refuse(format!(
+            "{key} cannot be overridden with --test, which chooses ids, ports and directories; see --nodes and --port"
+        )),
+        None => Ok(()),
+    }
+}
+
+/// The address of the first node's schema registry. Disables the registry if nobody could log in to it.
+fn registry_url(settings: &mut Vec<String>) -> Result<Option<String>, Error> {
+    let config = load(settings)?;
+    if vltava_node::check_logins(&config).is_err() {
+        settings.push("schema.registry.listener=".to_owned());
+        return Ok(None);
+    }
+    Ok(url(config.schema_registry_listener(), config.schema_registry_security_protocol()))
+}
+
+fn defaults(id: u16, count: u16, options: &Options) -> Vec<String> {
+    let (factor, min_isr) = (count.min(3), if count >= 3 { 2 } else { 1 });
+    // The first node stands for election soon, and the others leave it the time to win.
+    let election_ms = if id == 1 { 30 } else { 300 };
+    let mut settings = vec![
+        format!("node.id={id}"),
+        "controller.listener.names=CONTROLLER".to_owned(),
+        format!("inter.broker.listener.name={INTERNAL_LISTENER}"),
+        format!("controller.quorum.election.timeout.ms={election_ms}"),
+        format!("default.replication.factor={factor}"),
+        format!("min.insync.replicas={min_isr}"),
+        format!("offsets.topic.num.partitions={count}"),
+        format!("transaction.state.log.num.partitions={count}"),
+        format!("share.coordinator.state.topic.num.partitions={count}"),
+    ];
+    settings.extend(dev::coordinator_settings(factor, min_isr));
+    settings.extend(DEFAULTS.map(str::to_owned));
+    if options.from.is_some() {
+        // Saved records may be older than their topic's retention by now.
+        settings.push("log.initial.task.delay.ms=86400000".to_owned());
+    }
+    settings
+}

@@ -1,0 +1,132 @@
+//! The commands about topics: `topic`, `leader`, `lead` and `expire topic`. All but the last use Kafka's requests.
+//!
+//! A change has taken effect when the metadata of every running node shows it.
+
+use std::collections::BTreeSet;
+
+use super::process::{Node, State};
+use super::{refuse, until};
+use vltava_client::ClientError;
+use vltava_client::admin::partitions::{self, Election};
+use vltava_client::admin::topics;
+use vltava_protocol::error::{Error, ErrorCode};
+use vltava_protocol::types::{NodeId, TopicPartition};
+use vltava_protocol::wire::messages::create_topics::CreatableTopic;
+use vltava_protocol::wire::messages::metadata::{MetadataResponsePartition, MetadataResponseTopic};
+
+/// The timeout of a request to the controller.
+const TIMEOUT_MS: i32 = 20_000;
+
+/// Creates a topic, and waits until all nodes know it.
+pub(super) async fn create(nodes: &[Node], topic: CreatableTopic) -> Result<(), Error> {
+    let name = topic.name.clone();
+    let request = topics::create_request(vec![topic], TIMEOUT_MS);
+    first(nodes)?.client().call(&request).await.map_err(failed)?;
+    await_shown(nodes, &name, |_| true).await
+}
+
+/// The leader of a partition, once the cluster has noticed which nodes are down.
+pub(super) async fn leader(
+    nodes: &[Node],
+    place: &TopicPartition,
+) -> Result<Option<NodeId>, Error> {
+    until(async || {
+        let leader = partition(nodes, place).await?.leader_id;
+        let is_down = nodes.iter().any(|node| node.id == leader && node.state() == State::Down);
+        Ok((!is_down).then_some((leader >= 0).then_some(leader)))
+    })
+    .await
+}
+
+/// Makes the node `id` the preferred leader, and elects it. If it has no replica, it gets that of the last node.
+pub(super) async fn lead(nodes: &[Node], place: &TopicPartition, id: NodeId) -> Result<(), Error> {
+    let before = partition(nodes, place).await?;
+    if before.leader_id < 0 {
+        return refuse(format!("{place} has no leader; start a node that has its records first"));
+    }
+    let others = before.replica_nodes.iter().copied().filter(|other| *other != id);
+    let replicas: Vec<_> =
+        [id].into_iter().chain(others).take(before.replica_nodes.len()).collect();
+    let (node, target) = (first(nodes)?, vec![(place, Some(replicas.clone()))]);
+    let refused = partitions::reassign(&mut node.client(), target, false, TIMEOUT_MS).await;
+    if let Some((_, error)) = refused.map_err(failed)?.pop() {
+        return Err(failed(error));
+    }
+    let places = BTreeSet::from([place.clone()]);
+    let is_done = |now: &MetadataResponsePartition| {
+        now.partition_index == place.partition
+            && now.leader_id == id
+            && now.replica_nodes == replicas
+    };
+    until(async || {
+        // The election is refused while the node is not in sync, and when it leads already.
+        let mut client = node.client();
+        let elected =
+            partitions::elect(&mut client, Election::Preferred, Some(&places), TIMEOUT_MS);
+        elected.await.map_err(failed)?;
+        Ok(is_done(&partition(nodes, place).await?).then_some(()))
+    })
+    .await?;
+    await_shown(nodes, &place.topic, |topic| topic.partitions.iter().any(is_done)).await
+}
+
+/// Has every running node apply retention and compaction to its replicas of a topic.
+pub(super) async fn expire(nodes: &mut [Node], name: &str, time: &str) -> Result<(), Error> {
+    let is_running = |id| nodes.iter().any(|node| node.id == id && node.is_running());
+    let topic = existing(nodes, name).await?;
+    if let Some(partition) = topic.partitions.iter().find(|one| !is_running(one.leader_id)) {
+        let index = partition.partition_index;
+        return refuse(format!("{name}-{index} has no leader that runs; start or resume it first"));
+    }
+    for node in nodes.iter_mut().filter(|node| node.is_running()) {
+        node.ask(&["topic", name, time]).await?;
+    }
+    Ok(())
+}
+
+fn first(nodes: &[Node]) -> Result<&Node, Error> {
+    nodes.iter().find(|node| node.is_running()).map_or_else(|| refuse("no node runs"), Ok)
+}
+
+/// A topic in the metadata of `node`; none if it is not there.
+async fn shown(node: &Node, name: &str) -> Result<Option<MetadataResponseTopic>, Error> {
+    match topics::find(&mut node.client(), name).await {
+        Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => Ok(None),
+        found => found.map(Some).map_err(failed),
+    }
+}
+
+/// A topic that some running node knows: a client may just have created it through any of them.
+async fn existing(nodes: &[Node], name: &str) -> Result<MetadataResponseTopic, Error> {
+    for node in nodes.iter().filter(|node| node.is_running()) {
+        if let Some(topic) = shown(node, name).await? {
+            return Ok(topic);
+        }
+    }
+    refuse(format!("there is no topic '{name}'"))
+}
+
+async fn partition(
+    nodes: &[Node],
+    place: &TopicPartition,
+) -> Result<MetadataResponsePartition, Error> {
+    let all = existing(nodes, &place.topic).await?.partitions;
+    let last = all.len().saturating_sub(1);
+    let found = all.into_iter().find(|one| one.partition_index == place.partition);
+    found.map_or_else(|| refuse(format!("there is no {place}; the last partition is {last}")), Ok)
+}
+
+async fn await_shown(
+    nodes: &[Node],
+    name: &str,
+    is_done: impl Fn(&MetadataResponseTopic) -> bool,
+) -> Result<(), Error> {
+    for node in nodes.iter().filter(|node| node.is_running()) {
+        until(async || Ok(shown(node, name).await?.filter(&is_done))).await?;
+    }
+    Ok(())
+}
+
+fn failed(error: ClientError) -> Error {
+    Error::Config(error.to_string())
+}

@@ -1,0 +1,80 @@
+//! Runs retention and compaction on one topic at once, as if time had passed. Only `vltava dev --test` asks for that.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::cleaner_actor::{CleanerSpec, Taken};
+use super::compaction::Compaction;
+use super::replica::Replica;
+use vltava_log::Log;
+use vltava_log::cleaner::candidate;
+use vltava_protocol::error::Error;
+use vltava_protocol::types::Millis;
+
+/// The interval between two checks while something is awaited.
+const CHECK: Duration = Duration::from_millis(5);
+/// The longest wait for the high watermark to reach the end of a log. A follower learns of it a moment late.
+const COMMIT_MAX: Duration = Duration::from_secs(2);
+
+/// Applies retention and compaction to this node's replicas of `topic`, at a time `ahead_ms` in the future.
+pub async fn expire_topic(spec: &CleanerSpec, topic: &str, ahead_ms: Millis) -> Result<(), String> {
+    let replicas = spec.table.filtered(|replica| replica.name.topic == topic);
+    if replicas.iter().any(|replica| replica.is_tiered() || replica.is_diskless()) {
+        return Err("records in object storage cannot be expired; lower retention.ms".to_owned());
+    }
+    let committed_by = Instant::now() + COMMIT_MAX;
+    for replica in replicas {
+        let view = replica.view().await.map_err(|code| format!("{}: {code}", replica.name))?;
+        let end = view.log_end_offset();
+        while view.high_watermark() < end && Instant::now() < committed_by {
+            tokio::time::sleep(CHECK).await;
+        }
+        let expired = expire(spec, &replica, ahead_ms).await;
+        expired.map_err(|error| format!("{}: {error}", replica.name))?;
+    }
+    Ok(())
+}
+
+async fn expire(spec: &CleanerSpec, replica: &Arc<Replica>, ahead_ms: Millis) -> Result<(), Error> {
+    let now = spec.clock.now();
+    let later = now.saturating_add(ahead_ms);
+    let is_compacted = replica.settings().config.compact;
+    // Retention skips a log while the cleaner replaces a segment of it.
+    let taken = take(spec, replica).await;
+    let retain = move |log: &mut Log| {
+        log.retain(later)?;
+        if is_compacted {
+            // Only closed and synced segments are compacted.
+            log.roll(None, now)?;
+            log.flush(log.log_end_offset(), now)?;
+        }
+        Ok::<_, Error>(())
+    };
+    replica.with_log(retain).await??;
+    drop(taken);
+    // The first pass starts the retention of tombstones, and the second removes those whose time is over.
+    for at in [now, later].into_iter().filter(|_| is_compacted) {
+        let taken = take(spec, replica).await;
+        let (view, settings) = (replica.view().await?, replica.settings().log.clone());
+        let candidate = candidate(&view, &settings, None, later)?;
+        if candidate.cleanable_bytes > 0 {
+            let (spec, replica) = (spec.clone(), replica.clone());
+            let wanted = Arc::new(AtomicBool::new(true));
+            Compaction { spec, replica, candidate, wanted, taken }.run_at(at).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Waits until the cleaner does not work on a log, and keeps it from beginning.
+async fn take(spec: &CleanerSpec, replica: &Replica) -> Taken {
+    loop {
+        if let Some(taken) = Taken::if_free(&spec.state, replica.id) {
+            return taken;
+        }
+        tokio::time::sleep(CHECK).await;
+    }
+}

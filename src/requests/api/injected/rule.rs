@@ -1,0 +1,112 @@
+//! One rule of the command `fail`: which requests it matches, and what happens to them. Only parses.
+
+use std::time::Duration;
+
+use super::errors;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::wire::api_key::{ApiKey, ListenerKind};
+
+const USAGE: &str =
+    "write: fail API error=NAME|lose|delay=TIME|drop [topic=NAME] [client=ID] [times=N]";
+
+/// The fate of a request that a rule matches.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Action {
+    /// It is answered with this error, and has no effect.
+    Error(ErrorCode),
+    /// It has its effect, and the connection is closed instead of the answer.
+    Lose,
+    /// It is started after this time.
+    Delay(Duration),
+    /// It has no effect, and gets no answer.
+    Drop,
+}
+
+/// A fault for some requests of clients.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Rule {
+    pub(super) api: ApiKey,
+    pub(super) action: Action,
+    pub(super) topic: Option<String>,
+    pub(super) client: Option<String>,
+    /// The most hits in the whole cluster.
+    pub(super) times: Option<u64>,
+    /// The words that the rule was parsed from.
+    pub(super) words: Vec<String>,
+}
+
+impl Rule {
+    /// Parses the words after `fail`. The error says what is right.
+    pub fn parse(words: &[String]) -> Result<Self, String> {
+        let (api, rest) = words.split_first().ok_or(USAGE)?;
+        let api = api_of(api)?;
+        let (mut action, mut topic, mut client, mut times) = (None, None, None, None);
+        for word in rest {
+            let is_repeated = match word.split_once('=') {
+                None if word == "lose" => action.replace(Action::Lose).is_some(),
+                None if word == "drop" => action.replace(Action::Drop).is_some(),
+                Some(("error", name)) => action.replace(Action::Error(code_of(name)?)).is_some(),
+                Some(("delay", time)) => {
+                    action.replace(Action::Delay(parse_period(time)?)).is_some()
+                }
+                Some(("topic", name)) if !name.is_empty() => {
+                    topic.replace(name.to_owned()).is_some()
+                }
+                Some(("client", id)) => client.replace(id.to_owned()).is_some(),
+                Some(("times", count)) => {
+                    let count = count.parse::<u64>().ok().filter(|count| *count > 0);
+                    times.replace(count.ok_or("times must be a number from 1 on")?).is_some()
+                }
+                _ => return Err(format!("'{word}' is not part of a rule; {USAGE}")),
+            };
+            if is_repeated {
+                return Err(format!("'{word}' is one too many; {USAGE}"));
+            }
+        }
+        let action = action.ok_or_else(|| format!("the rule has no action; {USAGE}"))?;
+        if matches!(action, Action::Error(_)) {
+            check_api(api, "error=", errors::apis(false).collect())?;
+        }
+        if topic.is_some() {
+            check_api(api, "topic=", errors::apis(true).collect())?;
+        }
+        Ok(Self { api, action, topic, client, times, words: words.to_vec() })
+    }
+}
+
+fn check_api(api: ApiKey, option: &str, supported: Vec<ApiKey>) -> Result<(), String> {
+    if supported.contains(&api) {
+        return Ok(());
+    }
+    let names: Vec<_> = supported.into_iter().map(ApiKey::name).collect();
+    Err(format!("{option} does not work with {}, only with {}", api.name(), names.join(", ")))
+}
+
+fn api_of(name: &str) -> Result<ApiKey, String> {
+    let mut served = ApiKey::all().filter(|key| key.is_served_by(ListenerKind::Broker));
+    served.find(|key| key.name().eq_ignore_ascii_case(name)).ok_or_else(|| {
+        format!(
+            "'{name}' is no API of a broker; use Kafka's name, such as Produce, Fetch, OffsetCommit or EndTxn"
+        )
+    })
+}
+
+fn code_of(name: &str) -> Result<ErrorCode, String> {
+    let mut errors = ErrorCode::ALL.iter().copied().filter(|code| code.is_error());
+    errors.find(|code| code.name().eq_ignore_ascii_case(name)).ok_or_else(|| {
+        format!("'{name}' is no error of Kafka's protocol; use a name such as NOT_ENOUGH_REPLICAS")
+    })
+}
+
+/// Parses a whole number with a unit, such as `500ms` or `8d`. The longest period is a hundred years.
+pub fn parse_period(text: &str) -> Result<Duration, String> {
+    const DAY_MS: u64 = 86_400_000;
+    const UNITS: [(&str, u64); 5] =
+        [("ms", 1), ("s", 1_000), ("m", 60_000), ("h", 3_600_000), ("d", DAY_MS)];
+    let in_unit =
+        |(unit, ms): (&str, u64)| text.strip_suffix(unit)?.parse::<u64>().ok()?.checked_mul(ms);
+    let ms = UNITS.into_iter().find_map(in_unit).filter(|ms| *ms <= 36_500 * DAY_MS);
+    ms.map(Duration::from_millis).ok_or_else(|| {
+        format!("'{text}' is not a time; write a whole number with ms, s, m, h or d, up to 36500d")
+    })
+}

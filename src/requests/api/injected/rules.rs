@@ -1,0 +1,137 @@
+//! The rules of a test cluster and their hits, as files in a directory that all its nodes share.
+//!
+//! Nodes read the list for each request of a client. So a rule holds from the moment when it is written, also on a node
+//! that is paused or starts later. A hit appends one byte to the rule's counter file, and the position of that byte is
+//! the hit's number in the whole cluster. No node waits for another, or for a lock that a paused one could hold.
+
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, Seek as _, Write as _};
+use std::path::{Path, PathBuf};
+
+use super::rule::Rule;
+
+/// The most rules at a time.
+const RULES_MAX: usize = 256;
+
+/// The rules in one directory.
+#[derive(Debug)]
+pub struct Rules {
+    dir: PathBuf,
+}
+
+/// A rule in the answer to `fail`.
+#[derive(Debug)]
+pub struct Listed {
+    /// The number of the rule.
+    pub id: u64,
+    /// The rule as it was given.
+    pub text: String,
+    /// The number of requests that it has applied to.
+    pub hits: u64,
+}
+
+/// A rule that applies to a request.
+pub(super) struct Hit {
+    pub(super) id: u64,
+    pub(super) rule: Rule,
+    counter: PathBuf,
+}
+
+impl Hit {
+    /// Whether the rule has not been removed since.
+    pub(super) fn has_rule(&self) -> bool {
+        self.counter.exists()
+    }
+}
+
+impl Rules {
+    /// The rules in `dir`, which exists.
+    pub fn new(dir: &Path) -> Self {
+        Self { dir: dir.to_owned() }
+    }
+
+    /// Adds a rule, with an id that was never used in this directory.
+    pub fn add(&self, id: u64, rule: &Rule) -> io::Result<()> {
+        let mut all: Vec<_> = self.all().map(|(id, rule)| (id, rule.words)).collect();
+        if all.len() >= RULES_MAX {
+            let why = format!("there are {RULES_MAX} rules already; remove them with: fail none");
+            return Err(io::Error::other(why));
+        }
+        all.push((id, rule.words.clone()));
+        File::create(self.counter(id))?;
+        self.store(&all)
+    }
+
+    /// Removes all rules.
+    pub fn clear(&self) -> io::Result<()> {
+        let mut removed = self.all();
+        self.store(&[])?;
+        removed.try_for_each(|(id, _)| fs::remove_file(self.counter(id)))
+    }
+
+    /// All rules with their hits, the oldest first.
+    pub fn list(&self) -> io::Result<Vec<Listed>> {
+        let listed = |(id, rule): (u64, Rule)| {
+            // Nodes that race for the last hit all append a byte.
+            let hits = fs::metadata(self.counter(id))?.len().min(rule.times.unwrap_or(u64::MAX));
+            Ok(Listed { id, text: rule.words.join(" "), hits })
+        };
+        self.all().map(listed).collect()
+    }
+
+    /// The first rule that `matches` and has a hit left. Counts the hit.
+    pub(super) fn hit(&self, matches: impl Fn(&Rule) -> bool) -> Option<Hit> {
+        let matching = self.all().filter(|(_, rule)| matches(rule));
+        let mut hits = matching.map(|(id, rule)| Hit { id, rule, counter: self.counter(id) });
+        // An error means that the rule has just been removed.
+        hits.find(|hit| count(hit).unwrap_or(false))
+    }
+
+    fn all(&self) -> impl Iterator<Item = (u64, Rule)> + use<> {
+        // The list does not exist before the first rule.
+        let bytes = fs::read(self.dir.join("rules")).unwrap_or_default();
+        let all: Vec<(u64, Vec<String>)> = serde_json::from_slice(&bytes).unwrap_or_default();
+        all.into_iter().filter_map(|(id, words)| Some((id, Rule::parse(&words).ok()?)))
+    }
+
+    fn store(&self, all: &[(u64, Vec<String>)]) -> io::Result<()> {
+        let next = self.dir.join("rules.next");
+        fs::write(&next, serde_json::to_vec(all)?)?;
+        fs::rename(next, self.dir.join("rules"))
+    }
+
+    fn counter(&self, id: u64) -> PathBuf {
+        self.dir.join(format!("hits-{id}"))
+    }
+}
+
+/// Counts a hit. False if the rule has none left.
+fn count(hit: &Hit) -> io::Result<bool> {
+    let times = hit.rule.times.unwrap_or(u64::MAX);
+    let mut counter = OpenOptions::new().append(true).open(&hit.counter)?;
+    if counter.metadata()?.len() >= times {
+        return Ok(false);
+    }
+    counter.write_all(b".")?;
+    Ok(counter.stream_position()? <= times)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nodes_that_race_for_a_rule_hit_it_as_often_as_it_says() {
+        let dir = tempfile::tempdir().expect("a folder");
+        let words = ["Produce", "lose", "times=100"].map(str::to_owned);
+        let rules = Rules::new(dir.path());
+        rules.add(1, &Rule::parse(&words).expect("a rule")).expect("added");
+        let node = || (0..100).filter_map(|_| Rules::new(dir.path()).hit(|_| true)).count();
+        let hits: usize = std::thread::scope(|scope| {
+            let nodes: Vec<_> = (0..4).map(|_| scope.spawn(node)).collect();
+            nodes.into_iter().map(|node| node.join().expect("it ends")).sum()
+        });
+        assert_eq!(hits, 100);
+        assert_eq!(rules.list().expect("a list")[0].hits, 100);
+    }
+}
