@@ -189,7 +189,6 @@ impl Session {
 }
 
 /// One request.
-#[derive(Clone)]
 pub struct Call {
     /// The node's shared state.
     pub context: Arc<Context>,
@@ -217,7 +216,7 @@ pub(crate) struct Head {
 }
 
 impl Call {
-    /// The same request, for a permission check that may outlive the handler's borrow. Its time is not measured.
+    /// The same request, for work that may outlive the handler's borrow. Its time is not measured.
     pub(super) fn copy(&self) -> Self {
         Self {
             context: self.context.clone(),

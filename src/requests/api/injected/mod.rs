@@ -64,11 +64,12 @@ fn serve_by_rules(
         return (row.serve)(call, reader);
     }
     // A fetch that is already waiting when a rule is added must not deliver the records that come after it.
-    let fetching = (row.serve)(call.clone(), reader.clone())?;
+    let again = call.copy();
+    let fetching = (row.serve)(call, reader.clone())?;
     Ok(Box::pin(async move {
         let answer = fetching.await;
-        match find(rules, row, &call, &reader) {
-            Some(hit) => finish(apply(hit, row, call, reader)).await,
+        match find(rules, row, &again, &reader) {
+            Some(hit) => finish(apply(hit, row, again, reader)).await,
             None => answer,
         }
     }))
