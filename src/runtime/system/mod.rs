@@ -48,7 +48,7 @@ pub enum FileSystem {
     Disk,
 }
 
-/// What this process uses. A figure is none if the system does not report it.
+/// The resources that this process uses. A figure is none if the system does not report it.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Usage {
     /// Memory in use.
@@ -141,7 +141,7 @@ pub trait System: Sync {
         Vec::new()
     }
 
-    /// What this process uses.
+    /// The resources that this process uses.
     fn usage(&self) -> Usage {
         Usage { open_files: entries("/dev/fd"), ..Usage::default() }
     }
