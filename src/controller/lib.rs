@@ -88,6 +88,7 @@ mod heartbeats;
 mod index;
 mod leaders;
 mod lookups;
+mod masks;
 mod mirror_settings;
 mod mirrors;
 mod producer_ids;

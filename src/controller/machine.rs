@@ -225,7 +225,8 @@ impl Machine {
         now: Millis,
     ) -> Decision<ControllerReply> {
         use {ControllerReply as Reply, ControllerRequest as Request};
-        let (version, direct) = (context.version, context.is_direct);
+        let (version, visible_tags) = (context.version, context.visible_tags.as_slice());
+        let asker = configs::Asker { is_direct: context.is_direct, visible_tags };
         let permits = Permits::new(context.mutations.as_deref(), now);
         match request {
             Request::CreateTopics(request) => {
@@ -244,10 +245,10 @@ impl Machine {
                 scram::alter(self.image(), request).map(Reply::AlterUserScramCredentials)
             }
             Request::IncrementalAlterConfigs(request) => {
-                self.alter_settings(request, direct, permits).map(Reply::IncrementalAlterConfigs)
+                self.alter_settings(request, asker, permits).map(Reply::IncrementalAlterConfigs)
             }
             Request::AlterConfigs(request) => {
-                configs::alter(self.image(), &self.config, request, direct).map(Reply::AlterConfigs)
+                configs::alter(self.image(), &self.config, request, asker).map(Reply::AlterConfigs)
             }
             Request::AlterPartitionReassignments(request) => {
                 self.alter_partition_reassignments(request).map(Reply::AlterPartitionReassignments)

@@ -272,12 +272,12 @@ impl Machine {
     pub(super) fn alter_settings(
         &mut self,
         request: &IncrementalAlterConfigsRequest,
-        is_direct: bool,
+        asker: configs::Asker<'_>,
         permits: Permits<'_>,
     ) -> Decision<IncrementalAlterConfigsResponse> {
         match request.resources.iter().any(|one| is_of_mirrors(one.resource_type)) {
             true => self.alter_mirrors(request, permits),
-            false => configs::incremental_alter(self.image(), &self.config, request, is_direct),
+            false => configs::incremental_alter(self.image(), &self.config, request, asker),
         }
     }
 
@@ -409,7 +409,12 @@ impl Machine {
         }
         let request =
             IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
-        let decision = configs::incremental_alter(self.image(), &self.config, &request, false);
+        let decision = configs::incremental_alter(
+            self.image(),
+            &self.config,
+            &request,
+            configs::Asker::default(),
+        );
         match decision.reply.responses.into_iter().find(|one| one.error_code != 0) {
             Some(one) => {
                 Err(ApiError { code: ErrorCode::InvalidConfig, message: one.error_message })

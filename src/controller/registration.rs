@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use crate::brokers::BrokerTransition;
 use crate::machine::Machine;
+use crate::masks;
 use crate::requests::Decision;
 use vltava_client::identity;
 use vltava_config::{DISKLESS_ENABLE, is_true};
@@ -147,6 +148,7 @@ impl Machine {
         }
         self.check_features(&request.features)?;
         self.check_groups(request.features.iter().map(|feature| feature.name.as_str()))?;
+        masks::check_node(self.image(), request.features.iter().map(|one| one.name.as_str()))?;
         self.check_software(&request.unknown_tags)
     }
 
@@ -268,7 +270,9 @@ impl Machine {
             });
         }
         // Refusing a Kafka controller's registration only informs the operator: it stays a voter in the quorum.
-        let checked = self.check_groups(request.features.iter().map(|one| one.name.as_str()));
+        let names = || request.features.iter().map(|one| one.name.as_str());
+        let checked =
+            self.check_groups(names()).and_then(|()| masks::check_node(self.image(), names()));
         if let Err(error) = checked.and_then(|()| self.check_software(&request.unknown_tags)) {
             tracing::info!(controller = request.controller_id, %error, "controller registration refused");
             return Decision::reply(ControllerRegistrationResponse {

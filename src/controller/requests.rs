@@ -84,6 +84,8 @@ pub struct RequestContext {
     pub misdirected: Option<Arc<AtomicBool>>,
     /// Whether the client sent the request directly to a controller, so that no broker has validated broker settings.
     pub is_direct: bool,
+    /// For a change of settings: the `/tags/TAG/TOPIC` that the caller may see, and so may remove.
+    pub visible_tags: Vec<String>,
 }
 
 /// The machine's decision: append and apply the records, and send the response once they are committed.

@@ -38,6 +38,7 @@ pub mod features;
 pub mod healer_journal;
 pub mod image;
 pub mod loader;
+pub mod masks;
 pub mod mirrors;
 pub mod own_settings;
 pub mod quotas;

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::ops::Range;
 
+use vltava_protocol::extensions::header::{MASKED, is_masked};
 use vltava_protocol::mirrors::state::Point;
 use vltava_protocol::types::Offset;
 use vltava_protocol::wire::records::{Batch, BatchHeader, RecordsError, split};
@@ -115,6 +116,7 @@ pub(super) fn is_copy(ours: &BatchHeader, theirs: &BatchHeader) -> bool {
 }
 
 /// Compares two batches. Each cluster compacts by itself, which keeps a batch's offsets and producer, but not its crc.
+/// A masked record is the same as its original.
 pub(super) fn likeness(ours: &Batch<'_>, theirs: &Batch<'_>) -> BatchComparison {
     let (one, other) = (ours.header(), theirs.header());
     if is_copy(one, other) {
@@ -128,13 +130,19 @@ pub(super) fn likeness(ours: &Batch<'_>, theirs: &Batch<'_>) -> BatchComparison 
     };
     let is_untouched =
         |it: &BatchHeader| it.records_count > it.last_offset_delta && !it.has_delete_horizon();
-    if lasting(one) != lasting(other) || is_untouched(one) && is_untouched(other) {
+    if lasting(one) != lasting(other) {
         return BatchComparison::Different;
     }
-    let (Ok(ours), Ok(theirs)) = (digests(ours), digests(theirs)) else {
-        return BatchComparison::Unknown;
-    };
-    let common: Vec<_> = ours.iter().filter_map(|(at, it)| Some(theirs.get(at)? == it)).collect();
+    let both = digests(ours).ok().zip(digests(theirs).ok());
+    let has_masked = both.as_ref().is_some_and(|(ours, theirs)| {
+        ours.values().chain(theirs.values()).any(|digest| digest.value.is_none())
+    });
+    if is_untouched(one) && is_untouched(other) && !has_masked {
+        return BatchComparison::Different;
+    }
+    let Some((ours, theirs)) = both else { return BatchComparison::Unknown };
+    let common: Vec<_> =
+        ours.iter().filter_map(|(at, it)| Some(theirs.get(at)?.matches(it))).collect();
     match (common.is_empty(), common.contains(&false)) {
         (true, _) => BatchComparison::Unknown,
         (_, true) => BatchComparison::Different,
@@ -142,14 +150,32 @@ pub(super) fn likeness(ours: &Batch<'_>, theirs: &Batch<'_>) -> BatchComparison 
     }
 }
 
-/// A hash of each record, by its offset.
-fn digests(batch: &Batch<'_>) -> Result<BTreeMap<Offset, u64>, RecordsError> {
+/// The hashes of one record.
+struct Digest {
+    /// Of the timestamp, the key and the producer's headers.
+    rest: u64,
+    /// None for a masked record.
+    value: Option<u64>,
+}
+
+impl Digest {
+    fn matches(&self, other: &Self) -> bool {
+        self.rest == other.rest && self.value.zip(other.value).is_none_or(|(one, two)| one == two)
+    }
+}
+
+/// The hashes of each record, by its offset.
+fn digests(batch: &Batch<'_>) -> Result<BTreeMap<Offset, Digest>, RecordsError> {
     let (payload, mut all) = (batch.payload(UNPACKED_MAX)?, BTreeMap::new());
     for record in payload.records() {
         let (record, mut hasher) = (record?, DefaultHasher::new());
-        (record.timestamp, record.key, record.value).hash(&mut hasher);
-        record.headers.for_each(|header| (header.key, header.value).hash(&mut hasher));
-        all.insert(record.offset, hasher.finish());
+        (record.timestamp, record.key).hash(&mut hasher);
+        let headers = record.headers.filter(|header| header.key != MASKED.as_bytes());
+        headers.for_each(|header| (header.key, header.value).hash(&mut hasher));
+        let rest = hasher.finish();
+        record.value.hash(&mut hasher);
+        let value = (!is_masked(&record)).then(|| hasher.finish());
+        all.insert(record.offset, Digest { rest, value });
     }
     Ok(all)
 }

@@ -7,6 +7,7 @@
 //! | a change of a topic | AlterConfigs on it too; Create to start it; Delete to truncate it |
 //! | a broker's report; a start on a controller's listener, which brings its own plan | ClusterAction |
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::{link_sync, previewing, source, starting};
@@ -115,6 +116,7 @@ async fn authorize(call: &Call, resource: &AlterConfigsResource) -> Result<(), E
         return Ok(());
     }
     call.check(&permissions::INCREMENT_TOPIC_CONFIGS, name).await?;
+    call.check_schemas_topic(&permissions::LIFT_TAG, name).await?;
     let is_start = entry_of(resource, ACTION) == Some("start");
     if is_start && !call.may_cluster(&permissions::CREATE_ANY_TOPIC).await {
         call.check(&permissions::CREATE_TOPICS, name).await?;
@@ -127,7 +129,7 @@ async fn authorize(call: &Call, resource: &AlterConfigsResource) -> Result<(), E
 
 /// Plans the mirror starts of one link with the source. Those that cannot be planned are added to `refused`.
 async fn all_planned(
-    context: &Context,
+    context: &Arc<Context>,
     starts: &[AlterConfigsResource],
     refused: &mut Vec<AlterConfigsResourceResponse>,
 ) -> Result<Vec<AlterConfigsResource>, ApiError> {

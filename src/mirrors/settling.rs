@@ -12,6 +12,8 @@ use crate::tombstones::CaughtUp;
 use vltava_log::Log;
 use vltava_log::append::PendingAppend;
 use vltava_log::producers::Origin;
+use vltava_metadata::masks;
+use vltava_protocol::mirrors::link::REPLACE_MASKED;
 use vltava_protocol::mirrors::state::{Phase, Point, Stop, Stored};
 use vltava_protocol::types::Millis;
 use vltava_requests::api::context::Context;
@@ -73,6 +75,13 @@ async fn align(context: &Context, led: &Led, keep: Point) -> Result<Halt, Halt> 
     if lost > 0 && !led.mirror.may_cut && !led.stored.may_cut {
         return Err(led.fail(format!(
             "It has {lost} records that the source does not share. --recover --truncate cuts them; --stop --now keeps all."
+        )));
+    }
+    let is_masked = masks::settings_of(&context.image(), &led.replica.name.topic).is_some();
+    if cut.loss.is_whole && is_masked && !led.link(context).is_on(REPLACE_MASKED) {
+        return Err(led.fail(format!(
+            "It would be copied again, and the copies may lack masked fields. --stop --now keeps all; \
+             {REPLACE_MASKED}=true allows it."
         )));
     }
     // Resets the caught-up time, which described the log before this truncation.

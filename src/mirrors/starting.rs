@@ -1,19 +1,25 @@
 //! Plans the start of many topics over one connection to the source: their settings, and the reasons to refuse them.
 
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use crate::link_sync::schemas::incomplete_subjects;
 use crate::source::{Opened, Plan, refused, unanswered};
 use crate::topic_settings::{self, Extent, Rules, Theirs};
 use vltava_client::admin::settings::{BROKER, Scope, describe_request};
 use vltava_client::{ClientError, Cluster, identity};
 use vltava_config::master_key;
 use vltava_metadata::Image;
+use vltava_metadata::configs::ConfigMap;
+use vltava_metadata::masks::{self, MASKED_TAGS};
 use vltava_metadata::own_settings::ENCRYPTION_KEY;
 use vltava_protocol::error::ApiError;
-use vltava_protocol::mirrors::link::{Link, REMOTE_TOPICS, remote_kind};
+use vltava_protocol::mirrors::link::{Link, REMOTE_TOPICS, SCHEMAS, remote_kind};
 use vltava_requests::api::context::Context;
 
 /// Plans the start of mirroring for each topic in `names`, in their order.
 pub(super) async fn plan_all(
-    context: &Context,
+    context: &Arc<Context>,
     image: &Image,
     link: &str,
     names: &[String],
@@ -25,6 +31,10 @@ pub(super) async fn plan_all(
     let key_of_all = encryption_key(&mut opened.source).await.unwrap_or_default();
     let (config, mut plans) = (context.config.load_full(), Vec::new());
     let rules = Rules::new(&config, &opened.link);
+    let incomplete = match answer.topics.values().flatten().any(|it| rules.copies_masks(it)) {
+        true => Box::pin(incomplete_subjects(context, &opened.link, &mut opened.source)).await,
+        false => Ok(BTreeSet::new()),
+    };
     for name in names {
         let planned = opened.plan(context, image, name).await;
         plans.push(planned.and_then(|mut plan| {
@@ -32,6 +42,9 @@ pub(super) async fn plan_all(
                 || Err(ClientError::Protocol("The source returned no settings.".to_owned()));
             let theirs = answer.topics.remove(name).unwrap_or_else(silent).map_err(unanswered)?;
             check_storage(name, &theirs, &opened.link)?;
+            if rules.copies_masks(&theirs) {
+                check_masks(name, &theirs, config.has_authorizer(), &incomplete)?;
+            }
             if image.topics.id(name).is_some() {
                 // Never shortens retention yet: until compared with the source's, the local records may be the only
                 // ones.
@@ -71,6 +84,33 @@ fn check_storage(name: &str, theirs: &Theirs, link: &Link) -> Result<(), ApiErro
         ))),
         _ => Ok(()),
     }
+}
+
+/// Refuses a topic with masked fields unless they would be masked here from the first record on. `incomplete` has the
+/// source's subjects that have not all arrived.
+fn check_masks(
+    name: &str,
+    theirs: &Theirs,
+    has_authorizer: bool,
+    incomplete: &Result<BTreeSet<String>, String>,
+) -> Result<(), ApiError> {
+    let settings: ConfigMap =
+        theirs.iter().map(|(key, it)| (key.clone(), it.value.clone())).collect();
+    let is_needed = |subject: &&String| {
+        masks::depends_on(name, &settings, subject.rsplit(':').next().unwrap_or_default())
+    };
+    let why = match incomplete.as_ref().map(|all| all.iter().find(is_needed)) {
+        _ if !has_authorizer => format!(
+            "this cluster has no authorizer. To mirror it without masks, name {MASKED_TAGS} in \
+             mirror.topic.properties.exclude."
+        ),
+        Err(why) => format!("its schemas cannot be compared. {why}"),
+        Ok(Some(subject)) => format!(
+            "the schemas of '{subject}' have not all arrived. Set {SCHEMAS}=true, and start it after the sync."
+        ),
+        Ok(None) => return Ok(()),
+    };
+    Err(refused(format!("Topic '{name}' has {MASKED_TAGS} at the source, and {why}")))
 }
 
 /// Refuses a new topic that is encrypted at the source and would be unencrypted here. `own_key` is this cluster's

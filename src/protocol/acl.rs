@@ -5,6 +5,13 @@ use crate::wire::stored::metadata::AccessControlEntryRecord;
 
 /// The start of the topic names that stand for roles. No real topic has a slash in its name.
 pub const ROLES: &str = "/roles/";
+/// The start of the topic names that stand for the masked fields of a topic.
+pub const TAGS: &str = "/tags/";
+
+/// The name on which `Read` shows the fields with `tag` in `topic`.
+pub fn tag_resource(tag: &str, topic: &str) -> String {
+    format!("{TAGS}{tag}/{topic}")
+}
 
 /// One ACL. The numbers are the protocol's. The order is the one in which Kafka checks the ACLs of a resource.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
@@ -47,6 +54,11 @@ impl Acl {
         let is_binding =
             matches!(self.codes(), [2, 3, 2 | 3, _]) && !self.principal.starts_with(ROLE);
         self.resource_name.strip_prefix(ROLES).filter(|name| is_binding && !name.is_empty())
+    }
+
+    /// Whether this ACL is about masked fields. No other can show them.
+    pub fn is_of_tags(&self) -> bool {
+        self.resource_type == 2 && self.resource_name.starts_with(TAGS)
     }
 
     /// Whether this ACL denies something to a group or a role. Kafka's nodes would ignore it.

@@ -30,6 +30,20 @@ pub mod tag {
 pub mod feature {
     /// The node applies ACLs for groups and roles (`security::groups`).
     pub const GROUPS: &str = "vltava.authorizer.groups";
+    /// The node has an authorizer, and applies `masked.tags` (`api::masks`).
+    pub const MASKS: &str = "vltava.masks";
+}
+
+/// Headers of records.
+pub mod header {
+    /// The reader has got the record with masked `fields`, or with an emptied `value` (`api::masks`).
+    pub const MASKED: &str = "vltava.masked";
+
+    /// Whether a record has the header [`MASKED`].
+    pub fn is_masked(record: &crate::wire::records::Record<'_>) -> bool {
+        let mut headers = record.headers;
+        headers.any(|header| header.key == MASKED.as_bytes())
+    }
 }
 
 /// Resource types of DescribeConfigs and IncrementalAlterConfigs, for [`crate::mirrors`]. Kafka refuses them.

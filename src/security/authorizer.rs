@@ -9,6 +9,7 @@
 //!   delete or alter also allows to describe. One that allows to alter settings also allows to describe them. A denial
 //!   implies nothing else.
 //! * With `authorizer.groups.enable`, the ACLs of the caller's groups and roles apply too: see [`crate::groups`].
+//! * `Read` on a topic `/tags/…` shows masked fields. Only a pattern that begins so allows it, never the default.
 //! * One denial wins over all permissions.
 //! * If no ACL's pattern matches the resource, `allow.everyone.if.no.acl.found` decides. Otherwise everything that is
 //!   not allowed is denied.
@@ -24,7 +25,9 @@ use crate::vocabulary::{
 use vltava_config::Config;
 use vltava_metadata::Image;
 use vltava_metadata::acls::{AclsImage, Patterns, Rules};
-use vltava_protocol::acl::Acl;
+use vltava_metadata::cluster::VersionRange;
+use vltava_protocol::acl::{Acl, TAGS};
+use vltava_protocol::extensions::feature;
 use vltava_protocol::principal::Principal;
 
 /// The principal that sends a request, and its host.
@@ -55,6 +58,20 @@ pub struct Action<'a> {
     pub resource_type: ResourceType,
     /// The name of the resource.
     pub name: &'a str,
+}
+
+impl Action<'_> {
+    /// Whether this asks for the right to masked fields.
+    fn is_of_tag(&self) -> bool {
+        self.operation == Operation::Read
+            && self.resource_type == ResourceType::Topic
+            && self.name.starts_with(TAGS)
+    }
+}
+
+/// The feature by which the registration of a node says that it protects masked fields.
+pub fn masks_feature(config: &Config) -> Option<(&'static str, VersionRange)> {
+    config.has_authorizer().then_some((feature::MASKS, VersionRange { min: 0, max: 1 }))
 }
 
 /// The reason why an action is allowed or denied.
@@ -137,6 +154,8 @@ pub struct Authorizer {
 /// The result so far of a search through the patterns.
 #[derive(Default)]
 struct Search<'a> {
+    /// Whether only the ACLs of tags can allow the action.
+    is_of_tag: bool,
     covered: bool,
     allow: Option<&'a Acl>,
     deny: Option<&'a Acl>,
@@ -204,7 +223,8 @@ impl Authorizer {
         who: Subject<'_>,
         action: Action<'_>,
     ) -> Rule<'a> {
-        let mut search = Search::default();
+        let is_of_tag = action.is_of_tag();
+        let mut search = Search { is_of_tag, covered: is_of_tag, ..Search::default() };
         if let Some(patterns) = acls.patterns(action.resource_type.code()) {
             search.through(patterns, who, action);
         }
@@ -293,6 +313,7 @@ impl<'a> Search<'a> {
     /// Considers the ACLs of one pattern. Returns true at a denial, which ends the search.
     fn look(&mut self, rules: &'a Rules, who: Subject<'_>, action: Action<'_>) -> bool {
         self.covered = true;
+        let allowed_before = self.allow;
         for acl in both(rules, who.principal) {
             if !is_host(acl, who.host) || !is_meant(acl, action.operation) {
                 continue;
@@ -310,6 +331,9 @@ impl<'a> Search<'a> {
                 self.allow = self.allow.or(Some(acl));
             }
             denial => self.deny = denial,
+        }
+        if self.is_of_tag && self.allow.is_some_and(|acl| !acl.is_of_tags()) {
+            self.allow = allowed_before;
         }
         self.deny.is_some()
     }

@@ -6,13 +6,12 @@ use serde_json::{Value, json};
 
 use crate::authorizer::Action;
 use crate::vocabulary::{Operation, ResourceType};
+use vltava_protocol::acl::TAGS;
 use vltava_protocol::principal::Principal;
 
 /// The listener and the security protocol of a client for which a broker acts: in the console, the REST proxy and the
 /// registry, and a mirror link's owner. Many policies allow everything on the listener between brokers.
 pub const HTTP: &str = "HTTP";
-/// The start of the names by which ACLs grant a tag of masked fields.
-const TAGS: &str = "/tags/";
 
 /// One question for the policy.
 #[derive(Clone, Copy, Debug)]

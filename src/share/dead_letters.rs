@@ -4,7 +4,8 @@
 //! (`errors.deadletterqueue.group.enable`). A record of partition n goes to partition n of the queue, or to n modulo
 //! the number of its partitions.
 //!
-//! Keys and values of an encrypted topic never go to an unencrypted queue: the dead letters then have only headers.
+//! Keys and values of an encrypted topic never go to an unencrypted queue: the dead letters then have only headers. The
+//! group chooses the queue, so the fields of all masked tags are masked there.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -21,12 +22,13 @@ use vltava_config::{Config, LogConfig, master_key};
 use vltava_log::view::RecordsSlice;
 use vltava_metadata::Image;
 use vltava_metadata::configs::ResourceType;
+use vltava_metadata::masks;
 use vltava_metadata::own_settings::{ENCRYPTION_KEY, former_master_key};
 use vltava_metrics::Metrics;
 use vltava_protocol::backoff::Backoff;
 use vltava_protocol::clock::Clock;
 use vltava_protocol::error::ErrorCode;
-use vltava_protocol::types::{NodeId, Offset, TopicIdPartition};
+use vltava_protocol::types::{NodeId, Offset, TopicId, TopicIdPartition};
 use vltava_protocol::wire::messages::create_topics::CreatableTopicConfig;
 use vltava_protocol::wire::records::{BatchHeader, split};
 use vltava_replicas::coordinator_runtime::peers::{Peer, Peers};
@@ -73,6 +75,8 @@ struct Queue {
 
 type Creating = Pin<Box<dyn Future<Output = Result<(), ErrorCode>>>>;
 
+type Masking = Pin<Box<dyn Future<Output = Result<Bytes, ErrorCode>>>>;
+
 /// The node's components that the dead-letter writer uses.
 pub struct Context {
     /// This node's replicas.
@@ -87,6 +91,8 @@ pub struct Context {
     pub metrics: Arc<Metrics>,
     /// Creates a topic with these settings, and waits until this node's metadata has it.
     pub create_topic: Box<dyn Fn(String, Vec<CreatableTopicConfig>) -> Creating + Send + Sync>,
+    /// Masks all tags in the first of a topic's batches. A topic without tags gets all back as they are.
+    pub mask: Box<dyn Fn(TopicId, Bytes) -> Masking + Send + Sync>,
 }
 
 /// The function with which share partitions write dead letters.
@@ -232,7 +238,8 @@ async fn originals(
             return originals;
         }
         let is_there = replica.open_view().is_some_and(|view| from >= view.log_start_offset());
-        let may_pass = is_there && (replica.is_diskless() || replica.is_tiered());
+        let is_masked = masks::settings_of(&context.image.load(), &letters.name.topic).is_some();
+        let may_pass = is_there && (replica.is_diskless() || replica.is_tiered() || is_masked);
         let Some(pause) = may_pass.then(|| pauses.next()).flatten() else { break };
         tokio::time::sleep(pause).await;
     }
@@ -277,10 +284,20 @@ async fn read(
                 found.to_vec().ok()?.into()
             }
         };
-        let (records, last) = collect(&batches, from, &wanted);
-        Some(Originals { records, last, are_encrypted })
+        Some((batches, are_encrypted))
     });
-    reading.await.ok().flatten()
+    let (batches, are_encrypted) = reading.await.ok()??;
+    let batches = match (context.mask)(letters.id.topic_id, batches).await {
+        // A key has a tag, and keys cannot be masked.
+        Err(ErrorCode::TopicAuthorizationFailed) => {
+            return Some(Originals { last: letters.next(from)?.last, ..Default::default() });
+        }
+        masked => masked.ok()?,
+    };
+    let collecting =
+        vltava_runtime::blocking::spawn_blocking(move || collect(&batches, from, &wanted));
+    let (records, last) = collecting.await.ok()?;
+    Some(Originals { records, last, are_encrypted })
 }
 
 /// Collects the wanted records from `from` on, in whole batches, up to about a mebibyte. Also returns the last offset

@@ -191,7 +191,7 @@ def mirror_from(stage: Stage, site: Site) -> tuple[Site, Check]:
     other.link("site", site, WITH_REMOTE)
 
     def move(kind: str) -> None:
-        if kind == "encrypted":
+        if kind in ("encrypted", "masked"):
             other.make(kind)
         other.mirror("site", "--start", "--topics", kind)
         other.until_has(kind)

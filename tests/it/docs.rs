@@ -21,6 +21,7 @@ const PAGES: [&str; 29] = [
     "docs/guarantees.md",
     "docs/healer.md",
     "docs/http.md",
+    "docs/masked-fields.md",
     "docs/install.md",
     "docs/kubernetes.md",
     "docs/metrics.md",

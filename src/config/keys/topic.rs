@@ -66,6 +66,8 @@ pub static TOPIC: &[Key] = keys! {
         "Bytes of a partition that stay local with remote storage. -2 means retention.bytes.";
     "local.retention.ms": Long = "-2", AtLeast(-2), Medium, ClusterWide,
         "How long records stay local with remote storage. -2 means retention.ms.";
+    "masked.tags": List = "", Any, Internal, ClusterWide, [Own, Mirrored],
+        "Tags of schemas. Readers without Read on /tags/TAG/TOPIC get the fields with such a tag blank. Vltava's own.";
     "max.compaction.lag.ms": Long = "9223372036854775807", AtLeast(1), Medium, ClusterWide, [Mirrored],
         "How long a record may go uncompacted at most.";
     "max.decompressed.message.bytes": Int = "2147483639", Between(1, 2_147_483_639), Medium, ClusterWide, [Mirrored],

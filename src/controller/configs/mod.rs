@@ -12,6 +12,7 @@ mod tests;
 use std::collections::HashMap;
 
 use self::target::{Changes, Target, invalid_request};
+use crate::masks;
 use crate::requests::{Decision, code_and_message};
 use vltava_config::Config;
 use vltava_metadata::Image;
@@ -27,19 +28,25 @@ use vltava_raft::events::VersionedRecord;
 /// The result for one resource: error code, message, kind and name.
 type ResourceResult = (i16, Option<String>, i8, String);
 
-/// Sets and deletes values, and edits lists (KIP-339). Each resource succeeds or fails on its own. `is_direct` says
-/// that the client has asked the controller itself, and not a broker.
+/// The sender of a change: see [`crate::requests::RequestContext`].
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Asker<'a> {
+    pub(crate) is_direct: bool,
+    pub(crate) visible_tags: &'a [String],
+}
+
+/// Sets and deletes values, and edits lists (KIP-339). Each resource succeeds or fails on its own.
 pub(crate) fn incremental_alter(
     image: &Image,
     config: &Config,
     request: &IncrementalAlterConfigsRequest,
-    is_direct: bool,
+    asker: Asker<'_>,
 ) -> Decision<IncrementalAlterConfigsResponse> {
     let resources = request.resources.iter();
     let named = resources.map(|one| (one.resource_type, &*one.resource_name, &*one.configs));
     let changes = |target: &Target<'_>, configs: &[_]| target.incremental(configs);
     let (records, verdicts) =
-        decide_each(image, config, is_direct, named.collect(), request.validate_only, changes);
+        decide_each(image, config, asker, named.collect(), request.validate_only, changes);
     let answer =
         |(error_code, error_message, resource_type, resource_name)| AlterConfigsResourceResponse {
             error_code,
@@ -57,13 +64,13 @@ pub(crate) fn alter(
     image: &Image,
     config: &Config,
     request: &AlterConfigsRequest,
-    is_direct: bool,
+    asker: Asker<'_>,
 ) -> Decision<AlterConfigsResponse> {
     let resources = request.resources.iter();
     let named = resources.map(|one| (one.resource_type, &*one.resource_name, &*one.configs));
     let changes = |target: &Target<'_>, configs: &[_]| Ok(target.replacement(configs));
     let (records, verdicts) =
-        decide_each(image, config, is_direct, named.collect(), request.validate_only, changes);
+        decide_each(image, config, asker, named.collect(), request.validate_only, changes);
     let answer = |(error_code, error_message, resource_type, resource_name)| {
         alter_configs::AlterConfigsResourceResponse {
             error_code,
@@ -81,7 +88,7 @@ pub(crate) fn alter(
 fn decide_each<C>(
     image: &Image,
     config: &Config,
-    is_direct: bool,
+    asker: Asker<'_>,
     named: Vec<(i8, &str, &[C])>,
     validate_only: bool,
     changes: impl Fn(&Target<'_>, &[C]) -> Result<Changes, ApiError>,
@@ -93,10 +100,11 @@ fn decide_each<C>(
         *times.entry((kind, name)).or_default() += 1;
     }
     for &(kind, name, configs) in &named {
-        let target = Target::new(image, config, is_direct, kind, name);
+        let target = Target::new(image, config, asker.is_direct, kind, name);
         let result = match times[&(kind, name)] {
             1 => changes(&target, configs)
                 .and_then(|changes| target.decide(changes))
+                .and_then(|records| masks::check_change(image, config, asker.visible_tags, records))
                 .and_then(|records| crate::mirrors::check_settings(image, records)),
             _ => Err(invalid_request("Each resource must appear at most once.")),
         };

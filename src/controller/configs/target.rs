@@ -13,6 +13,7 @@ use vltava_config::{
 };
 use vltava_metadata::configs::ResourceType;
 use vltava_metadata::features::ELR_VERSION;
+use vltava_metadata::masks::MASKED_TAGS;
 use vltava_metadata::{Image, own_settings};
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::types::NodeId;
@@ -97,11 +98,13 @@ impl<'a> Target<'a> {
         Ok(changes)
     }
 
-    /// Keeps only the named settings, and deletes all others of the resource.
+    /// Keeps only the named settings, and deletes all others of the resource. A topic's masked tags stay unless they
+    /// are named: a client that does not know them must not uncover fields.
     pub(super) fn replacement(&self, configs: &[alter_configs::AlterableConfig]) -> Changes {
         let named: BTreeMap<&str, Option<String>> =
             configs.iter().map(|change| (change.name.as_str(), change.value.clone())).collect();
         let gone = self.current.keys().filter(|key| !named.contains_key(key.as_str()));
+        let gone = gone.filter(|key| self.kind != ResourceType::TOPIC || *key != MASKED_TAGS);
         let gone: Vec<_> = gone.map(|key| (key.clone(), None)).collect();
         named.into_iter().map(|(key, value)| (key.to_owned(), value)).chain(gone).collect()
     }

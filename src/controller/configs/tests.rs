@@ -86,8 +86,12 @@ impl Cluster {
         };
         let request =
             IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
-        let decision =
-            incremental_alter(self.delta.image(), &self.config, &request, self.is_direct);
+        let decision = incremental_alter(
+            self.delta.image(),
+            &self.config,
+            &request,
+            Asker { is_direct: self.is_direct, visible_tags: &[] },
+        );
         let shown: Vec<String> = decision.records.iter().map(|(record, _)| show(record)).collect();
         let records: Vec<_> = decision.records.into_iter().map(|(record, _)| record).collect();
         self.replay(&records);
@@ -279,13 +283,17 @@ fn legacy_alter_configs_replaces_all_settings() {
     };
     let mut request =
         AlterConfigsRequest { resources: vec![resource.clone()], ..Default::default() };
-    let decision = alter(cluster.delta.image(), &cluster.config, &request, false);
+    let decision = alter(cluster.delta.image(), &cluster.config, &request, Asker::default());
     let shown: Vec<String> = decision.records.iter().map(|(record, _)| show(record)).collect();
     assert_eq!(shown, ["flush.ms=3", "retention.ms=null", "segment.ms=null"]);
     request.validate_only = true;
-    assert!(alter(cluster.delta.image(), &cluster.config, &request, false).records.is_empty());
+    assert!(
+        alter(cluster.delta.image(), &cluster.config, &request, Asker::default())
+            .records
+            .is_empty()
+    );
     request.resources.push(resource);
-    let twice = alter(cluster.delta.image(), &cluster.config, &request, false).reply;
+    let twice = alter(cluster.delta.image(), &cluster.config, &request, Asker::default()).reply;
     let messages: Vec<_> = twice.responses.iter().map(|one| one.error_message.as_deref()).collect();
     assert_eq!(messages, [Some("Each resource must appear at most once."); 2]);
 }
@@ -302,7 +310,8 @@ fn validation_time_is_linear_in_the_number_of_resources() {
     let resources = (0..60_000).map(resource).collect();
     let request = IncrementalAlterConfigsRequest { resources, ..Default::default() };
     let began = Clock::System.monotonic();
-    let decision = incremental_alter(cluster.delta.image(), &cluster.config, &request, false);
+    let decision =
+        incremental_alter(cluster.delta.image(), &cluster.config, &request, Asker::default());
     let unknown = ErrorCode::UnknownTopicOrPartition.code();
     assert!(decision.reply.responses.iter().all(|one| one.error_code == unknown));
     let took_ms = Clock::System.monotonic() - began;

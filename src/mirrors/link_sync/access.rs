@@ -39,7 +39,7 @@ async fn missing_acls(round: &mut Round<'_>) -> Result<(Vec<Acl>, Vec<Acl>, bool
         theirs.iter().filter(|acl| acl.permission_type != DENY && !image.acls.contains(acl));
     let incomplete_roles: BTreeSet<String> =
         lacking.filter_map(Acl::bound_role).map(|role| format!("{ROLE}{role}")).collect();
-    for acl in theirs.into_iter().filter(|acl| acl.bound_role().is_none()) {
+    for acl in theirs.into_iter().filter(|acl| acl.bound_role().is_none() && !acl.is_of_tags()) {
         // A denial for a role holds only for those who have the role here too.
         let holds_here = has_groups && !incomplete_roles.contains(&acl.principal);
         if groups_count && acl.is_group_denial() && !holds_here {

@@ -97,11 +97,12 @@ impl Written {
     }
 }
 
-/// Whether an ACL of the source should be synced to this cluster. The members of roles are not: no ACL is ever removed
-/// here, so they could never leave.
+/// Whether an ACL of the source should be synced to this cluster. The members of roles and the rights to masked
+/// fields are not: no ACL is ever removed here, so they could never be revoked.
 pub(super) fn is_acl_wanted(acl: &Acl, filter: &Filter) -> bool {
     ACL_TYPES.contains(&acl.resource_type)
         && acl.bound_role().is_none()
+        && !acl.is_of_tags()
         && filter.matches(&acl.resource_name)
 }
 

@@ -19,7 +19,7 @@ mod groups;
 mod growth;
 mod machine;
 pub(super) mod owner;
-mod schemas;
+pub(super) mod schemas;
 mod topics;
 
 use std::collections::BTreeMap;

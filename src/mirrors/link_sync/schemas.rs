@@ -1,6 +1,8 @@
 //! Reads the topic of the source's schema registry, and has this cluster's registry store the versions that it lacks.
 
+use std::collections::BTreeSet;
 use std::ops::ControlFlow;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -11,9 +13,10 @@ use vltava_client::offsets::{EARLIEST, list_offset};
 use vltava_client::partition::{Target, no_leader};
 use vltava_client::{ClientError, Cluster, fetch};
 use vltava_protocol::error::ErrorCode;
-use vltava_protocol::mirrors::link::SCHEMAS_TOPIC;
+use vltava_protocol::mirrors::link::{Link, SCHEMAS_TOPIC};
 use vltava_protocol::types::{Offset, TopicId, TopicPartition};
 use vltava_registry::State;
+use vltava_requests::api::context::Context;
 use vltava_requests::registry::Registry;
 
 /// The most memory for the source's schemas, and for one unpacked batch of them.
@@ -22,6 +25,7 @@ const BATCH_BYTES_MAX: usize = 64 << 20;
 /// The backoff before a topic that was too large is read again. Compaction and deletions may have made it smaller.
 const PAUSE: Duration = Duration::from_secs(600);
 const FETCH_BYTES: i32 = 1 << 20;
+const UNREADABLE: &str = "This broker cannot read its own schemas.";
 
 /// The source's registry, as far as its topic has been read. Each round reads only the new records.
 #[derive(Default)]
@@ -85,12 +89,34 @@ impl Reading {
     }
 }
 
+/// The subjects of the source that have versions which this cluster lacks, or has with another meaning.
+pub(crate) async fn incomplete_subjects(
+    context: &Arc<Context>,
+    link: &Link,
+    source: &mut Cluster,
+) -> Result<BTreeSet<String>, String> {
+    let (name, mut reading) = (topic_of(link), Reading::default());
+    match reading.catch_up(source, name).await {
+        Err(error) if error.code() != Some(ErrorCode::UnknownTopicOrPartition) => {
+            return Err(format!("'{name}': {}", at_source(error)));
+        }
+        _ => {}
+    }
+    let ours = Registry::of(context.clone()).state().await.ok_or(UNREADABLE)?;
+    let lacking = reading.state.copies_for(&ours).filter(|(_, step)| !matches!(step, Ok(None)));
+    Ok(lacking.map(|(subject, _)| subject.to_owned()).collect())
+}
+
+fn topic_of(link: &Link) -> &str {
+    link.get(SCHEMAS_TOPIC).unwrap_or("_schemas").trim()
+}
+
 pub(super) async fn copy(round: &mut Round<'_>, reading: &mut Reading) -> Ended {
-    let name = round.link.get(SCHEMAS_TOPIC).unwrap_or("_schemas").trim();
+    let name = topic_of(round.link);
     let caught_up = reading.catch_up(&mut round.source, name).await;
     caught_up.map_err(|error| format!("'{name}': {}", at_source(error)))?;
     let (registry, owner) = (Registry::of(round.context.clone()), owner::of(round.link));
-    let ours = registry.state().await.ok_or("This broker cannot read its own schemas.")?;
+    let ours = registry.state().await.ok_or(UNREADABLE)?;
     round.outcome.skipped = reading.unreadable;
     for (subject, step) in reading.state.copies_for(&ours) {
         round.outcome.seen += 1;

@@ -10,6 +10,7 @@ use vltava_config::describe::{ConfigSource, describe_topic};
 use vltava_config::keys::{self, Mark};
 use vltava_config::{Config, validate_topic_values};
 use vltava_metadata::configs::ConfigMap;
+use vltava_metadata::masks::MASKED_TAGS;
 use vltava_protocol::mirrors::link::{Filter, Link};
 use vltava_protocol::types::list_items;
 
@@ -93,13 +94,24 @@ fn refusal(key: &str, value: &str) -> Option<String> {
 pub(crate) struct Rules {
     defaults: ConfigMap,
     filter: Filter,
+    has_authorizer: bool,
 }
 
 impl Rules {
     pub(crate) fn new(config: &Config, link: &Link) -> Self {
         let entries = describe_topic(config, &ConfigMap::new()).into_iter();
         let defaults = entries.filter_map(|entry| Some((entry.name, entry.value?))).collect();
-        Self { defaults, filter: link.filter("topic.properties") }
+        Self {
+            defaults,
+            filter: link.filter("topic.properties"),
+            has_authorizer: config.has_authorizer(),
+        }
+    }
+
+    /// Whether the topic has masked tags at the source, and gets them here.
+    pub(crate) fn copies_masks(&self, theirs: &Theirs) -> bool {
+        let mut copied = self.copied(theirs);
+        copied.any(|(key, it)| key == MASKED_TAGS && list_items(&it.value).next().is_some())
     }
 
     fn copied<'a>(&self, theirs: &'a Theirs) -> impl Iterator<Item = (&'a String, &'a Setting)> {
@@ -109,6 +121,9 @@ impl Rules {
 
     /// The first of the source's topic settings that this cluster refuses. The other settings are still synced.
     pub(crate) fn refused(&self, theirs: &Theirs) -> Option<String> {
+        if self.copies_masks(theirs) && !self.has_authorizer {
+            return Some(format!("{MASKED_TAGS} needs an authorizer"));
+        }
         self.copied(theirs).find_map(|(key, setting)| refusal(key, &setting.value))
     }
 
@@ -122,6 +137,12 @@ impl Rules {
         let mut changes = Changes::new();
         for (key, setting) in self.copied(theirs) {
             let (value, own) = (&setting.value, ours.and_then(|ours| ours.get(key)));
+            if key == MASKED_TAGS {
+                let more = with_more_tags(own.map_or("", String::as_str), value);
+                changes
+                    .extend(more.filter(|_| self.has_authorizer).map(|it| (key.clone(), Some(it))));
+                continue;
+            }
             let default = self.defaults.get(key);
             let wanted = match (RETAINING.contains(&key.as_str()), extent) {
                 _ if is_taken_for_unset(setting) => None,
@@ -154,6 +175,13 @@ impl Rules {
         }
         first
     }
+}
+
+/// The masked tags of both clusters, if the source has some that are missing here. A sync never uncovers a field.
+fn with_more_tags(ours: &str, theirs: &str) -> Option<String> {
+    let added = list_items(theirs).filter(|tag| list_items(ours).all(|it| it != *tag));
+    added.clone().next()?;
+    Some(list_items(ours).chain(added).collect::<Vec<_>>().join(","))
 }
 
 fn is_taken_for_unset(setting: &Setting) -> bool {

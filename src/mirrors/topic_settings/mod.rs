@@ -35,7 +35,9 @@ pub(super) struct Answer {
 fn request<'a>(names: impl IntoIterator<Item = &'a String>) -> DescribeConfigsRequest {
     let switches = REMOTE_SWITCHES.map(|(key, _)| key);
     let others = marked(TOPIC, Mark::Mirrored).filter(|key| !RETAINING.contains(key));
-    let keys = RETAINING.into_iter().chain(others).chain(switches);
+    // These say which subjects a masked topic needs.
+    let strategies = marked(TOPIC, Mark::Own).filter(|key| key.ends_with(".subject.name.strategy"));
+    let keys = RETAINING.into_iter().chain(others).chain(switches).chain(strategies);
     let keys: Vec<_> = keys.chain([TIMESTAMP_DIFFERENCE, ENCRYPTION_KEY]).collect();
     settings::describe_request(settings::TOPIC, names, Scope::Keys(&keys))
 }

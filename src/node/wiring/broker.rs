@@ -109,6 +109,7 @@ fn registration(parts: &NodeParts) -> BrokerRegistrationRequest {
         incarnation_id: parts.incarnation_id,
         features: features::supported()
             .chain(vltava_security::groups::supported_feature(&parts.config))
+            .chain(vltava_security::authorizer::masks_feature(&parts.config))
             .map(feature)
             .collect(),
         rack: parts.config.broker_rack().map(str::to_owned),

@@ -76,6 +76,7 @@ pub(crate) fn registrar(parts: &Arc<NodeParts>, name: &str) -> Child {
             listeners: listeners.map(listener).collect(),
             features: features::supported()
                 .chain(vltava_security::groups::supported_feature(&parts.config))
+                .chain(vltava_security::authorizer::masks_feature(&parts.config))
                 .map(feature)
                 .collect(),
             unknown_tags: identity::mark(),

@@ -16,7 +16,7 @@ use vltava_replicas::coordinator_runtime::peers::Peers;
 use vltava_replicas::coordinator_runtime::shards::Shards;
 use vltava_replicas::partition::table::PartitionTable;
 use vltava_requests::api::context::Context;
-use vltava_requests::api::{auto_create, node_topics};
+use vltava_requests::api::{auto_create, masks, node_topics};
 use vltava_runtime::supervision::Child;
 use vltava_share::coordinator::machine::ShareMachine;
 use vltava_share::coordinator::network::{CreateTopic, Network};
@@ -68,7 +68,7 @@ pub(super) fn partitions(
     (clock, metrics): (&Clock, &Arc<Metrics>),
     to_brokers: Peers,
 ) -> SharePartitions {
-    let context = context.clone();
+    let (context, for_masks) = (context.clone(), context.clone());
     let for_letters = dead_letters::Context {
         partitions: table.clone(),
         image: image.clone(),
@@ -78,6 +78,10 @@ pub(super) fn partitions(
         create_topic: Box::new(move |name, configs| {
             let context = context.upgrade().ok_or(ErrorCode::UnknownServerError);
             Box::pin(async move { node_topics::create(&*context?, name, configs).await })
+        }),
+        mask: Box::new(move |topic, batches| {
+            let context = for_masks.upgrade().ok_or(ErrorCode::UnknownServerError);
+            Box::pin(async move { masks::with_all_masked(&*context?, topic, batches).await })
         }),
     };
     SharePartitions::new(Dependencies {

@@ -22,6 +22,8 @@ pub const QUOTAS: &str = "mirror.quotas.enable";
 pub const SCHEMAS: &str = "mirror.schemas.enable";
 /// Whether a mirror truncates the records that its source has lost, instead of failing.
 pub const FOLLOW_LOSSES: &str = "mirror.follow.source.losses";
+/// Whether a partition with masked tags may be emptied and copied again, although the copies may lack fields.
+pub const REPLACE_MASKED: &str = "mirror.replace.masked.topics";
 /// The topic of the source's schema registry.
 pub const SCHEMAS_TOPIC: &str = "mirror.schemas.topic";
 /// The address and principal of the user whose rights the metadata sync uses. Brokers set it, and never list it.
@@ -184,7 +186,7 @@ impl Link {
         Filter { include: patterns("include", included), exclude: patterns("exclude", "") }
     }
 
-    /// Whether [`QUOTAS`], [`SCHEMAS`] or [`FOLLOW_LOSSES`] is switched on.
+    /// Whether a switch such as [`QUOTAS`] is on.
     pub fn is_on(&self, key: &str) -> bool {
         self.get(key).is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
     }
@@ -250,7 +252,7 @@ impl Link {
                 .then_some(())
                 .ok_or(format!("{key} must be a number of at least {least}."));
         }
-        if [QUOTAS, SCHEMAS, FOLLOW_LOSSES].contains(&key) {
+        if [QUOTAS, SCHEMAS, FOLLOW_LOSSES, REPLACE_MASKED].contains(&key) {
             let is_valid = value.trim().to_ascii_lowercase().parse::<bool>().is_ok();
             return is_valid.then_some(()).ok_or(format!("{key} must be true or false."));
         }

@@ -58,6 +58,9 @@ fn change_settings(call: &mut Call<'_>, owner: String) -> Result<Value, Fault> {
     if let Some(alias) = settings.text("alias") {
         call.need(Need::Read, &names::within(names::context_of(&owner), alias))?;
     }
+    if settings.text("alias") != call.state.own_settings(&owner).and_then(|own| own.text("alias")) {
+        call.need_unmask(&owner)?;
+    }
     let value = value_of(&owner, settings.fields().clone());
     call.write(&Key::Config(owner), Some(value));
     Ok(settings.as_sent())
@@ -66,6 +69,9 @@ fn change_settings(call: &mut Call<'_>, owner: String) -> Result<Value, Fault> {
 fn delete_settings(call: &mut Call<'_>, owner: String) -> Result<Value, Fault> {
     let former = own_settings(call, &owner).ok_or_else(|| Fault::no_subject(&owner))?;
     call.check_writable(&owner)?;
+    if call.state.unaliased(owner.clone()) != owner {
+        call.need_unmask(&owner)?;
+    }
     call.write(&Key::Config(owner), None);
     Ok(former)
 }
@@ -100,7 +106,7 @@ fn change_mode(call: &mut Call<'_>, owner: String) -> Result<Value, Fault> {
         // Entering import mode erases softly deleted versions, which would conflict with the import.
         present.iter().try_for_each(|version| call.need(Need::Delete, &version.subject))?;
         deleting::check_unreferenced(call, &present, true)?;
-        deleting::erase(call, &present);
+        deleting::erase(call, &present)?;
     }
     let fields = Object::from_iter([("mode".to_owned(), json!(mode.name()))]);
     let value = value_of(&owner, fields.clone());

@@ -96,6 +96,7 @@ fn store_alias(call: &mut Call<'_>, name: String, alias: &str) -> Result<Value, 
     call.need(Need::Configure, &name)?;
     call.need(Need::Read, &subject)?;
     if copy_alias(call.state, &name, &subject).map_err(|why| Fault::new(409, why))?.is_some() {
+        call.need_unmask(&name)?;
         let own = call.state.own_settings(&name);
         let mut fields = own.map(|own| own.fields().clone()).unwrap_or_default();
         fields.insert("alias".to_owned(), alias.into());

@@ -34,7 +34,7 @@ pub(super) fn subject(call: &mut Call<'_>, name: &str) -> Result<Value, Fault> {
         call.write(&Key::DeleteSubject(subject), Some(value));
         call.deleted += gone.len() as u64;
     } else if live.is_empty() {
-        erase(call, &gone);
+        erase(call, &gone)?;
         erase_settings(call, &subject);
     } else {
         let why =
@@ -61,7 +61,7 @@ pub(super) fn version(call: &mut Call<'_>, name: &str, number: &str) -> Result<V
         call.write(&key, Some(version_value(&version.deleted())));
         call.deleted += 1;
     } else if version.is_deleted {
-        erase(call, &[version]);
+        erase(call, &[version])?;
         if state.versions(&subject).len() == 1 {
             erase_settings(call, &subject);
         }
@@ -112,13 +112,16 @@ pub(super) fn check_unreferenced(
 }
 
 /// Deletes versions for good.
-pub(super) fn erase(call: &mut Call<'_>, gone: &[&Arc<Version>]) {
+pub(super) fn erase(call: &mut Call<'_>, gone: &[&Arc<Version>]) -> Result<(), Fault> {
+    let subjects: BTreeSet<_> = gone.iter().map(|version| &*version.subject).collect();
+    subjects.into_iter().try_for_each(|subject| call.need_unmask(subject))?;
     for context in gone.iter().map(|version| version.context()).collect::<BTreeSet<_>>() {
         keep_highest_id(call, context);
     }
     for version in gone {
         call.write(&Key::Schema(version.subject.clone(), version.number), None);
     }
+    Ok(())
 }
 
 /// Records the highest id of a context, so that it outlives the record of its schema.

@@ -47,6 +47,12 @@ pub trait Rights {
     /// Whether a list may show the subject.
     fn sees(&self, subject: &str) -> bool;
 
+    /// Whether the client may see all masked fields that depend on `subject`, a name without its context. Asked
+    /// before a change that could remove tags from it.
+    fn may_unmask(&self, _subject: &str) -> bool {
+        true
+    }
+
     /// The memory that one schema with its references may take when it is parsed.
     fn weight_max(&self) -> usize {
         usize::MAX
@@ -208,6 +214,18 @@ impl Call<'_> {
         }
         let of = subject.map_or("the registry".to_owned(), |name| format!("the subject '{name}'"));
         Err(Fault::denied(need, &of))
+    }
+
+    /// Checks the permission for a change that could remove tags from `subject`, and so from its aliases.
+    fn need_unmask(&self, subject: &str) -> Result<(), Fault> {
+        let aliases = self.state.aliases().filter(|(_, to)| to == subject).map(|(name, _)| name);
+        if aliases.chain([subject]).all(|name| self.rights.may_unmask(names::split(name).1)) {
+            return Ok(());
+        }
+        let why = format!(
+            "This change of the subject '{subject}' could uncover masked fields, and needs the right to their tags"
+        );
+        Err(Fault::new(Fault::DENIED, why))
     }
 
     /// Resolves a subject name from the URL path, and checks the client's permission on it.

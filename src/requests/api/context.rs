@@ -263,6 +263,7 @@ impl Call {
             misdirected: self.session.misdirected.clone(),
             is_direct: self.session.kind == ListenerKind::Controller
                 && self.session.misdirected.is_none(),
+            visible_tags: Vec::new(),
         }
     }
 

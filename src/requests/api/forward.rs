@@ -48,6 +48,32 @@ where
 {
     let timeout_ms = timeout_ms.unwrap_or(TIMEOUT_MS).max(0);
     let context = RequestContext { mutations, ..call.controller_context(Some(timeout_ms)) };
+    ask_in(call, request, timeout_ms, context).await
+}
+
+/// Like `ask`, for a change of settings that may lift the masked tags `visible_tags`. A controller on another node
+/// finds those itself.
+pub(super) async fn ask_for_settings<E>(
+    call: &Call,
+    request: E,
+    visible_tags: Vec<String>,
+) -> Result<<E as Exchange>::Reply, ErrorCode>
+where
+    E: Exchange + Request<Response = <E as Exchange>::Reply> + Clone,
+{
+    let context = RequestContext { visible_tags, ..call.controller_context(Some(TIMEOUT_MS)) };
+    ask_in(call, request, TIMEOUT_MS, context).await
+}
+
+async fn ask_in<E>(
+    call: &Call,
+    request: E,
+    timeout_ms: i32,
+    context: RequestContext,
+) -> Result<<E as Exchange>::Reply, ErrorCode>
+where
+    E: Exchange + Request<Response = <E as Exchange>::Reply> + Clone,
+{
     let local = async |controller: &ControllerHandle| {
         let response = controller.exchange(request.clone(), context.clone()).await;
         if response.is_ok() {

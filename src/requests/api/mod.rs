@@ -65,6 +65,7 @@ pub mod forward;
 pub mod injected;
 mod isolation;
 mod latest_offsets;
+pub mod masks;
 pub mod node_topics;
 mod only_vltava;
 mod outdated;

@@ -65,8 +65,10 @@ permissions! {
     // name                  API                         operation        resource         told               audit
     PRODUCE:                 Produce,                    Write,           Topic,           TopicDenied,       Decisive;
     PRODUCE_TRANSACTION:     Produce,                    Write,           TransactionalId, TransactionDenied, Decisive;
+    PRODUCE_SCHEMAS:         Produce,                    Read,            Topic,           TopicDenied,       Decisive;
     FETCH:                   Fetch,                      Read,            Topic,           TopicDenied,       Decisive;
     FETCH_AS_FOLLOWER:       Fetch,                      ClusterAction,   Cluster,         TopicDenied,       Decisive;
+    FETCH_TAG:               Fetch,                      Read,            Topic,           Hidden,            Probe;
     LIST_OFFSETS:            ListOffsets,                Describe,        Topic,           TopicDenied,       Decisive;
     METADATA:                Metadata,                   Describe,        Topic,           TopicDenied,       Decisive;
     METADATA_OF_ALL:         Metadata,                   Describe,        Topic,           Hidden,            Probe;
@@ -146,6 +148,7 @@ permissions! {
     INCREMENT_LOGGERS:       IncrementalAlterConfigs,    ClusterAction,   Cluster,         ClusterDenied,     Decisive;
     INCREMENT_TOPIC_CONFIGS: IncrementalAlterConfigs,    AlterConfigs,    Topic,           TopicDenied,       Decisive;
     INCREMENT_GROUP_CONFIGS: IncrementalAlterConfigs,    AlterConfigs,    Group,           GroupDenied,       Decisive;
+    LIFT_TAG:                IncrementalAlterConfigs,    Read,            Topic,           TopicDenied,       Decisive;
     ALTER_REPLICA_LOG_DIRS:  AlterReplicaLogDirs,        Alter,           Cluster,         ClusterDenied,     Decisive;
     DESCRIBE_LOG_DIRS:       DescribeLogDirs,            Describe,        Cluster,         ClusterDenied,     Decisive;
     CREATE_PARTITIONS:       CreatePartitions,           Alter,           Topic,           TopicDenied,       Decisive;
@@ -177,6 +180,7 @@ permissions! {
     LIST_CONFIG_RESOURCES:   ListConfigResources,        DescribeConfigs, Cluster,         ClusterDenied,     Decisive;
     SHARE_FETCH:             ShareFetch,                 Read,            Group,           GroupDenied,       Decisive;
     SHARE_FETCH_TOPIC:       ShareFetch,                 Read,            Topic,           TopicDenied,       Decisive;
+    SHARE_FETCH_TAG:         ShareFetch,                 Read,            Topic,           Hidden,            Probe;
     SHARE_ACKNOWLEDGE:       ShareAcknowledge,           Read,            Group,           GroupDenied,       Decisive;
     SHARE_ACKNOWLEDGE_TOPIC: ShareAcknowledge,           Read,            Topic,           TopicDenied,       Decisive;
     DESCRIBE_TOPICS:         DescribeTopicPartitions,    Describe,        Topic,           TopicDenied,       Decisive;

@@ -227,7 +227,7 @@ pub(super) async fn serve_catch_up_requests(context: &Context) {
         else {
             return;
         };
-        let place = Place::of(context);
+        let (place, asked_at) = (Place::of(context), Instant::now());
         let end = match place {
             Some(place) => offset(context, &pool, place, LATEST).await,
             None => Ok(0),
@@ -240,6 +240,7 @@ pub(super) async fn serve_catch_up_requests(context: &Context) {
         let reaching = store.reach(place.map(|place| place.id.topic_id), end);
         if let Ok(loaded) = timeout(REACH_MAX, reaching).await {
             loaded.is_whole.store(true, Ordering::Release);
+            store.note_confirmed(asked_at);
             store.fulfilled.send_replace(request_catch_up);
         }
         if place.is_some_and(|place| place.leader != context.node_id) {

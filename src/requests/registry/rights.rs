@@ -16,8 +16,9 @@ use crate::api::authorize::{AUDIT, host_of};
 use crate::api::context::Context;
 use crate::audit::Event;
 use vltava_controller::names;
-use vltava_metadata::Image;
+use vltava_metadata::{Image, masks};
 use vltava_network::http::Job;
+use vltava_protocol::acl::tag_resource;
 use vltava_registry::{Need, Rights};
 use vltava_security::authorizer::{Action, Authorizer, Rule, Subject};
 use vltava_security::groups::Membership;
@@ -203,6 +204,20 @@ impl Rights for Acls<'_> {
     fn sees(&self, subject: &str) -> bool {
         let authorizer = self.context.authorizer.as_ref();
         authorizer.is_none_or(|it| self.of_subject(it, Operation::Describe, subject).is_allowed())
+    }
+
+    fn may_unmask(&self, subject: &str) -> bool {
+        let Some(authorizer) = &self.context.authorizer else { return true };
+        let may_see = |tag: &str, topic: &str| {
+            let (name, resource_type) = (&tag_resource(tag, topic), ResourceType::Topic);
+            let action = Action { operation: Operation::Read, resource_type, name };
+            let rule = self.decide(authorizer, action);
+            self.record(action, &rule);
+            rule.is_allowed()
+        };
+        masks::masked_topics(&self.image)
+            .filter(|(topic, settings)| masks::depends_on(topic, settings, subject))
+            .all(|(topic, settings)| masks::tags_in(settings).all(|tag| may_see(tag, topic)))
     }
 
     fn weight_max(&self) -> usize {

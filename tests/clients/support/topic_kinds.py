@@ -26,6 +26,7 @@ SETTINGS: dict[str, dict[str, Any]] = {
     "diskless": {"diskless.enable": "true"},
     "mirrored": {},
     "validated": {"confluent.value.schema.validation": "true"},
+    "masked": {"masked.tags": "PII"},
 }
 KINDS = list(SETTINGS)
 # The keys of the records from 0 on.
@@ -93,6 +94,8 @@ class Site(Brokers, ExitStack):
         settings |= {f"{one}.replication.factor": self.factor for one in [*internal, "default"]}
         settings |= {
             "encryption.keys.location": self.keys,
+            "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+            "super.users": "User:ANONYMOUS",
             "auto.create.topics.enable": "false",
             "errors.deadletterqueue.auto.create.topics.enable": "true",
             "diskless.linger.ms": 5,
@@ -144,7 +147,7 @@ class Site(Brokers, ExitStack):
         options = [f"--config={key}={one}" for key, one in (SETTINGS[kind] | (settings or {})).items()]
         self.run("topics", "--create", "--topic", kind, "--replica-assignment", replicas, *options)
         self.topic(kind).until_led_by(int(replicas.split(":")[0]))
-        if kind == "validated":
+        if kind in ("validated", "masked"):
             self.register(kind)
 
     def register(self, kind: str) -> None:

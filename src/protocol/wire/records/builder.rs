@@ -139,9 +139,24 @@ impl BatchBuilder {
 
     /// Appends `record` at its own offset, which must be higher than those before.
     pub fn append_record(&mut self, record: &super::Record<'_>) {
-        let delta = i32::try_from(record.offset.wrapping_sub(self.header.base_offset))
-            .unwrap_or(self.next_delta);
+        let delta = self.delta_of(record);
         self.append_with(delta, record.timestamp, record.key, record.value, record.headers);
+    }
+
+    /// Like [`Self::append_record`], with another value and other headers.
+    pub fn append_changed(
+        &mut self,
+        record: &super::Record<'_>,
+        value: &[u8],
+        headers: &[RecordHeader<'_>],
+    ) {
+        let (delta, headers) = (self.delta_of(record), headers.iter().copied());
+        self.append_with(delta, record.timestamp, record.key, Some(value), headers);
+    }
+
+    fn delta_of(&self, record: &super::Record<'_>) -> i32 {
+        i32::try_from(record.offset.wrapping_sub(self.header.base_offset))
+            .unwrap_or(self.next_delta)
     }
 
     /// Appends `record` at the next offset instead of its own.

@@ -5,6 +5,7 @@
 //! other's changes.
 
 use crate::api::context::Call;
+use crate::api::masks::guards;
 use crate::api::schemas::protection::check_policy;
 use crate::api::{config_changes, forward, permissions};
 use vltava_config::Config;
@@ -33,15 +34,25 @@ pub(crate) async fn handle(call: Call, request: AlterConfigsRequest) -> AlterCon
     let protect = |(resource, judgement): (&AlterConfigsResource, Result<(), ApiError>)| {
         let policy = resource.configs.iter().find(|change| change.name == "cleanup.policy");
         let policy = policy.and_then(|change| change.value.as_deref());
-        judgement.and_then(|()| check_policy(&call.context, id(resource), policy)).map(|()| None)
+        judgement?;
+        guards::check_controller(&call, &named(resource))?;
+        check_policy(&call.context, id(resource), policy).map(|()| None)
     };
     let judged = resources.iter().zip(judged).map(protect).collect();
-    let ask = async |resources| {
+    let ask = async |resources: Vec<AlterConfigsResource>| {
+        let visible =
+            guards::visible_tags(&call, &Vec::from_iter(resources.iter().map(named))).await;
         let passed_on = AlterConfigsRequest { resources, ..request.clone() };
-        Ok(forward::ask(&call, passed_on, None).await?.responses)
+        Ok(forward::ask_for_settings(&call, passed_on, visible).await?.responses)
     };
     let responses = config_changes::pass_on(resources, judged, ask, refused).await;
     AlterConfigsResponse { responses, ..Default::default() }
+}
+
+fn named(resource: &AlterConfigsResource) -> guards::Change<'_> {
+    let keys = resource.configs.iter().map(|change| change.name.as_str()).collect();
+    let (kind, name) = id(resource);
+    guards::Change { kind: ResourceType(kind), name, keys, replaces: true }
 }
 
 fn id(resource: &AlterConfigsResource) -> (i8, &str) {

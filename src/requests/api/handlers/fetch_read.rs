@@ -32,7 +32,7 @@ use vltava_log::view::{FetchData, PartitionView, ReadRange, RecordsSlice, decryp
 use vltava_log::waiters::Watch;
 use vltava_metrics::{PartitionCounts, ReplicationMetrics};
 use vltava_protocol::error::{Error, ErrorCode};
-use vltava_protocol::types::{LeaderEpoch, NONE, Offset};
+use vltava_protocol::types::{LeaderEpoch, NONE, Offset, TopicId};
 use vltava_protocol::wire::messages::fetch::{
     AbortedTransaction, EpochEndOffset, LeaderIdAndEpoch, PartitionData,
 };
@@ -123,6 +123,8 @@ pub(in crate::api) struct Read {
     pub(super) is_awaited: bool,
     /// Where the records are stored.
     pub(super) source: Source,
+    /// The topic of the replica that a Fetch has read. Its name may belong to another topic by now.
+    pub(super) topic: TopicId,
 }
 
 impl Read {
@@ -146,6 +148,7 @@ impl Read {
             traffic: None,
             is_awaited: false,
             source: Source::Local,
+            topic: TopicId::ZERO,
         }
     }
 

@@ -123,7 +123,8 @@ impl Rounds<'_> {
             };
             let read = match found {
                 Ok(replica) => {
-                    let read = self.look(&replica, wanted, (*slot, interest), room).await;
+                    let mut read = self.look(&replica, wanted, (*slot, interest), room).await;
+                    read.topic = replica.id.topic_id;
                     self.report(&replica, wanted, at, read)
                 }
                 Err(code) => Read::failed(wanted.partition, code),

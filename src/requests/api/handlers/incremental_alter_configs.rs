@@ -8,6 +8,7 @@
 
 use crate::api::config_changes::{self, Change, invalid_request};
 use crate::api::context::Call;
+use crate::api::masks::guards;
 use crate::api::schemas::protection::check_policy;
 use crate::api::{forward, permissions};
 use vltava_config::Config;
@@ -52,20 +53,29 @@ pub(crate) async fn handle(
         judgement.map(|()| is_logger(resource).then(|| done(resource, request.validate_only)))
     };
     let judged = resources.iter().zip(judged).map(answer_loggers).collect();
-    let ask = async |resources| {
+    let ask = async |resources: Vec<AlterConfigsResource>| {
+        let visible =
+            guards::visible_tags(&call, &Vec::from_iter(resources.iter().map(named))).await;
         let passed_on = IncrementalAlterConfigsRequest { resources, ..request.clone() };
-        Ok(forward::ask(&call, passed_on, None).await?.responses)
+        Ok(forward::ask_for_settings(&call, passed_on, visible).await?.responses)
     };
     let responses = config_changes::pass_on(resources, judged, ask, refused).await;
     IncrementalAlterConfigsResponse { responses, ..Default::default() }
+}
+
+fn named(resource: &AlterConfigsResource) -> guards::Change<'_> {
+    let keys = resource.configs.iter().map(|change| change.name.as_str()).collect();
+    let (kind, name) = id(resource);
+    guards::Change { kind: ResourceType(kind), name, keys, replaces: false }
 }
 
 fn id(resource: &AlterConfigsResource) -> (i8, &str) {
     (resource.resource_type, &resource.resource_name)
 }
 
-/// Rejects a change that would disable compaction of the schema registry's topic.
+/// Rejects a change that would disable compaction of the schema registry's topic, or lift a mask unchecked.
 fn protect(call: &Call, resource: &AlterConfigsResource) -> Result<(), ApiError> {
+    guards::check_controller(call, &named(resource))?;
     let mut changes = resource.configs.iter().filter(|change| change.name == "cleanup.policy");
     changes.try_for_each(|change| {
         let is_set = Operation::from_code(change.config_operation) == Some(Operation::Set);

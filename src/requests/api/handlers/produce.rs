@@ -290,6 +290,8 @@ fn start_topic(
             != Some(true)
     {
         terms.granted = terms.granted.and(Err(permissions::PRODUCE.error));
+    } else {
+        terms.granted = terms.granted.and_then(|()| call.check_schemas_write(name));
     }
     let mut partitions: SmallVec<[Started; 1]> = SmallVec::new();
     for data in topic.partition_data.iter_mut() {

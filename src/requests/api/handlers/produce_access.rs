@@ -10,7 +10,7 @@ use smallvec::SmallVec;
 
 use crate::api::answer::Pending;
 use crate::api::context::Call;
-use crate::api::permissions::{PRODUCE, PRODUCE_TRANSACTION};
+use crate::api::permissions::{PRODUCE, PRODUCE_SCHEMAS, PRODUCE_TRANSACTION};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::wire::messages::produce::ProduceRequest;
 use vltava_protocol::wire::records::BatchHeader;
@@ -73,7 +73,9 @@ async fn grants(call: &Call, request: &ProduceRequest) -> Grants {
     }
     for topic in topics {
         grants.topics.push(match topic {
-            Some((name, count)) if call.may_all(&PRODUCE, name, count).await => Ok(()),
+            Some((name, count)) if call.may_all(&PRODUCE, name, count).await => {
+                call.check_schemas_topic(&PRODUCE_SCHEMAS, name).await
+            }
             Some(_) => Err(PRODUCE.error),
             // Refused now: the topic may appear while the request waits, and nobody has asked about it.
             None => Err(ErrorCode::UnknownTopicId),

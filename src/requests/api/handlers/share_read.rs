@@ -19,12 +19,12 @@ use tokio::time::Instant;
 
 use super::fetch_read::{self, Limits, Read, Room};
 use super::fetch_remote::{RemoteReads, Source};
-use super::share_pick;
+use super::{fetch_masked, share_pick};
 use crate::api::context::Call;
-use crate::api::deadline;
 use crate::api::fetch_session::{TopicRef, Wanted};
 use crate::api::share_access::Topics;
 use crate::api::share_session::{Member, Outcome};
+use crate::api::{deadline, masks};
 use vltava_log::news::News;
 use vltava_log::view::RecordsSlice;
 use vltava_log::waiters::Watch;
@@ -41,6 +41,9 @@ const OPENING_MAX: Duration = Duration::from_millis(50);
 /// The most that is read of a partition in remote storage, in bytes. It is checked whole, and a member takes few
 /// records of it.
 const REMOTE_BYTES_MAX: i32 = 1 << 20;
+
+/// The pause before records that could not be masked are read again.
+const MASKING_PAUSE: Duration = Duration::from_millis(500);
 
 /// The limits and options of one ShareFetch request.
 #[derive(Clone, Copy, Debug)]
@@ -172,7 +175,7 @@ pub(in crate::api) async fn take(
             return Some(Vec::new());
         }
         if is_enough || is_over {
-            let taken = acquire_all(asker.member, &mut places, order).await;
+            let taken = acquire_all(call, asker.member, &mut places, order).await;
             // As in Kafka, the error of a share partition that cannot be opened is sent with the other partitions'
             // records.
             let has_some = taken.iter().any(|taken| taken.outcome() == Outcome::Records);
@@ -314,9 +317,14 @@ async fn read_all(
 }
 
 /// Acquires the records that were read, up to the record limit.
-async fn acquire_all(member: &Member, places: &mut [Place], order: &Order) -> Vec<Taken> {
+async fn acquire_all(
+    call: &Call,
+    member: &Member,
+    places: &mut [Place],
+    order: &Order,
+) -> Vec<Taken> {
     let mut left = order.records_max;
-    let mut all = Vec::with_capacity(places.len());
+    let (mut all, mut unpacked_max) = (Vec::with_capacity(places.len()), masks::UNPACKED_BYTES_MAX);
     for place in places {
         let taken = match (&place.share, place.read.take()) {
             (Some(Err(code)), _) => unopened(place.id, *code),
@@ -327,7 +335,9 @@ async fn acquire_all(member: &Member, places: &mut [Place], order: &Order) -> Ve
                     batch_size: order.batch_size,
                     is_strict: order.is_strict,
                 };
-                let (read, taken) = acquire(share, member, place.id, read, order).await;
+                let (read, taken) =
+                    acquire(call, (share, member), place.id, read, (order, &mut unpacked_max))
+                        .await;
                 place.read = Some(read);
                 taken
             }
@@ -361,18 +371,33 @@ fn unopened(id: TopicIdPartition, code: ErrorCode) -> Taken {
 
 /// Acquires records of one partition.
 async fn acquire(
-    share: &Arc<SharePartition>,
-    member: &Member,
+    call: &Call,
+    (share, member): (&Arc<SharePartition>, &Member),
     id: TopicIdPartition,
     read: Read,
-    order: AcquireOrder,
+    (order, unpacked_max): (AcquireOrder, &mut usize),
 ) -> (Read, Taken) {
     if read.error() == Some(ErrorCode::OffsetOutOfRange) {
         return (read, Taken::nothing(id));
     }
-    let read = fetch_read::decrypted(vec![read]).await.remove(0);
+    let mut read = fetch_read::decrypted(vec![read]).await.remove(0);
     if let Some(code) = read.error() {
         return (read, Taken::failed(id, code));
+    }
+    // Masks before acquiring, or records that cannot be served would use up their deliveries.
+    if read.bytes() > 0 && !masks::is_open(&call.context.image.load(), id.topic_id) {
+        let offsets_max = share.selection().map_or(order.records_max, |_| share.in_flight_max());
+        match Box::pin(fetch_masked::mask_shared(call, id, &mut read, offsets_max, unpacked_max))
+            .await
+        {
+            Ok(()) => {}
+            // Share consumers fail on errors that they do not know. The member waits, as for new records.
+            Err(masks::WITHHELD) => {
+                read.withheld = Some(Instant::now() + MASKING_PAUSE);
+                return (read, Taken::nothing(id));
+            }
+            Err(code) => return (read, Taken::failed(id, code)),
+        }
     }
     let picked = match share.selection() {
         Some(selection) => share_pick::select(share, member, &read, order, selection).await,

@@ -10,17 +10,18 @@ pub(super) mod validation;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::thread::available_parallelism;
 use std::time::Duration;
 
-use tokio::sync::{Mutex, Notify, mpsc, oneshot, watch};
-use tokio::time::timeout;
+use tokio::sync::{Mutex, Notify, Semaphore, mpsc, oneshot, watch};
+use tokio::time::{Instant, timeout};
 
 use change::{Asked, Job, Written};
 use vltava_client::Route;
 use vltava_network::http::{Budget, Pool, Workers};
 use vltava_protocol::principal::Principal;
 use vltava_protocol::types::{Offset, TopicId};
-use vltava_registry::State;
+use vltava_registry::{Masks, State};
 
 /// The prefix of the client ids that brokers use for requests to the leader of the schemas topic.
 pub(crate) const CLIENT_PREFIX: &str = "vltava-schemas-";
@@ -28,6 +29,10 @@ pub(crate) const CLIENT_PREFIX: &str = "vltava-schemas-";
 pub(crate) const JOBS_MAX: usize = 256;
 /// How long a request waits for this broker to catch up with the schemas topic.
 pub(crate) const CATCH_UP_MAX: Duration = Duration::from_secs(4);
+/// The greatest age of a state by which fields are masked. A newer one may have more tags.
+const RECENT_MAX: Duration = Duration::from_secs(3);
+/// How long a reader of masked fields waits while catching up keeps failing.
+const STALLED_WAIT: Duration = Duration::from_millis(100);
 
 /// The sender of a request.
 #[derive(Clone, Debug)]
@@ -80,6 +85,14 @@ pub struct Store {
     /// How to connect to other brokers.
     pub(crate) route: Route,
     pub(crate) counts: Counts,
+    /// When the last catch-up that has succeeded began.
+    confirmed_at: parking_lot::Mutex<Option<Instant>>,
+    /// Whether the last catch-up for masks has timed out.
+    is_stalled: AtomicBool,
+    /// The plans that mask values.
+    pub(super) masks: Arc<Masks>,
+    /// Limits the threads that mask batches, and so their memory.
+    pub(super) mask_slots: Arc<Semaphore>,
 }
 
 impl Store {
@@ -98,6 +111,10 @@ impl Store {
             writer: Workers::default(),
             route,
             counts: Counts::default(),
+            confirmed_at: parking_lot::Mutex::default(),
+            is_stalled: AtomicBool::new(false),
+            masks: Arc::default(),
+            mask_slots: Arc::new(Semaphore::new(available_parallelism().map_or(1, usize::from))),
         }
     }
 
@@ -150,6 +167,37 @@ impl Store {
             }
         };
         timeout(CATCH_UP_MAX, waiting).await.ok()
+    }
+
+    /// A state with all that was committed a few seconds ago. None if catching up takes too long.
+    pub(super) async fn recent(&self) -> Option<Arc<Loaded>> {
+        let age = self.confirmed_at.lock().map_or(Duration::MAX, |at| at.elapsed());
+        let Some(loaded) = self.whole().filter(|_| age < RECENT_MAX) else {
+            return self.confirm().await;
+        };
+        // Early, so that a steady reader never waits.
+        if age > RECENT_MAX / 3 {
+            self.request_catch_up();
+        }
+        Some(loaded)
+    }
+
+    /// Like `latest`, but waits only briefly after a timeout: a fetch has other topics too.
+    pub(super) async fn confirm(&self) -> Option<Arc<Loaded>> {
+        let wait = if self.is_stalled() { STALLED_WAIT } else { CATCH_UP_MAX };
+        let latest = timeout(wait, self.latest()).await.ok().flatten();
+        self.is_stalled.store(latest.is_none(), Ordering::Relaxed);
+        latest
+    }
+
+    pub(super) fn is_stalled(&self) -> bool {
+        self.is_stalled.load(Ordering::Relaxed)
+    }
+
+    /// Notes that the state has all that was committed at `asked_at`.
+    pub(crate) fn note_confirmed(&self, asked_at: Instant) {
+        *self.confirmed_at.lock() = Some(asked_at);
+        self.is_stalled.store(false, Ordering::Relaxed);
     }
 
     /// Waits until the state has the records of `topic` before `end`, and returns that state.

@@ -4,17 +4,26 @@ use std::sync::Arc;
 
 use crate::api::context::Context;
 use vltava_metadata::configs::ResourceType;
+use vltava_metadata::masks;
 use vltava_metadata::topics::TopicImage;
 use vltava_protocol::error::{ApiError, ErrorCode};
 
 /// The schemas topic, with the error for a request that would harm it; none if this broker does not protect it.
 pub(in crate::api) fn protected(context: &Context) -> Option<(Arc<TopicImage>, ApiError)> {
     let config = context.config.load();
-    config.schema_registry_listener().filter(|_| config.schema_registry_topic_protected())?;
-    let topic = context.image.load().topics.by_name(config.schema_registry_topic())?.clone();
+    let image = context.image.load();
+    let topic = image.topics.by_name(config.schema_registry_topic())?.clone();
+    let is_served = config.schema_registry_listener().is_some();
+    // Without its schemas, the ids in masked records could be registered again without tags.
+    let advice = match masks::masked_topics(&image).next() {
+        Some(_) => "Topics with masked.tags depend on it.",
+        None if is_served && config.schema_registry_topic_protected() => {
+            "Set schema.registry.topic.protected=false to change it anyway."
+        }
+        None => return None,
+    };
     let why = format!(
-        "{} stores the registry's schemas, and must remain a compacted topic with one partition. Set \
-         schema.registry.topic.protected=false to change it anyway.",
+        "{} stores the registry's schemas, and must remain a compacted topic with one partition. {advice}",
         topic.name
     );
     Some((topic, ApiError::new(ErrorCode::PolicyViolation, why)))

@@ -17,6 +17,8 @@ use vltava_client::consumer::Chunk;
 use vltava_client::offsets::{EARLIEST, LATEST};
 use vltava_client::{ClientError, Cluster};
 use vltava_log::encryption::MasterKeys;
+use vltava_protocol::error::{ApiError, ErrorCode};
+use vltava_protocol::extensions::header;
 use vltava_protocol::types::{LeaderEpoch, Offset, TopicPartition};
 use vltava_protocol::wire::records::{BatchBuilder, checksum};
 use vltava_runtime::faults;
@@ -35,6 +37,8 @@ pub(super) struct PartitionBackup<'a> {
     /// The progress file; none if no later backup may reuse this partition's files.
     pub(super) progress: Option<&'a mut Progress>,
     pub(super) is_compacted: bool,
+    /// Whether a record that says that its fields are masked ends the copy.
+    pub(super) refuses_masked: bool,
     /// The master keys, and the name of the key for this partition's files.
     pub(super) master: Option<(&'a MasterKeys, &'a str)>,
     pub(super) tell: &'a mut dyn FnMut(String),
@@ -68,6 +72,9 @@ impl PartitionBackup<'_> {
                         end = end.max(fetched.end);
                     }
                     next = pending.take(&fetched.chunk, end)?;
+                    if pending.is_masked && self.refuses_masked {
+                        return Err(masked_refusal(at).into());
+                    }
                     if fetched.first.is_some() || faults::is_planted("backup-skips-empty-answer") {
                         pending.until = next.min(end);
                     }
@@ -143,7 +150,7 @@ impl PartitionBackup<'_> {
     }
 
     async fn store(&self, pending: Pending) -> Result<File, Exception> {
-        let Pending { bytes, from, until, last, epoch } = pending;
+        let Pending { bytes, from, until, last, epoch, is_masked } = pending;
         let name = format!("records/{}/{from:020}.{}.log", self.folder, self.backup);
         let (mut bytes, mut last_crc, mut key) = (Bytes::from(bytes), None, None);
         Chunk::new(self.at.clone(), last, bytes.clone()).records(|_, record| {
@@ -156,8 +163,16 @@ impl PartitionBackup<'_> {
         }
         self.place.put(&name, &bytes).await?;
         let (bytes, crc) = (bytes.len() as u64, checksum(&bytes));
-        Ok(File { name, until, last, epoch, last_crc, bytes, crc, key })
+        Ok(File { name, until, last, epoch, last_crc, bytes, crc, key, is_masked })
     }
+}
+
+fn masked_refusal(at: &TopicPartition) -> ClientError {
+    let why = format!(
+        "the records of {at} come with masked fields. Give this user Read on /tags/TAG/{}, or add --allow-masked",
+        at.topic
+    );
+    ClientError::Api(ApiError::new(ErrorCode::PolicyViolation, why))
 }
 
 /// The offset to go on from if there is no record at `next`, and the partition begins at `first`.
@@ -179,6 +194,7 @@ struct Pending {
     /// The offset of the last record, and the epoch of its leader.
     last: Offset,
     epoch: LeaderEpoch,
+    is_masked: bool,
 }
 
 impl Pending {
@@ -200,6 +216,7 @@ impl Pending {
             if let Some((_, builder)) = &mut current {
                 builder.append_record(record);
             }
+            self.is_masked |= header::is_masked(record);
             (self.last, self.epoch) = (record.offset, header.partition_leader_epoch);
             ControlFlow::Continue(())
         })?;

@@ -68,6 +68,9 @@ pub(super) struct File {
     /// The data key; none if the file is not encrypted.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) key: Option<FileKey>,
+    /// Whether records lack masked fields.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_masked: bool,
 }
 
 /// The data key of a file.

@@ -71,7 +71,8 @@ pub(crate) fn run_restore(args: &[String]) -> i32 {
 async fn backup(place: &Place, parsed: &Parsed) -> Result<(), Exception> {
     let mut cluster = tool::cluster_of(parsed, parsed.value("command-config"))?;
     let keys = encrypted::master_keys(parsed)?;
-    let order = Order::new(parsed.value("topics"), keys, Clock::System.now())?;
+    let mut order = Order::new(parsed.value("topics"), keys, Clock::System.now())?;
+    order.allows_masked = parsed.has("allow-masked");
     let mut tell = |line: String| say(&format!("{line}\n"));
     let saved = save::save(&mut cluster, place, &order, &mut tell).await?;
     say(&format!("{}: {}\n", order.name, summary(&saved.manifest)));

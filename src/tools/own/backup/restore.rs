@@ -108,6 +108,8 @@ fn choose<'a>(manifest: &'a Manifest, wanted: &Wanted) -> Result<Vec<&'a Topic>,
             topics.push(topic);
         }
     }
+    // The schemas say which fields are masked, so they must be complete before the first record can be read.
+    topics.sort_by_key(|topic| !schemas::is_theirs(topic));
     match topics.is_empty() && wanted.topics.is_some() {
         true => Err(terse("--topics names no topic of the backup")),
         false => Ok(topics),
@@ -152,6 +154,9 @@ async fn fill(
         writer.check_offsets(&at, moved.get(&at).map_or(0, |written| written.next)).await?;
     }
     tell(format!("{name}: {} partitions, {records} records", topic.partitions.len()));
+    if topic.files().any(|file| file.is_masked) {
+        tell(format!("{name}: records of the backup lack fields that were masked"));
+    }
     writer.limits.notes().for_each(tell);
     Ok(writer.limits.afterwards)
 }

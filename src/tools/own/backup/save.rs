@@ -23,6 +23,7 @@ use vltava_client::{ClientError, Cluster, admin};
 use vltava_config::describe::ConfigSource;
 use vltava_config::master_key;
 use vltava_log::encryption::MasterKeys;
+use vltava_metadata::masks::tags_in;
 use vltava_metadata::own_settings::ENCRYPTION_KEY;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{Millis, OFFSETS_TOPIC, TopicPartition, is_internal_topic};
@@ -40,6 +41,8 @@ pub(super) struct Order {
     is_chosen: bool,
     /// The master keys for the files of encrypted topics.
     keys: Option<MasterKeys>,
+    /// Whether records may be saved without their masked fields.
+    pub(super) allows_masked: bool,
 }
 
 impl Order {
@@ -49,7 +52,14 @@ impl Order {
         now: Millis,
     ) -> Result<Self, Exception> {
         let (name, topics) = (time::iso(now).replace([':', ','], "-"), topics.unwrap_or(".*"));
-        Ok(Self { name, now, topics: IncludeList::new(topics)?, is_chosen: topics != ".*", keys })
+        Ok(Self {
+            name,
+            now,
+            topics: IncludeList::new(topics)?,
+            is_chosen: topics != ".*",
+            keys,
+            allows_masked: false,
+        })
     }
 }
 
@@ -106,6 +116,8 @@ fn is_unreadable(thrown: &Exception) -> bool {
         ErrorCode::ReplicaNotAvailable,
         ErrorCode::KafkaStorageError,
         ErrorCode::CorruptMessage,
+        // The records come with masked fields.
+        ErrorCode::PolicyViolation,
     ];
     codes.into_iter().any(|code| thrown.class == exception_class(code))
 }
@@ -276,6 +288,8 @@ impl Saver<'_> {
         if self.previous.topics.iter().any(|old| old.name == name && old.id != saved.id) {
             (self.tell)(format!("{name} was recreated: only earlier backups have its old records"));
         }
+        // In other topics, a producer has passed such records on, and no right would show more.
+        let refuses_masked = !self.order.allows_masked && tags_in(&saved.configs).next().is_some();
         let is_shared = !is_compacted && !topic.topic_id.is_zero();
         let known = if is_shared { self.previous.partitions(name, &saved.id) } else { &[] };
         for (partition, index) in (0..).zip(0..topic.partitions.len()) {
@@ -287,7 +301,9 @@ impl Saver<'_> {
             let files = self.progress.files(&folder).or_else(|| Some(known?.files.clone()));
             let is_usable = |file: &File| {
                 let key = file.key.as_ref().map(|key| key.master.as_str());
-                key == master.map(|(_, name)| name) && !saved.may_have_holes(file)
+                key == master.map(|(_, name)| name)
+                    && !saved.may_have_holes(file)
+                    && !(refuses_masked && file.is_masked)
             };
             let files = files.filter(|files| files.iter().all(is_usable)).unwrap_or_default();
             let backup = PartitionBackup {
@@ -298,6 +314,7 @@ impl Saver<'_> {
                 backup: &self.order.name,
                 progress: is_shared.then_some(&mut self.progress),
                 is_compacted,
+                refuses_masked,
                 master,
                 tell: self.tell,
             };

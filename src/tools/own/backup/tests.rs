@@ -85,6 +85,7 @@ async fn copy(is_compacted: bool, fetch: Fetch) -> Result<(Vec<Offset>, String),
         backup,
         progress,
         is_compacted,
+        refuses_masked: false,
         master,
         tell,
     };

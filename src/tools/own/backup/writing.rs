@@ -16,6 +16,7 @@ use crate::tool::terse;
 use vltava_client::consumer::Chunk;
 use vltava_client::offsets::{EARLIEST, LATEST};
 use vltava_client::{ClientError, Cluster, produce};
+use vltava_protocol::extensions::header;
 use vltava_protocol::types::{Millis, Offset, TopicPartition};
 use vltava_protocol::wire::records::{BatchBuilder, checksum};
 
@@ -89,6 +90,7 @@ impl Writer<'_> {
     ) -> Result<(), Exception> {
         let (mut reader, mut next) = (Reader::new(at), first);
         let (end, mut equal, mut other) = (first + fingerprints.len() as Offset, 0, 0);
+        let mut is_masked = false;
         while next < end {
             let fetched = match reader.fetch(self.cluster, next, FETCH_BYTES).await {
                 Ok(fetched) => fetched,
@@ -107,7 +109,10 @@ impl Writer<'_> {
                 let index = usize::try_from(record.offset - first).ok();
                 match index.and_then(|index| fingerprints.get(index)) {
                     Some(expected) if *expected == fingerprint(record) => equal += 1,
-                    Some(_) => other += 1,
+                    Some(_) => {
+                        other += 1;
+                        is_masked |= header::is_masked(record);
+                    }
                     None => return ControlFlow::Break(()),
                 }
                 ControlFlow::Continue(())
@@ -115,6 +120,10 @@ impl Writer<'_> {
         }
         match other == 0 && (equal == fingerprints.len() || self.topic.is_compacted()) {
             true => Ok(()),
+            false if is_masked => Err(terse(format!(
+                "{at} cannot be checked: its records come back masked. Give this user Read on /tags/TAG/{}",
+                at.topic
+            ))),
             false => Err(terse(format!(
                 "{at} does not have the records that were written at the offsets {first} to {}",
                 end - 1

@@ -12,6 +12,7 @@ use crate::own::takeover::check::report::Level::{Difference, Obstacle, Unchecked
 use crate::own::takeover::check::report::{Findings, Level, some};
 use crate::own::units;
 use vltava_config::master_key;
+use vltava_metadata::masks::tags_in;
 use vltava_protocol::mirrors::link::{Filter, remote_kind};
 use vltava_protocol::mirrors::state::{Described, Phase, State};
 use vltava_protocol::types::Millis;
@@ -98,6 +99,7 @@ pub(super) fn judge(
                 replicas(&mut notes, name, theirs, ours);
                 settings(&mut notes, name, theirs, ours);
                 features(&mut notes, name, (theirs, ours), accepted);
+                masks(&mut notes, name, theirs, ours);
             }
             _ => {
                 let cause = "a cluster does not show the topic or its settings";
@@ -269,6 +271,21 @@ fn features(notes: &mut Notes, name: &str, (theirs, ours): (&Topic, &Topic), acc
     if is_validated(theirs) && !is_validated(ours) {
         let cause = "only the source validates schema ids: any record would be accepted";
         notes.add((Difference, "validation"), name, cause, CONFIGURE);
+    }
+}
+
+fn masks(notes: &mut Notes, name: &str, theirs: &Topic, ours: &Topic) {
+    if tags_in(&theirs.settings).next().is_none() {
+        return;
+    }
+    let cause = "the source masks fields: unless the link's user has the right to them, they are blank here, and a \
+                 failover loses them";
+    let next = "ask the source: vltava why acl User:LINK Read tag:TAG/TOPIC";
+    notes.add((Difference, "masks"), name, cause, next);
+    if tags_in(&theirs.settings).any(|tag| tags_in(&ours.settings).all(|it| it != tag)) {
+        let cause =
+            "masked.tags lacks tags of the source: every reader sees those fields if they arrive";
+        notes.add((Difference, "masks"), name, cause, SETTING);
     }
 }
 

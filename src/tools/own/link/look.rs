@@ -14,10 +14,11 @@ use vltava_protocol::types::{Millis, Offset, TopicPartition};
 use vltava_security::vocabulary::{Operation, ResourceType, spelled};
 
 /// The settings of topics that are compared.
-const SETTINGS: [&str; 12] = [
+const SETTINGS: [&str; 13] = [
     "cleanup.policy",
     "delete.retention.ms",
     "encryption.key",
+    "masked.tags",
     "max.decompressed.message.bytes",
     "max.message.bytes",
     "message.timestamp.after.max.ms",
@@ -142,7 +143,8 @@ async fn acls(cluster: &mut Cluster) -> Result<Option<BTreeSet<Acl>>, ClientErro
         Acl {
             text: format!("{allows} {user} at {host} {operation} {kind} {name} ({pattern})"),
             is_portable: portable.map(ResourceType::code).contains(&acl.resource_type)
-                && acl.bound_role().is_none(),
+                && acl.bound_role().is_none()
+                && !acl.is_of_tags(),
             is_of_nodes: acl.operation == Operation::ClusterAction.code(),
             principal: acl.principal,
         }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::answer::{Answer, Cause};
 use vltava_config::OPA_AUTHORIZER;
 use vltava_metadata::Image;
-use vltava_protocol::acl::Acl;
+use vltava_protocol::acl::{Acl, TAGS, tag_resource};
 use vltava_protocol::principal::{GROUP, Groups, Principal, is_group_or_role};
 use vltava_protocol::types::Uuid;
 use vltava_security::authorizer::{Action, Authorizer, Rule, Subject};
@@ -40,9 +40,13 @@ pub(crate) struct Facts {
     pub(crate) acls: Vec<Acl>,
 }
 
-/// Reads a resource: `topic:orders`, `group:g`, `transactional-id:x`, `cluster`.
+/// Reads a resource: `topic:orders`, `group:g`, `transactional-id:x`, `cluster`, `tag:PII/orders`.
 pub(crate) fn resource(text: &str) -> Option<(ResourceType, String)> {
     let (kind, name) = text.split_once(':').unwrap_or((text, ""));
+    if kind.eq_ignore_ascii_case("tag") {
+        let (tag, topic) = name.split_once('/')?;
+        return Some((ResourceType::Topic, tag_resource(tag, topic)));
+    }
     let kind = ResourceType::from_name(&kind.replace('-', "_"))?;
     match (kind, name) {
         (ResourceType::Any, _) => None,
@@ -186,6 +190,9 @@ fn miss(facts: &Facts, acl: &Acl, membership: Option<&Membership>) -> Option<&'s
         (false, true) if prefix.is_some_and(|prefix| facts.name.starts_with(prefix)) => Some(
             "its pattern is a literal name; for a prefix it needs --resource-pattern-type prefixed",
         ),
+        (true, true) if facts.name.starts_with(TAGS) && !acl.is_of_tags() => {
+            Some("only a name or a prefix that begins with /tags/ shows masked fields")
+        }
         (true, false) if acl.principal.eq_ignore_ascii_case(&facts.principal) => {
             Some("its principal differs in upper and lower case")
         }

@@ -11,7 +11,9 @@ use vltava_config::OPA_AUTHORIZER;
 use vltava_config::keys::{self, OWN, listener_key};
 use vltava_config::{Config, DISKLESS_ENABLE, JAAS_FILE, is_true, master_key, refused_by_kafka};
 use vltava_metadata::configs::ResourceType;
+use vltava_metadata::masks::MASKED_TAGS;
 use vltava_metadata::own_settings::{self, ENCRYPTION_KEY};
+use vltava_protocol::types::list_items;
 
 /// The advice for ending the encryption of a topic.
 const DECRYPT: &str = "set encryption.key=none, and wait until retention has removed the encrypted segments; or copy the \
@@ -193,6 +195,7 @@ pub(super) fn of_cluster(facts: &Facts, known: &Settings, findings: &mut Finding
     }
     validated_topics(facts, findings);
     diskless_topics(facts, findings);
+    masked_topics(facts, findings);
     if has_groups(known) || facts.files.values().any(has_groups) {
         group_acls(facts, findings);
     }
@@ -257,6 +260,23 @@ fn diskless_topics(facts: &Facts, findings: &mut Findings) {
             format!("topic {}", some(topics)),
             "Kafka cannot read the records of a diskless topic",
             "copy them into an ordinary topic, and delete this one",
+        );
+    }
+}
+
+/// Reports the topics with fields that only some may read.
+fn masked_topics(facts: &Facts, findings: &mut Findings) {
+    let is_on = |settings: &Settings| {
+        settings.get(MASKED_TAGS).is_some_and(|tags| list_items(tags).next().is_some())
+    };
+    let topics: Vec<_> =
+        facts.topics.iter().filter(|(_, settings)| is_on(settings)).map(|(name, _)| name).collect();
+    if !topics.is_empty() {
+        findings.obstacle(
+            "masks",
+            format!("topic {}", some(topics)),
+            "Kafka masks no fields: every reader would see them. Its nodes cannot join",
+            "take Read on the topic from those who may not see the fields, and delete masked.tags",
         );
     }
 }

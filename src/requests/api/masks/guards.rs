@@ -1,0 +1,116 @@
+//! The checks of requests that could uncover masked fields: changes of a topic's settings, and of the schemas topic.
+//!
+//! The controller decides about settings (`controller::masks`), because only it knows the topic's present tags. It
+//! cannot ask for rights, so a request brings them along.
+
+use crate::api::context::Call;
+use crate::api::permissions::{self, Permission};
+use vltava_metadata::configs::ResourceType;
+use vltava_metadata::{Image, masks, own_settings};
+use vltava_protocol::acl::tag_resource;
+use vltava_protocol::error::{ApiError, ErrorCode};
+use vltava_protocol::extensions::feature;
+use vltava_protocol::types::NodeId;
+
+/// A change of the settings of one resource.
+pub(in crate::api) struct Change<'a> {
+    pub(in crate::api) kind: ResourceType,
+    pub(in crate::api) name: &'a str,
+    /// The settings that it names.
+    pub(in crate::api) keys: Vec<&'a str>,
+    /// Whether it deletes all others.
+    pub(in crate::api) replaces: bool,
+}
+
+/// The tags that the changes might lift, and that the caller may see, as names of resources.
+pub(in crate::api) async fn visible_tags(call: &Call, changes: &[Change<'_>]) -> Vec<String> {
+    let (image, mut visible) = (call.context.image(), Vec::new());
+    for change in changes.iter().filter(|change| change.kind == ResourceType::TOPIC) {
+        let Some(settings) = masks::settings_of(&image, change.name) else { continue };
+        let stored = settings.keys().map(String::as_str);
+        let dropped = stored.filter(|key| change.replaces && *key != masks::MASKED_TAGS);
+        if !change.keys.iter().copied().chain(dropped).any(masks::can_uncover) {
+            continue;
+        }
+        for tag in masks::tags_in(settings) {
+            if call.may_see_tag(&permissions::LIFT_TAG, tag, change.name).await {
+                visible.push(tag_resource(tag, change.name));
+            }
+        }
+    }
+    visible
+}
+
+/// Refuses a change that could lift a mask, unless the active controller checks that. One of Kafka can be a voter
+/// although its registration is refused.
+pub(in crate::api) fn check_controller(call: &Call, change: &Change<'_>) -> Result<(), ApiError> {
+    let (context, image) = (&call.context, call.context.image());
+    let Some(leader) = context.quorum.leader_and_epoch().leader_id else { return Ok(()) };
+    let names = |is_meant: fn(&str) -> bool| change.keys.iter().any(|key| is_meant(key));
+    let can_lift = || match change.kind {
+        ResourceType::TOPIC => {
+            (change.replaces || names(masks::can_uncover))
+                && masks::settings_of(&image, change.name).is_some()
+        }
+        // These settings have the duplicates of the topics' tags.
+        ResourceType::BROKER if change.name.is_empty() => {
+            (change.replaces || names(own_settings::is_reserved))
+                && masks::masked_topics(&image).next().is_some()
+        }
+        _ => false,
+    };
+    if leader == context.node_id || knows_masks(&image, leader) || !can_lift() {
+        return Ok(());
+    }
+    let why = format!(
+        "This change could uncover masked fields, and the active controller {leader} cannot check that: it runs \
+         Apache Kafka or an earlier Vltava, or has no authorizer."
+    );
+    Err(ApiError::new(ErrorCode::PolicyViolation, why))
+}
+
+fn knows_masks(image: &Image, controller: NodeId) -> bool {
+    let known = image.cluster.controllers.get(&controller);
+    known.is_some_and(|it| it.supported_features.get(feature::MASKS).is_some())
+}
+
+impl Call {
+    fn is_schemas_topic(&self, topic: &str) -> bool {
+        self.is_guarded() && topic == self.context.config.load().schema_registry_topic()
+    }
+
+    /// Fails if `topic` is the schemas topic and the caller may not see all masked fields: its records can remove any
+    /// tag.
+    pub async fn check_schemas_topic(
+        &self,
+        permission: &Permission,
+        topic: &str,
+    ) -> Result<(), ErrorCode> {
+        if !self.is_schemas_topic(topic) {
+            return Ok(());
+        }
+        for (tag, masked) in all_tags(&self.context.image()) {
+            if !self.may_see_tag(permission, tag, masked).await {
+                return Err(permission.error);
+            }
+        }
+        Ok(())
+    }
+
+    /// Like [`Self::check_schemas_topic`], for Produce where ACLs decide, which needs no waiting.
+    pub(in crate::api) fn check_schemas_write(&self, topic: &str) -> Result<(), ErrorCode> {
+        if !self.is_schemas_topic(topic) {
+            return Ok(());
+        }
+        let (image, permission) = (self.context.image(), &permissions::PRODUCE_SCHEMAS);
+        let sees_all = all_tags(&image)
+            .all(|(tag, masked)| self.may_see_tag(permission, tag, masked).known() == Some(true));
+        if sees_all { Ok(()) } else { Err(permission.error) }
+    }
+}
+
+/// Each masked tag, with its topic.
+fn all_tags(image: &Image) -> impl Iterator<Item = (&str, &str)> {
+    masks::masked_topics(image)
+        .flat_map(|(topic, settings)| masks::tags_in(settings).map(move |tag| (tag, topic)))
+}
