@@ -42,6 +42,11 @@ impl<'a> Question<'a> {
             log_if_denied: true,
         }
     }
+
+    /// `TAG/TOPIC`, if the question is about masked fields.
+    pub fn masked_tag(&self) -> Option<&'a str> {
+        self.name?.strip_prefix(TAGS).filter(|_| self.resource_type == ResourceType::Topic)
+    }
 }
 
 /// The sender of a request, and the request's header.
@@ -107,8 +112,7 @@ pub fn input(sender: &Sender<'_>, question: &Question<'_>) -> String {
         principal["groupsComplete"] = Value::from(!groups.is_partial());
     }
     // A tag has a resource type of its own, so that a rule for all topics does not reveal masked fields.
-    let tag = question.name.and_then(|name| name.strip_prefix(TAGS));
-    let tag = tag.filter(|_| question.resource_type == ResourceType::Topic);
+    let tag = question.masked_tag();
     let (software, version) = sender.software.unwrap_or(("unknown", "unknown"));
     let action = json!({
         "resourcePattern": {

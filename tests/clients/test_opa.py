@@ -122,6 +122,10 @@ def test_the_input_is_that_of_the_plug_in_and_equal_questions_share_a_request(st
         },
     }
 
+    # Kafka's brokers check a change of their own settings before they forward it.
+    alice.ask("IncrementalAlterConfigs", 1, {"resources": [{"resource_type": 4, "resource_name": "1"}]})
+    assert opa.inputs()[-1]["requestContext"]["listenerName"] == "USERS"
+
     before, connections = len(opa.inputs()), [connect(node.port, "alice") for _ in range(20)]
     opa.hang()
     for connection in connections:
@@ -155,7 +159,7 @@ def test_batches_keep_their_order_and_an_undecided_request_writes_nothing(stack:
     assert [receive(alice), receive(alice)] == [[(0, 0), (0, 2)], [(0, 3)]]
 
     opa.kill()
-    # The first fails slowly, the later ones at once.
+    # After three failures the node no longer asks for each request.
     for offset in range(4, 9):
         alice = connect(node.port, "alice")
         send_all(alice, batches("a-known"), batches("a-known", "a-late"), batches("a-known"))
@@ -232,7 +236,6 @@ def test_tools_say_that_a_policy_decides(shared: Pair) -> None:
     for line in ("acls --list", "acls --add --deny-principal User:bob --topic t", "acls --remove --force --topic t"):
         assert "Open Policy Agent decides" in run(node, line)
     assert '"operation":"READ"' in run(node, "why acl User:bob Read topic:t")
-    assert "super.users" in run(node, "why acl User:admin Read topic:t")
     assert node.console("admin").ask("acls").body["policy"]
     checked = tool("config", "check", node.file)
     assert "opa.authorizer" not in checked.stdout + checked.stderr
@@ -270,6 +273,29 @@ def test_allow_on_error_applies_only_while_the_server_is_away(stack: ExitStack, 
     assert [write(node, user, TOPIC) for user in ("bob", "carol")] == [DENIED, 0]
     stack.enter_context(opa)
     assert write(node, "carol", TOPIC) == DENIED
+
+
+def test_masked_fields_need_a_rule_for_their_tag_even_with_allow_on_error(stack: ExitStack, tmp_path: Path) -> None:
+    opa, node = start(stack, tmp_path, {"opa.authorizer.allow.on.error": "true"})
+    admin, field = node.web("admin"), {"name": "ssn", "type": "string", "confluent:tags": ["PII"]}
+    admin.create(TOPIC, configs={"masked.tags": "PII"})
+    schema = json.dumps({"type": "record", "name": "Person", "fields": [field]})
+    admin.ok("POST", f"/topics/{TOPIC}", {"value_schema": schema, "records": [{"value": {"ssn": "planted"}}]}, "avro")
+
+    def read(user: str) -> bytes:
+        topics = [{"topic": TOPIC, "partitions": [{"partition": 0, "partition_max_bytes": 1000}]}]
+        with closing(connect(node.port, user)) as connection:
+            told = connection.ask("Fetch", 12, {"max_bytes": 1000, "topics": topics})
+        return bytes(told["responses"][0]["partitions"][0]["records"] or b"")
+
+    opa.grant("alice", TOPIC, f"TAG:PII/{TOPIC}")
+    opa.grant("bob", "")
+    assert b"planted" in read("alice")
+    until("bob gets the record", lambda: read("bob"))
+    assert b"planted" not in read("bob")
+    opa.kill()
+    with pytest.raises(EOFError):
+        read("carol")
 
 
 def test_the_controller_decides_about_forwarded_requests_over_tls(stack: ExitStack, tmp_path: Path) -> None:

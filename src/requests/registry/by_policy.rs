@@ -50,7 +50,7 @@ impl<'a> Asker<'a> {
         let question = Question::of(action);
         let sender = Sender::over_http(&self.caller.principal, &self.host, self.client_id);
         let sender = Sender { has_groups: self.has_groups, ..sender };
-        self.policy.ask(self.key(&question), || opa::input(&sender, &question))
+        self.policy.ask(self.key(&question), &question, || opa::input(&sender, &question))
     }
 
     /// The decision, if it is at hand. Otherwise `call` notes that it is needed.

@@ -10,25 +10,40 @@ use crate::api::permissions::{AuditLevel, Permission};
 use crate::api::time_slice::TimeSlice;
 use vltava_config::Config;
 use vltava_protocol::types::host_port;
+use vltava_protocol::wire::api_key::ApiKey;
 use vltava_security::authorizer::Rule;
 use vltava_security::opa::{self, HTTP, Header, Question, Sender};
-use vltava_security::vocabulary::{ResourceType, bits};
+use vltava_security::vocabulary::{Operation, ResourceType, bits};
 
 fn question<'a>(permission: &Permission, name: Option<&'a str>, references: usize) -> Question<'a> {
+    // Kafka logs it when these APIs hide a resource.
+    const LOGGED: [ApiKey; 5] = [
+        ApiKey::DescribeTransactions,
+        ApiKey::ListTransactions,
+        ApiKey::ConsumerGroupDescribe,
+        ApiKey::ShareGroupDescribe,
+        ApiKey::StreamsGroupDescribe,
+    ];
     Question {
         operation: permission.operation,
         resource_type: permission.resource_type,
         name,
         references,
         log_if_allowed: true,
-        log_if_denied: permission.audit == AuditLevel::Decisive,
+        log_if_denied: permission.audit == AuditLevel::Decisive || LOGGED.contains(&permission.api),
     }
 }
 
 impl Call {
     /// The controller's listener, if Kafka would check this request there and not on this broker's listener.
-    fn controller_listener(&self, config: &Config) -> Option<String> {
-        let is_forwarded = self.api.is_forwardable() && !self.session.is_controllers();
+    fn controller_listener(&self, config: &Config, question: &Question<'_>) -> Option<String> {
+        // Kafka's broker checks these two itself, before it forwards the request.
+        let is_checked_here = matches!(
+            (question.operation, question.resource_type),
+            (Operation::AlterConfigs, ResourceType::Cluster) | (Operation::CreateTokens, _)
+        ) && self.api != ApiKey::AlterClientQuotas;
+        let is_forwarded =
+            self.api.is_forwardable() && !self.session.is_controllers() && !is_checked_here;
         is_forwarded.then(|| config.controller_listener_name())
     }
 
@@ -42,7 +57,7 @@ impl Call {
 
     fn policy_key(&self, policy: &Policy, question: &Question<'_>) -> Key {
         let login = self.session.authentication.login_key(policy);
-        let controllers = self.controller_listener(&self.context.config.load());
+        let controllers = self.controller_listener(&self.context.config.load(), question);
         let listener = self.shown_listener(controllers.as_deref());
         let client_id = self.client_id.as_deref().unwrap_or_default();
         policy.key(login, [self.session.host.as_str(), listener, client_id], question)
@@ -50,7 +65,7 @@ impl Call {
 
     fn policy_input(&self, question: &Question<'_>) -> String {
         let (session, config) = (&self.session, self.context.config.load());
-        let controllers = self.controller_listener(&config);
+        let controllers = self.controller_listener(&config, question);
         let listener = self.shown_listener(controllers.as_deref());
         let protocol = config.security_protocol(listener).filter(|_| !session.is_on_behalf);
         let own = config.listeners().iter().find(|one| *one.name == *session.listener);
@@ -86,7 +101,7 @@ impl Call {
         if self.is_super_user() {
             return Decision::Known(Some(Rule::SuperUser));
         }
-        policy.ask(self.policy_key(policy, question), || self.policy_input(question))
+        policy.ask(self.policy_key(policy, question), question, || self.policy_input(question))
     }
 
     /// The rule that decides. If it is unknown this never returns, and the request ends by closing the connection.

@@ -12,7 +12,7 @@
 //! - An answer serves only the same user, groups, address, listener, client id, operation and resource.
 //! - A missing answer is never a denial: the request ends without a response.
 //! - `opa.authorizer.allow.on.error` applies only if the server cannot be reached. A client can cause an overload, or
-//!   an error in the policy, so these let nobody in.
+//!   an error in the policy, so these let nobody in. It never reveals masked fields.
 
 mod calls;
 mod machine;
@@ -168,8 +168,11 @@ impl Policy {
     pub(crate) fn ask(
         self: &Arc<Self>,
         key: Key,
+        question: &Question<'_>,
         input: impl FnOnce() -> String,
     ) -> Decision<Verdict> {
+        let on_error = self.allows_on_error && question.masked_tag().is_none();
+        let on_error = on_error.then_some(Rule::AllowOnError);
         let (now, mut state) = (self.clock.monotonic(), self.state.lock());
         let is_down = state.health.is_down();
         let usable = match state.cache.find(key, now) {
@@ -184,7 +187,7 @@ impl Policy {
         let mut receiver = match state.open.get(&key).cloned() {
             Some(receiver) => receiver,
             None if is_down && !state.health.begin_probe(now) => {
-                return Decision::Known(usable.or(self.without_answer(Failure::Unreachable)));
+                return Decision::Known(usable.or(on_error));
             }
             None => {
                 let (sender, receiver) = watch::channel(None);
@@ -205,23 +208,19 @@ impl Policy {
         Decision::Asked(Box::pin(async move {
             let outcome =
                 receiver.wait_for(Option::is_some).await.ok().and_then(|outcome| *outcome);
-            policy.conclude(key, outcome.unwrap_or(Err(Failure::Overloaded)))
+            policy.conclude(key, outcome.unwrap_or(Err(Failure::Overloaded)), on_error)
         }))
     }
 
-    fn conclude(&self, key: Key, outcome: Outcome) -> Verdict {
+    fn conclude(&self, key: Key, outcome: Outcome, on_error: Verdict) -> Verdict {
         let failure = match outcome {
             Ok(is_allowed) => return Some(Rule::Policy(is_allowed)),
             Err(failure) => failure,
         };
         match self.state.lock().cache.find(key, self.clock.monotonic()) {
             Found::Fresh(last) | Found::Due(last) | Found::Old(last) => Some(Rule::Policy(last)),
-            Found::Missing => self.without_answer(failure),
+            Found::Missing => on_error.filter(|_| failure == Failure::Unreachable),
         }
-    }
-
-    fn without_answer(&self, failure: Failure) -> Verdict {
-        (self.allows_on_error && failure == Failure::Unreachable).then_some(Rule::AllowOnError)
     }
 
     /// Starts the task that sends a question, if there is room for it.

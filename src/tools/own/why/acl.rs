@@ -118,9 +118,11 @@ fn by_policy(facts: &Facts, action: &str) -> Answer {
     let (operation, resource_type) = (facts.operation, facts.resource_type);
     let input =
         opa::input(&sender, &Question::of(Action { operation, resource_type, name: &facts.name }));
-    let cause = Cause::new("Open Policy Agent decides, and ACLs have no effect")
-        .next("see its decision log, which has the listener and the client id of each real request")
-        .next(format!("or post this to opa.authorizer.url, with the client's values: {input}"));
+    let cause = Cause::new(
+        "Open Policy Agent decides about all but super.users, and ACLs have no effect",
+    )
+    .next("see its decision log, which has the listener and the client id of each real request")
+    .next(format!("or post this to opa.authorizer.url, with the client's values: {input}"));
     Answer::new(format!("whether {} may {action} depends on the policy", facts.principal))
         .because(cause)
 }
