@@ -30,6 +30,9 @@ pub(super) fn check(config: &Config) -> Checked {
     check_connections(config)?;
     check_early_start(config)?;
     tiered::check(config)?;
+    for (setting, text) in config.originals() {
+        crate::topic_rules::validate(setting, text, false)?;
+    }
     secured::check(config)
 }
 

@@ -15,6 +15,7 @@ use crate::log_config;
 use crate::providers::{FROM_VAULT, from_vault};
 use crate::server::Config;
 use crate::strimzi;
+use crate::topic_rules;
 use crate::value::{self, Value};
 
 /// The source of a value.
@@ -134,7 +135,8 @@ pub fn describe_broker_default(config: &Config) -> Vec<Entry> {
 
 fn broker_entry(config: &Config, name: &str) -> Entry {
     let key = keys::find_setting(name);
-    let kind = keys::broker_kind(name).or(strimzi::is_public(name).then_some(Kind::String));
+    let is_rule = topic_rules::is_rule(name);
+    let kind = keys::broker_kind(name).or((is_rule || strimzi::is_public(name)).then_some(Kind::String));
     let names = keys::broker_synonyms(name, true);
     let is_from_vault =
         from_vault(config.originals()).iter().any(|one| one == name || names.contains(one));
@@ -146,7 +148,7 @@ fn broker_entry(config: &Config, name: &str) -> Entry {
         source: synonyms.first().map_or(ConfigSource::Default, |synonym| synonym.source),
         sensitive,
         read_only: key.map_or_else(
-            || keys::find(QUOTA, name).is_none(),
+            || !is_rule && keys::find(QUOTA, name).is_none(),
             |key| key.mode == UpdateMode::ReadOnly,
         ),
         synonyms,

@@ -13,6 +13,7 @@ use crate::keys::{self, BROKER, CLIENT_METRICS, GROUP, Kind, QUOTA, TOPIC, Updat
 use crate::listener::Listener;
 use crate::log_config::{LogConfig, NO_MASTER_KEYS, master_key};
 use crate::server::{Config, Overlay};
+use crate::topic_rules;
 use crate::value::{self, parse_list};
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::java::Pattern;
@@ -121,6 +122,7 @@ fn check_each(settings: &Settings, per_broker: bool) -> Result<(), ApiError> {
         )));
     }
     for (name, text) in settings {
+        topic_rules::validate(name, text, per_broker).map_err(invalid_request)?;
         // Unknown names are allowed, as in Kafka: they may belong to a plug-in.
         let base = keys::listener_key(name).unwrap_or(name);
         if let Some(key) = keys::find_setting(base).or_else(|| keys::find(QUOTA, base)) {

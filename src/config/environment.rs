@@ -114,6 +114,7 @@ fn is_setting(name: &str) -> bool {
     const PREFIXES: [&str; 4] =
         ["listener.name.", "config.providers.", "rsm.config.", "rlmm.config."];
     keys::find_setting(name).is_some()
+        || crate::topic_rules::is_rule(name)
         || name == "super.users"
         || name == "allow.everyone.if.no.acl.found"
         || PREFIXES.iter().any(|prefix| name.starts_with(prefix))

@@ -51,6 +51,7 @@ mod source;
 pub mod strimzi;
 mod testing;
 mod tiered;
+pub mod topic_rules;
 mod value;
 pub mod vault;
 

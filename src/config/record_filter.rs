@@ -1,4 +1,5 @@
-//! The filter of a share group (`share.filter`): a condition on the headers of records.
+//! The filter of a share group (`share.filter`): a condition on the headers of records. `topic_rules` has the same
+//! language.
 //!
 //! ```text
 //! region = 'eu' AND (kind IN ('order', 'refund') OR amount >= 100) AND NOT test
@@ -6,7 +7,8 @@
 //!
 //! A name alone tests whether the record has the header. A comparison with a missing header is false. Numbers are
 //! compared as numbers, everything else as text. Keywords are case-insensitive. Names with characters other than
-//! letters, digits, `.`, `-` and `_` need double quotes.
+//! letters, digits, `.`, `-` and `_` need double quotes. In the pattern of `LIKE`, `%` is any text, `_` is one
+//! character, and a backslash takes the next one literally.
 
 /// The longest filter, in bytes.
 const LENGTH_MAX: usize = 4_096;
@@ -28,6 +30,56 @@ pub enum RecordFilter {
     Compare(String, Comparison, Literal),
     /// The header has one of these values.
     In(String, Vec<Literal>),
+    /// The header's value fits the pattern.
+    Like(String, Vec<PatternPart>),
+}
+
+/// A part of the pattern of `LIKE`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PatternPart {
+    /// `%`
+    AnyText,
+    /// `_`
+    AnyCharacter,
+    /// This character.
+    Character(char),
+}
+
+fn pattern(text: &str) -> Vec<PatternPart> {
+    let (mut characters, mut parts) = (text.chars(), Vec::new());
+    while let Some(character) = characters.next() {
+        parts.push(match character {
+            '%' => PatternPart::AnyText,
+            '_' => PatternPart::AnyCharacter,
+            '\\' => PatternPart::Character(characters.next().unwrap_or(character)),
+            _ => PatternPart::Character(character),
+        });
+    }
+    parts
+}
+
+/// Whether the whole text fits the pattern. Only the last `%` is ever tried again.
+fn is_like(mut text: &str, mut pattern: &[PatternPart]) -> bool {
+    let mut retry = None;
+    loop {
+        let mut rest = text.chars();
+        match (pattern, rest.next()) {
+            ([], None) | ([PatternPart::AnyText], _) => return true,
+            ([PatternPart::AnyText, after @ ..], _) => (pattern, retry) = (after, Some((after, text))),
+            ([part, after @ ..], Some(next))
+                if [PatternPart::AnyCharacter, PatternPart::Character(next)].contains(part) =>
+            {
+                (pattern, text) = (after, rest.as_str());
+            }
+            (_, None) => return false,
+            _ => {
+                let Some((after, from)) = retry else { return false };
+                let mut rest = from.chars();
+                rest.next();
+                (pattern, text, retry) = (after, rest.as_str(), Some((after, rest.as_str())));
+            }
+        }
+    }
 }
 
 /// How two values are compared.
@@ -70,7 +122,7 @@ impl RecordFilter {
     /// # Errors The first syntax error in the filter.
     pub fn parse(text: &str) -> Result<Option<Self>, FilterSyntaxError> {
         if text.len() > LENGTH_MAX {
-            return Err(FilterSyntaxError { place: LENGTH_MAX, why: "the filter is too long" });
+            return Err(FilterSyntaxError { place: LENGTH_MAX, why: "the condition is too long" });
         }
         let tokens = tokens(text)?;
         if tokens.len() == 1 {
@@ -81,7 +133,7 @@ impl RecordFilter {
         match parser.next() {
             (_, Token::End) => Ok(Some(filter)),
             (place, _) => {
-                Err(FilterSyntaxError { place, why: "expected AND, OR or the end of the filter" })
+                Err(FilterSyntaxError { place, why: "expected AND, OR or the end" })
             }
         }
     }
@@ -99,6 +151,9 @@ impl RecordFilter {
             Self::In(name, literals) => header(name).is_some_and(|value| {
                 literals.iter().any(|literal| Comparison::Equal.holds(&value, literal))
             }),
+            Self::Like(name, pattern) => {
+                header(name).is_some_and(|value| is_like(&String::from_utf8_lossy(&value), pattern))
+            }
         }
     }
 }
@@ -256,7 +311,7 @@ impl Parser {
                 (place, _) => {
                     return Err(FilterSyntaxError {
                         place,
-                        why: "the name of a header is missing",
+                        why: "a name is missing",
                     });
                 }
             }
@@ -266,8 +321,20 @@ impl Parser {
     }
 
     fn condition(&mut self, name: String) -> Result<RecordFilter, FilterSyntaxError> {
+        let is_negated = self.takes("NOT");
+        let negate = |it: RecordFilter| if is_negated { RecordFilter::Not(it.into()) } else { it };
         if self.takes("IN") {
-            return self.list(name);
+            return self.list(name).map(negate);
+        }
+        if self.takes("LIKE") {
+            return match self.next() {
+                (_, Token::Value(Literal::Text(text))) => Ok(negate(RecordFilter::Like(name, pattern(&text)))),
+                (place, _) => Err(FilterSyntaxError { place, why: "a pattern in single quotes is missing" }),
+            };
+        }
+        if is_negated {
+            let place = self.tokens[self.at].0;
+            return Err(FilterSyntaxError { place, why: "IN or LIKE is missing after NOT" });
         }
         if let Token::Comparison(comparison) = self.tokens[self.at].1 {
             self.at += 1;
@@ -343,6 +410,13 @@ mod tests {
             ("missing OR region AND missing", false),
             ("(missing OR region) AND NOT missing", true),
             ("not not region", true),
+            ("region NOT IN ('us')", true),
+            ("note LIKE 'i%''_'", true),
+            ("note LIKE '%t'", false),
+            ("amount like '%9.%5%'", true),
+            ("region NOT LIKE 'e\\_'", true),
+            ("\"a b\" LIKE '%%'", true),
+            ("missing LIKE '%'", false),
         ] {
             assert_eq!(matches(filter, &headers), expected, "{filter}");
         }
@@ -366,6 +440,8 @@ mod tests {
             ("a = 'x", 5),
             ("a & b", 3),
             ("a AND", 6),
+            ("a LIKE 5", 8),
+            ("a NOT = 5", 7),
         ] {
             let mistake = RecordFilter::parse(filter).unwrap_err();
             assert_eq!(mistake.place, place, "{filter}: {mistake}");

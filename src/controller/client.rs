@@ -16,7 +16,7 @@ use bytes::Bytes;
 
 use crate::handle::ControllerHandle;
 use crate::requests::{Exchange, RequestContext};
-use vltava_client::Pool;
+use vltava_client::{Pool, identity};
 use vltava_protocol::clock::Clock;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::principal::Principal;
@@ -44,6 +44,8 @@ const RETRY_AFTER: Duration = Duration::from_millis(50);
 const LEADER_CHECK: Duration = Duration::from_millis(25);
 /// How long to wait for a response from a replaced leader. A leader that resigned gracefully has already responded.
 const FORMER_LEADER_TIMEOUT: Duration = Duration::from_millis(100);
+/// How long the leader may take to say which software it runs.
+const IDENTITY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The space reserved for an envelope's overhead besides request and principal: header, address and lengths.
 const ENVELOPE_BYTES: usize = 1_024;
@@ -230,6 +232,19 @@ impl ControllerClient {
             }
             tokio::time::sleep(RETRY_AFTER).await;
         }
+    }
+
+    /// Whether the active controller is known to run Vltava.
+    pub async fn runs_vltava(&self) -> bool {
+        let address = match self.remote_leader() {
+            Ok(Some((_, address))) => address,
+            other => return other.is_ok(),
+        };
+        let asking = async {
+            let connection = self.connections.connection(&address).await?;
+            identity::is_vltava(&connection).await
+        };
+        matches!(tokio::time::timeout(IDENTITY_TIMEOUT, asking).await, Ok(Ok(true)))
     }
 
     /// The leader and its `host:port`; none while this node leads.

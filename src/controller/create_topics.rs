@@ -2,7 +2,7 @@
 //! is created as a whole or not at all.
 //!
 //! The checks follow Kafka's order, because a request with several errors gets the first one: name, settings, counts
-//! and replication factor, assignment, brokers, quota. Topic ids are random and unique.
+//! and replication factor, assignment, brokers, rules, quota. Topic ids are random and unique.
 //!
 //! A topic consists of the records of itself, its settings and its partitions, which are committed as one batch. So no
 //! reader ever sees a topic without partitions, and a controller that dies in between has created nothing.
@@ -13,7 +13,8 @@ use crate::elections::NO_LEADER;
 use crate::lookups::has_uncordoned;
 use crate::machine::Machine;
 use crate::requests::{Decision, code_and_message};
-use crate::{names, placement};
+use crate::{names, placement, topic_rules};
+use vltava_config::topic_rules::Topic;
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::types::{METADATA_TOPIC, NodeId, PartitionId, TopicId};
 use vltava_protocol::wire::messages::create_topics::{
@@ -108,6 +109,9 @@ impl Machine {
         let config_records = self.topic_config_records(&topic.name, &overrides)?;
         let partitions = self.new_partitions(topic)?;
         debug_assert!(!partitions.is_empty(), "{} would have no partitions", topic.name);
+        let replicas = partitions.first().map_or(0, |new| new.replicas.len());
+        let new = Topic { name: &topic.name, partitions: partitions.len(), replicas, settings: &overrides };
+        topic_rules::check_new_topic(&self.config, new)?;
         permits.charge(partitions.len())?;
         let topic_id = self.new_topic_id();
         let configs = shown.of(&overrides, || self.effective_topic_configs(&overrides));

@@ -14,7 +14,8 @@
 //!    settings change.
 //! 4. `registration`, `brokers` and `heartbeats`: a broker's lifecycle.
 //! 5. `create_topics` (with `placement`, `names`, `topic_configs`, `internal_topics`), `topics`, `configs`, `features`,
-//!    `acls`, `quotas`, `scram`, `delegation_tokens`, `producer_ids`: one kind of request each.
+//!    `acls`, `quotas`, `scram`, `delegation_tokens`, `producer_ids`: one kind of request each. `topic_rules` judges
+//!    the topics that would result.
 //! 6. `actor`, with `activation`, `timers` and `batches`: runs the machine over a `proposer`, the quorum.
 //! 7. `client`: finds the active controller for each request, in this process or in another. `handle` reaches the one
 //!    in this process.
@@ -69,6 +70,7 @@ pub mod names;
 mod placement;
 mod proposer;
 pub mod requests;
+pub mod topic_rules;
 
 mod acls;
 mod activation;

@@ -13,6 +13,7 @@ use std::collections::HashSet;
 use crate::elections::{Change, Election};
 use crate::machine::Machine;
 use crate::requests::Decision;
+use crate::topic_rules::check_reassignment;
 use vltava_metadata::topics::{PartitionRegistration, TopicImage};
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::types::NodeId;
@@ -75,6 +76,7 @@ impl Machine {
         if let Some(target) = &wanted.replicas {
             self.check_assignment(target, None)?;
             check_factor(partition, target, allows_factor)?;
+            check_reassignment(self.image(), &self.config, (&topic.name, index), target)?;
         }
         let mut change = self.change(topic, index, partition, |node| self.serves(node, partition));
         match &wanted.replicas {

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::create_topics::{NewPartition, PARTITIONS_PER_REQUEST_MAX, all_fenced};
 use crate::machine::Machine;
 use crate::requests::{Decision, code_and_message, explained};
+use crate::topic_rules::check_partition_count;
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::types::{TopicId, Uuid};
 use vltava_protocol::wire::messages::create_partitions::{
@@ -110,7 +111,8 @@ impl Machine {
         let mut records = Vec::new();
         for topic in request.topics.iter().filter(|topic| !duplicates.contains(topic.name.as_str()))
         {
-            let allowed = crate::mirrors::check_growth(self.image(), &topic.name);
+            let allowed = crate::mirrors::check_growth(self.image(), &topic.name)
+                .and_then(|()| check_partition_count(self.image(), &self.config, &topic.name, topic.count));
             let result =
                 allowed.and_then(|()| self.grow(topic, permits)).map(|new| records.extend(new));
             results.push(grown(&topic.name, &result));

@@ -21,7 +21,7 @@ use vltava_protocol::wire::messages::alter_configs::{
     self, AlterConfigsRequest, AlterConfigsResponse,
 };
 use vltava_protocol::wire::messages::incremental_alter_configs::{
-    AlterConfigsResourceResponse, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
+    AlterConfigsResource, AlterConfigsResourceResponse, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
 };
 use vltava_raft::events::VersionedRecord;
 
@@ -82,6 +82,26 @@ pub(crate) fn alter(
     };
     let responses = verdicts.into_iter().map(answer).collect();
     Decision::atomic(records, AlterConfigsResponse { responses, ..Default::default() })
+}
+
+/// Checks only the rules for topics, for one resource of IncrementalAlterConfigs.
+pub fn check_incremental_rules(
+    image: &Image,
+    config: &Config,
+    resource: &AlterConfigsResource,
+) -> Result<(), ApiError> {
+    let target = Target::new(image, config, false, resource.resource_type, &resource.resource_name);
+    target.check_rules(&target.incremental(&resource.configs)?)
+}
+
+/// Checks only the rules for topics, for one resource of AlterConfigs.
+pub fn check_replacement_rules(
+    image: &Image,
+    config: &Config,
+    resource: &alter_configs::AlterConfigsResource,
+) -> Result<(), ApiError> {
+    let target = Target::new(image, config, false, resource.resource_type, &resource.resource_name);
+    target.check_rules(&target.replacement(&resource.configs))
 }
 
 /// The result of each resource, and the records of those that succeed; no records if the request only validates.

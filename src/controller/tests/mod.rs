@@ -12,6 +12,7 @@ mod mirrors;
 mod reassign;
 mod replicas;
 mod scripts;
+mod topic_rules;
 
 use std::sync::Arc;
 

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::context::{Call, Context};
-use super::forward;
+use super::{forward, topic_rules};
 use vltava_controller::internal_topics::new_topic;
 use vltava_controller::requests::RequestContext;
 use vltava_protocol::backoff::Backoff;
@@ -66,15 +66,16 @@ async fn create_by(
         invalid.into_iter().map(|name| (name, ErrorCode::InvalidTopicException)).collect();
     let config = context.config.load_full();
     let topics = valid.iter().map(|name| new_topic(&config, name)).collect();
-    let request =
+    let mut request =
         CreateTopicsRequest { topics, timeout_ms: CREATE_TIMEOUT_MS as i32, ..Default::default() };
+    let breaking = topic_rules::refuse_topics(context, &mut request).await;
     let asker = context.own_request(CREATE_VERSION, CREATE_TIMEOUT_MS);
     match tokio::time::timeout(CREATE_TIMEOUT, ask(request, asker))
         .await
         .unwrap_or(Err(ErrorCode::RequestTimedOut))
     {
         Ok(response) => {
-            for topic in response.topics {
+            for topic in response.topics.into_iter().chain(breaking) {
                 let code =
                     ErrorCode::from_code(topic.error_code).unwrap_or(ErrorCode::UnknownServerError);
                 // After UNKNOWN_TOPIC_OR_PARTITION clients retry, which is right after a timeout, or beyond a quota. If
@@ -92,7 +93,11 @@ async fn create_by(
                             let why = topic.error_message.unwrap_or_default();
                             tracing::warn!(topic = topic.name, %code, why, "cannot auto-create a topic");
                         }
-                        errors.insert(topic.name, ErrorCode::InvalidReplicationFactor);
+                        let told = match code {
+                            ErrorCode::PolicyViolation => code,
+                            _ => ErrorCode::InvalidReplicationFactor,
+                        };
+                        errors.insert(topic.name, told);
                     }
                 }
             }

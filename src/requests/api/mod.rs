@@ -80,6 +80,7 @@ pub(crate) mod share_end;
 pub(crate) mod share_session;
 pub(crate) mod throttle;
 pub(crate) mod time_slice;
+mod topic_rules;
 pub mod transactions;
 pub(crate) mod verification;
 

@@ -2,6 +2,7 @@
 
 use super::auto_create::wait_until_known;
 use super::context::Context;
+use super::topic_rules;
 use vltava_controller::internal_topics::new_topic;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::wire::messages::create_topics::{
@@ -16,8 +17,12 @@ pub(crate) async fn request(
     context: &Context,
     topic: CreatableTopic,
 ) -> Result<CreateTopicsResponse, ErrorCode> {
-    let request =
+    let mut request =
         CreateTopicsRequest { topics: vec![topic], timeout_ms: CREATE.1, ..Default::default() };
+    let breaking = topic_rules::refuse_topics(context, &mut request).await;
+    if !breaking.is_empty() {
+        return Ok(CreateTopicsResponse { topics: breaking, ..Default::default() });
+    }
     context.controller.send_with(request, context.own_request(CREATE.0, CREATE.1.into())).await
 }
 

@@ -7,9 +7,10 @@
 use crate::api::context::Call;
 use crate::api::masks::guards;
 use crate::api::schemas::protection::check_policy;
-use crate::api::{config_changes, forward, permissions};
+use crate::api::{config_changes, forward, permissions, topic_rules};
 use vltava_config::Config;
 use vltava_config::dynamic::Settings;
+use vltava_controller::topic_rules::check_replacement_rules;
 use vltava_metadata::configs::ResourceType;
 use vltava_protocol::error::ApiError;
 use vltava_protocol::wire::messages::alter_configs::{
@@ -31,6 +32,7 @@ pub(crate) async fn handle(call: Call, request: AlterConfigsRequest) -> AlterCon
         judge(&config, resource, validates_broker_settings)
     })
     .await;
+    let judged = topic_rules::refuse_settings(&call.context, resources, judged, check_replacement_rules).await;
     let protect = |(resource, judgement): (&AlterConfigsResource, Result<(), ApiError>)| {
         let policy = resource.configs.iter().find(|change| change.name == "cleanup.policy");
         let policy = policy.and_then(|change| change.value.as_deref());

@@ -2,9 +2,8 @@
 //!
 //! v1 can forbid changes of the replication factor (KIP-860).
 
-use super::forwarded::ask_if_allowed;
 use crate::api::context::Call;
-use crate::api::permissions;
+use crate::api::{forward, permissions, topic_rules};
 use vltava_protocol::error::ApiError;
 use vltava_protocol::wire::messages::alter_partition_reassignments::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, ReassignablePartition,
@@ -15,10 +14,20 @@ pub(crate) async fn handle(
     call: Call,
     request: AlterPartitionReassignmentsRequest,
 ) -> AlterPartitionReassignmentsResponse {
-    let timeout_ms = Some(request.timeout_ms);
-    let answer =
-        ask_if_allowed(&call, &permissions::ALTER_REASSIGNMENTS, &request, timeout_ms).await;
+    let answer = ask(&call, request.clone()).await;
     answer.unwrap_or_else(|error| refused(request.topics, &error))
+}
+
+async fn ask(
+    call: &Call,
+    mut request: AlterPartitionReassignmentsRequest,
+) -> Result<AlterPartitionReassignmentsResponse, ApiError> {
+    call.check_whole(&permissions::ALTER_REASSIGNMENTS).await?;
+    let breaking = topic_rules::refuse_reassignments(&call.context, &mut request).await;
+    let timeout_ms = Some(request.timeout_ms);
+    let mut response = forward::ask(call, request, timeout_ms).await?;
+    response.responses.extend(breaking);
+    Ok(response)
 }
 
 /// The response to a request that fails as a whole. Each partition repeats the error code, but not the message: a short

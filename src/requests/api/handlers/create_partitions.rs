@@ -6,7 +6,7 @@
 use std::collections::HashMap;
 
 use crate::api::context::Call;
-use crate::api::{forward, permissions, schemas};
+use crate::api::{forward, permissions, schemas, topic_rules};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::wire::messages::create_partitions::{
     CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopic,
@@ -32,6 +32,7 @@ pub(crate) async fn handle(
             ..Default::default()
         }));
     }
+    denied.extend(topic_rules::refuse_partitions(&call.context, &mut request).await);
     if request.topics.is_empty() && !denied.is_empty() {
         return CreatePartitionsResponse { results: denied, ..Default::default() };
     }

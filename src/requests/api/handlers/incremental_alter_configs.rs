@@ -10,9 +10,10 @@ use crate::api::config_changes::{self, Change, invalid_request};
 use crate::api::context::Call;
 use crate::api::masks::guards;
 use crate::api::schemas::protection::check_policy;
-use crate::api::{forward, permissions};
+use crate::api::{forward, permissions, topic_rules};
 use vltava_config::Config;
 use vltava_config::dynamic::Operation;
+use vltava_controller::topic_rules::check_incremental_rules;
 use vltava_metadata::Image;
 use vltava_metadata::configs::ResourceType;
 use vltava_protocol::error::ApiError;
@@ -48,6 +49,7 @@ pub(crate) async fn handle(
     let judge = |resource: &_| judge(&config, &image, resource, validates_broker_settings);
     let judged =
         config_changes::validate_all(&call, ROWS, resources, id, Some(loggers), judge).await;
+    let judged = topic_rules::refuse_settings(&call.context, resources, judged, check_incremental_rules).await;
     let answer_loggers = |(resource, judgement): (&_, Result<(), _>)| {
         let judgement = judgement.and_then(|()| protect(&call, resource));
         judgement.map(|()| is_logger(resource).then(|| done(resource, request.validate_only)))

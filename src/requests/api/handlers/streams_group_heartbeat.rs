@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 
 use super::join_group::request_context;
 use crate::api::context::Call;
-use crate::api::{auto_create, forward, permissions};
+use crate::api::{auto_create, forward, permissions, topic_rules};
 use vltava_controller::names;
 use vltava_controller::requests::RequestContext;
 use vltava_groups::request::{GroupReply, GroupRequest};
@@ -113,13 +113,14 @@ async fn create(call: &Call, topics: Vec<CreatableTopic>) -> Result<(), String> 
             return Err(format!("Unauthorized to CREATE on topics {denied}."));
         }
     }
-    let request =
+    let mut request =
         CreateTopicsRequest { topics, timeout_ms: CREATE_TIMEOUT_MS, ..Default::default() };
+    let breaking = topic_rules::refuse_topics(&call.context, &mut request).await;
     let own = call.context.own_request(CREATE_VERSION, CREATE_TIMEOUT_MS.into());
     let asker = RequestContext { mutations: call.mutations(0), ..own };
     let response = forward::ask_for_client(call, request, asker).await;
     let response = response.map_err(|code| format!("Creation failed: {}.", code.message()))?;
-    let failed = response.topics.iter().filter_map(|topic| {
+    let failed = response.topics.iter().chain(&breaking).filter_map(|topic| {
         match ErrorCode::from_code(topic.error_code) {
             // If the topic already exists, another member's heartbeat has created it first.
             Some(ErrorCode::None | ErrorCode::TopicAlreadyExists) => None,

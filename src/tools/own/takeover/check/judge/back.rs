@@ -9,6 +9,7 @@ use super::super::settings::Settings;
 use crate::own::command::list;
 use vltava_config::OPA_AUTHORIZER;
 use vltava_config::keys::{self, OWN, listener_key};
+use vltava_config::topic_rules;
 use vltava_config::{Config, DISKLESS_ENABLE, JAAS_FILE, is_true, master_key, refused_by_kafka};
 use vltava_metadata::configs::ResourceType;
 use vltava_metadata::masks::MASKED_TAGS;
@@ -86,6 +87,11 @@ fn own_keys(settings: &Settings, owner: &str, findings: &mut Findings) {
             _ if key.starts_with("opa.authorizer.") && !key.ends_with(".refresh.interval.ms") => {
                 continue;
             }
+            _ if topic_rules::is_rule(name) => (
+                Level::Obstacle,
+                "Kafka ignores it, and would accept topics and changes that break this rule",
+                "give Kafka's controllers a policy plug-in, or do without one, and remove the rule",
+            ),
             _ if keys::find(OWN, key).is_none() => continue,
             "log.encryption.key" if master_key(value).is_some() => (
                 Level::Obstacle,

@@ -73,7 +73,7 @@ pub(super) fn plug_ins(name: &str, value: &str) -> Vec<PlugIn> {
             (true, "switch to Kafka's own PLAIN, SCRAM, OAUTHBEARER or GSSAPI, under Kafka first")
         }
         _ if key.contains(".policy.") => {
-            (true, "do without it under Kafka first: ACLs can limit who creates and changes topics")
+            (true, "write its conditions as topic.rule.NAME for all brokers (docs/topic-rules.md), and remove it from the settings of Vltava: Kafka keeps the rules, and ignores them")
         }
         _ => (true, "do without it under Kafka first"),
     };

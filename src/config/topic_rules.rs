@@ -1,0 +1,247 @@
+//! Rules for topics (`topic.rule.NAME`): conditions on a topic's name, size and settings, in the language of
+//! `record_filter`. Says which rule a topic breaks; the controller decides when that is asked.
+//!
+//! ```text
+//! topic.rule.safe = name NOT LIKE 'prod.%' OR (replicas >= 3 AND min.insync.replicas >= 2)
+//! ```
+
+use std::collections::BTreeMap;
+
+use crate::dynamic::Settings;
+use crate::keys::{self, Kind, TOPIC};
+use crate::log_config;
+use crate::record_filter::{Comparison, Literal, RecordFilter};
+use crate::server::Config;
+use crate::value::{self, Value};
+
+/// The prefix of the settings that are rules.
+pub const PREFIX: &str = "topic.rule.";
+
+/// The settings in which a negative number means no limit, and so is larger than every number.
+const LIMITS: [&str; 4] =
+    ["retention.ms", "retention.bytes", "local.retention.ms", "local.retention.bytes"];
+
+/// Whether a setting of brokers is a rule.
+pub fn is_rule(setting: &str) -> bool {
+    setting.starts_with(PREFIX)
+}
+
+/// Checks a setting that may be a rule. `per_broker` says that it is set for one broker, while that runs.
+///
+/// # Errors
+/// The reason why it is no valid rule.
+pub fn validate(setting: &str, text: &str, per_broker: bool) -> Result<(), String> {
+    match setting.strip_prefix(PREFIX) {
+        None => Ok(()),
+        Some("") => Err(format!("A rule needs a name: {PREFIX}NAME")),
+        Some(_) if per_broker => {
+            Err(format!("Cannot update {setting} for one broker, use --entity-default"))
+        }
+        Some(_) => parse(text)
+            .map(drop)
+            .map_err(|why| format!("Invalid value {text} for configuration {setting}: {why}")),
+    }
+}
+
+/// Parses a rule; none if the text is blank.
+fn parse(text: &str) -> Result<Option<RecordFilter>, String> {
+    let mut condition = RecordFilter::parse(text).map_err(|error| error.to_string())?;
+    condition.iter_mut().try_for_each(bind)?;
+    Ok(condition)
+}
+
+fn kind_of(name: &str) -> Result<Kind, String> {
+    match name {
+        "name" => Ok(Kind::String),
+        "partitions" | "replicas" => Ok(Kind::Int),
+        _ => keys::find(TOPIC, name).map(|key| key.kind).ok_or_else(|| {
+            format!("{name} is neither name, partitions, replicas nor a setting of topics")
+        }),
+    }
+}
+
+const fn is_number(kind: Kind) -> bool {
+    matches!(kind, Kind::Int | Kind::Short | Kind::Long | Kind::Double)
+}
+
+/// Gives a condition its meaning for topics. Refuses one that would be the same for every topic by mistake.
+fn bind(condition: &mut RecordFilter) -> Result<(), String> {
+    match condition {
+        RecordFilter::And(one, other) | RecordFilter::Or(one, other) => {
+            bind(one).and_then(|()| bind(other))
+        }
+        RecordFilter::Not(inner) => bind(inner),
+        RecordFilter::Has(name) => {
+            let (comparison, text) = match kind_of(name)? {
+                kind if is_number(kind) => return Err(format!("compare {name} with a number")),
+                Kind::Boolean => (Comparison::Equal, "true"),
+                _ => (Comparison::Different, ""),
+            };
+            let name = std::mem::take(name);
+            *condition = RecordFilter::Compare(name, comparison, Literal::Text(text.to_owned()));
+            Ok(())
+        }
+        RecordFilter::Like(name, _) if is_number(kind_of(name)?) => {
+            Err(format!("compare {name} with a number"))
+        }
+        RecordFilter::Like(..) => Ok(()),
+        RecordFilter::Compare(name, comparison, literal) => bind_literal(name, *comparison, literal),
+        RecordFilter::In(name, literals) => {
+            literals.iter_mut().try_for_each(|one| bind_literal(name, Comparison::Equal, one))
+        }
+    }
+}
+
+fn bind_literal(name: &str, comparison: Comparison, literal: &mut Literal) -> Result<(), String> {
+    let kind = kind_of(name)?;
+    match literal {
+        Literal::Text(_) if is_number(kind) => Err(format!("compare {name} with a number")),
+        Literal::Text(text) if kind == Kind::Boolean && text != "true" && text != "false" => {
+            Err(format!("compare {name} with 'true' or 'false'"))
+        }
+        Literal::Number(_) if !is_number(kind) => {
+            Err(format!("compare {name} with a text in single quotes"))
+        }
+        Literal::Number(number) if *number < 0.0 && LIMITS.contains(&name) => {
+            if *number != -1.0 || !matches!(comparison, Comparison::Equal | Comparison::Different) {
+                return Err(format!("-1 in {name} counts as larger than every number: use = -1 or != -1"));
+            }
+            *number = f64::INFINITY;
+            Ok(())
+        }
+        _ => Ok(()),
+    }
+}
+
+/// A topic as rules see it.
+#[derive(Clone, Copy)]
+pub struct Topic<'a> {
+    /// The topic's name.
+    pub name: &'a str,
+    /// The number of its partitions.
+    pub partitions: usize,
+    /// The number of replicas of a partition.
+    pub replicas: usize,
+    /// Its own settings.
+    pub settings: &'a Settings,
+}
+
+/// One rule.
+#[derive(PartialEq)]
+pub struct Rule {
+    setting: String,
+    text: String,
+    /// An error if a node of Kafka has stored an invalid rule. No topic meets such a rule.
+    condition: Result<RecordFilter, String>,
+}
+
+impl std::fmt::Display for Rule {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match &self.condition {
+            Ok(_) => write!(f, "{}: {}", self.setting, self.text.trim()),
+            Err(why) => write!(f, "{}, which is invalid and must be corrected: {why}", self.setting),
+        }
+    }
+}
+
+/// The rules of a configuration, with the values that topics inherit from it.
+pub struct TopicRules {
+    rules: Vec<Rule>,
+    inherited: BTreeMap<&'static str, Value>,
+}
+
+impl TopicRules {
+    /// The rules in the node's file and for all brokers; none if there are none. A blank rule switches off that of the
+    /// file.
+    pub fn of(config: &Config) -> Option<Self> {
+        let levels = [config.originals(), &config.overlay_given().default];
+        let set = levels.into_iter().flatten().filter(|(setting, _)| is_rule(setting));
+        let rule = |(setting, text): (&String, &String)| {
+            let condition = parse(text).transpose()?;
+            Some(Rule { setting: setting.clone(), text: text.clone(), condition })
+        };
+        let rules: Vec<_> = BTreeMap::from_iter(set).into_iter().filter_map(rule).collect();
+        let inherited = || log_config::resolve(config, &Settings::new());
+        (!rules.is_empty()).then(|| Self { rules, inherited: inherited() })
+    }
+
+    /// The first rule that a new topic breaks.
+    pub fn broken_by(&self, topic: Topic<'_>) -> Option<&Rule> {
+        self.rules.iter().find(|rule| !self.holds(rule, topic))
+    }
+
+    /// The first rule that a topic breaks `after` a change, and that it met before, as `topic` under `former`.
+    pub fn newly_broken(&self, former: &Self, topic: Topic<'_>, after: Topic<'_>) -> Option<&Rule> {
+        let was_met = |rule: &Rule| former.rules.contains(rule) && former.holds(rule, topic);
+        self.rules.iter().find(|rule| !self.holds(rule, after) && was_met(rule))
+    }
+
+    /// Whether topics inherit the same values under both.
+    pub fn inherits_like(&self, other: &Self) -> bool {
+        self.inherited == other.inherited
+    }
+
+    fn holds(&self, rule: &Rule, topic: Topic<'_>) -> bool {
+        let value = |name: &str| self.value(topic, name).map(String::into_bytes);
+        rule.condition.as_ref().is_ok_and(|condition| condition.matches(&value))
+    }
+
+    fn value(&self, topic: Topic<'_>, name: &str) -> Option<String> {
+        let key = match name {
+            "name" => return Some(topic.name.to_owned()),
+            "partitions" => return Some(topic.partitions.to_string()),
+            "replicas" => return Some(topic.replicas.to_string()),
+            _ => keys::find(TOPIC, name)?,
+        };
+        let own = topic.settings.get(name).and_then(|text| value::parse(key, text).ok());
+        let value = own.as_ref().or_else(|| self.inherited.get(name))?;
+        match (value.as_i64().filter(|_| LIMITS.contains(&name)), name.strip_prefix("local.")) {
+            (Some(-2), Some(whole)) => self.value(topic, whole),
+            (Some(..0), _) => Some(f64::INFINITY.to_string()),
+            _ => Some(value.to_string()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn holds(rule: &str, settings: &[(&str, &str)]) -> bool {
+        let config = Config::combined([("topic.rule.r", rule), ("log.retention.hours", "1")]);
+        let settings = settings.iter().map(|(name, text)| (name.to_string(), text.to_string()));
+        let settings = &settings.collect();
+        let topic = Topic { name: "prod.orders", partitions: 6, replicas: 3, settings };
+        TopicRules::of(&config).unwrap().broken_by(topic).is_none()
+    }
+
+    #[test]
+    fn rules_see_own_and_inherited_values() {
+        let for_ever = [("retention.ms", "-1")];
+        assert!(holds("name LIKE 'prod.%' AND partitions = 6 AND replicas >= 3", &[]));
+        assert!(holds("retention.ms = 3600000 AND local.retention.ms = 3600000", &[]));
+        assert!(holds("retention.ms = -1 AND retention.ms > 1e15", &for_ever));
+        assert!(!holds("retention.ms <= 3600000 OR local.retention.ms <= 3600000", &for_ever));
+        assert!(!holds("unclean.leader.election.enable OR encryption.key", &[]));
+        assert!(holds("preallocate AND cleanup.policy = 'compact,delete'", &[("preallocate", " TRUE"), ("cleanup.policy", "compact, delete")]));
+    }
+
+    #[test]
+    fn a_rule_that_cannot_be_meant_is_refused() {
+        for (rule, why) in [
+            ("replica >= 3", "replica is neither"),
+            ("replicas", "with a number"),
+            ("replicas >= '3'", "with a number"),
+            ("partitions LIKE '1%'", "with a number"),
+            ("name IN ('a', 1)", "single quotes"),
+            ("preallocate = 'yes'", "'true' or 'false'"),
+            ("retention.ms > -1", "larger than every number"),
+            ("replicas >=", "at character 12"),
+        ] {
+            let error = validate("topic.rule.r", rule, false).unwrap_err();
+            assert!(error.contains(why), "{error}");
+        }
+        assert!(validate("topic.rule.r", "replicas = 3", true).is_err());
+        assert_eq!(validate("topic.rule.r", " ", false), Ok(()));
+    }
+}

@@ -1,0 +1,172 @@
+//! Holds topics to the rules `topic.rule.*`. Each function takes the state and one change, and judges the topic that
+//! would result. Brokers call them too while the active controller is one of Kafka.
+//!
+//! A new topic must meet every rule. A change must not break a rule that the topic has met, so a topic that is older
+//! than a rule can still be repaired, moved and throttled.
+
+use std::collections::BTreeSet;
+
+use vltava_config::dynamic::Settings;
+use vltava_config::keys::{self, Mark, TOPIC};
+use vltava_config::topic_rules::{self, Rule, Topic, TopicRules};
+use vltava_config::{Config, Overlay};
+use vltava_metadata::configs::ResourceType;
+use vltava_metadata::topics::{PartitionRegistration, TopicImage};
+use vltava_metadata::{Image, mirrors};
+use vltava_protocol::error::{ApiError, ErrorCode};
+use vltava_protocol::types::{
+    NodeId, OFFSETS_TOPIC, PartitionId, REMOTE_LOG_TOPIC, SHARE_TOPIC, TRANSACTION_TOPIC,
+};
+
+pub use crate::configs::{check_incremental_rules, check_replacement_rules};
+
+type Checked = Result<(), ApiError>;
+
+/// Whether the cluster itself needs the topic. A name with `__` is not enough: anybody can choose one.
+fn is_internal(config: &Config, name: &str) -> bool {
+    [OFFSETS_TOPIC, TRANSACTION_TOPIC, SHARE_TOPIC, REMOTE_LOG_TOPIC].contains(&name)
+        || name == config.schema_registry_topic()
+        || name == config.audit_log_topic()
+}
+
+fn rules_for(config: &Config, name: &str) -> Option<TopicRules> {
+    TopicRules::of(config).filter(|_| !is_internal(config, name))
+}
+
+fn refuse(topic: &str, rule: Option<&Rule>) -> Checked {
+    let text = |rule| format!("Topic '{topic}' would break the rule {rule}");
+    rule.map_or(Ok(()), |rule| Err(ApiError::new(ErrorCode::PolicyViolation, text(rule))))
+}
+
+/// The number of replicas that a partition has when its reassignment is over.
+fn replicas_of(partition: &PartitionRegistration) -> usize {
+    partition.replicas.iter().filter(|id| !partition.removing_replicas.contains(id)).count()
+}
+
+fn stored(image: &Image, kind: ResourceType, name: &str) -> Settings {
+    image.configs.get(kind, name).map(|settings| (**settings).clone()).unwrap_or_default()
+}
+
+/// The topic as rules see it: once for each number of replicas that its partitions have.
+fn views<'a>(topic: &'a TopicImage, settings: &'a Settings) -> impl Iterator<Item = Topic<'a>> {
+    let counts: BTreeSet<_> = topic.partitions.iter().map(|(_, one)| replicas_of(one)).collect();
+    let (name, partitions) = (&*topic.name, topic.partitions.len());
+    counts.into_iter().map(move |replicas| Topic { name, partitions, replicas, settings })
+}
+
+/// Checks a new topic.
+pub fn check_new_topic(config: &Config, topic: Topic<'_>) -> Checked {
+    let Some(rules) = rules_for(config, topic.name) else { return Ok(()) };
+    refuse(topic.name, rules.broken_by(topic))
+}
+
+/// Checks that a topic may grow to `count` partitions.
+pub fn check_partition_count(image: &Image, config: &Config, name: &str, count: i32) -> Checked {
+    let (Some(rules), Some(topic)) = (rules_for(config, name), image.topics.by_name(name)) else {
+        return Ok(());
+    };
+    let partitions = usize::try_from(count).unwrap_or(0).max(topic.partitions.len());
+    let settings = stored(image, ResourceType::TOPIC, name);
+    let broken = views(topic, &settings)
+        .find_map(|before| rules.newly_broken(&rules, before, Topic { partitions, ..before }));
+    refuse(name, broken)
+}
+
+/// Checks the reassignment of a partition to `target`. One that keeps the number of replicas always passes.
+pub fn check_reassignment(
+    image: &Image,
+    config: &Config,
+    (name, index): (&str, PartitionId),
+    target: &[NodeId],
+) -> Checked {
+    let Some(topic) = image.topics.by_name(name) else { return Ok(()) };
+    let replicas = topic.partition(index).map_or(target.len(), replicas_of);
+    if replicas == target.len() {
+        return Ok(());
+    }
+    let Some(rules) = rules_for(config, name) else { return Ok(()) };
+    let settings = &stored(image, ResourceType::TOPIC, name);
+    let before = Topic { name, partitions: topic.partitions.len(), replicas, settings };
+    refuse(name, rules.newly_broken(&rules, before, Topic { replicas: target.len(), ..before }))
+}
+
+fn changed<'a>(
+    mut settings: Settings,
+    changes: impl IntoIterator<Item = &'a (String, Option<String>)>,
+) -> Settings {
+    for (key, value) in changes {
+        match value {
+            Some(value) => settings.insert(key.clone(), value.clone()),
+            None => settings.remove(key),
+        };
+    }
+    settings
+}
+
+/// Checks new values of the settings of one resource; none deletes a setting.
+pub(crate) fn check_settings(
+    image: &Image,
+    config: &Config,
+    (kind, name): (ResourceType, &str),
+    changes: &[(String, Option<String>)],
+) -> Checked {
+    if kind == ResourceType::BROKER {
+        return check_brokers(image, config, name, changes);
+    }
+    let topic = image.topics.by_name(name).filter(|_| kind == ResourceType::TOPIC);
+    let (Some(topic), Some(rules)) = (topic, rules_for(config, name)) else { return Ok(()) };
+    // A mirror must follow its source: with a shorter retention, for example, it would lose records.
+    let is_mirrored = mirrors::is_mirrored(image, name);
+    let followed =
+        changes.iter().filter(|(key, _)| is_mirrored && keys::is_marked(TOPIC, key, Mark::Mirrored));
+    let former = changed(stored(image, kind, name), followed);
+    let settings = &changed(former.clone(), changes);
+    let broken = views(topic, &former)
+        .find_map(|before| rules.newly_broken(&rules, before, Topic { settings, ..before }));
+    refuse(name, broken)
+}
+
+/// Checks changes for one broker, or without a name for all: the rules among them, and the topics that inherit others.
+fn check_brokers(
+    image: &Image,
+    config: &Config,
+    name: &str,
+    changes: &[(String, Option<String>)],
+) -> Checked {
+    for (setting, text) in changes.iter().filter_map(|(key, text)| Some((key, text.as_ref()?))) {
+        topic_rules::validate(setting, text, !name.is_empty())
+            .map_err(|why| ApiError::new(ErrorCode::InvalidRequest, why))?;
+    }
+    let is_inherited = |setting: &str| {
+        TOPIC.iter().flat_map(|key| keys::topic_synonyms(key.name)).any(|it| it.name == setting)
+    };
+    if !changes.iter().any(|(key, _)| is_inherited(key)) || TopicRules::of(config).is_none() {
+        return Ok(());
+    }
+    let rules_with = |settings: Settings| {
+        let overlay = match name {
+            "" => Overlay { default: settings, broker: Settings::new() },
+            _ => Overlay { default: stored(image, ResourceType::BROKER, ""), broker: settings },
+        };
+        TopicRules::of(&config.with_overlay(overlay))
+    };
+    let current = stored(image, ResourceType::BROKER, name);
+    let (Some(former), Some(rules)) =
+        (rules_with(current.clone()), rules_with(changed(current, changes)))
+    else {
+        return Ok(());
+    };
+    if rules.inherits_like(&former) {
+        return Ok(());
+    }
+    let (broker, none) = (name.parse::<NodeId>().ok(), Settings::new());
+    for topic in image.topics.iter().filter(|topic| !is_internal(config, &topic.name)) {
+        if broker.is_some_and(|id| !topic.partitions.iter().any(|(_, one)| one.is_replica(id))) {
+            continue;
+        }
+        let settings = image.configs.topic(&topic.name).map_or(&none, |settings| &**settings);
+        let broken = views(topic, settings).find_map(|it| rules.newly_broken(&former, it, it));
+        refuse(&topic.name, broken)?;
+    }
+    Ok(())
+}
