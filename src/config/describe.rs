@@ -136,7 +136,8 @@ pub fn describe_broker_default(config: &Config) -> Vec<Entry> {
 fn broker_entry(config: &Config, name: &str) -> Entry {
     let key = keys::find_setting(name);
     let is_rule = topic_rules::is_rule(name);
-    let kind = keys::broker_kind(name).or((is_rule || strimzi::is_public(name)).then_some(Kind::String));
+    let kind =
+        keys::broker_kind(name).or((is_rule || strimzi::is_public(name)).then_some(Kind::String));
     let names = keys::broker_synonyms(name, true);
     let is_from_vault =
         from_vault(config.originals()).iter().any(|one| one == name || names.contains(one));

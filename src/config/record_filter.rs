@@ -65,7 +65,9 @@ fn is_like(mut text: &str, mut pattern: &[PatternPart]) -> bool {
         let mut rest = text.chars();
         match (pattern, rest.next()) {
             ([], None) | ([PatternPart::AnyText], _) => return true,
-            ([PatternPart::AnyText, after @ ..], _) => (pattern, retry) = (after, Some((after, text))),
+            ([PatternPart::AnyText, after @ ..], _) => {
+                (pattern, retry) = (after, Some((after, text)))
+            }
             ([part, after @ ..], Some(next))
                 if [PatternPart::AnyCharacter, PatternPart::Character(next)].contains(part) =>
             {
@@ -132,9 +134,7 @@ impl RecordFilter {
         let filter = parser.any()?;
         match parser.next() {
             (_, Token::End) => Ok(Some(filter)),
-            (place, _) => {
-                Err(FilterSyntaxError { place, why: "expected AND, OR or the end" })
-            }
+            (place, _) => Err(FilterSyntaxError { place, why: "expected AND, OR or the end" }),
         }
     }
 
@@ -309,10 +309,7 @@ impl Parser {
                 }
                 (_, Token::Word(name) | Token::Name(name)) => self.condition(name)?,
                 (place, _) => {
-                    return Err(FilterSyntaxError {
-                        place,
-                        why: "a name is missing",
-                    });
+                    return Err(FilterSyntaxError { place, why: "a name is missing" });
                 }
             }
         };
@@ -328,8 +325,12 @@ impl Parser {
         }
         if self.takes("LIKE") {
             return match self.next() {
-                (_, Token::Value(Literal::Text(text))) => Ok(negate(RecordFilter::Like(name, pattern(&text)))),
-                (place, _) => Err(FilterSyntaxError { place, why: "a pattern in single quotes is missing" }),
+                (_, Token::Value(Literal::Text(text))) => {
+                    Ok(negate(RecordFilter::Like(name, pattern(&text))))
+                }
+                (place, _) => {
+                    Err(FilterSyntaxError { place, why: "a pattern in single quotes is missing" })
+                }
             };
         }
         if is_negated {

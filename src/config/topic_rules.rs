@@ -85,7 +85,9 @@ fn bind(condition: &mut RecordFilter) -> Result<(), String> {
             Err(format!("compare {name} with a number"))
         }
         RecordFilter::Like(..) => Ok(()),
-        RecordFilter::Compare(name, comparison, literal) => bind_literal(name, *comparison, literal),
+        RecordFilter::Compare(name, comparison, literal) => {
+            bind_literal(name, *comparison, literal)
+        }
         RecordFilter::In(name, literals) => {
             literals.iter_mut().try_for_each(|one| bind_literal(name, Comparison::Equal, one))
         }
@@ -104,7 +106,9 @@ fn bind_literal(name: &str, comparison: Comparison, literal: &mut Literal) -> Re
         }
         Literal::Number(number) if *number < 0.0 && LIMITS.contains(&name) => {
             if *number != -1.0 || !matches!(comparison, Comparison::Equal | Comparison::Different) {
-                return Err(format!("-1 in {name} counts as larger than every number: use = -1 or != -1"));
+                return Err(format!(
+                    "-1 in {name} counts as larger than every number: use = -1 or != -1"
+                ));
             }
             *number = f64::INFINITY;
             Ok(())
@@ -139,7 +143,9 @@ impl std::fmt::Display for Rule {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match &self.condition {
             Ok(_) => write!(f, "{}: {}", self.setting, self.text.trim()),
-            Err(why) => write!(f, "{}, which is invalid and must be corrected: {why}", self.setting),
+            Err(why) => {
+                write!(f, "{}, which is invalid and must be corrected: {why}", self.setting)
+            }
         }
     }
 }
@@ -223,7 +229,10 @@ mod tests {
         assert!(holds("retention.ms = -1 AND retention.ms > 1e15", &for_ever));
         assert!(!holds("retention.ms <= 3600000 OR local.retention.ms <= 3600000", &for_ever));
         assert!(!holds("unclean.leader.election.enable OR encryption.key", &[]));
-        assert!(holds("preallocate AND cleanup.policy = 'compact,delete'", &[("preallocate", " TRUE"), ("cleanup.policy", "compact, delete")]));
+        assert!(holds(
+            "preallocate AND cleanup.policy = 'compact,delete'",
+            &[("preallocate", " TRUE"), ("cleanup.policy", "compact, delete")]
+        ));
     }
 
     #[test]

@@ -110,7 +110,12 @@ impl Machine {
         let partitions = self.new_partitions(topic)?;
         debug_assert!(!partitions.is_empty(), "{} would have no partitions", topic.name);
         let replicas = partitions.first().map_or(0, |new| new.replicas.len());
-        let new = Topic { name: &topic.name, partitions: partitions.len(), replicas, settings: &overrides };
+        let new = Topic {
+            name: &topic.name,
+            partitions: partitions.len(),
+            replicas,
+            settings: &overrides,
+        };
         topic_rules::check_new_topic(&self.config, new)?;
         permits.charge(partitions.len())?;
         let topic_id = self.new_topic_id();

@@ -117,8 +117,9 @@ pub(crate) fn check_settings(
     let (Some(topic), Some(rules)) = (topic, rules_for(config, name)) else { return Ok(()) };
     // A mirror must follow its source: with a shorter retention, for example, it would lose records.
     let is_mirrored = mirrors::is_mirrored(image, name);
-    let followed =
-        changes.iter().filter(|(key, _)| is_mirrored && keys::is_marked(TOPIC, key, Mark::Mirrored));
+    let followed = changes
+        .iter()
+        .filter(|(key, _)| is_mirrored && keys::is_marked(TOPIC, key, Mark::Mirrored));
     let former = changed(stored(image, kind, name), followed);
     let settings = &changed(former.clone(), changes);
     let broken = views(topic, &former)

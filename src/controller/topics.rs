@@ -111,8 +111,9 @@ impl Machine {
         let mut records = Vec::new();
         for topic in request.topics.iter().filter(|topic| !duplicates.contains(topic.name.as_str()))
         {
-            let allowed = crate::mirrors::check_growth(self.image(), &topic.name)
-                .and_then(|()| check_partition_count(self.image(), &self.config, &topic.name, topic.count));
+            let allowed = crate::mirrors::check_growth(self.image(), &topic.name).and_then(|()| {
+                check_partition_count(self.image(), &self.config, &topic.name, topic.count)
+            });
             let result =
                 allowed.and_then(|()| self.grow(topic, permits)).map(|new| records.extend(new));
             results.push(grown(&topic.name, &result));

@@ -22,6 +22,7 @@ const PAGES: [&str; 29] = [
     "docs/healer.md",
     "docs/http.md",
     "docs/masked-fields.md",
+    "docs/masked-schemas.md",
     "docs/install.md",
     "docs/kubernetes.md",
     "docs/metrics.md",
@@ -35,6 +36,7 @@ const PAGES: [&str; 29] = [
     "docs/security.md",
     "docs/takeover.md",
     "docs/tiered-storage.md",
+    "docs/topic-rules.md",
     "docs/upgrading.md",
 ];
 

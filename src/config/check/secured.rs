@@ -20,7 +20,11 @@ pub(super) fn check(config: &Config) -> Checked {
         ("client.quota.callback.class", config.client_quota_callback_class()),
     ] {
         let class = class.unwrap_or_default();
-        let advice = if key.contains(".policy.") { ", and write its conditions as topic.rule.NAME" } else { "" };
+        let advice = if key.contains(".policy.") {
+            ", and write its conditions as topic.rule.NAME"
+        } else {
+            ""
+        };
         demand(class.is_empty() || strimzi::is_built_in(key, class), not_yet(key, class) + advice)?;
     }
     StaticQuotas::parse(config).map(drop)

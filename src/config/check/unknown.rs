@@ -33,7 +33,10 @@ fn remark(name: &str) -> Option<String> {
             "{name} is not read: the listener's name must be in lower case, {right}"
         ));
     }
-    if keys::find_setting(key).is_some() || crate::topic_rules::is_rule(name) || crate::strimzi::is_setting(name) {
+    if keys::find_setting(key).is_some()
+        || crate::topic_rules::is_rule(name)
+        || crate::strimzi::is_setting(name)
+    {
         return None;
     }
     if let Some(why) = keys::removed(key) {

@@ -21,7 +21,8 @@ use vltava_protocol::wire::messages::alter_configs::{
     self, AlterConfigsRequest, AlterConfigsResponse,
 };
 use vltava_protocol::wire::messages::incremental_alter_configs::{
-    AlterConfigsResource, AlterConfigsResourceResponse, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
+    AlterConfigsResource, AlterConfigsResourceResponse, IncrementalAlterConfigsRequest,
+    IncrementalAlterConfigsResponse,
 };
 use vltava_raft::events::VersionedRecord;
 

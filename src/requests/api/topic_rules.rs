@@ -63,7 +63,8 @@ pub(super) async fn refuse_topics(
                 count(topic.replication_factor.into(), defaults.1),
             ),
         };
-        let settings = topic.configs.iter().filter_map(|it| Some((it.name.clone(), it.value.clone()?)));
+        let settings =
+            topic.configs.iter().filter_map(|it| Some((it.name.clone(), it.value.clone()?)));
         let new = Topic { name: &topic.name, partitions, replicas, settings: &settings.collect() };
         // Clients rely on TOPIC_ALREADY_EXISTS for a topic that is older than the rule.
         if is_new(topic) { check_new_topic(&config, new) } else { Ok(()) }
@@ -85,7 +86,8 @@ async fn defaults<'a>(
 ) -> (i32, i32) {
     let own = (config.num_partitions(), config.default_replication_factor());
     let needs_them = |topic: &&CreatableTopic| {
-        topic.assignments.is_empty() && (topic.num_partitions == -1 || topic.replication_factor == -1)
+        topic.assignments.is_empty()
+            && (topic.num_partitions == -1 || topic.replication_factor == -1)
     };
     let Some(name) = topics.find(needs_them).map(|topic| topic.name.clone()) else { return own };
     let topic =

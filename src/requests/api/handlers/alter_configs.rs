@@ -32,7 +32,9 @@ pub(crate) async fn handle(call: Call, request: AlterConfigsRequest) -> AlterCon
         judge(&config, resource, validates_broker_settings)
     })
     .await;
-    let judged = topic_rules::refuse_settings(&call.context, resources, judged, check_replacement_rules).await;
+    let judged =
+        topic_rules::refuse_settings(&call.context, resources, judged, check_replacement_rules)
+            .await;
     let protect = |(resource, judgement): (&AlterConfigsResource, Result<(), ApiError>)| {
         let policy = resource.configs.iter().find(|change| change.name == "cleanup.policy");
         let policy = policy.and_then(|change| change.value.as_deref());

@@ -49,7 +49,9 @@ pub(crate) async fn handle(
     let judge = |resource: &_| judge(&config, &image, resource, validates_broker_settings);
     let judged =
         config_changes::validate_all(&call, ROWS, resources, id, Some(loggers), judge).await;
-    let judged = topic_rules::refuse_settings(&call.context, resources, judged, check_incremental_rules).await;
+    let judged =
+        topic_rules::refuse_settings(&call.context, resources, judged, check_incremental_rules)
+            .await;
     let answer_loggers = |(resource, judgement): (&_, Result<(), _>)| {
         let judgement = judgement.and_then(|()| protect(&call, resource));
         judgement.map(|()| is_logger(resource).then(|| done(resource, request.validate_only)))

@@ -72,9 +72,10 @@ pub(super) fn plug_ins(name: &str, value: &str) -> Vec<PlugIn> {
         _ if key.starts_with("sasl.") => {
             (true, "switch to Kafka's own PLAIN, SCRAM, OAUTHBEARER or GSSAPI, under Kafka first")
         }
-        _ if key.contains(".policy.") => {
-            (true, "write its conditions as topic.rule.NAME for all brokers (docs/topic-rules.md), and remove it from the settings of Vltava: Kafka keeps the rules, and ignores them")
-        }
+        _ if key.contains(".policy.") => (
+            true,
+            "write its conditions as topic.rule.NAME for all brokers (docs/topic-rules.md), and remove it from the settings of Vltava: Kafka keeps the rules, and ignores them",
+        ),
         _ => (true, "do without it under Kafka first"),
     };
     // Kafka's own assignors have short names too.
