@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use crate::tidy::crates;
 
-const PAGES: [&str; 29] = [
+const PAGES: &[&str] = &[
     "README.md",
     "CONTRIBUTING.md",
     "ARCHITECTURE.md",
@@ -98,7 +98,7 @@ fn is_item_below(mut place: PathBuf, text: &str) -> bool {
 fn files_and_modules_in_the_documentation_exist() {
     let mut complaints = Vec::new();
     let mut checked = 0;
-    for page in PAGES {
+    for &page in PAGES {
         let text = read(page);
         // The rows of the map have a test of their own.
         let is_in_map = |number: usize| {
@@ -124,7 +124,7 @@ fn files_and_modules_in_the_documentation_exist() {
 #[test]
 fn links_between_pages_lead_somewhere() {
     let mut complaints = Vec::new();
-    for page in PAGES {
+    for &page in PAGES {
         let text = read(page);
         let folder = Path::new(page).parent().expect("a page is in a folder");
         for link in text.split("](").skip(1).filter_map(|rest| rest.split(')').next()) {
