@@ -110,7 +110,7 @@ impl TestCluster {
                     rules.map(|it| json!({ "id": it.id, "rule": it.text, "hits": it.hits }));
                 return Ok(json!({ "rules": rules.collect::<Vec<_>>() }));
             }
-            Command::RemoveRules => return Ok(done(self.rules.clear()?)),
+            Command::RemoveRules => return self.rules.clear().map(done).map_err(Error::from),
             Command::Topic(topic) => return topics::create(self.usable()?, *topic).await.map(done),
             Command::Leader(partition) => {
                 return Ok(json!({ "leader": topics::leader(self.usable()?, &partition).await? }));
