@@ -351,7 +351,8 @@ def test_expire_transaction_aborts_it_and_fences_its_producer(start: Start) -> N
     with pytest.raises(KafkaException) as refused:
         producer.commit_transaction(60)
     assert refused.value.args[0].code() == KafkaError._FENCED
-    producer.close()
+    # The traceback would keep the producer alive, and it would connect to ports of later tests.
+    del refused, producer
     assert read(dev, "orders") == []
 
 
