@@ -219,6 +219,22 @@ groups:
           summary: "The cluster mirror {{ $labels.mirror }} does not copy its {{ $labels.part }}"
           description: "`vltava cluster status` has the reason. A failover would find them out of date."
 
+      - alert: VltavaMasterKeyIsMissing
+        expr: vltava_master_key_available == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Vault has not given {{ $labels.instance }} the master key {{ $labels.key }}"
+          description: "Its topics are offline there, and return by themselves. `vltava status` has Vault's answer."
+
+      - alert: VltavaMasterKeyIsUnconfirmed
+        expr: vltava_master_key_confirmed == 0 and vltava_master_key_available == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot ask Vault for the master key {{ $labels.key }}"
+          description: "The key stays in use, but a restart would lose it. `vltava status` has the reason."
+
       - alert: VltavaActorsDie
         expr: sum by (instance) (increase(vltava_actor_restarts_total[15m])) > 3
         labels: {severity: warning}

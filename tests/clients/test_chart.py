@@ -186,6 +186,14 @@ def test_more_nodes_restart_nobody(values: Values, pool: str) -> None:
     assert all(old != new for old, new in zip(before, pods(values | {"config": {"num.partitions": 2}})))
 
 
+def test_a_login_to_vault_mounts_the_token_of_the_service_account() -> None:
+    def mounts(values: Values) -> set[bool]:
+        pods = [one["spec"]["template"]["spec"] for one in of_kind(render(values), "StatefulSet")]
+        return {pod["automountServiceAccountToken"] for pod in pods}
+
+    assert (mounts({}), mounts({"config": {"vault.kubernetes.role": "kafka"}})) == ({False}, {True})
+
+
 def test_the_plan_has_users_and_topics_and_no_exponents(everything: Objects) -> None:
     plan = json.loads(everything["ConfigMap/t-finish"]["data"]["plan.json"])
     assert plan["passwords"] == ["t-nodes", "t-user-admin"]

@@ -4,6 +4,7 @@
 {{- range $pool := include "vltava.pools" . | fromJsonArray }}
 {{- $settings := include "vltava.properties" (include "vltava.settings" (list $ $pool) | fromJson) | trim }}
 {{- $isBroker := $pool.identity.broker }}
+{{- $asksVault := hasKey $pool.config "vault.kubernetes.role" }}
 {{- $hasExternal := and $isBroker $.Values.external.enabled }}
 ---
 apiVersion: v1
@@ -66,7 +67,7 @@ spec:
     spec:
       {{- include "vltava.podBasics" $ | nindent 6 }}
       serviceAccountName: {{ $name }}
-      automountServiceAccountToken: {{ and $isBroker (or $readsNode (not (empty $readsService))) }}
+      automountServiceAccountToken: {{ or $asksVault (and $isBroker (or $readsNode (not (empty $readsService)))) }}
       terminationGracePeriodSeconds: {{ int $.Values.terminationGracePeriodSeconds }}
       {{- with $.Values.priorityClassName }}
       priorityClassName: {{ quote . }}

@@ -129,6 +129,22 @@ tests:
           - {labels: '{alertname="VltavaDisklessWritesFail", instance="slow"}', value: 1}
           - {labels: '{alertname="VltavaDisklessReadsFail", instance="away"}', value: 1}
 
+  - name: a master key that is missing, one that Vault does not confirm, and one that is fine
+    interval: 1m
+    input_series:
+      - {series: 'vltava_master_key_available{key="missing"}', values: "0x10"}
+      - {series: 'vltava_master_key_confirmed{key="missing"}', values: "0x10"}
+      - {series: 'vltava_master_key_available{key="kept"}', values: "1x10"}
+      - {series: 'vltava_master_key_confirmed{key="kept"}', values: "0x10"}
+      - {series: 'vltava_master_key_available{key="fine"}', values: "1x10"}
+      - {series: 'vltava_master_key_confirmed{key="fine"}', values: "1x10"}
+    promql_expr_test:
+      - expr: count by (alertname, key) (ALERTS{alertstate="firing", alertname=~"VltavaMasterKey.*"})
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{alertname="VltavaMasterKeyIsMissing", key="missing"}', value: 1}
+          - {labels: '{alertname="VltavaMasterKeyIsUnconfirmed", key="kept"}', value: 1}
+
   - name: a disk that has been filling for hours, and one that is only new
     interval: 1m
     input_series:
