@@ -18,6 +18,8 @@ use vltava_protocol::wire::messages::describe_log_dirs::{
 
 /// The suffix of [`does_not_answer`], by which tools recognise that kind of problem.
 const HANGS: &str = " does not answer";
+/// The words by which tools recognise a master key that a node still has.
+const KEY_IS_KEPT: &str = " stays in use, ";
 /// The response timeout for one broker, and the total timeout for all brokers.
 const ANSWER_MAX: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(6)];
 
@@ -41,6 +43,8 @@ pub enum Kind {
     Offline,
     /// The disk of a log directory hangs, or has only just recovered.
     Hung,
+    /// Vault has not given a master key. The flag says whether the node still has it from before.
+    MasterKey(bool),
     /// The node itself reports that a part of it does not work.
     Reported,
     /// The broker has not responded. It may be healthy but unreachable from here.
@@ -73,12 +77,12 @@ pub fn attach(tags: &mut UnknownTags, lines: &[String]) {
 pub fn reported(node: NodeId, tags: &UnknownTags) -> Vec<Problem> {
     let Some(body) = tags.get(tag::PROBLEMS) else { return Vec::new() };
     let problem = |line: &str| {
-        let is_hung = line.starts_with("the disk of") && line.ends_with(HANGS);
-        Problem {
-            node,
-            kind: if is_hung { Kind::Hung } else { Kind::Reported },
-            text: line.to_owned(),
-        }
+        let kind = match line.split_once(": ").map_or(line, |(problem, _)| problem) {
+            key if key.starts_with("the master key ") => Kind::MasterKey(key.contains(KEY_IS_KEPT)),
+            _ if line.starts_with("the disk of") && line.ends_with(HANGS) => Kind::Hung,
+            _ => Kind::Reported,
+        };
+        Problem { node, kind, text: line.to_owned() }
     };
     String::from_utf8_lossy(body).lines().map(problem).collect()
 }

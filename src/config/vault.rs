@@ -70,6 +70,8 @@ pub struct Settings {
     pub transit_key: String,
     /// How long the reading of a secret is retried.
     pub retry_time: Duration,
+    /// How long another program may take to replace a dead token in its file.
+    pub replacement_time: Duration,
 }
 
 impl Settings {
@@ -89,8 +91,11 @@ impl Settings {
         let method = if matches!(login, Login::AppRole(_)) { "approle" } else { "kubernetes" };
         let login_path = get("vault.auth.path").unwrap_or_else(|| method.to_owned());
         let login_path = login_path.trim_matches('/');
-        let retry_ms = get("vault.retry.timeout.ms").and_then(|text| text.parse::<u32>().ok());
-        let retry_ms = retry_ms.ok_or("vault.retry.timeout.ms must be a number from 0 on")?;
+        let time = |name: &str| {
+            let ms = get(name).and_then(|text| text.parse::<u32>().ok());
+            let time = ms.map(|ms| Duration::from_millis(ms.into()));
+            time.ok_or_else(|| format!("{name} must be a number from 0 on"))
+        };
         Ok(Self {
             address,
             namespace: get("vault.namespace").or_else(|| variable("VAULT_NAMESPACE")),
@@ -100,7 +105,9 @@ impl Settings {
             login_path: login_path.strip_prefix("auth/").unwrap_or(login_path).to_owned(),
             transit_path: get("vault.transit.path").unwrap_or_default(),
             transit_key: get("vault.transit.key").unwrap_or_default(),
-            retry_time: Duration::from_millis(retry_ms.into()),
+            retry_time: time("vault.retry.timeout.ms")?,
+            // Ten minutes by default. Vault's agent pauses for up to five between its attempts.
+            replacement_time: time("vault.refresh.interval.ms")? * 5,
         })
     }
 }

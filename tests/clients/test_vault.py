@@ -40,11 +40,13 @@ def vault(shared_vault: Vault) -> Iterator[Vault]:
     shared_vault.allow_decrypting(True)
 
 
-def run(*arguments: str | Path, code: int = 0, **environment: str) -> str:
+def run(*arguments: str | Path, code: int = 0, environment: dict[str, str] | None = None) -> str:
     """The output of a command. It sees no variable of Vault but these."""
     own = {name: text for name, text in os.environ.items() if not name.startswith("VAULT_")}
     command = [binary(), *map(str, arguments)]
-    done = subprocess.run(command, env=own | environment, capture_output=True, text=True, timeout=120, check=False)
+    done = subprocess.run(
+        command, env=own | (environment or {}), capture_output=True, text=True, timeout=120, check=False
+    )
     assert done.returncode == code, done.stdout + done.stderr
     return done.stdout + done.stderr
 
@@ -58,7 +60,7 @@ def properties(file: Path, settings: dict[str, Any]) -> Path:
 def keys(vault: Vault, tmp_path: Path) -> Path:
     """A key file with the wrapped key `orders`."""
     file = tmp_path / "keys"
-    file.write_text(run("master-keys", "new", "orders", "--wrap", **variables(vault)))
+    file.write_text(run("master-keys", "new", "orders", "--wrap", environment=variables(vault)))
     return file
 
 
@@ -121,7 +123,7 @@ def test_each_login_reads_a_secret(vault: Vault, tmp_path: Path, way: str) -> No
     environment = variables(vault) if way == "variables" else {"SECRET_ID": SECRET_ID}
     node = properties(tmp_path / "node", settings | (place(vault) | logins[way] if way in logins else {}))
     file.write_text({"token": vault.new_token(), "kubernetes": POD_TOKEN}.get(way, SECRET_ID) + "\r\n")
-    run("storage", "format", "-t", Server.CLUSTER_ID, "-c", node, **environment)
+    run("storage", "format", "-t", Server.CLUSTER_ID, "-c", node, environment=environment)
     assert (tmp_path / "data/1/meta.properties").exists()
 
 
@@ -196,7 +198,7 @@ def test_a_key_outlasts_outages_and_goes_when_it_is_refused(
     until_key(cluster, available=1, confirmed=1)
 
     newer = keys.with_name("newer")
-    run("master-keys", "wrap", keys, "--to", newer, **variables(vault))
+    run("master-keys", "wrap", keys, "--to", newer, environment=variables(vault))
     vault.withdraw_below(version)
     until_key(cluster, available=0, confirmed=0)
     assert_offline(topic)
@@ -212,6 +214,7 @@ def test_a_token_file_is_read_again(vault: Vault, keys: Path, cluster_with: Call
     cluster = cluster_with(place(vault) | {"encryption.keys.location": keys, "vault.token.file": file})
     vault.revoke(file.read_text())
     until_key(cluster, available=0, confirmed=0)
+    assert f"stays in use, but a restart would lose it: the token in {file} is not valid" in cluster.log(1)
     file.write_text(variables(vault)["VAULT_TOKEN"])
     until_key(cluster, available=1, confirmed=1)
 
@@ -272,8 +275,8 @@ def test_tools_wrap_keys_and_read_with_them(vault: Vault, tmp_path: Path, cluste
     keys.write_text(run("master-keys", "new", "orders") + f"with\\ space = {'ab' * 32}\n")
     cluster = cluster_with(approle(vault) | {"encryption.keys.location": keys})
     topic = cluster.create([1], settings=ENCRYPTED).produce(0, 4)
-    run("master-keys", "wrap", keys, "--to", wrapped, **variables(vault))
-    assert "cannot create" in run("master-keys", "wrap", keys, "--to", keys, code=1, **variables(vault))
+    run("master-keys", "wrap", keys, "--to", wrapped, environment=variables(vault))
+    assert "cannot create" in run("master-keys", "wrap", keys, "--to", keys, code=1, environment=variables(vault))
     assert wrapped.read_text().count(" = vault:v") == 2 and wrapped.stat().st_mode & 0o077 == 0
     wrapped.replace(keys)
     until_key(cluster, available=1, confirmed=1)
@@ -282,7 +285,14 @@ def test_tools_wrap_keys_and_read_with_them(vault: Vault, tmp_path: Path, cluste
     as_node = ["--vault-config", cluster.servers[1].file]
     assert "with space: wrapped by v" in run("master-keys", "check", keys, *as_node)
     assert "permission denied" in run("master-keys", "new", "more", "--wrap", *as_node, code=1)
-    dump = ["dump-log", "--print-data-log", "--encryption-keys", str(keys), "--files", str(cluster.segments(topic, 1)[0])]
+    dump = [
+        "dump-log",
+        "--print-data-log",
+        "--encryption-keys",
+        str(keys),
+        "--files",
+        str(cluster.segments(topic, 1)[0]),
+    ]
     assert "record 3" in run(*dump, *as_node)
     assert "neither vault.address nor VAULT_ADDR" in run(*dump, code=1)
     common = ["-b", cluster.address, "--encryption-keys", str(keys), *as_node]

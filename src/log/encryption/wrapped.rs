@@ -24,7 +24,7 @@ pub struct WrappedKey {
 }
 
 impl WrappedKey {
-    /// The problem and its consequence, for the operator.
+    /// The problem and its consequence, for the operator. `client::problems` recognises its words.
     pub fn problem_line(&self) -> Option<String> {
         let (name, why) = (&self.name, self.problem.as_ref()?);
         Some(match self.is_held {

@@ -71,6 +71,8 @@ struct State {
     endpoint: Option<Arc<Endpoint>>,
     token: Option<String>,
     renew_at: Option<Instant>,
+    /// Since when Vault has answered, and has known no token from the file.
+    dead_since: Option<Instant>,
     /// The last credential that Vault has rejected, with the failure and its time.
     rejected: Option<(String, Failure, Instant)>,
 }
@@ -93,7 +95,7 @@ impl Session {
     /// The error is that of the connection or of the login.
     pub(super) async fn call(&self, path: &str, body: Option<&Value>) -> Result<Answer, Failure> {
         let old = self.state.lock().token.clone();
-        if let Some(old) = &old {
+        if let Some(old) = old.as_deref() {
             let answer = self.send(path, Some(old), body).await?;
             if answer.status != 403 {
                 return Ok(answer);
@@ -104,7 +106,27 @@ impl Session {
             // If a policy is the cause, the old token is still valid, and each attempt would leave another one.
             drop(self.send("auth/token/revoke-self", Some(&old), Some(&json!({}))).await);
         }
-        self.send(path, Some(&token), body).await
+        let answer = self.send(path, Some(&token), body).await?;
+        if let (403, Login::Token, Credential::File(file)) =
+            (answer.status, &self.settings.login, &self.settings.credential)
+        {
+            self.check_token(&token, file).await?;
+        }
+        Ok(answer)
+    }
+
+    /// Fails while the token of a file is dead and may still be replaced. It dies in any long outage, and the program
+    /// that writes the file needs time to log in again.
+    async fn check_token(&self, token: &str, file: &Path) -> Result<(), Failure> {
+        let answer = self.send("auth/token/lookup-self", Some(token), None).await?;
+        if answer.status != 403 {
+            return answer.body().map(drop);
+        }
+        let since = *self.state.lock().dead_since.get_or_insert_with(Instant::now);
+        match since.elapsed() < self.settings.replacement_time {
+            true => Err(Failure::Unknown(format!("the token in {} is not valid", file.display()))),
+            false => Ok(()),
+        }
     }
 
     /// Renews the token if that is due. One that cannot be renewed is replaced at the first 403.
@@ -176,12 +198,12 @@ impl Session {
     async fn send(
         &self,
         path: &str,
-        token: Option<&String>,
+        token: Option<&str>,
         body: Option<&Value>,
     ) -> Result<Answer, Failure> {
         let endpoint = self.endpoint().await?;
         let mut headers = vec![("X-Vault-Request", "true")];
-        headers.extend(token.map(|token| ("X-Vault-Token", token.as_str())));
+        headers.extend(token.map(|token| ("X-Vault-Token", token)));
         headers.extend(self.settings.namespace.as_deref().map(|it| ("X-Vault-Namespace", it)));
         headers.extend(body.map(|_| ("Content-Type", "application/json")));
         let base = self.url.path().trim_end_matches('/');
@@ -193,13 +215,17 @@ impl Session {
             body: body.map(|body| body.to_string().into()),
             answer_max: ANSWER_MAX,
         };
-        let response = endpoint.call(&message, TIMEOUTS).await.map_err(|why| {
+        let response = endpoint.call(&message, TIMEOUTS).await;
+        if !response.as_ref().is_ok_and(|response| response.status == 403) {
+            self.state.lock().dead_since = None;
+        }
+        let response = response.map_err(|why| {
             self.state.lock().endpoint = None;
             Failure::Unknown(format!("Vault at {} cannot be reached: {why}", self.url.host()))
         })?;
         let json = serde_json::from_slice(&response.body).unwrap_or_default();
         let sent = ["secret_id", "jwt", "plaintext"].map(|name| body?.get(name)?.as_str());
-        let secrets: Vec<_> = sent.into_iter().flatten().chain(token.map(String::as_str)).collect();
+        let secrets: Vec<_> = sent.into_iter().flatten().chain(token).collect();
         let failure = failure(path, response.status, &json, &secrets);
         Ok(Answer { status: response.status, json, failure })
     }

@@ -107,7 +107,9 @@ def check(topic: Topic, acknowledged: list[bytes], received: Callable[[], list[b
 def drill(directory: Path, vault: Real, seconds: float, resources: ExitStack) -> None:
     def tool(*arguments: str | Path) -> str:
         environment = os.environ | variables(vault)
-        return subprocess.run([binary(), *arguments], env=environment, capture_output=True, text=True, check=False).stdout
+        return subprocess.run(
+            [binary(), *arguments], env=environment, capture_output=True, text=True, check=False
+        ).stdout
 
     def until_status(words: str) -> None:
         until(f"the status has: {words}", lambda: words in tool("cluster", "status", "-b", nodes.address), 120)

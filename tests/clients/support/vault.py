@@ -1,7 +1,7 @@
 """Vault for tests, with TLS on 127.0.0.1: the real program if VAULT_PROGRAM names it, and else a small stand-in.
 
-Both have the engine KV at `team/kv`, the transit key `vltava`, and the role `vltava` for AppRole and Kubernetes. A login
-lasts for a few seconds. Only the stand-in insists on the namespace: Vault's free edition has none.
+Both have the engine KV at `team/kv`, the transit key `vltava`, and the role `vltava` for AppRole and Kubernetes. A
+login lasts for a few seconds. Only the stand-in insists on the namespace: Vault's free edition has none.
 """
 
 import base64
@@ -132,6 +132,8 @@ class StandIn(JsonServer):
         if path == "auth/token/renew-self" and token != ROOT:
             self.tokens[token] = time.monotonic() + LIFE_SECONDS
             return 200, {"auth": login}
+        if path == "auth/token/lookup-self":
+            return 200, {}
         if path == "auth/token/revoke-self":
             self.revoke(token)
             return 200, {}
@@ -159,6 +161,7 @@ class TokenReviews(JsonServer):
     """The one call of Kubernetes' API that Vault needs."""
 
     def answer(self, path: str, headers: Any, body: dict[str, Any]) -> Answer:
+        assert path.endswith("/tokenreviews") and headers["Authorization"].startswith("Bearer ")
         user = {"username": CLAIMS["sub"], "uid": "1"}
         return 201, {"status": {"authenticated": body["spec"]["token"] == POD_TOKEN, "user": user}}
 
@@ -201,7 +204,9 @@ class Real(Process):
         self.call("auth/kubernetes/role/vltava", **account, **tokens)
 
     def call(self, path: str, **body: Any) -> Any:
-        request = urllib.request.Request(f"{self.address}/v1/{path}", json.dumps(body).encode(), {"X-Vault-Token": ROOT})
+        request = urllib.request.Request(
+            f"{self.address}/v1/{path}", json.dumps(body).encode(), {"X-Vault-Token": ROOT}
+        )
         trust = urllib.request.HTTPSHandler(context=ssl.create_default_context(cafile=self.authority))
         with urllib.request.build_opener(urllib.request.ProxyHandler({}), trust).open(request, timeout=60) as answer:
             return json.loads(answer.read() or "{}")
@@ -216,7 +221,7 @@ class Real(Process):
         self.call("auth/token/revoke", token=token)
 
     def revoke_logins(self) -> None:
-        self.call("sys/leases/revoke-prefix/auth/approle/")
+        self.call("sys/leases/revoke-prefix/auth/approle")
 
     def rotate(self) -> int:
         return int(self.call("transit/keys/vltava/rotate")["data"]["latest_version"])

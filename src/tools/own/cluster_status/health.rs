@@ -93,8 +93,8 @@ impl Seen {
             return Level::Failing;
         }
         let level_of = |problem: &Problem| match problem.kind {
-            Kind::Full(_) | Kind::Hung | Kind::Reported => Level::Failing,
-            Kind::Offline => Level::Degraded,
+            Kind::Full(_) | Kind::Hung | Kind::MasterKey(false) | Kind::Reported => Level::Failing,
+            Kind::Offline | Kind::MasterKey(true) => Level::Degraded,
             Kind::Unanswered => Level::Healthy,
         };
         let by_problems = self.problems.iter().map(level_of).max().unwrap_or(Level::Healthy);
