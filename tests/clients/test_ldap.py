@@ -1,5 +1,7 @@
 """Passwords and groups from OpenLDAP. scripts/ldap-drill has the long outage."""
 
+import socket
+import struct
 from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
@@ -18,6 +20,7 @@ pytestmark = [
     pytest.mark.skipif(not SLAPD.exists(), reason="needs the packages slapd and ldap-utils"),
     pytest.mark.skipif(bool(apache_kafka.missing()), reason=apache_kafka.missing()),
 ]
+SASL_HANDSHAKE, SASL_AUTHENTICATE = 17, 36
 QUICK = {"ldap.refresh.interval.ms": 500}
 
 
@@ -76,16 +79,18 @@ def test_an_entry_cannot_stand_in_for_a_user_of_the_settings(tmp_path: Path, dir
         assert status(node, "alice:alice-secret") == 403
 
 
-def test_a_fetch_that_waits_ends_with_its_login(tmp_path: Path, directory: Directory) -> None:
-    with node_of(tmp_path, directory.settings() | QUICK) as node:
-        allow(node, "staff")
-        alice = Librdkafka(node, "alice", "alice-secret")
-        assert alice.write("1") == "written"
-        reader = alice.reader(**{"fetch.wait.max.ms": 290_000, "socket.timeout.ms": 300_000})
-        assert reader.poll(60)
+def test_a_connection_ends_without_a_further_request(tmp_path: Path, directory: Directory) -> None:
+    """Otherwise a fetch with a long wait would get the records that are written after the change."""
+    with (
+        node_of(tmp_path, directory.settings() | QUICK) as node,
+        socket.create_connection(("127.0.0.1", node.port), 60) as connection,
+        connection.makefile("rb") as stream,
+    ):
+        for key, body in ((SASL_HANDSHAKE, b"\0\5PLAIN"), (SASL_AUTHENTICATE, b"\0\0\0\x13\0alice\0alice-secret")):
+            connection.sendall(struct.pack(">ihhih", 10 + len(body), key, 1, 1, -1) + body)
+            assert stream.read(int.from_bytes(stream.read(4)))[4:6] == b"\0\0"
         directory.leave("alice", "payments")
-        assert "TOPIC_AUTHORIZATION_FAILED" in str((message := reader.poll(60)) and message.error())
-        reader.close()
+        assert stream.read() == b""
 
 
 def test_a_user_whose_search_fails_does_not_keep_the_others_in(tmp_path: Path, directory: Directory) -> None:
@@ -103,7 +108,7 @@ def test_known_users_go_on_in_an_outage_and_no_stranger_comes_in(tmp_path: Path,
     start_tls = {"ldap.java.naming.provider.url": f"ldap://localhost:{directory.port}", "ldap.starttls.enable": "true"}
     with node_of(tmp_path, directory.settings() | start_tls | QUICK) as node:
         allow(node, "staff")
-        node.acl("", "DESCRIBE", "pay", principal="Group:many-149")
+        node.acl("", "ALL", "pay", principal="Group:many-149")
         assert status(node, "carol:carol-secret") == 200
         assert "STARTTLS" in directory.log.read_text()
         outage(node, directory, 0)

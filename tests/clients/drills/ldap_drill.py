@@ -22,8 +22,8 @@ def refuse_tricks(node: AccessNode) -> None:
         assert Rest(node, name, password).write("trick") == "refused", (name, password)
         proof = {"user": name, "password": password}
         assert Console(node.console_port).ask("login", **proof).status == 401, proof
-        # librdkafka does not send the others.
-        if password and "\0" not in name + password:
+        # librdkafka does not send the others, or takes their first space off.
+        if password.strip() and name == name.lstrip() and "\0" not in name + password:
             assert Librdkafka(node, name, password).write("trick") == "refused", (name, password)
 
 

@@ -5,7 +5,7 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
-from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
+from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 
 from support import apache_kafka
 from support.access import PLAIN, AccessNode, Console
@@ -56,7 +56,10 @@ class Librdkafka:
 
     def write(self, value: str) -> str:
         errors: list[KafkaError | None] = []
-        self.producer.produce(TOPIC, value, on_delivery=lambda error, _: errors.append(error))
+        try:
+            self.producer.produce(TOPIC, value, on_delivery=lambda error, _: errors.append(error))
+        except KafkaException as known:
+            errors.append(known.args[0])
         until("the record has an outcome", lambda: self.producer.flush(0.1) == 0 or self.is_refused)
         if not errors:
             return "refused"
