@@ -204,7 +204,7 @@ impl Authorizer {
     }
 
     /// Whether `who` may perform `action`, and why.
-    pub fn decide<'a>(&self, image: &'a Image, who: Subject<'_>, action: Action<'_>) -> Rule<'a> {
+    pub fn decide<'a>(&self, image: &'a Image, who: Subject<'a>, action: Action<'_>) -> Rule<'a> {
         if self.is_super_user(who.principal) {
             return Rule::SuperUser;
         }
@@ -214,7 +214,15 @@ impl Authorizer {
         if image.provenance.offset < 0 {
             return Rule::NotReady;
         }
-        self.decide_by_acls(&image.acls, who, action)
+        let granted = who.membership.filter(|it| it.is_for(&image.acls)).map(|it| &it.granted);
+        if let Some(acl) = granted.and_then(|granted| granted.get(action)) {
+            return Rule::Acl(acl);
+        }
+        let rule = self.decide_by_acls(&image.acls, who, action);
+        if let (Some(granted), Rule::Acl(acl), true) = (granted, rule, rule.is_allowed()) {
+            granted.add(action, acl);
+        }
+        rule
     }
 
     fn decide_by_acls<'a>(

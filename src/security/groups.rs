@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use parking_lot::Mutex;
 
 use crate::authorizer::is_host;
+use crate::granted::Granted;
 use crate::vocabulary::{PermissionType, WILDCARD_PRINCIPAL};
 use vltava_config::Config;
 use vltava_metadata::acls::{AclsImage, Rules};
@@ -48,6 +49,7 @@ pub struct Membership {
     possible_roles: BTreeSet<String>,
     /// The principals that decide in a pattern, by the address of the pattern's first ACL.
     deciding: Mutex<HashMap<usize, Box<[String]>>>,
+    pub(crate) granted: Granted,
 }
 
 impl std::fmt::Debug for Membership {
@@ -90,7 +92,7 @@ impl Membership {
         roles.retain(|role, _| !withheld.contains(role));
         possible_roles.retain(|role| !withheld.contains(role));
         let (acls, host, deciding) = (acls.clone(), host.to_owned(), Mutex::default());
-        Self { acls, groups, host, roles, possible_roles, deciding }
+        Self { acls, groups, host, roles, possible_roles, deciding, granted: Granted::default() }
     }
 
     /// Whether this was worked out for these ACLs.

@@ -4,6 +4,7 @@ pub mod authorizer;
 pub mod changes;
 pub mod cidr;
 pub mod filter;
+mod granted;
 pub mod groups;
 pub mod listener;
 pub mod opa;

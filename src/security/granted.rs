@@ -1,0 +1,80 @@
+//! The permissions that one login has used, so that each further produce or fetch needs no search through the ACLs.
+//!
+//! It belongs to a [`Membership`](crate::groups::Membership), and so ends with any change of the ACLs or the groups.
+//! Entries are never replaced, so reading takes no lock. An action that finds no room is searched for each time.
+
+use std::sync::OnceLock;
+
+use crate::authorizer::Action;
+use crate::vocabulary::{Operation, ResourceType};
+use vltava_protocol::acl::Acl;
+
+const SLOTS: usize = 64;
+/// How many slots an action may use.
+const PROBES: usize = 4;
+/// Every topic's name fits, also behind a tag.
+const NAME_BYTES_MAX: usize = 320;
+
+struct Entry {
+    kind: (Operation, ResourceType),
+    name: Box<str>,
+    acl: Acl,
+}
+
+type Slot = OnceLock<Box<Entry>>;
+
+/// The ACLs that have allowed frequent actions.
+#[derive(Default)]
+pub(crate) struct Granted(OnceLock<Box<[Slot]>>);
+
+/// The slots for an action. None for the rare ones: a list of all topics would take all room.
+fn places(action: Action<'_>) -> Option<impl Iterator<Item = usize> + use<>> {
+    use Operation::{ClusterAction, Read, Write};
+    let is_frequent = matches!(action.operation, Read | Write | ClusterAction);
+    (is_frequent && action.name.len() <= NAME_BYTES_MAX).then(|| {
+        let add = |hash: usize, byte: u8| hash.wrapping_mul(31).wrapping_add(byte.into());
+        let first = action.name.bytes().fold(0, add) % SLOTS;
+        (first..first + PROBES).map(|at| at % SLOTS)
+    })
+}
+
+impl Granted {
+    pub(crate) fn get(&self, action: Action<'_>) -> Option<&Acl> {
+        let (slots, kind) = (self.0.get()?, (action.operation, action.resource_type));
+        let mut entries = places(action)?.map_while(|at| slots[at].get());
+        entries.find(|entry| entry.kind == kind && &*entry.name == action.name).map(|it| &it.acl)
+    }
+
+    pub(crate) fn add(&self, action: Action<'_>, acl: &Acl) {
+        let Some(places) = places(action) else { return };
+        let slots = self.0.get_or_init(|| (0..SLOTS).map(|_| Slot::new()).collect());
+        if let Some(free) = places.map(|at| &slots[at]).find(|slot| slot.get().is_none()) {
+            let kind = (action.operation, action.resource_type);
+            free.get_or_init(|| {
+                Box::new(Entry { kind, name: action.name.into(), acl: acl.clone() })
+            });
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_entry_answers_only_for_its_own_action() {
+        let (granted, names) =
+            (Granted::default(), Vec::from_iter((0..500).map(|n| format!("t{n}"))));
+        let mut found = 0;
+        for name in &names {
+            let read =
+                Action { operation: Operation::Read, resource_type: ResourceType::Topic, name };
+            assert_eq!(granted.get(read), None);
+            granted.add(read, &Acl { resource_name: name.clone(), ..Acl::default() });
+            found += usize::from(granted.get(read).is_some_and(|acl| acl.resource_name == *name));
+            assert_eq!(granted.get(Action { operation: Operation::Write, ..read }), None);
+            assert_eq!(granted.get(Action { resource_type: ResourceType::Group, ..read }), None);
+        }
+        assert!((SLOTS / 2..=SLOTS).contains(&found), "{found}");
+    }
+}
