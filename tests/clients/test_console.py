@@ -433,7 +433,7 @@ def test_a_role_is_made_and_the_permissions_of_its_members_are_explained(tmp_pat
         browser.shows("Group:/staff")
         browser.find("Role:reader", By.LINK_TEXT).click()
         submit("Add a preset", "Add", patternType="Prefixed", Topic="pay.")
-        browser.shows("Topic pay.…: Read, Describe", "dialog")
+        browser.shows("Topic pay. (prefix): Read, Describe", "dialog")
         browser.button("Add", "dialog").click()
         browser.shows("Describe", "[aria-label='ACLs of Role:reader']")
         browser.open("security/groups")
@@ -441,7 +441,7 @@ def test_a_role_is_made_and_the_permissions_of_its_members_are_explained(tmp_pat
 
         browser.open(f"security/permissions/User:ann?groups={quote(f'/staff,{MARKUP}')}")
         assert "Role:reader (through Group:/staff)" in browser.text()
-        assert "Topic pay.…\tRead, Describe\tnone" in browser.text()
+        assert "Topic pay. (prefix)\tRead, Describe\tnone" in browser.text()
         assert "Topic pay.secret\tDescribe\tRead" in browser.text()
         browser.find("[name=resourceType]").send_keys("Topic")
         browser.find("[name=name]").send_keys("pay.in", Keys.ENTER)

@@ -28,7 +28,7 @@ export function principalLink(principal) {
 
 /** @param {{ name: string, patternType: string }} pattern */
 export function patternName({ name, patternType }) {
-  return name + (patternType === "Prefixed" ? "…" : "");
+  return name + (patternType === "Prefixed" ? " (prefix)" : "");
 }
 
 /** @param {Acl} acl */

@@ -21,10 +21,10 @@ function operations(resource) {
   /** @type {Column<Verdict>[]} */
   const columns = [
     { title: "Operation", value: (one) => one.operation },
-    { title: "Decision", value: (one) => String(one.isAllowed), show: (one) => h("span", { class: one.isAllowed ? "good" : "bad" }, one.isAllowed ? "allowed" : "denied") },
+    { title: "Decision", value: (one) => (one.isAllowed ? "allowed" : `denied ${one.hasAcl ? 1 : 2}`), show: (one) => h("span", { class: one.isAllowed ? "good" : "bad" }, one.isAllowed ? "allowed" : "denied") },
     { title: "Rule", value: reason },
   ];
-  return panel(`${resource.resourceType} ${resource.name}`, table({ label: "operations", columns, rows: resource.decisions }));
+  return panel(`${resource.resourceType} ${resource.name}`, table({ label: "operations", columns, rows: resource.decisions, sort: 1 }));
 }
 
 /** @param {Answers["permissions"]} answer */
@@ -53,9 +53,10 @@ function resources({ resources, isCut, allowsEveryone }) {
     column("Denied by an ACL", false),
     { title: "Through", value: through },
   ];
-  return panel("Resources", table({ label: "permissions", columns, rows: resources, empty: "No ACL applies." }),
+  const rows = resources.filter((row) => row.decisions.some((one) => one.hasAcl));
+  return panel("Resources", table({ label: "permissions", columns, rows, empty: "No ACL applies." }),
     isCut && h("p", { class: "warn" }, "There are more resources than this list has. Ask for one by its name."),
-    h("p", { class: "faint" }, "A row with * or … holds for names without a row of their own. ",
+    h("p", { class: "faint" }, "A row for * or a prefix holds for names without a row of their own. ",
       allowsEveryone ? "Resources without any ACL are open to everybody." : "Everything else is denied."));
 }
 
@@ -108,8 +109,8 @@ export async function permissions(principal) {
   }
   const form = h("form", { class: "fields row", onsubmit: send },
     field("principal", "User, group or role", "User:alice"),
-    field("groups", "Groups of its token or certificate", "with commas"),
-    field("host", "From the host", "any"),
+    field("groups", "Groups of its login", "from a token, with commas"),
+    field("host", "From the host", "an IP address"),
     h("label", {}, "Resource", h("select", { name: "resourceType", value: asked.resourceType }, kinds)),
     field("name", "Name of the resource", ""),
     h("button", { class: "main" }, "Show"));
