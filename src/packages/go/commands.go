@@ -15,7 +15,7 @@ type Node struct {
 	Address string
 	State   string // "running", "paused" or "down"
 	PID     int    // 0 while it is down
-	Log     string // the path of its log file
+	Log     string // the path of its log file, or empty with the option Log
 }
 
 // A Rule says how requests fail, by exactly one of its first four fields. The others narrow it, unless they are zero.

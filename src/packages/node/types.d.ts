@@ -20,8 +20,8 @@ export interface Node {
   address: string;
   state: "running" | "paused" | "down";
   pid: number | null;
-  /** The path of the node's log file. */
-  log: string;
+  /** The path of the node's log file, unless the logs go to standard error. */
+  log: string | null;
 }
 
 /**

@@ -6,7 +6,6 @@ import (
 	"strconv"
 	"sync"
 	"testing"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 	"vltava/vltavatest"
@@ -27,8 +26,9 @@ func (a *account) book(amount int, offset int64) {
 }
 
 func bookNextPayment(t *testing.T, brokers []string, account *account, beforeFirstCommit func()) {
+	// With the default balancer, a lone member that gets its partition back would keep its position.
 	consumer := connect(t, brokers, kgo.ConsumerGroup("billing"), kgo.ConsumeTopics("payments"),
-		kgo.DisableAutoCommit(), kgo.BlockRebalanceOnPoll(), kgo.HeartbeatInterval(100*time.Millisecond))
+		kgo.DisableAutoCommit(), kgo.BlockRebalanceOnPoll(), kgo.Balancers(kgo.RangeBalancer()))
 	defer consumer.AllowRebalance()
 	var first sync.Once
 	for {

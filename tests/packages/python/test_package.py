@@ -57,6 +57,7 @@ def test_a_saved_state_starts_and_expires(vltava: Cluster, tmp_path: Path) -> No
             assert consumer.get_watermark_offsets(TopicPartition("orders", 0)) == (2, 2)
 
 
+@pytest.mark.vltava(log=True)
 def test_a_wrong_command_raises_and_closing_leaves_nothing(vltava: Cluster) -> None:
     with pytest.raises(VltavaError, match="lose"):
         vltava.fail("Produce")

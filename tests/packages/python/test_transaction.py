@@ -5,29 +5,30 @@ from collections.abc import Callable
 from confluent_kafka import KafkaException, Producer
 from vltava import Cluster
 
-from example_support import CAREFUL, read_all, send
+from example_support import CAREFUL, read_all
 
 
 def transfer(servers: str, after_first_write: Callable[[], None]) -> None:
     entries, written, hooks = ["debit", "credit"], 0, [after_first_write]
-    for _ in range(5):
+    for attempts_left in reversed(range(5)):
         producer = Producer({"bootstrap.servers": servers, "transactional.id": "transfer"})
         try:
             producer.init_transactions()
             producer.begin_transaction()
             for entry in entries[written:]:
-                send(producer, "ledger", entry)
+                producer.produce("ledger", entry)
+                producer.flush()
                 written += 1
                 if hooks:
                     hooks.pop()()
             producer.commit_transaction()
             return
-        except KafkaException as error:
-            failure = error
+        except KafkaException:
+            if not attempts_left:
+                raise
             # In a transaction an acknowledgement promises nothing: begin again with the first entry.
             if CAREFUL:
                 written = 0
-    raise failure
 
 
 def test_a_transfer_is_whole_after_a_crash(vltava: Cluster) -> None:

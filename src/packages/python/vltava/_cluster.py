@@ -25,13 +25,13 @@ class VltavaError(Exception):
 
 @dataclass(frozen=True)
 class Node:
-    """A node of the cluster. `pid` is None while it is down."""
+    """A node of the cluster. `pid` is None while it is down, and `log` if the logs go to standard error."""
 
     id: int
     address: str
     state: Literal["running", "paused", "down"]
     pid: int | None
-    log: Path
+    log: Path | None
 
 
 @dataclass(frozen=True)
@@ -107,8 +107,10 @@ class Cluster:
 
     def nodes(self) -> list[Node]:
         """The nodes as they are now. Their ids begin at 1."""
-        found = self.command("nodes")["nodes"]
-        return [Node(one["id"], one["address"], one["state"], one["pid"], Path(one["log"])) for one in found]
+        return [
+            Node(one["id"], one["address"], one["state"], one["pid"], one["log"] and Path(one["log"]))
+            for one in self.command("nodes")["nodes"]
+        ]
 
     def kill(self, node: int) -> None:
         """Ends a node as a crash does."""

@@ -23,5 +23,5 @@ def vltava(request: pytest.FixtureRequest) -> Iterator[Cluster]:
         # The logs are about to be removed. pytest shows these sections if the test has failed.
         with contextlib.suppress(VltavaError, OSError):
             for node in cluster.nodes():
-                lines = node.log.read_text(errors="replace").splitlines()[-LOG_LINES:]
+                lines = node.log.read_text(errors="replace").splitlines()[-LOG_LINES:] if node.log else []
                 request.node.add_report_section("teardown", f"log of node {node.id}", "\n".join(lines))
