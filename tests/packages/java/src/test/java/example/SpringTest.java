@@ -1,6 +1,7 @@
 package example;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.LinkedBlockingQueue;
@@ -38,6 +39,7 @@ class SpringTest {
 
     @Test
     void theListenerGetsAnOrder() throws Exception {
+        assertTrue(broker.getBrokersAsString().matches("localhost:\\d+"));
         template.send("orders", "tea");
         assertEquals("tea", shop.orders.take());
     }

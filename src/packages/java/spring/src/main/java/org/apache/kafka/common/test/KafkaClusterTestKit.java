@@ -70,9 +70,9 @@ public final class KafkaClusterTestKit implements AutoCloseable {
     public void waitForReadyBrokers() {
     }
 
-    /** {@return the addresses of the nodes} */
+    /** {@return the addresses of the nodes, with the host name that Kafka's class gives} */
     public String bootstrapServers() {
-        return vltava().bootstrapServers();
+        return vltava().bootstrapServers().replace("127.0.0.1", "localhost");
     }
 
     /** {@return the settings with which a client finds the cluster} */
