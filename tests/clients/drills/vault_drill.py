@@ -39,6 +39,9 @@ class Load:
         self.acknowledged, self.received, self.errors = list[bytes](), list[bytes](), list[KafkaError]()
         self.outputs = {name: directory / f"{name}.json" for name in ("Producer", "Consumer")}
         own = {"Producer": ["--throughput", "20", "--acks", "-1"], "Consumer": ["--group-id", "java", "--verbose"]}
+        # The tool switches the usual retries off.
+        (directory / "retrying").write_text("retries=2147483647\nenable.idempotence=true\n")
+        own["Producer"] += ["--command-config", str(directory / "retrying")]
         self.java = dict[str, subprocess.Popen[bytes]]()
         for name, options in own.items():
             where = ["--bootstrap-server", nodes.address, "--topic", self.of_java.name]
