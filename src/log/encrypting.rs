@@ -53,6 +53,14 @@ impl Place {
     }
 }
 
+impl PartitionView {
+    /// Whether Vault has not given this master key to the node.
+    pub fn awaits_master_key(&self, master: &str) -> bool {
+        let segments = self.segments();
+        segments.last().is_some_and(|segment| segment.place().data_keys.is_unavailable(master))
+    }
+}
+
 impl Log {
     /// The master key for new records.
     fn master(&self) -> Option<&Arc<str>> {

@@ -234,8 +234,14 @@ async fn originals(
         return none_up_to(letters.given_up.last().map(|some| some.last));
     };
     loop {
+        let lacked_key = awaits_master_key(&replica);
         if let Some(originals) = read(context, &replica, letters, from).await {
             return originals;
+        }
+        // The whole topic waits for its key, so this holds up nobody, and needs no limit.
+        if replica.leads() && (lacked_key || awaits_master_key(&replica)) {
+            tokio::time::sleep(BACKOFF.delay()).await;
+            continue;
         }
         let is_there = replica.open_view().is_some_and(|view| from >= view.log_start_offset());
         let is_masked = masks::settings_of(&context.image.load(), &letters.name.topic).is_some();
@@ -250,6 +256,12 @@ async fn originals(
         );
     }
     none_up_to(letters.next(from).map(|some| some.last))
+}
+
+/// Whether Vault has not given the topic's master key.
+fn awaits_master_key(replica: &Replica) -> bool {
+    let master = replica.settings().log.encryption_key.clone();
+    replica.open_view().zip(master).is_some_and(|(view, master)| view.awaits_master_key(&master))
 }
 
 /// One attempt to read the original records.

@@ -257,7 +257,7 @@ def test_a_start_without_vault_leaves_only_its_topics_offline(
 def test_a_follower_without_its_key_stays_out_of_the_in_sync_set(
     vault: Vault, keys: Path, cluster_with: Callable[..., Cluster]
 ) -> None:
-    cluster = cluster_with(approle(vault) | {"encryption.keys.location": keys}, 2)
+    cluster = cluster_with(approle(vault) | {"encryption.keys.location": keys, "replica.lag.time.max.ms": 3000}, 2)
     topic = cluster.create([2, 1], settings=ENCRYPTED).produce(0, 2)
     plain = cluster.create([2, 1], settings={}).produce(0, 2)
     vault.seal()
@@ -268,6 +268,8 @@ def test_a_follower_without_its_key_stays_out_of_the_in_sync_set(
     vault.unseal()
     topic.move([2, 1])
     assert topic.read() == values(0, 4)
+    vault.allow_decrypting(False)
+    until("an idle follower leaves with its key", lambda: topic.state()["isr_nodes"] == [2])
 
 
 def test_tools_wrap_keys_and_read_with_them(vault: Vault, tmp_path: Path, cluster_with: Callable[..., Cluster]) -> None:

@@ -2,6 +2,8 @@
 //!
 //! A key is dropped only if Vault refuses it. While Vault's decision is unknown, a key that is held stays in use.
 
+use ring::digest::{SHA256, digest};
+
 use super::key_file::{Key, parse_key};
 use vltava_config::vault::Failure;
 
@@ -41,8 +43,8 @@ impl WrappedKey {
 pub(super) struct Held {
     pub(super) state: WrappedKey,
     pub(super) key: Option<Key>,
-    /// Whether `key` is Vault's answer for this text, and not left from an earlier line of the same name.
-    is_proven: bool,
+    /// The digest of Vault's first key for this text. It outlasts a refusal: records under another key would be lost.
+    first: Option<Vec<u8>>,
 }
 
 impl Held {
@@ -51,7 +53,7 @@ impl Held {
     pub(super) fn new(name: &str, text: &str, key: Option<Key>) -> Self {
         let (name, text) = (name.to_owned(), text.to_owned());
         let state = WrappedKey { name, text, is_held: key.is_some(), is_new: true, problem: None };
-        Self { state, key, is_proven: false }
+        Self { state, key, first: None }
     }
 
     /// Applies Vault's answer.
@@ -62,16 +64,17 @@ impl Held {
             let key = key.or_else(|| parse_key(std::str::from_utf8(&bytes).ok()?));
             key.ok_or_else(|| Failure::Unknown("Vault's answer is no key of 32 bytes".to_owned()))
         };
+        let digest_of = |key: &Key| digest(&SHA256, key).as_ref().to_vec();
         self.state.problem = match answer.and_then(key_in) {
-            Ok(key) if self.is_proven && self.key != Some(key) => {
+            Ok(key) if self.first.as_ref().is_some_and(|first| *first != digest_of(&key)) => {
                 Some("Vault has answered with another key than before".to_owned())
             }
             Ok(key) => {
-                (self.key, self.is_proven) = (Some(key), true);
+                (self.key, self.first) = (Some(key), Some(digest_of(&key)));
                 None
             }
             Err(Failure::Refused(why)) => {
-                (self.key, self.is_proven) = (None, false);
+                self.key = None;
                 Some(why)
             }
             Err(Failure::Unknown(why)) => Some(why),

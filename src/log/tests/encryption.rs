@@ -402,6 +402,7 @@ fn a_key_that_vault_does_not_give_is_never_damage() {
         assert_eq!(count(&log, 0), 4);
     }
     answer(Err(Failure::Refused("withdrawn".to_owned())));
+    answer(Ok(vec![9; 32]));
     assert_eq!(append(&mut log, secret(b"a")).unwrap_err().code, ErrorCode::KafkaStorageError);
     // Recovery and the maintenance of data keys remove nothing meanwhile.
     log.abandon();

@@ -150,7 +150,7 @@ impl Fetching {
             ),
             working: JoinSet::new(),
             reported: 0,
-            log_failures: spec.table.log_failures(),
+            log_failures: log_failures(&spec),
             spec: Rc::new(spec),
             counts,
         }
@@ -174,7 +174,7 @@ impl Fetching {
                 self.machine.assign(&target.partitions, self.now());
             }
             // Check for log failures before each fetch, because a fetch tells the leader where the logs end.
-            let failures = self.spec.table.log_failures();
+            let failures = log_failures(&self.spec);
             if std::mem::replace(&mut self.log_failures, failures) != failures {
                 self.machine.locate_all(self.now());
             }
@@ -344,6 +344,11 @@ async fn work(spec: Rc<FetcherSpec>, counts: Arc<FetcherCounts>, job: Job) -> Do
         _ => 0,
     };
     Done::Job { id, epoch, result, pause }
+}
+
+/// A number that grows whenever a log may have become unusable: it has failed, or the master keys have changed.
+fn log_failures(spec: &FetcherSpec) -> u64 {
+    spec.table.log_failures() + spec.logs.master_keys().changes()
 }
 
 /// Whether Vault has not given the topic's master key. Such a replica must not fetch: in an idle partition it would
