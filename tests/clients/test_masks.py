@@ -1,5 +1,6 @@
 """Masked fields: a planted secret is in no byte that a reader without the right receives, on any path."""
 
+import base64
 import json
 import re
 import signal
@@ -134,7 +135,7 @@ def test_a_schema_from_a_moment_ago_is_known_on_another_broker(site: MaskedSite)
     for number in range(10):
         schema_id = site.add_schema("fresh-value", TAGGED | {"doc": str(number)})
         site.put("fresh", [person(schema_id, number)], producer)
-        assert person(schema_id, number, "") in site.fetch_as("bob", "fresh", number, broker=2)["records"]
+        assert person(schema_id, number, "") in site.batches_as("bob", "fresh", number + 1, broker=2)
 
 
 def test_share_groups_and_their_dead_letters_are_masked(site: MaskedSite) -> None:
@@ -163,20 +164,22 @@ def test_share_groups_and_their_dead_letters_are_masked(site: MaskedSite) -> Non
 
 
 def test_rest_and_the_console_show_and_find_only_with_the_right(site: MaskedSite) -> None:
-    site.put("pages", people(site.masked("pages"), 1))
+    site.put("pages", people(schema_id := site.masked("pages"), 1))
     for user, ssn in (("bob", ""), ("ann", SECRET)):
-        web, found = site.web_as(user), list[Any]()
+        web = site.web_as(user)
         made = {"name": "one", "format": "avro", "auto.offset.reset": "earliest"}
         instance = web.ok("POST", f"/consumers/rest-{user}", made)["base_uri"]
         web.ok("POST", f"{instance}/subscription", {"topics": ["pages"]})
-        while not found:
-            found = web.call("GET", f"{instance}/records", Accept="application/vnd.kafka.avro.v2+json").body
+        for _ in range(60):
+            if found := web.call("GET", f"{instance}/records", Accept="application/vnd.kafka.avro.v2+json").body:
+                break
         assert found[0]["value"] == {"name": "person 0", "ssn": ssn}
         console = Console(site.console.port).log_in(user=user, password=user)
         for search in ({}, {"find": SECRET}, {"find": SECRET, "field": "ssn"}):
             records = console.ask("messages", topic="pages", **{"from": "oldest"}, **search).body["records"]
             assert len(records) == int(bool(ssn) or not search)
-            assert (SECRET in json.dumps(records)) == bool(ssn)
+            assert all(base64.b64decode(one["value"]["data"]) == person(schema_id, 0, ssn) for one in records)
+            assert ssn or SECRET not in json.dumps(records)
 
 
 def test_only_an_acl_of_tags_gives_the_right(site: MaskedSite) -> None:
@@ -191,7 +194,8 @@ def test_only_an_acl_of_tags_gives_the_right(site: MaskedSite) -> None:
     change("--add", "--topic=/tag", "--resource-pattern-type=prefixed")
     change("--add", "--topic=/tags/PCI/rights")
     assert not sees()
-    assert "begins with /tags/ shows" in site.run("why", "acl", "User:bob", "Read", "tag:PII/rights")
+    with pytest.raises(Refused, match="begins with /tags/ shows"):
+        site.run("why", "acl", "User:bob", "Read", "tag:PII/rights")
     change("--add", "--topic=/tags/PII/rights")
     until("the right counts", sees)
     change("--remove", "--topic=/tags/PII/rights")
