@@ -106,7 +106,7 @@ pub(super) fn behind(header: &BatchHeader) -> Offset {
 pub(super) enum BatchComparison {
     Same,
     Different,
-    /// Compaction has left no record that both batches have.
+    /// Compaction has left no record that both batches have, or they are too large to unpack.
     Unknown,
 }
 
@@ -133,14 +133,15 @@ pub(super) fn likeness(ours: &Batch<'_>, theirs: &Batch<'_>) -> BatchComparison 
     if lasting(one) != lasting(other) {
         return BatchComparison::Different;
     }
-    let both = digests(ours).ok().zip(digests(theirs).ok());
-    let has_masked = both.as_ref().is_some_and(|(ours, theirs)| {
-        ours.values().chain(theirs.values()).any(|digest| digest.value.is_none())
+    let both = (digests(ours), digests(theirs));
+    let may_be_masked = [&both.0, &both.1].into_iter().any(|side| match side {
+        Ok(all) => all.values().any(|digest| digest.value.is_none()),
+        Err(error) => matches!(error, RecordsError::TooMuch(_)),
     });
-    if is_untouched(one) && is_untouched(other) && !has_masked {
+    if is_untouched(one) && is_untouched(other) && !may_be_masked {
         return BatchComparison::Different;
     }
-    let Some((ours, theirs)) = both else { return BatchComparison::Unknown };
+    let (Ok(ours), Ok(theirs)) = both else { return BatchComparison::Unknown };
     let common: Vec<_> =
         ours.iter().filter_map(|(at, it)| Some(theirs.get(at)?.matches(it))).collect();
     match (common.is_empty(), common.contains(&false)) {
@@ -184,7 +185,7 @@ fn digests(batch: &Batch<'_>) -> Result<BTreeMap<Offset, Digest>, RecordsError> 
 mod tests {
     use super::*;
     use vltava_protocol::types::LeaderEpoch;
-    use vltava_protocol::wire::records::BatchBuilder;
+    use vltava_protocol::wire::records::{BatchBuilder, RecordHeader};
 
     const AT: Point = Point { offset: 10, epoch: 5 };
 
@@ -235,6 +236,22 @@ mod tests {
         assert_eq!(with(compacted(b"b", &[12])), BatchComparison::Unknown);
         assert_eq!(with(batch(11, 5)), BatchComparison::Different);
         assert_eq!(with(batch(13, 5)), BatchComparison::Unknown);
+    }
+
+    #[test]
+    fn a_masked_batch_is_the_same_as_its_original() {
+        let ours = compacted(b"a", &[10, 11, 12]);
+        let ours = Batch::parse(&ours).unwrap().unwrap();
+        let masked = |key: &[u8]| {
+            let mark = RecordHeader { key: MASKED.as_bytes(), value: None };
+            let mut theirs = BatchBuilder::new().base_offset(10);
+            for time in 0..3 {
+                theirs.append_with_headers(time, Some(key), Some(b""), [mark].into_iter());
+            }
+            likeness(&ours, &Batch::parse(&theirs.build()).unwrap().unwrap())
+        };
+        assert_eq!(masked(b"k"), BatchComparison::Same);
+        assert_eq!(masked(b"other"), BatchComparison::Different);
     }
 
     #[test]

@@ -166,7 +166,9 @@ async fn queue(context: &Context, letters: &DeadLetters) -> Result<Queue, ErrorC
     let topic = group_setting(&image, letters, DEAD_LETTER_TOPIC).unwrap_or_default().to_owned();
     let config = context.config.load_full();
     let prefix = config.dead_letter_topic_name_prefix();
-    if topic.is_empty() || topic.starts_with("__") || !topic.starts_with(prefix) {
+    // The broker writes with its own rights, and records in the schemas topic can remove masked tags.
+    let is_internal = topic.starts_with("__") || topic == config.schema_registry_topic();
+    if topic.is_empty() || is_internal || !topic.starts_with(prefix) {
         return Err(ErrorCode::InvalidConfig);
     }
     if let Some(found) = find(&image, letters, &topic, &config)? {

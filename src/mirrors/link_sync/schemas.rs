@@ -89,7 +89,7 @@ impl Reading {
     }
 }
 
-/// The subjects of the source that have versions which this cluster lacks, or has with another meaning.
+/// The subjects of the source that have not arrived completely, with all that they refer to.
 pub(crate) async fn incomplete_subjects(
     context: &Arc<Context>,
     link: &Link,
@@ -103,8 +103,7 @@ pub(crate) async fn incomplete_subjects(
         _ => {}
     }
     let ours = Registry::of(context.clone()).state().await.ok_or(UNREADABLE)?;
-    let lacking = reading.state.copies_for(&ours).filter(|(_, step)| !matches!(step, Ok(None)));
-    Ok(lacking.map(|(subject, _)| subject.to_owned()).collect())
+    Ok(reading.state.incomplete_in(&ours))
 }
 
 fn topic_of(link: &Link) -> &str {

@@ -1,6 +1,7 @@
 //! Versions from another registry, for the schema sync of a cluster mirror: which are missing, and the route that
 //! stores one with its id and its number. It works in every mode, so that a read-only registry can follow its source.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde_json::{Value, json};
@@ -73,6 +74,26 @@ impl State {
         let aliases =
             self.aliases().filter(|(name, to)| names::context_of(name) != names::context_of(to));
         versions.chain(aliases.map(move |(name, to)| (name, copy_alias(other, name, &to))))
+    }
+
+    /// The subjects with versions that `other` lacks or has with another meaning, and all that refer to them: any
+    /// version of a referenced subject can add a tag.
+    pub fn incomplete_in(&self, other: &Self) -> BTreeSet<String> {
+        let mut referrers: BTreeMap<String, Vec<String>> = BTreeMap::new();
+        for version in self.all() {
+            for reference in &version.content.references {
+                let used = reference.subject_from(&version.subject);
+                referrers.entry(used).or_default().push(version.subject.to_string());
+            }
+        }
+        let lacking = self.copies_for(other).filter(|(_, step)| !matches!(step, Ok(None)));
+        let mut open: Vec<String> = lacking.map(|(subject, _)| subject.to_owned()).collect();
+        let mut found = BTreeSet::new();
+        while let Some(subject) = open.pop() {
+            open.extend(referrers.remove(&subject).unwrap_or_default());
+            found.insert(subject);
+        }
+        found
     }
 
     fn copy_for(&self, other: &Self, version: &Version) -> Result<Option<Request>, String> {

@@ -30,6 +30,18 @@ fn copies_keep_their_ids_and_replace_nothing() {
 }
 
 #[test]
+fn a_subject_is_incomplete_while_one_that_it_refers_to_is() {
+    let mut source = Registry::default();
+    source.register("b", &record("b", &["a"]));
+    source.register("a", &referring("a", "b"));
+    source.register("other", &record("other", &["a"]));
+    let here = source.state.clone();
+    assert!(source.state.incomplete_in(&here).is_empty());
+    source.register("b", &record("b", &[]));
+    assert_eq!(Vec::from_iter(source.state.incomplete_in(&here)), ["a", "b"]);
+}
+
+#[test]
 fn a_copy_takes_no_guid_of_another_schema() {
     let mut here = Registry::default();
     let copy = |id: i32, schema: &str| {
