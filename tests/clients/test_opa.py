@@ -124,7 +124,12 @@ def test_the_input_is_that_of_the_plug_in_and_equal_questions_share_a_request(st
 
     # Kafka's brokers check a change of their own settings before they forward it.
     alice.ask("IncrementalAlterConfigs", 1, {"resources": [{"resource_type": 4, "resource_name": "1"}]})
-    assert opa.inputs()[-1]["requestContext"]["listenerName"] == "USERS"
+
+    def listeners() -> list[str]:
+        asked = [one for one in opa.inputs() if one["action"]["operation"] == "ALTER_CONFIGS"]
+        return sorted(one["requestContext"]["listenerName"] for one in asked)
+
+    until("both listeners are asked about", lambda: listeners() == ["CONTROLLER", "USERS"])
 
     before, connections = len(opa.inputs()), [connect(node.port, "alice") for _ in range(20)]
     opa.hang()

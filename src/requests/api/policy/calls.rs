@@ -8,7 +8,6 @@ use crate::api::context::Call;
 use crate::api::decision::Decision;
 use crate::api::permissions::{AuditLevel, Permission};
 use crate::api::time_slice::TimeSlice;
-use vltava_config::Config;
 use vltava_protocol::types::host_port;
 use vltava_protocol::wire::api_key::ApiKey;
 use vltava_security::authorizer::Rule;
@@ -35,16 +34,18 @@ fn question<'a>(permission: &Permission, name: Option<&'a str>, references: usiz
 }
 
 impl Call {
-    /// The controller's listener, if Kafka would check this request there and not on this broker's listener.
-    fn controller_listener(&self, config: &Config, question: &Question<'_>) -> Option<String> {
-        // Kafka's broker checks these two itself, before it forwards the request.
-        let is_checked_here = matches!(
+    /// Whether Kafka would check this request on the controller's listener, and not on this broker's.
+    fn is_forwarded(&self) -> bool {
+        self.api.is_forwardable() && !self.session.is_controllers()
+    }
+
+    /// Whether Kafka's broker also asks on the client's listener, before it forwards the request.
+    fn is_asked_twice(&self, question: &Question<'_>) -> bool {
+        let is_asked_early = matches!(
             (question.operation, question.resource_type),
             (Operation::AlterConfigs, ResourceType::Cluster) | (Operation::CreateTokens, _)
-        ) && self.api != ApiKey::AlterClientQuotas;
-        let is_forwarded =
-            self.api.is_forwardable() && !self.session.is_controllers() && !is_checked_here;
-        is_forwarded.then(|| config.controller_listener_name())
+        );
+        is_asked_early && self.api != ApiKey::AlterClientQuotas && self.is_forwarded()
     }
 
     /// The listener that the policy sees.
@@ -55,17 +56,18 @@ impl Call {
         }
     }
 
-    fn policy_key(&self, policy: &Policy, question: &Question<'_>) -> Key {
+    fn policy_key(&self, policy: &Policy, question: &Question<'_>, is_forwarded: bool) -> Key {
         let login = self.session.authentication.login_key(policy);
-        let controllers = self.controller_listener(&self.context.config.load(), question);
+        let controllers =
+            is_forwarded.then(|| self.context.config.load().controller_listener_name());
         let listener = self.shown_listener(controllers.as_deref());
         let client_id = self.client_id.as_deref().unwrap_or_default();
         policy.key(login, [self.session.host.as_str(), listener, client_id], question)
     }
 
-    fn policy_input(&self, question: &Question<'_>) -> String {
+    fn policy_input(&self, question: &Question<'_>, is_forwarded: bool) -> String {
         let (session, config) = (&self.session, self.context.config.load());
-        let controllers = self.controller_listener(&config, question);
+        let controllers = is_forwarded.then(|| config.controller_listener_name());
         let listener = self.shown_listener(controllers.as_deref());
         let protocol = config.security_protocol(listener).filter(|_| !session.is_on_behalf);
         let own = config.listeners().iter().find(|one| *one.name == *session.listener);
@@ -101,7 +103,20 @@ impl Call {
         if self.is_super_user() {
             return Decision::Known(Some(Rule::SuperUser));
         }
-        policy.ask(self.policy_key(policy, question), question, || self.policy_input(question))
+        let ask_as = |is_forwarded: bool| {
+            let key = self.policy_key(policy, question, is_forwarded);
+            policy.ask(key, question, || self.policy_input(question, is_forwarded))
+        };
+        if !self.is_asked_twice(question) {
+            return ask_as(self.is_forwarded());
+        }
+        let (first, second) = (ask_as(false), ask_as(true));
+        Decision::Asked(Box::pin(async move {
+            match first.await {
+                Some(rule) if rule.is_allowed() => second.await,
+                other => other,
+            }
+        }))
     }
 
     /// The rule that decides. If it is unknown this never returns, and the request ends by closing the connection.
@@ -143,7 +158,8 @@ impl Call {
     pub(in crate::api) fn may_now(&self, permission: &Permission, name: &str) -> Option<bool> {
         let Some(policy) = &self.context.policy else { return self.may(permission, name).known() };
         let question = question(permission, Some(name), 1);
-        let (key, now) = (self.policy_key(policy, &question), policy.clock.monotonic());
+        let (key, now) =
+            (self.policy_key(policy, &question, self.is_forwarded()), policy.clock.monotonic());
         let recent = policy.state.lock().cache.recent(key, now).map(Rule::Policy);
         let rule = self.ask(policy, &question).known().flatten().or(recent)?;
         policy.count(Some(rule));
