@@ -16,8 +16,8 @@ use vltava_schemas::masking::{Plan, Scratch};
 
 /// How many schemas a masker remembers, of keys and of values.
 const KNOWN_MAX: usize = 64;
-/// A key with a higher id that is not registered is taken for binary data, not for a very new schema.
-const LIKELY_ID_MAX: i32 = 1 << 24;
+/// How many schemas may have been registered since a state was read.
+const NEW_IDS_MAX: i32 = 1_000;
 
 /// A topic as one reader sees it.
 #[derive(Clone, Copy)]
@@ -106,6 +106,10 @@ impl<'a> Masker<'a> {
             self.note("it names no schema");
             return Masked::Emptied;
         };
+        if header.is_some() && self.has_own_prefix(data) {
+            self.note("it has a schema id in a header, and one in front");
+            return Masked::Emptied;
+        }
         let at = self.values.position(bytes).or_else(|| self.learn_value(&frame, bytes));
         let Some(plan) = at.and_then(|at| self.values.0[at].1.as_ref()) else {
             return Masked::Emptied;
@@ -118,6 +122,30 @@ impl<'a> Masker<'a> {
                 Masked::Emptied
             }
         }
+    }
+
+    /// Whether a value begins with an id of its subject. A header may have been copied from another record, and a
+    /// prefix that is read as fields would move hidden bytes into others.
+    fn has_own_prefix(&self, data: &[u8]) -> bool {
+        frame(None, data).is_some_and(|prefix| {
+            !self.holders(&prefix).is_empty() && self.version(&prefix, false).0.is_ok()
+        })
+    }
+
+    fn holders(&self, frame: &Frame<'_>) -> &'a [Arc<Version>] {
+        let state = self.state;
+        match frame.id {
+            SchemaId::Id(id) => state.with_id(id),
+            SchemaId::Guid(guid) => state.with_guid(&guid),
+        }
+    }
+
+    /// Whether the unknown id in front of a key is that of a new schema, rather than binary data such as a hash.
+    fn may_be_new(&self, id: SchemaId) -> bool {
+        let id_max = self.state.highest_id(names::DEFAULT).saturating_add(NEW_IDS_MAX);
+        let subject = self.state.unaliased(format!("{}-key", self.topic.name));
+        matches!(id, SchemaId::Id(id) if (1..=id_max).contains(&id))
+            || self.state.has_subject(&subject, true)
     }
 
     fn learn_value(&mut self, frame: &Frame<'_>, bytes: &[u8]) -> Option<usize> {
@@ -151,13 +179,10 @@ impl<'a> Masker<'a> {
         let Some(frame) = frame(header, data) else { return self.is_key_subject_tagged() };
         // Many keys are numbers of 8 bytes, and most of these begin like a schema id.
         let may_be_number = header.is_none() && data.len() == 8;
-        let holders = match frame.id {
-            SchemaId::Id(id) => self.state.with_id(id),
-            SchemaId::Guid(guid) => self.state.with_guid(&guid),
-        };
+        let holders = self.holders(&frame);
         if holders.is_empty() {
-            let is_likely = !matches!(frame.id, SchemaId::Id(..=0 | LIKELY_ID_MAX..));
-            self.has_missed |= is_likely && !may_be_number;
+            let is_missed = header.is_some() || !may_be_number && self.may_be_new(frame.id);
+            self.has_missed |= is_missed;
             return self.is_key_subject_tagged();
         }
         if self.keys.position(bytes).or_else(|| self.foreign_keys.position(bytes)).is_none() {

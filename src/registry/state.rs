@@ -1,6 +1,6 @@
 //! The registry's state, built from the records of its topic. A clone is cheap, and later records do not change it.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use imbl::{OrdMap, OrdSet};
@@ -352,6 +352,23 @@ impl State {
             let alike = version.content.references.iter().filter(|it| it.subject.ends_with(bare));
             let meant = alike.filter(|it| it.subject_from(&version.subject) == subject);
             found.extend(meant.map(|reference| (version, reference.version)));
+        }
+        found
+    }
+
+    /// `subject`, and all subjects of which any version references it, at any depth.
+    pub(super) fn with_dependents<'a>(&'a self, subject: &'a str) -> BTreeSet<&'a str> {
+        let mut referrers: HashMap<String, Vec<&str>> = HashMap::new();
+        for version in self.all() {
+            for reference in &version.content.references {
+                let referenced = reference.subject_from(&version.subject);
+                referrers.entry(referenced).or_default().push(&*version.subject);
+            }
+        }
+        let (mut found, mut left) = (BTreeSet::new(), vec![subject]);
+        while let Some(next) = left.pop() {
+            found.insert(next);
+            left.extend(referrers.remove(next).unwrap_or_default());
         }
         found
     }

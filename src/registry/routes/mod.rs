@@ -216,10 +216,13 @@ impl Call<'_> {
         Err(Fault::denied(need, &of))
     }
 
-    /// Checks the permission for a change that could remove tags from `subject`, and so from its aliases.
+    /// Checks the permission for a change that could remove tags from `subject`, and so from the subjects that
+    /// reference it, and from the aliases of all these.
     fn need_unmask(&self, subject: &str) -> Result<(), Fault> {
-        let aliases = self.state.aliases().filter(|(_, to)| to == subject).map(|(name, _)| name);
-        if aliases.chain([subject]).all(|name| self.rights.may_unmask(names::split(name).1)) {
+        let subjects = self.state.with_dependents(subject);
+        let aliases = self.state.aliases().filter(|(_, to)| subjects.contains(to.as_str()));
+        let mut affected = aliases.map(|(name, _)| name).chain(subjects.iter().copied());
+        if affected.all(|name| self.rights.may_unmask(names::split(name).1)) {
             return Ok(());
         }
         let why = format!(

@@ -284,7 +284,13 @@ fn add(call: &mut Call<'_>, version: &Version) -> Result<(), Fault> {
                 old.number, old.id
             )));
         }
+        call.need_unmask(subject)?;
         deleting::keep_highest_id(call, context);
+    }
+    // The same id may come with other references, and the tags of these count too.
+    let is_other = |old: &Version| old.id == version.id && old.content != version.content;
+    if state.versions(subject).iter().any(|old| is_other(old)) {
+        call.need_unmask(subject)?;
     }
     if state.contexts().all(|known| known != context) {
         let value = json!({"tenant": "default", "context": context});

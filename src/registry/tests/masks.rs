@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::{Registry, and};
-use crate::{Masked, MaskedTopic, Masker, Masks, Strategy};
+use crate::{Masked, MaskedTopic, Masker, Masks, Need, Request, Rights, Setup, Strategy, answer};
 
 /// A registry without compatibility checks, and one cache for all its states.
 struct Rig {
@@ -20,8 +20,8 @@ impl Rig {
     }
 
     fn add(&mut self, subject: &str, body: &Value) -> u8 {
-        let answer = self.registry.register(subject, body);
-        answer["id"].as_u64().unwrap_or_else(|| panic!("{answer}")) as u8
+        let added = self.registry.register(subject, body);
+        added["id"].as_u64().unwrap_or_else(|| panic!("{added}")) as u8
     }
 
     fn with<T>(&self, work: impl FnOnce(&mut Masker<'_>) -> T) -> T {
@@ -229,6 +229,9 @@ fn a_value_needs_a_schema_of_its_own_subject() {
     let mut out = Vec::new();
     let masked = rig.with(|masker| masker.value(Some(&framed(own, b"")), b"\x02x", &mut out));
     assert_eq!((masked, out), (Masked::Changed, vec![0]));
+    let (header, both) = (framed(own, b""), framed(own, b"\x02x"));
+    let masked = rig.with(|masker| masker.value(Some(&header), &both, &mut Vec::new()));
+    assert_eq!(masked, Masked::Emptied);
     // Neither another strategy nor an alias lifts the tags of the topic's subject.
     rig.strategy = Strategy::Record;
     rig.gives(other, b"\x02x", b"\x00");
@@ -328,11 +331,52 @@ fn a_key_is_hidden_if_its_type_has_a_hidden_field() {
     let numbers = rig.with(|masker| {
         masker.key_is_hidden(None, &(7_u64 << 24).to_be_bytes()) || masker.has_missed()
     });
-    assert!(!numbers);
+    let hashes = rig.with(|masker| masker.key_is_hidden(None, &[1; 32]) || masker.has_missed());
+    assert!(!numbers && !hashes);
     rig.add("t-key", &body);
     assert!(!rig.hides_key(&framed(id, b"\x00\x08\x01")));
     for key in [&framed(id, b"\x02\x02")[..], &framed(id, b"\x00\x08"), &framed(99, b""), b"plain"]
     {
         assert!(rig.hides_key(key), "{key:?}");
+    }
+}
+
+/// All rights, except that to the tags of the topic.
+struct WithoutTags;
+
+impl Rights for WithoutTags {
+    fn may(&self, _: Need, _: Option<&str>) -> bool {
+        true
+    }
+
+    fn sees(&self, _: &str) -> bool {
+        true
+    }
+
+    fn may_unmask(&self, subject: &str) -> bool {
+        subject != "t-value"
+    }
+}
+
+#[test]
+fn only_a_user_with_the_tags_erases_or_replaces_a_version_that_counts() {
+    let mut rig = Rig::new();
+    rig.add("address", &avro(record("Address", &[text("street")])));
+    rig.add("address", &avro(record("Address", &[tagged(text("street"))])));
+    let body = avro(record("R", &[field("home", json!("Address"))]));
+    rig.add("t-value", &referring(body, "Address", "address"));
+    rig.registry.ask("DELETE /subjects/address/versions/2");
+    rig.registry.ask("DELETE /subjects/t-value/versions/1");
+    rig.registry.with("PUT /mode/t-value?force=true", &json!({"mode": "IMPORT"}));
+    let import = and(and(avro(json!("string")), "id", json!(50)), "version", json!(1));
+    for (method, target, body) in [
+        ("DELETE", "/subjects/address/versions/2?permanent=true", Value::Null),
+        ("POST", "/subjects/t-value/versions", import),
+    ] {
+        let setup = Setup { cluster_id: "c", level: "NONE", bytes_max: usize::MAX };
+        let request = Request::new(method, target, body.to_string().into_bytes());
+        let outcome = answer(&rig.registry.state, setup, &WithoutTags, &request);
+        let said = String::from_utf8_lossy(&outcome.answer.body).into_owned();
+        assert!(outcome.records.is_empty() && said.contains("uncover"), "{said}");
     }
 }
