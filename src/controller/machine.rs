@@ -226,7 +226,11 @@ impl Machine {
     ) -> Decision<ControllerReply> {
         use {ControllerReply as Reply, ControllerRequest as Request};
         let (version, visible_tags) = (context.version, context.visible_tags.as_slice());
-        let asker = configs::Asker { is_direct: context.is_direct, visible_tags };
+        let asker = configs::Asker {
+            is_direct: context.is_direct,
+            visible_tags,
+            may_sync_mirror: context.may_sync_mirror,
+        };
         let permits = Permits::new(context.mutations.as_deref(), now);
         match request {
             Request::CreateTopics(request) => {

@@ -76,8 +76,9 @@ impl Machine {
         if let Some(target) = &wanted.replicas {
             self.check_assignment(target, None)?;
             check_factor(partition, target, allows_factor)?;
-            check_reassignment(self.image(), &self.config, (&topic.name, index), target)?;
         }
+        let target = wanted.replicas.as_deref();
+        check_reassignment(self.image(), &self.config, (&topic.name, index), target)?;
         let mut change = self.change(topic, index, partition, |node| self.serves(node, partition));
         match &wanted.replicas {
             Some(target) => begin(&mut change, partition, target),

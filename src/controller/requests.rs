@@ -86,6 +86,8 @@ pub struct RequestContext {
     pub is_direct: bool,
     /// For a change of settings: the `/tags/TAG/TOPIC` that the caller may see, and so may remove.
     pub visible_tags: Vec<String>,
+    /// Whether the caller may give a mirrored topic the settings of its source, even against a rule for topics.
+    pub may_sync_mirror: bool,
 }
 
 /// The machine's decision: append and apply the records, and send the response once they are committed.

@@ -72,22 +72,27 @@ pub fn check_partition_count(image: &Image, config: &Config, name: &str, count: 
     refuse(name, broken)
 }
 
-/// Checks the reassignment of a partition to `target`. One that keeps the number of replicas always passes.
+/// Checks the reassignment of a partition to `target`, or without one its cancellation. One that keeps the number of
+/// replicas always passes, and so does a cancellation that lowers it.
 pub fn check_reassignment(
     image: &Image,
     config: &Config,
     (name, index): (&str, PartitionId),
-    target: &[NodeId],
+    target: Option<&[NodeId]>,
 ) -> Checked {
     let Some(topic) = image.topics.by_name(name) else { return Ok(()) };
-    let replicas = topic.partition(index).map_or(target.len(), replicas_of);
-    if replicas == target.len() {
+    let Some(partition) = topic.partition(index) else { return Ok(()) };
+    let replicas = replicas_of(partition);
+    // A cancellation keeps the replicas that an earlier, replaced reassignment has added.
+    let kept = partition.replicas.iter().filter(|id| !partition.adding_replicas.contains(id));
+    let count = target.map_or(kept.count().max(replicas), <[NodeId]>::len);
+    if replicas == count {
         return Ok(());
     }
     let Some(rules) = rules_for(config, name) else { return Ok(()) };
     let settings = &stored(image, ResourceType::TOPIC, name);
     let before = Topic { name, partitions: topic.partitions.len(), replicas, settings };
-    refuse(name, rules.newly_broken(&rules, before, Topic { replicas: target.len(), ..before }))
+    refuse(name, rules.newly_broken(&rules, before, Topic { replicas: count, ..before }))
 }
 
 fn changed<'a>(
@@ -103,12 +108,14 @@ fn changed<'a>(
     settings
 }
 
-/// Checks new values of the settings of one resource; none deletes a setting.
+/// Checks new values of the settings of one resource; none deletes a setting. `may_sync_mirror`: see
+/// [`crate::requests::RequestContext::may_sync_mirror`].
 pub(crate) fn check_settings(
     image: &Image,
     config: &Config,
     (kind, name): (ResourceType, &str),
     changes: &[(String, Option<String>)],
+    may_sync_mirror: bool,
 ) -> Checked {
     if kind == ResourceType::BROKER {
         return check_brokers(image, config, name, changes);
@@ -116,7 +123,7 @@ pub(crate) fn check_settings(
     let topic = image.topics.by_name(name).filter(|_| kind == ResourceType::TOPIC);
     let (Some(topic), Some(rules)) = (topic, rules_for(config, name)) else { return Ok(()) };
     // A mirror must follow its source: with a shorter retention, for example, it would lose records.
-    let is_mirrored = mirrors::is_mirrored(image, name);
+    let is_mirrored = may_sync_mirror && mirrors::is_mirrored(image, name);
     let followed = changes
         .iter()
         .filter(|(key, _)| is_mirrored && keys::is_marked(TOPIC, key, Mark::Mirrored));
@@ -125,6 +132,26 @@ pub(crate) fn check_settings(
     let broken = views(topic, &former)
         .find_map(|before| rules.newly_broken(&rules, before, Topic { settings, ..before }));
     refuse(name, broken)
+}
+
+/// Whether topics inherit this setting of brokers.
+fn is_inherited(setting: &str) -> bool {
+    TOPIC.iter().flat_map(|key| keys::topic_synonyms(key.name)).any(|it| it.name == setting)
+}
+
+/// Checks changes of brokers that come with those of other brokers or of topics. All are judged on the same state, so
+/// together they could break a rule that each one meets.
+pub(crate) fn check_beside_others(
+    config: &Config,
+    changes: &[(String, Option<String>)],
+) -> Checked {
+    match changes.iter().find(|(key, _)| is_inherited(key)) {
+        Some((key, _)) if TopicRules::of(config).is_some() => Err(ApiError::new(
+            ErrorCode::InvalidRequest,
+            format!("While there are rules for topics, {key} needs a request of its own."),
+        )),
+        _ => Ok(()),
+    }
 }
 
 /// Checks changes for one broker, or without a name for all: the rules among them, and the topics that inherit others.
@@ -138,9 +165,6 @@ fn check_brokers(
         topic_rules::validate(setting, text, !name.is_empty())
             .map_err(|why| ApiError::new(ErrorCode::InvalidRequest, why))?;
     }
-    let is_inherited = |setting: &str| {
-        TOPIC.iter().flat_map(|key| keys::topic_synonyms(key.name)).any(|it| it.name == setting)
-    };
     if !changes.iter().any(|(key, _)| is_inherited(key)) || TopicRules::of(config).is_none() {
         return Ok(());
     }

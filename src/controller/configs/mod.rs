@@ -16,6 +16,7 @@ use crate::masks;
 use crate::requests::{Decision, code_and_message};
 use vltava_config::Config;
 use vltava_metadata::Image;
+use vltava_metadata::configs::ResourceType;
 use vltava_protocol::error::ApiError;
 use vltava_protocol::wire::messages::alter_configs::{
     self, AlterConfigsRequest, AlterConfigsResponse,
@@ -34,6 +35,7 @@ type ResourceResult = (i16, Option<String>, i8, String);
 pub(crate) struct Asker<'a> {
     pub(crate) is_direct: bool,
     pub(crate) visible_tags: &'a [String],
+    pub(crate) may_sync_mirror: bool,
 }
 
 /// Sets and deletes values, and edits lists (KIP-339). Each resource succeeds or fails on its own.
@@ -92,7 +94,7 @@ pub fn check_incremental_rules(
     resource: &AlterConfigsResource,
 ) -> Result<(), ApiError> {
     let target = Target::new(image, config, false, resource.resource_type, &resource.resource_name);
-    target.check_rules(&target.incremental(&resource.configs)?)
+    target.check_rules(&target.incremental(&resource.configs)?, false)
 }
 
 /// Checks only the rules for topics, for one resource of AlterConfigs.
@@ -102,7 +104,7 @@ pub fn check_replacement_rules(
     resource: &alter_configs::AlterConfigsResource,
 ) -> Result<(), ApiError> {
     let target = Target::new(image, config, false, resource.resource_type, &resource.resource_name);
-    target.check_rules(&target.replacement(&resource.configs))
+    target.check_rules(&target.replacement(&resource.configs), false)
 }
 
 /// The result of each resource, and the records of those that succeed; no records if the request only validates.
@@ -120,11 +122,19 @@ fn decide_each<C>(
     for &(kind, name, _) in &named {
         *times.entry((kind, name)).or_default() += 1;
     }
+    let joined = [ResourceType::TOPIC.0, ResourceType::BROKER.0];
+    let is_shared = named.iter().filter(|(kind, ..)| joined.contains(kind)).count() > 1;
     for &(kind, name, configs) in &named {
         let target = Target::new(image, config, asker.is_direct, kind, name);
         let result = match times[&(kind, name)] {
             1 => changes(&target, configs)
-                .and_then(|changes| target.decide(changes))
+                .and_then(|changes| {
+                    let records = target.decide(changes.clone())?;
+                    if is_shared && kind == ResourceType::BROKER.0 {
+                        crate::topic_rules::check_beside_others(config, &changes)?;
+                    }
+                    target.check_rules(&changes, asker.may_sync_mirror).map(|()| records)
+                })
                 .and_then(|records| masks::check_change(image, config, asker.visible_tags, records))
                 .and_then(|records| crate::mirrors::check_settings(image, records)),
             _ => Err(invalid_request("Each resource must appear at most once.")),

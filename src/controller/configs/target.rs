@@ -124,13 +124,23 @@ impl<'a> Target<'a> {
         // As in Kafka, the resource's existence is checked after its settings; the order decides which error a client
         // gets if both fail.
         self.check_existence()?;
-        self.check_rules(&changes)?;
         Ok(self.records(changes, &after))
     }
 
     /// Checks the changes against the rules for topics.
-    pub(super) fn check_rules(&self, changes: &Changes) -> Result<(), ApiError> {
-        crate::topic_rules::check_settings(self.image, self.config, (self.kind, self.name), changes)
+    pub(super) fn check_rules(
+        &self,
+        changes: &Changes,
+        may_sync_mirror: bool,
+    ) -> Result<(), ApiError> {
+        let resource = (self.kind, self.name);
+        crate::topic_rules::check_settings(
+            self.image,
+            self.config,
+            resource,
+            changes,
+            may_sync_mirror,
+        )
     }
 
     /// All settings after the changes.

@@ -90,7 +90,7 @@ impl Cluster {
             self.delta.image(),
             &self.config,
             &request,
-            Asker { is_direct: self.is_direct, visible_tags: &[] },
+            Asker { is_direct: self.is_direct, ..Asker::default() },
         );
         let shown: Vec<String> = decision.records.iter().map(|(record, _)| show(record)).collect();
         let records: Vec<_> = decision.records.into_iter().map(|(record, _)| record).collect();

@@ -52,3 +52,23 @@ fn the_setting_of_one_broker_counts_for_the_topics_on_it() {
     assert_eq!(set(&mut cluster, (4, "2"), "topic.rule.r", "replicas = 2"), invalid);
     assert_eq!(set(&mut cluster, (4, ""), "topic.rule.r", "replicas ="), invalid);
 }
+
+#[test]
+fn a_cancellation_must_not_keep_the_replicas_of_a_replaced_reassignment() {
+    let mut cluster = with_rule("replicas <= 2");
+    assert_eq!(reassign(&mut cluster, Some(&[1, 3])), 0);
+    assert_eq!(reassign(&mut cluster, Some(&[3, 4])), 0);
+    assert_eq!(reassign(&mut cluster, None), REFUSED);
+}
+
+#[test]
+fn an_inherited_setting_does_not_change_together_with_a_topic() {
+    let mut cluster = with_rule("retention.ms > 5");
+    assert_eq!(set(&mut cluster, (2, "t"), "retention.ms", "6"), 0);
+    let mut request = set_config(2, "t".to_owned(), "retention.ms", None);
+    let default = set_config(4, String::new(), "log.retention.ms", Some("5".to_owned()));
+    request.resources.extend(default.resources);
+    let reply = cluster.send(request, 1);
+    let codes: Vec<_> = reply.responses.iter().map(|one| one.error_code).collect();
+    assert_eq!(codes, [0, ErrorCode::InvalidRequest.code()]);
+}

@@ -264,6 +264,7 @@ impl Call {
             is_direct: self.session.kind == ListenerKind::Controller
                 && self.session.misdirected.is_none(),
             visible_tags: Vec::new(),
+            may_sync_mirror: false,
         }
     }
 

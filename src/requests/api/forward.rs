@@ -57,11 +57,16 @@ pub(super) async fn ask_for_settings<E>(
     call: &Call,
     request: E,
     visible_tags: Vec<String>,
+    may_sync_mirror: bool,
 ) -> Result<<E as Exchange>::Reply, ErrorCode>
 where
     E: Exchange + Request<Response = <E as Exchange>::Reply> + Clone,
 {
-    let context = RequestContext { visible_tags, ..call.controller_context(Some(TIMEOUT_MS)) };
+    let context = RequestContext {
+        visible_tags,
+        may_sync_mirror,
+        ..call.controller_context(Some(TIMEOUT_MS))
+    };
     ask_in(call, request, TIMEOUT_MS, context).await
 }
 

@@ -6,11 +6,12 @@
 use std::sync::Arc;
 
 use super::config_changes::current_config;
-use super::context::Context;
+use super::context::{Call, Context};
+use super::permissions;
 use vltava_config::Config;
 use vltava_config::topic_rules::{Topic, TopicRules};
 use vltava_controller::topic_rules::{check_new_topic, check_partition_count, check_reassignment};
-use vltava_metadata::Image;
+use vltava_metadata::{Image, mirrors};
 use vltava_protocol::error::ApiError;
 use vltava_protocol::wire::messages::alter_partition_reassignments::{
     AlterPartitionReassignmentsRequest, ReassignablePartitionResponse, ReassignableTopicResponse,
@@ -134,9 +135,9 @@ pub(super) async fn refuse_reassignments(
         let name = topic.name.clone();
         let partitions = take_refused(
             &mut topic.partitions,
-            |one| match &one.replicas {
-                Some(to) => check_reassignment(&image, &config, (&name, one.partition_index), to),
-                None => Ok(()),
+            |one| {
+                let target = one.replicas.as_deref();
+                check_reassignment(&image, &config, (&name, one.partition_index), target)
             },
             |one, error| ReassignablePartitionResponse {
                 partition_index: one.partition_index,
@@ -164,4 +165,13 @@ pub(super) async fn refuse_settings<R>(
         *judgement = check(&image, &config, resource);
     }
     judged
+}
+
+/// Whether a change of settings may come from the sync of a mirror: a resource in `names` is a mirrored topic, and the
+/// caller may change the cluster's settings, as the owner of a link does. False if there are no rules.
+pub(super) async fn may_sync_mirror(call: &Call, names: &[&str]) -> bool {
+    let image = call.context.image();
+    let matters = names.iter().any(|name| mirrors::is_mirrored(&image, name))
+        && TopicRules::of(&current_config(&call.context, &image)).is_some();
+    matters && call.may_cluster(&permissions::INCREMENT_CONFIGS).await
 }

@@ -47,7 +47,7 @@ pub(crate) async fn handle(call: Call, request: AlterConfigsRequest) -> AlterCon
         let visible =
             guards::visible_tags(&call, &Vec::from_iter(resources.iter().map(named))).await;
         let passed_on = AlterConfigsRequest { resources, ..request.clone() };
-        Ok(forward::ask_for_settings(&call, passed_on, visible).await?.responses)
+        Ok(forward::ask_for_settings(&call, passed_on, visible, false).await?.responses)
     };
     let responses = config_changes::pass_on(resources, judged, ask, refused).await;
     AlterConfigsResponse { responses, ..Default::default() }

@@ -60,8 +60,10 @@ pub(crate) async fn handle(
     let ask = async |resources: Vec<AlterConfigsResource>| {
         let visible =
             guards::visible_tags(&call, &Vec::from_iter(resources.iter().map(named))).await;
+        let names: Vec<&str> = resources.iter().map(|one| one.resource_name.as_str()).collect();
+        let is_sync = topic_rules::may_sync_mirror(&call, &names).await;
         let passed_on = IncrementalAlterConfigsRequest { resources, ..request.clone() };
-        Ok(forward::ask_for_settings(&call, passed_on, visible).await?.responses)
+        Ok(forward::ask_for_settings(&call, passed_on, visible, is_sync).await?.responses)
     };
     let responses = config_changes::pass_on(resources, judged, ask, refused).await;
     IncrementalAlterConfigsResponse { responses, ..Default::default() }
