@@ -113,5 +113,5 @@ def test_permissions_are_shown_only_to_those_with_the_right_to_list_acls(node: A
         found = bob.ask("permissions", principal="User:carol", host=host, resourceType="Topic", name="near").body
         assert [one["operation"] for one in found["resources"][0]["decisions"] if one["isAllowed"]] == allowed
         assert found["hosts"] == ["10.0.0.1"]
-    for wrong in ({"resourceType": "Any"}, {"resourceType": "Topic"}, {"groups": ["x" * 513]}):
-        assert bob.ask("permissions", principal="User:carol", **wrong).status == 400
+    for question in ({"resourceType": "Any"}, {"resourceType": "Topic"}, {"groups": ["x" * 513]}):
+        assert bob.ask("permissions", principal="User:carol", **question).status == 400

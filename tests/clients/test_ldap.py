@@ -112,6 +112,8 @@ def test_known_users_go_on_in_an_outage_and_no_stranger_comes_in(tmp_path: Path,
         assert status(node, "carol:carol-secret") == 200
         assert "STARTTLS" in directory.log.read_text()
         outage(node, directory, 0)
+        described = node.console("admin").ok("POST", "/api/configs", {"type": "broker", "name": "1"})
+        assert "reader-secret" not in str(described) + tool("config", "check", node.file).stdout
         assert "-secret" not in log_of(node)
 
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from support.access import AccessNode, Console
 from support.directory import Directory
-from support.directory_users import Librdkafka, Rest, allow, log_of, node_of, writers_of
+from support.directory_users import Librdkafka, Rest, Writer, allow, log_of, node_of, writers_of
 from support.node import until
 from support.web import Web
 
@@ -57,7 +57,7 @@ def outage(node: AccessNode, directory: Directory, seconds: float) -> str:
         assert Rest(node, "Alice", "alice-secret").write("first") == "written"
 
         def work() -> None:
-            again = {
+            again: dict[str, Writer] = {
                 "connection": Librdkafka(node, "alice", "alice-secret"),
                 "case": Rest(node, "Alice", "alice-secret"),
             }
