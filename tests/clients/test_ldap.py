@@ -102,6 +102,13 @@ def test_a_user_whose_search_fails_does_not_keep_the_others_in(tmp_path: Path, d
         until("the answer is too long", lambda: "too large" in log_of(node))
         directory.leave("alice", "payments")
         until("alice has lost the right", lambda: status(node, "alice:alice-secret") == 403)
+        by_token = Web(node.registry_port)
+        by_token.login = {"Authorization": f"Bearer {token('bob', 600)}"}
+        assert by_token.call("GET", "/topics/pay").status == 403
+        directory.disable("bob")
+        until(
+            "bob is refused, though his groups are unknown", lambda: by_token.call("GET", "/topics/pay").status == 401
+        )
 
 
 def test_known_users_go_on_in_an_outage_and_no_stranger_comes_in(tmp_path: Path, directory: Directory) -> None:

@@ -184,7 +184,10 @@ impl Connection {
         base: &str,
         entries: &mut Vec<LdapSearchResultEntry>,
     ) -> Result<Vec<u8>, Trouble> {
-        use LdapResultCode::{Busy, Other, Success, Unavailable};
+        use LdapResultCode::{
+            Busy, OperationsError, Other, Success, TimeLimitExceeded, Unavailable,
+            UnwillingToPerform,
+        };
         loop {
             let message = self.receive().await?;
             let code = match message.op {
@@ -206,7 +209,9 @@ impl Connection {
             });
             return match code {
                 Success => Ok(cookie.unwrap_or_default()),
-                Busy | Unavailable | Other => Err(Trouble::Outage(why)),
+                // These are problems of one server, and say nothing about the user.
+                Busy | Unavailable | Other | TimeLimitExceeded | OperationsError
+                | UnwillingToPerform => Err(Trouble::Outage(why)),
                 _ => Err(Trouble::Unusable(why)),
             };
         }

@@ -81,12 +81,14 @@ pub(super) async fn user(
     let [name] = values(entry, attribute)?[..] else {
         return Err(Trouble::Unusable(format!("{:?} has not exactly one {attribute}", entry.dn)));
     };
-    let groups = match &settings.groups {
+    // A search for groups that fails must not hide that the user is disabled.
+    let is_disabled = is_disabled(entry)?;
+    let groups = match settings.groups.as_ref().filter(|_| !is_disabled) {
         Some(search) => groups(connection, (settings, search), name, entry).await?,
         None => Groups::default(),
     };
     let (name, distinguished_name) = (name.to_owned(), entry.dn.clone());
-    Ok(Some(Entry { name, distinguished_name, is_disabled: is_disabled(entry)?, groups }))
+    Ok(Some(Entry { name, distinguished_name, is_disabled, groups }))
 }
 
 async fn groups(
