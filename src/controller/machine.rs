@@ -225,12 +225,7 @@ impl Machine {
         now: Millis,
     ) -> Decision<ControllerReply> {
         use {ControllerReply as Reply, ControllerRequest as Request};
-        let (version, visible_tags) = (context.version, context.visible_tags.as_slice());
-        let asker = configs::Asker {
-            is_direct: context.is_direct,
-            visible_tags,
-            may_sync_mirror: context.may_sync_mirror,
-        };
+        let (version, asker) = (context.version, configs::Asker::of(context));
         let permits = Permits::new(context.mutations.as_deref(), now);
         match request {
             Request::CreateTopics(request) => {

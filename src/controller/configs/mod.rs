@@ -13,7 +13,7 @@ use std::collections::HashMap;
 
 use self::target::{Changes, Target, invalid_request};
 use crate::masks;
-use crate::requests::{Decision, code_and_message};
+use crate::requests::{Decision, RequestContext, code_and_message};
 use vltava_config::Config;
 use vltava_metadata::Image;
 use vltava_metadata::configs::ResourceType;
@@ -30,12 +30,22 @@ use vltava_raft::events::VersionedRecord;
 /// The result for one resource: error code, message, kind and name.
 type ResourceResult = (i16, Option<String>, i8, String);
 
-/// The sender of a change: see [`crate::requests::RequestContext`].
+/// The sender of a change: see [`RequestContext`].
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Asker<'a> {
     pub(crate) is_direct: bool,
     pub(crate) visible_tags: &'a [String],
     pub(crate) may_sync_mirror: bool,
+}
+
+impl<'a> Asker<'a> {
+    pub(crate) fn of(context: &'a RequestContext) -> Self {
+        Self {
+            is_direct: context.is_direct,
+            visible_tags: &context.visible_tags,
+            may_sync_mirror: context.may_sync_mirror,
+        }
+    }
 }
 
 /// Sets and deletes values, and edits lists (KIP-339). Each resource succeeds or fails on its own.
