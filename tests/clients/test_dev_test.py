@@ -169,6 +169,13 @@ def test_it_ends_with_its_parent_although_its_input_stays_open(temporary: Path) 
         until("all processes have ended", lambda: not processes_using(temporary))
 
 
+def test_the_remover_refuses_a_directory_of_the_user(tmp_path: Path) -> None:
+    own = tmp_path / "vltava-test-data"
+    own.mkdir()
+    remover = subprocess.run([binary(), "dev", "--test-remover", own], input=b"", timeout=60, check=False)
+    assert remover.returncode == 1 and own.exists()
+
+
 def test_one_node_comes_back_on_its_port_with_its_records(start: Start) -> None:
     [port] = free_ports(1)
     dev = start("--port", str(port))

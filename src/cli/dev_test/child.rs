@@ -11,7 +11,7 @@ use std::rc::Rc;
 
 use tokio::sync::mpsc;
 
-use super::{directory, settings};
+use super::{directory, refuse, settings};
 use crate::cli::{complain, dev_cluster, server};
 use vltava_log::files::disk::Disk;
 use vltava_node::Running;
@@ -54,9 +54,13 @@ fn run_node() -> Result<i32, Error> {
         serde_json::from_str(&line).map_err(io::Error::from)?;
     let socket = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
     let questions = questions();
+    let config = settings::load(&settings)?;
+    let mut data = config.log_dirs().into_iter().chain([config.metadata_log_dir()]);
+    if !directory::is_temporary(&dir) || !data.all(|one| one.starts_with(&dir)) {
+        return refuse("a test node keeps its data only in the directory of vltava dev --test");
+    }
     Disk::treat_as_temporary();
     injected::enable(Rules::new(&dir));
-    let config = settings::load(&settings)?;
     let formatted = format_if_new(&config, Some(&cluster_id), Clock::System.now());
     formatted.map_err(|failure| Error::Config(failure.to_string()))?;
     let ready = move |running: &Running| {

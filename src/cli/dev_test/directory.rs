@@ -45,7 +45,8 @@ impl Directory {
         let mut command = own_command()?;
         command.args(["dev", REMOVER]).arg(&path);
         // The remover starts first, so that the directory never exists without it.
-        let remover = command.stdin(reader).stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
+        // It keeps standard error open, so whoever waits for the end of that finds the directory gone.
+        let remover = command.stdin(reader).stdout(Stdio::null()).spawn()?;
         let directory = Self { path, pipe: Some(pipe), remover };
         DirBuilder::new().mode(0o700).create(&directory.path).map_err(Error::io(place))?;
         Ok(directory)
@@ -84,10 +85,15 @@ impl Drop for Directory {
     }
 }
 
+/// Whether `path` has a name that [`Directory::create`] gives.
+pub(super) fn is_temporary(path: &Path) -> bool {
+    let random = path.file_name().and_then(|name| name.to_str()?.strip_prefix(PREFIX));
+    random.is_some_and(|random| random.parse::<Uuid>().is_ok())
+}
+
 /// The remover: waits for the end of its input, and removes the directory. Returns the exit code.
 pub(super) fn remove_at_end(path: &Path) -> i32 {
-    let is_ours = path.file_name().is_some_and(|name| name.to_string_lossy().starts_with(PREFIX));
-    let has_ended = is_ours && io::copy(&mut io::stdin(), &mut io::sink()).is_ok();
+    let has_ended = is_temporary(path) && io::copy(&mut io::stdin(), &mut io::sink()).is_ok();
     i32::from(!(has_ended && fs::remove_dir_all(path).is_ok()))
 }
 
