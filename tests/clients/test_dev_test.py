@@ -311,7 +311,7 @@ def test_three_nodes_share_their_rules_and_move_leaders(start: Start) -> None:
     register = urllib.request.Request(dev.first["schema_registry"] + "/subjects/a/versions", schema, headers)
     assert json.load(urllib.request.urlopen(register, timeout=60))["id"] == 1
     assert dev.hits() == [0, 0, 0]
-    dev.do("fail none", "kill 3")
+    dev.do("fail none", "kill 3", "expire topic a 1h")
     leader = dev.do("leader a-0")["leader"]
     assert leader in (1, 2) and dev.do("leader single-0")["leader"] is None
     assert "first: start 3" in dev.error("lead a-0 3")

@@ -32,8 +32,7 @@ pub(super) async fn leader(
 ) -> Result<Option<NodeId>, Error> {
     until(async || {
         let leader = partition(nodes, place).await?.leader_id;
-        let is_down = nodes.iter().any(|node| node.id == leader && node.state() == State::Down);
-        Ok((!is_down).then_some((leader >= 0).then_some(leader)))
+        Ok((!is_down(nodes, leader)).then_some((leader >= 0).then_some(leader)))
     })
     .await
 }
@@ -73,7 +72,7 @@ pub(super) async fn lead(nodes: &[Node], place: &TopicPartition, id: NodeId) -> 
 /// Has every running node apply retention and compaction to its replicas of a topic.
 pub(super) async fn expire(nodes: &mut [Node], name: &str, time: &str) -> Result<(), Error> {
     let is_running = |id| nodes.iter().any(|node| node.id == id && node.is_running());
-    let topic = existing(nodes, name).await?;
+    let topic = after_elections(nodes, name).await?;
     if let Some(partition) = topic.partitions.iter().find(|one| !is_running(one.leader_id)) {
         let index = partition.partition_index;
         return refuse(format!("{name}-{index} has no leader that runs; start or resume it first"));
@@ -82,6 +81,20 @@ pub(super) async fn expire(nodes: &mut [Node], name: &str, time: &str) -> Result
         node.ask(&["topic", name, time]).await?;
     }
     Ok(())
+}
+
+/// A topic, once the cluster has noticed which of its leaders are down.
+async fn after_elections(nodes: &[Node], name: &str) -> Result<MetadataResponseTopic, Error> {
+    until(async || {
+        let topic = existing(nodes, name).await?;
+        let is_stale = topic.partitions.iter().any(|one| is_down(nodes, one.leader_id));
+        Ok((!is_stale).then_some(topic))
+    })
+    .await
+}
+
+fn is_down(nodes: &[Node], id: NodeId) -> bool {
+    nodes.iter().any(|node| node.id == id && node.state() == State::Down)
 }
 
 fn first(nodes: &[Node]) -> Result<&Node, Error> {
