@@ -109,6 +109,11 @@ def test_a_start_that_fails_says_why(start: Start, tmp_path: Path) -> None:
             assert dev.close() == 1
 
 
+def test_a_mistyped_setting_is_reported(start: Start, capfd: pytest.CaptureFixture[str]) -> None:
+    assert start("--override", "num.partition=3").first["ok"]
+    assert "did you mean num.partitions?" in capfd.readouterr().err
+
+
 def test_a_wrong_command_gets_one_line_that_says_what_is_right(start: Start) -> None:
     dev = start()
     dev.do("topic orders")
@@ -125,6 +130,8 @@ def test_a_wrong_command_gets_one_line_that_says_what_is_right(start: Start) -> 
         ("fail Produce lose drop", "one too many"),
         ("fail Produce error=NONE", "such as NOT_ENOUGH_REPLICAS"),
         ("fail Produce lose times=0", "from 1 on"),
+        ("fail Produce lose topic=a,b", "write one name"),
+        ("save ~/state", "plain path"),
         ("fail Produce delay=2", "with ms, s, m, h or d"),
         ("fail Metadata error=POLICY_VIOLATION", "only with Produce, Fetch"),
         ("fail Heartbeat drop topic=orders", "only with Produce, Fetch"),

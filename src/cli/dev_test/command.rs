@@ -79,6 +79,9 @@ impl Command {
                 parse_period(time)?;
                 Self::ExpireTopic(name.to_owned(), time.to_owned())
             }
+            ["save", dir] if dir.starts_with(['~', '$', '"', '\'']) => {
+                return Err(format!("no shell reads {dir}; write the directory's plain path"));
+            }
             ["save", dir] if !dir.is_empty() => Self::Save(dir.into()),
             _ => return Err(usage(words.first().copied().unwrap_or_default())),
         }))

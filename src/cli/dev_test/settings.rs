@@ -7,8 +7,8 @@ use std::path::Path;
 use socket2::{Domain, Socket, Type};
 
 use super::{Options, refuse};
-use crate::cli::dev;
 use crate::cli::dev_cluster::{CONTROLLERS_MAX, is_for_first_node, url};
+use crate::cli::{complain, dev};
 use vltava_config::{Config, Sources};
 use vltava_protocol::error::Error;
 use vltava_requests::api::injected::INTERNAL_LISTENER;
@@ -122,7 +122,14 @@ pub(super) fn plan(options: &Options, count: u16, root: &Path) -> Result<Plan, E
         let overrides = options.overrides.iter().filter(|one| id == 1 || !is_for_first_node(one));
         settings.extend(overrides.cloned());
         if id == 1 {
-            registry = registry_url(&mut settings)?;
+            let config = load(&settings)?;
+            // A mistyped setting must not be reported only in a file that is about to be removed.
+            if !options.log {
+                for warning in config.warnings() {
+                    complain(&format!("vltava: {warning}\n"));
+                }
+            }
+            registry = registry_url(&config, &mut settings);
         }
         nodes.push(NodePlan { address, internal_address, settings });
     }
@@ -151,13 +158,12 @@ fn check(options: &Options, count: u16) -> Result<(), Error> {
 }
 
 /// The address of the first node's schema registry. Disables the registry if nobody could log in to it.
-fn registry_url(settings: &mut Vec<String>) -> Result<Option<String>, Error> {
-    let config = load(settings)?;
-    if vltava_node::check_logins(&config).is_err() {
+fn registry_url(config: &Config, settings: &mut Vec<String>) -> Option<String> {
+    if vltava_node::check_logins(config).is_err() {
         settings.push("schema.registry.listener=".to_owned());
-        return Ok(None);
+        return None;
     }
-    Ok(url(config.schema_registry_listener(), config.schema_registry_security_protocol()))
+    url(config.schema_registry_listener(), config.schema_registry_security_protocol())
 }
 
 fn defaults(id: u16, count: u16, options: &Options) -> Vec<String> {

@@ -50,7 +50,7 @@ impl Rule {
                     action.replace(Action::Delay(parse_period(time)?)).is_some()
                 }
                 Some(("topic", name)) if !name.is_empty() => {
-                    topic.replace(name.to_owned()).is_some()
+                    topic.replace(topic_of(name)?).is_some()
                 }
                 Some(("client", id)) => client.replace(id.to_owned()).is_some(),
                 Some(("times", count)) => {
@@ -89,6 +89,14 @@ fn api_of(name: &str) -> Result<ApiKey, String> {
             "'{name}' is no API of a broker; use Kafka's name, such as Produce, Fetch, OffsetCommit or EndTxn"
         )
     })
+}
+
+/// A rule for a name that no topic can have would never apply, and its test would pass without the fault.
+fn topic_of(name: &str) -> Result<String, String> {
+    if name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte)) {
+        return Ok(name.to_owned());
+    }
+    Err(format!("'{name}' is not a topic; write one name, without quotes or wildcards"))
 }
 
 fn code_of(name: &str) -> Result<ErrorCode, String> {
