@@ -35,6 +35,8 @@ const PAGES: &[&str] = &[
     "docs/schemas.md",
     "docs/security.md",
     "docs/takeover.md",
+    "docs/test-commands.md",
+    "docs/testing.md",
     "docs/tiered-storage.md",
     "docs/topic-rules.md",
     "docs/upgrading.md",
