@@ -22,3 +22,21 @@ func TestWithoutAProgramOfItsOwnTheModuleLooksAtThePathAndNamesTheVariable(t *te
 		t.Errorf("found %q, with the error %v", found, err)
 	}
 }
+
+func TestAProgramInAFolderThatOthersCanWriteToIsRefused(t *testing.T) {
+	t.Setenv("HOME", t.TempDir())
+	t.Setenv("XDG_CACHE_HOME", t.TempDir())
+	cache, _ := os.UserCacheDir()
+	folder := filepath.Join(cache, "vltava")
+	if err := os.MkdirAll(filepath.Join(folder, "hash", "vltava"), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	for mode, isSafe := range map[os.FileMode]bool{0o755: true, 0o775: false, 0o757: false} {
+		if err := os.Chmod(folder, mode); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := unpack("", "hash"); (err == nil) != isSafe {
+			t.Errorf("with the mode %o the error is %v", mode, err)
+		}
+	}
+}

@@ -12,7 +12,7 @@ def send(producer: Producer, topic: str, value: str) -> None:
     """Writes a record, and waits for its acknowledgement."""
     errors = []
     producer.produce(topic, value, on_delivery=lambda error, _: errors.append(error))
-    producer.flush()
+    assert producer.flush(60) == 0, "no answer"
     if errors[0]:
         raise KafkaException(errors[0])
 
@@ -23,4 +23,4 @@ def read_all(servers: str, topic: str) -> list[str]:
     settings = {"bootstrap.servers": servers, "group.id": "test", "enable.auto.commit": False, "fetch.wait.max.ms": 10}
     with Consumer({**settings, "isolation.level": "read_committed"}) as consumer:
         consumer.assign([TopicPartition(topic, 0, OFFSET_BEGINNING)])
-        return list(iter(lambda: consumer.poll().value().decode(), "end"))
+        return list(iter(lambda: consumer.poll(60).value().decode(), "end"))

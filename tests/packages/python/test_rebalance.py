@@ -29,7 +29,7 @@ def book_next_payment(servers: str, account: Account, before_first_commit: Calla
         consumer.subscribe(["payments"])
         hooks = [before_first_commit]
         while True:
-            payment = consumer.poll()
+            payment = consumer.poll(60)
             account.book(int(payment.value()), payment.offset())
             if hooks:
                 hooks.pop()()

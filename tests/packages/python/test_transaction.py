@@ -17,7 +17,7 @@ def transfer(servers: str, after_first_write: Callable[[], None]) -> None:
             producer.begin_transaction()
             for entry in entries[written:]:
                 producer.produce("ledger", entry)
-                producer.flush()
+                producer.flush(60)
                 written += 1
                 if hooks:
                     hooks.pop()()
