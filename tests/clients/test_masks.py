@@ -247,6 +247,8 @@ def test_tags_cannot_be_taken_from_the_registry_without_the_right(site: MaskedSi
             "_schemas", None, '{"keytype":"NOOP","magic":0}', on_delivery=lambda it, _, to=errors: to.append(it)
         )
         assert producer.flush(60) == 0 and [error and error.code() for error in errors] == [expected]
+    cut = {"topics": [{"name": "_schemas", "partitions": [{"partition_index": 0, "offset": 1}]}], "timeout_ms": 1000}
+    assert site.ask_as("bob", "DeleteRecords", 1, cut, 1)["topics"][0]["partitions"][0]["error_code"] == DENIED
     with pytest.raises(Refused, match="Topics with masked.tags depend on it"):
         site.run("topics", "--delete", "--topic", "_schemas")
 

@@ -66,7 +66,8 @@ async fn delete_in(
     topic: &DeleteRecordsTopic,
 ) -> Vec<(PartitionId, Result<Deleted, ErrorCode>)> {
     let granted =
-        call.may_all(&permissions::DELETE_RECORDS, &topic.name, topic.partitions.len()).await;
+        call.may_all(&permissions::DELETE_RECORDS, &topic.name, topic.partitions.len()).await
+            && call.check_schemas_topic(&permissions::LIFT_TAG, &topic.name).await.is_ok();
     let topic_id = call.context.image().topics.id(&topic.name).unwrap_or(Uuid::ZERO);
     let mut deleted = Vec::with_capacity(topic.partitions.len());
     for wanted in &topic.partitions {
