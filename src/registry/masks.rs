@@ -46,8 +46,11 @@ pub(super) struct Family {
 struct Found {
     tagging: Tagging,
     /// The versions that `tagging` has, in the order of subjects and numbers.
-    versions: Vec<(Arc<Version>, OnceLock<Result<Arc<Plan>, String>>)>,
+    versions: Vec<(Arc<Version>, LazyPlan)>,
 }
+
+/// A version's plan, compiled at its first use, or the reason why it has none.
+type LazyPlan = OnceLock<Result<Arc<Plan>, String>>;
 
 impl Masks {
     /// The family of `subjects`, as they are in `state`.

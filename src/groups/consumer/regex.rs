@@ -11,7 +11,9 @@ use vltava_protocol::types::{Millis, Offset};
 
 /// Whether the client may see a topic, by the topic's name; none if that is not known yet.
 #[derive(Clone)]
-pub struct TopicFilter(pub Arc<dyn Fn(&str) -> Option<bool> + Send + Sync>);
+pub struct TopicFilter(pub Arc<MaySee>);
+
+type MaySee = dyn Fn(&str) -> Option<bool> + Send + Sync;
 
 impl fmt::Debug for TopicFilter {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

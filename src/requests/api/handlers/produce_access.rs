@@ -31,6 +31,10 @@ pub(super) fn when_granted(
     start: impl FnOnce(Call, ProduceRequest, &Grants) -> Pending + 'static,
 ) -> Pending {
     let session = call.session.clone();
+    #[expect(
+        clippy::async_yields_async,
+        reason = "the next request waits only for the outer future"
+    )]
     let mut starting = Box::pin(async move {
         let grants = grants(&call, &request).await;
         call.session.is_long.store(false, Ordering::Relaxed);

@@ -219,7 +219,7 @@ impl Call {
                     allowed.push(operation);
                 }
             }
-            bits(allowed.into_iter())
+            bits(allowed)
         }))
     }
 }
