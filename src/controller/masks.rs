@@ -62,6 +62,7 @@ pub(crate) fn check_new(
         tag.chars().any(|it| it.is_whitespace() || it.is_control() || "/*[]\"'".contains(it))
     };
     let is_cluster_open = config.allow_everyone_if_no_acl_found()
+        && !config.has_opa()
         && !image.acls.by_id().values().any(|acl| acl.resource_type == AclType::Cluster.code());
     let why = if let Some(tag) = tags_in(settings).find(is_malformed) {
         format!("{tag:?} is no tag: a tag has no blank, slash, star, bracket or quote.")

@@ -287,10 +287,10 @@ def test_masked_fields_need_a_rule_for_their_tag_even_with_allow_on_error(stack:
     schema = json.dumps({"type": "record", "name": "Person", "fields": [field]})
     admin.ok("POST", f"/topics/{TOPIC}", {"value_schema": schema, "records": [{"value": {"ssn": "planted"}}]}, "avro")
 
-    def read(user: str) -> bytes:
+    def read(user: str, replica_id: int = -1) -> bytes:
         topics = [{"topic": TOPIC, "partitions": [{"partition": 0, "partition_max_bytes": 1000}]}]
         with closing(connect(node.port, user)) as connection:
-            told = connection.ask("Fetch", 12, {"max_bytes": 1000, "topics": topics})
+            told = connection.ask("Fetch", 12, {"replica_id": replica_id, "max_bytes": 1000, "topics": topics})
         return bytes(told["responses"][0]["partitions"][0]["records"] or b"")
 
     opa.grant("alice", TOPIC, f"TAG:PII/{TOPIC}")
@@ -299,8 +299,9 @@ def test_masked_fields_need_a_rule_for_their_tag_even_with_allow_on_error(stack:
     until("bob gets the record", lambda: read("bob"))
     assert b"planted" not in read("bob")
     opa.kill()
-    with pytest.raises(EOFError):
-        read("carol")
+    for replica_id in (-1, 2):
+        with pytest.raises(EOFError):
+            read("carol", replica_id)
 
 
 def test_the_controller_decides_about_forwarded_requests_over_tls(stack: ExitStack, tmp_path: Path) -> None:

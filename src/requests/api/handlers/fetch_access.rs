@@ -11,14 +11,19 @@ use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{TopicIdPartition, Uuid};
 use vltava_replicas::partition::replica::Replica;
 
-/// The partitions that the caller may not read; empty without an authorizer. Checked once for each topic, however long
-/// the request waits.
-pub(super) async fn refused(call: &Call, wanted: &[Wanted], from_follower: bool) -> Vec<bool> {
+/// For each partition the error if the caller may not read it; empty without an authorizer. Checked once for each
+/// topic, however long the request waits.
+pub(super) async fn refused(
+    call: &Call,
+    wanted: &[Wanted],
+    from_follower: bool,
+) -> Vec<Option<ErrorCode>> {
     if !call.is_guarded() {
         return Vec::new();
     }
     if from_follower {
-        return vec![!call.may_cluster(&permissions::FETCH_AS_FOLLOWER).await; wanted.len()];
+        let is_allowed = call.may_cluster(&permissions::FETCH_AS_FOLLOWER).await;
+        return vec![(!is_allowed).then_some(permissions::FETCH.error); wanted.len()];
     }
     let image = call.context.image();
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
@@ -33,9 +38,12 @@ pub(super) async fn refused(call: &Call, wanted: &[Wanted], from_follower: bool)
             denied.insert(name);
         }
     }
-    // An unknown topic is not denied: it gets an error of its own.
-    let is_refused = |name: &Option<&str>| name.is_some_and(|name| denied.contains(name));
-    names.iter().map(is_refused).collect()
+    let refusal = |name: &Option<&str>| match name {
+        Some(name) => denied.contains(name).then_some(permissions::FETCH.error),
+        // The topic may have appeared meanwhile, and was not checked.
+        None => Some(ErrorCode::UnknownTopicId),
+    };
+    names.iter().map(refusal).collect()
 }
 
 /// The topic's name, if the topic exists.

@@ -17,8 +17,8 @@ use super::fetch_cold::Loader;
 use super::fetch_read::{self, Limits, Read, Rest, Room, decrypted, nearby};
 use super::fetch_remote::RemoteReads;
 use crate::api::context::Call;
+use crate::api::deadline;
 use crate::api::fetch_session::{Interest, Plan, Wanted};
-use crate::api::{deadline, permissions};
 use vltava_log::news::{News, Slot, Subscription};
 use vltava_replicas::partition::replica::Replica;
 
@@ -42,8 +42,8 @@ struct Rounds<'a> {
 /// The steps that are done only once per request for a partition.
 #[derive(Clone, Copy, Default)]
 struct Steps {
-    /// Whether the client lacks the permission to read the partition.
-    is_refused: bool,
+    /// The error if the client may not read the partition.
+    refusal: Option<ErrorCode>,
     /// The follower's position has been reported to the leader. It cannot change while the request waits.
     has_reported: bool,
 }
@@ -100,9 +100,8 @@ impl Rounds<'_> {
         let new = &plan.wanted[self.steps.len()..];
         if !new.is_empty() {
             let refused = refused(self.call, new, self.limits.follower.is_some()).await;
-            let is_refused = (0..new.len()).map(|at| refused.get(at) == Some(&true));
-            self.steps
-                .extend(is_refused.map(|is_refused| Steps { is_refused, ..Steps::default() }));
+            let refusals = (0..new.len()).map(|at| refused.get(at).copied().flatten());
+            self.steps.extend(refusals.map(|refusal| Steps { refusal, ..Steps::default() }));
         }
         self.remote.begin_round();
         let (mut room, mut looks) = (Room { left: self.limits.max_bytes, min_one: true }, 0);
@@ -117,9 +116,9 @@ impl Rounds<'_> {
             if is_quiet && !interest.has_changed(plan.level) {
                 continue;
             }
-            let found = match self.steps[at].is_refused {
-                true => Err(permissions::FETCH.error),
-                false => find(self.call, wanted, self.limits.follower.is_some()),
+            let found = match self.steps[at].refusal {
+                Some(code) => Err(code),
+                None => find(self.call, wanted, self.limits.follower.is_some()),
             };
             let read = match found {
                 Ok(replica) => {

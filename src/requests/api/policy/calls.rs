@@ -8,6 +8,7 @@ use crate::api::context::Call;
 use crate::api::decision::Decision;
 use crate::api::permissions::{AuditLevel, Permission};
 use crate::api::time_slice::TimeSlice;
+use vltava_metadata::masks;
 use vltava_protocol::types::host_port;
 use vltava_protocol::wire::api_key::ApiKey;
 use vltava_security::authorizer::Rule;
@@ -107,6 +108,14 @@ impl Call {
             let key = self.policy_key(policy, question, is_forwarded);
             policy.ask(key, question, || self.policy_input(question, is_forwarded))
         };
+        if question.operation == Operation::ClusterAction {
+            // A follower gets masked fields in clear.
+            let context = self.context.clone();
+            let has_masks = move || masks::masked_topics(&context.image()).next().is_some();
+            return ask_as(self.is_forwarded()).map(move |verdict| {
+                verdict.filter(|rule| *rule != Rule::AllowOnError || !has_masks())
+            });
+        }
         if !self.is_asked_twice(question) {
             return ask_as(self.is_forwarded());
         }

@@ -66,7 +66,8 @@ impl Cache {
         match entry.retry_at {
             _ if age >= self.lifetime_ms => Found::Missing,
             Some(at) if now < at => Found::Fresh(is_allowed),
-            Some(_) => Found::Due(is_allowed),
+            Some(at) if now < at + self.refresh_ms => Found::Due(is_allowed),
+            Some(_) => Found::Old(is_allowed),
             None if age < self.refresh_ms => Found::Fresh(is_allowed),
             None if age < 2 * self.refresh_ms => Found::Due(is_allowed),
             None => Found::Old(is_allowed),
@@ -160,6 +161,7 @@ mod tests {
         cache.store(1, true, 0);
         cache.failed(1, 300_000);
         assert_eq!([300_001, 301_000].map(|now| cache.find(1, now)), [Fresh(true), Due(true)]);
+        assert_eq!(cache.find(1, 900_000), Old(true), "the server may be back by now");
         cache.failed(1, 3_599_999);
         assert_eq!(cache.find(1, 3_600_000), Missing);
         cache.store(1, false, 3_600_000);
