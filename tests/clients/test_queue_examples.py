@@ -16,6 +16,7 @@ from pathlib import Path
 import pytest
 
 from support import TOP
+from support.apache_kafka import maven
 from support.node import Node, binary, until
 
 PAGE = (TOP / "docs/queues.md").read_text()
@@ -35,8 +36,7 @@ def libraries() -> str:
             continue
         if not shutil.which("mvn"):
             pytest.skip("there is neither KAFKA_LIBS nor Maven")
-        options = [f"-Dartifact={artifact}", f"-DoutputDirectory={folder}"]
-        subprocess.run(["mvn", "-q", "-B", "dependency:copy", *options], check=True, timeout=300)
+        maven("dependency:copy", f"-Dartifact={artifact}", f"-DoutputDirectory={folder}")
     return str(folder)
 
 

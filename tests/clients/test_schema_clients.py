@@ -26,6 +26,7 @@ from confluent_kafka.serialization import MessageField, SerializationContext
 from google.protobuf import descriptor_pb2, descriptor_pool, json_format, message_factory, text_format
 
 from support import TOP
+from support.apache_kafka import maven
 from support.web import RegistryNode, tool
 
 PROGRAMS = TOP / "tests/clients/support/schema_clients"
@@ -75,13 +76,14 @@ def built(language: str) -> list[str]:
     steps = {
         "go": [["go", "build", "-buildvcs=false", "-o", "main"]],
         "node": [["npm", "ci", "--ignore-scripts", "--no-audit", "--no-fund"]],
-        "java": [["mvn", "-q", "-B", "dependency:copy", f"-Dartifact={jar}", "-DoutputDirectory=."] for jar in JARS]
-        + [["javac", "-proc:none", "-cp", "./*", "Main.java"]],
+        "java": [["javac", "-proc:none", "-cp", "./*", "Main.java"]],
     }
     if not home.is_dir():
         home.parent.mkdir(parents=True, exist_ok=True)
         with tempfile.TemporaryDirectory(dir=home.parent) as work:
             copy = shutil.copytree(PROGRAMS / language, Path(work, language))
+            for jar in JARS if language == "java" else ():
+                maven("dependency:copy", f"-Dartifact={jar}", f"-DoutputDirectory={copy}")
             for step in steps[language]:
                 run(step, cwd=copy)
             copy.rename(home)

@@ -4,6 +4,7 @@ Maven fetches the jars of a release once, into the user's cache.
 """
 
 import contextlib
+import fcntl
 import functools
 import hashlib
 import os
@@ -13,6 +14,7 @@ import tempfile
 from pathlib import Path
 
 RELEASE = os.environ.get("KAFKA_VERSION", "4.4.0")
+CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "vltava-tests"
 # The switches with which a JVM starts soonest and needs the least of a small machine.
 SWITCHES = ["-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xmx1g", "-Dorg.slf4j.simpleLogger.showDateTime=true"]
 SWITCHES += ["-Dorg.slf4j.simpleLogger.dateTimeFormat=HH:mm:ss.SSS"]
@@ -22,6 +24,14 @@ def missing() -> str:
     """The reason why Kafka cannot run here; empty if it can."""
     lacking = [program for program in ("java", "mvn") if shutil.which(program) is None]
     return f"Apache Kafka needs {' and '.join(lacking)}" if lacking else ""
+
+
+def maven(*arguments: str) -> None:
+    """Runs Maven. Tests take turns, since two runs that download the same file can fail or damage it."""
+    CACHE.mkdir(parents=True, exist_ok=True)
+    with open(CACHE / "maven.lock", "w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        subprocess.run(["mvn", "--quiet", "--batch-mode", *arguments], check=True)
 
 
 def dependency(artifact: str) -> str:
@@ -34,18 +44,16 @@ def dependency(artifact: str) -> str:
 def class_path(release: str = RELEASE, more: tuple[str, ...] = ()) -> str:
     """The class path of a release's nodes, with `more` artifacts."""
     artifacts = [f"org.apache.kafka:kafka_2.13:{release}", "org.slf4j:slf4j-simple:1.7.36", *more]
-    cache = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "vltava-tests"
-    jars = cache / f"kafka-{release}-{hashlib.sha256(' '.join(artifacts).encode()).hexdigest()[:8]}"
+    jars = CACHE / f"kafka-{release}-{hashlib.sha256(' '.join(artifacts).encode()).hexdigest()[:8]}"
     if not jars.is_dir():
-        cache.mkdir(parents=True, exist_ok=True)
-        with tempfile.TemporaryDirectory(dir=cache) as work:
+        CACHE.mkdir(parents=True, exist_ok=True)
+        with tempfile.TemporaryDirectory(dir=CACHE) as work:
             pom, fetched = Path(work, "pom.xml"), Path(work, "jars")
             pom.write_text(
                 "<project><modelVersion>4.0.0</modelVersion><groupId>vltava</groupId><artifactId>kafka</artifactId>"
                 f"<version>1</version><dependencies>{''.join(map(dependency, artifacts))}</dependencies></project>"
             )
-            copy = ["dependency:copy-dependencies", f"-DoutputDirectory={fetched}"]
-            subprocess.run(["mvn", "--quiet", "--batch-mode", "--file", str(pom), *copy], check=True)
+            maven("--file", str(pom), "dependency:copy-dependencies", f"-DoutputDirectory={fetched}")
             # Another test may have fetched them meanwhile.
             with contextlib.suppress(OSError):
                 fetched.rename(jars)
