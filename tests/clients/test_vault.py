@@ -122,7 +122,7 @@ def test_each_login_reads_a_secret(vault: Vault, tmp_path: Path, way: str) -> No
     }
     environment = variables(vault) if way == "variables" else {"SECRET_ID": SECRET_ID}
     node = properties(tmp_path / "node", settings | (place(vault) | logins[way] if way in logins else {}))
-    file.write_text({"token": vault.new_token(), "kubernetes": POD_TOKEN}.get(way, SECRET_ID) + "\r\n")
+    file.write_text({"token": vault.new_token(seconds=120), "kubernetes": POD_TOKEN}.get(way, SECRET_ID) + "\r\n")
     run("storage", "format", "-t", Server.CLUSTER_ID, "-c", node, environment=environment)
     assert (tmp_path / "data/1/meta.properties").exists()
 
@@ -210,7 +210,7 @@ def test_a_key_outlasts_outages_and_goes_when_it_is_refused(
 
 def test_a_token_file_is_read_again(vault: Vault, keys: Path, cluster_with: Callable[..., Cluster]) -> None:
     file = keys.with_name("token")
-    file.write_text(vault.new_token())
+    file.write_text(vault.new_token(seconds=120))
     cluster = cluster_with(place(vault) | {"encryption.keys.location": keys, "vault.token.file": file})
     vault.revoke(file.read_text())
     until_key(cluster, available=0, confirmed=0)

@@ -87,9 +87,9 @@ class StandIn(JsonServer):
     def put(self, path: str, values: dict[str, Any]) -> None:
         self.secrets[f"team/kv/data/{path}"] = values
 
-    def new_token(self) -> str:
+    def new_token(self, seconds: int = LIFE_SECONDS) -> str:
         token = secrets.token_hex()
-        self.tokens[token] = time.monotonic() + LIFE_SECONDS
+        self.tokens[token] = time.monotonic() + seconds
         return token
 
     def revoke(self, token: str) -> None:
@@ -214,8 +214,8 @@ class Real(Process):
     def put(self, path: str, values: dict[str, Any]) -> None:
         self.call(f"team/kv/data/{path}", data=values)
 
-    def new_token(self) -> str:
-        return str(self.call("auth/token/create", policies=["vltava"], ttl=LIFE_SECONDS)["auth"]["client_token"])
+    def new_token(self, seconds: int = LIFE_SECONDS) -> str:
+        return str(self.call("auth/token/create", policies=["vltava"], ttl=seconds)["auth"]["client_token"])
 
     def revoke(self, token: str) -> None:
         self.call("auth/token/revoke", token=token)
