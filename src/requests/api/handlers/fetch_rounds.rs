@@ -20,6 +20,7 @@ use crate::api::context::Call;
 use crate::api::deadline;
 use crate::api::fetch_session::{Interest, Plan, Wanted};
 use vltava_log::news::{News, Slot, Subscription};
+use vltava_protocol::error::ErrorCode;
 use vltava_replicas::partition::replica::Replica;
 
 /// How long a response without records waits for records that are being loaded from disk, whatever `max_wait_ms` says.
