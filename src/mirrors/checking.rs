@@ -116,8 +116,8 @@ pub(super) fn is_copy(ours: &BatchHeader, theirs: &BatchHeader) -> bool {
 }
 
 /// Compares two batches. Each cluster compacts by itself, which keeps a batch's offsets and producer, but not its crc.
-/// A masked record is the same as its original.
-pub(super) fn likeness(ours: &Batch<'_>, theirs: &Batch<'_>) -> BatchComparison {
+/// A masked record is the same as its original. `has_masks`: whether the topic has masked tags.
+pub(super) fn likeness(ours: &Batch<'_>, theirs: &Batch<'_>, has_masks: bool) -> BatchComparison {
     let (one, other) = (ours.header(), theirs.header());
     if is_copy(one, other) {
         return BatchComparison::Same;
@@ -136,7 +136,7 @@ pub(super) fn likeness(ours: &Batch<'_>, theirs: &Batch<'_>) -> BatchComparison 
     let both = (digests(ours), digests(theirs));
     let may_be_masked = [&both.0, &both.1].into_iter().any(|side| match side {
         Ok(all) => all.values().any(|digest| digest.value.is_none()),
-        Err(error) => matches!(error, RecordsError::TooMuch(_)),
+        Err(error) => has_masks && matches!(error, RecordsError::TooMuch(_)),
     });
     if is_untouched(one) && is_untouched(other) && !may_be_masked {
         return BatchComparison::Different;
@@ -230,7 +230,8 @@ mod tests {
     fn compacted_batches_are_compared_by_their_common_records() {
         let ours = compacted(b"a", &[10, 11]);
         let ours = Batch::parse(&ours).unwrap().unwrap();
-        let with = |theirs: Vec<u8>| likeness(&ours, &Batch::parse(&theirs).unwrap().unwrap());
+        let with =
+            |theirs: Vec<u8>| likeness(&ours, &Batch::parse(&theirs).unwrap().unwrap(), false);
         assert_eq!(with(compacted(b"a", &[10, 11, 12])), BatchComparison::Same);
         assert_eq!(with(compacted(b"b", &[11])), BatchComparison::Different);
         assert_eq!(with(compacted(b"b", &[12])), BatchComparison::Unknown);
@@ -248,7 +249,7 @@ mod tests {
             for time in 0..3 {
                 theirs.append_with_headers(time, Some(key), Some(b""), [mark].into_iter());
             }
-            likeness(&ours, &Batch::parse(&theirs.build()).unwrap().unwrap())
+            likeness(&ours, &Batch::parse(&theirs.build()).unwrap().unwrap(), false)
         };
         assert_eq!(masked(b"k"), BatchComparison::Same);
         assert_eq!(masked(b"other"), BatchComparison::Different);

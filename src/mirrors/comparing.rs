@@ -15,6 +15,7 @@ use crate::machine;
 use crate::source::{self, Missing};
 use vltava_client::offsets::{EARLIEST, LATEST};
 use vltava_client::{ClientError, Connection};
+use vltava_metadata::masks;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::mirrors::link::FOLLOW_LOSSES;
 use vltava_protocol::mirrors::state::Point;
@@ -168,7 +169,7 @@ async fn agree(
             Last::Other => {}
         }
     }
-    let differs = match first_difference(connection, job, shared).await {
+    let differs = match first_difference(context, connection, job, shared).await {
         // Ignores the error: the log is truncated anyway, and compared again afterwards.
         Err(_) if shared < at.offset => None,
         found => found?,
@@ -230,6 +231,7 @@ fn is_former_leader(context: &Context, job: &Job, epoch: LeaderEpoch) -> bool {
 /// The end of the last batch that both logs have, if a batch before `end` differs. Two logs that have diverged never
 /// agree again, so this is a binary search. It begins with the last batch.
 async fn first_difference(
+    context: &Context,
     connection: &Connection,
     job: &Job,
     end: Offset,
@@ -243,6 +245,7 @@ async fn first_difference(
         return Ok(None);
     }
     let mut high = end.min(asking::offset(connection, job, LATEST).await?);
+    let has_masks = masks::settings_of(&context.image(), &job.led.replica.name.topic).is_some();
     let (mut shared, mut differs, mut offset) = (low, false, high - 1);
     while low < high {
         let bytes = asking::batch(connection, job, offset).await?;
@@ -254,7 +257,9 @@ async fn first_difference(
             high = offset;
         } else {
             let ours = job.led.replica.read_bytes(base.max(offset), 0).await?;
-            match first(&ours).map_or(BatchComparison::Unknown, |ours| likeness(&ours, &theirs)) {
+            match first(&ours)
+                .map_or(BatchComparison::Unknown, |ours| likeness(&ours, &theirs, has_masks))
+            {
                 BatchComparison::Same => (low, shared) = (next, next),
                 BatchComparison::Different => (high, differs) = (base.min(offset), true),
                 BatchComparison::Unknown if next >= high => high = base.min(offset),

@@ -284,6 +284,11 @@ def test_a_backup_saves_masked_records_only_if_asked(site: MaskedSite, tmp_path:
     assert list(tmp_path.rglob("*.log")) and not has_secret()
     site.run_as("ann", *backup)
     assert has_secret()
+    # A header that a producer has set hides nothing from a user with the right.
+    producer = site.producer()
+    producer.produce("saved", None, "marked", 0, headers={"vltava.masked": "fields"})
+    assert producer.flush(60) == 0
+    site.run_as("ann", *backup)
 
 
 def test_a_mirror_gets_only_what_its_user_may_see_and_never_replaces_the_originals(

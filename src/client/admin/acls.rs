@@ -62,11 +62,11 @@ pub async fn describe(cluster: &mut Cluster, filter: Filter) -> Result<Vec<Acl>,
     Ok(acls)
 }
 
-/// Whether Open Policy Agent decides in the place of ACLs. False if the brokers do not show their settings.
+/// Whether Open Policy Agent decides in the place of ACLs. Fails if the brokers do not show their settings.
 pub async fn has_policy(cluster: &mut Cluster) -> Result<bool, ClientError> {
     const KEY: &str = "authorizer.class.name";
     let id = cluster.node_ids().await?.first().copied().unwrap_or_default().to_string();
-    let found = settings::values(cluster, BROKER, &id, &[KEY]).await.unwrap_or_default();
+    let found = settings::values(cluster, BROKER, &id, &[KEY]).await?;
     Ok(found
         .get(KEY)
         .and_then(Option::as_ref)
@@ -79,7 +79,11 @@ pub async fn all(cluster: &mut Cluster) -> Result<Option<Vec<Acl>>, ClientError>
         Err(error) if error.code() == Some(ErrorCode::SecurityDisabled) => Ok(None),
         // Kafka's answer with the plug-in of Open Policy Agent.
         Err(error) if error.code() == Some(ErrorCode::UnknownServerError) => {
-            if Box::pin(has_policy(cluster)).await? { Ok(None) } else { Err(error) }
+            if matches!(Box::pin(has_policy(cluster)).await, Ok(true)) {
+                Ok(None)
+            } else {
+                Err(error)
+            }
         }
         found => found.map(Some),
     }

@@ -76,8 +76,8 @@ impl State {
         versions.chain(aliases.map(move |(name, to)| (name, copy_alias(other, name, &to))))
     }
 
-    /// The subjects with versions that `other` lacks or has with another meaning, and all that refer to them: any
-    /// version of a referenced subject can add a tag.
+    /// The subjects with versions that `other` lacks or has with another meaning, and all that refer to them or are
+    /// their aliases: any version of a referenced subject can add a tag.
     pub fn incomplete_in(&self, other: &Self) -> BTreeSet<String> {
         let mut referrers: BTreeMap<String, Vec<String>> = BTreeMap::new();
         for version in self.all() {
@@ -85,6 +85,9 @@ impl State {
                 let used = reference.subject_from(&version.subject);
                 referrers.entry(used).or_default().push(version.subject.to_string());
             }
+        }
+        for (name, to) in self.aliases() {
+            referrers.entry(to).or_default().push(name.to_owned());
         }
         let lacking = self.copies_for(other).filter(|(_, step)| !matches!(step, Ok(None)));
         let mut open: Vec<String> = lacking.map(|(subject, _)| subject.to_owned()).collect();

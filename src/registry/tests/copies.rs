@@ -39,6 +39,8 @@ fn a_subject_is_incomplete_while_one_that_it_refers_to_is() {
     assert!(source.state.incomplete_in(&here).is_empty());
     source.register("b", &record("b", &[]));
     assert_eq!(Vec::from_iter(source.state.incomplete_in(&here)), ["a", "b"]);
+    source.with("PUT /config/short", &json!({"alias": "a"}));
+    assert!(source.state.incomplete_in(&here).contains("short"));
 }
 
 #[test]

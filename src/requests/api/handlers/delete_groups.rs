@@ -22,8 +22,13 @@ use vltava_protocol::wire::messages::delete_groups::{
 pub(crate) async fn handle(call: Call, mut request: DeleteGroupsRequest) -> DeleteGroupsResponse {
     let mut response = DeleteGroupsResponse::default();
     dedup::keep_first(&mut request.groups_names, String::clone);
-    for group_id in request.groups_names {
-        let deleted = match call.check(&permissions::DELETE_GROUPS, &group_id).await {
+    // Asked first: a check that gets no answer ends the request, which must not have deleted anything by then.
+    let mut granted = Vec::with_capacity(request.groups_names.len());
+    for group_id in &request.groups_names {
+        granted.push(call.check(&permissions::DELETE_GROUPS, group_id).await);
+    }
+    for (group_id, granted) in request.groups_names.into_iter().zip(granted) {
+        let deleted = match granted {
             Ok(()) => delete(&call.context, &group_id).await,
             Err(code) => Err(code),
         };

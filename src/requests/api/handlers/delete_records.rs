@@ -31,9 +31,14 @@ type Deleted = (Arc<Replica>, Offset);
 pub(crate) async fn handle(call: Call, request: DeleteRecordsRequest) -> DeleteRecordsResponse {
     let timeout_ms = u64::try_from(request.timeout_ms).unwrap_or(0);
     let deadline = Instant::now() + Duration::from_millis(timeout_ms);
-    let mut deleted = Vec::with_capacity(request.topics.len());
+    // Asked first: a check that gets no answer ends the request, which must not have deleted anything by then.
+    let mut granted = Vec::with_capacity(request.topics.len());
     for topic in &request.topics {
-        deleted.push(delete_in(&call, topic).await);
+        granted.push(may_delete(&call, topic).await);
+    }
+    let mut deleted = Vec::with_capacity(request.topics.len());
+    for (topic, granted) in request.topics.iter().zip(granted) {
+        deleted.push(delete_in(&call, topic, granted).await);
     }
     // All leaders have deleted their records before this wait, so the followers of all partitions catch up in parallel.
     let mut response = DeleteRecordsResponse::default();
@@ -60,14 +65,17 @@ pub(crate) async fn handle(call: Call, request: DeleteRecordsRequest) -> DeleteR
     response
 }
 
+async fn may_delete(call: &Call, topic: &DeleteRecordsTopic) -> bool {
+    call.may_all(&permissions::DELETE_RECORDS, &topic.name, topic.partitions.len()).await
+        && call.check_schemas_topic(&permissions::LIFT_TAG, &topic.name).await.is_ok()
+}
+
 /// Deletes records of one topic in this node's logs.
 async fn delete_in(
     call: &Call,
     topic: &DeleteRecordsTopic,
+    granted: bool,
 ) -> Vec<(PartitionId, Result<Deleted, ErrorCode>)> {
-    let granted =
-        call.may_all(&permissions::DELETE_RECORDS, &topic.name, topic.partitions.len()).await
-            && call.check_schemas_topic(&permissions::LIFT_TAG, &topic.name).await.is_ok();
     let topic_id = call.context.image().topics.id(&topic.name).unwrap_or(Uuid::ZERO);
     let mut deleted = Vec::with_capacity(topic.partitions.len());
     for wanted in &topic.partitions {

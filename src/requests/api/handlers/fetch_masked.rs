@@ -3,15 +3,19 @@
 //! It comes after decryption, remote reads and the resolution of diskless references, so it covers them all.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use super::fetch_read::{Limits, Read};
 use crate::api::context::Call;
 use crate::api::fetch_session::Wanted;
-use crate::api::masks::{self, Bounds, UNPACKED_BYTES_MAX};
+use crate::api::masks::{self, Bounds, Mask, UNPACKED_BYTES_MAX};
 use crate::api::permissions;
 use vltava_log::view::RecordsSlice;
 use vltava_protocol::error::ErrorCode;
-use vltava_protocol::types::TopicIdPartition;
+use vltava_protocol::types::TopicId;
+
+/// A reader's mask for one topic; none if it may see all.
+pub(super) type MaskOf = Result<Option<Arc<Mask>>, ErrorCode>;
 
 /// Whether any records may be of a masked topic.
 pub(super) fn is_needed(call: &Call, reads: &[Read]) -> bool {
@@ -62,16 +66,16 @@ pub(super) async fn mask_all(call: &Call, limits: &Limits, wanted: &[Wanted], re
 }
 
 /// Replaces the records that a member of a share group is about to acquire, up to about `offsets_max` of them.
-/// `unpacked_max` is the rest of the response's limit.
+/// `unpacked_max` is the rest of the response's limit. `mask` is none if the topic has only just got its tags.
 pub(super) async fn mask_shared(
     call: &Call,
-    id: TopicIdPartition,
+    mask: Option<MaskOf>,
     read: &mut Read,
     offsets_max: usize,
     unpacked_max: &mut usize,
 ) -> Result<(), ErrorCode> {
     let bytes = read.bytes();
-    let Some(mask) = call.mask_of(&permissions::SHARE_FETCH_TAG, id.topic_id).await? else {
+    let Some(mask) = mask.ok_or(masks::WITHHELD)?? else {
         return Ok(());
     };
     let slices = std::mem::take(&mut read.slices);

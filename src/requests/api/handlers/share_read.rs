@@ -8,6 +8,7 @@
 //! A member waits for new records, and for those that others give back. An event wakes one member, which wakes the next
 //! if it leaves records behind. So the cost of a record does not grow with the number of members that wait.
 
+use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -17,6 +18,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::fetch_masked::MaskOf;
 use super::fetch_read::{self, Limits, Read, Room};
 use super::fetch_remote::{RemoteReads, Source};
 use super::{fetch_masked, share_pick};
@@ -24,12 +26,12 @@ use crate::api::context::Call;
 use crate::api::fetch_session::{TopicRef, Wanted};
 use crate::api::share_access::Topics;
 use crate::api::share_session::{Member, Outcome};
-use crate::api::{deadline, masks};
+use crate::api::{deadline, masks, permissions};
 use vltava_log::news::News;
 use vltava_log::view::RecordsSlice;
 use vltava_log::waiters::Watch;
 use vltava_protocol::error::ErrorCode;
-use vltava_protocol::types::{NONE, Offset, TopicIdPartition};
+use vltava_protocol::types::{NONE, Offset, TopicId, TopicIdPartition};
 use vltava_protocol::wire::messages::share_fetch::AcquiredRecords;
 use vltava_runtime::together::together;
 use vltava_share::partition::handle::{AcquireOrder, SharePartition};
@@ -316,6 +318,21 @@ async fn read_all(
     is_urgent || found >= order.min_bytes
 }
 
+/// The member's masks for the masked topics of which records were read.
+async fn masks_of(call: &Call, places: &[Place]) -> BTreeMap<TopicId, MaskOf> {
+    let mut known = BTreeMap::new();
+    for place in places {
+        let id = place.id.topic_id;
+        let is_needed = place.read.as_ref().is_some_and(|read| read.bytes() > 0)
+            && !known.contains_key(&id)
+            && !masks::is_open(&call.context.image.load(), id);
+        if is_needed {
+            known.insert(id, Box::pin(call.mask_of(&permissions::SHARE_FETCH_TAG, id)).await);
+        }
+    }
+    known
+}
+
 /// Acquires the records that were read, up to the record limit.
 async fn acquire_all(
     call: &Call,
@@ -323,6 +340,8 @@ async fn acquire_all(
     places: &mut [Place],
     order: &Order,
 ) -> Vec<Taken> {
+    // Asked first: a check that gets no answer ends the request, which must not have used up deliveries by then.
+    let known = masks_of(call, places).await;
     let mut left = order.records_max;
     let (mut all, mut unpacked_max) = (Vec::with_capacity(places.len()), masks::UNPACKED_BYTES_MAX);
     for place in places {
@@ -335,9 +354,9 @@ async fn acquire_all(
                     batch_size: order.batch_size,
                     is_strict: order.is_strict,
                 };
+                let masking = (known.get(&place.id.topic_id).cloned(), &mut unpacked_max);
                 let (read, taken) =
-                    acquire(call, (share, member), place.id, read, (order, &mut unpacked_max))
-                        .await;
+                    acquire(call, (share, member), place.id, (read, order), masking).await;
                 place.read = Some(read);
                 taken
             }
@@ -374,8 +393,8 @@ async fn acquire(
     call: &Call,
     (share, member): (&Arc<SharePartition>, &Member),
     id: TopicIdPartition,
-    read: Read,
-    (order, unpacked_max): (AcquireOrder, &mut usize),
+    (read, order): (Read, AcquireOrder),
+    (mask, unpacked_max): (Option<MaskOf>, &mut usize),
 ) -> (Read, Taken) {
     if read.error() == Some(ErrorCode::OffsetOutOfRange) {
         return (read, Taken::nothing(id));
@@ -387,7 +406,7 @@ async fn acquire(
     // Masks before acquiring, or records that cannot be served would use up their deliveries.
     if read.bytes() > 0 && !masks::is_open(&call.context.image.load(), id.topic_id) {
         let offsets_max = share.selection().map_or(order.records_max, |_| share.in_flight_max());
-        match Box::pin(fetch_masked::mask_shared(call, id, &mut read, offsets_max, unpacked_max))
+        match Box::pin(fetch_masked::mask_shared(call, mask, &mut read, offsets_max, unpacked_max))
             .await
         {
             Ok(()) => {}

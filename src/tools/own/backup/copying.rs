@@ -73,7 +73,7 @@ impl PartitionBackup<'_> {
                     }
                     next = pending.take(&fetched.chunk, end)?;
                     if pending.is_masked && self.refuses_masked {
-                        return Err(masked_refusal(at).into());
+                        return Err(masked_refusal(&at.topic).into());
                     }
                     if fetched.first.is_some() || faults::is_planted("backup-skips-empty-answer") {
                         pending.until = next.min(end);
@@ -167,10 +167,10 @@ impl PartitionBackup<'_> {
     }
 }
 
-fn masked_refusal(at: &TopicPartition) -> ClientError {
+pub(super) fn masked_refusal(topic: &str) -> ClientError {
     let why = format!(
-        "the records of {at} come with masked fields. Give this user Read on /tags/TAG/{}, or add --allow-masked",
-        at.topic
+        "the records of {topic} come with masked fields. Give this user Read on /tags/TAG/{topic}, or add \
+         --allow-masked"
     );
     ClientError::Api(ApiError::new(ErrorCode::PolicyViolation, why))
 }

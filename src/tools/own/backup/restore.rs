@@ -197,13 +197,25 @@ pub(super) async fn create(
             request.validate_only = validate_only;
             for topic in cluster.ask(&request).await?.topics {
                 let made = ClientError::check(topic.error_code, topic.error_message);
-                let made = made
-                    .map_err(|error| terse(format!("{} cannot be created: {error}", topic.name)));
+                let made = made.map_err(|error| not_created(&topic.name, &error.to_string()));
                 if validate_only { made? } else { made.map_err(unfinished)? }
             }
         }
     }
     Ok(())
+}
+
+/// The error for a topic that the cluster refuses.
+fn not_created(topic: &str, why: &str) -> Exception {
+    // The backup's own ACLs on the cluster cannot come first: they may lock out this user, or the nodes.
+    let next = match why.contains("allow.everyone.if.no.acl.found") {
+        true => {
+            "\nThe backup's ACLs are restored after its topics. Run vltava acls --add --cluster to give All to this \
+             user and then to the nodes, and restore again."
+        }
+        false => "",
+    };
+    terse(format!("{topic} cannot be created: {why}{next}"))
 }
 
 /// Splits the topics into requests: a controller refuses one that generates too many metadata records.
@@ -347,6 +359,13 @@ mod tests {
         assert_eq!(least(None).as_deref(), Some("2"));
         assert_eq!(least(Some(2)).as_deref(), Some("2"));
         assert_eq!(least(Some(1)).as_deref(), Some("1"));
+    }
+
+    #[test]
+    fn refused_masks_come_with_advice() {
+        let advises = |why: &str| not_created("t", why).message.contains("acls --add --cluster");
+        assert!(advises("with allow.everyone.if.no.acl.found and no ACL on the cluster"));
+        assert!(!advises("it exists"));
     }
 
     #[test]

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use super::copying::PartitionBackup;
+use super::copying::{PartitionBackup, masked_refusal};
 use super::leaders::is_led;
 use super::limits;
 use super::manifest::{Acl, FORMAT, File, Manifest, Position, Quota, Topic};
@@ -25,9 +25,13 @@ use vltava_config::master_key;
 use vltava_log::encryption::MasterKeys;
 use vltava_metadata::masks::tags_in;
 use vltava_metadata::own_settings::ENCRYPTION_KEY;
+use vltava_protocol::acl::tag_resource;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{Millis, OFFSETS_TOPIC, TopicPartition, is_internal_topic};
-use vltava_protocol::wire::messages::metadata::MetadataResponseTopic;
+use vltava_protocol::wire::messages::metadata::{
+    MetadataRequest, MetadataRequestTopic, MetadataResponseTopic,
+};
+use vltava_security::vocabulary::{Operation, bits};
 
 /// A topic that is not backed up: its records refer to topic ids that no other cluster has.
 const REMOTE_LOG_TOPIC: &str = "__remote_log_metadata";
@@ -120,6 +124,25 @@ fn is_unreadable(thrown: &Exception) -> bool {
         ErrorCode::PolicyViolation,
     ];
     codes.into_iter().any(|code| thrown.class == exception_class(code))
+}
+
+/// Whether the cluster confirms that this user has the right to all masked tags of a topic.
+async fn may_see_all(cluster: &mut Cluster, topic: &Topic) -> bool {
+    let named = |tag: &str| MetadataRequestTopic {
+        name: Some(tag_resource(tag, &topic.name)),
+        ..Default::default()
+    };
+    let tags: Vec<_> = tags_in(&topic.configs).map(named).collect();
+    let count = tags.len();
+    let request = MetadataRequest {
+        topics: Some(tags),
+        allow_auto_topic_creation: false,
+        include_topic_authorized_operations: true,
+        ..Default::default()
+    };
+    let Ok(answer) = cluster.ask(&request).await else { return false };
+    let read = bits([Operation::Read]);
+    answer.topics.iter().filter(|tag| tag.topic_authorized_operations & read != 0).count() == count
 }
 
 /// The committed offsets of each group.
@@ -290,6 +313,8 @@ impl Saver<'_> {
         }
         // In other topics, a producer has passed such records on, and no right would show more.
         let refuses_masked = !self.order.allows_masked && tags_in(&saved.configs).next().is_some();
+        // With the right, a record that says that it is masked was stored so.
+        let sees_all = refuses_masked && may_see_all(self.cluster, &saved).await;
         let is_shared = !is_compacted && !topic.topic_id.is_zero();
         let known = if is_shared { self.previous.partitions(name, &saved.id) } else { &[] };
         for (partition, index) in (0..).zip(0..topic.partitions.len()) {
@@ -314,12 +339,20 @@ impl Saver<'_> {
                 backup: &self.order.name,
                 progress: is_shared.then_some(&mut self.progress),
                 is_compacted,
-                refuses_masked,
+                refuses_masked: refuses_masked && !sees_all,
                 master,
                 tell: self.tell,
             };
             let copied = backup.copy(files, known.map(|known| known.end)).await?;
             saved.partitions.push(copied);
+        }
+        if sees_all && saved.files().any(|file| file.is_masked) {
+            // The right or the tags may have changed during the copy.
+            let now = described(self.cluster, name, topic).await?;
+            if !may_see_all(self.cluster, &now).await {
+                return Err(masked_refusal(name).into());
+            }
+            (self.tell)(format!("{name}: some records are marked as masked, and are saved so"));
         }
         Ok(saved)
     }

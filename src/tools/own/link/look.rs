@@ -90,11 +90,21 @@ pub(super) struct Side {
 /// Reads a cluster's state, except its schemas. Only a failure to read the topics is an error.
 pub(super) async fn side(cluster: &mut Cluster) -> Result<Side, ClientError> {
     let why = |error: ClientError| error.to_string();
+    let topics = topics(cluster).await?;
+    let groups = groups(cluster).await.map_err(why);
+    let acls = acls(cluster).await.map_err(why);
+    let (acls, has_policy) = match (acls, admin::acls::has_policy(cluster).await) {
+        // Only the settings tell a cluster with a policy from one that is open to all.
+        (Ok(None), Err(error)) => {
+            (Err(format!("authorizer.class.name cannot be read: {error}")), false)
+        }
+        (acls, has_policy) => (acls, matches!(has_policy, Ok(true))),
+    };
     Ok(Side {
-        topics: topics(cluster).await?,
-        groups: groups(cluster).await.map_err(why),
-        acls: acls(cluster).await.map_err(why),
-        has_policy: admin::acls::has_policy(cluster).await?,
+        topics,
+        groups,
+        acls,
+        has_policy,
         quotas: quotas(cluster).await.map_err(why),
         users: users(cluster).await.map_err(why),
         schemas: None,
