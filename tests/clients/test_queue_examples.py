@@ -178,6 +178,7 @@ def test_a_job_that_is_given_up_goes_to_the_dead_letters(reader: Reader) -> None
 def test_pauses_between_tries_grow(reader: Reader, worker: Running) -> None:
     reader.type("Pauses between tries")
     before = len(worker.times("bad later"))
+    begun = time.monotonic()
     reader.write("bad")
-    one, two, three = worker.wait_for("bad later", before + 3)[before : before + 3]
-    assert two - one >= 0.9 and three - two >= 1.9
+    _, two, three = worker.wait_for("bad later", before + 3)[before : before + 3]
+    assert two - begun >= 1 and three - begun >= 3
