@@ -12,7 +12,6 @@ use crate::api::masks::{self, Bounds, Mask, UNPACKED_BYTES_MAX};
 use crate::api::permissions;
 use vltava_log::view::RecordsSlice;
 use vltava_protocol::error::ErrorCode;
-use vltava_protocol::types::TopicId;
 
 /// A reader's mask for one topic; none if it may see all.
 pub(super) type MaskOf = Result<Option<Arc<Mask>>, ErrorCode>;
