@@ -5,42 +5,16 @@ use std::path::{Path, PathBuf};
 
 use crate::tidy::crates;
 
-const PAGES: &[&str] = &[
-    "README.md",
-    "CONTRIBUTING.md",
-    "ARCHITECTURE.md",
-    "SECURITY.md",
-    "docs/cloud-credentials.md",
-    "docs/combinations.md",
-    "docs/configuration.md",
-    "docs/console.md",
-    "docs/containers.md",
-    "docs/development.md",
-    "docs/differences.md",
-    "docs/diskless.md",
-    "docs/guarantees.md",
-    "docs/healer.md",
-    "docs/http.md",
-    "docs/masked-fields.md",
-    "docs/masked-schemas.md",
-    "docs/install.md",
-    "docs/kubernetes.md",
-    "docs/metrics.md",
-    "docs/mirror-sync.md",
-    "docs/mirrors.md",
-    "docs/operations.md",
-    "docs/performance.md",
-    "docs/queues.md",
-    "docs/regions.md",
-    "docs/schemas.md",
-    "docs/security.md",
-    "docs/takeover.md",
-    "docs/test-commands.md",
-    "docs/testing.md",
-    "docs/tiered-storage.md",
-    "docs/topic-rules.md",
-    "docs/upgrading.md",
-];
+/// The pages at the top and in `docs`.
+fn pages() -> Vec<String> {
+    let in_folder = |folder: &'static str| {
+        let entries =
+            fs::read_dir(Path::new(".").join(folder)).expect("a folder can be read").flatten();
+        entries.map(move |entry| format!("{folder}{}", entry.file_name().display()))
+    };
+    let files = in_folder("").chain(in_folder("docs/"));
+    files.filter(|file| Path::new(file).extension().is_some_and(|ending| ending == "md")).collect()
+}
 
 fn read(path: impl AsRef<Path>) -> String {
     let path = path.as_ref();
@@ -100,7 +74,7 @@ fn is_item_below(mut place: PathBuf, text: &str) -> bool {
 fn files_and_modules_in_the_documentation_exist() {
     let mut complaints = Vec::new();
     let mut checked = 0;
-    for &page in PAGES {
+    for page in &pages() {
         let text = read(page);
         // The rows of the map have a test of their own.
         let is_in_map = |number: usize| {
@@ -126,12 +100,12 @@ fn files_and_modules_in_the_documentation_exist() {
 #[test]
 fn links_between_pages_lead_somewhere() {
     let mut complaints = Vec::new();
-    for &page in PAGES {
+    for page in &pages() {
         let text = read(page);
         let folder = Path::new(page).parent().expect("a page is in a folder");
         for link in text.split("](").skip(1).filter_map(|rest| rest.split(')').next()) {
             let (file, anchor) = link.split_once('#').unwrap_or((link, ""));
-            let target = folder.join(file);
+            let target = if file.is_empty() { page.into() } else { folder.join(file) };
             let heading = |line: &str| {
                 line.starts_with('#')
                     && line
