@@ -25,11 +25,13 @@ public final class LineWriter {
         var producer = new KafkaProducer<>(settings, new StringSerializer(), new StringSerializer());
         var input = new BufferedReader(new InputStreamReader(System.in, StandardCharsets.UTF_8));
         for (String line = input.readLine(); line != null; line = input.readLine()) {
-            System.out.println(outcome(producer, producer.send(new ProducerRecord<>(arguments[0], line))));
+            System.out.println(outcome(producer, arguments[0], line));
         }
     }
 
-    private static String outcome(KafkaProducer<?, ?> producer, Future<?> sent) throws InterruptedException {
+    private static String outcome(KafkaProducer<String, String> producer, String topic, String value)
+            throws InterruptedException {
+        Future<?> sent = producer.send(new ProducerRecord<>(topic, value));
         while (true) {
             try {
                 sent.get(100, TimeUnit.MILLISECONDS);
@@ -46,6 +48,14 @@ public final class LineWriter {
                     if (metric.metricName().name().equals("failed-authentication-total") && (Double) metric.metricValue() > 0) {
                         return "refused";
                     }
+                }
+                // Nor does it learn that the topic's metadata is denied: it would wait until it expires.
+                try {
+                    producer.partitionsFor(topic);
+                } catch (AuthenticationException refusal) {
+                    return "refused";
+                } catch (AuthorizationException denial) {
+                    return "denied";
                 }
             }
         }
