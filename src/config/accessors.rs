@@ -142,6 +142,7 @@ accessors! {
     pub default_replication_factor: i32 = "default.replication.factor";
     pub min_insync_replicas: i32 = "min.insync.replicas";
     pub auto_create_topics_enable: bool = "auto.create.topics.enable";
+    pub deletions_paused: bool = "deletions.paused";
     pub delete_topic_enable: bool = "delete.topic.enable";
     pub unclean_leader_election_enable: bool = "unclean.leader.election.enable";
     pub max_request_partition_size_limit: i32 = "max.request.partition.size.limit";

@@ -50,6 +50,9 @@ pub static OWN: &[Key] = keys! {
     "controller.quorum.auto.format.enable": Boolean = "false", Any, Medium, ReadOnly,
         "Whether a node with an empty disk asks the controllers in controller.quorum.bootstrap.servers for the \
          cluster, and formats the disk itself. A controller then also replaces its former self among the voters.";
+    "deletions.paused": Boolean = "false", Any, High, ClusterWide,
+        "Whether retention, compaction, the expiry of offsets and producers, deletions in object storage and the \
+         healer wait. A full log directory still gets retention.";
     "diskless.buffer.bytes": Int = "134217728", AtLeast(1), Low, ReadOnly,
         "How many bytes of diskless topics may wait for their upload. Beyond that, producers must try again.";
     "diskless.cache.bytes": Long = "268435456", AtLeast(0), Medium, ReadOnly,
