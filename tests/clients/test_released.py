@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from support import released_cluster, released_commands, released_data, released_offers
+from support import released_cluster, released_commands, released_data, released_offers, released_saved
 from support.released_cluster import DataCluster
 from support.released_data import DataNode
 from support.released_offers import RELEASES, TOP, Controller, Offers, lacking, lines_of, offers_of, read_lines
@@ -126,3 +126,8 @@ def test_the_cluster_is_served_whole_and_goes_on(name: str, tmp_path: Path) -> N
         assert sorted(released_cluster.contents(cluster)) == read_lines(RELEASES / name / "contents-of-cluster.txt")
         check(RELEASES / name, "paths-of-cluster", lambda: released_cluster.offers(cluster))
         released_cluster.go_on(cluster)
+
+
+@pytest.mark.parametrize("name", sorted(file.parent.name for file in RELEASES.glob(f"*/{released_saved.ARCHIVE}")))
+def test_a_saved_cluster_keeps_its_masks_roles_and_wrapped_keys(name: str, tmp_path: Path) -> None:
+    released_saved.check(RELEASES / name, tmp_path)

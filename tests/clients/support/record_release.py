@@ -9,7 +9,7 @@ import time
 from contextlib import closing
 from pathlib import Path
 
-from support import released_cluster, released_commands, released_data, released_offers
+from support import released_cluster, released_commands, released_data, released_offers, released_saved
 from support.released_cluster import DataCluster
 from support.released_data import DataNode
 from support.released_offers import RELEASES, Controller, Offers, lines_of
@@ -76,6 +76,9 @@ def observe(release: Path, folder: Path) -> tuple[dict[str, list[str]], dict[str
 
 def record(release: Path, checkout: Path, folder: Path) -> None:
     release.mkdir(parents=True, exist_ok=True)
+    released_saved.write(folder / "saved")
+    pack(folder / "saved", released_saved.PARTS, release / released_saved.ARCHIVE)
+    released_saved.check(release, folder / "saved-again")
     released_data.write(folder / "written")
     pack(folder / "written", ["data", "backup"], release / "data.tar.xz")
     released_cluster.write(folder / "cluster")

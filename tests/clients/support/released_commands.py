@@ -13,8 +13,8 @@ from support.node import binary
 
 # Ends each command line, so that a command reads all options before it and then does nothing.
 UNKNOWN = "--nosuchoption"
-# These begin their work without reading on. They count if the help has them.
-NOT_TRIED = {"sim --plans"}
+# These begin their work, or refuse their value, without reading on. They count if the help has them.
+NOT_TRIED = {"sim --plans", "sim --plant="}
 # Our own options of Kafka's tools, whose help is Kafka's.
 NOT_IN_HELP = {"dump-log": {"--encryption-keys="}}
 
