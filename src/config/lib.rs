@@ -46,6 +46,7 @@ mod providers;
 mod record_filter;
 mod reference;
 mod remote_metadata;
+pub mod safety;
 mod server;
 mod source;
 pub mod strimzi;

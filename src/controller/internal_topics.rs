@@ -47,7 +47,7 @@ pub fn new_topic(config: &Config, name: &str) -> CreatableTopic {
         {
             return schemas_topic(config);
         }
-        _ => (-1, -1, Vec::new()),
+        _ => return topic(name, config.size_on_demand(), Vec::new()),
     };
     topic(name, (num_partitions, replication_factor), settings)
 }

@@ -140,7 +140,7 @@ async fn all_planned(
     for (start, plan) in starts.iter().zip(starting::plan_all(context, &image, link, &names).await?)
     {
         match plan {
-            Ok(plan) => all.push(planned(&image, start, plan)),
+            Ok(plan) => all.push(planned(context, &image, start, plan)),
             Err(error) => refused.push(refusal(start, &error)),
         }
     }
@@ -149,17 +149,19 @@ async fn all_planned(
 
 /// Extends a request to start a mirror with the planning results that the controller needs.
 fn planned(
+    context: &Context,
     image: &Image,
     resource: &AlterConfigsResource,
     plan: source::Plan,
 ) -> AlterConfigsResource {
     let name = resource.resource_name.as_str();
     let given = |key: &str, default: &str| entry_of(resource, key).unwrap_or(default).to_owned();
+    let factor = context.config.load().added_replication_factor().to_string();
     let facts = [
         ("plan", plan.mirror.encode()),
         ("partitions", plan.partitions.to_string()),
         ("topic.id", image.topics.id(name).unwrap_or_default().to_string()),
-        ("replication.factor", given("replication.factor", "-1")),
+        ("replication.factor", given("replication.factor", &factor)),
         (TRUNCATE, given(TRUNCATE, "false")),
     ];
     let kept = |keep: Stored| ("partition", keep.encode());

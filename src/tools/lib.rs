@@ -24,6 +24,7 @@ mod user_file;
 
 pub use help::HELP;
 pub use own::backup::in_store as backups;
+pub use own::takeover::check::stored_image;
 use vltava_schemas::Format;
 
 /// The name of a command, and the function that takes the arguments after the name and returns the exit code.

@@ -17,7 +17,8 @@ use serde_json::json;
 use super::argparse::{Parsed, Program};
 use super::{say, server};
 use host::{Host, System};
-use vltava_config::{Config, Sources, reference_page};
+use vltava_config::{Config, Overlay, Sources, reference_page, safety};
+use vltava_metadata::configs::ResourceType;
 use vltava_node::rehearse;
 
 const CONFIG: Program = Program {
@@ -138,9 +139,21 @@ fn examine(config: &Config, file: &str, machine: &dyn Host, findings: &mut Findi
     network::addresses(config, machine, findings);
     network::quorum(config, machine, findings);
     network::replicas(config, findings);
+    safety_settings(config, findings);
     protection::check(config, machine, findings);
     parts(config, machine, findings);
     limits(machine, findings);
+}
+
+/// Finds the safety settings that have no effect in this file, by the node's own copy of the cluster's settings.
+fn safety_settings(config: &Config, findings: &mut Findings) {
+    // Without readable metadata, the file is judged as before the first start.
+    let stored = vltava_tools::stored_image(&config.metadata_log_dir()).unwrap_or_default();
+    let of_cluster = stored.configs.get(ResourceType::BROKER, "").map(|all| &**all);
+    let config = config.with_overlay(Overlay::new(of_cluster, None));
+    for found in safety::replaced(&config).into_iter().chain(safety::of_other_role(&config)) {
+        findings.warning(found.cause, found.remedy);
+    }
 }
 
 /// Checks the settings of the console, schema registry, master keys and remote storage, as the node does at startup.

@@ -105,7 +105,7 @@ async fn write(
             return (cluster, Ok(()));
         };
         let at = cluster.get_or_insert_with(|| connect(&spec));
-        if let Err(error) = produce(at, &spec.audit.topic, &events, last).await {
+        if let Err(error) = produce(at, &spec, &events, last).await {
             spec.audit.put_back(events);
             return (cluster, Err(error));
         }
@@ -128,14 +128,16 @@ fn connect(spec: &AuditSpec) -> Cluster {
 
 async fn produce(
     cluster: &mut Cluster,
-    topic: &str,
+    spec: &AuditSpec,
     events: &[Event],
     now: Millis,
 ) -> Result<(), ClientError> {
+    let topic: &str = &spec.audit.topic;
     let topics = [topic.to_owned()];
     cluster.metadata(Some(&topics), false).await?;
     if cluster.topic_id(topic).is_none() {
-        create(cluster, topic).await?;
+        let factor = spec.config.load().added_replication_factor();
+        create(cluster, topic, factor).await?;
         cluster.metadata(Some(&topics), false).await?;
     }
     let mut batch = BatchBuilder::new();
@@ -148,12 +150,16 @@ async fn produce(
     produce::send(&*leader, Target::new(topic, 0), batch.build(), REPLICATION_MS).await.map(drop)
 }
 
-/// Creates the topic with one partition, so that events keep their order, and the cluster's default of replicas.
-async fn create(cluster: &mut Cluster, name: &str) -> Result<(), ClientError> {
+/// Creates the topic with one partition, so that events keep their order.
+async fn create(
+    cluster: &mut Cluster,
+    name: &str,
+    replication_factor: i16,
+) -> Result<(), ClientError> {
     let topic = CreatableTopic {
         name: name.to_owned(),
         num_partitions: 1,
-        replication_factor: -1,
+        replication_factor,
         ..Default::default()
     };
     let request =

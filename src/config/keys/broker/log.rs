@@ -21,7 +21,8 @@ pub(super) const LOG: &[Key] = keys! {
     "delete.records.purgatory.purge.interval.requests": Int = "1", Any, Medium, ReadOnly,
         "Number of requests between purges of the DeleteRecords purgatory.";
     "delete.topic.enable": Boolean = "true", Any, High, ReadOnly,
-        "Whether topics can be deleted.";
+        "Whether topics can be deleted. \
+         The controller's value counts.";
     "log.cleaner.backoff.ms": Long = "15000", AtLeast(0), Medium, ClusterWide,
         "How long the cleaner sleeps when there is nothing to clean.";
     "log.cleaner.dedupe.buffer.size": Long = "134217728", Any, Medium, ClusterWide,
@@ -111,7 +112,8 @@ pub(super) const LOG: &[Key] = keys! {
     "message.max.bytes": Int = "1048588", AtLeast(0), High, ClusterWide,
         "Largest batch of records, after compression.";
     "num.partitions": Int = "1", AtLeast(1), Medium, ReadOnly,
-        "Default number of partitions of a new topic.";
+        "Default number of partitions of a new topic. \
+         The controller's value counts for CreateTopics, and a broker's, if it is set, for topics made on demand.";
     "num.recovery.threads.per.data.dir": Int = "2", AtLeast(1), High, ClusterWide,
         "Threads for each log directory that check logs after a crash.";
 };

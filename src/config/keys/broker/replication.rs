@@ -11,11 +11,13 @@ pub(super) const REPLICATION: &[Key] = keys! {
     "auto.leader.rebalance.enable": Boolean = "true", Any, High, ReadOnly,
         "Whether leadership is moved back to preferred replicas from time to time.";
     "default.replication.factor": Int = "1", Any, Medium, ReadOnly,
-        "Default number of replicas of each partition of a new topic.";
+        "Default number of replicas of each partition of a new topic. \
+         The controller's value counts for CreateTopics, and a broker's, if it is set, for topics made on demand.";
     "leader.imbalance.check.interval.seconds": Long = "300", AtLeast(1), High, ReadOnly,
         "How often the controller checks whether leadership should move back to preferred replicas.";
     "min.insync.replicas": Int = "1", AtLeast(1), High, ClusterWide,
-        "Minimum number of in-sync replicas for a write with acks=all to succeed.";
+        "Minimum number of in-sync replicas for a write with acks=all to succeed. \
+         A new cluster stores its first controller's value; from then on change it with vltava configs.";
     "num.replica.alter.log.dirs.threads": Int = null, Any, High, ReadOnly,
         "Threads that move replicas between log directories.";
     "num.replica.fetchers": Int = "1", AtLeast(1), High, ClusterWide,
@@ -45,7 +47,8 @@ pub(super) const REPLICATION: &[Key] = keys! {
     "replication.quota.window.size.seconds": Int = "1", AtLeast(1), Low, ReadOnly,
         "Length of each sample that measures throttled replication.";
     "unclean.leader.election.enable": Boolean = "false", Any, High, ClusterWide,
-        "Whether a replica that is not in sync may lead when no other can. Records may be lost.";
+        "Whether a replica that is not in sync may lead when no other can. Records may be lost. \
+         The controller's value counts.";
     "unclean.leader.election.interval.ms": Long = "300000", AtLeast(1), Internal, ReadOnly,
         "How often the controller checks for partitions that need an unclean leader election.";
 };

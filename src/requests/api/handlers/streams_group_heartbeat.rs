@@ -103,7 +103,7 @@ fn joined(topics: &BTreeSet<&str>, between: &str, is_meant: impl Fn(&str) -> boo
 }
 
 /// Creates internal topics. The error is the message for the application.
-async fn create(call: &Call, topics: Vec<CreatableTopic>) -> Result<(), String> {
+async fn create(call: &Call, mut topics: Vec<CreatableTopic>) -> Result<(), String> {
     let names: Vec<String> = topics.iter().map(|topic| topic.name.clone()).collect();
     if !call.may_cluster(&permissions::STREAMS_CREATE_ANY).await {
         let all = names.iter().map(String::as_str);
@@ -112,6 +112,9 @@ async fn create(call: &Call, topics: Vec<CreatableTopic>) -> Result<(), String> 
             let denied = Vec::from_iter(denied).join(", ");
             return Err(format!("Unauthorized to CREATE on topics {denied}."));
         }
+    }
+    for topic in topics.iter_mut().filter(|topic| topic.replication_factor == -1) {
+        topic.replication_factor = call.context.config.load().added_replication_factor();
     }
     let mut request =
         CreateTopicsRequest { topics, timeout_ms: CREATE_TIMEOUT_MS, ..Default::default() };

@@ -7,7 +7,7 @@
 //! interrupted at any moment, and continue or go back from there. It stops no node while another one is unhealthy,
 //! unless the operator forces the way back.
 
-pub(super) mod check;
+pub(crate) mod check;
 mod commands;
 mod ends;
 mod plan;

@@ -31,6 +31,7 @@ use look::cluster::{Facts, TOPIC_SETTINGS};
 use look::disks::Dir;
 pub(in crate::own) use look::disks::segments;
 pub(in crate::own) use look::metadata::read as stored_metadata;
+pub use look::metadata::stored_image;
 use look::process::Process;
 use look::user::User;
 use report::{Findings, Level, Report};

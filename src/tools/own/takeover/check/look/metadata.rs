@@ -35,6 +35,11 @@ pub(crate) fn read(dir: &Path) -> Result<Stored, Error> {
     replay(&dir).or_else(|_| replay(&dir))
 }
 
+/// The metadata in the log directory `dir`, whose node may be running.
+pub fn stored_image(dir: &Path) -> Result<Image, Error> {
+    read(dir).map(|stored| stored.image)
+}
+
 fn replay(dir: &Path) -> Result<Stored, Error> {
     let (began, mut loader, mut migration) = (Instant::now(), Loader::default(), 0);
     let mut each = |record: MetadataRecord| {

@@ -1,0 +1,225 @@
+//! The settings that protect records, and the role that applies each. Finds those that have no effect where they stand:
+//! in the file of the other role, or below a dynamic setting. A value that is the default asks for nothing.
+
+use std::fmt;
+
+use crate::dynamic::Settings;
+use crate::keys::{self, Fallback, UpdateMode};
+use crate::server::Config;
+use crate::topic_rules::is_rule;
+use crate::value;
+use vltava_protocol::types::NodeId;
+
+const MIN_IN_SYNC: &str = "min.insync.replicas";
+const FACTOR: &str = "default.replication.factor";
+const PARTITIONS: &str = "num.partitions";
+
+/// The settings that the active controller applies, besides the rules for topics.
+const OF_CONTROLLERS: &[&str] = &[
+    FACTOR,
+    PARTITIONS,
+    "auto.leader.rebalance.enable",
+    "delete.topic.enable",
+    "healer.exclude.topics",
+    "healer.level",
+    "unclean.leader.election.enable",
+];
+
+/// The settings that each broker applies.
+const OF_BROKERS: &[&str] = &[
+    MIN_IN_SYNC,
+    "auto.create.topics.enable",
+    "deletions.paused",
+    "log.cleanup.policy",
+    "log.flush.interval.messages",
+    "log.flush.interval.ms",
+    "log.retention.bytes",
+    "log.retention.hours",
+    "log.retention.minutes",
+    "log.retention.ms",
+    "offsets.retention.minutes",
+    "offsets.topic.replication.factor",
+    "share.coordinator.state.topic.min.isr",
+    "share.coordinator.state.topic.replication.factor",
+    "transaction.state.log.min.isr",
+    "transaction.state.log.replication.factor",
+];
+
+impl Config {
+    /// The partitions and the replicas of a topic that this broker creates on demand. A number that its file does not
+    /// set is −1, which leaves it to the controller.
+    pub fn size_on_demand(&self) -> (i32, i16) {
+        let if_set = |key, value| if self.originals().contains_key(key) { value } else { -1 };
+        let factor = if_set(FACTOR, self.default_replication_factor());
+        (if_set(PARTITIONS, self.num_partitions()), i16::try_from(factor).unwrap_or(i16::MAX))
+    }
+
+    /// The replicas of a topic that a feature adds: of the audit log, a streams group or a mirror. A 1 that is left
+    /// from a sample file does not overrule the controller.
+    pub fn added_replication_factor(&self) -> i16 {
+        Some(self.size_on_demand().1).filter(|factor| *factor > 1).unwrap_or(-1)
+    }
+}
+
+/// A setting that has no effect where it stands.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Ineffective {
+    /// The setting, its place, and the value that counts instead.
+    pub cause: String,
+    /// The command or the change that puts it into effect.
+    pub remedy: String,
+}
+
+impl fmt::Display for Ineffective {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}; {}", self.cause, self.remedy)
+    }
+}
+
+/// The command that gives a dynamic setting to all nodes.
+pub fn command(key: &str, value: &str) -> String {
+    let is_plain = value.chars().all(|c| c.is_ascii_alphanumeric() || "-._".contains(c));
+    let setting = match is_plain {
+        true => format!("{key}={value}"),
+        false => format!("'{key}=[{}]'", value.replace('\'', r"'\''")),
+    };
+    format!("{ALTER} --entity-default --add-config {setting}")
+}
+
+const ALTER: &str = "vltava configs --bootstrap-server HOST:9092 --alter --entity-type brokers";
+
+/// The command that removes a dynamic setting of this node alone; none if it has no such setting.
+pub fn removal_for_node(config: &Config, key: &str) -> Option<String> {
+    let removal = || format!("{ALTER} --entity-name {} --delete-config {key}", config.node_id());
+    config.overlay_in_force().broker.contains_key(key).then(removal)
+}
+
+fn is_of_controllers(key: &str) -> bool {
+    is_rule(key) || OF_CONTROLLERS.contains(&key)
+}
+
+/// A value in its usual spelling, on one line.
+fn spelled(key: &str, text: &str) -> String {
+    let parsed = keys::find_setting(key).and_then(|key| value::parse(key, text).ok());
+    parsed.map_or_else(|| text.trim().to_owned(), |it| it.to_string()).replace(['\n', '\r'], " ")
+}
+
+fn default_of(key: &str) -> &'static str {
+    match keys::find_setting(key).map(|key| key.default) {
+        Some(Fallback::Value(text)) => text,
+        _ => "",
+    }
+}
+
+/// The safety settings of a node's file that differ from their defaults. Retention is given in milliseconds.
+pub fn in_file(config: &Config) -> Settings {
+    let all = config.originals().iter();
+    let all = all.filter(|(key, _)| is_of_controllers(key) || OF_BROKERS.contains(&key.as_str()));
+    let all = all.map(|(key, text)| (key.clone(), spelled(key, text)));
+    let mut all: Settings = all.filter(|(key, text)| text != default_of(key)).collect();
+    for (key, unit_ms) in [("log.retention.minutes", 60_000), ("log.retention.hours", 3_600_000)] {
+        if let Some(count) = all.remove(key).and_then(|text| text.parse::<i64>().ok()) {
+            let ms = count.saturating_mul(unit_ms).max(-1);
+            all.entry("log.retention.ms".to_owned()).or_insert_with(|| ms.to_string());
+        }
+    }
+    all
+}
+
+fn ineffective(key: &str, value: &str, place: &str, why: &str) -> Ineffective {
+    let is_dynamic = keys::find_setting(key).is_none_or(|key| key.mode == UpdateMode::ClusterWide);
+    let role = if is_of_controllers(key) { "controllers" } else { "brokers" };
+    let remedy = match is_dynamic {
+        true => format!("to apply it, run: {}", command(key, value)),
+        false => format!("put {key}={value} into the files of all {role}, and restart them"),
+    };
+    let scope = if [FACTOR, PARTITIONS].contains(&key) { " on CreateTopics" } else { "" };
+    Ineffective { cause: format!("{key}={value} in {place} has no effect{scope}: {why}"), remedy }
+}
+
+/// The settings of a `file` for which `counts` gives another value, with the name of its holder.
+fn overruled<'a>(
+    file: &Settings,
+    place: &str,
+    counts: impl Fn(&str) -> Option<(&'a str, String)>,
+) -> Vec<Ineffective> {
+    let check = |(key, value): (&String, &String)| {
+        let (holder, other) = counts(key).filter(|(_, other)| other != value)?;
+        let other = if other.is_empty() { "none" } else { &other };
+        Some(ineffective(key, value, place, &format!("{holder} has {other}")))
+    };
+    file.iter().filter_map(check).collect()
+}
+
+fn of_cluster(config: &Config, key: &str) -> Option<(&'static str, String)> {
+    Some(("the cluster", spelled(key, config.overlay_in_force().default.get(key)?)))
+}
+
+fn value_in(file: &Settings, key: &str) -> String {
+    file.get(key).map_or(default_of(key), String::as_str).to_owned()
+}
+
+/// The settings of this node's file that a setting of the cluster replaces.
+pub fn replaced(config: &Config) -> Vec<Ineffective> {
+    overruled(&in_file(config), "the node's file", |key| of_cluster(config, key))
+}
+
+/// Compares this broker's file with the [`in_file`] of a controller, in both directions. A controller that
+/// `is_broker` too reports on its own file.
+pub fn beside_controller(
+    config: &Config,
+    (id, is_broker): (NodeId, bool),
+    theirs: &Settings,
+) -> Vec<Ineffective> {
+    let (ours, controller) = (in_file(config), format!("controller {id}"));
+    let deciding = format!("{controller} decides while it is active, and");
+    let mut found = overruled(&ours, "the node's file", |key| {
+        let is_theirs = is_of_controllers(key) && of_cluster(config, key).is_none();
+        is_theirs.then(|| (deciding.as_str(), value_in(theirs, key)))
+    });
+    if !is_broker {
+        found.extend(overruled(theirs, &format!("the file of {controller}"), |key| {
+            let here = || OF_BROKERS.contains(&key).then(|| ("this broker", value_in(&ours, key)));
+            of_cluster(config, key).or_else(here)
+        }));
+    }
+    if let Some(factor) = theirs.get(FACTOR).filter(|_| config.size_on_demand().1 == 1) {
+        found.push(Ineffective {
+            cause: format!(
+                "{FACTOR}={factor} in the file of {controller} has no effect on topics that this broker creates on \
+                 demand: its own file has 1"
+            ),
+            remedy: "remove that line, and restart the broker".to_owned(),
+        });
+    }
+    found
+}
+
+/// The settings of this node's file that only the other role applies, for a check that cannot ask the other nodes.
+pub fn of_other_role(config: &Config) -> Vec<Ineffective> {
+    let check = |(key, value): (&String, &String)| {
+        // The first active controller stores its `min.insync.replicas` for the cluster.
+        let (has_role, why) = match is_of_controllers(key) || key == MIN_IN_SYNC {
+            true => (config.is_controller(), "the controllers' value counts"),
+            false => (config.is_broker(), "the brokers' value counts"),
+        };
+        let is_idle = !has_role && of_cluster(config, key).is_none();
+        is_idle.then(|| ineffective(key, value, "the node's file", why))
+    };
+    in_file(config).iter().filter_map(check).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn safety_settings_exist_and_other_spellings_of_a_value_agree() {
+        assert!(OF_BROKERS.iter().chain(OF_CONTROLLERS).all(|it| keys::find_setting(it).is_some()));
+        let one =
+            Config::combined([("log.retention.hours", "1"), ("delete.topic.enable", "FALSE")]);
+        let other = [("log.retention.ms", "3600000"), ("delete.topic.enable", "false")];
+        assert_eq!(beside_controller(&one, (9, false), &in_file(&Config::combined(other))), []);
+        assert_eq!(beside_controller(&one, (9, false), &Settings::new()).len(), 1);
+    }
+}
