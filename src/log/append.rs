@@ -27,6 +27,8 @@ pub struct PendingAppend {
     pub records: Bytes,
     /// The source of the records.
     pub origin: Origin,
+    /// Whether an earlier batch of the producer may have been refused, and may come again.
+    pub may_overtake: bool,
     /// The verification guard that allows the append to begin a transaction.
     pub verification_guard: VerificationGuard,
     /// The transaction version of a request with markers; otherwise 0.
@@ -41,6 +43,7 @@ impl PendingAppend {
         Self {
             records,
             origin,
+            may_overtake: false,
             verification_guard: VerificationGuard::Waived,
             transaction_version: 0,
             result: None,
@@ -346,6 +349,7 @@ impl Log {
             transaction_version: append.transaction_version,
             verification_guard: append.verification_guard,
             origin: append.origin,
+            may_overtake: append.may_overtake,
         })
     }
 

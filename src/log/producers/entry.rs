@@ -227,7 +227,7 @@ impl ProducerEntry {
 
     /// Checks that the batch continues the producer's last one. A new epoch begins at 0.
     fn check_sequence(&self, header: &BatchHeader) -> Result<(), ApiError> {
-        // If the producer is unknown, its records may have been deleted, and any sequence number is accepted.
+        // An unknown producer may have expired. `Producers::stage` decides where it may begin.
         if self.epoch == NO_PRODUCER_EPOCH {
             return Ok(());
         }

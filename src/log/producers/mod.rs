@@ -9,6 +9,8 @@
 //! producer's batch    epoch ≥ the last one, sequence = the last one's + 1     else INVALID_PRODUCER_EPOCH,
 //!                                                                             OUT_OF_ORDER_SEQUENCE_NUMBER
 //!   the same again    one of the last five of this epoch, and of the same transaction: answered, not written again
+//!   unknown producer  sequence 0, or the one at which its state expired, or the sender vouches
+//!                     that no earlier batch will come                         else UNKNOWN_PRODUCER_ID
 //!   begins a txn      the coordinator confirms ([`VerificationGuard`])                  else INVALID_TXN_STATE
 //! coordinator's       epoch ≥ the last one (above it in version 2), and no
 //!   marker            older coordinator                                       else TRANSACTION_COORDINATOR_FENCED
@@ -26,7 +28,9 @@ use std::collections::{BTreeMap, HashMap};
 use crate::encryption::{control_batch, is_encrypted};
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::types::{LeaderEpoch, Millis, NONE, Offset};
-use vltava_protocol::wire::records::{Batch, BatchHeader, ControlType, EndTxnMarker};
+use vltava_protocol::wire::records::{
+    Batch, BatchHeader, ControlType, EndTxnMarker, NO_PRODUCER_EPOCH,
+};
 use vltava_runtime::faults;
 
 mod entry;
@@ -38,6 +42,9 @@ pub use verification::{Beginning, Guard, VerificationGuard, Verifications};
 
 /// The number of batches that are kept for each producer: the most that it may have in flight.
 const BATCHES_MAX: usize = 5;
+
+/// The most expired producers whose next sequence number is remembered. The others need one retry to go on.
+const EXPIRED_MAX: usize = 128;
 
 /// The size limit for a control record: a key of 4 bytes, a value of 6, and ample overhead.
 const CONTROL_MAX: usize = 1 << 10;
@@ -114,12 +121,16 @@ pub struct Candidate<'a> {
     pub verification_guard: VerificationGuard,
     /// The source of the batch.
     pub origin: Origin,
+    /// Whether an earlier batch of the producer may have been refused, and may come again.
+    pub may_overtake: bool,
 }
 
 /// The producers of one partition.
 #[derive(Debug, Default)]
 pub struct Producers {
     entries: HashMap<i64, ProducerEntry>,
+    /// The epoch and the last sequence number of the expired producers with the highest ids.
+    expired: BTreeMap<i64, (i16, i32)>,
     /// First offset → producer, for transactions without a marker.
     ongoing: BTreeMap<Offset, i64>,
     /// First offset → offset of the marker, for transactions whose marker is not below the high watermark yet.
@@ -191,7 +202,11 @@ impl Producers {
             None if header.is_control() => return Ok(Staged::Fresh),
             None => {
                 self.check_verification_guard(candidate, &entry)?;
+                let is_unknown = entry.epoch == NO_PRODUCER_EPOCH;
                 entry.append(header, candidate.origin, self.verifications.get(id))?;
+                if is_unknown && candidate.may_overtake && !self.is_first(header) {
+                    return Err(ErrorCode::UnknownProducerId.into());
+                }
             }
         }
         if header.is_transactional() {
@@ -200,6 +215,13 @@ impl Producers {
         self.undo.push((id, before));
         self.staged.insert(id, entry);
         Ok(Staged::Fresh)
+    }
+
+    /// Whether no batch can be missing before this one of an unknown producer.
+    fn is_first(&self, header: &BatchHeader) -> bool {
+        header.base_sequence <= 0
+            || self.expired.get(&header.producer_id)
+                == Some(&(header.producer_epoch, header.base_sequence - 1))
     }
 
     /// Checks that the coordinator knows a transaction that begins here. A fenced producer gets another error later.
@@ -297,6 +319,7 @@ impl Producers {
             transaction_version: 0,
             verification_guard: VerificationGuard::Waived,
             origin: Origin::Replication,
+            may_overtake: false,
         };
         self.stage(&candidate).ok()?;
         self.keep().pop()
@@ -341,8 +364,15 @@ impl Producers {
     pub(crate) fn expire(&mut self, now: Millis, expiration_ms: Millis) {
         let latest = self.entries.values().filter_map(ProducerEntry::last_offset).max();
         let before = std::mem::replace(&mut self.latest, latest);
-        self.entries.retain(|_, entry| {
-            !is_expired(entry, now, expiration_ms) || entry.last_offset() > before
+        self.entries.retain(|id, entry| {
+            let stays = !is_expired(entry, now, expiration_ms) || entry.last_offset() > before;
+            if !stays {
+                self.expired.insert(*id, (entry.epoch, entry.last_sequence()));
+                if self.expired.len() > EXPIRED_MAX {
+                    self.expired.pop_first();
+                }
+            }
+            stays
         });
         self.verifications.expire(now, expiration_ms);
     }
@@ -354,6 +384,7 @@ impl Producers {
     pub(super) fn forget_before(&mut self, offset: Offset, leader_epoch: LeaderEpoch) {
         if self.forgotten_in.replace(leader_epoch) != Some(leader_epoch) {
             self.entries.retain(|_, entry| entry.keep_from(offset));
+            self.expired.clear();
         }
     }
 

@@ -21,6 +21,7 @@ fn candidate(header: &BatchHeader) -> Candidate<'_> {
         transaction_version: 0,
         verification_guard: VerificationGuard::Waived,
         origin: Origin::Client,
+        may_overtake: false,
     }
 }
 

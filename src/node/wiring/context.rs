@@ -77,6 +77,7 @@ pub(crate) fn build(
             share_persister,
             share_coordinator,
             producer_ids: Default::default(),
+            refused_batches: Default::default(),
             metrics,
             authorizer: Authorizer::of(config),
             policy,

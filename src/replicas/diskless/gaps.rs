@@ -1,8 +1,7 @@
 //! The producers that have lost a batch to a failed upload or a full buffer. Time is passed in.
 //!
-//! A log accepts any sequence number from a producer that it does not know. So it would accept the second batch after
-//! the first has failed, and then reject the first for ever. Here the later batches fail too, until the lost one is
-//! retried.
+//! Their later batches fail with the same retriable error, until the lost one is retried. The log would answer them
+//! with a sequence error, which some producers take as fatal.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

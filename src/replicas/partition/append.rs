@@ -38,6 +38,8 @@ pub struct Append {
     pub records: Bytes,
     /// The source of the batches.
     pub origin: Origin,
+    /// Whether an earlier batch of the producer may have been refused, and may come again.
+    pub may_overtake: bool,
     /// The leader epoch that the sender knows; −1 for none.
     pub leader_epoch: LeaderEpoch,
     /// The verification guard that allows the append to begin a transaction.
@@ -84,6 +86,7 @@ impl Append {
         Self {
             records,
             origin: Origin::Client,
+            may_overtake: false,
             leader_epoch: NONE,
             verification_guard: VerificationGuard::None,
             transaction_version: 0,

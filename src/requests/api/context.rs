@@ -21,6 +21,7 @@ use super::authentication::Authentication;
 use super::fetch_session::FetchSessions;
 use super::policy::Policy;
 use super::producer_ids::ProducerIds;
+use super::refused_batches::RefusedBatches;
 use super::schemas::Store;
 use super::share_session::ShareSessions;
 use super::throttle::Meter;
@@ -346,6 +347,8 @@ pub struct Context {
     pub brokers: Peers,
     /// Blocks of producer ids.
     pub producer_ids: ProducerIds,
+    /// The refused batches that their producers may send again.
+    pub refused_batches: RefusedBatches,
     /// The group coordinator's shards.
     pub groups: Shards<GroupMachine>,
     /// The transaction coordinator's shards.

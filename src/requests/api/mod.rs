@@ -73,6 +73,7 @@ pub mod permissions;
 pub mod policy;
 pub(crate) mod producer_ids;
 mod quorum;
+pub(crate) mod refused_batches;
 mod rope;
 pub mod schemas;
 mod share_access;

@@ -229,6 +229,7 @@ impl PartitionActor {
                 Admission::Now(append) => {
                     group.push(PendingAppend {
                         verification_guard: append.verification_guard,
+                        may_overtake: append.may_overtake,
                         transaction_version: append.transaction_version,
                         ..PendingAppend::new(append.records, append.origin)
                     });

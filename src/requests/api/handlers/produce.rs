@@ -24,6 +24,7 @@
 //! the partition takes it now                 REQUEST_TIMED_OUT, NOT_LEADER_OR_FOLLOWER; KAFKA_STORAGE_ERROR if stalled
 //! the store takes it, if it is diskless      KAFKA_STORAGE_ERROR, POLICY_VIOLATION
 //! its producer's state, in the partition     OUT_OF_ORDER_SEQUENCE_NUMBER, INVALID_PRODUCER_EPOCH, INVALID_TXN_STATE …
+//! it overtakes no batch (`refused_batches`)  NOT_ENOUGH_REPLICAS
 //! ```
 //!
 //! A duplicate batch (same producer, epoch and sequence numbers) is no error: the response has its offset. With
@@ -42,9 +43,10 @@ use tokio::time::Instant;
 use super::produce_access::{self, Grants};
 use super::produce_answer::ProduceAnswer;
 use super::produce_check::{self, Check};
-use super::produce_errors::{failure, rejection, tell_leaders};
+use super::produce_errors::{failure, note_failure, rejection, tell_leaders};
 use crate::api::answer::{Answer, Pending};
 use crate::api::context::{Call, Head};
+use crate::api::refused_batches::{self, Sequence};
 use crate::api::schemas::validation::Supplier;
 use crate::api::table::decode;
 use crate::api::time_slice::TimeSlice;
@@ -78,7 +80,7 @@ enum Started {
         index: i32,
         replica: Arc<Replica>,
         answer: oneshot::Receiver<AppendResult>,
-        is_idempotent: bool,
+        sequence: Option<Sequence>,
     },
     Appended(i32, Appended),
     /// The batch was rejected, by the handler or by the partition.
@@ -91,8 +93,8 @@ impl Started {
     /// `is_sure` turns false when this node cannot make sure that it still leads a partition. That may take seconds, so
     /// it is not tried again for the other partitions of the request.
     async fn wait(&mut self, deadline: Instant, is_sure: &mut bool) -> bool {
-        if let Self::Sent { index, replica, answer, is_idempotent } = self {
-            let mut result = reply(replica, answer, deadline, *is_idempotent).await;
+        if let Self::Sent { index, replica, answer, sequence } = self {
+            let mut result = reply(replica, answer, deadline, sequence.is_some()).await;
             if let Err(error) = &result
                 && error.code == ErrorCode::OutOfOrderSequenceNumber
             {
@@ -221,8 +223,15 @@ fn start(
             call.session.is_long.store(false, Ordering::Relaxed);
         }
         let (mut all_appended, mut is_sure) = (true, true);
-        for started in topics.iter_mut().flat_map(|topic| topic.partitions.iter_mut()) {
-            all_appended &= started.wait(deadline, &mut is_sure).await;
+        for StartedTopic { name, topic_id, partitions } in topics.iter_mut() {
+            for started in partitions.iter_mut() {
+                let sent =
+                    if let Started::Sent { sequence, .. } = started { *sequence } else { None };
+                all_appended &= started.wait(deadline, &mut is_sure).await;
+                if let Started::Refused(response) = started {
+                    note_failure(&call, (name.as_str(), *topic_id), sent, response);
+                }
+            }
         }
         if acks == 0 {
             // There is no response with `acks=0`. An error can only be reported by closing the connection.
@@ -364,8 +373,7 @@ fn start_partition(
             produce_check::here(context, &replica, records, terms.has_latest_schemas)
         }) {
             Check::Done(Ok(checked)) => {
-                data.records = None;
-                send(call, replica, terms, checked)
+                send(call, replica, terms, checked).inspect(|_| data.records = None)
             }
             Check::Done(Err(rejected)) => {
                 produce_check::count_refusal(context, &replica, bytes, &rejected);
@@ -375,6 +383,8 @@ fn start_partition(
         }
     });
     started.unwrap_or_else(|(replica, rejected)| {
+        let place = (name, topic_id, data.index);
+        refused_batches::note(call, place, Sequence::in_request(data), rejected.code);
         Started::Refused(Box::new(rejection(data.index, replica.as_deref(), rejected)))
     })
 }
@@ -444,6 +454,11 @@ fn send(
     if terms.acks != -1 {
         append.acks = Acks::Leader;
     }
+    let (index, sequence) = (replica.id.partition, Sequence::of(&checked.header));
+    let place = (replica.name.topic.as_str(), replica.id.topic_id, index);
+    // Without a response there is no retry.
+    append.may_overtake = terms.acks != 0
+        && sequence.is_some_and(|batch| refused_batches::may_overtake(call, place, batch));
     if let Some(id) = terms.transactional_id.filter(|_| checked.header.is_transactional()) {
         verify(call, id, &replica, &checked.header, &mut append);
     }
@@ -458,8 +473,7 @@ fn send(
     };
     sent.map_err(|code| refused(Some(&replica), code))?;
     replica.traffic().records_in(bytes, count);
-    let (index, is_idempotent) = (replica.id.partition, checked.header.has_producer_id());
-    Ok(Started::Sent { index, replica, answer, is_idempotent })
+    Ok(Started::Sent { index, replica, answer, sequence })
 }
 
 /// Builds the callback with which the partition verifies a new transaction with its coordinator (KIP-890).
@@ -555,7 +569,7 @@ mod tests {
             let (reply, answer) = oneshot::channel();
             reply.send(Err(ErrorCode::OutOfOrderSequenceNumber.into())).unwrap();
             let mut started =
-                Started::Sent { index, replica: replica.clone(), answer, is_idempotent: true };
+                Started::Sent { index, replica: replica.clone(), answer, sequence: None };
             assert!(!started.wait(begun, &mut is_sure).await);
             let Started::Refused(response) = started else {
                 panic!("the partition has refused it")

@@ -1,10 +1,11 @@
 //! The parts of a produce response for partitions that have failed: the error, and the leader to ask instead.
 
 use crate::api::context::Call;
+use crate::api::refused_batches::{self, Sequence};
 use crate::api::verification::sends_message;
 use vltava_metadata::Image;
 use vltava_protocol::error::{ApiError, ErrorCode};
-use vltava_protocol::types::NONE;
+use vltava_protocol::types::{NONE, TopicId};
 use vltava_protocol::wire::messages::produce::{
     BatchIndexAndErrorMessage, LeaderIdAndEpoch, NodeEndpoint, PartitionProduceResponse,
     ProduceResponse,
@@ -20,6 +21,23 @@ pub(super) fn failure(index: i32, replica: &Replica, error: ApiError) -> Partiti
         current_leader: current_leader(error.code, Some(replica)),
         error_message: if sends_message(&error) { error.message } else { None },
         ..Default::default()
+    }
+}
+
+/// Records that a partition has refused a batch. An unknown producer gets an error that every client retries with the
+/// same sequence numbers: some end at `UNKNOWN_PRODUCER_ID`, and others number their batches anew.
+pub(super) fn note_failure(
+    call: &Call,
+    (name, id): (&str, TopicId),
+    batch: Option<Sequence>,
+    response: &mut PartitionProduceResponse,
+) {
+    let Some(code) = ErrorCode::from_code(response.error_code) else { return };
+    refused_batches::note(call, (name, id, response.index), batch, code);
+    if code == ErrorCode::UnknownProducerId {
+        let text = "The partition does not know this producer. Retry, earliest batch first.";
+        response.error_code = ErrorCode::NotEnoughReplicas.code();
+        response.error_message = Some(text.to_owned());
     }
 }
 

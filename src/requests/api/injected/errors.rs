@@ -8,7 +8,7 @@ use super::rule::Rule;
 use crate::api::answer::{Answer, Outgoing, Part, Pending};
 use crate::api::context::Call;
 use crate::api::table::{Row, decode};
-use crate::api::{Refusal, frame};
+use crate::api::{Refusal, frame, refused_batches};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::Uuid;
 use vltava_protocol::wire::api_key::ApiKey;
@@ -27,6 +27,9 @@ trait Refusable: Request<Response: 'static> + 'static {
 
     /// Adds the error to `response`, for everything that the request asks for.
     fn refuse(&self, error_code: i16, version: i16, response: &mut Self::Response);
+
+    /// Records the refusal where the handler would have.
+    fn note(&self, _call: &Call, _code: ErrorCode) {}
 
     /// Whether the client waits for a response.
     fn is_answered(&self) -> bool {
@@ -128,12 +131,15 @@ fn fail<R: Refusable>(
             has_rest |= !is_topic(name, id);
             !is_topic(name, id)
         });
+        failed.note(&call, code);
         if has_rest {
             let mut writer = Writer::new();
             rest.encode(&mut writer, head.version)
                 .map_err(|_| Refusal::Nonsense("the request does not fit its version"))?;
             others = Some((row.serve)(call, Reader::new(writer.freeze()))?);
         }
+    } else {
+        failed.note(&call, code);
     }
     Ok(Box::pin(async move {
         let response = match others {
@@ -238,6 +244,10 @@ impl Refusable for produce::ProduceRequest {
                 ..Default::default()
             }
         }));
+    }
+
+    fn note(&self, call: &Call, code: ErrorCode) {
+        refused_batches::note_all(call, self, code);
     }
 
     fn is_answered(&self) -> bool {
