@@ -219,6 +219,22 @@ groups:
           summary: "The cluster mirror {{ $labels.mirror }} does not copy its {{ $labels.part }}"
           description: "`vltava cluster status` has the reason. A failover would find them out of date."
 
+      - alert: VltavaDeletionsArePaused
+        expr: vltava_deletions_paused == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Nothing expires on {{ $labels.instance }}, so its disks fill"
+          description: "`vltava cluster status` has the reason, and the command that lets deletions go on."
+
+      - alert: VltavaClocksDiffer
+        expr: vltava_clock_skew_seconds > 60
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "The clock of {{ $labels.instance }} differs from another node's"
+          description: "Records may be kept for longer than their retention. `vltava cluster status` names the clock."
+
       - alert: VltavaMasterKeyIsMissing
         expr: vltava_master_key_available == 0
         for: 1m

@@ -52,12 +52,21 @@ pub async fn serves_diskless(connection: &Connection) -> Result<bool, ClientErro
 }
 
 async fn has_tag(connection: &Connection, wanted: u32) -> Result<bool, ClientError> {
+    Ok(exchange_tags(connection, UnknownTags::default()).await?.get(wanted).is_some())
+}
+
+/// Sends ApiVersions with these tagged fields, and returns those of the response.
+pub(super) async fn exchange_tags(
+    connection: &Connection,
+    unknown_tags: UnknownTags,
+) -> Result<UnknownTags, ClientError> {
     let request = ApiVersionsRequest {
+        unknown_tags,
         client_software_name: SOFTWARE.to_owned(),
         client_software_version: env!("CARGO_PKG_VERSION").to_owned(),
         ..Default::default()
     };
     let answer = connection.send(&request, VERSION).await?;
     ClientError::check(answer.error_code, None)?;
-    Ok(answer.unknown_tags.get(wanted).is_some())
+    Ok(answer.unknown_tags)
 }

@@ -38,6 +38,7 @@ pub mod produce;
 pub mod producer;
 pub mod requests;
 mod security;
+pub mod survey;
 pub mod traffic;
 
 pub mod testing;

@@ -47,6 +47,8 @@ pub enum Kind {
     MasterKey(bool),
     /// The node itself reports that a part of it does not work.
     Reported,
+    /// The node works, but the operator should know: a wrong clock, a setting without effect, paused deletions.
+    Notice,
     /// The broker has not responded. It may be healthy but unreachable from here.
     Unanswered,
 }
@@ -70,6 +72,13 @@ pub fn does_not_answer(path: &str) -> String {
 pub fn attach(tags: &mut UnknownTags, lines: &[String]) {
     if !lines.is_empty() {
         tags.push(tag::PROBLEMS, lines.join("\n").as_bytes());
+    }
+}
+
+/// Adds a broker's notices to the tagged fields of a response, after its report.
+pub fn attach_notices(tags: &mut UnknownTags, lines: &[String]) {
+    if !lines.is_empty() {
+        tags.push(tag::NOTICES, lines.join("\n").as_bytes());
     }
 }
 
@@ -120,7 +129,12 @@ fn in_answer(node: NodeId, answer: &DescribeLogDirsResponse) -> Vec<Problem> {
             text: no_room(&dir.log_dir),
         })
     };
-    answer.results.iter().filter_map(of_dir).chain(reported(node, &answer.unknown_tags)).collect()
+    let notices =
+        String::from_utf8_lossy(answer.unknown_tags.get(tag::NOTICES).unwrap_or_default());
+    let notices =
+        notices.lines().map(|line| Problem { node, kind: Kind::Notice, text: line.into() });
+    let of_dirs = answer.results.iter().filter_map(of_dir);
+    of_dirs.chain(reported(node, &answer.unknown_tags)).chain(notices).collect()
 }
 
 #[cfg(test)]

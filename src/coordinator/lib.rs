@@ -121,6 +121,13 @@ pub trait Machine: Sized + Unpin + 'static {
         false
     }
 
+    /// Whether the timer deletes state by its age. It waits while deletions are paused, and gets a time that other
+    /// nodes confirm.
+    fn expires(timer: &Self::Timer) -> bool {
+        let _ = timer;
+        false
+    }
+
     /// Decides on a request. State that is written in records changes only in [`Machine::apply`], which the caller runs
     /// for each record of the decision before anything else. State that is never written may change here.
     fn decide(&mut self, ticket: Ticket, request: Self::Request, now: Millis) -> Decision<Self>;

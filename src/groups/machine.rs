@@ -315,6 +315,10 @@ impl Machine for GroupMachine {
         step.out
     }
 
+    fn expires(timer: &Timer) -> bool {
+        matches!(timer, Timer::Expiry)
+    }
+
     fn fire(&mut self, timer: Timer, now: Millis) -> Decision<Self> {
         let mut step = self.step(now);
         match &timer {

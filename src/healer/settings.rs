@@ -41,8 +41,9 @@ impl Settings {
         let delay_ms = delay.and_then(|text| text.trim().parse::<i32>().ok()).unwrap_or(60_000);
         Self {
             level: match config.healer_level() {
-                "on" => Level::On,
-                "suggest" => Level::Suggest,
+                // A move ends with the deletion of a replica.
+                "on" if !config.deletions_paused() => Level::On,
+                "on" | "suggest" => Level::Suggest,
                 _ => Level::Off,
             },
             interval_ms: config.healer_interval_ms().into(),

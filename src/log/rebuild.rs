@@ -39,6 +39,9 @@ pub(super) fn rebuild_producers(
         };
         match decoded {
             Ok(entries) => {
+                // The clock may be wrong and not compared yet, so a record must confirm its time.
+                let newest = entries.iter().map(|(_, entry)| entry.last_timestamp).max();
+                let now = now.min(newest.unwrap_or(now));
                 let living = entries.into_iter().filter(|(_, entry)| {
                     !is_expired(entry, now, expiration_ms) || entry.last_offset() >= recent
                 });

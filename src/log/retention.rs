@@ -93,6 +93,11 @@ impl Log {
 
     /// Removes segments, but no files: see [`Log::take_due`].
     pub fn retain(&mut self, now: Millis) -> Result<Retained, Error> {
+        self.retain_as_of(now, now)
+    }
+
+    /// Like [`Log::retain`], with the ages that the records have at the time `as_of`.
+    pub fn retain_as_of(&mut self, as_of: Millis, now: Millis) -> Result<Retained, Error> {
         self.check_usable()?;
         let mut done = Retained::default();
         // Skip this pass during a segment swap: the compacted segment could bring deleted records back.
@@ -111,7 +116,7 @@ impl Log {
             None => return Ok(done),
         };
         self.delete_by_size(bytes, now, &mut done)?;
-        self.delete_by_time(ms, now, &mut done)?;
+        self.delete_by_time(ms, as_of, now, &mut done)?;
         Ok(done)
     }
 
@@ -141,6 +146,7 @@ impl Log {
     fn delete_by_time(
         &mut self,
         limit: Millis,
+        as_of: Millis,
         now: Millis,
         done: &mut Retained,
     ) -> Result<(), Error> {
@@ -155,7 +161,7 @@ impl Log {
                 true => segment.past_or_modified(now)?,
                 false => segment.newest_or_modified()?,
             };
-            Ok(now.saturating_sub(newest) > limit)
+            Ok(as_of.saturating_sub(newest) > limit)
         })
     }
 

@@ -67,7 +67,7 @@ pub(super) async fn begin(context: &Context, led: &Led, cut: Cut) -> Result<(), 
     if cut.loss.total() == 0 || led.progress.lock().begun == Some(cut) {
         return Ok(());
     }
-    let (broker, now) = (context.node_id, context.clock.now());
+    let (broker, now) = (context.node_id, context.partitions.deletions().stamp(&context.clock));
     let cutting = led.with_log_aside(move |led, log| {
         if cut.head > log.view().high_watermark() {
             return Err(Halt::Problem(
@@ -100,7 +100,10 @@ pub(super) async fn remove_expired(context: Arc<Context>) {
         let pause_ms = context.config.load().log_retention_check_interval_ms();
         let pause_ms = pause_ms.clamp(CHECK_INTERVALS_MS[0], CHECK_INTERVALS_MS[1]);
         tokio::time::sleep(Duration::from_millis(pause_ms.unsigned_abs())).await;
-        let (image, logs, now) = (context.image(), logs.clone(), context.clock.now());
+        let Some(now) = context.partitions.deletions().expiry_time(&context.clock) else {
+            continue;
+        };
+        let (image, logs) = (context.image(), logs.clone());
         let ids = mirrors::mirrors(&image).flat_map(|(topic, _)| topic.registrations());
         let replicas: Vec<_> = ids.filter_map(|(id, _)| context.partitions.get(&id)).collect();
         if replicas.is_empty() {

@@ -424,6 +424,9 @@ impl Fetcher {
     /// Deletes the records that the source has deleted. A session reports a new log start offset only once, perhaps
     /// before the records are committed here.
     async fn adopt_starts(&mut self, connection: &Connection) {
+        if self.shared.context.partitions.deletions().is_paused() {
+            return;
+        }
         let (mut policies, mut halts) = (Policies::default(), Vec::new());
         for (id, slot) in self.slots.iter_mut().filter(|it| it.1.start.is_due(&it.1.job.led)) {
             let context = &self.shared.context;

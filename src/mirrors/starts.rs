@@ -129,9 +129,12 @@ impl Start {
             return Err(ErrorCode::OffsetOutOfRange.into());
         }
         let (led, now) = (&job.led, context.clock.now());
+        let as_of = context.partitions.deletions().expiry_time(&context.clock);
         let looking = led.with_log(move |_, log| {
             // Applies local retention first: after a long mirror pause, it often leaves no records to keep.
-            log.retain(now)?;
+            if let Some(as_of) = as_of {
+                log.retain_as_of(as_of, now)?;
+            }
             let is_empty = log.log_start_offset() == log.log_end_offset();
             Ok((is_empty, log.settings().compact || log.producers().oldest_transaction().is_some()))
         });
@@ -140,6 +143,11 @@ impl Start {
             "The source has deleted the offsets {end} to {} before they were mirrored.",
             start - 1
         );
+        if !is_empty && context.partitions.deletions().is_paused() {
+            return Ok(Halt::Problem(format!(
+                "{why} The mirror waits while deletions are paused."
+            )));
+        }
         let halt = if is_empty
             || is_planted("mirror-adopts-start")
             || self.found.is_some() && Policies::default().follows(context, connection, led).await?

@@ -44,6 +44,7 @@ mod redirection;
 mod rehearsal;
 mod signals;
 mod stopping;
+mod survey;
 #[cfg(test)]
 mod tests;
 pub mod tree;

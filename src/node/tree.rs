@@ -96,6 +96,7 @@ fn children(shape: &Shape<'_>) -> Vec<Entry> {
     if config.is_broker() {
         all.push(supervisor("broker", "", 3, broker));
     }
+    all.push(actor("survey", "node: compares clocks and safety settings", crate::survey::actor));
     if strimzi::checks_free_space(config) {
         all.push(actor(
             "free-space",

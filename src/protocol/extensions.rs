@@ -13,6 +13,10 @@ pub mod tag {
     pub const VLTAVA: u32 = 30_304;
     /// Empty, in ApiVersions responses: the broker can serve diskless topics.
     pub const SERVES_DISKLESS: u32 = 30_305;
+    /// In responses to DescribeLogDirs: lines that are no failure. Earlier tools take any line of `PROBLEMS` for one.
+    pub const NOTICES: u32 = 30_351;
+    /// In ApiVersions: asks for a node's time and a controller's safety settings, and returns them (`client::survey`).
+    pub const SURVEY: u32 = 30_350;
     /// In the principal of an Envelope: the groups of the client's login (`principal`).
     pub const GROUPS: u32 = 30_320;
     /// In DescribeQuorum: asks for the state of the healer, and returns it ([`crate::healer`]).

@@ -1,5 +1,8 @@
 //! The replicas of a broker, and the runtime of the coordinators that live in them.
 
+// Whether the broker may delete by itself, and by which time.
+pub mod deletions;
+
 // Diskless topics: collects batches into shared objects, and resolves the references to them.
 pub mod diskless;
 

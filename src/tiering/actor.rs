@@ -293,12 +293,15 @@ impl Uploader {
     }
 
     fn expire(&mut self, id: TopicIdPartition, ctx: &mut Context<Self>) {
-        let (tiering, is_deleted) = (self.tiering.clone(), self.deleted.contains(&id));
+        let may_purge = !self.tiering.node.table.deletions().is_paused();
+        let (tiering, is_deleted) = (self.tiering.clone(), may_purge && self.deleted.contains(&id));
         let expiring = async move {
             match tiering.node.table.get(&id) {
                 _ if is_deleted => tiering.purge_deleted(id).await,
                 Some(replica) if replica.is_tiered() => tiering.expire(&replica).await,
-                Some(replica) if role_of(&replica).is_some() => tiering.purge(&replica).await,
+                Some(replica) if may_purge && role_of(&replica).is_some() => {
+                    tiering.purge(&replica).await
+                }
                 _ => Ok(()),
             }
         };

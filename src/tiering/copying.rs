@@ -242,14 +242,14 @@ impl Tiering {
         let settings = replica.settings().log.clone();
         let age_ms = segment
             .newest_or_modified()
-            .map_or(0, |newest| self.tier().clock.now().saturating_sub(newest));
+            .map_or(0, |newest| self.confirmed_time().saturating_sub(newest));
         let base = segment.base_offset();
         let segments = replica.open_view().map(|view| view.segments()).unwrap_or_default();
         let later = segments.iter().filter(|one| one.base_offset() > base);
         let later_bytes: u64 = later.map(|one| settings.counted_size(one)).sum();
         let is_due = (0..age_ms).contains(&settings.retention_ms)
             || u64::try_from(settings.retention_bytes).is_ok_and(|limit| later_bytes >= limit);
-        if !settings.delete || !is_due {
+        if !settings.delete || !is_due || self.node.table.deletions().is_paused() {
             return;
         }
         let expiring = replica.with_log(move |log| {

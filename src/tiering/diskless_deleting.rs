@@ -140,7 +140,7 @@ impl Tiering {
             self.look_into(folder, (&ledger, unsettled), &mut round).await.map_err(text)?;
         }
         self.report_unknown(&round, before, &ledger);
-        if is_confirmed {
+        if is_confirmed && !self.node.table.deletions().is_paused() {
             let doomed = round.unneeded.intersection(&before.unneeded);
             let doomed: Vec<_> = doomed.map(|one| diskless.path_of(*one)).collect();
             diskless.count_deleted(storage.delete_shared(&doomed).await.map_err(text)?);

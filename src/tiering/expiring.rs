@@ -12,6 +12,11 @@ use vltava_replicas::partition::replica::Replica;
 use vltava_replicas::remote_log::{RemoteSegment, RemoteSegmentState, RemoteSegments};
 
 impl Tiering {
+    /// The time at which the ages of segments and objects are measured.
+    pub(super) fn confirmed_time(&self) -> Millis {
+        self.node.table.deletions().confirmed_time(&self.tier().clock)
+    }
+
     /// Applies remote retention once to a partition that this node leads.
     pub(super) async fn expire(&self, replica: &Replica) -> Result<(), String> {
         let Some((view, copies)) = replica.open_view().zip(self.tier().copies(&replica.id)) else {
@@ -19,7 +24,10 @@ impl Tiering {
         };
         let Some(leader) = self.leader(replica, &view, &copies) else { return Ok(()) };
         let begun = self.passed();
-        let mut plan = expiry::plan(&copies, &leader, self.tier().clock.now());
+        let mut plan = expiry::plan(&copies, &leader, self.confirmed_time());
+        if self.node.table.deletions().is_paused() {
+            (plan.log_start, plan.doomed) = (leader.log_start, Vec::new());
+        }
         let planning_ms = self.passed() - begun;
         for copy in std::mem::take(&mut plan.doomed) {
             let is_abandoned = copy.state == RemoteSegmentState::Started
@@ -116,7 +124,7 @@ impl Tiering {
             *due = if is_due { now.saturating_add(every_ms) } else { *due };
             is_due
         });
-        if is_due != Some(true) {
+        if is_due != Some(true) || self.node.table.deletions().is_paused() {
             return;
         }
         let (storage, id) = (&self.tier().storage, replica.id);
@@ -127,7 +135,7 @@ impl Tiering {
             }
         };
         let Some(copies) = self.tier().copies(&id) else { return };
-        let before = self.tier().clock.now().saturating_sub(every_ms.saturating_mul(2));
+        let before = self.confirmed_time().saturating_sub(every_ms.saturating_mul(2));
         let (remains, whole) = expiry::orphans(listed, &copies, before, copied);
         if let Some(first) = whole.first() {
             tracing::warn!(partition = %replica.name, copies = whole.len(), first = first.key.start_offset,

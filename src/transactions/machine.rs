@@ -271,6 +271,10 @@ impl Machine for TransactionMachine {
         out
     }
 
+    fn expires(timer: &Timer) -> bool {
+        matches!(timer, Timer::Expiry)
+    }
+
     fn fire(&mut self, timer: Timer, now: Millis) -> Decision<Self> {
         match timer {
             Timer::TimeOuts => self.abort_timed_out(now),

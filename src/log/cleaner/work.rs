@@ -83,6 +83,8 @@ pub struct Work {
     /// The transactions of the dirty range while the offset map is built; then those of the whole log.
     transactions: Transactions,
     now: Millis,
+    /// How long after `now` the retention of tombstones begins.
+    delay_ms: Millis,
     stats: Stats,
 }
 
@@ -110,12 +112,18 @@ impl Work {
             groups: VecDeque::new(),
             transactions,
             now,
+            delay_ms: 0,
             stats: Stats::default(),
         };
         work.build_map(from, pace)?;
         work.stats.map_utilization = work.map.utilization();
         work.plan_groups()?;
         Ok(work)
+    }
+
+    /// Lets the retention of new tombstones begin at `time`, if that is later than the time at which old ones expire.
+    pub fn keep_tombstones_from(&mut self, time: Millis) {
+        self.delay_ms = time.saturating_sub(self.now).max(0);
     }
 
     /// All records below this offset are compacted when the work is done.
@@ -235,8 +243,8 @@ impl Work {
         output: &mut Output,
         pace: Pace<'_>,
     ) -> Result<(), Error> {
-        let Self { basis, map, transactions, stats, now, first_uncleanable, .. } = self;
-        let delete_retention_ms = basis.settings.delete_retention_ms;
+        let Self { basis, map, transactions, stats, now, delay_ms, first_uncleanable, .. } = self;
+        let delete_retention_ms = basis.settings.delete_retention_ms.saturating_add(*delay_ms);
         let rules = Rules { map, now: *now, delete_retention_ms };
         let mut written = 0;
         let read = &mut stats.read_bytes;

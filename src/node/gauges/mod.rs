@@ -57,6 +57,7 @@ pub(super) fn install(metrics: &Metrics, parts: &Arc<NodeParts>) {
     metrics.on_scrape(reading(parts, move |parts| connections.families(parts)));
     metrics.on_scrape(reading(parts, move |parts| threads.families(parts.clock.monotonic())));
     metrics.on_scrape(reading(parts, node));
+    metrics.on_scrape(reading(parts, crate::survey::families));
     metrics.on_scrape(reading(parts, healer::families));
     metrics.on_scrape(reading(parts, master_keys::families));
     metrics.on_scrape(reading(parts, |parts| Registry::of(parts.context.clone()).families()));

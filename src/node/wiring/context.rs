@@ -22,6 +22,7 @@ use vltava_quotas::{Quotas, SharedLimits};
 use vltava_raft::Quorum;
 use vltava_replicas::coordinator_runtime::broker_batches::BrokerBatches;
 use vltava_replicas::coordinator_runtime::shards::Shards;
+use vltava_replicas::deletions::Deletions;
 use vltava_replicas::partition::table::PartitionTable;
 use vltava_requests::api::context::Context;
 use vltava_requests::api::fetch_session::FetchSessions;
@@ -43,7 +44,7 @@ pub(crate) fn build(
     let (image, quorum) = (Arc::<ArcSwap<Image>>::default(), Quorum::default());
     let metrics = Metrics::new();
     let tier = remote.map(|remote| remote.tier(cluster_id, &current, clock, &metrics));
-    let partitions = Arc::new(PartitionTable::with_tier(tier));
+    let partitions = Arc::new(PartitionTable::new(tier, Deletions::new(current.clone())));
     let share_coordinator = share::coordinator(&current, clock, &metrics);
     Ok(Arc::new_cyclic(|context| {
         let to_brokers = || connections::to_brokers(&current, &image, routes);
@@ -78,6 +79,7 @@ pub(crate) fn build(
             share_coordinator,
             producer_ids: Default::default(),
             refused_batches: Default::default(),
+            notices: Mutex::default(),
             metrics,
             authorizer: Authorizer::of(config),
             policy,

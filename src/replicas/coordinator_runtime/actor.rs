@@ -20,6 +20,7 @@ use tokio::sync::oneshot::error::RecvError;
 
 use super::timers::Timers;
 use super::transactional::EndTransaction;
+use crate::deletions::Deletions;
 use crate::partition::append::{Acks, Append, AppendResult};
 use crate::partition::replica::Replica;
 use vltava_coordinator::{Decision, Machine, MakeMachine, StoredRecord, Ticket};
@@ -37,6 +38,9 @@ use vltava_runtime::supervision::{DeathWatch, Stop};
 const STORAGE_PAUSE: Duration = Duration::from_secs(7);
 
 pub(super) const MAILBOX: usize = 4096;
+
+/// How often an expiry that must wait asks again.
+const PAUSED_CHECK_MS: Millis = 1_000;
 
 /// A request for the state machine of a coordinator shard.
 pub struct Ask<M: Machine> {
@@ -69,8 +73,17 @@ pub struct ShardSpec<M: Machine> {
     pub image: Arc<arc_swap::ArcSwap<Image>>,
     /// The clock, for timers and timestamps.
     pub clock: Clock,
+    /// Decides whether state may expire, and by which time.
+    pub deletions: Arc<Deletions>,
     /// The metrics of all shards.
     pub metrics: Arc<ShardMetrics>,
+}
+
+impl<M: Machine> ShardSpec<M> {
+    /// The time of the machine and of its records.
+    pub(super) fn now(&self) -> Millis {
+        self.deletions.stamp(&self.clock)
+    }
 }
 
 impl<M: Machine> Clone for ShardSpec<M> {
@@ -81,6 +94,7 @@ impl<M: Machine> Clone for ShardSpec<M> {
             machine: self.machine.clone(),
             image: self.image.clone(),
             clock: self.clock.clone(),
+            deletions: self.deletions.clone(),
             metrics: self.metrics.clone(),
         }
     }
@@ -230,7 +244,7 @@ impl<M: Machine> Shard<M> {
     }
 
     pub(super) fn take_image(&mut self, image: &Arc<Image>, ctx: &mut Context<Self>) {
-        let now = self.spec.clock.now();
+        let now = self.spec.now();
         if let ShardPhase::Ready(machine) = &mut self.phase {
             let decision = machine.image_changed(image, now);
             self.carry_out(decision, ctx);
@@ -265,7 +279,7 @@ impl<M: Machine> Shard<M> {
         let ticket = Ticket(self.next_ticket);
         self.next_ticket += 1;
         self.waiting.insert(ticket, ask.reply);
-        let now = self.spec.clock.now();
+        let now = self.spec.now();
         let ShardPhase::Ready(machine) = &mut self.phase else { return };
         #[cfg(debug_assertions)]
         vltava_runtime::faults::pass("decide", &self.spec.replica.id.topic_id.to_string());
@@ -285,7 +299,7 @@ impl<M: Machine> Shard<M> {
             self.spec.replica.name
         );
         // Convert timers from wall-clock time to monotonic time: the wall clock may jump before they are due.
-        let ahead_ms = self.spec.clock.ahead_ms();
+        let ahead_ms = self.spec.now() - self.spec.clock.monotonic();
         for (timer, at) in timers {
             self.timers.set(timer, at.map(|at| at.saturating_sub(ahead_ms)));
         }
@@ -336,7 +350,7 @@ impl<M: Machine> Shard<M> {
 
     /// Applies the records at once and sends them to the partition. Replies wait until they are committed.
     fn append(&mut self, records: &[StoredRecord], ctx: &mut Context<Self>) -> bool {
-        let now = self.spec.clock.now();
+        let now = self.spec.now();
         let mut batch = BatchBuilder::new();
         let base = self.next_offset;
         for record in records {
@@ -423,12 +437,23 @@ impl<M: Machine> Shard<M> {
     /// Fires the timers that are due, unless a transactional append is under way: nothing may be written after it
     /// before its offset is known. Runs again after the append, because under load the runtime's timer may fire late.
     pub(super) fn fire_due(&mut self, ctx: &mut Context<Self>) {
-        let (now, due) = (self.spec.clock.now(), self.spec.clock.monotonic());
+        let (now, due) = (self.spec.now(), self.spec.clock.monotonic());
         while !self.is_waiting
             && let Some(timer) = self.timers.take_due(due)
         {
             let ShardPhase::Ready(machine) = &mut self.phase else { return };
-            let decision = machine.fire(timer, now);
+            let time = match M::expires(&timer) {
+                true => self.spec.deletions.expiry_time(&self.spec.clock),
+                false => Some(now),
+            };
+            let Some(time) = time else {
+                self.timers.set(timer, Some(due + PAUSED_CHECK_MS));
+                continue;
+            };
+            let mut decision = machine.fire(timer, time);
+            for at in decision.timers.iter_mut().filter_map(|(_, at)| at.as_mut()) {
+                *at = at.saturating_add(now - time);
+            }
             self.carry_out(decision, ctx);
         }
         if !self.is_waiting {

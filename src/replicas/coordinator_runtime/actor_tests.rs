@@ -52,6 +52,7 @@ fn a_shard_that_has_failed_does_nothing_more() {
             machine: Arc::new(|_| Restless(Arc::default())),
             image: Arc::default(),
             clock: Clock::manual(0),
+            deletions: Arc::default(),
             metrics: Arc::default(),
         };
         Shard::create(|ctx| {
@@ -123,6 +124,7 @@ fn a_timer_writes_nothing_while_an_append_is_waited_for() {
             machine: Arc::new(|_| Hasty),
             image: Arc::default(),
             clock: Clock::System,
+            deletions: Arc::default(),
             metrics: metrics.clone(),
         };
         let shard = Shard::new(spec, DeathWatch::nobody()).start();
@@ -221,6 +223,7 @@ impl Counting {
             machine: Arc::new(|_| Counter::default()),
             image: Arc::default(),
             clock: Clock::System,
+            deletions: Arc::default(),
             metrics: Arc::default(),
         };
         Self(Shard::new(spec, DeathWatch::nobody()).start())

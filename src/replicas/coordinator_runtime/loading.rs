@@ -93,7 +93,7 @@ impl<M: Machine> Shard<M> {
         (since, seen): (&Arc<Image>, &Arc<Image>),
         ctx: &mut Context<Self>,
     ) {
-        let decision = machine.loaded(since, self.spec.clock.now());
+        let decision = machine.loaded(since, self.spec.now());
         let Some(waiting) = self.end_load(ShardPhase::Ready(machine), ctx) else { return };
         tracing::info!(partition = %self.spec.replica.name, end, "coordinator shard loaded");
         self.standing = Some(self.spec.metrics.count_shard(ShardState::Active));

@@ -122,7 +122,7 @@ impl<M: Machine> Shard<M> {
         ctx: &mut Context<Self>,
     ) {
         let Transaction { producer_id, producer_epoch, verification_guard } = transaction;
-        let now = self.spec.clock.now();
+        let now = self.spec.now();
         let mut batch = BatchBuilder::new()
             .producer(producer_id, producer_epoch, NO_SEQUENCE)
             .transactional(true);
@@ -154,7 +154,7 @@ impl<M: Machine> Shard<M> {
         if !self.spec.replica.has_enough_in_sync() {
             return self.release(Deferred::End(reply, Err(ErrorCode::NotEnoughReplicas)));
         }
-        let (append, answer) = end.append(&self.spec.replica, self.spec.clock.now());
+        let (append, answer) = end.append(&self.spec.replica, self.spec.now());
         let append = Append { verification_guard: VerificationGuard::Waived, ..append };
         self.send_alone(append, answer, ctx, move |shard, outcome| {
             if let (Ok(_), Some(machine)) = (outcome, shard.machine()) {

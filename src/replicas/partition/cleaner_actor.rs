@@ -185,6 +185,9 @@ struct Look {
 impl Look {
     /// The logs that should be compacted, and the partitions that need not be examined again until their log is opened.
     async fn run(mut self) -> (Vec<(Arc<Replica>, Candidate)>, HashSet<TopicIdPartition>) {
+        let Some(as_of) = self.spec.table.deletions().expiry_time(&self.spec.clock) else {
+            return (Vec::new(), self.rested);
+        };
         let now = self.spec.clock.now();
         let mut open = Vec::new();
         for replica in self.spec.table.all() {
@@ -200,7 +203,8 @@ impl Look {
             }
         }
         let spec = self.spec.clone();
-        let found = vltava_runtime::blocking::spawn_blocking(move || find(&spec, open, now)).await;
+        let found =
+            vltava_runtime::blocking::spawn_blocking(move || find(&spec, open, as_of)).await;
         (found.unwrap_or_default(), self.rested)
     }
 
@@ -254,7 +258,7 @@ fn find(
             Err(error) => give_up(spec, &replica, view.size(), &error.to_string()),
         }
     }
-    spec.metrics.cleaner.looked(now, max_ratio, max_delay_ms);
+    spec.metrics.cleaner.looked(spec.clock.now(), max_ratio, max_delay_ms);
     tell_uncleanable(spec);
     found
 }

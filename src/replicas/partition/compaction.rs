@@ -64,7 +64,8 @@ impl Compaction {
     pub(super) async fn run(self) {
         let begun = self.spec.clock.now();
         let name = &self.replica.name;
-        match self.clean(begun).await {
+        let (deletions, clock) = (self.spec.table.deletions(), &self.spec.clock);
+        match self.clean(deletions.confirmed_time(clock), deletions.stamp(clock)).await {
             Ok(stats) => {
                 self.spec.state.registry.lock().succeeded(&self.taken.id);
                 let took_ms = self.spec.clock.now().saturating_sub(begun);
@@ -93,7 +94,7 @@ impl Compaction {
 
     /// Compacts the log as at the time `now`, and leaves the outcome to the caller.
     pub(super) async fn run_at(self, now: Millis) -> Result<(), Error> {
-        match self.clean(now).await {
+        match self.clean(now, now).await {
             Ok(_) => Ok(()),
             Err(Early::Moot(ErrorCode::None)) => Err(ErrorCode::ReplicaNotAvailable.into()),
             Err(Early::Moot(code)) => Err(code.into()),
@@ -101,14 +102,15 @@ impl Compaction {
         }
     }
 
-    async fn clean(&self, now: Millis) -> Result<Stats, Early> {
+    /// Tombstones expire by the time `now`, and the retention of new ones begins at `stamp`.
+    async fn clean(&self, now: Millis, stamp: Millis) -> Result<Stats, Early> {
         let prepare = |log: &mut Log| Ok::<_, Error>((log.prepare_cleaning()?, log.truncations()));
         let (basis, truncations) = self.replica.with_log(prepare).await??;
         if self.replica.is_diskless() {
             self.inline().await?;
         }
         let damaged_at = basis.damaged_at();
-        let done = self.compact(basis, truncations, now).await;
+        let done = self.compact(basis, truncations, now, stamp).await;
         // Report damage, because no consumer may ever read it and the log would grow for ever. But only if another
         // replica can supply the records: otherwise the leader would resign after each compaction attempt.
         if let (Err(Early::Failed(error)), Some(offset)) = (&done, damaged_at.get())
@@ -151,7 +153,13 @@ impl Compaction {
         }
     }
 
-    async fn compact(&self, basis: Basis, truncations: u64, now: Millis) -> Result<Stats, Early> {
+    async fn compact(
+        &self,
+        basis: Basis,
+        truncations: u64,
+        now: Millis,
+        stamp: Millis,
+    ) -> Result<Stats, Early> {
         self.note_synced().await?;
         let config = self.spec.config.load();
         let threads = u64::try_from(config.log_cleaner_threads()).unwrap_or(1).max(1);
@@ -166,6 +174,7 @@ impl Compaction {
             Work::begin(basis, &candidate, limits, now, &mut |bytes| pace.take(bytes))
         })
         .await??;
+        work.keep_tombstones_from(stamp);
         loop {
             let mut pace = self.pace();
             let (back, made) = vltava_runtime::blocking::spawn_blocking(move || {
@@ -272,6 +281,7 @@ struct Pacer {
 impl Pacer {
     fn is_wanted(&self) -> bool {
         self.wanted.load(Ordering::Acquire)
+            && !self.spec.table.deletions().is_paused()
             && self.spec.table.get(&self.id).is_some()
             && self.spec.table.moving(&self.id).is_none()
     }

@@ -16,6 +16,7 @@ use tokio::sync::watch;
 
 use super::future_log::Move;
 use super::replica::Replica;
+use crate::deletions::Deletions;
 use crate::diskless::Diskless;
 use crate::remote_log::Tier;
 use vltava_protocol::types::{Offset, TopicIdPartition, TopicPartition};
@@ -89,12 +90,18 @@ pub struct PartitionTable {
     /// See [`PartitionTable::log_failures`].
     log_failures: AtomicU64,
     tier: Option<Arc<Tier>>,
+    deletions: Arc<Deletions>,
 }
 
 impl PartitionTable {
     /// A table without replicas, on a node with this tiered storage.
-    pub fn with_tier(tier: Option<Arc<Tier>>) -> Self {
-        Self { tier, ..Self::default() }
+    pub fn new(tier: Option<Arc<Tier>>, deletions: Deletions) -> Self {
+        Self { tier, deletions: Arc::new(deletions), ..Self::default() }
+    }
+
+    /// Decides whether anything of these replicas may expire, and by which time.
+    pub const fn deletions(&self) -> &Arc<Deletions> {
+        &self.deletions
     }
 
     /// The tiered storage of the replicas; none without `remote.log.storage.system.enable`.

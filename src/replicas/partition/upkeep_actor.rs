@@ -7,7 +7,7 @@
 //! thousand logs never use a disk at once. A round skips stuck disks. Work that becomes due during a round is left to
 //! the next one. Checkpoints only read the views, and need no round.
 //!
-//! In a full log directory, intervals and deletion delays are ignored: deleted records free their space at once.
+//! In a full log directory, intervals, deletion delays and `deletions.paused` are ignored, to free space at once.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -314,7 +314,11 @@ impl Round {
         if replica.is_diskless() && tasks.contains(&Task::Retention) {
             measure_segments(replica).await?;
         }
-        let turn = replica.with_log(move |log| take_turn(log, &tasks, needs_room, now)).await?;
+        let deletions = self.spec.table.deletions();
+        let as_of = (needs_room || !deletions.is_paused())
+            .then(|| deletions.confirmed_time(&self.spec.clock));
+        let turn =
+            replica.with_log(move |log| take_turn(log, &tasks, needs_room, as_of, now)).await?;
         match turn.retained {
             Ok(retained) => self.spec.metrics.logs.deleted(retained.segments, retained.bytes),
             // The full log directory has already been reported.
@@ -405,19 +409,26 @@ async fn measure_segments(replica: &Replica) -> Result<(), ErrorCode> {
     measuring.await.map_err(|_| ErrorCode::UnknownServerError)
 }
 
-/// Runs the upkeep tasks on one log, inside the partition's actor.
-fn take_turn(log: &mut Log, tasks: &BTreeSet<Task>, needs_room: bool, now: Millis) -> Turn {
+/// Runs the upkeep tasks on one log, inside the partition's actor. Ages count `as_of` that time; without one,
+/// deletions are paused.
+fn take_turn(
+    log: &mut Log,
+    tasks: &BTreeSet<Task>,
+    needs_room: bool,
+    as_of: Option<Millis>,
+    now: Millis,
+) -> Turn {
     if needs_room && log.log_start_offset() == log.log_end_offset() {
         // All records are deleted, but the active segment can only be removed after a roll. If the roll fails, the
         // earlier segments are still deleted, which frees space for the next attempt.
         drop(log.roll(None, now));
     }
-    let retained = match needs_room || tasks.contains(&Task::Retention) {
-        true => log.retain(now),
-        false => Ok(Retained::default()),
+    let retained = match as_of.filter(|_| needs_room || tasks.contains(&Task::Retention)) {
+        Some(as_of) => log.retain_as_of(as_of, now),
+        None => Ok(Retained::default()),
     };
-    if tasks.contains(&Task::Producers) {
-        log.expire_producers(now);
+    if let Some(as_of) = as_of.filter(|_| tasks.contains(&Task::Producers)) {
+        log.expire_producers(as_of);
     }
     let keys = match tasks.contains(&Task::Retention) {
         true => log.prepare_keys(),

@@ -193,7 +193,8 @@ fn a_reader_gets_real_batches_after_a_last_remote_segment_that_ends_in_a_gap() {
             send(&tier.diskless, &replica, sequence).await.unwrap().unwrap();
         }
         copy_with_a_gap(&tier, &replica).await;
-        let (table, view) = (PartitionTable::with_tier(Some(tier)), replica.view().await.unwrap());
+        let (table, view) =
+            (PartitionTable::new(Some(tier), Default::default()), replica.view().await.unwrap());
         let remote = Remote::new(&table, &replica, &view).unwrap();
         let read = remote.read((1, 3), 1 << 20, false).await.unwrap();
         let found: Vec<_> = split(&read.bytes)

@@ -349,6 +349,8 @@ pub struct Context {
     pub producer_ids: ProducerIds,
     /// The refused batches that their producers may send again.
     pub refused_batches: RefusedBatches,
+    /// Lines for `cluster status` about clocks, settings without effect and paused deletions.
+    pub notices: Mutex<Vec<String>>,
     /// The group coordinator's shards.
     pub groups: Shards<GroupMachine>,
     /// The transaction coordinator's shards.

@@ -46,6 +46,7 @@ fn lead(
         machine: Arc::new(|image| TransactionMachine::new(Settings::default(), image)),
         image: Arc::default(),
         clock: Clock::System,
+        deletions: Arc::default(),
         metrics: Arc::default(),
     };
     let shard = Shard::new(spec, DeathWatch::nobody()).start();

@@ -129,6 +129,20 @@ tests:
           - {labels: '{alertname="VltavaDisklessWritesFail", instance="slow"}', value: 1}
           - {labels: '{alertname="VltavaDisklessReadsFail", instance="away"}', value: 1}
 
+  - name: paused deletions and a wrong clock, beside a node that has only started
+    interval: 1m
+    input_series:
+      - {series: 'vltava_deletions_paused{instance="a"}', values: "1x20"}
+      - {series: 'vltava_deletions_paused{instance="fine"}', values: "_x18 1 1"}
+      - {series: 'vltava_clock_skew_seconds{instance="a"}', values: "3600x20"}
+      - {series: 'vltava_clock_skew_seconds{instance="fine"}', values: "2x20"}
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing", alertname=~"Vltava(Deletions|Clocks).*"})
+        eval_time: 19m
+        exp_samples:
+          - {labels: '{alertname="VltavaDeletionsArePaused", instance="a"}', value: 1}
+          - {labels: '{alertname="VltavaClocksDiffer", instance="a"}', value: 1}
+
   - name: a master key that is missing, one that Vault does not confirm, and one that is fine
     interval: 1m
     input_series:

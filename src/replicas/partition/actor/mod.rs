@@ -145,7 +145,8 @@ type Channels = (oneshot::Sender<AppendResult>, Acks, Option<oneshot::Sender<App
 
 impl Answer {
     /// The answer to an append that the log has accepted or rejected. Reports the offsets at once.
-    fn new((reply, acks, written): Channels, result: AppendResult) -> Self {
+    fn new(((reply, acks, written), append): (Channels, PendingAppend)) -> Self {
+        let result = append.result.unwrap_or(Err(ErrorCode::KafkaStorageError.into()));
         if let (Some(written), Ok(appended)) = (written, &result) {
             // An error means that the caller is gone.
             let _ = written.send(*appended);
@@ -245,16 +246,16 @@ impl PartitionActor {
         vltava_runtime::faults::pass("append", &self.spec.replica.name.topic);
         // Without appends, the log must not record an epoch in which this node may not be the leader.
         if !group.is_empty() {
-            let written = log.append_as_leader(&mut group, epoch, now);
+            let time = match log.settings().log_append_time {
+                true => self.spec.table.deletions().stamp(&self.spec.clock),
+                false => now,
+            };
+            let written = log.append_as_leader(&mut group, epoch, time);
             if let Err(error) = written {
                 log_failed_write(&mut self.failed_write_at, log, &error);
             }
         }
-        let result = |append: PendingAppend| {
-            append.result.unwrap_or(Err(ErrorCode::KafkaStorageError.into()))
-        };
-        let answer = |(channels, append)| Answer::new(channels, result(append));
-        let answers = replies.into_iter().zip(group).map(answer).collect();
+        let answers = replies.into_iter().zip(group).map(Answer::new).collect();
         let (end, truncations) = (log.log_end_offset(), log.truncations());
         let written = Written { answers, end, truncations };
         self.publish_or_sync(written, now, ctx);

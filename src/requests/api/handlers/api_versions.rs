@@ -15,9 +15,11 @@ use crate::api::context::{Call, Head};
 use crate::api::quorum::has_dynamic_voters;
 use crate::api::table::{decode, served};
 use crate::api::{Refusal, frame, outdated};
-use vltava_client::identity;
+use vltava_client::{identity, survey};
+use vltava_config::safety;
 use vltava_metadata::features;
 use vltava_protocol::error::ErrorCode;
+use vltava_protocol::extensions::tag;
 use vltava_protocol::types::NONE;
 use vltava_protocol::wire::api_key::{ApiKey, ListenerKind};
 use vltava_protocol::wire::codec::Reader;
@@ -52,6 +54,14 @@ pub(crate) fn handle(call: Call, reader: Reader) -> Result<Pending, Refusal> {
     let mut response = response(&call);
     let has_store = call.context.partitions.diskless().is_some();
     identity::attach(&mut response.unknown_tags, &request.client_software_name, has_store);
+    if request.unknown_tags.get(tag::SURVEY).is_some()
+        && call.session.authentication.is_open(tokio::time::Instant::now())
+    {
+        let config = call.session.is_controllers().then(|| call.context.config.load());
+        let settings = config.map(|config| safety::in_file(&config)).unwrap_or_default();
+        survey::Answer { now: call.context.clock.now(), settings }
+            .attach(&mut response.unknown_tags);
+    }
     let software = (request.client_software_name, request.client_software_version);
     if software.0.len() + software.1.len() <= SOFTWARE_BYTES_MAX {
         note_software(&call, software);

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use crate::api::context::Call;
 use crate::api::{permissions, problems};
-use vltava_client::problems::attach;
+use vltava_client::problems::{attach, attach_notices};
 use vltava_log::log_dir::LogDir;
 use vltava_log::manager::LogManager;
 use vltava_protocol::error::ErrorCode;
@@ -53,6 +53,7 @@ pub(crate) async fn handle(
     // The node's problems go into tagged fields, which versions before 2 lack.
     if call.version >= 2 {
         attach(&mut response.unknown_tags, &problems::beside_log_dirs(&call.context));
+        attach_notices(&mut response.unknown_tags, &call.context.notices.lock());
     }
     Ok(response)
 }

@@ -131,7 +131,8 @@ fn start(
         let started = context.groups.end_transaction(partition, end);
         return started.map_or_else(|code| Started::Refused(for_coordinator(code)), Started::Group);
     }
-    let (append, answer) = end.append(&replica, context.clock.now());
+    let (append, answer) =
+        end.append(&replica, context.partitions.deletions().stamp(&context.clock));
     match replica.append(append) {
         Ok(()) => Started::Sent(answer),
         Err(code) => Started::Refused(code),

@@ -95,7 +95,7 @@ impl Seen {
         let level_of = |problem: &Problem| match problem.kind {
             Kind::Full(_) | Kind::Hung | Kind::MasterKey(false) | Kind::Reported => Level::Failing,
             Kind::Offline | Kind::MasterKey(true) => Level::Degraded,
-            Kind::Unanswered => Level::Healthy,
+            Kind::Notice | Kind::Unanswered => Level::Healthy,
         };
         let by_problems = self.problems.iter().map(level_of).max().unwrap_or(Level::Healthy);
         let voters_are_healthy = self.silent_voters().is_empty() && self.stale.is_empty();
@@ -115,7 +115,8 @@ impl Seen {
     pub(crate) fn unhealthy_nodes(&self) -> BTreeSet<NodeId> {
         let mut nodes = &self.silent_voters() | &self.stale;
         nodes.extend(self.brokers.iter().filter(|one| one.is_fenced).map(|one| one.broker_id));
-        let problems = self.problems.iter().filter(|problem| problem.kind != Kind::Unanswered);
+        let problems =
+            self.problems.iter().filter(|one| !matches!(one.kind, Kind::Notice | Kind::Unanswered));
         nodes.extend(problems.map(|problem| problem.node));
         for topic in &self.topics {
             let name = topic.name.as_deref().unwrap_or_default();

@@ -1,0 +1,141 @@
+//! Whether a broker may delete by itself, and by which time. Everything that expires asks here.
+//!
+//! The *agreed time* is the latest that a majority of the compared clocks have reached, this node's among them. Others'
+//! clocks are kept as distances from the monotonic time, so a jump of this node's clock is outvoted at once.
+//!
+//! * Ages are measured at the earlier of the node's time and the agreed time: a clock that is ahead deletes nothing.
+//! * Stored times are the later of both: a clock that is behind makes nothing look old to the others.
+//!
+//! A node that has nobody to compare with goes by its own clock. `node::survey` asks the others.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use arc_swap::{ArcSwap, ArcSwapOption};
+
+use vltava_config::Config;
+use vltava_protocol::clock::Clock;
+use vltava_protocol::types::Millis;
+
+/// Stored times are those of the node's own clock, unless that is further behind.
+const BEHIND_MAX_MS: Millis = 2_000;
+
+/// The brake and the time of a broker's deletions.
+#[derive(Debug)]
+pub struct Deletions {
+    config: Option<Arc<ArcSwap<Config>>>,
+    /// Whether the broker has caught up with the metadata. Before that, it may not know of a pause.
+    has_begun: AtomicBool,
+    /// How far the others' clocks are ahead of the monotonic time, ascending; none while none of them has answered.
+    others: ArcSwapOption<Vec<Millis>>,
+}
+
+/// Never paused, and by the node's own clock.
+impl Default for Deletions {
+    fn default() -> Self {
+        Self { config: None, has_begun: true.into(), others: Some(Arc::default()).into() }
+    }
+}
+
+impl Deletions {
+    /// The deletions of a broker that starts: they wait for [`Deletions::begin`] and [`Deletions::compare_with`].
+    pub fn new(config: Arc<ArcSwap<Config>>) -> Self {
+        Self { config: Some(config), has_begun: false.into(), others: ArcSwapOption::empty() }
+    }
+
+    /// Records that the broker has the cluster's current settings.
+    pub fn begin(&self) {
+        self.has_begun.store(true, Ordering::Release);
+    }
+
+    /// Sets how far each other clock is ahead of the monotonic time; none if there are others, but they are unknown.
+    pub fn compare_with(&self, mut others: Option<Vec<Millis>>) {
+        others.iter_mut().for_each(|all| all.sort_unstable());
+        self.others.store(others.map(Arc::new));
+    }
+
+    /// Whether all deletions that nobody has ordered must wait.
+    pub fn is_paused(&self) -> bool {
+        !self.has_begun.load(Ordering::Acquire)
+            || self.config.as_ref().is_some_and(|config| config.load().deletions_paused())
+    }
+
+    /// The node's own time and the agreed time; none until another node has answered.
+    pub fn times(&self, clock: &Clock) -> Option<(Millis, Millis)> {
+        let (others, own, monotonic) = (self.others.load(), clock.now(), clock.monotonic());
+        let others = others.as_deref()?;
+        // The lower median of all is the own time, held between its two possible neighbours.
+        let (earlier, later) = others.split_at(others.len() / 2);
+        let at_least = earlier.last().map_or(own, |ahead| own.max(monotonic + ahead));
+        Some((own, later.first().map_or(at_least, |ahead| at_least.min(monotonic + ahead))))
+    }
+
+    /// The time at which ages are measured, whether or not deletions are paused. While the other clocks are unknown it
+    /// is 1970, when nothing was old.
+    pub fn confirmed_time(&self, clock: &Clock) -> Millis {
+        self.times(clock).map_or(0, |(own, agreed)| own.min(agreed))
+    }
+
+    /// The time at which ages are measured; none while nothing may expire.
+    pub fn expiry_time(&self, clock: &Clock) -> Option<Millis> {
+        self.times(clock).filter(|_| !self.is_paused()).map(|(own, agreed)| own.min(agreed))
+    }
+
+    /// The largest distance of another clock from this node's.
+    pub fn skew_ms(&self, clock: &Clock) -> Millis {
+        let (others, own) = (self.others.load(), clock.ahead_ms());
+        others.iter().flat_map(|all| all.iter()).map(|ahead| (ahead - own).abs()).max().unwrap_or(0)
+    }
+
+    /// The time to store with something that expires later.
+    pub fn stamp(&self, clock: &Clock) -> Millis {
+        match self.times(clock) {
+            Some((own, agreed)) if agreed - own > BEHIND_MAX_MS => agreed,
+            Some((own, _)) => own,
+            None => clock.now(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const DAY: Millis = 86_400_000;
+    const NOW: Millis = 100 * DAY;
+
+    #[test]
+    fn one_clock_neither_expires_early_nor_stamps_too_old() {
+        // The error of the own clock and of the others, then that of the expiry time and of the stamp.
+        let cases: [(Millis, &[Millis], Millis, Millis); 9] = [
+            (DAY, &[], DAY, DAY),
+            (DAY, &[0], 0, DAY),
+            (0, &[DAY], 0, 0),
+            (0, &[-DAY], -DAY, 0),
+            (DAY, &[0, 0], 0, DAY),
+            (-DAY, &[0, 0], -DAY, 0),
+            (0, &[0, -DAY], 0, 0),
+            (0, &[DAY, 0], 0, 0),
+            (DAY, &[0, DAY, 0], 0, DAY),
+        ];
+        for (own, others, expiry, stamp) in cases {
+            let (deletions, clock) = (Deletions::default(), Clock::manual(NOW));
+            deletions.compare_with(Some(others.to_vec()));
+            clock.set_by(own);
+            let found = (deletions.expiry_time(&clock), deletions.stamp(&clock));
+            assert_eq!(found, (Some(NOW + expiry), NOW + stamp), "{own} beside {others:?}");
+        }
+    }
+
+    #[test]
+    fn nothing_expires_before_the_settings_and_the_other_clocks_are_known() {
+        let deletions = Deletions::new(Arc::new(ArcSwap::from_pointee(Config::combined([]))));
+        let clock = Clock::manual(NOW);
+        deletions.compare_with(Some(Vec::new()));
+        assert_eq!((deletions.expiry_time(&clock), deletions.confirmed_time(&clock)), (None, NOW));
+        deletions.begin();
+        assert_eq!(deletions.expiry_time(&clock), Some(NOW));
+        deletions.compare_with(None);
+        assert_eq!((deletions.expiry_time(&clock), deletions.confirmed_time(&clock)), (None, 0));
+    }
+}

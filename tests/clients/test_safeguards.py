@@ -1,0 +1,254 @@
+"""No batch overtakes a refused one, one wrong clock deletes nothing, and no safety setting is silently ignored."""
+
+import base64
+import os
+import struct
+import subprocess
+import time
+from collections.abc import Iterator
+from contextlib import ExitStack, closing
+from pathlib import Path
+from typing import Any
+
+import pytest
+from confluent_kafka import KafkaError, Producer
+
+from support.acl_requests import BATCH
+from support.dev_test import Dev, offset, produce_request
+from support.gcs_server import crc32c
+from support.node import Server, binary, free_ports, overrides, until
+from support.released_cluster import SETTINGS
+from support.released_data import has_error
+from support.tiered_cluster import BROKER, EAGER, EARLIEST, LATEST, TIERED, Brokers, Cluster, Topic, values
+from support.web import tool
+
+UNKNOWN_TOPIC, NOT_LEADER, RETRY, INVALID_RECORD = 3, 6, 19, 87
+DAY_MS = 86_400_000
+# Moves the wall clock of a process by 30 days while the file in AHEAD or in BEHIND exists.
+WRONG_CLOCK = """
+#include <stdlib.h>
+#include <sys/syscall.h>
+#include <time.h>
+#include <unistd.h>
+#include <errno.h>
+int clock_gettime(clockid_t clock, struct timespec *now) {
+  int failed = syscall(SYS_clock_gettime, clock, now), before = errno;
+  if (!failed && clock == CLOCK_REALTIME)
+    now->tv_sec += 30 * 86400 * (!access(getenv("AHEAD"), F_OK) - !access(getenv("BEHIND"), F_OK));
+  errno = before;
+  return failed;
+}
+"""
+
+
+def send(dev: Dev, topic: str, producer: int, *sequences: int, node: int = 1, epoch: int = 0) -> list[int]:
+    """Sends batches of one record, each on a new connection, and returns the error codes."""
+    codes = []
+    for sequence in sequences:
+        body = BATCH[21:43] + struct.pack(">qhi", producer, epoch, sequence) + BATCH[57:]
+        request = produce_request(topic, batch=BATCH[:17] + base64.b64decode(crc32c(body)) + body)
+        with closing(dev.connect(node)) as connection:
+            codes.append(connection.ask("Produce", 9, request)["responses"][0]["partition_responses"][0]["error_code"])
+    return codes
+
+
+def test_no_batch_overtakes_a_refused_one(tmp_path: Path) -> None:
+    with closing(Dev(tmp_path)) as dev:
+        assert send(dev, "t", 1, 0) == [UNKNOWN_TOPIC]
+        dev.do("topic t")
+        assert send(dev, "t", 1, 1, 1, 0, 1) == [RETRY, RETRY, 0, 0]
+        dev.do("fail Produce error=NOT_LEADER_OR_FOLLOWER times=1")
+        assert send(dev, "t", 2, 0, 1, 1, 0, 1, epoch=3) == [NOT_LEADER, RETRY, RETRY, 0, 0]
+        # Another node has refused the first batch.
+        assert send(dev, "t", 3, 1, 2, 0, 1, 2) == [RETRY, RETRY, 0, 0, 0]
+        # The producer has expired before this node's start, or its first batch is refused for good.
+        assert send(dev, "t", 4, 7, 8, 8, 7, 8) == [RETRY, RETRY, RETRY, 0, 0]
+        dev.do("fail Produce error=INVALID_RECORD times=1")
+        assert send(dev, "t", 5, 0, 1, 1) == [INVALID_RECORD, RETRY, 0]
+
+
+def test_a_forgotten_producer_goes_on_and_loses_nothing(tmp_path: Path) -> None:
+    expiry = [
+        "producer.id.expiration.ms=1",
+        "producer.id.expiration.check.interval.ms=200",
+        "log.initial.task.delay.ms=0",
+    ]
+    with closing(Dev(tmp_path, *overrides(*expiry))) as dev, closing(dev.connect()) as connection:
+        dev.do("topic t")
+        producer = Producer(dev.client(enable_idempotence=True, batch_num_messages=1))
+
+        def write_ten(end: int) -> None:
+            errors: list[KafkaError | None] = []
+            dev.do("fail Produce error=NOT_ENOUGH_REPLICAS times=1")
+            for value in values(0, 10):
+                producer.produce("t", value, partition=0, on_delivery=lambda error, _: errors.append(error))
+            assert (producer.flush(60), errors, offset(connection, "t")) == (0, [None] * 10, end)
+
+        def producers() -> Any:
+            asked = {"topics": [{"name": "t", "partition_indexes": [0]}]}
+            return connection.ask("DescribeProducers", 0, asked)["topics"][0]["partitions"][0]["active_producers"]
+
+        write_ten(10)
+        assert send(dev, "t", 777, 0) == [0]
+        until("the producers have expired", lambda: not producers())
+        assert send(dev, "t", 777, 2, 1, 2) == [RETRY, 0, 0]
+        write_ten(23)
+
+
+def start_with_clock(cluster: Cluster, broker: int) -> None:
+    server, folder = cluster.servers[broker], cluster.directory
+    clock = {side.upper(): f"{folder}/{side}-{broker}" for side in ("ahead", "behind")}
+    variables = os.environ | clock | {"LD_PRELOAD": f"{folder}/clock.so"}
+    server.spawn([binary(), "server", server.file], server.file + ".log", env=variables)
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    folder = tmp_path_factory.mktemp("clocks")
+    subprocess.run(
+        ["cc", "-shared", "-fPIC", "-xc", "-", "-o", folder / "clock.so"], input=WRONG_CLOCK.encode(), check=True
+    )
+    (folder / "store").mkdir()
+    settings = {key: value for key, value in SETTINGS.items() if "storage" in key or "chunk" in key} | {
+        "rsm.config.storage.root": folder / "store",
+        "offsets.retention.check.interval.ms": 50,
+        "transaction.remove.expired.transaction.cleanup.interval.ms": 50,
+        "log.cleaner.backoff.ms": 50,
+        "broker.heartbeat.interval.ms": 200,
+    }
+    made = Cluster(folder, 3, settings)
+    try:
+        for broker in made.servers:
+            start_with_clock(made, broker)
+        for broker in made.servers:
+            made.until_up(broker)
+        yield made
+    finally:
+        made.end()
+
+
+def until_status_says(brokers: Brokers, *texts: str) -> None:
+    def says() -> bool:
+        status = tool("cluster", "status", "--bootstrap-server", brokers.address)
+        return status.returncode == 0 and all(text in status.stdout for text in texts)
+
+    until(f"the cluster is well, and its status has {texts}", says, 30)
+
+
+def until_retention_has_run(cluster: Cluster, broker: int) -> None:
+    """Waits until the broker has deleted records that are old by every clock, twice: a whole round has passed."""
+    topic, producer = cluster.create([broker], settings={}), cluster.producer()
+    for end in (1, 2):
+        producer.produce(topic.name, b"old", timestamp=1)
+        assert producer.flush(60) == 0
+        topic.until_offset(EARLIEST, end)
+
+
+def commit(cluster: Cluster, topic: Topic, retention_ms: int = -1) -> None:
+    """Commits the offset 1 at broker 1, for the group with the topic's name."""
+    until("there is a coordinator", lambda: cluster.ask("FindCoordinator", 1, {"key": "g"})["error_code"] == 0)
+    Topic(cluster, "__consumer_offsets").move([1, 2, 3])
+    topics = [{"name": topic.name, "partitions": [{"partition_index": 0, "committed_offset": 1}]}]
+    asked = {"group_id": topic.name, "retention_time_ms": retention_ms, "topics": topics}
+    until("it commits", lambda: not has_error(cluster.ask("OffsetCommit", 4, asked)))
+
+
+def committed(cluster: Cluster, topic: Topic) -> int:
+    asked = {"group_id": topic.name, "topics": [{"name": topic.name, "partition_indexes": [0]}]}
+    return int(cluster.ask("OffsetFetch", 5, asked)["topics"][0]["partitions"][0]["committed_offset"])
+
+
+def test_a_jump_of_the_leading_nodes_clock_deletes_nothing(cluster: Cluster) -> None:
+    plain = cluster.create([1, 2, 3], settings={}).produce(0, 4)
+    tiered = cluster.create([1], settings=TIERED | {"retention.ms": DAY_MS}).fill(4)
+    commit(cluster, plain)
+    cluster.producer(transactional_id="kept").init_transactions(60)
+    Topic(cluster, "__transaction_state").move([1, 2, 3])
+    (flag := cluster.directory / "ahead-1").touch()
+    try:
+        until_retention_has_run(cluster, 1)
+        assert (plain.offset(EARLIEST), tiered.offset(EARLIEST), committed(cluster, plain)) == (0, 0, 1)
+        assert not has_error(cluster.ask("DescribeTransactions", 0, {"transactional_ids": ["kept"]}))
+        until_status_says(cluster, "the clock of node 1 is 30 days ahead")
+    finally:
+        flag.unlink()
+
+
+def test_a_clock_that_is_behind_makes_nothing_look_old(cluster: Cluster) -> None:
+    topic = cluster.create([1, 2, 3], settings={"message.timestamp.type": "LogAppendTime"})
+    (flag := cluster.directory / "behind-1").touch()
+    try:
+        commit(cluster, topic.produce(0, 2))
+    finally:
+        flag.unlink()
+    until_retention_has_run(cluster, 1)
+    assert (topic.offset(EARLIEST), committed(cluster, topic)) == (0, 1)
+    assert abs(topic.find(0)["timestamp"] - time.time() * 1000) < DAY_MS
+
+
+def test_paused_deletions_wait_over_a_restart(cluster: Cluster) -> None:
+    tiered = cluster.create([1]).fill(4)
+    assert cluster.alter(BROKER, "", {"deletions.paused": "true"}) == 0
+    try:
+        by_time = cluster.create([3], settings={"retention.ms": 1}).produce(0, 2)
+        by_size = cluster.create([3], settings={"retention.bytes": 0}).produce(0, 2)
+        compacted = cluster.create([1], settings={"cleanup.policy": "compact", "segment.ms": 1})
+        producer = cluster.producer()
+        for number, value in enumerate(values(0, 3)):
+            producer.produce(compacted.name, value, b"key", timestamp=1000 + 1000 * number)
+        assert producer.flush(60) == 0
+        tiered.alter({"retention.ms": 1})
+        commit(cluster, by_time, retention_ms=1)
+        cluster.servers[3].stop()
+        start_with_clock(cluster, 3)
+        cluster.until_up(3)
+        by_time.until_offset(LATEST, 2)
+        by_size.until_offset(LATEST, 2)
+        assert [topic.offset(EARLIEST) for topic in (by_time, by_size, tiered)] == [0, 0, 0]
+        assert (committed(cluster, by_time), compacted.read()) == (1, values(0, 3))
+        until_status_says(cluster, "--add-config deletions.paused=false")
+    finally:
+        assert cluster.alter(BROKER, "", {"deletions.paused": "false"}) == 0
+    until("records expire", lambda: all(topic.offset(EARLIEST) > 0 for topic in (by_time, by_size, tiered)))
+    until("the rest goes", lambda: (committed(cluster, by_time), compacted.read()) == (-1, values(1, 3)))
+
+
+def test_a_follower_that_starts_with_a_wrong_clock_deletes_nothing(cluster: Cluster) -> None:
+    topic = cluster.create([1, 2, 3], settings={}).produce(0, 4)
+    cluster.servers[2].stop()
+    (cluster.directory / "ahead-2").touch()
+    start_with_clock(cluster, 2)
+    cluster.until_up(2)
+    until_retention_has_run(cluster, 2)
+    assert topic.offset(EARLIEST, broker=2) == 0
+
+
+def test_settings_without_effect_are_reported(tmp_path: Path) -> None:
+    quorum, *ports = free_ports(3)
+    usual = {key: value for key, value in EAGER.items() if "listener." in key and "remote" not in key}
+    usual["controller.quorum.voters"] = f"9@127.0.0.1:{quorum}"
+    own: dict[str, Any] = {"node.id": 9, "process.roles": "controller", "listeners": f"CONTROLLER://127.0.0.1:{quorum}"}
+    servers = [Server(str(tmp_path / "9"), **usual | own | {"log.retention.hours": -1})]
+    misplaced = {"min.insync.replicas": 2, "delete.topic.enable": "false", "topic.rule.safe": "replicas > 1"}
+    misplaced |= {"default.replication.factor": 2, "num.partitions": 5}
+    for broker, port in enumerate(ports, 1):
+        own = {"node.id": broker, "process.roles": "broker", "listeners": f"PLAINTEXT://127.0.0.1:{port}"}
+        servers.append(Server(str(tmp_path / str(broker)), **usual | own | misplaced))
+    brokers = Brokers(dict(enumerate(ports, 1)))
+    with ExitStack() as stack:
+        for server, port in zip(servers, [quorum, *ports], strict=True):
+            stack.callback(server.end)
+            server.start(port)
+        until("both serve", lambda: len(brokers.ask("Metadata", 9, {"topics": []})["brokers"]) == 2)
+        [made] = brokers.ask("Metadata", 9, {"topics": [{"name": "new"}]})["topics"]
+        assert [len(partition["replica_nodes"]) for partition in made["partitions"]] == [2] * 5
+        remedies = ["--add-config min.insync.replicas=2", "--add-config 'topic.rule.safe=[replicas > 1]'"]
+        remedies += ["put delete.topic.enable=false into the files of all controllers"]
+        until_status_says(brokers, *remedies, "log.retention.ms=-1 in the file of controller 9 has no effect")
+        log, checked = Path(servers[1].file + ".log"), tool("config", "check", servers[1].file).stdout
+        until("the log has them", lambda: all(remedy in log.read_text() for remedy in remedies))
+        assert all(text in checked for text in [*remedies, "the cluster has 1"]), checked
+        assert brokers.alter(BROKER, "", {"min.insync.replicas": 2}) == 0
+        status = ["cluster", "status", "--bootstrap-server", brokers.address]
+        until("the report ends", lambda: remedies[0] not in tool(*status).stdout)
+        assert remedies[0] not in tool("config", "check", servers[1].file).stdout
