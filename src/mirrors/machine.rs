@@ -130,6 +130,7 @@ mod tests {
             let new = batch(0, false);
             let new = split(&new).next().unwrap().unwrap();
             let candidate = Candidate {
+                may_overtake: false,
                 header: new.header(),
                 marker: None,
                 transaction_version: 0,
