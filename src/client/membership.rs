@@ -57,6 +57,8 @@ pub struct Report {
     pub has_leader: bool,
     /// Whether the node is on its way to become a voter.
     pub is_joining: bool,
+    /// Whether its cluster has no topics, while a node with other metadata takes it for its controller.
+    pub is_disputed: bool,
     /// The voters that a controller knows, in the format of `--initial-controllers`.
     pub voters: String,
 }
@@ -64,15 +66,16 @@ pub struct Report {
 impl Report {
     /// Adds the report to the tagged fields of a response.
     pub fn attach(&self, tags: &mut UnknownTags) {
-        let Self { stage, has_leader, is_joining, voters } = self;
+        let Self { stage, has_leader, is_joining, is_disputed, voters } = self;
         let stage = match stage {
             Stage::Empty(Empty { node_id, directory_id, founder }) => {
                 format!("empty\nnode={node_id}\ndirectory={directory_id}\nfounder={founder}")
             }
             _ => STAGES.iter().filter(|(_, one)| one == stage).map(|(name, _)| *name).collect(),
         };
-        let text =
-            format!("stage={stage}\nleader={has_leader}\njoining={is_joining}\nvoters={voters}");
+        let text = format!(
+            "stage={stage}\nleader={has_leader}\njoining={is_joining}\ndisputed={is_disputed}\nvoters={voters}"
+        );
         tags.push(tag::MEMBERSHIP, text.as_bytes());
     }
 
@@ -92,6 +95,7 @@ impl Report {
             stage,
             has_leader: value("leader")?.parse().ok()?,
             is_joining: value("joining")?.parse().ok()?,
+            is_disputed: value("disputed") == Some("true"),
             voters: value("voters")?.to_owned(),
         })
     }

@@ -19,6 +19,12 @@ pub mod tag {
     pub const SURVEY: u32 = 30_350;
     /// In the principal of an Envelope: the groups of the client's login (`principal`).
     pub const GROUPS: u32 = 30_320;
+    /// In the quorum's fetches, their responses, and requests of elections: the sender's history (`raft::lineage`).
+    pub const LINEAGE: u32 = 30_340;
+    /// Empty, in the quorum's fetches: the sender does not follow its controllers.
+    pub const OBJECTION: u32 = 30_341;
+    /// In a fetch without topics: bytes by which a voter finds out whether an address leads to itself.
+    pub const PROBE: u32 = 30_342;
     /// In DescribeQuorum: asks for the state of the healer, and returns it ([`crate::healer`]).
     pub const HEALER_STATE: u32 = 30_305;
     /// In BrokerHeartbeat requests: the broker's disks and traffic (`healer::load`).

@@ -18,6 +18,7 @@ use tokio::sync::oneshot;
 
 use crate::actor::QuorumActor;
 use crate::events::{QuorumEvent, VersionedRecord};
+use crate::lineage::guard::Guard;
 use crate::machine::leader::Described;
 use crate::machine::role::Role;
 use crate::machine::shape::{Compared, OffsetAndEpoch};
@@ -75,6 +76,7 @@ pub(super) struct Shared {
     pub(super) presence: Presence,
     /// The end of the committed records that this node's log has lost by damage. Survives restarts of the actor.
     pub(super) lost: Mutex<OffsetAndEpoch>,
+    pub(super) guard: Guard,
     pub(super) metrics: QuorumMetrics,
 }
 
@@ -106,6 +108,7 @@ impl Default for Quorum {
             subscriptions: Mutex::default(),
             presence: Presence::default(),
             lost: Mutex::default(),
+            guard: Guard::default(),
             metrics: QuorumMetrics::default(),
         }))
     }
@@ -294,9 +297,9 @@ impl Quorum {
         let _ = self.0.listener.set(listener);
     }
 
-    /// The host and port of the leader's controller listener, if this node knows them.
+    /// The host and port of the leader's controller listener, if this node knows them, and does not object.
     pub fn leader_address(&self) -> Option<(String, u16)> {
-        let leader_id = self.leader_and_epoch().leader_id?;
+        let leader_id = self.leader_and_epoch().leader_id.filter(|_| self.objection().is_none())?;
         if let Some(address) = self.0.addresses.lock().get(&leader_id) {
             return Some(address.clone());
         }

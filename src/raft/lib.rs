@@ -23,6 +23,7 @@
 //!    `writer` writes them, `incoming` answers other nodes, `fetcher` and `messenger` send requests to them over
 //!    [`peers`], `changer` handles changes of the voters.
 //! 6. [`handle`] and [`events`]: the interface for the rest of the process; `subscriber` delivers the events.
+//! 7. `lineage` keeps nodes of different histories apart, and [`copy`] lets a history go on after its quorum is lost.
 //!
 //! # The roles
 //!
@@ -64,6 +65,7 @@
 //!   start, that image has everything that was committed when the leader first answered.
 //! * A snapshot covers only records that were committed and synced before; the log is deleted only as far as a snapshot
 //!   covers it.
+//! * No leader makes a node give up a change that it knows to be committed, also after a restart.
 //! * A restarted leader leads in a *new* epoch: it may have lost unsynced records, and no pair of epoch and offset may
 //!   name two records.
 
@@ -71,8 +73,10 @@ pub mod actor;
 mod batch;
 mod configured;
 pub mod control;
+pub mod copy;
 pub mod events;
 pub mod handle;
+mod lineage;
 mod log_repair;
 pub mod machine;
 pub mod peers;

@@ -12,10 +12,10 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::batch;
 use crate::machine::history::History;
 use crate::machine::shape::OffsetAndEpoch;
 use crate::store::control_of;
+use crate::{batch, copy};
 use vltava_log::files::{Durability, Files, remove_if_there, replace};
 use vltava_log::names;
 use vltava_log::salvage::intact_batches;
@@ -126,8 +126,7 @@ fn read_history(
 }
 
 /// The error for a sole voter that has lost the committed records up to `lost`: the operator decides. Later segments
-/// must be deleted with the truncation, or the next start would refuse them. A running broker never truncates committed
-/// records, so it must restart if it has more than the restored log.
+/// must be deleted with the truncation, or the next start would refuse them.
 fn refusal(segments: &[Segment], segment: &Path, damage: &Damage, lost: Offset) -> Error {
     let later = segments.iter().filter(|(base, _)| *base > damage.segment);
     let later: Vec<String> = later.map(|(_, path)| path.display().to_string()).collect();
@@ -137,9 +136,9 @@ fn refusal(segments: &[Segment], segment: &Path, damage: &Damage, lost: Offset) 
     };
     Error::Corrupt(format!(
         "{0}: the record at offset {1} is damaged, and committed records up to {lost} are behind it. No other \
-         controller has them. Replace the file's directory by that of a stopped broker, and restart all other brokers \
-         too. If there is no other broker, restore a backup, or give up all changes of the metadata from there on: \
-         truncate --size={2} {0}{removal}",
+         controller has them. Use `vltava storage recover` with a broker's copy (docs/recovery.md). If no other node \
+         has one, restore a backup. Or give up all later changes: save the directory, remove its file \
+         quorum-committed, and run this before `vltava storage recover`: truncate --size={2} {0}{removal}",
         segment.display(),
         damage.offset,
         damage.position
@@ -147,7 +146,7 @@ fn refusal(segments: &[Segment], segment: &Path, damage: &Damage, lost: Offset) 
 }
 
 /// The segments in `dir`, in their order.
-fn segments(files: &dyn Files, dir: &Path) -> Result<Vec<Segment>, Error> {
+pub(super) fn segments(files: &dyn Files, dir: &Path) -> Result<Vec<Segment>, Error> {
     let entries = match files.list(dir) {
         Ok(entries) => entries,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
@@ -193,15 +192,19 @@ fn check_next(scanner: &mut Scanner<'_>, expected: &mut Expected) -> Result<Opti
 
 /// The intact batches of a damaged log that no snapshot covers.
 #[derive(Debug, Default)]
-struct IntactBatches {
+pub(super) struct IntactBatches {
     /// The batches that follow the snapshot without a gap.
-    contiguous: Vec<u8>,
+    pub(super) contiguous: Vec<u8>,
     /// The batches after the next damaged one.
-    separated: Vec<u8>,
+    pub(super) separated: Vec<u8>,
 }
 
 impl IntactBatches {
-    fn read(files: &dyn Files, segments: &[Segment], covered: Offset) -> Result<Self, Error> {
+    pub(super) fn read(
+        files: &dyn Files,
+        segments: &[Segment],
+        covered: Offset,
+    ) -> Result<Self, Error> {
         let (mut sound, mut expected) = (Self::default(), Expected::at(covered));
         for (base, path) in segments {
             let mut before = *base;
@@ -220,8 +223,8 @@ impl IntactBatches {
                     false => waiting = Some((header, batch.bytes().to_vec())),
                 }
             };
-            let read =
-                files.open(path).and_then(|file| intact_batches(&*file, BATCH_UNPACKED_MAX, see));
+            let read = copy::open(files, path)
+                .and_then(|file| intact_batches(&*file, BATCH_UNPACKED_MAX, see));
             read.map_err(Error::io(path.display()))?;
         }
         Ok(sound)

@@ -164,7 +164,7 @@ fn a_restarted_observer_starts_with_all_the_metadata_it_had() {
 }
 
 #[test]
-fn an_observer_gives_up_a_snapshot_of_records_that_its_leader_has_lost() {
+fn an_observer_keeps_a_snapshot_of_records_that_its_leader_has_lost() {
     System::new().block_on(async {
         let (files, far) = (MemoryFiles::new(), MemoryFiles::new());
         let dir = Path::new("/data/__cluster_metadata-0");
@@ -187,10 +187,10 @@ fn an_observer_gives_up_a_snapshot_of_records_that_its_leader_has_lost() {
             let committed = leader.propose(2, None, vec![vec![no_op()]]).await;
             assert_eq!(committed, Ok(Ok(offset)));
             let (quorum, observing, observed) = start(observer(&far, &network));
-            until(|| quorum.high_watermark() == offset + 1).await;
+            until(|| quorum.objection().is_some()).await;
             stop(&observing, observed).await;
         }
-        assert_eq!(snapshot::list(&far, dir).unwrap(), []);
+        assert_eq!(snapshot::list(&far, dir).unwrap(), [SnapshotId { offset: 6, epoch: 1 }]);
     });
 }
 

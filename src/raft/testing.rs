@@ -136,6 +136,12 @@ impl Peers for Network {
         let from = request.replica_state.replica_id;
         let Some(quorum) = self.quorum(from, to) else { return refused() };
         Box::pin(async move {
+            let admitted = quorum.admit(&request.unknown_tags, Some(from));
+            if admitted.is_err() || request.topics.is_empty() {
+                let unknown_tags = quorum.lineage_for(&request.unknown_tags, true);
+                let error_code = code_of(admitted.err());
+                return Ok(FetchResponse { error_code, unknown_tags, ..Default::default() });
+            }
             let wanted = &request.topics[0].partitions[0];
             let query = LogQuery {
                 replica: Some(ReplicaKey::new(from, wanted.replica_directory_id)),
@@ -169,9 +175,11 @@ impl Peers for Network {
                 }
                 Err(code) => partition.error_code = code.code(),
             }
+            let is_snapshot = partition.snapshot_id.end_offset >= 0;
+            let unknown_tags = quorum.lineage_for(&request.unknown_tags, is_snapshot);
             let partitions = vec![partition];
             let topic = fetch::FetchableTopicResponse { partitions, ..Default::default() };
-            Ok(FetchResponse { responses: vec![topic], ..Default::default() })
+            Ok(FetchResponse { responses: vec![topic], unknown_tags, ..Default::default() })
         })
     }
 

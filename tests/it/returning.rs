@@ -182,10 +182,12 @@ fn a_broker_keeps_its_records_when_the_controllers_have_lost_their_disks() {
         metadata_segments(&cluster, 3001).min().is_some_and(|start| start > end)
     });
     cluster.resume(1);
-    until("the topic is gone", || !names_in(&cluster, 1, "").iter().any(|name| name == "t-0"));
-    let kept = names_in(&cluster, 1, "").into_iter().find(|name| name.starts_with("t-0."));
-    let kept = kept.filter(|name| name.ends_with("-stray")).expect("the log is set aside");
-    let segment = cluster.dir(1).join("data").join(kept).join("00000000000000000000.log");
+    let data = cluster.dir(1).join("data");
+    until("the broker refuses the other history", || {
+        let stored = std::fs::read_to_string(data.join("__cluster_metadata-0/quorum-history"));
+        stored.is_ok_and(|text| text.contains("another history"))
+    });
+    let segment = data.join("t-0/00000000000000000000.log");
     assert!(
         String::from_utf8_lossy(&std::fs::read(segment).expect("read")).contains("the only copy")
     );

@@ -108,8 +108,12 @@ impl Machine {
                 _ if !is_trusted => "whose controllers advertise none of the addresses in \
                                      controller.quorum.bootstrap.servers"
                     .to_owned(),
+                _ if members.iter().any(|(_, one)| one.report.is_disputed) => {
+                    "which is empty, while another node has earlier metadata: see docs/recovery.md".to_owned()
+                }
                 _ if answer.report.has_leader => return Some(Step::Join(id.clone(), None)),
-                _ => "which has no leader: a majority of its voters must run, with their disks"
+                _ => "which has no leader: a majority of its voters must run, with their disks. If those are \
+                      lost, see docs/recovery.md"
                     .to_owned(),
             };
             obstacle.get_or_insert(format!("{} is in the cluster {id}, {why}", text(address)));

@@ -7,6 +7,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use actix::{ActorFutureExt, AsyncContext, Context, SpawnHandle, WrapFuture};
 use bytes::Bytes;
@@ -14,6 +15,7 @@ use bytes::Bytes;
 use crate::actor::QuorumActor;
 use crate::actor::messenger::leader_of;
 use crate::batch;
+use crate::lineage::Lineage;
 use crate::machine::shape::OffsetAndEpoch;
 use crate::machine::step::{Event, FetchTarget, Fetched};
 use crate::peers::{Address, Answer};
@@ -38,6 +40,9 @@ const MAX_BYTES: i32 = 1 << 20;
 /// The most distinct failure reasons that are logged until a fetch succeeds.
 const COMPLAINTS_MAX: usize = 16;
 
+/// The pause before each fetch of a node that objects to its controllers, which may go on for days.
+const OBJECTING_PAUSE: Duration = Duration::from_millis(100);
+
 /// The Raft event for an unusable fetch response.
 const FAILED: Event = Event::FetchFailed { disconnected: false };
 
@@ -56,6 +61,19 @@ pub(crate) struct Following {
     part: Option<Part>,
     /// The reasons why fetches have failed since the last success: each is logged once.
     complaints: BTreeSet<String>,
+    /// The lineage of the leader that has offered a snapshot.
+    offered: Lineage,
+    /// Since when responses name leaders from before the end of this log.
+    pub(crate) stale_since: Option<Millis>,
+    /// The earliest time of the next probe, while this node is displaced.
+    pub(crate) probe_at: Option<Millis>,
+}
+
+impl Following {
+    /// Notes the reason of a failure. True if it is to be logged.
+    pub(crate) fn is_new_complaint(&mut self, why: &str) -> bool {
+        self.complaints.len() < COMPLAINTS_MAX && self.complaints.insert(why.to_owned())
+    }
 }
 
 struct Part {
@@ -84,7 +102,10 @@ impl QuorumActor {
             let endpoint = voters.get(id)?.at(&listener)?;
             Some((endpoint.host.clone(), endpoint.port))
         };
-        if let FetchTarget::Leader(id) = target {
+        // A node that objects looks for a leader of its own history among all controllers.
+        if let FetchTarget::Leader(id) = target
+            && self.quorum.objection().is_none()
+        {
             let told = self.quorum.0.addresses.lock().get(&id).cloned();
             if let Some(known) = told.or_else(|| of_voter(id)) {
                 return Some(known);
@@ -94,6 +115,9 @@ impl QuorumActor {
         let mut known = self.spec.bootstrap_servers.clone();
         known.extend(voters.iter().filter_map(|voter| of_voter(voter.key.id)));
         known.extend(self.quorum.0.addresses.lock().values().cloned());
+        if self.quorum.is_displaced() {
+            known = self.configured();
+        }
         known.sort_unstable();
         known.dedup();
         let own: Vec<_> = self.spec.endpoints.iter().map(|at| (&*at.host, at.port)).collect();
@@ -128,6 +152,7 @@ impl QuorumActor {
                 partitions: vec![partition],
                 ..Default::default()
             }],
+            unknown_tags: self.quorum.fetch_tags(),
             ..Default::default()
         }
     }
@@ -140,7 +165,15 @@ impl QuorumActor {
         ctx: &mut Context<Self>,
     ) {
         let request = self.fetch_request(epoch, position);
+        self.probe(ctx);
         let answer = match self.address(from) {
+            Some(to) if self.quorum.objection().is_some() => {
+                let answer = self.spec.peers.fetch(&to, request);
+                Box::pin(async {
+                    tokio::time::sleep(OBJECTING_PAUSE).await;
+                    answer.await
+                })
+            }
             Some(to) => self.spec.peers.fetch(&to, request),
             None => nobody(),
         };
@@ -180,14 +213,23 @@ impl QuorumActor {
     }
 
     fn complain(&mut self, why: String) {
-        let told = &mut self.following.complaints;
-        if told.len() < COMPLAINTS_MAX && !told.contains(&why) {
+        if self.following.is_new_complaint(&why) {
             tracing::warn!(why, "cannot fetch metadata from the controllers");
-            told.insert(why);
         }
     }
 
+    fn refuse_answer(&mut self, objection: String, ctx: &mut Context<Self>) {
+        self.object(objection);
+        self.step(FAILED, ctx);
+    }
+
     fn fetch_answered(&mut self, response: FetchResponse, ctx: &mut Context<Self>) {
+        let lineage = Lineage::of_tags(&response.unknown_tags).unwrap_or_default();
+        match self.judge_lineage(&lineage) {
+            Ok(None) => {}
+            Ok(Some(objection)) => return self.refuse_answer(objection, ctx),
+            Err(error) => return self.fail(&error, ctx),
+        }
         for node in response.node_endpoints {
             if let Ok(port) = u16::try_from(node.port) {
                 self.quorum.hear_address(node.node_id, (node.host, port));
@@ -195,15 +237,14 @@ impl QuorumActor {
         }
         let partition = response.responses.into_iter().flat_map(|topic| topic.partitions).next();
         let Some(partition) = partition.filter(|_| response.error_code == 0) else {
-            self.complain(match error_of(response.error_code) {
-                Some(ErrorCode::InconsistentClusterId) => {
-                    format!(
-                        "the controllers do not belong to this node's cluster, {}",
-                        self.spec.cluster_id
-                    )
-                }
-                code => code.map_or("the response is empty", ErrorCode::message).to_owned(),
-            });
+            match error_of(response.error_code) {
+                Some(ErrorCode::InconsistentClusterId) => self.object(format!(
+                    "the controllers do not belong to this node's cluster, {}",
+                    self.spec.cluster_id
+                )),
+                code => self
+                    .complain(code.map_or("the response is empty", ErrorCode::message).to_owned()),
+            }
             return self.step(FAILED, ctx);
         };
         let bytes = partition.records.unwrap_or_default();
@@ -215,10 +256,8 @@ impl QuorumActor {
                 return self.step(FAILED, ctx);
             }
         };
-        self.following.complaints.clear();
         let (leader, diverging, snapshot) =
             (partition.current_leader, partition.diverging_epoch, partition.snapshot_id);
-        self.following.fetched = bytes;
         let fetched = Fetched {
             code: error_of(partition.error_code),
             leader: leader_of(leader.leader_id, leader.leader_epoch),
@@ -228,6 +267,17 @@ impl QuorumActor {
             batches,
             control,
         };
+        if let Some(objection) = self.judge_answer(&fetched) {
+            return self.refuse_answer(objection, ctx);
+        }
+        self.accept_answer(&fetched);
+        if self.quorum.objection().is_none() {
+            self.following.complaints.clear();
+        }
+        if fetched.snapshot.is_some() {
+            self.following.offered = lineage;
+        }
+        self.following.fetched = bytes;
         self.step(Event::Fetched(fetched), ctx);
         self.following.fetched = Bytes::new();
     }
@@ -374,7 +424,7 @@ impl QuorumActor {
     fn snapshot_whole(&mut self, id: SnapshotId, ctx: &mut Context<Self>) -> Result<(), Error> {
         let now = self.now();
         let Some(core) = self.core.as_mut() else { return Ok(()) };
-        let control = match core.store.finish_snapshot(id, now) {
+        let control = match core.store.finish_snapshot(id, self.following.offered.clone(), now) {
             // A corrupt snapshot is fetched again. The leader may have a newer one by then.
             Err(Error::Corrupt(why)) => {
                 let end = core.store.log().log_end_offset();

@@ -35,7 +35,8 @@ pub(crate) fn leader_of(leader_id: NodeId, epoch: LeaderEpoch) -> LeaderAndEpoch
 impl QuorumActor {
     /// The voter's key and address. A key without a directory is one whose directory is unknown.
     fn voter(&self, id: NodeId) -> Option<(ReplicaKey, Address)> {
-        let voter = self.core.as_ref()?.machine.voters().get(id)?;
+        let voter =
+            self.core.as_ref()?.machine.voters().get(id).filter(|_| !self.quorum.abstains())?;
         let at = voter.at(self.quorum.listener())?;
         Some((voter.key, (at.host.clone(), at.port)))
     }
@@ -112,7 +113,7 @@ impl QuorumActor {
                 partitions: vec![partition],
                 ..Default::default()
             }],
-            ..Default::default()
+            unknown_tags: self.quorum.lineage_tags(true),
         }
     }
 
@@ -159,7 +160,7 @@ impl QuorumActor {
                     ..Default::default()
                 }],
                 leader_endpoints: endpoints.collect(),
-                ..Default::default()
+                unknown_tags: self.quorum.lineage_tags(true),
             };
             let answer = self.spec.peers.begin_epoch(&address, request);
             let quorum = self.quorum.clone();
@@ -211,7 +212,7 @@ impl QuorumActor {
                 ..Default::default()
             }],
             leader_endpoints: endpoints.collect(),
-            ..Default::default()
+            unknown_tags: self.quorum.lineage_tags(true),
         };
         for &id in to {
             let Some((_, address)) = self.voter(id) else { continue };

@@ -227,6 +227,7 @@ impl QuorumActor {
     /// find the disk just as full.
     pub(super) fn begin(&mut self, ctx: &mut Context<Self>) {
         let begun = self.open().and_then(|()| {
+            self.begin_guarding(ctx);
             self.resubscribe();
             self.take_in(Event::Start, ctx)
         });
@@ -283,6 +284,7 @@ impl QuorumActor {
         }
         // The files are closed if a vote could not be written, or if a snapshot was discarded.
         let Some(core) = &self.core else { return Ok(None) };
+        self.quorum.publish_lineage(&core.store.ledger().lineage);
         self.quorum.note_role(&core.machine, self.spec.clock.monotonic());
         self.wake(ctx);
         Ok(Some(answer))
@@ -330,6 +332,7 @@ impl QuorumActor {
                 core.is_current |= core.machine.has_caught_up();
                 core.store.set_high_watermark(high_watermark);
                 self.quorum.0.high_watermark.store(high_watermark, Ordering::Release);
+                self.withdraw_objection();
                 self.tell(ctx);
             }
             Effect::Publish(leader) => self.publish(leader, ctx),
@@ -392,6 +395,7 @@ impl QuorumActor {
             ctx.run_later(Duration::ZERO, Self::begin);
             return Ok(());
         }
+        self.quorum.publish_lineage(&core.store.ledger().lineage);
         self.sync(ctx)
     }
 

@@ -129,6 +129,10 @@ impl QuorumActor {
             }
             return Ok(());
         };
+        if let Some(file) = core.store.committed_due(self.spec.clock.monotonic()) {
+            // If this fails, a power failure brings an earlier offset back, which is true as well.
+            drop(vltava_runtime::blocking::spawn_blocking(move || file.fdatasync()));
+        }
         self.syncing = true;
         self.stalled_since.get_or_insert(self.spec.clock.monotonic());
         #[cfg(debug_assertions)]

@@ -135,15 +135,22 @@ impl Machine {
         effects
     }
 
+    /// The offset up to which this node would keep its metadata, if its leader's response cuts or replaces the log.
+    pub(crate) fn kept_by(&self, fetched: &Fetched) -> Option<Offset> {
+        let cut = fetched.diverging.map(|diverging| self.common_end(diverging));
+        let kept = fetched.snapshot.map(|snapshot| snapshot.offset).or(cut);
+        kept.filter(|_| fetched.code.is_none() && fetched.leader.epoch == self.epoch())
+    }
+
+    fn common_end(&self, diverging: OffsetAndEpoch) -> Offset {
+        // The leader names an epoch's end in *its* log. Local epochs that it never had are truncated first.
+        let unknown = self.shape.epochs.iter().find(|&&(epoch, _)| epoch > diverging.epoch);
+        unknown.map_or(diverging.offset, |&(_, start)| start.min(diverging.offset))
+    }
+
     /// Cuts the part of the log that the leader does not have. Committed records are never among it.
     fn diverged(&mut self, diverging: OffsetAndEpoch, now: Millis) -> Vec<Effect> {
-        // The leader names an epoch's end in *its* log. Local epochs that it never had are truncated first.
-        let mut to = diverging.offset;
-        if let Some(&(_, start)) =
-            self.shape.epochs.iter().find(|&&(epoch, _)| epoch > diverging.epoch)
-        {
-            to = to.min(start);
-        }
+        let to = self.common_end(diverging);
         if to < self.committed.unwrap_or(self.shape.start) || to >= self.shape.end {
             tracing::error!(
                 to,

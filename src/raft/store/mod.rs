@@ -6,6 +6,7 @@
 //!   00000000000000000000.log, .index, …    the log, as any partition's
 //!   00000000000000004711-0000000003.checkpoint   a snapshot: all below 4711, the last record of epoch 3
 //!   quorum-state                           the election state
+//!   quorum-history, quorum-committed       see `lineage::ledger`
 //!   partition.metadata                     the fixed topic id
 //! ```
 //!
@@ -20,6 +21,8 @@ use bytes::Bytes;
 use crate::batch::{self, Decoded};
 use crate::control::{Control, voters_of};
 use crate::events::CommittedBatch;
+use crate::lineage::Lineage;
+use crate::lineage::ledger::{Ledger, Stored};
 use crate::machine::history::History;
 use crate::machine::shape::{OffsetAndEpoch, Shape};
 use crate::quorum_state::{self, ElectionState};
@@ -33,6 +36,7 @@ use vltava_metadata::snapshot::{self, SnapshotId};
 use vltava_metadata::{Image, Provenance};
 use vltava_protocol::error::Error;
 use vltava_protocol::types::{METADATA_TOPIC, Millis, NONE, Offset, TopicPartition, Uuid};
+use vltava_protocol::wire::records::split;
 
 /// How much is read from the log at once.
 const READ_BYTES: usize = 1 << 20;
@@ -71,6 +75,7 @@ pub struct Store {
     log: Log,
     settings: StoreSettings,
     snapshots: Vec<SnapshotId>,
+    ledger: Ledger,
 }
 
 const fn position(id: SnapshotId) -> OffsetAndEpoch {
@@ -99,6 +104,8 @@ impl Store {
         if files.list(&dir).is_err() {
             files.create_dir(&dir).map_err(Error::io(dir.display()))?;
         }
+        // On a full disk the first commit tries again.
+        let _ = Ledger::create(&*files, &dir);
         // An earlier process may have died between a rename and its sync. No vote or snapshot is read before its name
         // is durable.
         for synced in [log_dir, &dir] {
@@ -132,7 +139,7 @@ impl Store {
             ..OpenOptions::default()
         };
         let log = Log::open(files.clone(), &dir, partition, Arc::new(log_settings), &options)?;
-        let mut store = Self { files, dir, log, settings, snapshots };
+        let mut store = Self { files, dir, log, settings, snapshots, ledger: Ledger::default() };
         // This process has locked the directory, so no snapshot is being written.
         store.remove_leftovers()?;
         // The process died after renaming a fetched snapshot, but before resetting the log.
@@ -140,6 +147,7 @@ impl Store {
             store.restart_at(position(latest), now)?;
         }
         store.check_whole()?;
+        store.ledger = Ledger::read(&*store.files, &store.dir, latest.unwrap_or_default())?;
         let history = store.read_history()?;
         let opened = Opened { state: store.read_state()?, shape: store.shape(), history };
         Ok((store, opened))
@@ -165,6 +173,20 @@ impl Store {
     /// The log's writer.
     pub(crate) const fn log(&self) -> &Log {
         &self.log
+    }
+
+    pub(crate) const fn ledger(&self) -> &Ledger {
+        &self.ledger
+    }
+
+    /// Changes `quorum-history`.
+    pub(crate) fn change_history(&mut self, change: impl FnOnce(&mut Stored)) {
+        self.ledger.store(&*self.files, &self.dir, change);
+    }
+
+    /// The file of the committed offset, if it is time to sync it.
+    pub(crate) fn committed_due(&mut self, now: Millis) -> Option<Arc<dyn File>> {
+        self.ledger.take_due(now)
     }
 
     pub(crate) fn dir(&self) -> &Path {
@@ -274,7 +296,12 @@ impl Store {
 
     /// Appends whole batches that have their offsets and epochs.
     pub(crate) fn append(&mut self, batches: &Bytes, now: Millis) -> Result<(), Error> {
-        self.log.append_as_follower(batches, NONE, now).map(drop)
+        let outcome = self.log.append_as_follower(batches, NONE, now).map(drop);
+        let end = self.log.log_end_offset();
+        let written =
+            split(batches).map_while(Result::ok).filter(|one| one.header().base_offset < end);
+        written.for_each(|batch| self.ledger.append(&batch));
+        outcome
     }
 
     /// The sync that makes all of the log durable. After a sync that found no room, the unsynced files are written
@@ -311,6 +338,7 @@ impl Store {
             self.files.fsync_dir(&self.dir)?;
         }
         self.log.truncate_to(to, now)?;
+        self.ledger.truncate(self.log.log_end_offset());
         Ok(!beyond.is_empty())
     }
 
@@ -327,6 +355,7 @@ impl Store {
 
     /// Moves the high watermark that readers see.
     pub(crate) fn set_high_watermark(&mut self, offset: Offset) {
+        self.ledger.commit(&*self.files, &self.dir, offset);
         self.log.set_high_watermark(offset);
     }
 
@@ -378,6 +407,9 @@ impl Store {
     pub(crate) fn add_snapshot(&mut self, id: SnapshotId) {
         if let Err(at) = self.snapshots.binary_search(&id) {
             self.snapshots.insert(at, id);
+        }
+        if self.snapshots.last() == Some(&id) {
+            self.ledger.cover(&*self.files, &self.dir, id);
         }
     }
 
@@ -452,12 +484,15 @@ impl Store {
     pub(crate) fn finish_snapshot(
         &mut self,
         id: SnapshotId,
+        offered: Lineage,
         now: Millis,
     ) -> Result<Vec<Control>, Error> {
         let part = self.part(id);
         let bytes = self.files.read(&part).map_err(Error::io(part.display()))?;
         let contents = snapshot::decode(&bytes, |_| Ok(()))?;
         self.files.open(&part)?.fdatasync()?;
+        self.ledger.restart_at(id, offered);
+        self.ledger.cover(&*self.files, &self.dir, id);
         self.files.rename(&part, &self.dir.join(id.file_name()))?;
         self.files.fsync_dir(&self.dir)?;
         self.restart_at(position(id), now)?;

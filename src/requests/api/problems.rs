@@ -65,6 +65,7 @@ fn of_tiered_storage(context: &Context) -> Vec<String> {
 fn find(context: &Context, is_wanted: impl Fn(&LogDir) -> bool) -> Vec<String> {
     let dirs = context.logs.iter().flat_map(|logs| logs.dirs()).filter(|dir| is_wanted(dir));
     let mut problems: Vec<_> = dirs.filter_map(of_directory).collect();
+    problems.extend(context.quorum.objection());
     let working = context.logs.iter().flat_map(|logs| logs.dirs()).filter(|dir| !dir.is_offline());
     let hung = working.filter(|dir| dir.device().health() != Health::Healthy);
     problems.extend(hung.map(|dir| does_not_answer(&dir.path().display().to_string())));

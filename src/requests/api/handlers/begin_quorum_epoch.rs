@@ -31,6 +31,7 @@ async fn asked(
 ) -> Result<ElectionRequest, ErrorCode> {
     check_sender(call, &permissions::BEGIN_QUORUM_EPOCH).await?;
     check_cluster(&call.context, request.cluster_id.as_deref())?;
+    call.context.quorum.admit(&request.unknown_tags, None)?;
     let topics =
         request.topics.iter().map(|topic| (topic.topic_name.as_str(), &topic.partitions[..]));
     let partition: &PartitionData = only(topics, |partition| partition.partition_index)?;

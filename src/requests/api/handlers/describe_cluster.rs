@@ -96,6 +96,7 @@ fn membership(call: &Call) -> Report {
         stage: call.context.stage.lock().clone(),
         has_leader: quorum.hears_leader(),
         is_joining: quorum.is_joining(),
+        is_disputed: quorum.stranger().is_some() && call.context.image.load().topics.is_empty(),
         voters: voters.collect::<Vec<_>>().join(","),
     }
 }

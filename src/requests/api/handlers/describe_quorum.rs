@@ -122,9 +122,10 @@ fn describe(description: &Description, call: &Call) -> DescribeQuorumResponse {
         ..Default::default()
     };
     // Only dedicated controllers attach their problems here. Tools ask a broker for its problems directly.
-    if !call.context.config.load().is_broker() {
-        attach(&mut partition.unknown_tags, &problems::all(&call.context));
-    }
+    let is_broker = call.context.config.load().is_broker();
+    let mut found = if is_broker { Vec::new() } else { problems::all(&call.context) };
+    found.extend(call.context.quorum.stranger());
+    attach(&mut partition.unknown_tags, &found);
     let listeners = |voter: &vltava_raft::voters::Voter| {
         let listener = |endpoint: &vltava_raft::voters::Endpoint| Listener {
             name: endpoint.name.clone(),

@@ -7,7 +7,7 @@
 //! again), or a snapshot to fetch, if the log begins after the requested offset. Errors of the whole request are
 //! INCONSISTENT_CLUSTER_ID, INVALID_REQUEST, and BROKER_NOT_AVAILABLE while the node starts. Errors of the partition,
 //! which come with the current leader, are FENCED_LEADER_EPOCH, UNKNOWN_LEADER_EPOCH and NOT_LEADER_OR_FOLLOWER. There
-//! are no fetch sessions.
+//! are no fetch sessions. A node with another history of the metadata counts as one of another cluster.
 
 use bytes::Bytes;
 
@@ -33,8 +33,14 @@ pub(crate) async fn handle(call: Call, request: FetchRequest) -> FetchResponse {
         let responses = if call.version < 13 { denied(&request, code) } else { Vec::new() };
         return FetchResponse { responses, ..whole(code) };
     }
+    let (quorum, tags) = (&call.context.quorum, &request.unknown_tags);
+    let fetcher = request.replica_state.replica_id.max(request.replica_id);
     if let Err(code) = check_cluster(&call.context, request.cluster_id.as_deref()) {
+        quorum.note_other_cluster(tags, fetcher);
         return whole(code);
+    }
+    if let Err(code) = quorum.admit(tags, Some(fetcher)) {
+        return FetchResponse { unknown_tags: quorum.lineage_for(tags, true), ..whole(code) };
     }
     let [topic] = &request.topics[..] else { return whole(ErrorCode::InvalidRequest) };
     let [partition] = &topic.partitions[..] else { return whole(ErrorCode::InvalidRequest) };
@@ -69,7 +75,8 @@ pub(crate) async fn handle(call: Call, request: FetchRequest) -> FetchResponse {
         }
         partition_data(call.context.quorum.fetch(ask).await)
     };
-    answer(&call, topic, data)
+    let unknown_tags = quorum.lineage_for(tags, data.snapshot_id.end_offset >= 0);
+    FetchResponse { unknown_tags, ..answer(&call, topic, data) }
 }
 
 /// The partitions of a request without permission. Clients before version 13 look for the error in each of them.

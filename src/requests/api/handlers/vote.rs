@@ -30,6 +30,7 @@ pub(crate) async fn handle(call: Call, request: VoteRequest) -> Result<VoteRespo
 async fn asked(call: &Call, request: &VoteRequest) -> Result<ElectionRequest, ErrorCode> {
     check_sender(call, &permissions::VOTE).await?;
     check_cluster(&call.context, request.cluster_id.as_deref())?;
+    call.context.quorum.admit(&request.unknown_tags, None)?;
     let topics =
         request.topics.iter().map(|topic| (topic.topic_name.as_str(), &topic.partitions[..]));
     let partition: &PartitionData = only(topics, |partition| partition.partition_index)?;

@@ -1,0 +1,142 @@
+//! A copy of the metadata log outside a running quorum, for `vltava storage recover`: reads one without changing it,
+//! and writes the snapshot with which its history goes on.
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use crate::batch;
+use crate::lineage::ledger::{HISTORY, Ledger, Stored};
+use crate::lineage::{Lineage, Span};
+use crate::log_repair::{IntactBatches, segments};
+use crate::machine::history::History;
+use crate::store::{control_of, provenance, replay};
+use crate::voters::VoterSet;
+use vltava_log::files::disk::Disk;
+use vltava_log::files::{File, Files};
+use vltava_log::scan::{Bad, Scanner};
+use vltava_metadata::snapshot::{self, SnapshotId};
+use vltava_metadata::{Image, Loader};
+use vltava_protocol::error::Error;
+use vltava_protocol::types::Offset;
+use vltava_protocol::wire::records::{Batch, checksum};
+
+/// Opens a file to read it. A copy may be on a volume that cannot be written.
+pub(crate) fn open(files: &dyn Files, path: &Path) -> io::Result<Arc<dyn File>> {
+    use io::ErrorKind::{PermissionDenied, ReadOnlyFilesystem};
+    files.open(path).or_else(|error| match error.kind() {
+        PermissionDenied | ReadOnlyFilesystem if files.is_disk() => Disk::open_to_read(path),
+        _ => Err(error),
+    })
+}
+
+/// Shows the batches of each segment in `dir`, up to its first damaged one.
+pub(crate) fn scan(
+    files: &dyn Files,
+    dir: &Path,
+    mut see: impl FnMut(&Batch<'_>),
+) -> Result<(), Error> {
+    for (base, path) in segments(files, dir)? {
+        let mut read = || -> Result<(), Bad> {
+            let file = open(files, &path).map_err(Bad::Io)?;
+            let mut scanner = Scanner::batches(&*file, 0, file.len().map_err(Bad::Io)?, base);
+            while let Some(found) = scanner.next_header()? {
+                let batch = scanner.batch(&found)?;
+                batch.check_crc()?;
+                see(&batch);
+            }
+            Ok(())
+        };
+        if let Err(Bad::Io(error)) = read() {
+            return Err(Error::io(path.display())(error));
+        }
+    }
+    Ok(())
+}
+
+/// The contents of a directory `__cluster_metadata-0`.
+#[derive(Clone, Debug)]
+pub struct MetadataCopy {
+    /// The metadata at the end of the log, which may have been committed even if this node has not heard so.
+    pub image: Image,
+    /// The end of the log.
+    pub end: SnapshotId,
+    /// The voters in the log; none if the settings name them.
+    pub voters: Arc<VoterSet>,
+    /// Whether a recovery has written it, and no node has opened it since.
+    pub is_unused: bool,
+    lineage: Lineage,
+}
+
+impl MetadataCopy {
+    /// Reads the copy in `dir`; none if it has no metadata.
+    ///
+    /// Errors: `Io`; `Corrupt` for any damage that costs more than a torn end.
+    pub fn read(files: &dyn Files, dir: &Path) -> Result<Option<Self>, Error> {
+        let latest = snapshot::list(files, dir)?.pop().unwrap_or_default();
+        let (mut loader, mut history, mut end) = (Loader::default(), History::default(), latest);
+        if latest.offset > 0 {
+            let bytes = snapshot::read(files, dir, latest)?;
+            let (image, contents) = snapshot::image(&bytes, latest)?;
+            history.restart_at(latest.offset, &control_of(contents));
+            loader = Loader::new(image);
+        }
+        let Ledger { mut lineage, promised, .. } = Ledger::read(files, dir, latest)?;
+        let segments = segments(files, dir)?;
+        let intact = IntactBatches::read(files, &segments, latest.offset)?;
+        for decoded in batch::decode(&intact.contiguous) {
+            let batch::Decoded { batch, control } = decoded?;
+            (batch.first..).zip(&control).for_each(|(at, control)| history.add(at, control));
+            replay(&mut loader, &batch)?;
+            loader.take(provenance(&batch));
+            end = SnapshotId::of(provenance(&batch));
+        }
+        let last_base = segments.last().map(|(base, _)| *base);
+        if !intact.separated.is_empty() || promised.max(last_base.unwrap_or(0)) > end.offset {
+            let why = format!("records are damaged or missing at offset {}", end.offset);
+            return Err(Error::Corrupt(why));
+        }
+        let (image, voters) = (loader.image().clone(), history.voters().clone());
+        if image.features.metadata_version.is_none() {
+            return Ok(None);
+        }
+        lineage.push(Span::of_snapshot(end));
+        let is_recovery = lineage.spans.last().is_some_and(|span| span.is_recovery);
+        let is_unused = is_recovery && last_base < Some(end.offset);
+        Ok(Some(Self { image, end, voters, is_unused, lineage }))
+    }
+
+    /// An offset at which the two copies cannot be of one history.
+    pub fn conflict(&self, other: &Self) -> Option<Offset> {
+        self.lineage.conflict(&other.lineage)
+    }
+
+    /// Whether this copy is an unused recovery from `source`.
+    pub fn is_made_from(&self, source: &Self) -> bool {
+        let start = self.lineage.spans.last().map(|span| span.start);
+        let continues = start == Some(source.end.offset) || self.end == source.end;
+        self.is_unused && continues && self.conflict(source).is_none()
+    }
+
+    /// Makes the log in `dir` go on from this copy with the snapshot `id`, which must lie beyond all that is there. The
+    /// snapshot's name decides: with it a node drops the older log, and without it the lineage. Returns the names of
+    /// the files. Equal snapshots give equal lineages, so that several voters can each be recovered.
+    ///
+    /// Errors: `Io`.
+    pub fn continue_in(
+        &self,
+        files: &dyn Files,
+        dir: &Path,
+        id: SnapshotId,
+        bytes: &[u8],
+    ) -> Result<[String; 2], Error> {
+        let mut lineage = Lineage { committed: id.offset, ..self.lineage.clone() };
+        let unused = lineage.spans.pop_if(|_| self.is_unused);
+        let start = unused.map_or(lineage.end(), |span| span.start);
+        let mark = Some(checksum(bytes));
+        lineage.push(Span { epoch: id.epoch, start, end: id.offset, mark, is_recovery: true });
+        Stored { lineage, ..Stored::default() }.write(files, dir)?;
+        snapshot::write(files, dir, id, bytes)?;
+        Ok([HISTORY.to_owned(), id.file_name()])
+    }
+}

@@ -1,0 +1,205 @@
+//! Keeps the lineage of a metadata log in two files beside it. Kafka and earlier releases ignore them, and may change
+//! the log meanwhile: so the log decides, and a file that contradicts it, or is damaged, counts as missing.
+//!
+//! * `quorum-history` has the epochs that snapshots cover, and the node's objection to its controllers.
+//! * `quorum-committed` has the end of the last committed change. It is overwritten in place and synced a little later,
+//!   so that no commit waits for it.
+//!
+//! Each is a checksum, a space, and JSON.
+
+use std::collections::VecDeque;
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::{Lineage, Span, is_leader_change};
+use crate::copy::scan;
+use crate::peers::Address;
+use vltava_log::files::{Durability, File, Files, replace};
+use vltava_metadata::snapshot::SnapshotId;
+use vltava_protocol::error::Error;
+use vltava_protocol::types::{LeaderEpoch, Millis, Offset};
+use vltava_protocol::wire::records::{Batch, BatchHeader, checksum};
+
+pub(crate) const HISTORY: &str = "quorum-history";
+const COMMITTED: &str = "quorum-committed";
+/// The least time between two syncs of `quorum-committed`.
+const SYNC_INTERVAL_MS: Millis = 1_000;
+/// The most uncommitted changes that are told apart. Further ones count as one.
+const CHANGES_MAX: usize = 1_024;
+/// A `NoOpRecord` as the only record of a batch.
+const NO_OP: [u8; 11] = [20, 0, 0, 0, 1, 8, 1, 20, 0, 0, 0];
+
+/// The contents of `quorum-history`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Stored {
+    pub(crate) lineage: Lineage,
+    /// The configured addresses with which this node last followed a leader.
+    pub(crate) servers: Vec<Address>,
+    /// The reason why this node does not follow its controllers.
+    pub(crate) objection: Option<String>,
+}
+
+impl Stored {
+    pub(crate) fn write(&self, files: &dyn Files, dir: &Path) -> Result<(), Error> {
+        let path = dir.join(HISTORY);
+        let written = replace(files, &path, seal(self).as_bytes(), Durability::All);
+        written.map_err(Error::io(path.display()))
+    }
+}
+
+/// The contents of `quorum-committed`: an offset, with the epoch and the mark of the record before it.
+type Committed = (Offset, LeaderEpoch, Option<u32>);
+
+/// The padding makes each `quorum-committed` cover the one before.
+fn seal(value: &impl Serialize) -> String {
+    let json = serde_json::to_string(value).expect("numbers and texts can be written as JSON");
+    format!("{:08x} {json:54}\n", checksum(json.as_bytes()))
+}
+
+fn unseal<T: DeserializeOwned>(files: &dyn Files, path: &Path) -> Result<Option<T>, Error> {
+    let bytes = match files.read(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        read => read.map_err(Error::io(path.display()))?,
+    };
+    let text = String::from_utf8_lossy(&bytes);
+    let is_whole =
+        |(sum, json): &(&str, &str)| u32::from_str_radix(sum, 16) == Ok(checksum(json.as_bytes()));
+    let whole = text.trim_end().split_once(' ').filter(is_whole);
+    Ok(whole.and_then(|(_, json)| serde_json::from_str(json).ok()))
+}
+
+/// The lineage of a log, and the state of its files.
+#[derive(Debug, Default)]
+pub(crate) struct Ledger {
+    pub(crate) lineage: Lineage,
+    pub(crate) stored: Stored,
+    /// The offset in `quorum-committed` when it was read. A damaged log may end before it.
+    pub(crate) promised: Offset,
+    /// The ends of the batches that change something, and are not known to be committed. An idle quorum writes only
+    /// others, and a leader that lacks those has lost nothing.
+    changes: VecDeque<Offset>,
+    file: Option<Arc<dyn File>>,
+    is_unsynced: bool,
+    sync_at: Option<Millis>,
+}
+
+impl Ledger {
+    /// Reads the lineage of the log in `dir`, whose latest snapshot is `latest`. Changes no file.
+    pub(crate) fn read(files: &dyn Files, dir: &Path, latest: SnapshotId) -> Result<Self, Error> {
+        let committed: Option<Committed> = unseal(files, &dir.join(COMMITTED))?;
+        let (promised, epoch, mark) = committed.unwrap_or_default();
+        let mut ledger = Self { promised, ..Self::default() };
+        scan(files, dir, |batch| {
+            ledger.append(batch);
+            if batch.header().next_offset() <= promised.max(latest.offset) {
+                ledger.changes.clear();
+            }
+        })?;
+        let mut found = std::mem::take(&mut ledger.lineage);
+        if latest.offset > 0 && found.before(latest.offset).is_none() {
+            found.spans.retain(|span| span.start >= latest.offset);
+            found.spans.insert(0, Span::of_snapshot(latest));
+        }
+        found.committed = latest.offset;
+        ledger.stored = unseal(files, &dir.join(HISTORY))?.unwrap_or_default();
+        let stored = &mut ledger.stored.lineage;
+        if found.spans.is_empty() || stored.conflict(&found).is_some() {
+            *stored = Lineage::default();
+        }
+        let mut lineage = stored.clone();
+        found.spans.into_iter().for_each(|span| lineage.push(span));
+        let is_its =
+            |span: &Span| span.epoch == epoch && span.mark.zip(mark).is_none_or(|(a, b)| a == b);
+        let holds = lineage.before(promised).is_some_and(is_its);
+        lineage.committed = latest.offset.max(if holds { promised } else { 0 });
+        Ok(Self { lineage, ..ledger })
+    }
+
+    /// Creates `quorum-committed`, so that the next sync of the directory covers its name.
+    pub(crate) fn create(files: &dyn Files, dir: &Path) -> io::Result<Arc<dyn File>> {
+        let path = dir.join(COMMITTED);
+        match files.open(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => files.create(&path),
+            opened => opened,
+        }
+    }
+
+    /// Takes in a batch that was written to the log.
+    pub(crate) fn append(&mut self, batch: &Batch<'_>) {
+        self.lineage.append(batch);
+        let is_idle = batch.bytes().get(BatchHeader::SIZE..) == Some(&NO_OP)
+            || batch.header().last_offset_delta == 0 && is_leader_change(batch);
+        if !is_idle {
+            self.changes.truncate(CHANGES_MAX - 1);
+            self.changes.push_back(batch.header().next_offset());
+        }
+    }
+
+    pub(crate) fn truncate(&mut self, end: Offset) {
+        self.lineage.truncate(end);
+        self.lineage.committed = self.lineage.committed.min(end);
+        self.changes.retain(|change| *change <= end);
+    }
+
+    /// Notes the high watermark. If the write fails, only a restart forgets it.
+    pub(crate) fn commit(&mut self, files: &dyn Files, dir: &Path, high_watermark: Offset) {
+        let count = self.changes.partition_point(|end| *end <= high_watermark);
+        let Some(end) = self.changes.drain(..count).next_back() else { return };
+        self.lineage.committed = self.lineage.committed.max(end);
+        let Some(span) = self.lineage.before(end) else { return };
+        let text = seal(&(end, span.epoch, span.mark));
+        let file = self.file.take().map_or_else(|| Self::create(files, dir), Ok);
+        match file.and_then(|file| file.write_at(text.as_bytes(), 0).map(|()| file)) {
+            Ok(file) => (self.file, self.is_unsynced) = (Some(file), true),
+            Err(error) => tracing::debug!(%error, "cannot store the committed offset"),
+        }
+    }
+
+    /// `quorum-committed`, if it is time to sync it. `now` is monotonic.
+    pub(crate) fn take_due(&mut self, now: Millis) -> Option<Arc<dyn File>> {
+        if !self.is_unsynced || self.sync_at.is_some_and(|at| now < at) {
+            return None;
+        }
+        (self.is_unsynced, self.sync_at) = (false, Some(now + SYNC_INTERVAL_MS));
+        self.file.clone()
+    }
+
+    /// Changes `quorum-history`. A full disk must not stop the quorum, so a failure is only logged.
+    pub(crate) fn store(
+        &mut self,
+        files: &dyn Files,
+        dir: &Path,
+        change: impl FnOnce(&mut Stored),
+    ) {
+        let before = self.stored.clone();
+        change(&mut self.stored);
+        if self.stored != before
+            && let Err(error) = self.stored.write(files, dir)
+        {
+            tracing::warn!(%error, "cannot store the history of the metadata log");
+            self.stored.lineage = before.lineage;
+        }
+    }
+
+    /// Stores the epochs that a snapshot covers, before their records are deleted.
+    pub(crate) fn cover(&mut self, files: &dyn Files, dir: &Path, id: SnapshotId) {
+        self.lineage.committed = self.lineage.committed.max(id.offset);
+        if self.stored.lineage.spans.last().is_none_or(|last| last.epoch != id.epoch) {
+            let mut covered = Lineage { committed: id.offset, ..self.lineage.clone() };
+            covered.truncate(id.offset);
+            self.store(files, dir, |stored| stored.lineage = covered);
+        }
+    }
+
+    /// Goes on from a snapshot of the leader, whose lineage is `offered`.
+    pub(crate) fn restart_at(&mut self, id: SnapshotId, mut offered: Lineage) {
+        self.truncate(self.lineage.committed);
+        offered.truncate(id.offset);
+        let spans = offered.spans.into_iter().chain([Span::of_snapshot(id)]);
+        spans.for_each(|span| self.lineage.push(span));
+    }
+}
