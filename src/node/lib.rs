@@ -40,6 +40,7 @@ mod listeners_actor;
 mod notify;
 mod opening;
 mod parts;
+pub mod recover;
 mod redirection;
 mod rehearsal;
 mod signals;
@@ -166,6 +167,7 @@ async fn live(
     let quit = quit_signal();
     wiring::listeners::look_up_host_name(&config);
     let (environment, mut signals) = (Environment::default(), StopSignals::default());
+    recover::order::carry_out(&config, &environment).await?;
     if config.controller_quorum_auto_format_enable() {
         tokio::select! {
             biased;

@@ -15,6 +15,10 @@ data:
   {{- /* The list of controllers is not in the checksum: running nodes learn of new ones from the metadata log. */}}
   server.properties: |
     controller.quorum.bootstrap.servers={{ include "vltava.controllers" $ }}
+    {{- /* Without a quorum the container must go on running, or nobody could order a recovery in it. */}}
+    {{- if not (hasKey $pool.config "initial.broker.registration.timeout.ms") }}
+    initial.broker.registration.timeout.ms=2147483647
+    {{- end }}
     {{- $settings | nindent 4 }}
   admin.properties: |
     {{- include "vltava.adminProperties" $ | nindent 4 }}

@@ -1,6 +1,8 @@
 //! `kafka-storage`: formats and inspects log directories, and prints features and versions, with Kafka's options,
 //! messages and exit codes. `node::format` does the formatting.
 
+mod recover;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, BufWriter, Write};
 use std::path::Path;
@@ -24,6 +26,7 @@ const STORAGE: Program = Program {
     commands: &[
         ("info", include_str!("help/info.txt")),
         ("format", include_str!("help/format.txt")),
+        ("recover", include_str!("help/recover.txt")),
         ("version-mapping", include_str!("help/version-mapping.txt")),
         ("feature-dependencies", include_str!("help/feature-dependencies.txt")),
         ("random-uuid", include_str!("help/random-uuid.txt")),
@@ -64,6 +67,7 @@ fn execute(parsed: &Parsed, out: &mut dyn Write) -> Result<i32, Failure> {
     match parsed.command {
         "info" => info(&load(parsed)?, out).map_err(failed_write),
         "format" => format(parsed, &load(parsed)?, out).map(|()| 0),
+        "recover" => recover::run(parsed, out),
         "version-mapping" => {
             let mapping = version_mapping(parsed.value("release-version")).map_err(terse)?;
             writeln!(out, "{mapping}").map(|()| 0).map_err(failed_write)

@@ -22,7 +22,7 @@ use vltava_protocol::wire::stored::metadata::MetadataRecord;
 
 pub mod misread;
 mod scram;
-mod voters;
+pub(crate) mod voters;
 
 pub use voters::{InitialVoter, parse as parse_voters, standalone};
 

@@ -90,7 +90,7 @@ pub fn standalone(config: &Config) -> Result<Vec<InitialVoter>, Failure> {
 }
 
 /// The record of the voters in the quorum's log; `listener` is the name of their controller listeners.
-pub(super) fn record(voters: &[InitialVoter], listener: &str) -> VotersRecord {
+pub(crate) fn record(voters: &[InitialVoter], listener: &str) -> VotersRecord {
     let voter = |voter: &InitialVoter| Voter {
         voter_id: voter.id,
         voter_directory_id: voter.directory_id,

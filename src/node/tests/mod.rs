@@ -22,6 +22,7 @@ mod own_writes;
 mod panics;
 mod peer;
 mod quotas;
+mod recovery;
 mod refusals;
 mod replication;
 mod rights;

@@ -1,0 +1,241 @@
+//! `vltava storage recover`: lets the metadata go on from any node's copy, after its quorum is lost. Never runs unless
+//! a person has ordered it, and deletes nothing that it has not saved.
+//!
+//! A [`Plan`] is made by reading alone. `survivor` finds the copies, `machine` turns the newest into the first snapshot
+//! of the new quorum, `probe` makes sure that the old one is gone, and `replacing` changes the directory. [`order`]
+//! leaves all that to the node's next start.
+//!
+//! The other nodes need no command: they fetch that snapshot, whose lineage shows that it continues their history.
+
+mod machine;
+pub mod order;
+mod probe;
+mod replacing;
+mod survivor;
+
+use std::fmt::Write as _;
+use std::path::PathBuf;
+
+use bytes::Bytes;
+
+use crate::format::{self, InitialVoter};
+use crate::parts::Environment;
+use vltava_config::Config;
+use vltava_log::files::Files;
+use vltava_log::meta_properties::MetaProperties;
+use vltava_metadata::snapshot::{self, Contents, SnapshotId};
+use vltava_protocol::error::Error;
+use vltava_protocol::types::{Uuid, host_port};
+use vltava_raft::copy::MetadataCopy;
+
+pub use replacing::{is_in_use, rejoin};
+pub use survivor::{Survivor, newest};
+
+/// The choices of the operator.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Request {
+    /// Copies of other nodes, of which the newest is used; with none, this node's own.
+    pub from: Vec<PathBuf>,
+    /// Whether this node becomes the only voter of a dynamic quorum.
+    pub standalone: bool,
+    /// The voters of a dynamic quorum, as for `storage format`.
+    pub initial_controllers: Option<String>,
+    /// Whether this node's own metadata is replaced even if it has more, or is of another cluster.
+    pub replace: bool,
+    /// Whether this node only gives up its metadata, to follow the running controllers.
+    pub rejoin: bool,
+}
+
+fn refuse<T>(why: impl Into<String>) -> Result<T, Error> {
+    Err(Error::Config(why.into()))
+}
+
+/// A recovery that was checked against the disks.
+#[derive(Debug)]
+pub struct Plan {
+    source: Survivor,
+    /// Whether the node's metadata is only the result of an earlier run of this plan.
+    is_repeated: bool,
+    /// The voters; none if the settings name them.
+    voters: Option<Vec<InitialVoter>>,
+    id: SnapshotId,
+    snapshot: Bytes,
+    next_producer_id: i64,
+}
+
+impl Plan {
+    /// Plans the recovery of the controller with these settings. Asks no other node.
+    ///
+    /// # Errors `Config` or `Corrupt` with the reason for a refusal; `Io`.
+    pub fn new(files: &dyn Files, config: &Config, request: &Request) -> Result<Self, Error> {
+        if !config.is_controller() {
+            return refuse(
+                "this node is no controller. Run the command on one, and name a copy of this node's metadata with --from",
+            );
+        }
+        let own_dir = [config.metadata_log_dir()];
+        let from = if request.from.is_empty() { &own_dir } else { &request.from[..] };
+        let found: Result<Vec<_>, _> = from.iter().map(|dir| Survivor::read(files, dir)).collect();
+        let source = newest(&found?)?.clone();
+        replacing::check_identity(files, config, &source.cluster_id, request.replace)?;
+        let dir = replacing::log_dir(config);
+        let own = match MetadataCopy::read(files, &dir) {
+            Err(Error::Corrupt(_)) => None,
+            read => read?,
+        };
+        let is_repeated = own.as_ref().is_some_and(|own| own.is_made_from(&source.copy));
+        let lost = own.as_ref().and_then(|own| machine::loss(own, &source.copy));
+        if let Some(why) = lost.filter(|_| !is_repeated && !request.replace) {
+            return refuse(format!(
+                "this node's own metadata {why}. Recover from it, or give it up with --replace"
+            ));
+        }
+        let named = replacing::highest_named(files, &dir)?;
+        let image = machine::recovered(&source.copy, own.as_ref(), named)?;
+        let voters = voters(files, config, request)?;
+        let listener = config.controller_listener_name();
+        // Nothing here depends on the clock: controllers that recover from one copy must write the same bytes.
+        let time = image.provenance.timestamp;
+        let contents = Contents {
+            last_contained_log_timestamp: time,
+            kraft_version: i16::from(voters.is_some()),
+            voters: voters.as_ref().map(|voters| format::voters::record(voters, &listener)),
+        };
+        let snapshot = snapshot::encode(&image, &contents, time)?;
+        let (id, next_producer_id) = (SnapshotId::of(image.provenance), image.next_producer_id);
+        Ok(Self { source, is_repeated, voters, id, snapshot, next_producer_id })
+    }
+
+    /// Changes the stopped node's directories, and returns where its former metadata is saved, if it had any.
+    ///
+    /// # Errors `Config` if the node runs; `Io`, after which the recovery can be planned and run again.
+    pub fn execute(&self, files: &dyn Files, config: &Config) -> Result<Option<PathBuf>, Error> {
+        let _lock = replacing::lock(files, config)?;
+        let dir = replacing::log_dir(config);
+        let saved = if self.is_repeated { None } else { replacing::save(files, config)? };
+        let written = self.source.copy.continue_in(files, &dir, self.id, &self.snapshot)?;
+        replacing::clear(files, &dir, &written)?;
+        // An empty disk is formatted last: before that no node starts on it, and begins a history of its own.
+        let me = self.voters.iter().flatten().find(|voter| voter.id == config.node_id());
+        let directory_id = me.map(|me| me.directory_id);
+        replacing::name_cluster(files, config, &self.source.cluster_id, directory_id)?;
+        Ok(saved)
+    }
+
+    fn describe(&self, config: &Config) -> String {
+        let name = |id, host: &str, port| format!("{id}@{}", host_port(host, port));
+        let fixed =
+            config.controller_quorum_voters().iter().map(|one| name(one.id, &one.host, one.port));
+        let stored = self.voters.iter().flatten().map(|one| name(one.id, &one.host, one.port));
+        let voters: Vec<_> = fixed.chain(stored).collect();
+        let others = match voters.len() {
+            1 => "Recover no other controller: further ones join this one.",
+            _ => "Recover each of them from the same copy, before any is started.",
+        };
+        format!(
+            "Recover from {}\nThe voters will be {}. {others}\n\
+             The metadata goes on at epoch {} and offset {}, and producer ids at {}.\n\
+             All partitions elect their leaders anew, with higher epochs.\n\
+             Deletions are paused until you remove the setting deletions.paused.\n",
+            self.source,
+            voters.join(", "),
+            self.id.epoch,
+            self.id.offset,
+            self.next_producer_id
+        )
+    }
+}
+
+fn voters(
+    files: &dyn Files,
+    config: &Config,
+    request: &Request,
+) -> Result<Option<Vec<InitialVoter>>, Error> {
+    let is_dynamic = config.controller_quorum_voters().is_empty();
+    let voters = match (is_dynamic, request.standalone, &request.initial_controllers) {
+        (false, false, None) => return Ok(None),
+        (false, ..) => {
+            return refuse(
+                "controller.quorum.voters names the voters: leave out --standalone and --initial-controllers",
+            );
+        }
+        (true, true, None) => format::standalone(config),
+        (true, false, Some(text)) => format::parse_voters(text),
+        (true, ..) => {
+            return refuse(
+                "name the new voters: either --standalone, on one controller only, or --initial-controllers on each of them",
+            );
+        }
+    };
+    let mut voters = voters.map_err(replacing::plain)?;
+    let Some(me) = voters.iter_mut().find(|voter| voter.id == config.node_id()) else {
+        return refuse("--initial-controllers does not name this node");
+    };
+    let stored = MetaProperties::read(files, &config.metadata_log_dir())?;
+    match stored.and_then(|stored| stored.directory_id).filter(|id| *id != Uuid::ZERO) {
+        Some(id) if request.standalone => me.directory_id = id,
+        Some(id) if id != me.directory_id => {
+            return refuse(format!(
+                "--initial-controllers must name this node with its directory's id, {id}"
+            ));
+        }
+        _ => {}
+    }
+    Ok(Some(voters))
+}
+
+/// A request that has passed all checks, also those over the network.
+#[derive(Debug)]
+pub struct Checked {
+    /// The plan for the operator.
+    pub text: String,
+    cluster_id: String,
+    /// None if the node only rejoins.
+    plan: Option<Plan>,
+}
+
+impl Checked {
+    /// Checks a request, and changes nothing.
+    ///
+    /// # Errors As for [`Plan::new`], and `Config` if the answers of the controllers forbid it.
+    pub async fn new(
+        config: &Config,
+        environment: &Environment,
+        request: &Request,
+    ) -> Result<Self, Error> {
+        let files = &*environment.files;
+        if request.rejoin {
+            let cluster_id = probe::find_leader(config, environment).await?;
+            replacing::check_identity(files, config, &cluster_id, request.replace)?;
+            let text = format!(
+                "This node gives up its metadata, and fetches that of the cluster {cluster_id}.\nLogs of partitions that the cluster does not know are kept as strays.\n"
+            );
+            return Ok(Self { text, cluster_id, plan: None });
+        }
+        let plan = Plan::new(files, config, request)?;
+        let silent = probe::check_gone(config, environment, &plan.source).await?;
+        let mut text = plan.describe(config);
+        if !silent.is_empty() {
+            // Writing to a string cannot fail.
+            let _ = writeln!(
+                text,
+                "No answer from {}: make sure that they are down, not only cut off.",
+                silent.join(", ")
+            );
+        }
+        Ok(Self { text, cluster_id: plan.source.cluster_id.clone(), plan: Some(plan) })
+    }
+
+    /// Carries the request out, as [`Plan::execute`] or [`rejoin`].
+    pub fn execute(
+        &self,
+        config: &Config,
+        environment: &Environment,
+    ) -> Result<Option<PathBuf>, Error> {
+        let files = &*environment.files;
+        match &self.plan {
+            Some(plan) => plan.execute(files, config),
+            None => rejoin(files, config, &self.cluster_id),
+        }
+    }
+}

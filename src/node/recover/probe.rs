@@ -1,0 +1,118 @@
+//! Asks the controllers before a recovery, with the node's own TLS and SASL settings. Changes nothing on them.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use super::{Survivor, refuse};
+use crate::connections::{Routes, pool};
+use crate::format::parse_voters;
+use crate::parts::Environment;
+use vltava_client::ClientError;
+use vltava_client::membership::{self, Answer};
+use vltava_config::Config;
+use vltava_log::meta_properties::MetaProperties;
+use vltava_protocol::error::Error;
+use vltava_protocol::types::host_port;
+use vltava_protocol::wire::api_key::ListenerKind;
+use vltava_runtime::together::together;
+
+type Answers = Vec<(String, Result<Answer, ClientError>)>;
+
+fn configured(config: &Config) -> BTreeSet<String> {
+    let voters = config.controller_quorum_voters().iter().map(|one| host_port(&one.host, one.port));
+    let servers = config.controller_quorum_bootstrap_servers().iter();
+    voters.chain(servers.map(|(host, port)| host_port(host, *port))).collect()
+}
+
+async fn ask(
+    config: &Config,
+    environment: &Environment,
+    addresses: &BTreeSet<String>,
+) -> Result<Answers, Error> {
+    let pool = pool(config, &Routes::new(config, &environment.transport)?.controllers);
+    let asked = addresses.iter().map(|at| membership::ask(&pool, at, ListenerKind::Controller));
+    Ok(addresses.iter().cloned().zip(together(asked).await).collect())
+}
+
+/// Refuses if a controller of the settings or of the copy has a leader in the copy's cluster. Returns those that do not
+/// answer.
+pub(super) async fn check_gone(
+    config: &Config,
+    environment: &Environment,
+    source: &Survivor,
+) -> Result<Vec<String>, Error> {
+    let listener = config.controller_listener_name();
+    let stored = source.copy.voters.iter().filter_map(|voter| voter.at(&listener));
+    let mut addresses: BTreeSet<_> = stored.map(|at| host_port(&at.host, at.port)).collect();
+    let voters = if addresses.is_empty() { configured(config) } else { addresses.clone() };
+    addresses.extend(configured(config));
+    let answers = ask(config, environment, &addresses).await?;
+    let silent = judge(&answers, &source.cluster_id)?;
+    let running = answers.iter().filter(|(at, answer)| {
+        voters.contains(at) && answer.as_ref().is_ok_and(|one| one.cluster_id == source.cluster_id)
+    });
+    if running.count() <= voters.len() / 2 {
+        return Ok(silent);
+    }
+    // A majority runs, and may be in the middle of an election.
+    let wait_ms = i64::from(config.controller_quorum_fetch_timeout_ms())
+        + 3 * i64::from(config.controller_quorum_election_timeout_ms());
+    tokio::time::sleep(Duration::from_millis(wait_ms.unsigned_abs())).await;
+    judge(&ask(config, environment, &addresses).await?, &source.cluster_id)
+}
+
+fn judge(answers: &Answers, cluster_id: &str) -> Result<Vec<String>, Error> {
+    let mut silent = Vec::new();
+    for (at, answer) in answers {
+        match answer {
+            Ok(answer) if answer.cluster_id == cluster_id && answer.report.has_leader => {
+                return refuse(format!(
+                    "the controller at {at} is in a working quorum of this cluster, and there must never be two. If its \
+                     metadata is wrong, stop all controllers first"
+                ));
+            }
+            Ok(_) => {}
+            Err(ClientError::Disconnected(_) | ClientError::Timeout(_)) => silent.push(at.clone()),
+            Err(error) => {
+                return refuse(format!(
+                    "{at} runs, and does not say whether it has a quorum: {error}. Stop it first"
+                ));
+            }
+        }
+    }
+    Ok(silent)
+}
+
+/// The id of the cluster that this node would rejoin. Refuses unless another controller has a leader: then this node's
+/// copy is not the last.
+pub(super) async fn find_leader(
+    config: &Config,
+    environment: &Environment,
+) -> Result<String, Error> {
+    let mut addresses = configured(config);
+    for own in config.advertised_controller_listeners() {
+        addresses.remove(&host_port(&own.host, own.port));
+    }
+    let answers = ask(config, environment, &addresses).await?;
+    let led = answers.into_iter().filter_map(|(_, answer)| answer.ok());
+    let led: Vec<_> = led.filter(|answer| answer.report.has_leader).collect();
+    let Some(first) = led.first() else {
+        return refuse(
+            "no other controller in the settings has a leader, so this node's metadata may be the last copy",
+        );
+    };
+    if led.iter().any(|other| other.cluster_id != first.cluster_id) {
+        return refuse(
+            "the controllers in the settings are in different clusters: stop the wrong ones first",
+        );
+    }
+    let stored = MetaProperties::read(&*environment.files, &config.metadata_log_dir())?;
+    let own = stored.and_then(|stored| stored.directory_id);
+    let voters = parse_voters(&first.report.voters).unwrap_or_default();
+    if voters.iter().any(|voter| Some(voter.directory_id) == own) {
+        return refuse(
+            "the quorum counts on this node's log. Take it from the voters first, with `vltava metadata-quorum remove-controller`",
+        );
+    }
+    Ok(first.cluster_id.clone())
+}
