@@ -7,9 +7,10 @@ use std::path::Path;
 
 use rustix::fs::{Access, Mode};
 
-use super::argparse::{Parsed, Program, Stop};
+use super::argparse::{Parsed, Stop};
 use super::dev_secure::write_private;
 use super::{complain, say, server};
+use crate::cli::help::CONTAINER;
 use vltava_config::container::{self, Image, Map, Start};
 use vltava_config::{Config, resolve_references};
 use vltava_log::files::disk::Disk;
@@ -19,9 +20,6 @@ use vltava_protocol::clock::Clock;
 use vltava_protocol::error::Error;
 use vltava_protocol::types::{Uuid, host_port};
 use vltava_runtime::logging;
-
-const CONTAINER: Program =
-    Program { name: "vltava container", help: include_str!("usage/container.txt"), commands: &[] };
 
 /// The modules of Testcontainers wait for these words of Kafka's log.
 const READY_LINES: [&str; 2] = ["Transitioning from RECOVERY to RUNNING", "Kafka Server started"];

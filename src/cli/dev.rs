@@ -7,17 +7,15 @@ use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use super::argparse::{Parsed, Program, Stop};
+use super::argparse::{Parsed, Stop};
 use super::client_config::{Client, ClientConfig};
 use super::{complain, dev_cluster, dev_secure, dev_test, hello, say, server, status, tool};
+use crate::cli::help::DEV;
 use vltava_config::{Config, Sources};
 use vltava_protocol::clock::Clock;
 use vltava_protocol::error::Error;
 use vltava_protocol::types::Address;
 use vltava_web::console::gate;
-
-const DEV: Program =
-    Program { name: "vltava dev", help: include_str!("usage/dev.txt"), commands: &[] };
 
 /// The port of the console, unless it is taken.
 const CONSOLE_PORT: u16 = 8080;

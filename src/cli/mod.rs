@@ -11,6 +11,8 @@ mod dev_cluster;
 mod dev_secure;
 mod dev_test;
 mod hello;
+#[rustfmt::skip]
+mod help;
 mod log_names;
 mod log_writer;
 mod man;
@@ -21,8 +23,11 @@ mod sim;
 mod status;
 mod storage;
 mod strimzi;
+#[cfg(test)]
+mod tests;
 
 use vltava_tools::clients::client_config;
+use vltava_tools::help::Program;
 use vltava_tools::{Command, TOOLS, argparse, complain, releases, say, tool};
 
 const USAGE: &str = "\
@@ -67,7 +72,8 @@ Console producers and consumers with a schema
   completions bash|zsh|fish        print a script by which a shell completes all of these
   man DIR                          write the manual pages into DIR
 
-  COMMAND --help lists the options of a command; --version prints the version
+  help COMMAND                     show examples and options of a command, as COMMAND --help does
+  --version                        print the version
 ";
 
 /// Runs the command of `arguments`, which begin with the program's own name. Returns the exit code.
@@ -111,6 +117,21 @@ fn commands() -> impl Iterator<Item = &'static Command> {
     OWN.iter().chain(TOOLS)
 }
 
+/// The declaration of each command, under each of its names.
+fn programs() -> impl Iterator<Item = (&'static str, &'static Program)> {
+    let all = help::ALL.iter().chain(vltava_tools::help::ALL);
+    all.flat_map(|program| program.names().map(move |name| (name, program)))
+}
+
+/// The help for `topics` or `storage format`. A second word without a help of its own gets that of the command.
+fn help_of(words: &[String]) -> Option<String> {
+    let (_, program) =
+        programs().find(|(name, _)| words.first().is_some_and(|word| word == name))?;
+    let wanted = format!("vltava {}", words.join(" "));
+    let found = program.helps().filter(|help| help.name() == wanted).map(|help| help.to_string());
+    Some(found.reduce(|one, next| one + "\n" + &next).unwrap_or_else(|| program.help().to_string()))
+}
+
 fn dispatch(command: &str, arguments: &[String]) -> i32 {
     if let Some((_, run)) = commands().find(|(name, _)| *name == command) {
         return run(arguments);
@@ -120,7 +141,18 @@ fn dispatch(command: &str, arguments: &[String]) -> i32 {
             say(&format!("vltava {} (Apache Kafka 4.4.0 protocol)\n", env!("CARGO_PKG_VERSION")));
             0
         }
-        "--help" | "-h" | "help" => usage(0),
+        "--help" | "-h" | "help" => match help_of(arguments) {
+            Some(text) => {
+                say(&text);
+                0
+            }
+            None => {
+                if let Some(word) = arguments.first() {
+                    complain(&format!("vltava: there is no help for '{word}'\n\n"));
+                }
+                usage(0)
+            }
+        },
         other => replacements::print(other).unwrap_or_else(|| {
             complain(&format!("vltava: there is no command '{other}'\n\n"));
             usage(2)

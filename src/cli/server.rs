@@ -4,15 +4,13 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::Path;
 
-use super::argparse::{Parsed, Program, Stop};
+use super::argparse::{Parsed, Stop};
 use super::log_writer::start_logging;
 use super::{complain, say};
+use crate::cli::help::SERVER;
 use vltava_config::{Config, Sources};
 use vltava_node::joining::FirstStart;
 use vltava_protocol::error::Error;
-
-const SERVER: Program =
-    Program { name: "vltava server", help: include_str!("usage/server.txt"), commands: &[] };
 
 /// The default filter of a server's log.
 pub(super) const LOG: &str = "info,sled=warn,actix=warn";

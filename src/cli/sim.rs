@@ -5,27 +5,10 @@ use std::thread;
 
 use tracing_subscriber::EnvFilter;
 
+use super::help::SIM;
 use super::{complain, say};
 use vltava_runtime::faults::PLANTED;
 use vltava_simulator::{Counts, Finding, Plan, find_planted, run as simulate, run_mirrors};
-
-pub(super) const USAGE: &str = "\
-usage: vltava sim [--seed N] [--seeds N] [--steps N] [--jobs N] [--verbose] [--mirrors] [--plant NAME] [--plans]
-
-Simulates whole clusters in memory: machines, networks and disks that fail, an operator at work, and clients that must
-not notice. A seed repeats a run. Prints what is wrong, and exits with 1 if there is anything. Also prints how often
-things have happened in the runs without findings.
-
-  --seed N       the first seed (default: 0)
-  --seeds N      the number of runs, with one seed after the other (default: 1)
-  --steps N      the steps of each run until all faults end (default: 60)
-  --jobs N       the runs at the same time (default: one for each core)
-  --mirrors      simulate two clusters that mirror a topic, stop the mirror and take the way back
-  --plant NAME   plant a mistake, in a debug build or one with the feature faults. The name all tries each mistake
-                 with up to --seeds seeds (default: 1000), prints the first that finds it, and exits with 1 if none does
-  --plans        instead, measure plans of moves for 200 brokers and 50,000 partitions
-  --verbose, -v  print each step; RUST_LOG=info shows the nodes' own log too
-";
 
 /// The number of seeds that `--plant all` tries for each deliberately injected bug.
 const SEEDS_FOR_EACH: u64 = 1_000;
@@ -53,7 +36,7 @@ impl Options {
 /// Runs the simulations and returns the exit code.
 pub(super) fn run(arguments: &[String]) -> i32 {
     if arguments.iter().any(|one| one == "--help" || one == "-h") {
-        say(USAGE);
+        say(&SIM.help().to_string());
         return 0;
     }
     if arguments.iter().any(|one| one == "--plans") {
@@ -62,7 +45,7 @@ pub(super) fn run(arguments: &[String]) -> i32 {
     let options = match parse(arguments) {
         Ok(options) => options,
         Err(why) => {
-            complain(&format!("vltava sim: {why}\n{USAGE}"));
+            complain(&format!("vltava sim: {why}\n{}", SIM.help().usage()));
             return 2;
         }
     };

@@ -4,20 +4,11 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use super::help::STATUS;
 use super::{complain, say, tool};
 use vltava_config::Sources;
 use vltava_network::http::{Endpoint, Message, Response, Url};
 use vltava_protocol::types::{Address, host_port};
-
-pub(super) const USAGE: &str = "\
-usage: vltava status [--address HOST:PORT | --config FILE] [--json]
-
-Shows each actor of a running node: its state, for how long it has run, its restarts, and what it is doing.
-
-  --address HOST:PORT   the node's metrics.prometheus.listener (default: 127.0.0.1:9404)
-  --config FILE         the node's server.properties, which has that address
-  --json                the same for programs
-";
 
 /// The setting that enables a node's monitoring endpoint.
 const KEY: &str = "metrics.prometheus.listener";
@@ -38,13 +29,13 @@ struct Options {
 /// Prints the status and returns the exit code.
 pub(super) fn run(arguments: &[String]) -> i32 {
     if arguments.iter().any(|one| one == "--help" || one == "-h") {
-        say(USAGE);
+        say(&STATUS.help().to_string());
         return 0;
     }
     let options = match parse(arguments) {
         Ok(options) => options,
         Err(why) => {
-            complain(&format!("vltava status: {why}\n{USAGE}"));
+            complain(&format!("vltava status: {why}\n{}", STATUS.help().usage()));
             return 2;
         }
     };

@@ -8,7 +8,7 @@ pub mod clients;
 mod columns;
 mod group_types;
 mod hash_order;
-mod help;
+pub mod help;
 mod json;
 mod kafka;
 mod options;
@@ -22,7 +22,6 @@ mod time;
 pub mod tool;
 mod user_file;
 
-pub use help::HELP;
 pub use own::backup::in_store as backups;
 pub use own::takeover::check::stored_image;
 use vltava_schemas::Format;

@@ -1,20 +1,9 @@
-//! A parser for the tools whose command lines Kafka reads with joptsimple. Its messages are joptsimple's to the letter.
+//! The parser of the tools whose command lines Kafka reads with joptsimple.
 //!
-//! The table that `--help` prints is the schema: an option has a value if the table shows `<…>`, and an optional value
-//! if it shows `[…]`. Options may begin with one dash or two, cannot be abbreviated, and take `=value` as well as
-//! `value`.
+//! Options may begin with one dash or two, cannot be abbreviated, and take `=value` as well as `value`.
 
-use std::collections::BTreeMap;
-
+use crate::help::{Program, Takes};
 use vltava_protocol::java;
-
-/// Whether an option has a value.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Takes {
-    Nothing,
-    Something,
-    Perhaps,
-}
 
 /// An exception as Kafka's tools report it: its class and its message.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -91,6 +80,8 @@ impl Exception {
 pub(crate) enum Stop {
     /// Print this message and the table of options on stderr, and fail.
     Usage(String),
+    /// Print the help on stderr, and fail as Kafka's tools do.
+    Help,
     /// Print the version.
     Version,
     /// Report this exception, in the format that the particular tool uses.
@@ -113,55 +104,25 @@ impl From<Exception> for Stop {
     }
 }
 
-/// The text that `--help` prints: a description of the tool, then the table of its options.
+/// The parser of one tool.
 pub(crate) struct Usage {
-    text: &'static str,
+    pub(crate) program: &'static Program,
 }
 
 impl Usage {
-    /// `text` is the help text exactly as Kafka's tool prints it.
-    pub(crate) const fn new(text: &'static str) -> Self {
-        Self { text }
-    }
-
-    /// The description of the tool.
-    fn about(&self) -> &'static str {
-        self.text.lines().next().unwrap_or_default()
+    pub(crate) const fn new(program: &'static Program) -> Self {
+        Self { program }
     }
 
     /// The table of options.
-    pub(crate) fn table(&self) -> &'static str {
-        self.text.split_once('\n').map_or("", |(_, table)| table)
-    }
-
-    /// Every option, and whether it has a value.
-    fn options(&self) -> BTreeMap<&'static str, Takes> {
-        let table = self.table();
-        let width = table.find("Description").unwrap_or(0);
-        let mut options = BTreeMap::new();
-        let mut current = None;
-        for line in table.lines().skip(2) {
-            let left = line.get(..width.min(line.len())).unwrap_or(line);
-            // Required options are starred.
-            if let Some(name) = left.strip_prefix("* ").unwrap_or(left).strip_prefix("--") {
-                let name = name.split([' ', ',']).next().unwrap_or_default();
-                current = Some(name);
-                options.insert(name, Takes::Nothing);
-            }
-            let Some(takes) = current.and_then(|name| options.get_mut(name)) else { continue };
-            match (left.find('<'), left.find('[')) {
-                (Some(_), _) if *takes == Takes::Nothing => *takes = Takes::Something,
-                (_, Some(_)) if *takes == Takes::Nothing => *takes = Takes::Perhaps,
-                _ => {}
-            }
-        }
-        options
+    pub(crate) fn table(&self) -> String {
+        self.program.help().table()
     }
 
     /// As [`Usage::parse`], but an empty command line prints the help too.
     pub(crate) fn parse_some(&self, args: &[String]) -> Result<Given, Stop> {
         match args {
-            [] => Err(Stop::Usage(self.about().to_owned())),
+            [] => Err(Stop::Help),
             args => self.parse(args),
         }
     }
@@ -170,7 +131,7 @@ impl Usage {
     pub(crate) fn parse(&self, args: &[String]) -> Result<Given, Stop> {
         let given = self.read(args)?;
         if given.has("help") {
-            return Err(Stop::Usage(self.about().to_owned()));
+            return Err(Stop::Help);
         }
         if given.has("version") {
             return Err(Stop::Version);
@@ -179,7 +140,6 @@ impl Usage {
     }
 
     fn read(&self, args: &[String]) -> Result<Given, Stop> {
-        let options = self.options();
         let mut given = Given::default();
         let mut args = args.iter().peekable();
         while let Some(arg) = args.next() {
@@ -193,14 +153,14 @@ impl Usage {
                 Some((name, value)) => (name, Some(value.to_owned())),
                 None => (option, None),
             };
-            let Some((&name, takes)) = options.get_key_value(name) else {
+            let Some(option) = self.program.option(name) else {
                 let class = "joptsimple.UnrecognizedOptionException";
                 let what = format!("{name} is not a recognized option");
                 return Err(Exception::new(class, what).into());
             };
-            let value = match takes {
+            let value = match option.takes() {
                 Takes::Nothing => None,
-                Takes::Something => {
+                Takes::One | Takes::Many => {
                     Some(value.or_else(|| args.next().cloned()).ok_or_else(|| {
                         let class = "joptsimple.OptionMissingRequiredArgumentException";
                         Exception::new(class, format!("Option {name} requires an argument"))
@@ -213,7 +173,7 @@ impl Usage {
                     value.or_else(|| args.next_if(is_value).cloned())
                 }
             };
-            given.options.push((name, value));
+            given.options.push((option.name(), value));
         }
         Ok(given)
     }
@@ -326,20 +286,18 @@ impl Given {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::help::opt;
 
-    const USAGE: Usage = Usage::new(
-        "What it is for.\n\
-         Option                       Description\n\
-         ------                       -----------\n\
-         * --must <String: a word>    Not without.\n\
-         --count <Integer: how many>  How many [or more].\n\
-         --flag                       Just <that>.\n\
-         --long-long-long-long-long   Its argument is on\n  \
-         <String: the next>           the next line.\n\
-         --perhaps [String]           Maybe.\n\
-         --help                       Help.\n\
-         --version                    Version.\n",
-    );
+    const USAGE: Usage = Usage::new(&Program::new("vltava tool", "").options(&[(
+        "",
+        &[
+            opt("--must WORD", "").required(),
+            opt("--count N", ""),
+            opt("--flag", ""),
+            opt("--text TEXT", ""),
+            opt("--perhaps [TEXT]", ""),
+        ],
+    )]));
 
     fn parse(line: &str) -> Result<Given, Stop> {
         let args: Vec<_> = line.split_whitespace().map(str::to_owned).collect();
@@ -347,12 +305,12 @@ mod tests {
     }
 
     #[test]
-    fn the_help_table_defines_the_options() {
-        let given = parse("--flag --count 3 --long-long-long-long-long -x --perhaps --count=4");
+    fn the_declaration_defines_the_options() {
+        let given = parse("--flag --count 3 --text -x --perhaps --count=4");
         let given = given.expect("it can be read");
         assert!(given.has("flag") && given.has("perhaps") && !given.has("help"));
         assert_eq!(given.values("count"), ["3", "4"]);
-        assert_eq!(given.value("long-long-long-long-long"), Ok(Some("-x")));
+        assert_eq!(given.value("text"), Ok(Some("-x")));
         assert_eq!(given.value("perhaps"), Ok(None));
         assert!(given.value("count").is_err());
         assert_eq!(parse("--must be").expect("it can be read").value("must"), Ok(Some("be")));
@@ -373,7 +331,7 @@ mod tests {
             says("--count"),
             "joptsimple.OptionMissingRequiredArgumentException: Option count requires an argument"
         );
-        assert_eq!(says("--flag --help"), "What it is for.");
+        assert_eq!(parse("--flag --help").err(), Some(Stop::Help));
         assert_eq!(parse("--count ٣").expect("it can be read").number("count"), Ok(Some(3)));
         let given = parse("--count three --flag").expect("it can be read");
         let exception = given.number::<i32>("count").expect_err("it is no number");

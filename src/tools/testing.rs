@@ -13,6 +13,6 @@ pub(crate) fn refusal<T>(outcome: Result<T, Stop>) -> String {
         Ok(_) => String::new(),
         Err(Stop::Usage(text)) => text,
         Err(Stop::Throw(thrown)) => thrown.line(),
-        Err(Stop::Version) => panic!("the version was not asked for"),
+        Err(Stop::Help | Stop::Version) => panic!("neither was asked for"),
     }
 }

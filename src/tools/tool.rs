@@ -85,6 +85,10 @@ pub(super) fn stopped(stop: Stop, usage: &Usage, throw: impl FnOnce(Exception) -
             complain(&format!("{message}\n{}", usage.table()));
             1
         }
+        Stop::Help => {
+            complain(&usage.program.help().to_string());
+            1
+        }
         Stop::Version => {
             say(&format!("{KAFKA_VERSION}\n"));
             0

@@ -14,21 +14,13 @@ use std::path::Path;
 
 use serde_json::json;
 
-use super::argparse::{Parsed, Program};
+use super::argparse::Parsed;
 use super::{say, server};
+use crate::cli::help::CONFIG;
 use host::{Host, System};
 use vltava_config::{Config, Overlay, Sources, reference_page, safety};
 use vltava_metadata::configs::ResourceType;
 use vltava_node::rehearse;
-
-const CONFIG: Program = Program {
-    name: "vltava config",
-    help: include_str!("../usage/config.txt"),
-    commands: &[
-        ("check", include_str!("../usage/config-check.txt")),
-        ("docs", include_str!("../usage/config-docs.txt")),
-    ],
-};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Level {

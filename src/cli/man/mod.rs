@@ -1,6 +1,6 @@
 //! `vltava man DIR`: writes the manual pages of the program and of its configuration.
 //!
-//! The pages consist of the help texts and of the table of settings, so that they always fit the program.
+//! The pages are made from the declarations of commands and settings, so that they always fit the program.
 
 mod page;
 mod settings;
@@ -9,16 +9,9 @@ use std::path::Path;
 
 use page::Page;
 
-use super::complain;
-use super::completions::HELP;
-
-pub(super) const USAGE: &str = "\
-usage: vltava man DIR
-
-Writes the manual pages into DIR: vltava.1, a page for each command, such as vltava-topics.1, and vltava.properties.5.
-
-`man -l DIR/vltava.1` shows one.
-";
+use super::help::MAN;
+use super::{complain, programs};
+use vltava_tools::help::Program;
 
 /// The introduction of `vltava(1)`.
 const ABOUT: &str = "Vltava is a streaming platform. It speaks the protocol of Apache Kafka and keeps Kafka's files: \
@@ -28,7 +21,7 @@ const ABOUT: &str = "Vltava is a streaming platform. It speaks the protocol of A
 pub(super) fn run(args: &[String]) -> i32 {
     match args {
         [one] if one == "--help" || one == "-h" => {
-            super::say(USAGE);
+            super::say(&MAN.help().to_string());
             0
         }
         [dir] if !dir.starts_with('-') => match write(Path::new(dir)) {
@@ -39,7 +32,7 @@ pub(super) fn run(args: &[String]) -> i32 {
             }
         },
         _ => {
-            complain(USAGE);
+            complain(&MAN.help().usage());
             2
         }
     }
@@ -51,7 +44,7 @@ fn write(dir: &Path) -> std::io::Result<()> {
 }
 
 fn pages() -> Vec<Page> {
-    let commands = HELP.iter().map(|(name, help)| command(name, help));
+    let commands = programs().map(|(name, program)| command(name, program));
     [program(), settings::page()].into_iter().chain(commands).collect()
 }
 
@@ -75,40 +68,24 @@ fn program() -> Page {
     page
 }
 
-/// The page of one command, from its help texts.
-fn command(name: &str, help: &[&str]) -> Page {
-    let mut page = Page::new(&format!("vltava-{name}"), 1, &summary(help));
-    page.section("DESCRIPTION");
-    help.iter().for_each(|text| page.verbatim(text));
+/// The page of one command, with a section for each sub-command.
+fn command(name: &str, program: &Program) -> Page {
+    let mut page = Page::new(&format!("vltava-{name}"), 1, program.purpose.trim_end_matches('.'));
+    for (at, help) in program.helps().enumerate() {
+        page.section(&if at == 0 { "DESCRIPTION".to_owned() } else { help.name().to_uppercase() });
+        page.paragraph(help.program.purpose);
+        page.verbatim(&help.usage());
+        page.subsection("Examples");
+        page.verbatim(&help.examples());
+        for (title, entries) in help.lists() {
+            page.subsection(title);
+            entries.iter().for_each(|(term, text)| page.entry(term, text));
+        }
+        help.program.notes.lines().for_each(|note| page.paragraph(note));
+    }
     page.section("SEE ALSO");
     page.paragraph("vltava(1)");
     page
-}
-
-/// The first sentence about a command.
-fn summary(help: &[&str]) -> String {
-    let is_list = |part: &str| {
-        ["usage:", "Option ", "positional arguments:", "optional arguments:"]
-            .iter()
-            .any(|start| part.starts_with(start))
-    };
-    let paragraphs = help.iter().flat_map(|text| text.split("\n\n"));
-    // In Kafka's tables the description is the line above the header.
-    let described = paragraphs.map(|part| part.split("\nOption ").next().unwrap_or_default());
-    let mut found = described.filter(|part| !is_list(part)).map(first_sentence);
-    found.find(|text| !text.is_empty()).unwrap_or_else(|| "a tool of Kafka".to_owned())
-}
-
-/// The first sentence of a help text, without its full stop or a prefix such as "This tool helps to".
-fn first_sentence(text: &str) -> String {
-    let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
-    let is_end = |(at, _): &(usize, &str)| {
-        text.get(at + 2..).is_some_and(|rest| rest.starts_with(char::is_uppercase))
-    };
-    let end = text.match_indices(". ").find(is_end).map_or(text.len(), |(at, _)| at);
-    let sentence = text.get(..end).unwrap_or_default().trim_end_matches('.');
-    let common = ["This tool helps to ", "This tool is used to "];
-    common.iter().find_map(|start| sentence.strip_prefix(start)).unwrap_or(sentence).to_owned()
 }
 
 #[cfg(test)]
@@ -122,25 +99,13 @@ mod tests {
             let page = pages.iter().find(|page| page.file() == name);
             page.unwrap_or_else(|| panic!("there is no {name}")).text()
         };
-        for (name, _) in HELP.iter() {
+        for (name, _) in programs() {
             assert!(text(&format!("vltava-{name}.1")).contains(".SH NAME\nvltava\\-"), "{name}");
         }
         assert!(text("vltava.1").contains("\nusage: vltava COMMAND"));
-        assert!(text("vltava-topics.1").contains("\n\\-\\-partitions <Integer"));
-        assert!(text("vltava-metadata-quorum.1").contains("add\\-controller [\\-h]"));
-    }
-
-    #[test]
-    fn summaries_come_from_the_help_texts() {
-        let of = |name: &str| {
-            let (_, help) = HELP.iter().find(|(known, _)| *known == name).expect("a command");
-            summary(help)
-        };
-        assert_eq!(of("topics"), "create, delete, describe, or change a topic");
-        assert_eq!(of("storage"), "The Kafka storage tool");
-        assert_eq!(of("dump-log"), "a tool of Kafka");
-        let server = "Runs the node that a server.properties describes, until it is told to stop";
-        assert_eq!(of("server"), server);
+        assert!(text("vltava-topics.1").contains(".TP\n\\fB\\-\\-partitions N"));
+        assert!(text("vltava-metadata-quorum.1").contains("add\\-controller [OPTIONS]"));
+        assert!(text("vltava-storage.1").contains("storage \\- Prepares and inspects"));
     }
 
     #[test]

@@ -37,6 +37,10 @@ impl Page {
         self.line(&format!(".SH {title}"));
     }
 
+    pub(super) fn subsection(&mut self, title: &str) {
+        self.line(&format!(".SS {}", escape(title)));
+    }
+
     /// Adds a paragraph, which `man` wraps.
     pub(super) fn paragraph(&mut self, text: &str) {
         self.begin_paragraph();
@@ -62,7 +66,7 @@ impl Page {
 
     fn begin_paragraph(&mut self) {
         // A section heading already begins a paragraph.
-        if !self.text.lines().next_back().is_some_and(|line| line.starts_with(".SH ")) {
+        if !self.text.lines().next_back().is_some_and(|line| line.starts_with(".S")) {
             self.line(".PP");
         }
     }

@@ -1,5 +1,5 @@
 //! `kafka-storage`: formats and inspects log directories, and prints features and versions, with Kafka's options,
-//! messages and exit codes. `node::format` does the formatting.
+//! output and exit codes. `node::format` does the formatting.
 
 mod recover;
 
@@ -7,9 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, BufWriter, Write};
 use std::path::Path;
 
-use super::argparse::{Parsed, Program, Stop};
+use super::argparse::{Parsed, Stop};
 use super::releases::{release, requirements, version_mapping};
 use super::server::variables;
+use crate::cli::help::STORAGE;
 use vltava_config::{Config, Sources};
 use vltava_log::files::disk::Disk;
 use vltava_log::meta_properties::MetaProperties;
@@ -19,19 +20,6 @@ use vltava_protocol::clock::Clock;
 use vltava_protocol::error::Error;
 use vltava_protocol::java;
 use vltava_protocol::types::Uuid;
-
-const STORAGE: Program = Program {
-    name: "kafka-storage",
-    help: include_str!("help/storage.txt"),
-    commands: &[
-        ("info", include_str!("help/info.txt")),
-        ("format", include_str!("help/format.txt")),
-        ("recover", include_str!("help/recover.txt")),
-        ("version-mapping", include_str!("help/version-mapping.txt")),
-        ("feature-dependencies", include_str!("help/feature-dependencies.txt")),
-        ("random-uuid", include_str!("help/random-uuid.txt")),
-    ],
-};
 
 /// Runs the tool and returns the exit code.
 pub(crate) fn run(args: &[String]) -> i32 {

@@ -15,18 +15,18 @@ fn wrong_arguments_get_kafkas_messages() {
         ("", "error: too few arguments"),
         (
             "random-uuid x",
-            "usage: kafka-storage random-uuid [-h]\nkafka-storage: error: unrecognized arguments: 'x'\n",
+            "usage: vltava storage random-uuid\nvltava storage: error: unrecognized arguments: 'x'\n",
         ),
         (
             "info",
-            "usage: kafka-storage info [-h] --config CONFIG\nkafka-storage: error: argument --config/-c is required\n",
+            "usage: vltava storage info --config FILE\nvltava storage: error: argument --config/-c is required\n",
         ),
         ("info -x", "unrecognized arguments: '-x'"),
-        ("format -c", "kafka-storage: error: argument --config/-c: expected one argument\n"),
-        ("format -gs", "kafka-storage: error: argument --cluster-id/-t is required\n"),
+        ("format -c", "vltava storage: error: argument --config/-c: expected one argument\n"),
+        ("format -gs", "vltava storage: error: argument --cluster-id/-t is required\n"),
         (
             "format -t x -c y -s -N",
-            "argument --no-initial-controllers/-N: not allowed\nwith argument --standalone/-s\n",
+            "argument --no-initial-controllers/-N: not allowed with argument --standalone/-s\n",
         ),
         (
             "format -t x -c /no/such",
@@ -75,8 +75,9 @@ fn queries_are_answered_as_by_kafka() {
         ),
         (
             "random-uuid -h",
-            "usage: kafka-storage random-uuid [-h]\n\noptional arguments:\n  \
-            -h, --help             show this help message and exit\n",
+            "Prints a new id for a cluster or a directory.\n\nusage: vltava storage random-uuid\n\nExamples:\n  \
+            # Once for each cluster\n  vltava storage random-uuid\n\nGeneral:\n  \
+            --help, -h                    Print this help.\n",
         ),
     ] {
         assert_eq!(answer(line), (0, text.to_owned(), String::new()), "{line}");

@@ -4,12 +4,13 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
+use crate::help::commands::cluster::BROKER_API_VERSIONS;
 use crate::options::{Exception, Stop, Usage};
 use crate::{say, tool};
 use vltava_client::Cluster;
 use vltava_protocol::wire::api_key::{ApiKey, ListenerKind};
 
-const USAGE: Usage = Usage::new(include_str!("../usage/broker-api-versions.txt"));
+const USAGE: Usage = Usage::new(&BROKER_API_VERSIONS);
 
 /// Runs the tool and returns the exit code.
 pub(crate) fn run(args: &[String]) -> i32 {

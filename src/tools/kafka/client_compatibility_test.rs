@@ -8,10 +8,11 @@ use std::future::Future;
 use std::ops::ControlFlow;
 use std::time::{Duration, Instant};
 
-use crate::argparse::{Parsed, Program, Stop};
+use crate::argparse::{Parsed, Stop};
 use crate::clients::consumer::Consumer;
 use crate::clients::consumer::settings::Settings as Consuming;
 use crate::clients::producer::Settings as Producing;
+use crate::help::commands::verifying::CLIENT_COMPATIBILITY_TEST as TOOL;
 use crate::options::Exception;
 use crate::{complain, say, tool};
 use vltava_client::Cluster;
@@ -25,11 +26,6 @@ use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{Millis, NodeId, TopicPartition};
 use vltava_protocol::wire::messages::metadata::MetadataResponse;
 
-const TOOL: Program = Program {
-    name: "client-compatibility-test",
-    help: include_str!("../usage/client-compatibility-test.txt"),
-    commands: &[],
-};
 const KAFKA_EXCEPTION: &str = "org.apache.kafka.common.KafkaException";
 const NEW_TOPIC: &str = "newtopic";
 /// The time limit for the records, from the start of the test until they are consumed.
@@ -42,7 +38,7 @@ const FETCH_BYTES: i32 = 512;
 /// Runs the tool and returns the exit code.
 pub(crate) fn run(args: &[String]) -> i32 {
     if args.is_empty() {
-        say(TOOL.help);
+        say(&TOOL.help().to_string());
         return 0;
     }
     let expected = match TOOL.parse(args).and_then(|parsed| Expected::of(&parsed)) {

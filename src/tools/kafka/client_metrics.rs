@@ -1,6 +1,7 @@
 //! `kafka-client-metrics`: manages subscriptions to clients' metrics (KIP-714), with Kafka's options, messages and exit
 //! codes.
 
+use crate::help::commands;
 use crate::options::{Exception, Given, Stop, Usage};
 use crate::{say, tool};
 use vltava_client::Cluster;
@@ -9,7 +10,7 @@ use vltava_protocol::java;
 use vltava_protocol::types::Uuid;
 use vltava_protocol::wire::messages::incremental_alter_configs::AlterableConfig;
 
-const USAGE: Usage = Usage::new(include_str!("../usage/client-metrics.txt"));
+const USAGE: Usage = Usage::new(&commands::cluster::CLIENT_METRICS);
 const LOGGER: &str = "org.apache.kafka.tools.ClientMetricsCommand";
 /// Each command-line option with the subscription setting that it sets, in the order of Java's hash map.
 const SETTINGS: [(&str, &str); 3] =

@@ -2,7 +2,8 @@
 //! messages and exit codes.
 
 use super::broker_api_versions;
-use crate::argparse::{Parsed, Program};
+use crate::argparse::Parsed;
+use crate::help::commands::cluster::CLUSTER;
 use crate::options::Exception;
 use crate::own::cluster_status;
 use crate::{say, tool};
@@ -14,17 +15,6 @@ use vltava_protocol::wire::messages::describe_cluster::DescribeClusterBroker;
 use vltava_protocol::wire::messages::unregister_broker::UnregisterBrokerRequest;
 use vltava_protocol::wire::messages::unregister_controller::UnregisterControllerRequest;
 
-const CLUSTER: Program = Program {
-    name: "kafka-cluster",
-    help: include_str!("../usage/cluster.txt"),
-    commands: &[
-        ("cluster-id", include_str!("../usage/cluster-id.txt")),
-        ("unregister", include_str!("../usage/cluster-unregister.txt")),
-        ("unregister-controller", include_str!("../usage/cluster-unregister-controller.txt")),
-        ("list-endpoints", include_str!("../usage/cluster-list-endpoints.txt")),
-        ("api-versions", include_str!("../usage/cluster-api-versions.txt")),
-    ],
-};
 const LOGGER: &str = "org.apache.kafka.clients.admin.KafkaAdminClient";
 
 /// Runs the tool and returns the exit code. `--help` is a failure, as in Kafka. `status` is a command of our own.

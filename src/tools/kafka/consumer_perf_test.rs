@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use crate::clients::consumer::Consumer;
 use crate::clients::consumer::settings::Settings;
+use crate::help::commands::measuring::CONSUMER_PERF_TEST;
 use crate::options::{Exception, Given, Stop, Usage};
 use crate::own::progress::Progress;
 use crate::tool::{self, property};
@@ -15,7 +16,7 @@ use vltava_protocol::clock::Clock;
 use vltava_protocol::types::Millis;
 use vltava_protocol::wire::records::Record;
 
-const USAGE: Usage = Usage::new(include_str!("../usage/consumer-perf-test.txt"));
+const USAGE: Usage = Usage::new(&CONSUMER_PERF_TEST);
 const HEADER: &str = "start.time, end.time, data.consumed.in.MB, MB.sec, data.consumed.in.nMsg, nMsg.sec, rebalance.time.ms, fetch.time.ms, fetch.MB.sec, fetch.nMsg.sec\n";
 const DETAILED_HEADER: &str = "time, threadId, data.consumed.in.MB, MB.sec, data.consumed.in.nMsg, nMsg.sec, rebalance.time.ms, fetch.time.ms, fetch.MB.sec, fetch.nMsg.sec\n";
 

@@ -6,6 +6,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 
+use crate::help::commands::security::DELEGATION_TOKENS;
 use crate::options::{Exception, Given, Stop, Usage};
 use crate::{say, time, tool};
 use vltava_client::{ClientError, Cluster};
@@ -19,7 +20,7 @@ use vltava_protocol::wire::messages::describe_delegation_token::{
 use vltava_protocol::wire::messages::expire_delegation_token::ExpireDelegationTokenRequest;
 use vltava_protocol::wire::messages::renew_delegation_token::RenewDelegationTokenRequest;
 
-const USAGE: Usage = Usage::new(include_str!("../usage/delegation-tokens.txt"));
+const USAGE: Usage = Usage::new(&DELEGATION_TOKENS);
 
 /// Runs the tool and returns the exit code.
 pub(crate) fn run(args: &[String]) -> i32 {

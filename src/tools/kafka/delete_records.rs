@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
+use crate::help::commands::topics::DELETE_RECORDS;
 use crate::options::{Exception, Given, Stop, Usage};
 use crate::tool::{command_failed, duplicates, joined};
 use crate::{json, say, tool, user_file};
@@ -14,7 +15,7 @@ use vltava_client::{ClientError, Cluster};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{NodeId, Offset, TopicPartition};
 
-const USAGE: Usage = Usage::new(include_str!("../usage/delete-records.txt"));
+const USAGE: Usage = Usage::new(&DELETE_RECORDS);
 const LOGGER: &str = "org.apache.kafka.clients.admin.internals.DeleteRecordsHandler";
 const TIMEOUT_MS: i32 = 30_000;
 

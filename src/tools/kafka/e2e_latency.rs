@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use crate::clients::consumer::Consumer;
 use crate::clients::consumer::settings::Settings as ConsumerSettings;
 use crate::clients::producer::Settings as ProducerSettings;
+use crate::help::commands::measuring::E2E_LATENCY;
 use crate::options::{Exception, Given, Stop, Usage};
 use crate::own::progress::Progress;
 use crate::tool::{self, Properties};
@@ -16,7 +17,7 @@ use vltava_client::offsets::LATEST;
 use vltava_client::producer::{Producer, Record};
 use vltava_protocol::clock::Clock;
 
-const USAGE: Usage = Usage::new(include_str!("../usage/e2e-latency.txt"));
+const USAGE: Usage = Usage::new(&E2E_LATENCY);
 const POLL_TIMEOUT: Duration = Duration::from_secs(60);
 /// The options that the positional arguments stand for, in order.
 const POSITIONS: [&str; 6] = [
@@ -78,7 +79,7 @@ fn options(args: &[String]) -> Result<Options, Stop> {
 
 /// Converts the deprecated positional command line to named options.
 fn named(args: &[String]) -> Result<Vec<String>, Stop> {
-    if args.is_empty() || args.iter().any(|arg| arg.starts_with("--") && arg != "--help") {
+    if args.is_empty() || args.iter().any(|arg| arg.starts_with("--")) {
         return Ok(args.to_vec());
     }
     if !(5..=6).contains(&args.len()) {

@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::argparse::{Parsed, Program, Stop};
+use crate::argparse::{Parsed, Stop};
+use crate::help::commands::metadata::FEATURES as TOOL;
 use crate::options::Exception;
 use crate::releases::{release, requirements, version_mapping};
 use crate::tool::{self, terse};
@@ -14,18 +15,6 @@ use vltava_protocol::types::NodeId;
 use vltava_protocol::wire::messages::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
 use vltava_protocol::wire::messages::update_features::{FeatureUpdateKey, UpdateFeaturesRequest};
 
-const TOOL: Program = Program {
-    name: "kafka-features",
-    help: include_str!("../usage/features.txt"),
-    commands: &[
-        ("describe", include_str!("../usage/features-describe.txt")),
-        ("upgrade", include_str!("../usage/features-upgrade.txt")),
-        ("downgrade", include_str!("../usage/features-downgrade.txt")),
-        ("disable", include_str!("../usage/features-disable.txt")),
-        ("version-mapping", include_str!("../usage/features-version-mapping.txt")),
-        ("feature-dependencies", include_str!("../usage/features-feature-dependencies.txt")),
-    ],
-};
 const TIMEOUT_MS: i32 = 30_000;
 /// The upgrade types of UpdateFeatures: upgrade, downgrade without loss of metadata, downgrade with loss.
 const UPGRADE: i8 = 1;
@@ -44,7 +33,7 @@ pub(crate) fn run(args: &[String]) -> i32 {
             1
         }
         Err(Stop::Help(text)) => {
-            say(text);
+            say(&text);
             0
         }
         Err(Stop::Wrong(wrong)) => {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::help::commands::topics::GET_OFFSETS;
 use crate::options::{Exception, Given, Stop, Usage};
 use crate::tool::{self, IncludeList, terse};
 use crate::{complain, say};
@@ -10,7 +11,7 @@ use vltava_client::{ClientError, Cluster};
 use vltava_protocol::java;
 use vltava_protocol::types::{Millis, PartitionId, TopicPartition, is_internal_topic};
 
-const USAGE: Usage = Usage::new(include_str!("../usage/get-offsets.txt"));
+const USAGE: Usage = Usage::new(&GET_OFFSETS);
 
 /// The named times, and their numbers in the protocol.
 const TIMES: [(&str, Millis); 6] = [

@@ -1,12 +1,13 @@
 //! `kafka-groups`: lists groups of every type, with Kafka's options, messages and exit codes.
 
+use crate::help::commands::groups::GROUPS;
 use crate::options::{Exception, Given, Stop, Usage};
 use crate::{say, tool};
 use vltava_client::Cluster;
 use vltava_client::admin::groups::every_group;
 use vltava_protocol::wire::messages::list_groups::ListedGroup;
 
-const USAGE: Usage = Usage::new(include_str!("../usage/groups.txt"));
+const USAGE: Usage = Usage::new(&GROUPS);
 
 /// The types of groups: on the command line, and as they are printed.
 const TYPES: [(&str, &str); 4] =

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 
 use crate::hash_order::sort_as_hash_map;
+use crate::help::commands::replicas::LEADER_ELECTION;
 use crate::options::{Exception, Given, Stop, Usage};
 use crate::tool::{command_failed, duplicates, joined};
 use crate::{json, say, tool, user_file};
@@ -13,7 +14,7 @@ use vltava_client::admin::partitions::{self, Election};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::TopicPartition;
 
-const USAGE: Usage = Usage::new(include_str!("../usage/leader-election.txt"));
+const USAGE: Usage = Usage::new(&LEADER_ELECTION);
 /// The time that the controller has for the elections.
 pub(crate) const TIMEOUT_MS: i32 = 30_000;
 

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use crate::hash_order::sort_as_hash_map;
+use crate::help::commands::cluster::LOG_DIRS;
 use crate::options::{Exception, Given, Stop, Usage};
 use crate::say;
 use crate::tool::{self, joined, terse};
@@ -16,7 +17,7 @@ use vltava_protocol::java;
 use vltava_protocol::types::{NodeId, list_items};
 use vltava_protocol::wire::messages::describe_log_dirs::DescribeLogDirsResult;
 
-const USAGE: Usage = Usage::new(include_str!("../usage/log-dirs.txt"));
+const USAGE: Usage = Usage::new(&LOG_DIRS);
 
 /// Runs the tool and returns the exit code.
 pub(crate) fn run(args: &[String]) -> i32 {

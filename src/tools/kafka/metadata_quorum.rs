@@ -3,7 +3,8 @@
 
 use std::path::Path;
 
-use crate::argparse::{Parsed, Program};
+use crate::argparse::Parsed;
+use crate::help::commands::metadata::METADATA_QUORUM as TOOL;
 use crate::options::Exception;
 use crate::say;
 use crate::tool::{self, Properties, property, terse};
@@ -21,16 +22,6 @@ use vltava_protocol::wire::messages::describe_quorum::{
 use vltava_protocol::wire::messages::remove_raft_voter::RemoveRaftVoterRequest;
 use vltava_protocol::wire::messages::unregister_controller::UnregisterControllerRequest;
 use vltava_runtime::host_name::host_name;
-
-const TOOL: Program = Program {
-    name: "kafka-metadata-quorum",
-    help: include_str!("../usage/metadata-quorum.txt"),
-    commands: &[
-        ("describe", include_str!("../usage/metadata-quorum-describe.txt")),
-        ("add-controller", include_str!("../usage/metadata-quorum-add-controller.txt")),
-        ("remove-controller", include_str!("../usage/metadata-quorum-remove-controller.txt")),
-    ],
-};
 
 /// Runs the tool and returns the exit code.
 pub(crate) fn run(args: &[String]) -> i32 {

@@ -13,13 +13,14 @@ use super::consumer_perf_test::{
 };
 use crate::clients::share_consumer::settings::Settings;
 use crate::clients::share_consumer::{AcknowledgeType, ShareConsumer};
+use crate::help::commands::measuring::SHARE_CONSUMER_PERF_TEST;
 use crate::options::{Exception, Given, Stop, Usage};
 use crate::say;
 use crate::tool::{self, property};
 use vltava_protocol::clock::Clock;
 use vltava_protocol::types::Millis;
 
-const USAGE: Usage = Usage::new(include_str!("../usage/share-consumer-perf-test.txt"));
+const USAGE: Usage = Usage::new(&SHARE_CONSUMER_PERF_TEST);
 const HEADER: &str = "start.time, end.time, data.consumed.in.MB, MB.sec, nMsg.sec, data.consumed.in.nMsg, fetch.time.ms\n";
 /// The longest wait for records before the other members' progress is checked.
 const POLL: Duration = Duration::from_millis(100);

@@ -10,26 +10,22 @@ use serde_json::{Value, json};
 
 use super::verifiable_producer::event;
 use super::verifiable_share_consumer::{end, record_data};
-use crate::argparse::{Parsed, Program, Stop};
+use crate::argparse::{Parsed, Stop};
 use crate::clients::consumer::Consumer;
 use crate::clients::consumer::settings::Settings;
+use crate::help::commands::verifying::VERIFIABLE_CONSUMER as TOOL;
 use crate::options::Exception;
 use crate::{complain, say, tool};
 use vltava_client::consumer::{Chunk, Event, Subject};
 use vltava_client::offsets::Positions;
 use vltava_protocol::types::Offset;
 
-const TOOL: Program = Program {
-    name: "verifiable-consumer",
-    help: include_str!("../usage/verifiable-consumer.txt"),
-    commands: &[],
-};
 const LOGGER: &str = "org.apache.kafka.tools.VerifiableConsumer";
 
 /// Runs the tool and returns the exit code.
 pub(crate) fn run(args: &[String]) -> i32 {
     if args.is_empty() {
-        say(TOOL.help);
+        say(&TOOL.help().to_string());
         return 0;
     }
     match TOOL.parse(args).and_then(|parsed| options(&parsed)) {

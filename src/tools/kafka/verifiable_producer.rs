@@ -5,8 +5,9 @@ use std::time::Instant;
 
 use serde_json::{Value, json};
 
-use crate::argparse::{Parsed, Program, Stop};
+use crate::argparse::{Parsed, Stop};
 use crate::clients::producer::Settings;
+use crate::help::commands::verifying::VERIFIABLE_PRODUCER as TOOL;
 use crate::options::Exception;
 use crate::pace::Pace;
 use crate::say;
@@ -15,16 +16,10 @@ use vltava_client::producer::{Done, Producer, Record};
 use vltava_protocol::clock::Clock;
 use vltava_protocol::types::Millis;
 
-const TOOL: Program = Program {
-    name: "verifiable-producer",
-    help: include_str!("../usage/verifiable-producer.txt"),
-    commands: &[],
-};
-
 /// Runs the tool and returns the exit code.
 pub(crate) fn run(args: &[String]) -> i32 {
     if args.is_empty() {
-        say(TOOL.help);
+        say(&TOOL.help().to_string());
         return 0;
     }
     let options = TOOL.parse(args).and_then(|parsed| options(&parsed));

@@ -8,10 +8,11 @@ use serde_json::{Value, json};
 
 use super::console_consumer::write;
 use super::verifiable_producer::{event, event_line};
-use crate::argparse::{Parsed, Program, Stop};
+use crate::argparse::{Parsed, Stop};
 use crate::clients::share_consumer::settings::Settings;
 use crate::clients::share_consumer::{AcknowledgeType, Acquired, Outcome, Range, ShareConsumer};
 use crate::hash_order::sort_by_text;
+use crate::help::commands::verifying::VERIFIABLE_SHARE_CONSUMER as TOOL;
 use crate::options::Exception;
 use crate::tool::{self, Properties};
 use crate::{complain, say};
@@ -19,17 +20,12 @@ use vltava_client::admin::settings::{self, GROUP};
 use vltava_protocol::types::{Offset, PartitionId, TopicPartition};
 use vltava_protocol::wire::records::Record;
 
-const TOOL: Program = Program {
-    name: "verifiable-share-consumer",
-    help: include_str!("../usage/verifiable-share-consumer.txt"),
-    commands: &[],
-};
 const LOGGER: &str = "org.apache.kafka.tools.VerifiableShareConsumer";
 
 /// Runs the tool and returns the exit code.
 pub(crate) fn run(args: &[String]) -> i32 {
     if args.is_empty() {
-        say(TOOL.help);
+        say(&TOOL.help().to_string());
         return 0;
     }
     match TOOL.parse(args).and_then(|parsed| options(&parsed)) {

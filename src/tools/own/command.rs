@@ -4,7 +4,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::argparse::{Parsed, Program};
+use crate::argparse::Parsed;
+use crate::help::Program;
 use crate::options::Exception;
 use crate::{complain, tool};
 use vltava_client::{ClientError, Cluster};

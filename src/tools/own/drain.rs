@@ -10,15 +10,14 @@ use super::brokers::{look, moving, stopping};
 use super::command::{self, FAILED, Failure, counted};
 use super::rebalance::NO_TAKER;
 use super::units;
-use crate::argparse::{Parsed, Program};
+use crate::argparse::Parsed;
+use crate::help::commands::replicas::DRAIN as TOOL;
 use crate::{complain, say};
 use vltava_client::Cluster;
 use vltava_planner::layout::Layout;
 use vltava_planner::{Goal, Plan};
 use vltava_protocol::types::NodeId;
 
-const TOOL: Program =
-    Program { name: "vltava drain", help: include_str!("../usage/drain.txt"), commands: &[] };
 /// The longest wait until all brokers know the new leaders.
 const SPREAD_MAX: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(200);

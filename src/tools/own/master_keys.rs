@@ -13,18 +13,13 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
 use super::command::{self, FAILED, Failure, counted};
-use crate::argparse::{Parsed, Program};
+use crate::argparse::Parsed;
+use crate::help::commands::security::MASTER_KEYS as TOOL;
 use crate::say;
 use vltava_config::{Sources, master_key};
 use vltava_log::encryption::{KeyFile, MasterKeys};
 use vltava_network::vault::{Vault, unwrap_keys, wait_for};
 use vltava_protocol::random;
-
-const TOOL: Program = Program {
-    name: "vltava master-keys",
-    help: include_str!("../usage/master-keys.txt"),
-    commands: &[],
-};
 
 type Settings = BTreeMap<String, String>;
 

@@ -6,18 +6,14 @@ use super::brokers::report::{self, Cost, Load};
 use super::brokers::{look, moving};
 use super::command::{self, FAILED, Failure, counted, list};
 use super::units;
-use crate::argparse::{Parsed, Program};
+use crate::argparse::Parsed;
+use crate::help::commands::replicas::REBALANCE as TOOL;
 use crate::{say, tool};
 use vltava_client::Cluster;
 use vltava_planner::layout::Layout;
 use vltava_planner::{Goal, Plan};
 use vltava_protocol::types::NodeId;
 
-const TOOL: Program = Program {
-    name: "vltava rebalance",
-    help: include_str!("../usage/rebalance.txt"),
-    commands: &[],
-};
 /// The most partitions that the text lists.
 const LISTED_MAX: usize = 20;
 /// The reason why a replica of a partition with a leader cannot leave its broker.

@@ -10,14 +10,12 @@ use super::rolling::order::{self, Member};
 use super::rolling::report::{self, Harm, Outcome};
 use super::rolling::waiting::Watcher;
 use super::rolling::{self, shell};
-use crate::argparse::{Parsed, Program};
+use crate::argparse::Parsed;
+use crate::help::commands::nodes::ROLL as TOOL;
 use crate::{complain, say};
 use vltava_client::Cluster;
 use vltava_planner::layout::Layout;
 use vltava_protocol::types::NodeId;
-
-const TOOL: Program =
-    Program { name: "vltava roll", help: include_str!("../usage/roll.txt"), commands: &[] };
 
 /// Runs the command and returns the exit code.
 pub(crate) fn run(args: &[String]) -> i32 {

@@ -15,7 +15,7 @@ from support.node import binary
 UNKNOWN = "--nosuchoption"
 # These begin their work, or refuse their value, without reading on. They count if the help has them.
 NOT_TRIED = {"sim --plans", "sim --plant="}
-# Our own options of Kafka's tools, whose help is Kafka's.
+# Options that the help of earlier releases left out.
 NOT_IN_HELP = {"dump-log": {"--encryption-keys="}}
 
 
@@ -28,29 +28,30 @@ def output(*words: str) -> str:
 
 @cache
 def help_of(command: str) -> str:
-    # As in Kafka, this tool takes `--help` for a broker's address.
+    # In earlier releases this tool takes `--help` for a broker's address.
     return output(*command.split(), UNKNOWN if command == "e2e-latency" else "--help")
 
 
 def options_in(help_: str) -> set[str]:
-    """Reads the table of a tool that has joptsimple in Kafka, or else the lines that begin with an option."""
+    """Reads the lines that begin with an option, or the table that some tools had in earlier releases."""
     if table := re.search(r"^(Option.*?)Description *\n-.*\n", help_, re.MULTILINE):
         left = " ".join(line[: len(table[1])] for line in help_[table.end() :].splitlines())
         found = re.findall(r"(?<!\S)(--\w[\w.-]*) *([<\[])?", left)
     else:
         lines = re.findall(r"^  (-.*?)(?:  |$)", help_, re.MULTILINE)
-        found = [pair for line in lines for pair in re.findall(r"(?:^|, )(--?[\w.-]+)( \S)?", line)]
+        names = [(name, line) for line in lines for name in re.findall(r"(?:^|, )(--?[\w.-]+)", line)]
+        found = [(name, re.search(r" [^-]", line)) for name, line in names]
     return {name + "=" * bool(value) for name, value in found} - {"-h", "--help"}
 
 
 def commands() -> Iterator[tuple[str, set[str]]]:
     """Each command and sub-command with its options."""
-    names = output("completions", "fish").split('"')[1].split()
+    names = [name for name in output("completions", "fish").split('"')[1].split() if name != "help"]
     overview = output("--help")
     for name in names:
         help_ = help_of(name)
         yield name, options_in(help_) | NOT_IN_HELP.get(name, set())
-        choices = re.search(r"\{([\w,-]+)\}\s+\.\.\.", help_.split("\n\n")[0])
+        choices = re.search(r"\{([\w,-]+)\}\s+\.\.\.", help_.partition("usage: ")[2].split("\n\n")[0])
         listed = re.findall(r"^    ([\w-]+)", help_.partition("\n  COMMAND\n")[2], re.MULTILINE)
         # Our own sub-commands of Kafka's tools are in the overview alone.
         own = re.findall(rf"^  {name} ([a-z]+) ", overview, re.MULTILINE)

@@ -6,6 +6,7 @@ mod plan;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::IsTerminal;
 
+use crate::help::commands::security::ACLS;
 use crate::options::{Exception, Stop, Usage};
 use crate::{complain, say, tool};
 use options::{Action, Options};
@@ -13,7 +14,7 @@ use plan::{Entry, Resource};
 use vltava_client::admin::acls::{self, Filter};
 use vltava_client::{ClientError, Cluster};
 
-const USAGE: Usage = Usage::new(include_str!("../../usage/acls.txt"));
+const USAGE: Usage = Usage::new(&ACLS);
 
 type Entries = BTreeMap<Resource, BTreeSet<Entry>>;
 

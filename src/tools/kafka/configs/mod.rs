@@ -6,10 +6,11 @@ mod describe;
 mod options;
 mod users;
 
+use crate::help::commands::topics::CONFIGS;
 use crate::options::{Stop, Usage};
 use crate::{complain, tool};
 
-const USAGE: Usage = Usage::new(include_str!("../../usage/configs.txt"));
+const USAGE: Usage = Usage::new(&CONFIGS);
 
 /// Runs the tool and returns the exit code.
 pub(crate) fn run(args: &[String]) -> i32 {

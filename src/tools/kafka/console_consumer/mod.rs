@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 
 use crate::clients::consumer::Consumer;
 use crate::clients::registry::class_prefix;
+use crate::help::commands::records::CONSOLE_CONSUMER;
 use crate::options::{Exception, Stop, Usage};
 use crate::{complain, tool};
 use formatter::Formatter;
@@ -23,7 +24,7 @@ use vltava_client::consumer::Chunk;
 use vltava_protocol::error::ErrorCode;
 use vltava_schemas::Format;
 
-const USAGE: Usage = Usage::new(include_str!("../../usage/console-consumer.txt"));
+const USAGE: Usage = Usage::new(&CONSOLE_CONSUMER);
 const LOGGER: &str = "org.apache.kafka.tools.consumer.ConsoleConsumer";
 
 /// The time limit of the last write after the user has interrupted the tool.

@@ -9,11 +9,12 @@ use super::pieces::{self, Piece};
 use super::{End, go_on_after, not_started, print_all, write};
 use crate::clients::share_consumer::settings::Settings;
 use crate::clients::share_consumer::{AcknowledgeType, Acquired, ShareConsumer};
+use crate::help::commands::records::CONSOLE_SHARE_CONSUMER;
 use crate::options::{Exception, Stop, Usage};
 use crate::tool::{self, property};
 use crate::{complain, say};
 
-const USAGE: Usage = Usage::new(include_str!("../../usage/console-share-consumer.txt"));
+const USAGE: Usage = Usage::new(&CONSOLE_SHARE_CONSUMER);
 const LOGGER: &str = "org.apache.kafka.tools.consumer.ConsoleShareConsumer";
 /// Deprecated options, and their replacements.
 const REPLACED: [(&str, &str); 3] = [

@@ -13,6 +13,7 @@ use bytes::Bytes;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
+use crate::help::commands::records::CONSOLE_PRODUCER;
 use crate::options::{Exception, Usage};
 use crate::{complain, tool};
 use line::LineReader;
@@ -22,7 +23,7 @@ use vltava_client::producer::{Producer, ProducerError, Record};
 use vltava_protocol::clock::Clock;
 use vltava_schemas::Format;
 
-const USAGE: Usage = Usage::new(include_str!("../../usage/console-producer.txt"));
+const USAGE: Usage = Usage::new(&CONSOLE_PRODUCER);
 const CALLBACK: &str = "org.apache.kafka.clients.producer.internals.ErrorLoggingCallback";
 /// The number of blocks of input lines that are read ahead.
 const BLOCKS_AHEAD: usize = 8;

@@ -11,12 +11,13 @@ pub(crate) mod scope;
 
 use std::time::Duration;
 
+use crate::help::commands::groups::CONSUMER_GROUPS;
 use crate::options::{Exception, Given, Stop, Usage};
 use crate::{complain, say, tool};
 use vltava_client::Cluster;
 use vltava_protocol::re2;
 
-const USAGE: Usage = Usage::new(include_str!("../../usage/consumer-groups.txt"));
+const USAGE: Usage = Usage::new(&CONSUMER_GROUPS);
 /// The time limit for retries, unless `--timeout` sets another.
 const TIMEOUT_MS: i64 = 30_000;
 

@@ -2,6 +2,8 @@
 
 use super::decoders::Decoder;
 use super::{Failure, exception};
+use crate::help::commands::files::DUMP_LOG;
+use crate::help::{Opt, Takes};
 use vltava_protocol::java;
 
 /// The action that the command line asks for.
@@ -24,7 +26,7 @@ pub(super) struct Options {
     pub(super) max_message_size: Option<String>,
     pub(super) max_bytes: Option<String>,
     pub(super) decoder: Decoder,
-    /// The file with the master keys of encrypted records. Vltava's own option, which the usage does not list.
+    /// The file with the master keys of encrypted records. Vltava's own option.
     pub(super) encryption_keys: Option<String>,
     /// The file with the settings for Vault. Vltava's own option too.
     pub(super) vault_config: Option<String>,
@@ -32,50 +34,14 @@ pub(super) struct Options {
     pub(super) foreign_class: Option<String>,
 }
 
-const ABOUT: &str = "This tool helps to parse a log file and dump its contents to the console, useful for debugging a \
-                     seemingly corrupt log segment.";
-
-/// The table of options as Kafka's tool prints it.
-const USAGE: &str = include_str!("usage.txt");
-
 const STRING_DECODER: &str = "org.apache.kafka.tools.api.StringDecoder";
-
-/// Whether an option has a value.
-#[derive(PartialEq, Eq)]
-enum Takes {
-    Nothing,
-    Something,
-    Perhaps,
-}
-
-fn takes(name: &str) -> Option<Takes> {
-    Some(match name {
-        "cluster-metadata-decoder"
-        | "deep-iteration"
-        | "help"
-        | "index-sanity-check"
-        | "offsets-decoder"
-        | "print-data-log"
-        | "remote-log-metadata-decoder"
-        | "share-group-state-decoder"
-        | "skip-record-metadata"
-        | "transaction-log-decoder"
-        | "verify-index-only"
-        | "version" => Takes::Nothing,
-        "encryption-keys" | "files" | "max-bytes" | "max-message-size" | "vault-config" => {
-            Takes::Something
-        }
-        "key-decoder-class" | "value-decoder-class" => Takes::Perhaps,
-        _ => return None,
-    })
-}
 
 /// Parses the command line. The error is the text to print.
 pub(super) fn parse(args: &[String]) -> Result<Asked, String> {
     let given = split(args).map_err(|thrown| format!("Exception in thread \"main\" {thrown}\n"))?;
     let has = |name: &str| given.iter().any(|(given, _)| *given == name);
     if args.is_empty() || has("help") {
-        return Err(format!("{ABOUT}\n{USAGE}"));
+        return Err(DUMP_LOG.help().to_string());
     }
     if has("version") {
         return Ok(Asked::Version);
@@ -83,7 +49,7 @@ pub(super) fn parse(args: &[String]) -> Result<Asked, String> {
     let mut files =
         given.iter().filter(|(name, _)| *name == "files").map(|(_, value)| value.clone());
     let Some(files_given) = files.next() else {
-        return Err(format!("Missing required argument \"[files]\"\n{USAGE}"));
+        return Err(format!("Missing required argument \"[files]\"\n{}", DUMP_LOG.help().table()));
     };
     if files.next().is_some() {
         let class = "joptsimple.MultipleArgumentsForOptionException";
@@ -128,7 +94,7 @@ fn split(args: &[String]) -> Result<Given<'_>, String> {
             Some((name, value)) => (name, Some(value.to_owned())),
             None => (name, None),
         };
-        let Some(takes) = takes(name) else {
+        let Some(takes) = DUMP_LOG.option(name).map(Opt::takes) else {
             return Err(format!(
                 "joptsimple.UnrecognizedOptionException: {name} is not a recognized option"
             ));
@@ -136,7 +102,7 @@ fn split(args: &[String]) -> Result<Given<'_>, String> {
         if takes != Takes::Nothing && value.is_none() {
             value = args.next_if(|next| !next.starts_with('-')).cloned();
         }
-        if takes == Takes::Something && value.is_none() {
+        if takes == Takes::One && value.is_none() {
             let class = "joptsimple.OptionMissingRequiredArgumentException";
             return Err(format!("{class}: Option {name} requires an argument"));
         }

@@ -212,7 +212,7 @@ fn options_are_handled_as_in_kafka() {
     assert_eq!(of(&["--files=1.log"]), java("java.nio.file.NoSuchFileException: 1.log"));
     assert_eq!(of(&["--files", "a.txt"]), (0, "Ignoring unknown file a.txt".to_owned()));
     assert_eq!(dump(&["--version"]), (0, "4.4.0\n".to_owned(), String::new()));
-    assert!(of(&["--help"]).1.starts_with("This tool helps to parse a log file"));
+    assert!(of(&["--help"]).1.starts_with("Prints and checks segments"));
 }
 
 /// The text printed for one record with `option`, without its metadata.

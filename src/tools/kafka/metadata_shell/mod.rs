@@ -9,7 +9,7 @@ use std::io::BufRead;
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::argparse::Program;
+use crate::help::commands::files::METADATA_SHELL as TOOL;
 use crate::{complain, say, tool};
 use tree::{Node, find};
 use vltava_log::files::disk::Disk;
@@ -17,22 +17,16 @@ use vltava_log::files::{File, Files as _};
 use vltava_log::log_dir;
 use vltava_metadata::snapshot::{self, SnapshotId};
 
-const TOOL: Program = Program {
-    name: "kafka-metadata-shell",
-    help: include_str!("../../usage/metadata-shell.txt"),
-    commands: &[],
-};
-
 /// The name, the usage and the description of each command.
 const COMMANDS: [(&str, &str, &str); 8] = [
-    ("cat", "cat [path]...", "Show the contents of metadata files."),
-    ("cd", "cd [path]", "Set the current working directory."),
-    ("exit", "exit", "Exit the metadata shell."),
-    ("find", "find [path]...", "Search for nodes in the directory hierarchy."),
-    ("help", "help", "Display this help message."),
-    ("ls", "ls [path]...", "List metadata nodes."),
-    ("man", "man command", "Show the help text for a specific command."),
-    ("tree", "tree [path]...", "Show the contents of metadata nodes in a tree structure."),
+    ("cat", "cat [path]...", "Print files."),
+    ("cd", "cd [path]", "Go to a directory, by default to the root."),
+    ("exit", "exit", "Leave."),
+    ("find", "find [path]...", "Print every path below a directory."),
+    ("help", "help", "Print this list."),
+    ("ls", "ls [path]...", "Print the names in a directory."),
+    ("man", "man command", "Explain one command."),
+    ("tree", "tree [path]...", "Print all files below a directory, with their contents."),
 ];
 /// The commands that may be given as arguments.
 const ONCE: [&str; 4] = ["cat", "find", "ls", "tree"];
@@ -125,7 +119,7 @@ impl Shell {
     fn act(&mut self, name: &str, paths: &[String]) -> String {
         match name {
             "help" => {
-                let mut text = "Welcome to the Apache Kafka metadata shell.\n\n".to_owned();
+                let mut text = "These commands browse the snapshot:\n\n".to_owned();
                 for (_, usage, what) in COMMANDS {
                     text.push_str(&format!("{usage:<20}  {what}\n"));
                 }

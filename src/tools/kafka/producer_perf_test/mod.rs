@@ -10,8 +10,9 @@ mod stats;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use crate::argparse::{Parsed, Program, Stop};
+use crate::argparse::{Parsed, Stop};
 use crate::clients::producer::Settings;
+use crate::help::commands::measuring::PRODUCER_PERF_TEST as TOOL;
 use crate::options::Exception;
 use crate::own::progress::Progress;
 use crate::pace::Pace;
@@ -24,19 +25,13 @@ use vltava_client::producer::{Producer, Record, Value};
 use vltava_protocol::clock::Clock;
 use vltava_protocol::types::Uuid;
 
-const TOOL: Program = Program {
-    name: "kafka-producer-perf-test",
-    help: include_str!("../../usage/producer-perf-test.txt"),
-    commands: &[],
-};
-
 /// The default duration of a transaction, in milliseconds.
 const TRANSACTION_MS: i64 = 3_000;
 
 /// Runs the tool and returns the exit code.
 pub(crate) fn run(args: &[String]) -> i32 {
     if args.is_empty() {
-        say(TOOL.help);
+        say(&TOOL.help().to_string());
         return 0;
     }
     match TOOL.parse(args).and_then(|parsed| options(&parsed)) {

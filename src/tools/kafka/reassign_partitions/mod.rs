@@ -11,6 +11,7 @@ mod verify;
 
 use std::collections::BTreeMap;
 
+use crate::help::commands::replicas::REASSIGN_PARTITIONS;
 use crate::options::{Exception, Stop, Usage};
 use crate::say;
 use crate::tool::{self, command_failed as failed, joined};
@@ -18,7 +19,7 @@ use options::{Action, Options};
 use vltava_client::Cluster;
 use vltava_protocol::types::{NodeId, TopicPartition};
 
-const USAGE: Usage = Usage::new(include_str!("../../usage/reassign-partitions.txt"));
+const USAGE: Usage = Usage::new(&REASSIGN_PARTITIONS);
 
 /// The current or the proposed replicas of each partition.
 type Assignment = BTreeMap<TopicPartition, Vec<NodeId>>;

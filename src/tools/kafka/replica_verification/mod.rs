@@ -8,6 +8,7 @@ mod compare;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use crate::help::commands::replicas::REPLICA_VERIFICATION;
 use crate::options::{Exception, Stop, Usage};
 use crate::tool::{self, IncludeList, terse};
 use crate::{say, time};
@@ -18,7 +19,7 @@ use vltava_protocol::clock::Clock;
 use vltava_protocol::types::{Millis, NodeId, Offset, TopicPartition};
 use vltava_protocol::wire::messages::fetch::{FetchRequest, FetchResponse, ReplicaState};
 
-const USAGE: Usage = Usage::new(include_str!("../../usage/replica-verification.txt"));
+const USAGE: Usage = Usage::new(&REPLICA_VERIFICATION);
 const LOGGER: &str = "org.apache.kafka.tools.ReplicaVerificationTool";
 /// The replica id of a debugging consumer, which may fetch from followers.
 const DEBUGGING_REPLICA: NodeId = -2;

@@ -7,12 +7,13 @@ mod options;
 
 use super::consumer_groups::{Failure, execute};
 use crate::group_types::GroupType;
+use crate::help::commands::groups::SHARE_GROUPS;
 use crate::options::{Exception, Given, Usage};
 use crate::tool;
 use vltava_client::Cluster;
 use vltava_protocol::error::ErrorCode;
 
-const USAGE: Usage = Usage::new(include_str!("../../usage/share-groups.txt"));
+const USAGE: Usage = Usage::new(&SHARE_GROUPS);
 const SHARE: GroupType =
     GroupType { name: "share", title: "Share", states: &["Dead", "Empty", "Stable"] };
 

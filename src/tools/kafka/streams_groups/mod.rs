@@ -11,11 +11,12 @@ use std::collections::BTreeMap;
 
 use super::consumer_groups::{Failure, execute};
 use crate::group_types::GroupType;
+use crate::help::commands::groups::STREAMS_GROUPS;
 use crate::options::{Exception, Given, Usage};
 use crate::{complain, say, tool};
 use vltava_client::{Cluster, admin};
 
-const USAGE: Usage = Usage::new(include_str!("../../usage/streams-groups.txt"));
+const USAGE: Usage = Usage::new(&STREAMS_GROUPS);
 const STREAMS: GroupType = GroupType {
     name: "streams",
     title: "Streams",

@@ -4,6 +4,7 @@ mod change;
 mod describe;
 mod options;
 
+use crate::help::commands::topics::TOPICS;
 use crate::options::{Exception, Usage};
 use crate::say;
 use crate::tool::{self, IncludeList};
@@ -11,7 +12,7 @@ use options::{Action, Options};
 use vltava_client::{ClientError, Cluster};
 use vltava_protocol::types::is_internal_topic;
 
-const USAGE: Usage = Usage::new(include_str!("../../usage/topics.txt"));
+const USAGE: Usage = Usage::new(&TOPICS);
 const LOGGER: &str = "org.apache.kafka.tools.TopicCommand";
 
 /// Runs the tool and returns the exit code.

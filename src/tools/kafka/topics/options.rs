@@ -44,10 +44,7 @@ impl Options {
 
 /// Parses and checks a command line.
 pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<Options, Stop> {
-    if args.is_empty() {
-        return Err(Stop::Usage("Create, delete, describe, or change a topic.".to_owned()));
-    }
-    let given = usage.parse(args)?;
+    let given = usage.parse_some(args)?;
     let mut asked = ACTIONS.iter().filter(|(name, _)| given.has(name));
     let (Some((_, action)), None) = (asked.next(), asked.next()) else {
         return Err(Stop::Usage(

@@ -3,7 +3,8 @@
 
 use std::fmt::Display;
 
-use crate::argparse::{Parsed, Program, Stop};
+use crate::argparse::{Parsed, Stop};
+use crate::help::commands::transactions::TRANSACTIONS as TOOL;
 use crate::options::Exception;
 use crate::say;
 use crate::tool::{self, KAFKA_VERSION, terse};
@@ -23,19 +24,6 @@ use vltava_protocol::wire::messages::list_transactions::{self, ListTransactionsR
 use vltava_protocol::wire::messages::write_txn_markers::WritableTxnMarker;
 
 mod hanging;
-
-const TOOL: Program = Program {
-    name: "kafka-transactions.sh",
-    help: include_str!("../../usage/transactions.txt"),
-    commands: &[
-        ("list", include_str!("../../usage/transactions-list.txt")),
-        ("describe", include_str!("../../usage/transactions-describe.txt")),
-        ("describe-producers", include_str!("../../usage/transactions-describe-producers.txt")),
-        ("abort", include_str!("../../usage/transactions-abort.txt")),
-        ("find-hanging", include_str!("../../usage/transactions-find-hanging.txt")),
-        ("forceTerminateTransaction", include_str!("../../usage/transactions-force-terminate.txt")),
-    ],
-};
 
 /// The transaction time-out of the producer that `force-terminate` starts to fence another.
 const TIMEOUT_MS: i32 = 30_000;

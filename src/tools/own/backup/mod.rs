@@ -25,7 +25,8 @@ mod tiered;
 mod writing;
 
 use super::command;
-use crate::argparse::{Parsed, Program};
+use crate::argparse::Parsed;
+use crate::help::commands::copies::{BACKUP, RESTORE};
 use crate::options::Exception;
 use crate::tool::{self, IncludeList, terse};
 use crate::{complain, say};
@@ -34,15 +35,6 @@ use place::Place;
 use restore::Wanted;
 use save::Order;
 use vltava_protocol::clock::Clock;
-
-const BACKUP: Program =
-    Program { name: "vltava backup", help: include_str!("../../usage/backup.txt"), commands: &[] };
-
-const RESTORE: Program = Program {
-    name: "vltava restore",
-    help: include_str!("../../usage/restore.txt"),
-    commands: &[],
-};
 
 /// Runs `vltava backup`: makes a backup, or lists the existing ones.
 pub(crate) fn run_backup(args: &[String]) -> i32 {

@@ -6,19 +6,14 @@ mod health;
 use std::io::IsTerminal as _;
 use std::time::Duration;
 
-use crate::argparse::{Parsed, Program};
+use crate::argparse::Parsed;
+use crate::help::commands::cluster::CLUSTER_STATUS as TOOL;
 use crate::{complain, say, tool};
 use health::lacks_replicas;
 pub(crate) use health::{Level, Seen};
 use vltava_client::{ClientError, Cluster, admin, problems};
 use vltava_protocol::wire::messages::describe_quorum::PartitionDataResponse;
 use vltava_protocol::wire::messages::metadata::MetadataResponseTopic;
-
-const TOOL: Program = Program {
-    name: "vltava cluster status",
-    help: include_str!("../../usage/cluster-status.txt"),
-    commands: &[],
-};
 
 /// The exit codes when nothing is known of the cluster, and for a command line that is not understood.
 const UNKNOWN: i32 = 3;

@@ -20,17 +20,13 @@ mod users;
 use std::time::{Duration, Instant};
 
 use super::command::{self, Failure};
-use crate::argparse::{Parsed, Program};
+use crate::argparse::Parsed;
+use crate::help::commands::nodes::KUBERNETES as TOOL;
 use crate::{complain, tool};
 use api::Kubernetes;
 use plan::Plan;
 use vltava_client::Cluster;
 
-const TOOL: Program = Program {
-    name: "vltava kubernetes",
-    help: include_str!("../../usage/kubernetes.txt"),
-    commands: &[],
-};
 /// The pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(500);
 /// How long a request to the cluster is retried.

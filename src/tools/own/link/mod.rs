@@ -11,15 +11,13 @@ use super::command::{self, FAILED, Failure};
 use super::mirrors::{escaped, say};
 use super::takeover::check::report::{Level, Report};
 use super::{mirrors, schemas};
-use crate::argparse::{Parsed, Program};
+use crate::argparse::Parsed;
 use crate::clients::registry;
+use crate::help::commands::copies::LINK as TOOL;
 use judge::Accepted;
 use look::{Asked, Schemas};
 use vltava_client::Cluster;
 use vltava_protocol::mirrors::link::BOOTSTRAP;
-
-const TOOL: Program =
-    Program { name: "vltava link", help: include_str!("../../usage/link.txt"), commands: &[] };
 
 /// Runs the command and returns the exit code.
 pub(crate) fn run(args: &[String]) -> i32 {

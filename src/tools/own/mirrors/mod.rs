@@ -16,18 +16,14 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 
 use super::command::{self, FAILED, Failure};
-use crate::argparse::{Parsed, Program};
+use crate::argparse::Parsed;
+use crate::help::commands::copies::CLUSTER_MIRRORS as TOOL;
 use crate::tool::{self, IncludeList, Properties};
 use vltava_client::Cluster;
 use vltava_client::mirrors::{self, Action, many};
 use vltava_protocol::mirrors::link::{BOOTSTRAP, Link};
 use vltava_protocol::mirrors::state::{Described, Phase};
 
-const TOOL: Program = Program {
-    name: "vltava cluster-mirrors",
-    help: include_str!("../../usage/cluster-mirrors.txt"),
-    commands: &[],
-};
 const ACTIONS: [&str; 10] = [
     "create", "alter", "start", "stop", "pause", "resume", "recover", "delete", "list", "describe",
 ];

@@ -8,16 +8,12 @@ mod transfer;
 use serde_json::Value;
 
 use super::command::{self, FAILED, Failure, UNANSWERED};
-use crate::argparse::{Parsed, Program};
+use crate::argparse::Parsed;
 use crate::clients::registry::{self, Registry};
+use crate::help::commands::schemas::SCHEMAS as TOOL;
 use crate::{say, tool, user_file};
 use vltava_schemas::catalog::{Catalog, Refusal, Source as _};
 
-const TOOL: Program = Program {
-    name: "vltava schemas",
-    help: include_str!("../../usage/schemas.txt"),
-    commands: &[],
-};
 /// The options that only some commands have, with those commands.
 const OWNERS: [(&str, &[&str]); 10] = [
     ("deleted", &["list"]),

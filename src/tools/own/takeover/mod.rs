@@ -24,19 +24,14 @@ use super::rolling::order::{self, Member};
 use super::rolling::report::{self, Harm, Outcome};
 use super::rolling::waiting::Watcher;
 use super::rolling::{self, shell};
-use crate::argparse::{Parsed, Program};
+use crate::argparse::Parsed;
+use crate::help::commands::nodes::TAKEOVER as TOOL;
 use crate::{complain, say, tool};
 use commands::Commands;
 use plan::{Plan, Software, Survey};
 use replacing::Takeover;
 use vltava_client::Cluster;
 use vltava_planner::layout::Layout;
-
-const TOOL: Program = Program {
-    name: "vltava takeover",
-    help: include_str!("../../usage/takeover.txt"),
-    commands: &[],
-};
 
 /// The timeout for finding the cluster's obstacles. Without a quorum some requests hang.
 const LOOK_MAX: Duration = Duration::from_secs(60);

@@ -15,14 +15,13 @@ mod problem;
 use std::time::Duration;
 
 use super::command::{self, FAILED, Failure};
-use crate::argparse::{Parsed, Program};
+use crate::argparse::Parsed;
+use crate::help::commands::cluster::WHY as TOOL;
 use crate::say;
 use answer::Answer;
 use vltava_client::Cluster;
 use vltava_security::vocabulary::WILDCARD;
 
-const TOOL: Program =
-    Program { name: "vltava why", help: include_str!("../../usage/why.txt"), commands: &[] };
 /// The default of `--seconds`: consumers commit every five seconds unless they are told otherwise.
 const SECONDS: i64 = 6;
 

@@ -24,7 +24,8 @@ use std::sync::Arc;
 
 use super::manifest::{Partition, Topic};
 use super::restore::create;
-use crate::argparse::{Parsed, Program};
+use crate::argparse::Parsed;
+use crate::help::commands::copies::RESTORE_TIERED as PROGRAM;
 use crate::own::command::{self, FAILED, Failure, counted};
 use crate::own::takeover::check::stored_metadata;
 use crate::tool::{self, IncludeList};
@@ -44,11 +45,6 @@ use vltava_protocol::clock::Clock;
 use vltava_protocol::error::Error;
 use vltava_protocol::types::{PartitionId, TopicId, TopicPartition};
 
-const PROGRAM: Program = Program {
-    name: "vltava restore",
-    help: include_str!("../../../usage/restore-tiered.txt"),
-    commands: &[],
-};
 /// The largest partition count that is accepted: a folder name in the bucket could claim any number.
 const PARTITIONS_MAX: PartitionId = 100_000;
 const KEYS_LOCATION: &str = "encryption.keys.location";

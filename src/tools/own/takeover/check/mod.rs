@@ -23,7 +23,8 @@ mod tests;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::argparse::{Parsed, Program};
+use crate::argparse::Parsed;
+use crate::help::commands::nodes::TAKEOVER_CHECK as TOOL;
 use crate::own::command::{self, FAILED, Failure, UNANSWERED};
 use crate::{releases, say, tool};
 use judge::time::Estimate;
@@ -40,12 +41,6 @@ use vltava_client::Cluster;
 use vltava_config::Config;
 use vltava_metadata::Image;
 use vltava_metadata::features::MetadataVersion;
-
-const TOOL: Program = Program {
-    name: "vltava takeover check",
-    help: include_str!("../../../usage/takeover-check.txt"),
-    commands: &[],
-};
 
 /// How long requests are retried.
 const TIME_LIMIT: Duration = Duration::from_secs(5);

@@ -1,0 +1,372 @@
+//! The parser of our own commands, and of the tools whose command lines Kafka reads with argparse4j.
+//!
+//! Long options may be abbreviated, and short ones joined. The options of a command stand before its sub-command.
+
+use std::collections::BTreeMap;
+
+use crate::help::{Help, Opt, Program, Takes};
+use vltava_protocol::java;
+
+/// A valid command line.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Parsed {
+    /// The sub-command; empty for a tool without sub-commands.
+    pub command: &'static str,
+    /// The positional arguments.
+    pub arguments: Vec<String>,
+    options: BTreeMap<&'static str, Vec<String>>,
+}
+
+impl Parsed {
+    /// Whether an option was given.
+    pub fn has(&self, name: &str) -> bool {
+        self.options.contains_key(name)
+    }
+
+    /// The last value of an option.
+    pub fn value(&self, name: &str) -> Option<&str> {
+        self.options.get(name)?.last().map(String::as_str)
+    }
+
+    /// Every value of an option, in order.
+    pub fn values(&self, name: &str) -> &[String] {
+        self.options.get(name).map(Vec::as_slice).unwrap_or_default()
+    }
+}
+
+/// The reason why a tool exits before it does its work.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Stop {
+    /// `--help` was given: print this on standard output.
+    Help(String),
+    /// The command line is invalid.
+    Wrong(Complaint),
+}
+
+impl Stop {
+    /// Prints the help or the error. Returns the exit code: 0 after the help, else `misread`.
+    pub fn report(self, misread: i32) -> i32 {
+        match self {
+            Self::Help(text) => {
+                crate::say(&text);
+                0
+            }
+            Self::Wrong(wrong) => {
+                crate::complain(&wrong.text());
+                misread
+            }
+        }
+    }
+}
+
+/// An error in a command line.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Complaint {
+    program: &'static str,
+    usage: String,
+    /// The description of the error.
+    pub message: String,
+}
+
+impl Complaint {
+    /// The usage and the message, as most tools print them.
+    pub fn text(&self) -> String {
+        format!("{}{}: error: {}\n", self.usage, self.program, self.message)
+    }
+}
+
+impl Help<'_> {
+    /// The error with this command's usage, or the whole help if there is no message.
+    fn stop(&self, message: Option<String>) -> Stop {
+        let program = self.parent.unwrap_or(self.program).name;
+        match message {
+            Some(message) => Stop::Wrong(Complaint { program, usage: self.usage(), message }),
+            None => Stop::Help(self.to_string()),
+        }
+    }
+}
+
+impl Program {
+    /// Parses a command line without the program's name.
+    pub fn parse(&self, args: &[String]) -> Result<Parsed, Stop> {
+        let mut reading = Reading { program: self, args: args.iter(), parsed: Parsed::default() };
+        let word = reading.run().map_err(|why| self.help().stop(why))?;
+        if !self.commands.is_empty() {
+            let word = word.ok_or_else(|| self.wrong("too few arguments"))?;
+            let Some(help) = self.command(&word) else {
+                let names = self.commands.iter().map(|command| format!("'{}'", command.name));
+                let names = names.collect::<Vec<_>>().join(", ");
+                return Err(self.wrong(format!("invalid choice: '{word}' (choose from {names})")));
+            };
+            reading.parsed.command = help.program.name;
+            reading.program = help.program;
+            reading.run().and_then(|_| reading.check()).map_err(|why| help.stop(why))?;
+            reading.program = self;
+        }
+        reading.check().map_err(|why| self.help().stop(why))?;
+        Ok(reading.parsed)
+    }
+
+    fn command(&self, name: &str) -> Option<Help<'_>> {
+        self.helps().find(|help| help.parent.is_some() && help.program.name == name)
+    }
+
+    /// Looks up an option by one of its names, with dashes.
+    fn flag(&self, flag: &str) -> Option<&'static Opt> {
+        self.all_options().find(|option| option.flags().any(|known| known == flag))
+    }
+
+    /// The option whose long name begins with `start`; none if that could be several.
+    fn abbreviated(&self, start: &str) -> Option<&'static Opt> {
+        let begins = |option: &&Opt| option.flags().any(|flag| flag.starts_with(start));
+        let mut found: Vec<_> = self.all_options().filter(begins).collect();
+        if found.len() > 1 {
+            found.retain(|option| !option.is_newer);
+        }
+        found.pop().filter(|_| found.is_empty())
+    }
+
+    /// An error that the tool itself found in its options.
+    pub fn wrong(&self, message: impl Into<String>) -> Stop {
+        self.help().stop(Some(message.into()))
+    }
+
+    /// The value of an option as a number. `kind` is Java's name of its type.
+    pub fn number<N: std::str::FromStr>(
+        &self,
+        parsed: &Parsed,
+        name: &str,
+        kind: &str,
+    ) -> Result<Option<N>, Stop> {
+        let Some(text) = parsed.value(name) else { return Ok(None) };
+        java::parse_integer(text).map(Some).ok_or_else(|| {
+            let help = self.command(parsed.command).unwrap_or(self.help());
+            let title = help.program.option(name).map_or(name.to_owned(), Opt::title);
+            help.stop(Some(
+                format!("argument {title}: could not convert '{text}' to {kind} (For input string: \"{text}\")"),
+            ))
+        })
+    }
+}
+
+struct Reading<'a> {
+    program: &'a Program,
+    args: std::slice::Iter<'a, String>,
+    parsed: Parsed,
+}
+
+/// A parse result. The error is a message, or none if `--help` was given.
+type Read<T> = Result<T, Option<String>>;
+
+impl Reading<'_> {
+    /// Reads all arguments. It stops at a sub-command, and returns it.
+    fn run(&mut self) -> Read<Option<String>> {
+        while let Some(arg) = self.args.next() {
+            if !is_option(arg) {
+                if !self.program.commands.is_empty() {
+                    return Ok(Some(arg.clone()));
+                }
+                if self.program.operands.is_empty() {
+                    return Err(unrecognized(arg));
+                }
+                self.parsed.arguments.push(arg.clone());
+            } else if let Some(long) = arg.strip_prefix("--") {
+                self.long(arg, long)?;
+            } else {
+                self.short(arg)?;
+            }
+        }
+        Ok(None)
+    }
+
+    /// Checks that required options were given. As in argparse4j, the last one declared is reported first.
+    fn check(&self) -> Read<()> {
+        let mut missing = self.program.requirements();
+        missing.retain(|choices| !choices.iter().any(|option| self.parsed.has(option.name())));
+        if let Some(alone) = missing.iter().rfind(|choices| choices.len() == 1) {
+            return Err(Some(format!("argument {} is required", alone[0].title())));
+        }
+        let Some(group) = missing.first() else { return Ok(()) };
+        let titles: Vec<_> = group.iter().map(|option| option.title()).collect();
+        Err(Some(format!("one of the arguments {} is required", titles.join(" "))))
+    }
+
+    fn long(&mut self, arg: &str, long: &str) -> Read<()> {
+        let (name, value) = match long.split_once('=') {
+            Some((name, value)) => (name, Some(value)),
+            None => (long, None),
+        };
+        let name = format!("--{name}");
+        let abbreviated = self.program.abbreviated(&name);
+        match self.program.flag(&name).or(abbreviated) {
+            Some(option) if option.name() == "help" => Err(None),
+            Some(option) => self.give(option, value),
+            None => Err(unrecognized(arg)),
+        }
+    }
+
+    fn short(&mut self, arg: &str) -> Read<()> {
+        let letters = arg.trim_start_matches('-');
+        for (at, letter) in letters.char_indices() {
+            let Some(option) = self.program.flag(&format!("-{letter}")) else {
+                return Err(unrecognized(arg));
+            };
+            match option.takes() {
+                _ if option.name() == "help" => return Err(None),
+                Takes::Nothing => self.give(option, None)?,
+                _ => {
+                    let rest =
+                        letters.get(at + letter.len_utf8()..).filter(|rest| !rest.is_empty());
+                    return self
+                        .give(option, rest.map(|rest| rest.strip_prefix('=').unwrap_or(rest)));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn give(&mut self, option: &Opt, value: Option<&str>) -> Read<()> {
+        let excluded = |other: &&Opt| {
+            other.group.is_some()
+                && other.group == option.group
+                && other.name() != option.name()
+                && self.parsed.has(other.name())
+        };
+        if let Some(other) = self.program.all_options().find(excluded) {
+            let (this, other) = (option.title(), other.title());
+            return Err(Some(format!("argument {this}: not allowed with argument {other}")));
+        }
+        let values = self.parsed.options.entry(option.name()).or_default();
+        match (option.takes(), value) {
+            (Takes::Nothing, _) => {}
+            (_, Some(value)) => values.push(value.to_owned()),
+            (Takes::One | Takes::Perhaps, None) => match next_value(&mut self.args) {
+                Some(value) => values.push(value),
+                None => {
+                    let title = option.title();
+                    return Err(Some(format!("argument {title}: expected one argument")));
+                }
+            },
+            (Takes::Many, None) => {
+                let more: Vec<_> = std::iter::from_fn(|| next_value(&mut self.args)).collect();
+                if more.is_empty() {
+                    let title = option.title();
+                    return Err(Some(format!("argument {title}: expected 1 argument(s)")));
+                }
+                values.extend(more);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The next argument, unless it is the name of an option.
+fn next_value(args: &mut std::slice::Iter<'_, String>) -> Option<String> {
+    let next = args.as_slice().first().filter(|next| !is_option(next))?;
+    args.next();
+    Some(next.clone())
+}
+
+/// Whether an argument is the name of an option. A negative number is not.
+fn is_option(arg: &str) -> bool {
+    match arg.strip_prefix('-') {
+        None | Some("") => false,
+        Some(rest) => rest.parse::<f64>().is_err(),
+    }
+}
+
+fn unrecognized(arg: &str) -> Option<String> {
+    Some(format!("unrecognized arguments: '{arg}'"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::help::commands::measuring::PRODUCER_PERF_TEST;
+    use crate::help::opt;
+
+    const GO: Program = Program::new("go", "").options(&[(
+        "",
+        &[
+            opt("--id -i ID", "").required(),
+            opt("--dir DIR", "").required(),
+            opt("--dry-run", ""),
+            opt("--props A=B...", ""),
+        ],
+    )]);
+    const TOOL: Program = Program::new("vltava tool", "")
+        .options(&[(
+            "",
+            &[
+                opt("--config FILE", ""),
+                opt("--server -s HOST", "").one_of("address"),
+                opt("--controller HOST", "").one_of("address"),
+            ],
+        )])
+        .commands(&[GO, Program::new("stop", "Stops.")]);
+
+    fn parse(line: &str) -> Result<Parsed, Stop> {
+        let args: Vec<_> = line.split_whitespace().map(str::to_owned).collect();
+        TOOL.parse(&args)
+    }
+
+    #[test]
+    fn the_declaration_defines_the_options() {
+        let parsed =
+            parse("-s x --conf=y go -i -5 --dir d --props a=b c=d --dry-run").expect("sense");
+        assert_eq!(
+            (parsed.command, parsed.value("server"), parsed.value("config")),
+            ("go", Some("x"), Some("y"))
+        );
+        assert_eq!(TOOL.number(&parsed, "id", "Integer"), Ok(Some(-5)));
+        assert_eq!(parsed.values("props"), ["a=b", "c=d"]);
+        assert!(parsed.has("dry-run"));
+        assert!(
+            matches!(parse("-s x stop --help"), Err(Stop::Help(text)) if text.starts_with("Stops."))
+        );
+    }
+
+    #[test]
+    fn new_options_do_not_break_abbreviations() {
+        let name = |start| PRODUCER_PERF_TEST.abbreviated(start).map(Opt::name);
+        assert_eq!(name("--record"), Some("record-size"));
+        assert_eq!(name("--record-k"), Some("record-key-range"));
+        assert_eq!(name("--payload"), None, "there are several");
+        assert_eq!(name("--nothing"), None);
+    }
+
+    #[test]
+    fn invalid_command_lines_are_reported() {
+        let says = |line: &str| match parse(line) {
+            Err(Stop::Wrong(complaint)) => complaint.message,
+            other => panic!("{other:?}"),
+        };
+        assert_eq!(says("--server x"), "too few arguments");
+        assert_eq!(says("stop"), "one of the arguments --server/-s --controller is required");
+        assert_eq!(says("-s x wait"), "invalid choice: 'wait' (choose from 'go', 'stop')");
+        assert_eq!(
+            says("-s x --controller y"),
+            "argument --controller: not allowed with argument --server/-s"
+        );
+        assert_eq!(says("-s x go"), "argument --dir is required");
+        assert_eq!(says("-s x go --dir d"), "argument --id/-i is required");
+        assert_eq!(says("-s x go --dir"), "argument --dir: expected one argument");
+        assert_eq!(says("-s x go --props"), "argument --props: expected 1 argument(s)");
+        assert_eq!(says("-s x go y"), "unrecognized arguments: 'y'");
+        let parsed = parse("-s x go --dir d -i y").expect("sense");
+        let Err(Stop::Wrong(complaint)) = TOOL.number::<i32>(&parsed, "id", "Integer") else {
+            panic!("no number")
+        };
+        assert!(
+            complaint.message.starts_with("argument --id/-i: could not convert 'y' to Integer")
+        );
+        assert!(complaint.text().contains(" go --id ID"));
+    }
+
+    #[test]
+    fn errors_are_reported_in_one_line() {
+        let message = "argument --wait: not allowed with argument --execute ".repeat(2);
+        let Stop::Wrong(complaint) = TOOL.wrong(&message) else { panic!("no error") };
+        assert!(complaint.text().ends_with(&format!("vltava tool: error: {message}\n")));
+    }
+}

@@ -1,0 +1,176 @@
+//! The tools that show a cluster and its nodes.
+
+use super::shared::{CLIENT_FILE_C, CONNECTION, CONTROLLER, OWN_CONNECTION, SERVER_B};
+use crate::help::{Program, Section, opt};
+
+const NODES: Section = ("Connection", &[
+    SERVER_B.one_of("address"),
+    CONTROLLER.written("--bootstrap-controller -C HOST:PORT").one_of("address"),
+    CLIENT_FILE_C,
+    opt("--config FILE", "The older name of --command-config."),
+]);
+
+pub(crate) const CLUSTER: Program = Program::new("vltava cluster",
+    "Shows the id and the nodes of a cluster, and unregisters nodes that are gone.")
+    .examples(&[
+        ("All brokers, also those that are down",
+            "vltava cluster list-endpoints -b localhost:9092 --include-fenced-brokers"),
+        ("Forget broker 4", "vltava cluster unregister -b localhost:9092 --id 4"),
+    ])
+    .commands(&[ID, UNREGISTER, UNREGISTER_CONTROLLER, ENDPOINTS, APIS])
+    .forms(&[CLUSTER_STATUS])
+    .notes("'vltava cluster status' shows whether the cluster is healthy.");
+
+const ID: Program = Program::new("cluster-id", "Prints the id with which the cluster was formatted.")
+    .examples(&[
+        ("Ask a broker", "vltava cluster cluster-id -b localhost:9092"),
+    ])
+    .options(&[
+        NODES,
+    ]);
+
+const UNREGISTER: Program = Program::new("unregister", "Removes a broker that will not come back from the metadata.")
+    .examples(&[
+        ("Forget broker 4", "vltava cluster unregister -b localhost:9092 --id 4"),
+    ])
+    .options(&[
+        NODES,
+        ("Node", &[
+            opt("--id -i ID",
+                "The broker's node.id. Move its replicas away first: see 'vltava help drain'.").required(),
+        ]),
+    ]);
+
+const UNREGISTER_CONTROLLER: Program = Program::new("unregister-controller",
+    "Removes a former controller from the metadata.")
+    .examples(&[
+        ("Forget controller 4", "vltava cluster unregister-controller -b localhost:9092 --id 4"),
+    ])
+    .options(&[
+        NODES,
+        ("Node", &[opt("--id -i ID", "The controller's node.id.").required()]),
+    ]);
+
+const ENDPOINTS: Program = Program::new("list-endpoints",
+    "Prints address and rack of each broker, or of each controller.")
+    .examples(&[
+        ("The controllers", "vltava cluster list-endpoints -C localhost:9093"),
+    ])
+    .options(&[
+        NODES,
+        ("Nodes", &[
+            opt("--include-fenced-brokers",
+                "Also brokers that are registered and do not serve. Not with --bootstrap-controller."),
+        ]),
+    ]);
+
+const APIS: Program = Program::new("api-versions",
+    "Prints the requests and versions that each broker, or each controller, understands.")
+    .examples(&[
+        ("Those of the brokers", "vltava cluster api-versions -b localhost:9092"),
+    ])
+    .options(&[
+        NODES,
+    ]);
+
+pub(crate) const CLUSTER_STATUS: Program = Program::new("vltava cluster status", "Shows whether a cluster is healthy.")
+    .examples(&[
+        ("Look once", "vltava cluster status -b localhost:9092"),
+        ("Follow a restart", "vltava cluster status -b localhost:9092 --watch"),
+    ])
+    .options(&[
+        OWN_CONNECTION,
+        ("Output", &[
+            opt("--json", "Print all of it as JSON, for programs."),
+            opt("--watch", "Print it again every two seconds, until Ctrl-C."),
+        ]),
+    ])
+    .notes("It shows controllers, brokers and disks, and the partitions that lack replicas or a leader, with the \
+            reason.\n\
+            Exit codes: 0 healthy, 1 it works with less redundancy than configured, 2 some partitions cannot be \
+            written, a disk is full, or there is no active controller, 3 no broker answers.");
+
+pub(crate) const WHY: Program = Program::new("vltava why",
+    "Explains a state of the cluster: the cause, the values that show it, and the next step.")
+    .examples(&[
+        ("A group is behind", "vltava why -b localhost:9092 lag billing"),
+        ("A user is refused", "vltava why -b localhost:9092 acl User:alice Read topic:orders"),
+    ])
+    .arguments("{group,healer,isr,lag,lso,leader,acl} ...", &[
+        ("group NAME", "Why does a group have no members, or keep rebalancing?"),
+        ("healer", "Why does the healer move replicas, suggest it, or wait?"),
+        ("isr TOPIC[-PARTITION]", "Why are replicas not in sync?"),
+        ("lag GROUP", "Why is a group behind?"),
+        ("lso TOPIC-PARTITION", "Why do read_committed consumers not see the newest records?"),
+        ("leader TOPIC-PARTITION", "Why does a partition have no leader, or not its preferred one?"),
+        ("acl PRINCIPAL OPERATION RESOURCE",
+            "Why may User:NAME not do Read, Write, ... on topic:NAME, group:NAME, transactional-id:NAME, cluster, \
+             or the masked fields tag:TAG/TOPIC?"),
+    ])
+    .options(&[
+        OWN_CONNECTION,
+        ("Details of a question", &[
+            opt("--seconds N", "For lag: how long to watch the offsets. (default: 6)"),
+            opt("--host ADDRESS", "For acl: the address of the client."),
+            opt("--member-of GROUP", "For acl: a group of the user's login. Repeat it for each group."),
+        ]),
+        ("Output", &[opt("--json", "Print the answer as JSON, for programs.")]),
+    ])
+    .notes("Exit codes: 0 nothing is wrong, 1 there is a cause, or a request fails, 2 the command line is invalid, \
+            3 no broker answers.");
+
+pub(crate) const BROKER_API_VERSIONS: Program = Program::new("vltava broker-api-versions",
+    "Prints the requests and versions that each broker understands.")
+    .joptsimple()
+    .examples(&[
+        ("Ask all brokers", "vltava broker-api-versions --bootstrap-server localhost:9092"),
+        ("Try a login",
+            "vltava broker-api-versions --bootstrap-server localhost:9092 --command-config alice.properties"),
+    ])
+    .options(&[
+        CONNECTION,
+    ]);
+
+pub(crate) const LOG_DIRS: Program = Program::new("vltava log-dirs",
+    "Prints the directory and the size of each replica, as JSON.")
+    .joptsimple()
+    .examples(&[
+        ("Everything on broker 1", "vltava log-dirs --bootstrap-server localhost:9092 --describe --broker-list 1"),
+        ("The disk space of a topic",
+            "vltava log-dirs --bootstrap-server localhost:9092 --describe --topic-list orders"),
+    ])
+    .options(&[
+        CONNECTION,
+        ("Report", &[
+            opt("--describe", "Print the report.").required(),
+            opt("--broker-list IDS", "Only these brokers, such as 1,2. (default: all)"),
+            opt("--topic-list NAMES", "Only these topics, separated by commas. (default: all)"),
+        ]),
+    ]);
+
+pub(crate) const CLIENT_METRICS: Program = Program::new("vltava client-metrics",
+    "Chooses the metrics that clients push to the brokers.")
+    .joptsimple()
+    .examples(&[
+        ("The metrics of producers, once a minute",
+            "vltava client-metrics --bootstrap-server localhost:9092 --alter --name producers --metrics \
+             org.apache.kafka.producer. --interval 60000"),
+        ("All subscriptions with their settings", "vltava client-metrics --bootstrap-server localhost:9092 --describe"),
+    ])
+    .options(&[
+        CONNECTION,
+        ("Actions", &[
+            opt("--list", "Print the names of the subscriptions.").one_of("action"),
+            opt("--describe", "Print the settings of one subscription, or of all.").one_of("action"),
+            opt("--alter", "Create or change a subscription.").one_of("action"),
+            opt("--delete", "Remove a subscription.").one_of("action"),
+        ]),
+        ("Subscription", &[
+            opt("--name NAME", "Its name."),
+            opt("--generate-name", "With --alter: give a new one a random name."),
+            opt("--metrics PREFIXES", "The beginnings of the wanted metrics' names, separated by commas. * means all."),
+            opt("--interval MS", "The time between two pushes."),
+            opt("--match K=REGEX",
+                "Only clients that fit, such as client_id=shop-.*. Separate several conditions by commas."),
+        ]),
+    ]);

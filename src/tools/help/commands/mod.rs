@@ -1,0 +1,68 @@
+//! The declarations of all tools, by subject. Each text says in our own words what our code does.
+
+pub(crate) mod cluster;
+pub(crate) mod copies;
+pub(crate) mod files;
+pub(crate) mod groups;
+pub(crate) mod measuring;
+pub(crate) mod metadata;
+pub(crate) mod nodes;
+pub(crate) mod records;
+pub(crate) mod replicas;
+pub(crate) mod schemas;
+pub(crate) mod security;
+mod shared;
+pub(crate) mod topics;
+pub(crate) mod transactions;
+pub(crate) mod verifying;
+
+use super::Program;
+
+/// Every tool.
+pub static ALL: &[Program] = &[
+    cluster::BROKER_API_VERSIONS,
+    cluster::CLIENT_METRICS,
+    cluster::CLUSTER,
+    cluster::LOG_DIRS,
+    cluster::WHY,
+    copies::BACKUP,
+    copies::CLUSTER_MIRRORS,
+    copies::LINK,
+    copies::RESTORE,
+    files::DUMP_LOG,
+    files::METADATA_SHELL,
+    groups::CONSUMER_GROUPS,
+    groups::GROUPS,
+    groups::SHARE_GROUPS,
+    groups::STREAMS_GROUPS,
+    measuring::CONSUMER_PERF_TEST,
+    measuring::E2E_LATENCY,
+    measuring::PRODUCER_PERF_TEST,
+    measuring::SHARE_CONSUMER_PERF_TEST,
+    metadata::FEATURES,
+    metadata::METADATA_QUORUM,
+    nodes::KUBERNETES,
+    nodes::ROLL,
+    nodes::TAKEOVER,
+    records::CONSOLE_CONSUMER,
+    records::CONSOLE_PRODUCER,
+    records::CONSOLE_SHARE_CONSUMER,
+    replicas::DRAIN,
+    replicas::LEADER_ELECTION,
+    replicas::REASSIGN_PARTITIONS,
+    replicas::REBALANCE,
+    replicas::REPLICA_VERIFICATION,
+    schemas::SCHEMAS,
+    security::ACLS,
+    security::DELEGATION_TOKENS,
+    security::MASTER_KEYS,
+    topics::CONFIGS,
+    topics::DELETE_RECORDS,
+    topics::GET_OFFSETS,
+    topics::TOPICS,
+    transactions::TRANSACTIONS,
+    verifying::CLIENT_COMPATIBILITY_TEST,
+    verifying::VERIFIABLE_CONSUMER,
+    verifying::VERIFIABLE_PRODUCER,
+    verifying::VERIFIABLE_SHARE_CONSUMER,
+];

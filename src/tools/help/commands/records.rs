@@ -1,0 +1,157 @@
+//! The console producers and consumers.
+
+use super::shared::CLIENT_CONNECTION;
+use crate::help::{Program, Section, opt};
+
+const FORMAT: Section = ("Output", &[
+    opt("--formatter-property K=V", "A choice of what is printed: see below. May be repeated."),
+    opt("--formatter-config FILE", "The same choices in a properties file."),
+    opt("--key-deserializer CLASS",
+        "Decode keys as this class of org.apache.kafka.common.serialization would, such as its LongDeserializer. \
+         Give the full name. (default: print the bytes)"),
+    opt("--value-deserializer CLASS", "The same for values."),
+    opt("--formatter CLASS",
+        "Another built-in format: NoOpMessageFormatter, LoggingMessageFormatter, or for internal topics \
+         OffsetsMessageFormatter, GroupMetadataMessageFormatter, TransactionLogMessageFormatter, \
+         ShareGroupMessageFormatter, ShareGroupStateMessageFormatter. (default: DefaultMessageFormatter)"),
+]);
+
+const ENDING: Section = ("Ending", &[
+    opt("--max-messages N", "End after N records. (default: run until Ctrl-C)"),
+    opt("--timeout-ms MS", "End when no record has come for this long."),
+]);
+
+pub(crate) const CONSOLE_PRODUCER: Program = Program::new("vltava console-producer",
+    "Sends each line of standard input to a topic as a record.")
+    .joptsimple()
+    .aliases(&["avro-console-producer", "protobuf-console-producer", "json-schema-console-producer"])
+    .examples(&[
+        ("Each line is a value", "vltava console-producer --bootstrap-server localhost:9092 --topic orders"),
+        ("Lines such as 17:paid have a key",
+            "vltava console-producer --bootstrap-server localhost:9092 --topic orders --reader-property \
+             parse.key=true --reader-property key.separator=:"),
+    ])
+    .options(&[
+        CLIENT_CONNECTION,
+        ("Input", &[
+            opt("--topic NAME", "Where the records go.").required(),
+            opt("--reader-property K=V", "A choice of how lines are split: see below. May be repeated."),
+            opt("--reader-config FILE", "The same choices in a properties file."),
+            opt("--line-reader CLASS",
+                "AvroMessageReader, ProtobufMessageReader or JsonSchemaMessageReader encodes lines of JSON by a \
+                 schema. Any other name means plain lines."),
+        ]),
+        ("Delivery", &[
+            opt("--sync", "Wait for each record's acknowledgement before the next is sent."),
+            opt("--request-required-acks ACKS", "Sets acks: 0, 1, or -1 for all replicas in sync. (default: -1)"),
+            opt("--message-send-max-retries N", "Sets retries. (default: 3)"),
+            opt("--retry-backoff-ms MS", "Sets retry.backoff.ms. (default: 100)"),
+            opt("--request-timeout-ms MS", "Sets request.timeout.ms. (default: 1500)"),
+            opt("--max-block-ms MS",
+                "Sets max.block.ms, the wait for metadata or for room in the buffer. (default: 60000)"),
+            opt("--metadata-expiry-ms MS", "Sets metadata.max.age.ms. (default: 300000)"),
+        ]),
+        ("Batches", &[
+            opt("--compression-codec [CODEC]",
+                "Sets compression.type: zstd, lz4, snappy, gzip or none. Without a value it means gzip."),
+            opt("--batch-size BYTES", "Sets batch.size. (default: 16384)"),
+            opt("--timeout MS", "Sets linger.ms, the time that a batch may take to fill. (default: 1000)"),
+            opt("--max-memory-bytes BYTES", "Sets buffer.memory, the room for unsent records. (default: 33554432)"),
+            opt("--socket-buffer-size BYTES", "Sets send.buffer.bytes."),
+        ]),
+        ("Older names", &[
+            opt("--producer.config FILE", "Now --command-config."),
+            opt("--producer-property K=V", "Now --command-property."),
+            opt("--property K=V", "Now --reader-property."),
+            opt("--max-partition-memory-bytes BYTES", "Now --batch-size."),
+        ]),
+    ])
+    .notes("With parse.headers=true a line begins with headers, and with parse.key=true a key stands before the \
+            value. A tab ends each of these parts, unless headers.delimiter or key.separator says otherwise. \
+            Headers look like a:1,b:2, which headers.key.separator and headers.separator change. A part that equals \
+            null.marker is sent as null. With ignore.error=true a line may lack parts.\n\
+            avro-console-producer, protobuf-console-producer and json-schema-console-producer take the same \
+            options. They read JSON, and need the reader properties schema.registry.url and value.schema, \
+            value.schema.file or value.schema.id.");
+
+pub(crate) const CONSOLE_CONSUMER: Program = Program::new("vltava console-consumer",
+    "Prints the records of topics as they arrive.")
+    .joptsimple()
+    .aliases(&["avro-console-consumer", "protobuf-console-consumer", "json-schema-console-consumer"])
+    .examples(&[
+        ("All records, with their keys",
+            "vltava console-consumer --bootstrap-server localhost:9092 --topic orders --from-beginning \
+             --formatter-property print.key=true"),
+        ("One record by its offset",
+            "vltava console-consumer --bootstrap-server localhost:9092 --topic orders --partition 0 --offset 42 \
+             --max-messages 1"),
+        ("Continue where the last run ended",
+            "vltava console-consumer --bootstrap-server localhost:9092 --topic orders --group audit"),
+    ])
+    .options(&[
+        CLIENT_CONNECTION,
+        ("Choosing records", &[
+            opt("--topic NAME", "Read this topic.").one_of("topics"),
+            opt("--include REGEX", "Read every topic whose whole name matches.").one_of("topics"),
+            opt("--group NAME",
+                "Join this group, and commit the offsets of printed records. (default: a new group that commits \
+                 nothing)"),
+            opt("--from-beginning", "Start at the oldest record, not at the end. A committed offset wins."),
+            opt("--partition N", "Read one partition of --topic, outside any group."),
+            opt("--offset OFFSET", "Where --partition starts: a number, earliest or latest. (default: latest)"),
+            opt("--isolation-level LEVEL",
+                "read_committed hides aborted transactions and waits for open ones. (default: read_uncommitted)"),
+        ]),
+        FORMAT,
+        ENDING,
+        ("Errors and tests", &[
+            opt("--skip-message-on-error", "Go on after a record that cannot be decoded."),
+            opt("--enable-systest-events", "Accepted, and has no effect."),
+        ]),
+        ("Older names", &[
+            opt("--consumer.config FILE", "Now --command-config."),
+            opt("--consumer-property K=V", "Now --command-property."),
+            opt("--property K=V", "Now --formatter-property."),
+        ]),
+    ])
+    .notes("Only the value is printed, unless these formatter properties are true: print.key, print.headers, \
+            print.timestamp, print.partition, print.offset, print.epoch, print.delivery. print.value=false drops \
+            it. key.separator (a tab) stands between the parts, headers.separator (a comma) between headers, \
+            line.separator after a record, and null.literal for a null. headers.deserializer decodes the values of \
+            headers.\n\
+            avro-console-consumer, protobuf-console-consumer and json-schema-console-consumer take the same \
+            options. They print JSON, by the schemas at the formatter property schema.registry.url.");
+
+pub(crate) const CONSOLE_SHARE_CONSUMER: Program = Program::new("vltava console-share-consumer",
+    "Takes records from a share group, prints them, and acknowledges them.")
+    .joptsimple()
+    .examples(&[
+        ("Work on a queue",
+            "vltava console-share-consumer --bootstrap-server localhost:9092 --topic orders --group workers"),
+        ("Look at one record, and hand it back",
+            "vltava console-share-consumer --bootstrap-server localhost:9092 --topic orders --group workers \
+             --release --max-messages 1"),
+    ])
+    .options(&[
+        CLIENT_CONNECTION,
+        ("Choosing records", &[
+            opt("--topic NAME", "Read this topic.").required(),
+            opt("--group NAME", "Join this share group. (default: console-share-consumer)"),
+        ]),
+        ("Acknowledging", &[
+            opt("--release",
+                "Hand printed records back for another delivery, instead of accepting them.").at_most_one("answer"),
+            opt("--reject", "Mark printed records as failed for good.").at_most_one("answer"),
+            opt("--reject-message-on-error", "Reject a record that cannot be decoded, and go on."),
+        ]),
+        FORMAT,
+        ENDING,
+        ("Tests", &[opt("--enable-systest-events", "Print shutdown_complete at the end.")]),
+        ("Older names", &[
+            opt("--consumer-config FILE", "Now --command-config."),
+            opt("--consumer-property K=V", "Now --command-property."),
+            opt("--property K=V", "Now --formatter-property."),
+        ]),
+    ])
+    .notes("'vltava help console-consumer' lists the formatter properties. print.delivery=true shows how often a \
+            record was delivered.");

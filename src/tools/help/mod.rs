@@ -1,0 +1,166 @@
+//! The declaration of a command. Both parsers, the help, the manual pages and the completions are made from it.
+
+#[rustfmt::skip]
+pub(crate) mod commands;
+mod option;
+#[cfg(test)]
+mod tests;
+mod text;
+
+use std::collections::BTreeSet;
+
+pub use commands::ALL;
+pub(crate) use option::Takes;
+pub use option::{Opt, opt};
+pub use text::Help;
+
+/// The options for one task, under a title.
+pub type Section = (&'static str, &'static [Opt]);
+type Pairs = &'static [(&'static str, &'static str)];
+
+/// The options that every command has, for each of the two parsers.
+const GENERAL: Section = ("General", &[opt("--help -h", "Print this help.")]);
+const GENERAL_JOPTSIMPLE: Section = (
+    "General",
+    &[
+        opt("--help", "Print this help."),
+        opt("--version", "Print the release of Kafka that this tool follows."),
+    ],
+);
+
+/// A command or a sub-command.
+#[derive(Clone, Copy, Debug)]
+pub struct Program {
+    /// `vltava topics`, or the one word of a sub-command.
+    pub name: &'static str,
+    /// Its job, in one line.
+    pub purpose: &'static str,
+    /// Tasks, each with its whole command line.
+    pub examples: Pairs,
+    /// The paragraphs after the options, one in each line.
+    pub notes: &'static str,
+    /// The positional arguments as the usage shows them; empty if it takes none.
+    pub(crate) operands: &'static str,
+    pub(crate) commands: &'static [Self],
+    arguments: Pairs,
+    sections: &'static [Section],
+    forms: &'static [Self],
+    aliases: &'static [&'static str],
+    is_joptsimple: bool,
+}
+
+impl Program {
+    /// A command without options of its own.
+    pub const fn new(name: &'static str, purpose: &'static str) -> Self {
+        Self {
+            name,
+            purpose,
+            examples: &[],
+            notes: "",
+            operands: "",
+            commands: &[],
+            arguments: &[],
+            sections: &[],
+            forms: &[],
+            aliases: &[],
+            is_joptsimple: false,
+        }
+    }
+
+    /// The command is parsed by `options.rs`. It checks required options and groups itself, in Kafka's order.
+    const fn joptsimple(self) -> Self {
+        Self { is_joptsimple: true, ..self }
+    }
+
+    /// Sets the examples.
+    pub const fn examples(self, examples: Pairs) -> Self {
+        Self { examples, ..self }
+    }
+
+    /// Allows positional arguments, and explains them.
+    pub const fn arguments(self, operands: &'static str, arguments: Pairs) -> Self {
+        Self { operands, arguments, ..self }
+    }
+
+    /// Sets the options.
+    pub const fn options(self, sections: &'static [Section]) -> Self {
+        Self { sections, ..self }
+    }
+
+    /// Sets the sub-commands, one of which must follow the options.
+    pub const fn commands(self, commands: &'static [Self]) -> Self {
+        Self { commands, ..self }
+    }
+
+    /// Names the commands that begin with the same word, and are parsed apart.
+    const fn forms(self, forms: &'static [Self]) -> Self {
+        Self { forms, ..self }
+    }
+
+    /// Names other commands with the same options.
+    pub const fn aliases(self, aliases: &'static [&'static str]) -> Self {
+        Self { aliases, ..self }
+    }
+
+    /// Sets the notes.
+    pub const fn notes(self, notes: &'static str) -> Self {
+        Self { notes, ..self }
+    }
+
+    /// The words after `vltava` that run the command.
+    pub fn names(&self) -> impl Iterator<Item = &'static str> {
+        self.name.split(' ').nth(1).into_iter().chain(self.aliases.iter().copied())
+    }
+
+    /// The command's own help.
+    pub const fn help(&self) -> Help<'_> {
+        Help { program: self, parent: None }
+    }
+
+    /// Its own help, and then those of its sub-commands and other forms.
+    pub fn helps(&self) -> impl Iterator<Item = Help<'_>> {
+        let commands = self.commands.iter().map(|program| Help { program, parent: Some(self) });
+        [self.help()].into_iter().chain(commands).chain(self.forms.iter().map(Self::help))
+    }
+
+    /// The fixed words that may follow the command: sub-commands, and arguments in lower case.
+    pub fn verbs(&self) -> impl Iterator<Item = &'static str> {
+        let arguments = self.arguments.iter().filter_map(|(form, _)| form.split(' ').next());
+        let forms = self.forms.iter().filter_map(|form| form.name.split(' ').nth(2));
+        let all = self.commands.iter().map(|command| command.name).chain(forms).chain(arguments);
+        all.filter(|word| word.starts_with(char::is_lowercase))
+    }
+
+    /// The long options of the command and of all its sub-commands.
+    pub fn long_flags(&self) -> BTreeSet<&'static str> {
+        let options = self.helps().flat_map(|help| help.program.all_options());
+        options.flat_map(Opt::flags).filter(|flag| flag.starts_with("--")).collect()
+    }
+
+    fn all_sections(&self) -> impl Iterator<Item = Section> {
+        let general = if self.is_joptsimple { GENERAL_JOPTSIMPLE } else { GENERAL };
+        self.sections.iter().copied().chain([general])
+    }
+
+    pub(crate) fn all_options(&self) -> impl Iterator<Item = &'static Opt> {
+        self.all_sections().flat_map(|(_, options)| options)
+    }
+
+    /// Looks up an option by its long name, without dashes.
+    pub(crate) fn option(&self, name: &str) -> Option<&'static Opt> {
+        self.all_options().find(|option| option.name() == name)
+    }
+
+    /// Each required option alone, and each required group.
+    pub(crate) fn requirements(&self) -> Vec<Vec<&'static Opt>> {
+        let mut all: Vec<Vec<&Opt>> = Vec::new();
+        for option in self.all_options().filter(|option| option.is_required) {
+            match all.iter_mut().find(|one| option.group.is_some() && one[0].group == option.group)
+            {
+                Some(group) => group.push(option),
+                None => all.push(vec![option]),
+            }
+        }
+        all
+    }
+}

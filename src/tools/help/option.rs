@@ -1,0 +1,90 @@
+//! The declaration of one option.
+
+/// The number of values of an option.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Takes {
+    Nothing,
+    One,
+    /// One or none.
+    Perhaps,
+    /// One or more.
+    Many,
+}
+
+/// An option of a command.
+#[derive(Clone, Copy, Debug)]
+pub struct Opt {
+    form: &'static str,
+    pub(super) text: &'static str,
+    /// Whether this option must be given, or one of its group.
+    pub(crate) is_required: bool,
+    /// A name that it shares with the options that it excludes.
+    pub(crate) group: Option<&'static str>,
+    pub(crate) is_newer: bool,
+}
+
+/// Declares an option. `form` has its names and then its value: `--json`, `--config -c FILE`, `--state [STATES]` if
+/// the value may be left out, `--set K=V...` for several.
+pub const fn opt(form: &'static str, text: &'static str) -> Opt {
+    Opt { form, text, is_required: false, group: None, is_newer: false }
+}
+
+impl Opt {
+    /// The option must be given.
+    pub const fn required(self) -> Self {
+        Self { is_required: true, ..self }
+    }
+
+    /// The options of `group` exclude each other.
+    pub const fn at_most_one(self, group: &'static str) -> Self {
+        Self { group: Some(group), ..self }
+    }
+
+    /// Exactly one option of `group` must be given.
+    pub(crate) const fn one_of(self, group: &'static str) -> Self {
+        self.at_most_one(group).required()
+    }
+
+    /// The option came after another with the same beginning, which keeps its abbreviations.
+    pub(crate) const fn newer(self) -> Self {
+        Self { is_newer: true, ..self }
+    }
+
+    /// The same option in another form.
+    pub(crate) const fn written(self, form: &'static str) -> Self {
+        Self { form, ..self }
+    }
+
+    /// The option's names, dashes included.
+    pub(crate) fn flags(&self) -> impl Iterator<Item = &'static str> {
+        self.form.split(' ').take_while(|word| word.starts_with('-'))
+    }
+
+    /// The option's long name, without dashes.
+    pub(crate) fn name(&self) -> &'static str {
+        self.flags().find_map(|flag| flag.strip_prefix("--")).unwrap_or_default()
+    }
+
+    /// The option's names in an error message.
+    pub(crate) fn title(&self) -> String {
+        self.flags().collect::<Vec<_>>().join("/")
+    }
+
+    fn value(&self) -> Option<&'static str> {
+        self.form.split(' ').find(|word| !word.starts_with('-'))
+    }
+
+    /// `names`, followed by the placeholder of the value.
+    pub(super) fn with_value(&self, names: &str) -> String {
+        self.value().map_or_else(|| names.to_owned(), |value| format!("{names} {value}"))
+    }
+
+    pub(crate) fn takes(&self) -> Takes {
+        match self.value() {
+            None => Takes::Nothing,
+            Some(value) if value.starts_with('[') => Takes::Perhaps,
+            Some(value) if value.ends_with("...") => Takes::Many,
+            Some(_) => Takes::One,
+        }
+    }
+}

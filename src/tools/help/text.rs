@@ -1,0 +1,139 @@
+//! The help of a command, laid out for a terminal.
+
+use std::fmt;
+
+use super::{Opt, Program};
+
+const COLUMNS: usize = 100;
+/// The column in which descriptions begin.
+const MARGIN: usize = 32;
+
+/// Terms with their descriptions.
+type Entries = Vec<(String, &'static str)>;
+
+/// The help of a command or a sub-command. `Display` prints all of it.
+#[derive(Clone, Copy, Debug)]
+pub struct Help<'a> {
+    /// The declaration.
+    pub program: &'a Program,
+    pub(crate) parent: Option<&'a Program>,
+}
+
+impl Help<'_> {
+    /// The whole name, such as `vltava storage format`.
+    pub fn name(&self) -> String {
+        self.path().map(|program| program.name).collect::<Vec<_>>().join(" ")
+    }
+
+    fn path(&self) -> impl Iterator<Item = &Program> {
+        self.parent.into_iter().chain([self.program])
+    }
+
+    /// The form of a command line, with the options that it must have.
+    pub fn usage(&self) -> String {
+        let mut parts = Vec::new();
+        for program in self.path() {
+            parts.push(program.name.to_owned());
+            for choices in program.requirements() {
+                let last = choices.len() - 1;
+                parts.extend(choices.iter().enumerate().map(|(at, option)| {
+                    let option = option.with_value(&format!("--{}", option.name()));
+                    match (at == 0, at == last) {
+                        (true, true) => option,
+                        (true, false) => format!("({option} |"),
+                        (false, false) => format!("{option} |"),
+                        (false, true) => format!("{option})"),
+                    }
+                }));
+            }
+            if program.sections.iter().flat_map(|(_, all)| *all).any(|one| !one.is_required) {
+                parts.push("[OPTIONS]".to_owned());
+            }
+        }
+        let commands: Vec<_> = self.program.commands.iter().map(|one| one.name).collect();
+        if !commands.is_empty() {
+            parts.push(format!("{{{}}} ...", commands.join(",")));
+        } else if !self.program.operands.is_empty() {
+            parts.push(self.program.operands.to_owned());
+        }
+        wrap("usage: ", parts.iter().map(String::as_str), 9, "")
+    }
+
+    /// The examples, as a shell would take them.
+    pub fn examples(&self) -> String {
+        let example = |(task, line): &(&str, &str)| {
+            // An option stays in the line of its value.
+            let parts = line.replace(" --", "\n--");
+            format!("  # {task}\n{}", wrap("  ", parts.lines(), 6, " \\"))
+        };
+        self.program.examples.iter().map(example).collect()
+    }
+
+    /// The sub-commands, the arguments, and the options by task, each list with its title.
+    pub fn lists(&self) -> Vec<(&'static str, Entries)> {
+        let Program { commands, arguments, .. } = self.program;
+        let commands = commands.iter().map(|one| (one.name.to_owned(), one.purpose)).collect();
+        let arguments = arguments.iter().map(|&(form, text)| (form.to_owned(), text)).collect();
+        let entry = |one: &Opt| (one.with_value(&one.title().replace('/', ", ")), one.text);
+        let sections = self.program.all_sections();
+        let mut lists: Vec<(_, Entries)> = vec![("Commands", commands), ("Arguments", arguments)];
+        lists.extend(sections.map(|(title, all)| (title, all.iter().map(entry).collect())));
+        lists.retain(|(_, entries)| !entries.is_empty());
+        lists
+    }
+
+    /// The options alone. Scripts cut an error message off at the header.
+    pub(crate) fn table(&self) -> String {
+        format!("{:MARGIN$}Description\n{}", "Option", self.body())
+    }
+
+    fn body(&self) -> String {
+        let mut text = String::new();
+        for (title, entries) in self.lists() {
+            text += &format!("\n{title}:\n");
+            for (term, description) in entries {
+                let mut term = format!("  {term}");
+                if term.len() + 2 > MARGIN {
+                    text += &(std::mem::take(&mut term) + "\n");
+                }
+                text += &wrap(&format!("{term:MARGIN$}"), description.split(' '), MARGIN, "");
+            }
+        }
+        for note in self.program.notes.lines() {
+            text += &format!("\n{}", wrap("", note.split(' '), 0, ""));
+        }
+        text
+    }
+}
+
+impl fmt::Display for Help<'_> {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (purpose, usage) = (self.program.purpose, self.usage());
+        write!(out, "{purpose}\n\n{usage}\nExamples:\n{}{}", self.examples(), self.body())?;
+        if !self.program.commands.is_empty() {
+            writeln!(out, "\n'{} COMMAND --help' shows the options of a command.", self.name())?;
+        }
+        Ok(())
+    }
+}
+
+/// Joins `parts` after `start`, in lines that fit. `mark` ends each line but the last.
+fn wrap<'a>(
+    start: &str,
+    mut parts: impl Iterator<Item = &'a str>,
+    indent: usize,
+    mark: &str,
+) -> String {
+    let (mut text, mut line) =
+        (String::new(), format!("{start}{}", parts.next().unwrap_or_default()));
+    for part in parts {
+        if line.len() + 1 + part.len() + mark.len() > COLUMNS {
+            text += &format!("{line}{mark}\n");
+            line = " ".repeat(indent);
+        } else {
+            line.push(' ');
+        }
+        line += part;
+    }
+    text + &line + "\n"
+}
