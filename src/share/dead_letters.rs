@@ -150,7 +150,8 @@ async fn send(
         }
         copied = &none;
     }
-    let (range, now) = ((from, originals.last), context.clock.now());
+    let (range, now) =
+        ((from, originals.last), context.partitions.deletions().stamp(&context.clock));
     let (records, next) = letters.batch(range, copied, now, queue.bytes_max);
     let header = BatchHeader::parse(&records).ok().flatten();
     let count = header.map_or(0, |header| u64::try_from(header.records_count).unwrap_or(0));

@@ -43,6 +43,7 @@ use v2::consumers::Instances;
 use vltava_config::Config;
 use vltava_network::http::{Head, Reply, Upload};
 use vltava_protocol::clock::Clock;
+use vltava_protocol::types::Millis;
 use vltava_requests::registry::{Caller, Registry};
 use vltava_schemas::values_in;
 
@@ -67,6 +68,11 @@ struct Shared {
 }
 
 impl Shared {
+    /// The time of a record that comes without one. Retention counts from it.
+    fn timestamp(&self) -> Millis {
+        self.registry.context().partitions.deletions().stamp(&self.clock)
+    }
+
     fn schemas(&self, caller: &Caller) -> Schemas {
         local_registry::schemas(&self.registry, caller)
     }

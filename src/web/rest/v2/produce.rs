@@ -59,7 +59,7 @@ pub(super) async fn produce(
         encoder(&schemas, (topic, Part::Value), form, value_schema, value_schema_id).await?;
     let [key_id, value_id] =
         [&keys, &values].map(|encoder| encoder.writer().map(|writer| writer.id));
-    let now = call.shared.clock.now();
+    let now = call.shared.timestamp();
     let mut effort = Effort::begin(call.ticket.share.answers());
     let encoding = move |job: &Job| {
         (encode(&records, [keys, values], (partition, now), &mut effort, job), effort)

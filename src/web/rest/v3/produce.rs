@@ -334,7 +334,7 @@ async fn encode_all(
         while let Some(record) = records.next_if(|_| encoders.held_bytes < HELD_BYTES_MAX) {
             prepared.push(encoders.prepare(record).await);
         }
-        let now = shared.clock.now();
+        let now = shared.timestamp();
         let encoding = move |job: &Job| {
             let run: Vec<Result<Encoded, Failure>> = prepared
                 .into_iter()
