@@ -1,6 +1,7 @@
 """No batch overtakes a refused one, one wrong clock deletes nothing, and no safety setting is silently ignored."""
 
 import base64
+import itertools
 import os
 import struct
 import subprocess
@@ -65,6 +66,11 @@ def test_no_batch_overtakes_a_refused_one(tmp_path: Path) -> None:
         assert send(dev, "t", 4, 7, 8, 8, 7, 8) == [RETRY, RETRY, RETRY, 0, 0]
         dev.do("fail Produce error=INVALID_RECORD times=1")
         assert send(dev, "t", 5, 0, 1, 1) == [INVALID_RECORD, RETRY, 0]
+        # A refused batch that was stored since holds nothing back.
+        with closing(dev.connect()) as connection:
+            connection.ask("DeleteTopics", 4, {"topic_names": ["t"], "timeout_ms": 20_000})
+        dev.do("topic t")
+        assert send(dev, "t", 1, 2, 2) == [RETRY, 0]
 
 
 def test_a_forgotten_producer_goes_on_and_loses_nothing(tmp_path: Path) -> None:
@@ -93,6 +99,10 @@ def test_a_forgotten_producer_goes_on_and_loses_nothing(tmp_path: Path) -> None:
         until("the producers have expired", lambda: not producers())
         assert send(dev, "t", 777, 2, 1, 2) == [RETRY, 0, 0]
         write_ten(23)
+        # A log that has never seen the producer.
+        connection.ask("DeleteTopics", 4, {"topic_names": ["t"], "timeout_ms": 20_000})
+        dev.do("topic t")
+        write_ten(10)
 
 
 def start_with_clock(cluster: Cluster, broker: int) -> None:
@@ -186,13 +196,31 @@ def test_a_clock_that_is_behind_makes_nothing_look_old(cluster: Cluster) -> None
     assert abs(topic.find(0)["timestamp"] - time.time() * 1000) < DAY_MS
 
 
+@pytest.mark.parametrize("sides", [("behind", "right"), ("right", "ahead")])
+def test_a_wrong_clock_does_not_shorten_the_life_of_a_tombstone(cluster: Cluster, sides: tuple[str, str]) -> None:
+    settings = {"cleanup.policy": "compact", "segment.ms": 1, "min.cleanable.dirty.ratio": 0, "flush.messages": 1}
+    topic, producer = cluster.create([1], settings=settings), cluster.producer()
+    times = itertools.count(1000, 1000)
+    producer.produce(topic.name, None, b"deleted", timestamp=next(times))
+    for side in sides:
+        (flag := cluster.directory / f"{side}-1").touch()
+        try:
+            for value in (b"replaced", b"kept", b"active"):
+                producer.produce(topic.name, value, b"key", timestamp=next(times))
+            assert producer.flush(60) == 0
+            until("the log is compacted", lambda: b"replaced" not in topic.read())
+        finally:
+            flag.unlink()
+    assert [value or b"tombstone" for value in topic.read()] == [b"tombstone", b"kept", b"active"]
+
+
 def test_paused_deletions_wait_over_a_restart(cluster: Cluster) -> None:
     tiered = cluster.create([1]).fill(4)
     assert cluster.alter(BROKER, "", {"deletions.paused": "true"}) == 0
     try:
         by_time = cluster.create([3], settings={"retention.ms": 1}).produce(0, 2)
         by_size = cluster.create([3], settings={"retention.bytes": 0}).produce(0, 2)
-        compacted = cluster.create([1], settings={"cleanup.policy": "compact", "segment.ms": 1})
+        compacted = cluster.create([1], settings={"cleanup.policy": "compact", "segment.ms": 1, "flush.messages": 1})
         producer = cluster.producer()
         for number, value in enumerate(values(0, 3)):
             producer.produce(compacted.name, value, b"key", timestamp=1000 + 1000 * number)

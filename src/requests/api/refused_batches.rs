@@ -15,7 +15,7 @@
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use parking_lot::Mutex;
 
@@ -28,6 +28,8 @@ use vltava_protocol::wire::records::BatchHeader;
 /// The most entries of one generation, and its longest time. Two generations are kept.
 const GENERATION_MAX: usize = 65_536;
 const GENERATION_MS: Millis = 300_000;
+/// The size of [`RefusedBatches::counts`].
+const COUNTS: usize = 16_384;
 /// A refused batch that has not come again for so long holds no later one back: its producer has given it up.
 const GIVEN_UP_MS: Millis = 30_000;
 
@@ -56,21 +58,25 @@ impl Sequence {
         let distance = self.first.wrapping_sub(other) & i32::MAX;
         distance > 0 && distance < 1 << 30
     }
-
-    const fn bit(self) -> u64 {
-        1 << (self.producer_id & 63)
-    }
 }
 
 /// A topic's name and id, and a partition.
 pub(super) type Place<'a> = (&'a str, TopicId, PartitionId);
 
-/// A partition as the request names it, because this node may not know the topic yet.
-fn hash(call: &Call, (name, id, partition): Place<'_>) -> u64 {
+/// A hash of the topic as the request names it, because this node may not know the topic yet, and the partition.
+type Hashed = (u64, PartitionId);
+
+fn hash(call: &Call, (name, id, partition): Place<'_>) -> Hashed {
     let hasher = BuildHasherDefault::<DefaultHasher>::default();
-    match call.version {
-        13.. => hasher.hash_one((id, partition)),
-        _ => hasher.hash_one((name, partition)),
+    (if call.version >= 13 { hasher.hash_one(id) } else { hasher.hash_one(name) }, partition)
+}
+
+/// Records that a batch is in its log: the refusals up to it are settled. Usually it costs one atomic load.
+pub(super) fn settle(call: &Call, place: Place<'_>, batch: Option<Sequence>) {
+    let refused = &call.context.refused_batches;
+    if let Some(batch) = batch.filter(|batch| refused.may_have(place.2, *batch)) {
+        let now = call.context.clock.monotonic();
+        refused.update(hash(call, place), batch, now, |known| known.filter(|it| it.follows(batch)));
     }
 }
 
@@ -95,7 +101,7 @@ pub(super) fn note_all(call: &Call, request: &ProduceRequest, code: ErrorCode) {
 /// Whether a log that does not know the producer must refuse this batch. Usually it costs one atomic load.
 pub(super) fn may_overtake(call: &Call, place: Place<'_>, batch: Sequence) -> bool {
     let refused = &call.context.refused_batches;
-    refused.unknown.load(Ordering::Acquire) & batch.bit() == 0
+    !refused.may_have(place.2, batch)
         || !refused.is_earliest(hash(call, place), batch, call.context.clock.monotonic())
 }
 
@@ -108,65 +114,91 @@ struct Earliest {
     is_unknown: bool,
 }
 
-type Key = (u64, i64, i16);
+impl Earliest {
+    const fn admits(self, batch: Sequence) -> bool {
+        self.is_unknown && self.sequence == batch.first
+    }
+
+    const fn follows(self, batch: Sequence) -> bool {
+        self.sequence != batch.first && !batch.is_after(self.sequence)
+    }
+}
+
+type Key = (Hashed, i64, i16);
 
 #[derive(Debug, Default)]
 struct Generations {
     young: HashMap<Key, Earliest>,
     old: HashMap<Key, Earliest>,
     since: Millis,
-    /// The young generation's part of [`RefusedBatches::unknown`].
-    unknown: u64,
 }
 
 /// The batches of idempotent producers that this node has lately refused.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct RefusedBatches {
     generations: Mutex<Generations>,
-    /// A bit for each producer that a log has not known. The other producers do not take the lock.
-    unknown: AtomicU64,
+    /// The number of entries, by a hash of producer and partition. Batches without one do not take the lock.
+    counts: Box<[AtomicU32]>,
+}
+
+impl Default for RefusedBatches {
+    fn default() -> Self {
+        Self { generations: Mutex::default(), counts: (0..COUNTS).map(|_| 0.into()).collect() }
+    }
 }
 
 impl RefusedBatches {
-    fn note(&self, partition: u64, batch: Sequence, code: ErrorCode, now: Millis) {
-        let (mut all, key) = (self.generations.lock(), (partition, batch.producer_id, batch.epoch));
-        self.age(&mut all, now);
-        let known = all.young.remove(&key).or_else(|| all.old.remove(&key));
-        let is_unknown = code == ErrorCode::UnknownProducerId;
-        let earliest = match known {
-            Some(one) if batch.is_after(one.sequence) && now - one.seen_at < GIVEN_UP_MS => one,
-            _ if is_unknown || code.is_retriable() => {
-                let was_unknown = |one: Earliest| one.is_unknown && one.sequence == batch.first;
-                let is_unknown = is_unknown || known.is_some_and(was_unknown);
-                Earliest { sequence: batch.first, seen_at: now, is_unknown }
+    fn count(&self, partition: PartitionId, producer_id: i64) -> &AtomicU32 {
+        &self.counts
+            [producer_id.wrapping_mul(7_919).wrapping_add(partition.into()) as usize % COUNTS]
+    }
+
+    fn may_have(&self, partition: PartitionId, batch: Sequence) -> bool {
+        self.count(partition, batch.producer_id).load(Ordering::Acquire) > 0
+    }
+
+    /// Replaces the entry of the batch's producer by the result of `change`, and returns that.
+    fn update(
+        &self,
+        place: Hashed,
+        batch: Sequence,
+        now: Millis,
+        change: impl FnOnce(Option<Earliest>) -> Option<Earliest>,
+    ) -> Option<Earliest> {
+        let (mut all, key) = (self.generations.lock(), (place, batch.producer_id, batch.epoch));
+        if all.young.len() >= GENERATION_MAX || now - all.since >= GENERATION_MS {
+            for ((_, partition), producer_id, _) in all.old.keys() {
+                self.count(*partition, *producer_id).fetch_sub(1, Ordering::AcqRel);
             }
-            _ => return,
-        };
-        all.young.insert(key, earliest);
-        if earliest.is_unknown {
-            all.unknown |= batch.bit();
-            self.unknown.fetch_or(batch.bit(), Ordering::AcqRel);
+            (all.old, all.since) = (std::mem::take(&mut all.young), now);
         }
+        let before = all.young.remove(&key).or_else(|| all.old.remove(&key));
+        let (after, count) = (change(before), self.count(place.1, batch.producer_id));
+        count.fetch_add(after.is_some().into(), Ordering::AcqRel);
+        count.fetch_sub(before.is_some().into(), Ordering::AcqRel);
+        all.young.extend(after.map(|earliest| (key, earliest)));
+        after
+    }
+
+    fn note(&self, place: Hashed, batch: Sequence, code: ErrorCode, now: Millis) {
+        let is_unknown = code == ErrorCode::UnknownProducerId;
+        self.update(place, batch, now, |known| match known {
+            Some(one) if batch.is_after(one.sequence) && now - one.seen_at < GIVEN_UP_MS => known,
+            _ if is_unknown || code.is_retriable() => {
+                let is_unknown = is_unknown || known.is_some_and(|one| one.admits(batch));
+                Some(Earliest { sequence: batch.first, seen_at: now, is_unknown })
+            }
+            _ => None,
+        });
     }
 
     /// Whether the batch was refused as an unknown producer's, and no earlier one has been seen.
-    fn is_earliest(&self, partition: u64, batch: Sequence, now: Millis) -> bool {
-        let (mut all, key) = (self.generations.lock(), (partition, batch.producer_id, batch.epoch));
-        self.age(&mut all, now);
-        let Generations { young, old, .. } = &mut *all;
-        let Some(known) = young.get_mut(&key).or_else(|| old.get_mut(&key)) else { return false };
-        if known.sequence != batch.first && !batch.is_after(known.sequence) {
-            // Recorded on arrival: the next batch may be here before the partition has refused this one.
-            *known = Earliest { sequence: batch.first, seen_at: now, is_unknown: false };
-        }
-        known.is_unknown && known.sequence == batch.first
-    }
-
-    fn age(&self, all: &mut Generations, now: Millis) {
-        if all.young.len() >= GENERATION_MAX || now - all.since >= GENERATION_MS {
-            (all.old, all.since) = (std::mem::take(&mut all.young), now);
-            self.unknown.store(std::mem::take(&mut all.unknown), Ordering::Release);
-        }
+    fn is_earliest(&self, place: Hashed, batch: Sequence, now: Millis) -> bool {
+        // An earlier batch is recorded on arrival: the next may be here before the partition has refused this one.
+        let this = Earliest { sequence: batch.first, seen_at: now, is_unknown: false };
+        let earlier = |one: Earliest| if one.follows(batch) { this } else { one };
+        self.update(place, batch, now, |known| known.map(earlier))
+            .is_some_and(|it| it.admits(batch))
     }
 }
 
@@ -183,24 +215,26 @@ mod tests {
     #[test]
     fn an_earlier_batch_holds_the_next_back_from_its_arrival_until_it_is_given_up() {
         let refused = RefusedBatches::default();
-        refused.note(0, batch(1), UNKNOWN, 0);
-        assert!(refused.is_earliest(0, batch(1), 0) && !refused.is_earliest(1, batch(1), 0));
-        assert!(!refused.is_earliest(0, batch(i32::MAX), 0));
+        refused.note((0, 0), batch(1), UNKNOWN, 0);
+        assert!(
+            refused.is_earliest((0, 0), batch(1), 0) && !refused.is_earliest((1, 0), batch(1), 0)
+        );
+        assert!(!refused.is_earliest((0, 0), batch(i32::MAX), 0));
         for now in [0, GIVEN_UP_MS - 1, GIVEN_UP_MS] {
-            assert!(!refused.is_earliest(0, batch(1), now));
-            refused.note(0, batch(1), UNKNOWN, now);
+            assert!(!refused.is_earliest((0, 0), batch(1), now));
+            refused.note((0, 0), batch(1), UNKNOWN, now);
         }
-        assert!(refused.is_earliest(0, batch(1), GENERATION_MS));
+        assert!(refused.is_earliest((0, 0), batch(1), GENERATION_MS));
     }
 
     #[test]
     fn refusals_are_bounded_and_forgotten() {
         let refused = RefusedBatches::default();
-        (0..=2 * GENERATION_MAX as u64).for_each(|at| refused.note(at, batch(1), UNKNOWN, 0));
-        assert!(!refused.is_earliest(0, batch(1), 0));
+        (0..=2 * GENERATION_MAX as u64).for_each(|at| refused.note((at, 0), batch(1), UNKNOWN, 0));
+        assert!(!refused.is_earliest((0, 0), batch(1), 0));
         for round in 1..=2 {
-            refused.is_earliest(0, batch(1), round * GENERATION_MS);
+            refused.is_earliest((0, 0), batch(1), round * GENERATION_MS);
         }
-        assert_eq!(refused.unknown.load(Ordering::Acquire), 0);
+        assert!(!refused.may_have(0, batch(1)));
     }
 }

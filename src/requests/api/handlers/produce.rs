@@ -230,6 +230,8 @@ fn start(
                 all_appended &= started.wait(deadline, &mut is_sure).await;
                 if let Started::Refused(response) = started {
                     note_failure(&call, (name.as_str(), *topic_id), sent, response);
+                } else if let Started::Appended(index, _) = started {
+                    refused_batches::settle(&call, (name.as_str(), *topic_id, *index), sent);
                 }
             }
         }
