@@ -60,7 +60,7 @@ pub(crate) async fn handle(call: Call, request: MetadataRequest) -> MetadataResp
     }
     let image = call.context.image();
     MetadataResponse {
-        brokers: brokers(&image, &call.session.listener),
+        brokers: brokers(&image, &call.session.listener, call.context.node_id),
         cluster_id: Some(call.context.cluster_id.clone()),
         controller_id: call.context.some_controller(),
         topics,
@@ -84,7 +84,9 @@ fn invalid(topics: &[MetadataRequestTopic]) -> MetadataResponse {
     MetadataResponse { topics: topics.iter().map(topic).collect(), ..Default::default() }
 }
 
-fn brokers(image: &Image, listener: &str) -> Vec<MetadataResponseBroker> {
+/// The unfenced brokers. While all are fenced, as after a recovery, it is this one: given none, librdkafka forgets all
+/// addresses.
+fn brokers(image: &Image, listener: &str, own: NodeId) -> Vec<MetadataResponseBroker> {
     let row = |broker: &std::sync::Arc<vltava_metadata::cluster::BrokerRegistration>| {
         let endpoint = broker.endpoint(listener)?;
         Some(MetadataResponseBroker {
@@ -95,7 +97,9 @@ fn brokers(image: &Image, listener: &str) -> Vec<MetadataResponseBroker> {
             ..Default::default()
         })
     };
-    image.cluster.alive_brokers().filter_map(row).collect()
+    let are_fenced = image.cluster.alive_brokers().next().is_none();
+    let own = image.cluster.brokers.get(&own).filter(|_| are_fenced);
+    image.cluster.alive_brokers().chain(own).filter_map(row).collect()
 }
 
 async fn all_topics(call: &Call) -> Vec<MetadataResponseTopic> {
@@ -289,6 +293,18 @@ pub(super) fn leader_code(
 mod tests {
     use super::*;
     use vltava_metadata::cluster::{BrokerRegistration, Endpoint};
+
+    #[test]
+    fn a_fenced_broker_names_itself_only_if_all_are_fenced() {
+        let mut image = Image::default();
+        for (id, fenced, named) in [(1, true, 1), (2, true, 1), (3, false, 3)] {
+            let listeners = vec![Endpoint { name: "HERE".to_owned(), ..Default::default() }];
+            let broker = BrokerRegistration { id, listeners, fenced, ..Default::default() };
+            image.cluster.brokers.insert(id, broker.into());
+            let ids: Vec<_> = brokers(&image, "HERE", 1).iter().map(|one| one.node_id).collect();
+            assert_eq!(ids, [named]);
+        }
+    }
 
     #[test]
     fn a_replica_is_offline_with_its_broker_or_its_log_directory() {
