@@ -65,6 +65,8 @@ pub(crate) struct Following {
     offered: Lineage,
     /// Since when responses name leaders from before the end of this log.
     pub(crate) stale_since: Option<Millis>,
+    /// Since when fetches fail, without an answer of a leader in between.
+    failing_since: Option<Millis>,
     /// The earliest time of the next probe, while this node is displaced.
     pub(crate) probe_at: Option<Millis>,
 }
@@ -102,9 +104,13 @@ impl QuorumActor {
             let endpoint = voters.get(id)?.at(&listener)?;
             Some((endpoint.host.clone(), endpoint.port))
         };
-        // A node that objects looks for a leader of its own history among all controllers.
+        // A node that objects looks for a leader of its own history among all controllers. So does one whose leader
+        // stays away: after a recovery its stored voters, and the address that another has named, may be outdated.
+        let long_ago = self.spec.clock.monotonic() - self.spec.fetch_timeout_ms;
+        let is_away = self.following.failing_since.is_some_and(|since| since < long_ago);
         if let FetchTarget::Leader(id) = target
             && self.quorum.objection().is_none()
+            && !(is_away && self.quorum.kraft_version() > 0)
         {
             let told = self.quorum.0.addresses.lock().get(&id).cloned();
             if let Some(known) = told.or_else(|| of_voter(id)) {
@@ -204,6 +210,7 @@ impl QuorumActor {
                     Ok(response) => then(actor, response, ctx),
                     Err(error) => {
                         actor.complain(error.to_string());
+                        actor.following.failing_since.get_or_insert(actor.spec.clock.monotonic());
                         let disconnected = matches!(error, ClientError::Disconnected(_));
                         actor.step(Event::FetchFailed { disconnected }, ctx);
                     }
@@ -271,6 +278,7 @@ impl QuorumActor {
             return self.refuse_answer(objection, ctx);
         }
         self.accept_answer(&fetched);
+        self.following.failing_since.take_if(|_| fetched.code.is_none());
         if self.quorum.objection().is_none() {
             self.following.complaints.clear();
         }
