@@ -96,7 +96,7 @@ class Site:
             "controller.quorum.auto.format.enable": "true",
             "controller.quorum.auto.join.enable": str(node in self.controllers).lower(),
         }
-        copies = min(3, len(self.brokers))
+        copies = min(3, len(self.brokers)) or 1
         settings = {
             "node.id": node,
             "process.roles": ",".join(roles),
