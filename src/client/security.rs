@@ -135,19 +135,19 @@ impl SaslRequests<'_> {
             Some(ErrorCode::None) => {}
             Some(ErrorCode::UnsupportedSaslMechanism) => {
                 return Err(refused(format!(
-                    "Client SASL mechanism '{mechanism}' not enabled in the server, enabled mechanisms are [{}]",
+                    "The listener does not offer the SASL mechanism '{mechanism}', only [{}]",
                     answer.mechanisms.join(", ")
                 )));
             }
             Some(ErrorCode::IllegalSaslState) => {
                 return Err(refused(format!(
-                    "Unexpected handshake request with client mechanism {mechanism}, enabled mechanisms are [{}]",
+                    "The listener expects no SASL handshake for {mechanism} now; it offers [{}]",
                     answer.mechanisms.join(", ")
                 )));
             }
             code => {
                 return Err(refused(format!(
-                    "Unknown error code {code:?}, client mechanism is {mechanism}, enabled mechanisms are [{}]",
+                    "The SASL handshake for {mechanism} has failed with {code:?}; the listener offers [{}]",
                     answer.mechanisms.join(", ")
                 )));
             }

@@ -1,9 +1,9 @@
-//! Validates rules that span several settings: Kafka's rules with Kafka's messages, refusals of unimplemented features,
+//! Validates rules that span several settings: Kafka's rules, refusals of unimplemented features,
 //! and warnings.
 //!
 //! Judges one node alone: it does not know whether other nodes or ports are available.
 //!
-//! The order matters: only the first broken rule is reported, and scripts look for Kafka's words.
+//! The order matters: only the first broken rule is reported.
 
 use std::path::Path;
 
@@ -17,9 +17,7 @@ type Checked = Result<(), String>;
 pub(super) fn check(config: &Config) -> Checked {
     // If only one of `node.id` and `broker.id` was set, `tie_node_id` has copied it to the other.
     if config.node_id() != config.broker_id_value() {
-        return Err("`node.id` and `broker.id` must be set to the same value. `broker.id` is deprecated, please use \
-                    `node.id` instead."
-            .to_string());
+        return Err("node.id and its older name broker.id differ. Keep node.id alone.".to_string());
     }
     check_groups(config)?;
     check_logs(config)?;
@@ -120,24 +118,21 @@ const SHARE: Relations = &[
 ];
 
 fn check_logs(config: &Config) -> Checked {
-    require(
-        config.log_roll_ms_value().is_none_or(|ms| ms >= 1),
-        "log.roll.ms must be greater than or equal to 1",
-    )?;
+    require(config.log_roll_ms_value().is_none_or(|ms| ms >= 1), "log.roll.ms must be at least 1")?;
     require(
         config.log_roll_jitter_ms_value().is_none_or(|ms| ms >= 0),
-        "log.roll.jitter.ms must be greater than or equal to 0",
+        "log.roll.jitter.ms cannot be negative",
     )?;
     require(
         config.log_retention_ms() != 0,
-        "log.retention.ms must be unlimited (-1) or, greater than or equal to 1",
+        "log.retention.ms must be at least 1, or -1 for no limit",
     )?;
     let directories = config.log_dirs_list().unwrap_or(config.log_dir_list());
     let cordoned = config.cordoned_log_dirs();
     let has_all = cordoned.iter().any(|directory| directory == "*");
     require(
         !has_all || cordoned.len() == 1,
-        "When cordoned.log.dirs is set to *, it must not contain other values",
+        "cordoned.log.dirs is either * alone or a list of directories",
     )?;
     // The path may be copied from DescribeLogDirs, which leaves out a slash that `log.dirs` has at its end.
     let is_known = |path: &String| directories.iter().any(|own| Path::new(own) == Path::new(path));
@@ -149,7 +144,7 @@ fn check_logs(config: &Config) -> Checked {
     require(
         strays.is_empty(),
         format!(
-            "All entries in cordoned.log.dirs must be present in log.dirs or log.dir. Missing entries : {}",
+            "cordoned.log.dirs names paths that are not log directories of this node: {}",
             strays.join(", ")
         ),
     )?;
@@ -158,7 +153,7 @@ fn check_logs(config: &Config) -> Checked {
     require(
         config.log_cleaner_dedupe_buffer_size() / i64::from(config.log_cleaner_threads())
             > 1024 * 1024,
-        "log.cleaner.dedupe.buffer.size must be at least 1MB per cleaner thread.",
+        "log.cleaner.dedupe.buffer.size leaves a cleaner thread less than 1 MB.",
     )?;
     let codec = config.offsets_topic_compression_codec();
     demand((0..=4).contains(&codec), format!("Unknown compression type id: {codec}"))
@@ -167,13 +162,11 @@ fn check_logs(config: &Config) -> Checked {
 fn check_replication(config: &Config) -> Checked {
     require(
         config.replica_fetch_wait_max_ms() <= config.replica_socket_timeout_ms(),
-        "replica.socket.timeout.ms should always be at least replica.fetch.wait.max.ms to prevent unnecessary socket \
-         timeouts",
+        "replica.socket.timeout.ms is below replica.fetch.wait.max.ms, so an idle fetch would time out",
     )?;
     require(
         i64::from(config.replica_fetch_wait_max_ms()) <= config.replica_lag_time_max_ms(),
-        "replica.fetch.wait.max.ms should always be less than or equal to replica.lag.time.max.ms to prevent frequent \
-         changes in ISR",
+        "replica.fetch.wait.max.ms is above replica.lag.time.max.ms, so an idle follower would fall out of sync",
     )
 }
 
@@ -182,9 +175,9 @@ fn check_inter_broker(config: &Config) -> Checked {
         Some(_) if config.originals().contains_key("security.inter.broker.protocol") => {
             Err("Only one of inter.broker.listener.name and security.inter.broker.protocol should be set.".to_string())
         }
-        Some("") => Err("The provided listener name is null or empty string".to_string()),
+        Some("") => Err("A listener's name is empty".to_string()),
         Some(name) if config.security_protocol(name).is_none() => Err(format!(
-            "Listener with name {} defined in inter.broker.listener.name not found in listener.security.protocol.map.",
+            "inter.broker.listener.name is {}, which has no entry in listener.security.protocol.map.",
             name.to_uppercase()
         )),
         _ => Ok(()),
@@ -195,13 +188,12 @@ fn check_roles(config: &Config) -> Checked {
     let (broker, controller) = (config.is_broker(), config.is_controller());
     require(
         controller || !config.controller_quorum_auto_join_enable(),
-        "controller.quorum.auto.join.enable is only supported when process.roles contains the 'controller' role.",
+        "controller.quorum.auto.join.enable is for controllers, and this node is not one.",
     )?;
     demand(
         !config.controller_quorum_voters().is_empty()
             || !config.controller_quorum_bootstrap_servers().is_empty(),
-        "If using process.roles, either controller.quorum.bootstrap.servers must contain the set of bootstrap \
-         controllers or controller.quorum.voters must contain a parseable set of controllers.",
+        "The node cannot find its controllers: set controller.quorum.bootstrap.servers or controller.quorum.voters.",
     )?;
     demand(
         !config.controller_quorum_auto_format_enable()
@@ -213,14 +205,12 @@ fn check_roles(config: &Config) -> Checked {
     if !controller {
         require(
             config.controller_listeners().next().is_none(),
-            "controller.listener.names must not contain a value appearing in the 'listeners' configuration when running \
-             KRaft with just the broker role",
+            "This node is only a broker, so listeners cannot have a name from controller.listener.names",
         )?;
     } else if !broker {
         require(
             config.broker_listeners().next().is_none(),
-            "The listeners config must only contain KRaft controller listeners from controller.listener.names when \
-             process.roles=controller",
+            "This node is only a controller, so each of its listeners must be in controller.listener.names",
         )?;
     }
     check_controller_listeners(config)
@@ -236,21 +226,9 @@ fn check_voters(config: &Config) -> Checked {
     let ids: Vec<String> = voters.iter().map(|voter| voter.id.to_string()).collect();
     let set = format!("controller.quorum.voters=Set({})", ids.join(", "));
     if config.is_controller() {
-        return require(
-            is_voter,
-            format!(
-                "If process.roles contains the 'controller' role, the node id {id} must be included in the set of \
-                 voters {set}"
-            ),
-        );
+        return require(is_voter, format!("Node {id} is a controller, but is missing from {set}"));
     }
-    require(
-        !is_voter,
-        format!(
-            "If process.roles contains just the 'broker' role, the node id {id} must not be included in the set of \
-             voters {set}"
-        ),
-    )
+    require(!is_voter, format!("Node {id} is only a broker, but is listed in {set}"))
 }
 
 fn check_controller_listeners(config: &Config) -> Checked {
@@ -260,32 +238,29 @@ fn check_controller_listeners(config: &Config) -> Checked {
         return match config.controller_listener_names().iter().find(unmapped) {
             None => Ok(()),
             Some(name) => Err(format!(
-                "Controller listener with name {} defined in controller.listener.names not found in \
-                 listener.security.protocol.map  (an explicit security mapping for each controller listener is \
-                 required if listener.security.protocol.map is non-empty, or if there are security protocols other \
-                 than PLAINTEXT in use)",
+                "The controller listener {} needs an entry in listener.security.protocol.map. PLAINTEXT is assumed \
+                 only if that map is not set and no listener is secured",
                 name.to_uppercase()
             )),
         };
     }
     require(
         config.controller_listeners().next().is_some(),
-        "controller.listener.names must contain at least one value appearing in the 'listeners' configuration when \
-         running the KRaft controller role",
+        "This node is a controller, but none of its listeners is in controller.listener.names",
     )?;
     let listening = |name: &String| {
         config.listeners().iter().any(|listener| listener.name.eq_ignore_ascii_case(name))
     };
     require(
         config.controller_listener_names().iter().all(listening),
-        "controller.listener.names must only contain values appearing in the 'listeners' configuration when running \
-         the KRaft controller role",
+        "This node is a controller, so each name in controller.listener.names needs an address in listeners",
     )
 }
 
 fn check_advertised(config: &Config) -> Checked {
     let written = config.advertised_listeners_list().is_some();
-    let meta_address = "advertised.listeners cannot use the nonroutable meta-address 0.0.0.0. Use a routable IP address.";
+    let meta_address = "advertised.listeners has 0.0.0.0, to which no client can connect. Give this node's name or \
+         address.";
     // 0.0.0.0 in an explicit `advertised.listeners` is refused for every role; if derived from `listeners`, only if it
     // would be advertised to clients.
     if written {
@@ -299,8 +274,7 @@ fn check_advertised(config: &Config) -> Checked {
     }
     require(
         config.advertised_broker_listeners().next().is_some(),
-        "There must be at least one broker advertised listener. Perhaps all listeners appear in \
-         controller.listener.names?",
+        "This broker advertises nothing to clients: it needs a listener outside controller.listener.names.",
     )?;
     require(
         config.advertised_broker_listeners().all(|listener| listener.host != "0.0.0.0"),
@@ -311,8 +285,7 @@ fn check_advertised(config: &Config) -> Checked {
     require(
         advertised.contains(&config.inter_broker_listener_name().as_str()),
         format!(
-            "inter.broker.listener.name must be a listener name defined in advertised.listeners. The valid options \
-             based on currently configured listeners are {}",
+            "inter.broker.listener.name is not among the advertised listeners, which are {}",
             advertised.join(",")
         ),
     )?;
@@ -321,8 +294,7 @@ fn check_advertised(config: &Config) -> Checked {
     require(
         advertised.iter().all(|name| listeners.contains(name)),
         format!(
-            "advertised.listeners listener names must be equal to or a subset of the ones defined in listeners. Found \
-             {}. The valid options based on the current configuration are {}",
+            "advertised.listeners has a name that listeners lacks: it has {}, and listeners has {}",
             advertised.join(","),
             listeners.join(",")
         ),
@@ -343,12 +315,12 @@ fn check_connections(config: &Config) -> Checked {
     }
     require(
         config.max_connections_per_ip() != 0 || !text.is_empty(),
-        "max.connections.per.ip can be set to zero only if max.connections.per.ip.overrides property is set.",
+        "max.connections.per.ip=0 refuses everybody, unless max.connections.per.ip.overrides makes exceptions.",
     )?;
     require(
         config.queued_max_request_bytes() <= 0
             || config.queued_max_request_bytes() >= i64::from(config.socket_request_max_bytes()),
-        "queued.max.request.bytes must be larger or equal to socket.request.max.bytes",
+        "queued.max.request.bytes has no room for one request of socket.request.max.bytes",
     )
 }
 
@@ -359,10 +331,7 @@ fn check_early_start(config: &Config) -> Checked {
                 || config.is_controller_listener(name);
         demand(
             known,
-            format!(
-                "early.start.listeners contains listener {name}, but this is not contained in listeners or \
-                 controller.listener.names"
-            ),
+            format!("early.start.listeners names {name}, which is not a listener of this node"),
         )?;
     }
     Ok(())

@@ -1,4 +1,4 @@
-//! Validates changes of dynamic settings, with Kafka's messages: of brokers, topics, groups, client metrics and
+//! Validates changes of dynamic settings: of brokers, topics, groups, client metrics and
 //! loggers.
 //!
 //! Checks the settings as they would be after the change; stores and applies nothing.
@@ -118,7 +118,7 @@ fn check_each(settings: &Settings, per_broker: bool) -> Result<(), ApiError> {
     }
     if let Some(names) = names(&is_listeners_own) {
         return Err(invalid_request(format!(
-            "These security configs can be dynamically updated only per-listener using the listener prefix: [{names}]"
+            "At run time these settings change for one listener only; put listener.name.NAME. before them: [{names}]"
         )));
     }
     for (name, text) in settings {
@@ -133,7 +133,7 @@ fn check_each(settings: &Settings, per_broker: bool) -> Result<(), ApiError> {
         |name: &str| mode(keys::listener_key(name).unwrap_or(name)) == Some(UpdateMode::PerBroker);
     if let Some(names) = names(&for_one).filter(|_| !per_broker) {
         return Err(invalid_request(format!(
-            "Cannot update these configs at default cluster level, broker id must be specified: [{names}]"
+            "These settings belong to one broker, and cannot be defaults of the cluster: [{names}]"
         )));
     }
     // Healer settings are cluster-wide, as the healer runs on any active controller. Only its rate is per broker.
@@ -219,12 +219,10 @@ fn check_listeners(before: &Config, settings: &Settings) -> Result<(), String> {
 fn check_threads(name: &str, old: i64, new: i64) -> Result<(), String> {
     let failed = format!("Dynamic thread count update validation failed for {name}={new}");
     if new < old / 2 {
-        return Err(format!("{failed}, value should be at least half the current value {old}"));
+        return Err(format!("{failed}, one change can at most halve the present {old}"));
     }
     if new > old * 2 {
-        return Err(format!(
-            "{failed}, value should not be greater than double the current value {old}"
-        ));
+        return Err(format!("{failed}, one change can at most double the present {old}"));
     }
     Ok(())
 }
@@ -242,7 +240,7 @@ fn check_advertised(before: &Config, after: &Config) -> Result<(), String> {
         format!("'Set({})'", names.collect::<Vec<_>>().join(", "))
     };
     let (advertised, listeners) = (set(&advertised), set(&listeners));
-    Err(format!("Advertised listeners {advertised} must be a subset of listeners {listeners}"))
+    Err(format!("The listeners {listeners} lack one of the advertised {advertised}"))
 }
 
 /// A listener that is open keeps its protocol: else its clients would have to change at the same moment.
@@ -256,7 +254,7 @@ fn check_protocols(before: &Config, after: &Config) -> Result<(), String> {
     match after.listeners().iter().find(is_other) {
         None => Ok(()),
         Some(listener) => Err(format!(
-            "Security protocol cannot be updated for existing listener ListenerName({})",
+            "The listener {} cannot change its security protocol while it runs",
             listener.name
         )),
     }
@@ -281,17 +279,13 @@ fn check_reconfiguration(before: &Config, after: &Config) -> Result<(), String> 
     for name in THREADS {
         check_threads(name, number(before, name), number(after, name))?;
     }
-    // The log cleaner's threads may also at most double or halve, but Kafka's messages differ.
+    // The log cleaner's threads may also at most double or halve.
     let (old, new) = (before.log_cleaner_threads(), after.log_cleaner_threads());
     if new < old / 2 {
-        return Err(format!(
-            "Log cleaner threads cannot be reduced to less than half the current value {old}"
-        ));
+        return Err(format!("One change can at most halve log.cleaner.threads, which is {old}"));
     }
     if i64::from(new) > i64::from(old) * 2 {
-        return Err(format!(
-            "Log cleaner threads cannot be increased to more than double the current value {old}"
-        ));
+        return Err(format!("One change can at most double log.cleaner.threads, which is {old}"));
     }
     if after.max_connections() <= 0 {
         return Err(format!("Invalid max.connections {}", after.max_connections()));
@@ -367,7 +361,7 @@ pub fn validate_group(config: &Config, settings: &Settings) -> Result<(), ApiErr
     // A topic whose name starts with `__` could not be written to.
     match settings.get("errors.deadletterqueue.topic.name") {
         Some(topic) if topic.trim().starts_with("__") => Err(invalid_config(
-            "errors.deadletterqueue.topic.name: DLQ topic name must not start with '__'",
+            "errors.deadletterqueue.topic.name must not start with '__', which marks internal topics",
         )),
         _ => Ok(()),
     }
@@ -470,14 +464,13 @@ pub fn validate_logger(
                 return Ok(());
             }
             Err(invalid_config(format!(
-                "Cannot set the log level of {logger} to {level} as it is not a supported log level. \
-                 Valid log levels are {}",
+                "{level} is not a log level. The logger {logger} takes {}",
                 LEVELS.join(", ")
             )))
         }
         // Loggers without a level have that of the root logger, so the root must keep one.
         Operation::Delete if logger == "root" => {
-            Err(invalid_request("Removing the log level of the root logger is not allowed"))
+            Err(invalid_request("The root logger always has a level: set another instead"))
         }
         Operation::Delete => exists(),
         other => Err(invalid_request(format!(

@@ -145,7 +145,7 @@ fn parse_listener(
     let Address { protocol, host, port } = Address::of_listener(entry).ok_or_else(unable)?;
     let name = protocol.to_uppercase();
     if name.is_empty() {
-        return Err("The provided listener name is null or empty string".to_owned());
+        return Err("A listener's name is empty".to_owned());
     }
     let security_protocol = *protocols
         .get(&name)
@@ -162,7 +162,7 @@ fn check_distinct(
     for (at, listener) in listeners.iter().enumerate() {
         let others = &listeners[..at];
         if others.iter().any(|other| other.name == listener.name) {
-            return Err(format!("Each listener must have a different name, listeners: [{listed}]"));
+            return Err(format!("Two listeners have the same name: [{listed}]"));
         }
         // Port 0 stands for any free port, a different one for each listener.
         if !distinct_ports || listener.port == 0 {
@@ -177,14 +177,11 @@ fn check_distinct(
                     && is_ip(&listener.host)
                     && is_ipv6(&other.host) != is_ipv6(&listener.host) => {}
             [other] if !is_ip(&other.host) && !is_ip(&listener.host) => {
-                return Err(format!(
-                    "Each listener must have a different port, listeners: [{listed}]"
-                ));
+                return Err(format!("Two listeners have the same port: [{listed}]"));
             }
             _ => {
                 return Err(format!(
-                    "If you have two listeners on the same port then one needs to be IPv4 and the other IPv6, \
-                     listeners: [{listed}], port: {}",
+                    "Only an IPv4 and an IPv6 address can share a port, but [{listed}] share {}",
                     listener.port
                 ));
             }
@@ -232,17 +229,16 @@ pub(super) fn check_http(
 
 /// The entries of `controller.quorum.voters`; a later one with the same id wins.
 pub(super) fn parse_voters(entries: &[String]) -> Result<Vec<Voter>, String> {
-    const FORM: &str = "Each entry should be in the form `{id}@{host}:{port}`.";
+    const FORM: &str = "Write each voter as ID@HOST:PORT.";
     let mut voters: Vec<Voter> = Vec::with_capacity(entries.len());
     for entry in entries {
         let (id, address) = entry.split_once('@').ok_or_else(|| {
             format!("Invalid configuration value for controller.quorum.voters. {FORM}")
         })?;
-        let id =
-            id.parse().map_err(|_| format!("Failed to parse voter ID as an integer from {id}"))?;
+        let id = id.parse().map_err(|_| format!("The voter id {id} is not a number"))?;
         let (host, port) = server(address).ok_or_else(|| {
             format!(
-                "Failed to parse host name from entry {entry} for the configuration controller.quorum.voters. {FORM}"
+                "The entry {entry} of controller.quorum.voters lacks a valid host or port. {FORM}"
             )
         })?;
         if host == "0.0.0.0" {
@@ -258,10 +254,7 @@ pub(super) fn parse_voters(entries: &[String]) -> Result<Vec<Voter>, String> {
 pub(super) fn parse_servers(name: &str, entries: &[String]) -> Result<Vec<(String, u16)>, String> {
     let parse = |entry: &String| match server(entry) {
         Some((host, port)) => Ok((host.to_string(), port)),
-        None => Err(format!(
-            "Failed to parse host name from {entry} for the configuration {name}. \
-             Each entry should be in the form \"{{host}}:{{port}}\""
-        )),
+        None => Err(format!("The entry {entry} of {name} is not an address. Write HOST:PORT.")),
     };
     entries.iter().map(parse).collect()
 }
@@ -301,16 +294,16 @@ mod tests {
             ("NOPE://:1", "No security protocol defined for listener NOPE"),
             (
                 "PLAINTEXT://:1, EXT://:1",
-                "Each listener must have a different port, listeners: [PLAINTEXT://:1, EXT://:1]",
+                "Two listeners have the same port: [PLAINTEXT://:1, EXT://:1]",
             ),
             (
                 "PLAINTEXT://:1, PLAINTEXT://:2",
-                "Each listener must have a different name, listeners: [PLAINTEXT://:1, PLAINTEXT://:2]",
+                "Two listeners have the same name: [PLAINTEXT://:1, PLAINTEXT://:2]",
             ),
             (
                 "PLAINTEXT://127.0.0.1:1, EXT://[::1]:1, CONTROLLER://:1",
-                "If you have two listeners on the same port then one needs to be IPv4 and the other IPv6, listeners: \
-                 [PLAINTEXT://127.0.0.1:1, EXT://[::1]:1, CONTROLLER://:1], port: 1",
+                "Only an IPv4 and an IPv6 address can share a port, but [PLAINTEXT://127.0.0.1:1, EXT://[::1]:1, \
+                 CONTROLLER://:1] share 1",
             ),
         ] {
             let expected = format!("Error creating broker listeners from '[{text}]': {says}");
@@ -330,8 +323,8 @@ mod tests {
         assert_eq!(servers, Ok(vec![("::1".to_owned(), 1), ("h".to_owned(), 2)]));
         for (text, says) in [
             ("h:1", "Invalid configuration value for controller.quorum.voters."),
-            ("x@h:1", "Failed to parse voter ID as an integer from x"),
-            ("1@h", "Failed to parse host name from entry 1@h"),
+            ("x@h:1", "The voter id x is not a number"),
+            ("1@h", "The entry 1@h of controller.quorum.voters lacks a valid host or port"),
             ("1@0.0.0.0:1", "Host string (0.0.0.0) is not routeable"),
         ] {
             assert!(one(text).expect_err("refused").starts_with(says), "{text}");

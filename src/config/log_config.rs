@@ -128,7 +128,7 @@ pub struct LogConfig {
 }
 
 impl LogConfig {
-    /// The settings of a topic with these overrides on this broker. The error is Kafka's text.
+    /// The settings of a topic with these overrides on this broker.
     pub(crate) fn new(
         broker: &Config,
         overrides: &BTreeMap<String, String>,
@@ -372,7 +372,7 @@ fn from_broker(broker: &Config, synonyms: &[TopicSynonym]) -> Option<Value> {
     }
 }
 
-/// Checks a topic's settings as far as that is possible without a broker. The error is Kafka's text.
+/// Checks a topic's settings as far as that is possible without a broker.
 pub fn validate_topic_values(overrides: &BTreeMap<String, String>) -> Result<(), String> {
     if let Some(unknown) = overrides.keys().find(|name| keys::find(TOPIC, name).is_none()) {
         return Err(format!("Unknown topic config name: {unknown}"));

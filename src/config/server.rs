@@ -551,10 +551,7 @@ fn parse_key(key: &Key, settings: &BTreeMap<String, String>) -> Result<Option<Va
         (Some(text), _) => value::parse(key, text).map(Some),
         (None, Fallback::Value(text)) => value::parse(key, text).map(Some),
         (None, Fallback::Null) => Ok(None),
-        (None, Fallback::Required) => Err(format!(
-            "Missing required configuration \"{}\" which has no default value.",
-            key.name
-        )),
+        (None, Fallback::Required) => Err(format!("The setting \"{}\" is required.", key.name)),
     }
 }
 

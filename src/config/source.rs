@@ -193,8 +193,8 @@ mod tests {
             let sources = Sources { file: Some(&path), variables, overrides: Vec::new() };
             let error = sources.load().expect_err("refused").to_string();
             let advice = error.find("ZooKeeper is gone").expect("the advice");
-            let cause = error.find("Missing required configuration \"process.roles\"");
-            assert!(advice < cause.expect("Kafka's words"), "{error}");
+            let cause = error.find("The setting \"process.roles\" is required");
+            assert!(advice < cause.expect("the cause"), "{error}");
         }
     }
 
@@ -208,7 +208,7 @@ mod tests {
             .expect_err("refused")
             .to_string();
         assert!(error.starts_with(&path.display().to_string()), "{error}");
-        assert!(error.contains("Missing required configuration"), "{error}");
+        assert!(error.contains("\" is required"), "{error}");
     }
 
     #[test]

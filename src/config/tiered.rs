@@ -118,14 +118,13 @@ impl LogConfig {
         }
         if !node.remote_log_storage_system_enable() {
             return Err(format!(
-                "Tiered Storage functionality is disabled in the broker. Topic cannot be configured with remote log \
-                 storage. Node {} lacks remote.log.storage.system.enable=true, which controllers need as well.",
+                "Tiered Storage functionality is disabled in the broker. Node {} lacks \
+                 remote.log.storage.system.enable=true, which controllers need as well.",
                 node.node_id()
             ));
         }
         if self.compact {
-            return Err("Remote log storage only supports topics with cleanup.policy=delete or cleanup.policy being \
-                        an empty list."
+            return Err("A compacted topic cannot be tiered: it needs cleanup.policy=delete, or an empty policy."
                 .to_owned());
         }
         let both = [self.in_bytes(), self.in_ms()];
@@ -233,7 +232,7 @@ mod tests {
     #[test]
     fn settings_that_contradict_each_other_are_refused() {
         for (more, says) in [
-            ("cleanup.policy=compact,delete", "only supports topics with cleanup.policy=delete"),
+            ("cleanup.policy=compact,delete", "it needs cleanup.policy=delete"),
             (
                 "retention.ms=5 local.retention.ms=6",
                 "Invalid value 6 for configuration local.retention.ms: Value must not be more than retention.ms \

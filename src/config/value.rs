@@ -1,4 +1,4 @@
-//! One value of a setting: parses it, prints it and checks it, in Kafka's words.
+//! One value of a setting: parses it, prints it and checks it.
 //!
 //! Knows one key at a time; rules that join several keys are in `check.rs` and `log_config.rs`.
 //!
@@ -85,7 +85,7 @@ pub(super) fn parse_kind(name: &str, kind: Kind, text: &str) -> Result<Value, St
         Kind::Boolean if trimmed.eq_ignore_ascii_case("true") => Value::Boolean(true),
         Kind::Boolean if trimmed.eq_ignore_ascii_case("false") => Value::Boolean(false),
         Kind::Boolean => {
-            return Err(invalid(name, text, "Expected value to be either true or false"));
+            return Err(invalid(name, text, "It is neither true nor false"));
         }
         Kind::Int => Value::Int(java::parse_integer(trimmed).ok_or_else(not_a_number)?),
         Kind::Short => Value::Short(java::parse_integer(trimmed).ok_or_else(not_a_number)?),
@@ -131,7 +131,7 @@ fn check(name: &str, kind: Kind, validator: Validator, value: &Value) -> Result<
             check_floats(name, *number, low, high)
         }
         (Validator::GzipLevel, Value::Int(level)) if *level != -1 && !(1..=9).contains(level) => {
-            Err(invalid(name, level, "Value must be between 1 and 9 or equal to -1"))
+            Err(invalid(name, level, "The levels are 1 to 9, and -1 for the default"))
         }
         (Validator::OneOf(allowed), Value::Text(text)) => check_one_of(name, text, allowed),
         (Validator::OneOfAnyCase(allowed), Value::Text(text)) => {
@@ -195,9 +195,8 @@ fn check_one_of(name: &str, text: &str, allowed: &[&str]) -> Result<(), String> 
 }
 
 fn check_list(name: &str, validator: Validator, entries: &[String]) -> Result<(), String> {
-    let must_not_be_empty = |valid: &str| {
-        Err(format!("Configuration '{name}' must not be empty. Valid values include: {valid}"))
-    };
+    let must_not_be_empty =
+        |valid: &str| Err(format!("'{name}' must not be empty. It takes: {valid}"));
     let allowed: &[&str] = match validator {
         Validator::FullList if entries.is_empty() => {
             return must_not_be_empty("any non-empty value");
@@ -233,10 +232,8 @@ fn check_throttled(name: &str, entries: &[String]) -> Result<(), String> {
     if everything || entries.iter().all(is_pair) {
         return Ok(());
     }
-    let why = format!(
-        "{name} must be the literal '*' or a list of replicas in the following format: \
-         [partitionId]:[brokerId],[partitionId]:[brokerId],..."
-    );
+    let why =
+        format!("{name} takes pairs of PARTITION:BROKER with commas between them, or * for all");
     Err(invalid(name, format!("[{}]", entries.join(", ")), &why))
 }
 
@@ -245,10 +242,8 @@ fn check_offset_reset(name: &str, text: &str) -> Result<(), String> {
     if matches!(text, "earliest" | "latest") || duration.is_some() {
         return Ok(());
     }
-    let why = format!(
-        "Invalid value `{text}` for configuration {name}. The value must be either 'earliest', 'latest' \
-         or of the format 'by_duration:<PnDTnHnMn.nS>'."
-    );
+    let why =
+        format!("{name} takes earliest, latest or an age such as by_duration:PT1H, not `{text}`.");
     Err(invalid(name, text, &why))
 }
 
@@ -331,8 +326,7 @@ mod tests {
             (
                 "unclean.leader.election.enable",
                 "maybe",
-                "Invalid value maybe for configuration unclean.leader.election.enable: \
-                 Expected value to be either true or false",
+                "Invalid value maybe for configuration unclean.leader.election.enable: It is neither true nor false",
             ),
             (
                 "compression.type",
@@ -343,8 +337,8 @@ mod tests {
             (
                 "compression.gzip.level",
                 "77",
-                "Invalid value 77 for configuration compression.gzip.level: \
-                 Value must be between 1 and 9 or equal to -1",
+                "Invalid value 77 for configuration compression.gzip.level: The levels are 1 to 9, and -1 for the \
+                 default",
             ),
             (
                 "cleanup.policy",
@@ -355,8 +349,8 @@ mod tests {
                 "leader.replication.throttled.replicas",
                 "foo",
                 "Invalid value [foo] for configuration leader.replication.throttled.replicas: \
-                 leader.replication.throttled.replicas must be the literal '*' or a list of replicas in the following \
-                 format: [partitionId]:[brokerId],[partitionId]:[brokerId],...",
+                 leader.replication.throttled.replicas takes pairs of PARTITION:BROKER with commas between them, or \
+                 * for all",
             ),
         ] {
             assert_eq!(topic(name, text), Err(says.to_string()), "{name}={text}");
@@ -366,16 +360,12 @@ mod tests {
     #[test]
     fn refusals_of_lists_and_words_are_worded_as_kafkas() {
         for (name, text, says) in [
-            (
-                "log.dirs",
-                "",
-                "Configuration 'log.dirs' must not be empty. Valid values include: any non-empty value",
-            ),
+            ("log.dirs", "", "'log.dirs' must not be empty. It takes: any non-empty value"),
             ("log.dirs", "/a,,/b", "Configuration 'log.dirs' values must not be empty."),
             (
                 "process.roles",
                 "",
-                "Configuration 'process.roles' must not be empty. Valid values include: [broker, controller]",
+                "'process.roles' must not be empty. It takes: [broker, controller]",
             ),
             (
                 "group.consumer.migration.policy",

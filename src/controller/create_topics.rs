@@ -153,8 +153,7 @@ impl Machine {
         let factor = match topic.replication_factor {
             -1 => self.settings.default_replication_factor,
             factor if factor < 1 => {
-                let text =
-                    "Replication factor must be larger than 0, or -1 to use the default value.";
+                let text = "A topic needs a replication factor of at least 1; -1 takes the cluster's default.";
                 return Err(ApiError::new(ErrorCode::InvalidReplicationFactor, text));
             }
             factor => factor,
@@ -162,7 +161,7 @@ impl Machine {
         let count = match topic.num_partitions {
             -1 => self.settings.num_partitions,
             count if count < 1 => {
-                let text = "Number of partitions was set to an invalid non-positive value.";
+                let text = "A topic needs at least 1 partition; -1 takes the cluster's default.";
                 return Err(ApiError::new(ErrorCode::InvalidPartitions, text));
             }
             count => count,
@@ -199,12 +198,12 @@ impl Machine {
         let invalid = |text: &str| Err(ApiError::new(ErrorCode::InvalidRequest, text));
         if topic.replication_factor != -1 {
             return invalid(
-                "A manual partition assignment was specified, but replication factor was not set to -1.",
+                "The list of replicas gives the replication factor, so the request must have -1 for it.",
             );
         }
         if topic.num_partitions != -1 {
             return invalid(
-                "A manual partition assignment was specified, but numPartitions was not set to -1.",
+                "The list of replicas gives the number of partitions, so the request must have -1 for it.",
             );
         }
         let mut partitions: BTreeMap<PartitionId, NewPartition> = BTreeMap::new();
@@ -239,15 +238,14 @@ impl Machine {
             |id: &NodeId| self.broker(*id).is_some_and(|known| !has_uncordoned(known));
         if let Some(broker) = replicas.iter().copied().filter(is_cordoned).min() {
             let text = format!(
-                "The manual partition assignment includes broker {broker}, but all its log directories are cordoned."
+                "Broker {broker} takes no new replica: its log directories are all cordoned."
             );
             return Err(ApiError::new(ErrorCode::InvalidReplicaAssignment, text));
         }
         let new = self.with_isr(replicas.to_vec());
         if new.isr.is_empty() {
             let text = format!(
-                "All brokers specified in the manual partition assignment for partition {index} are fenced or in \
-                 controlled shutdown."
+                "Partition {index} would have no leader: each of its brokers is fenced or stopping."
             );
             return Err(ApiError::new(ErrorCode::InvalidReplicaAssignment, text));
         }
@@ -262,9 +260,7 @@ impl Machine {
     ) -> Result<(), ApiError> {
         let invalid = |text: String| Err(ApiError::new(ErrorCode::InvalidReplicaAssignment, text));
         if replicas.is_empty() {
-            return invalid(
-                "The manual partition assignment includes an empty replica list.".to_owned(),
-            );
+            return invalid("Each partition needs at least one replica.".to_owned());
         }
         // Sorted, so that duplicates are neighbours, and the reported error is the one that Kafka reports.
         let mut sorted = replicas.to_vec();

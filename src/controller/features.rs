@@ -109,7 +109,7 @@ impl Machine {
             Err(ApiError::new(ErrorCode::InvalidUpdateVersion, text))
         };
         let Some(way) = UpdateDirection::of(update, version) else {
-            return invalid("The controller does not support the given upgrade type.");
+            return invalid("The request has an unknown upgrade type.");
         };
         if level < 0 {
             return invalid("A feature version cannot be less than 0.");
@@ -190,7 +190,7 @@ impl Machine {
         let is_unknown = |id: &NodeId| *id != self.settings.node_id && !known.contains_key(id);
         let voters = self.settings.config.controller_quorum_voters();
         let id = voters.iter().map(|voter| voter.id).find(is_unknown)?;
-        Some(format!("controller {id} has not registered, and may not support this feature"))
+        Some(format!("controller {id} has not registered, so its features are unknown"))
     }
 
     fn check_metadata_version(&self, level: i16, way: UpdateDirection) -> Result<(), ApiError> {
@@ -274,9 +274,7 @@ fn check_dependencies(
     };
     for &(needed, least) in found.dependencies {
         if proposed.get(needed).is_none_or(|&level| level < least) {
-            return Err(format!(
-                "{name} could not be set to {level} because it depends on {needed} level {least}"
-            ));
+            return Err(format!("{name}={level} needs {needed}={least} or higher"));
         }
     }
     Ok(())

@@ -9,7 +9,7 @@ use vltava_protocol::error::{ApiError, ErrorCode};
 /// partition's number, and a suffix.
 const NAME_LENGTH_MAX: usize = 249;
 
-/// Checks a topic's name. The error has Kafka's text.
+/// Checks a topic's name.
 pub fn validate(name: &str) -> Result<(), ApiError> {
     let Some(reason) = reason_invalid(name) else { return Ok(()) };
     Err(ApiError::new(ErrorCode::InvalidTopicException, format!("Topic name is invalid: {reason}")))
@@ -23,15 +23,11 @@ fn reason_invalid(name: &str) -> Option<String> {
         return Some(format!("'{name}' is not allowed"));
     }
     if name.encode_utf16().count() > NAME_LENGTH_MAX {
-        return Some(format!(
-            "the length of '{name}' is longer than the max allowed length {NAME_LENGTH_MAX}"
-        ));
+        return Some(format!("'{name}' has more than {NAME_LENGTH_MAX} characters"));
     }
     let legal = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');
     if !name.bytes().all(legal) {
-        return Some(format!(
-            "'{name}' contains one or more characters other than ASCII alphanumerics, '.', '_' and '-'"
-        ));
+        return Some(format!("'{name}' may have only a-z, A-Z, 0-9, '.', '_' and '-'"));
     }
     None
 }
@@ -55,11 +51,10 @@ mod tests {
         assert_eq!(validate(&"x".repeat(249)), Ok(()));
         assert_eq!(reason(""), "Topic name is invalid: the empty string is not allowed");
         assert_eq!(reason(".."), "Topic name is invalid: '..' is not allowed");
-        assert!(reason(&"x".repeat(250)).ends_with("is longer than the max allowed length 249"));
+        assert!(reason(&"x".repeat(250)).ends_with("has more than 249 characters"));
         assert_eq!(
             reason("tour/bad"),
-            "Topic name is invalid: 'tour/bad' contains one or more characters other than ASCII alphanumerics, '.', \
-             '_' and '-'"
+            "Topic name is invalid: 'tour/bad' may have only a-z, A-Z, 0-9, '.', '_' and '-'"
         );
     }
 

@@ -43,9 +43,7 @@ fn checked_factor(brokers: &[UsableBroker], replication_factor: i16) -> Result<u
     let factor = match usize::try_from(replication_factor) {
         Ok(factor) if factor > 0 => factor,
         _ => {
-            return refuse(format!(
-                "Invalid replication factor {replication_factor}: the replication factor must be positive."
-            ));
+            return refuse(format!("The replication factor {replication_factor} is below 1."));
         }
     };
     if brokers.iter().all(|broker| broker.fenced) {
@@ -235,10 +233,7 @@ mod tests {
                 .to_owned()
         };
         let one = brokers(&[(1, None, false)]);
-        assert_eq!(
-            text(&one, 0),
-            "Invalid replication factor 0: the replication factor must be positive."
-        );
+        assert_eq!(text(&one, 0), "The replication factor 0 is below 1.");
         assert!(text(&one, 2).starts_with(
             "The target replication factor of 2 cannot be reached because only 1 broker"
         ));

@@ -115,7 +115,7 @@ fn check_entity(entity: &QuotaEntity) -> Result<(), ApiError> {
     let Some(ip) = entity.get(keys::IP) else { return Ok(()) };
     if entity.len() > 1 {
         return Err(invalid(
-            "Invalid quota entity combination, IP entity shouldnot be combined with User or ClientId",
+            "Invalid quota entity combination: a quota is for an address, or for users and clients",
         ));
     }
     match ip {
@@ -221,7 +221,7 @@ mod tests {
             (
                 vec!["ip=10.0.0.1 user=u : connection_creation_rate=1"],
                 0,
-                "Invalid quota entity combination, IP entity shouldnot be combined with User or ClientId",
+                "Invalid quota entity combination: a quota is for an address, or for users and clients",
             ),
             (
                 vec!["user=u : producer_byte_rate=5 producer_byte_rate=6"],

@@ -36,7 +36,7 @@ pub(crate) fn alter(
             Some(Err(_)) => continue,
             Some(Ok(_)) => Err(ApiError::new(
                 ErrorCode::DuplicateResource,
-                "A user credential cannot be altered twice in the same request",
+                "The request changes one user's credentials twice",
             )),
             None if !supported => Err(ApiError::new(
                 ErrorCode::UnsupportedVersion,
@@ -78,7 +78,7 @@ fn mechanism(user: &str, id: i8) -> Result<Mechanism, ApiError> {
 fn deletion(image: &Image, asked: &ScramCredentialDeletion) -> Result<VersionedRecord, ApiError> {
     let mechanism = mechanism(&asked.name, asked.mechanism)?;
     if image.scram.get(mechanism.id(), &asked.name).is_none() {
-        let why = "Attempt to delete a user credential that does not exist";
+        let why = "The user has no such credential to delete";
         return Err(ApiError::new(ErrorCode::ResourceNotFound, why));
     }
     let record = RemoveUserScramCredentialRecord {
@@ -146,8 +146,8 @@ mod tests {
             ..Default::default()
         };
         delta.replay(&MetadataRecord::FeatureLevel(level)).expect("a level");
-        let twice = "A user credential cannot be altered twice in the same request";
-        let missing = "Attempt to delete a user credential that does not exist";
+        let twice = "The request changes one user's credentials twice";
+        let missing = "The user has no such credential to delete";
         for (deletions, upsertions, says) in [
             (vec![], vec![set("u", 1, 4096), set("v", 2, 16384)], "ok ok"),
             (vec![], vec![set("u", 1, 4095)], "Too few iterations"),

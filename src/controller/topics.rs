@@ -61,7 +61,7 @@ impl Machine {
             };
             // The request names the topic by id as well. As for a name that appears twice, nothing is deleted.
             if doomed.remove(&id).is_some() {
-                let text = "The provided topic name maps to an ID that was already supplied.";
+                let text = "The request has this topic twice, by name and by id.";
                 responses.push(invalid(Some(name), id, text));
             } else {
                 doomed.insert(id, name);
@@ -93,7 +93,7 @@ impl Machine {
         permits: Permits<'_>,
     ) -> Decision<CreatePartitionsResponse> {
         if self.additional_of(request) > PARTITIONS_PER_REQUEST_MAX {
-            let text = "Excessively large number of additional partitions per request.";
+            let text = "The request adds too many partitions at once.";
             let error = Err(ApiError::new(ErrorCode::PolicyViolation, text));
             let results = request.topics.iter().map(|topic| grown(&topic.name, &error)).collect();
             return Decision::reply(CreatePartitionsResponse { results, ..Default::default() });
@@ -237,7 +237,7 @@ fn named(request: &DeleteTopicsRequest) -> Named {
             (None, id) => *ids.entry(id).or_default() += 1,
             (Some(name), Uuid::ZERO) => *names.entry(name).or_default() += 1,
             (Some(name), id) => {
-                let text = "You may not specify both topic name and topic id.";
+                let text = "Give a topic's name or its id, not both.";
                 named.results.push(invalid(Some(name.clone()), id, text));
             }
         }

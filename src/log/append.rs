@@ -242,8 +242,7 @@ impl Log {
             || size.bytes + overhead > i32::MAX as u64
         {
             let text = format!(
-                "Message batch size is {} bytes in append to partition {}, which exceeds the maximum configured segment \
-                 size of {}.",
+                "A batch of {} bytes does not fit into a segment of {}: segment.bytes is {}.",
                 size.bytes, self.topic_partition, self.settings.segment_bytes
             );
             return Err(ApiError::new(ErrorCode::RecordListTooLarge, text));

@@ -117,7 +117,7 @@ pub(super) fn open(
     let lock = files.lock(&path.join(LOCK)).map_err(Error::io(path.display()))?;
     let lock = lock.ok_or_else(|| {
         Error::Config(format!(
-            "Failed to acquire lock on file .lock in {}. Another process is using this directory.",
+            "The file .lock in {} is held. Another process is using this directory.",
             path.display()
         ))
     })?;

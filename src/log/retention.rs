@@ -43,8 +43,7 @@ impl Log {
         self.check_usable()?;
         if offset > self.view.high_watermark() {
             let text = format!(
-                "Cannot increment the log start offset to {offset} of partition {} since it is larger than the high \
-                 watermark {}",
+                "The log of {} cannot start at {offset}, beyond its high watermark {}",
                 self.topic_partition,
                 self.view.high_watermark()
             );

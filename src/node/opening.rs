@@ -84,8 +84,7 @@ fn identity(config: &Config, logs: &LogManager) -> Result<(String, Vec<Uuid>), E
         if dir.path() != metadata_dir && logs.files().list(&metadata_log).is_ok() {
             // Refuses to start: a new, empty metadata log in the configured directory would lose all topics.
             return Err(Error::Config(format!(
-                "Found unexpected metadata location in data directory `{}` (the configured metadata directory is \
-                 {}).",
+                "`{}` holds a metadata log, but this node keeps its metadata in {}.",
                 metadata_log.display(),
                 metadata_dir.display()
             )));

@@ -178,18 +178,16 @@ impl VoterSet {
         Some(Self(voters))
     }
 
-    /// The reason why these voters cannot be written to the log at that level of `kraft.version`, in Kafka's words.
+    /// The reason why these voters cannot be written to the log at that level of `kraft.version`.
     ///
     /// Errors: `INVALID_UPDATE_VERSION`.
     pub(crate) fn check_upgrade(&self, level: i16) -> Result<(), ApiError> {
         let refuse = |why| Err(ApiError::new(ErrorCode::InvalidUpdateVersion, why));
         if self.0.values().any(|voter| !voter.supports(level)) {
-            return refuse(format!(
-                "Invalid upgrade of kraft.version to KRAFT_VERSION_{level} because not all of the voters support it"
-            ));
+            return refuse(format!("A voter does not support kraft.version={level}"));
         }
         if self.0.values().any(|voter| voter.key.directory_id.is_zero()) {
-            return refuse(format!("Directory id must be known for all of the voters: {self}"));
+            return refuse(format!("A voter's directory id is not known yet: {self}"));
         }
         Ok(())
     }
@@ -249,7 +247,7 @@ mod tests {
     fn voters_move_into_the_log_once_their_directories_and_versions_are_known() {
         let fixed = VoterSet::fixed("C", [(1, "a", 1)]);
         let why = |set: &VoterSet| set.check_upgrade(1).map_err(|error| error.text().to_owned());
-        assert!(why(&fixed).unwrap_err().ends_with("because not all of the voters support it"));
+        assert!(why(&fixed).unwrap_err().ends_with("A voter does not support kraft.version=1"));
         let own = Voter { kraft_versions: KRAFT_VERSIONS, ..fixed.get(1).expect("there").clone() };
         let asked = fixed.updated(own.clone(), true).expect("there");
         assert!(why(&asked).unwrap_err().contains("[ReplicaKey(id=1, directoryId=<undefined>)]"));

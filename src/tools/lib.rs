@@ -1,4 +1,4 @@
-//! Kafka's tools, and our own tools for clusters. A tool prints what Kafka's tool prints and ends with its exit code.
+//! Kafka's tools, and our own tools for clusters. A tool has the options, results and exit codes of Kafka's.
 
 // Raised because the consumer's futures are nested deeply.
 #![recursion_limit = "256"]

@@ -250,7 +250,7 @@ impl Given {
         if self.has(one) != self.has(other) {
             return Ok(());
         }
-        let why = format!("Exactly one of the following arguments is required: [{one}], [{other}]");
+        let why = format!("Give either --{one} or --{other}");
         Err(Stop::Usage(why))
     }
 

@@ -96,9 +96,8 @@ fn format(parsed: &Parsed, config: &Config, out: &mut dyn Write) -> Result<(), F
     let initial = parsed.value("initial-controllers");
     if !request.has_dynamic_quorum && (initial.is_some() || parsed.has("standalone")) {
         return Err(terse(
-            "You cannot specify controller.quorum.voters and format the node with --initial-controllers or \
-             --standalone. If you want to use dynamic quorum, please remove controller.quorum.voters and specify \
-             controller.quorum.bootstrap.servers instead.",
+            "--standalone and --initial-controllers start a dynamic quorum, but controller.quorum.voters fixes the \
+             voters. Drop the option, or replace that setting by controller.quorum.bootstrap.servers.",
         ));
     }
     if let Some(text) = initial {
@@ -110,8 +109,8 @@ fn format(parsed: &Parsed, config: &Config, out: &mut dyn Write) -> Result<(), F
     let chosen = parsed.has("no-initial-controllers") || request.initial_voters.is_some();
     if !chosen && config.is_controller() && request.has_dynamic_quorum {
         return Err(terse(
-            "Because controller.quorum.voters is not set on this controller, you must specify one of the \
-             following: --standalone, --initial-controllers, or --no-initial-controllers.",
+            "This controller has no controller.quorum.voters, so it must be told its first voters: add --standalone, \
+             --initial-controllers, or --no-initial-controllers.",
         ));
     }
     request.run(&Disk, out)
@@ -227,7 +226,7 @@ fn dependencies(text: &str) -> Result<String, Failure> {
     let parts: Vec<_> = text.split('=').collect();
     let &[name, level] = parts.as_slice() else {
         return Err(terse(format!(
-            "Invalid feature format: {text}. Expected format: 'feature=version' (e.g. 'group.version=1')"
+            "Invalid feature format: {text}. Write NAME=LEVEL, such as group.version=1."
         )));
     };
     let (name, level) = (name.trim(), level.trim());

@@ -16,7 +16,7 @@ pub enum ConsumerError {
     #[error("{0}")]
     Truncated(String),
     /// The group has no offset for this partition, and `auto.offset.reset` is `none`.
-    #[error("Undefined offset with no reset policy for partitions: [{0}]")]
+    #[error("auto.offset.reset is none, and nothing is committed for [{0}]")]
     NoOffset(TopicPartition),
     /// No topic can have this name.
     #[error("Invalid topics: [{0}]")]

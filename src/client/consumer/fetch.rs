@@ -106,7 +106,7 @@ impl Consumer {
         partition: PartitionData,
     ) -> Result<(), ConsumerError> {
         if partition.error_code == ErrorCode::OffsetOutOfRange.code() {
-            let why = format!("Fetch position {offset} is out of range for partition {place}");
+            let why = format!("Offset {offset} is out of range in {place}");
             self.require_reset(ConsumerError::OutOfRange(why))?;
             let reset = Position::Time(self.reset_of(&place)?);
             self.seek(place, reset);

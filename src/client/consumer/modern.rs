@@ -270,9 +270,7 @@ fn not_supported() -> ClientError {
     ClientError::Api(ApiError {
         code: ErrorCode::UnsupportedVersion,
         message: Some(
-            "The cluster does not support the new CONSUMER group protocol. Set group.protocol=classic on the consumer \
-             configs to revert to the CLASSIC protocol until the cluster is upgraded."
-                .to_owned(),
+            "These brokers have only classic groups: use group.protocol=classic.".to_owned(),
         ),
     })
 }

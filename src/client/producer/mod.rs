@@ -209,7 +209,7 @@ impl<T: Send + 'static> Producer<T> {
                 self.metrics.meters.exhausted.record(Instant::now(), 1.0);
                 let waited = self.settings.max_block.as_millis();
                 return Err(ProducerError::BufferFull(format!(
-                    "Failed to allocate {size} bytes within the configured max block time {waited} ms."
+                    "The buffer had no room for {size} bytes within {waited} ms (max.block.ms)."
                 )));
             }
             self.poll(Some(end)).await;
@@ -220,10 +220,8 @@ impl<T: Send + 'static> Producer<T> {
 
     fn too_large(&self, size: usize) -> ProducerError {
         let max = self.settings.request_bytes_max;
-        let why = format!(
-            "The message is {size} bytes when serialized which is larger than {max}, which is the value of the \
-             max.request.size configuration."
-        );
+        let why =
+            format!("A record of {size} bytes is above the limit of {max} (max.request.size).");
         ClientError::Api(ApiError::new(ErrorCode::MessageTooLarge, why)).into()
     }
 

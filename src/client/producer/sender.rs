@@ -192,8 +192,7 @@ impl<T: Send + 'static> Producer<T> {
         let some = !expired.is_empty();
         for batch in expired {
             let why = format!(
-                "Expiring {} record(s) for {}-{}:{} ms has passed since batch creation. The request has not been sent, \
-                 or no server response has been received yet.",
+                "Expiring {} record(s) for {}-{}: no broker has acknowledged them in {} ms.",
                 batch.tags.len(),
                 self.topic,
                 batch.partition,

@@ -42,7 +42,7 @@ impl<T: Send + 'static> Producer<T> {
     pub(super) fn uninitialised(&self, partition: usize) -> ProducerError {
         let topic = &self.topic;
         let why = format!(
-            "Cannot add partition {topic}-{partition} to transaction before completing a call to initTransactions"
+            "{topic}-{partition} cannot join a transaction: the producer is not initialized"
         );
         ProducerError::Uninitialised(why)
     }

@@ -39,8 +39,8 @@ fn check_inter_broker_login(config: &Config) -> Checked {
     let mechanism = config.sasl_mechanism_inter_broker_protocol();
     require(
         !config.is_broker() || !has_sasl || list_items(&enabled).any(|name| name == mechanism),
-        "sasl.mechanism.inter.broker.protocol must be included in sasl.enabled.mechanisms when SASL is used for \
-         inter-broker communication",
+        "Brokers could not log in to each other: sasl.enabled.mechanisms lacks the value of \
+         sasl.mechanism.inter.broker.protocol",
     )
 }
 
@@ -67,9 +67,7 @@ fn check_authorizer(config: &Config) -> Checked {
     for user in config.super_users().filter(|_| config.has_authorizer()) {
         demand(
             user.contains(':'),
-            format!(
-                "super.users: expected a string in format principalType:principalName but got {user}"
-            ),
+            format!("super.users: {user} is not a principal such as User:alice"),
         )?;
     }
     Ok(())

@@ -55,8 +55,8 @@ fn unsupported_settings_are_refused_with_a_reason() {
     for (changes, says) in [
         (
             "listener.security.protocol.map=CONTROLLER:PLAINTEXT,PLAINTEXT:SASL_SSL sasl.enabled.mechanisms=PLAIN",
-            "requirement failed: sasl.mechanism.inter.broker.protocol must be included in sasl.enabled.mechanisms when \
-             SASL is used for inter-broker communication",
+            "requirement failed: Brokers could not log in to each other: sasl.enabled.mechanisms lacks the value of \
+             sasl.mechanism.inter.broker.protocol",
         ),
         (
             "authorizer.class.name=com.example.Authorizer",
@@ -69,7 +69,7 @@ fn unsupported_settings_are_refused_with_a_reason() {
         ),
         (
             "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer super.users=User:a;bob",
-            "super.users: expected a string in format principalType:principalName but got bob",
+            "super.users: bob is not a principal such as User:alice",
         ),
         (
             "remote.log.storage.system.enable=true",

@@ -27,8 +27,8 @@ pub(super) fn check(config: &Config) -> Checked {
         demand(
             known.iter().any(|known| known.eq_ignore_ascii_case(name)),
             format!(
-                "Invalid value {name} for configuration remote.log.metadata.manager.listener.name: Should be set as a \
-                 listener name within valid broker listener name list: [{}]",
+                "Invalid value {name} for configuration remote.log.metadata.manager.listener.name: the broker's \
+                 listeners are [{}]",
                 known.join(", ")
             ),
         )?;

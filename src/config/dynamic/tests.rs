@@ -78,7 +78,7 @@ fn loggers_are_set_and_reset_only() {
     };
     assert_eq!(
         refused("root", Operation::Delete).to_string(),
-        "INVALID_REQUEST: Removing the log level of the root logger is not allowed"
+        "INVALID_REQUEST: The root logger always has a level: set another instead"
     );
     assert_eq!(
         refused("root", Operation::Append).to_string(),

@@ -170,8 +170,7 @@ impl<'a> Target<'a> {
             match value {
                 Some(value) if value.len() > VALUE_BYTES_MAX => {
                     return Err(invalid_config(format!(
-                        "The configuration value cannot be added because it exceeds the maximum value size of \
-                         {VALUE_BYTES_MAX} bytes."
+                        "A setting's value has at most {VALUE_BYTES_MAX} bytes."
                     )));
                 }
                 Some(value) => drop(after.insert(key.clone(), value.clone())),
@@ -265,10 +264,12 @@ impl<'a> Target<'a> {
     fn check_min_insync_replicas(&self, value: Option<&String>) -> Result<(), ApiError> {
         match (self.name.is_empty(), value) {
             (false, _) => Err(invalid_config(
-                "Broker-level min.insync.replicas cannot be altered while ELR is enabled.",
+                "With eligible leader replicas (ELR), min.insync.replicas is set for the cluster or a topic, not for \
+                 one broker.",
             )),
             (true, None) => Err(invalid_config(
-                "Cluster-level min.insync.replicas cannot be removed while ELR is enabled.",
+                "Eligible leader replicas (ELR) need the cluster's min.insync.replicas: it can be changed, but not \
+                 removed.",
             )),
             (true, Some(_)) => Ok(()),
         }
@@ -302,7 +303,7 @@ impl<'a> Target<'a> {
         if self.image.features.metadata_version().is_cordoned_log_dirs_supported() {
             return Ok(());
         }
-        let text = "The cordoned.log.dirs configuration value cannot be set because it requires metadata.version >= ";
+        let text = "cordoned.log.dirs requires metadata.version >= ";
         Err(invalid_config(format!("{text}4.3-IV0")))
     }
 
@@ -316,8 +317,7 @@ impl<'a> Target<'a> {
         }
         // The double space in the message is copied from Kafka.
         Err(invalid_config(
-            "When updating cordoned.log.dirs via controllers,  the new value must be a subset of the current \
-             configuration value.",
+            "A controller can only take directories out of cordoned.log.dirs. Ask the broker to add one.",
         ))
     }
 
@@ -334,7 +334,7 @@ impl<'a> Target<'a> {
             ResourceType::BROKER => match self.name.parse::<NodeId>() {
                 Ok(id) if id >= 0 => Ok(()),
                 Ok(_) => Err(invalid_request("Invalid negative broker ID.")),
-                Err(_) => Err(invalid_request("Unable to parse broker name as a base 10 number.")),
+                Err(_) => Err(invalid_request("A broker is named by its id, which is a number.")),
             },
             ResourceType::CLIENT_METRICS if self.name.is_empty() => {
                 Err(invalid_request("Subscription name can't be empty"))

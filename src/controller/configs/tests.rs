@@ -202,8 +202,7 @@ fn errors_match_kafkas() {
         ),
         (
             "TOPIC a/b SET:retention.ms=5",
-            "INVALID_TOPIC_EXCEPTION: Topic name is invalid: 'a/b' contains one or more characters other than \
-             ASCII alphanumerics, '.', '_' and '-'",
+            "INVALID_TOPIC_EXCEPTION: Topic name is invalid: 'a/b' may have only a-z, A-Z, 0-9, '.', '_' and '-'",
         ),
         (
             "TOPIC '' SET:retention.ms=5",
@@ -211,16 +210,17 @@ fn errors_match_kafkas() {
         ),
         (
             "BROKER 1 SET:min.insync.replicas=2",
-            "INVALID_CONFIG: Broker-level min.insync.replicas cannot be altered while ELR is enabled.",
+            "INVALID_CONFIG: With eligible leader replicas (ELR), min.insync.replicas is set for the cluster or a \
+             topic, not for one broker.",
         ),
         (
             "BROKER '' DELETE:min.insync.replicas",
-            "INVALID_CONFIG: Cluster-level min.insync.replicas cannot be removed while ELR is enabled.",
+            "INVALID_CONFIG: Eligible leader replicas (ELR) need the cluster's min.insync.replicas: it can be \
+             changed, but not removed.",
         ),
         (
             "BROKER 1 SET:cordoned.log.dirs=*",
-            "INVALID_CONFIG: The cordoned.log.dirs configuration value cannot be set because it requires \
-             metadata.version >= 4.3-IV0",
+            "INVALID_CONFIG: cordoned.log.dirs requires metadata.version >= 4.3-IV0",
         ),
         ("BROKER 9 SET:num.io.threads=9", "BROKER_ID_NOT_REGISTERED: No node with id 9 found."),
         (
@@ -251,8 +251,8 @@ fn direct_requests_to_a_controller_can_only_uncordon() {
     let set = "ok cordoned.log.dirs=/a,/b";
     assert_eq!(cluster.run("BROKER 1 SET:cordoned.log.dirs=/a,/b"), set);
     cluster.is_direct = true;
-    let refused = "INVALID_CONFIG: When updating cordoned.log.dirs via controllers,  the new value must be a subset of \
-                   the current configuration value.";
+    let refused = "INVALID_CONFIG: A controller can only take directories out of cordoned.log.dirs. Ask the broker to \
+         add one.";
     for (case, expected) in [
         ("BROKER 1 SET:cordoned.log.dirs=/b,/c", refused),
         ("BROKER 1 SET:cordoned.log.dirs=/b", "ok cordoned.log.dirs=/b"),

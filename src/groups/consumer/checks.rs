@@ -36,7 +36,7 @@ pub(super) fn check(
         }
         if request.subscribed_topic_names.is_none() && request.subscribed_topic_regex.is_none() {
             return Err(invalid(
-                "Either SubscribedTopicNames or SubscribedTopicRegex must be non-null when (re-)joining.",
+                "A joining member needs SubscribedTopicNames or SubscribedTopicRegex.",
             ));
         }
     } else if epoch == LEFT_TEMPORARILY && request.instance_id.is_none() {

@@ -112,9 +112,9 @@ fn check_upgrade(group: &ClassicGroup, settings: &ConsumerSettings) -> Result<()
     let why = if !settings.migration.may_upgrade {
         "online upgrade is disabled"
     } else if !group.is_consumers() {
-        "the group does not use the consumer embedded protocol"
+        "its members are not consumers"
     } else if group.members.len() > settings.common.size_max {
-        "the group size exceeds the consumer group maximum size"
+        "it has more members than group.consumer.max.size"
     } else {
         return Ok(());
     };

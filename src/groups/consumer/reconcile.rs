@@ -52,7 +52,7 @@ impl Reconciler<'_> {
             MemberState::Unknown => {
                 return Err(ApiError::new(
                     ErrorCode::FencedMemberEpoch,
-                    "The consumer group member is in a unknown state. The member must abandon all its partitions and rejoin.",
+                    "The coordinator does not know this member's state. Give up the partitions, and join again.",
                 ));
             }
         })

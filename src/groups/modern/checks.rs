@@ -1,4 +1,4 @@
-//! Checks of heartbeats that all protocols have, with Kafka's texts. Changes nothing.
+//! Checks of heartbeats that all protocols have. Changes nothing.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -57,7 +57,7 @@ impl<P: Protocol> GroupOf<P> {
             Some(Member { id: owner, .. }) => Err(ApiError::new(
                 ErrorCode::FencedInstanceId,
                 format!(
-                    "Static member {member_id} with instance id {instance} was fenced by member {owner}."
+                    "Member {owner} has taken the instance id {instance} over from {member_id}."
                 ),
             )),
             None => {
@@ -112,8 +112,7 @@ impl<P: Protocol> GroupOf<P> {
             Some(Member { id: owner, .. }) => Err(ApiError::new(
                 ErrorCode::UnreleasedInstanceId,
                 format!(
-                    "Static member {member_id} with instance id {instance} cannot join the group because the instance \
-                     id is owned by {owner} member."
+                    "Member {owner} still holds the instance id {instance}, so {member_id} cannot join."
                 ),
             )),
         }
@@ -143,7 +142,7 @@ pub(crate) fn check_size<M>(
     let kind = kind.name();
     Err(ApiError::new(
         ErrorCode::GroupMaxSizeReached,
-        format!("The {kind} group has reached its maximum capacity of {size_max} members."),
+        format!("The {kind} group is full: it takes {size_max} members."),
     ))
 }
 

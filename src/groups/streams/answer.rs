@@ -110,7 +110,7 @@ fn statuses(
     let epoch = member.profile.topology_epoch;
     if let Some(topology) = group.own.topology.as_ref().filter(|topology| epoch < topology.epoch) {
         let text = format!(
-            "The member's topology epoch {epoch} is behind the group's topology epoch {}.",
+            "This member runs the topology of epoch {epoch}, and the group is at {}.",
             topology.epoch
         );
         add(Status::StaleTopology, text);
@@ -124,8 +124,7 @@ fn statuses(
     }
     if let Some(requester) = &group.volatile.shutdown {
         let text = format!(
-            "Streams group member {requester} encountered a fatal error and requested a shutdown for the entire \
-             application."
+            "Member {requester} has failed, and asks all instances of the application to shut down."
         );
         add(Status::ShutdownApplication, text);
     }
@@ -136,8 +135,7 @@ fn statuses(
         .collect();
     if !missing.is_empty() {
         let text = format!(
-            "Missing required client tags for rack-aware standby assignment: [{}]. Configure them via \
-             'client.tag.<tagKey>' in your Streams config.",
+            "Standby tasks are placed by the tags [{}], which this client lacks. Set client.tag.NAME for each.",
             missing.join(", ")
         );
         add(Status::MissingClientTags, text);

@@ -24,7 +24,7 @@ pub(super) fn sender(request: &StreamsGroupHeartbeatRequest) -> Sender<'_> {
 pub(super) fn check(request: &StreamsGroupHeartbeatRequest) -> Result<(), ApiError> {
     let subtopologies = request.topology.iter().flat_map(|topology| &topology.subtopologies);
     if subtopologies.into_iter().any(|one| !one.source_topic_regex.is_empty()) {
-        return Err(invalid("Regular expressions for source topics are not supported yet."));
+        return Err(invalid("Source topics must be named: a pattern is not supported."));
     }
     sender(request).check(true, request.rack_id.as_deref())?;
     match request.member_epoch {
@@ -33,17 +33,17 @@ pub(super) fn check(request: &StreamsGroupHeartbeatRequest) -> Result<(), ApiErr
             return Err(invalid("InstanceId can't be null."));
         }
         epoch if epoch < LEFT_TEMPORARILY => {
-            let text = format!("MemberEpoch is {epoch}, but must be greater than or equal to -2.");
+            let text = format!("MemberEpoch {epoch} is below -2.");
             return Err(invalid(text));
         }
         _ => {}
     }
     let roles = [&request.active_tasks, &request.standby_tasks, &request.warmup_tasks];
     if roles.iter().any(|tasks| tasks.is_some()) && roles.iter().any(|tasks| tasks.is_none()) {
-        return Err(invalid("If one task-type is non-null, all must be non-null."));
+        return Err(invalid("Active, standby and warm-up tasks are sent together, or not at all."));
     }
     if request.member_epoch != 0 && request.topology.is_some() {
-        return Err(invalid("Topology can only be provided when (re-)joining."));
+        return Err(invalid("Only a joining member sends its topology."));
     }
     Ok(())
 }
@@ -64,7 +64,7 @@ fn check_join(request: &StreamsGroupHeartbeatRequest) -> Result<(), ApiError> {
     }
     match &request.topology {
         Some(topology) => check_changelogs(topology),
-        None => Err(invalid("Topology must be non-null when (re-)joining.")),
+        None => Err(invalid("A joining member must send its topology.")),
     }
 }
 
@@ -72,7 +72,7 @@ fn check_changelogs(topology: &Topology) -> Result<(), ApiError> {
     let mut topics = topology.subtopologies.iter().flat_map(|one| &one.state_changelog_topics);
     let Some(topic) = topics.find(|topic| topic.partitions != 0) else { return Ok(()) };
     Err(invalid_topology(format!(
-        "Changelog topic {} must have an undefined partition count, but it is set to {}.",
+        "The changelog topic {} gets its number of partitions from its tasks, and cannot ask for {}.",
         topic.name, topic.partitions
     )))
 }
@@ -119,7 +119,7 @@ pub(super) fn check_tasks(
         let tasks = subtopology.tasks;
         if let Some(task) = ids.partitions.iter().find(|task| !(0..tasks).contains(*task)) {
             return Err(invalid(format!(
-                "Task {task} for subtopology {id} is invalid. Number of tasks for this subtopology: {tasks}"
+                "Subtopology {id} has {tasks} tasks, and no task {task}."
             )));
         }
     }
@@ -140,9 +140,7 @@ pub(super) fn read_offsets(
         let is_new = !(0..subtopology.tasks).contains(&partition)
             || offsets.insert(TaskId::new(id, partition), one.offset).is_none();
         if !is_new {
-            return Err(invalid(format!(
-                "Task offsets contain a duplicate entry for subtopology {id} and partition {partition}."
-            )));
+            return Err(invalid(format!("Task {partition} of subtopology {id} has two offsets.")));
         }
     }
     Ok(offsets)

@@ -176,7 +176,7 @@ fn missing_topics(
         let found = existing.partitions.len();
         if PartitionId::try_from(found) != Ok(wanted) {
             return Err(Problem::partitioned(format!(
-                "Existing topic {} has different number of partitions: expected {wanted}, found {found}",
+                "The topic {} has {found} partitions, and the topology needs {wanted}",
                 topic.name
             )));
         }

@@ -81,14 +81,14 @@ fn repartition_topics(topology: &Topology, image: &Image) -> Result<Counts, Fail
         }
         std::mem::swap(&mut round, &mut next);
     }
-    const PREFIX: &str = "Failed to compute number of partitions for all repartition topics";
+    const PREFIX: &str = "The size of a repartition topic cannot be derived";
     let mut sinks = subtopologies.iter().flat_map(|one| &one.repartition_sink_topics);
     if sinks.any(|sink| !counts.contains_key(sink)) {
-        let why = "There may be loops in the topology that cannot be resolved.";
+        let why = "Look for a cycle in the topology.";
         return Err(invalid(format!("{PREFIX}. {why}")).into());
     }
     if repartition_sources(topology).any(|topic| !counts.contains_key(&topic.name)) {
-        let why = "because a repartition source topic is never used as a sink topic.";
+        let why = "as no subtopology writes to it.";
         return Err(invalid(format!("{PREFIX}, {why}")).into());
     }
     Ok(counts)
@@ -166,7 +166,7 @@ fn different(topics: &BTreeMap<&str, PartitionId>) -> Problem {
     let topics: Vec<String> =
         topics.iter().map(|(topic, partitions)| format!("{topic}={partitions}")).collect();
     Problem::partitioned(format!(
-        "Following topics do not have the same number of partitions: [{{{}}}]",
+        "Co-partitioned topics differ in size: [{{{}}}]",
         topics.join(", ")
     ))
 }

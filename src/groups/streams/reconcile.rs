@@ -50,7 +50,7 @@ impl Reconciler<'_> {
             MemberState::Unknown => {
                 return Err(ApiError::new(
                     ErrorCode::FencedMemberEpoch,
-                    "The streams group member is in a unknown state. The member must abandon all its tasks and rejoin.",
+                    "The coordinator does not know this member's state. Give up the tasks, and join again.",
                 ));
             }
         })

@@ -26,7 +26,7 @@ impl StreamsGroup {
         }
         let interval_ms = Millis::from(inputs.settings.common.assignment_interval_ms.value);
         if self.epochs.is_assignment_recent(interval_ms, step.now) {
-            return Some("Assignment delayed due to the configured assignment interval.");
+            return Some("The next assignment waits for the end of the assignment interval.");
         }
         let ids: Vec<Arc<str>> = self.members.keys().cloned().collect();
         let targets = self.new_targets(inputs);

@@ -240,7 +240,7 @@ impl Producers {
         {
             return Ok(());
         }
-        let text = "Record was not part of an ongoing transaction";
+        let text = "The producer has no open transaction in this partition";
         Err(ApiError::new(ErrorCode::InvalidTxnState, text))
     }
 

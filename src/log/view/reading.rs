@@ -266,7 +266,7 @@ impl PartitionView {
 
     fn out_of_range(&self, offset: Offset, end: Offset) -> Error {
         let text = format!(
-            "Received request for offset {offset} for partition {}, but we only have log segments from offset {} to {end}.",
+            "Offset {offset} is outside the log of {}, which reaches from {} to {end}.",
             self.topic_partition,
             self.log_start_offset()
         );

@@ -92,9 +92,12 @@ fn service_name(options: &Options, settings: Lookup<'_>) -> Result<String, Strin
     let in_options = options.get("serviceName");
     match (in_options, settings("sasl.kerberos.service.name")) {
         (Some(name), Some(setting)) if *name != setting => Err(format!(
-            "Conflicting serviceName values found in JAAS and Kafka configs value in JAAS file {name}, value in Kafka config {setting}"
+            "The JAAS entry has the serviceName {name}, but sasl.kerberos.service.name is {setting}"
         )),
-        (None, None) => Err("No serviceName defined in either JAAS or Kafka config".to_owned()),
+        (None, None) => {
+            Err("Kerberos needs sasl.kerberos.service.name, or serviceName in the JAAS entry"
+                .to_owned())
+        }
         (name, setting) => Ok(setting.or(name.cloned()).unwrap_or_default()),
     }
 }

@@ -179,7 +179,11 @@ fn errors_of_the_configuration_name_their_cause() {
     );
     assert!(with("principal", None).contains("principal"));
     assert!(with("useKeyTab", None).contains("useKeyTab"));
-    assert_eq!(with("serviceName", None), "No serviceName defined in either JAAS or Kafka config");
+    assert_eq!(
+        with("serviceName", None),
+        "Kerberos needs sasl.kerberos.service.name, or serviceName in the JAAS \
+         entry"
+    );
 }
 
 #[test]

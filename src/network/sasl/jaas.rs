@@ -70,16 +70,17 @@ pub(super) fn load(
     settings: Lookup<'_>,
     side: Side,
 ) -> Result<Vec<Module>, String> {
-    let modules = match settings(mechanism, "sasl.jaas.config") {
-        Some(text) => {
-            let modules = parse(&text)?;
-            let count = modules.len();
-            vec![only(modules).map_err(|_| {
-                format!("JAAS config property contains {count} login modules, should be 1 module")
-            })?]
-        }
-        None => load_file(mechanism, settings, side)?,
-    };
+    let modules =
+        match settings(mechanism, "sasl.jaas.config") {
+            Some(text) => {
+                let modules = parse(&text)?;
+                let count = modules.len();
+                vec![only(modules).map_err(|_| {
+                    format!("sasl.jaas.config takes one login module, and has {count}")
+                })?]
+            }
+            None => load_file(mechanism, settings, side)?,
+        };
     match modules.iter().position(|module| !MODULES.contains(&&*module.class)) {
         // The error omits the module's name: with a stray quote, a password can be parsed as a module name.
         Some(at) => {
@@ -92,10 +93,7 @@ pub(super) fn load(
 /// The single login module in `modules`; an error unless there is exactly one.
 pub(super) fn only(modules: Vec<Module>) -> Result<Module, String> {
     <[Module; 1]>::try_from(modules).map(|[module]| module).map_err(|modules| {
-        format!(
-            "Must supply exactly 1 non-null JAAS mechanism configuration (size was {})",
-            modules.len()
-        )
+        format!("The mechanism takes one JAAS login module, and has {}", modules.len())
     })
 }
 
@@ -127,8 +125,7 @@ fn load_file(
     }
     let names: Vec<String> = names.iter().rev().map(|name| format!("'{name}'")).collect();
     Err(format!(
-        "Could not find a {} entry in the JAAS configuration. System property '{JAAS_FILE}' is {}. Set \
-         sasl.jaas.config for {}",
+        "There is no JAAS entry {}, and '{JAAS_FILE}' is {}. Set sasl.jaas.config for {}",
         names.join(" or "),
         path.as_deref().unwrap_or("not set"),
         mechanism.name(),
@@ -333,17 +330,19 @@ pub(super) fn parse(text: &str) -> Result<Vec<Module>, String> {
 }
 
 fn module(class: Token, tokens: &mut Tokens<'_>, is_first: bool) -> Result<Module, String> {
-    let flag = tokens.next().ok_or("Login module control flag not specified in JAAS config")?;
     let flag =
-        flag.text().ok_or("Login module control flag is not available in the JAAS config")?;
+        tokens.next().ok_or("A JAAS login module lacks its control flag, such as required")?;
+    let flag = flag
+        .text()
+        .ok_or("The control flag of a JAAS login module must be a word, such as required")?;
     if !is_flag(&flag) {
         let flag = if is_first { format!(" '{flag}'") } else { String::new() };
-        return Err(format!("Invalid login module control flag{flag} in JAAS config"));
+        return Err(format!("A JAAS login module has an unknown control flag{flag}"));
     }
     let mut options = BTreeMap::new();
     for number in 1.. {
         let key = match tokens.next() {
-            None => return Err("JAAS config entry not terminated by semi-colon".to_owned()),
+            None => return Err("A JAAS entry lacks its closing semicolon".to_owned()),
             Some(Token::Sign(';')) => break,
             Some(token) => token.text(),
         };
@@ -437,7 +436,7 @@ mod tests {
 
     #[test]
     fn syntax_errors_match_kafkas() {
-        let unfinished = "JAAS config entry not terminated by semi-colon";
+        let unfinished = "A JAAS entry lacks its closing semicolon";
         for (text, expected) in [
             ("", unfinished),
             ("x=a", unfinished),
@@ -451,16 +450,19 @@ mod tests {
             ("=a;", "Value not specified for option 1 in JAAS config"),
             ("x=a,y=b;", "Value not specified for option 2 in JAAS config"),
             ("x=a@b;", "Value not specified for option 2 in JAAS config"),
-            ("x=a;;", "Login module control flag not specified in JAAS config"),
+            ("x=a;;", "A JAAS login module lacks its control flag, such as required"),
         ] {
             let error = options(text).expect_err(text);
             assert!(error.starts_with(expected), "{text}: {error}");
         }
         for (text, expected) in [
             (" ", "Login module not specified in JAAS config"),
-            ("a.b.Module", "Login module control flag not specified in JAAS config"),
-            ("a.b.Module wrong;", "Invalid login module control flag 'wrong' in JAAS config"),
-            ("KafkaServer { };", "Login module control flag is not available in the JAAS config"),
+            ("a.b.Module", "A JAAS login module lacks its control flag, such as required"),
+            ("a.b.Module wrong;", "A JAAS login module has an unknown control flag 'wrong'"),
+            (
+                "KafkaServer { };",
+                "The control flag of a JAAS login module must be a word, such as required",
+            ),
             ("1 required;", "Login module not specified in JAAS config"),
         ] {
             assert_eq!(parse(text).err().as_deref(), Some(expected), "{text}");

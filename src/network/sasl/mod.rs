@@ -44,7 +44,7 @@ const LOGGED_MAX: usize = 1_000;
 
 /// The error for a client that asks to act as another user.
 const OTHER_AUTHORIZATION_ID: &str =
-    "Authentication failed: Client requested an authorization id that is different from username";
+    "Authentication failed: the authorization id must be empty or the user's own name";
 
 /// A mechanism that Kafka knows.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]

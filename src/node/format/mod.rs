@@ -128,7 +128,7 @@ impl Request {
         // the cluster for an existing one at its next start, and format the metadata directory without voters.
         empty.sort_by_key(|directory| *directory != self.metadata_directory);
         if empty.is_empty() {
-            say(out, "All of the log directories are already formatted.")?;
+            say(out, "Nothing to do: each directory is already formatted.")?;
             return Ok(());
         }
         say(out, &format!("Bootstrap metadata: {}", bootstrap_text(&records, version)))?;
@@ -143,8 +143,7 @@ impl Request {
     fn effective_version(&self) -> Result<MetadataVersion, Failure> {
         match (self.feature_levels.get(METADATA_VERSION), self.release_version) {
             (Some(_), Some(_)) => Err(Failure::Terse(
-                "Use --release-version instead of --feature metadata.version=X to avoid ambiguity."
-                    .into(),
+                "metadata.version is chosen by --release-version, not by --feature.".into(),
             )),
             (Some(&level), None) => match MetadataVersion::from_level(level) {
                 Some(version) => Ok(version),
@@ -153,7 +152,7 @@ impl Request {
                     Err(Failure::Terse(format!("metadata.version {version} is not yet stable.")))
                 }
                 None => Err(Failure::illegal_argument(format!(
-                    "No MetadataVersion with feature level {level}. Valid feature levels are from {} to {}.",
+                    "metadata.version has no level {level}, only {} to {}.",
                     MetadataVersion::MINIMUM.level(),
                     MetadataVersion::LATEST_TESTING.level()
                 ))),
@@ -185,17 +184,15 @@ impl Request {
     }
 
     fn kraft_version(&self) -> Result<i16, Failure> {
-        const FLAGS: &str = "one of the flags --standalone, --initial-controllers, or --no-initial-controllers is used";
+        const FLAGS: &str = "--standalone, --initial-controllers or --no-initial-controllers";
         let dynamic = self.has_dynamic_quorum;
         match self.feature_levels.get(KRAFT_VERSION) {
             Some(&level) if level == 0 && dynamic => Err(Failure::Terse(format!(
-                "Cannot set kraft.version to {level} if controller.quorum.voters is empty and {FLAGS}. \
-                 For dynamic controllers support, try removing the --feature flag for kraft.version."
+                "kraft.version={level} means fixed voters, which need controller.quorum.voters and exclude {FLAGS}. \
+                 Drop this --feature for a dynamic quorum."
             ))),
             Some(&level) if level != 0 && !dynamic => Err(Failure::Terse(format!(
-                "Cannot set kraft.version to {level} unless controller.quorum.voters is empty and {FLAGS}. \
-                 For dynamic controllers support, try using one of --standalone, --initial-controllers, or \
-                 --no-initial-controllers and removing controller.quorum.voters."
+                "kraft.version={level} means a dynamic quorum: leave controller.quorum.voters out, and give {FLAGS}."
             ))),
             Some(&level) => Ok(level),
             None => Ok(i16::from(dynamic)),
@@ -229,13 +226,12 @@ impl Request {
         }
         if let Some(first) = first.filter(|_| !self.ignore_formatted) {
             return Err(Failure::Terse(format!(
-                "Log directory {} is already formatted. Use --ignore-formatted to ignore this directory and \
-                 format the others.",
+                "Log directory {} is already formatted. With --ignore-formatted it is skipped.",
                 first.display()
             )));
         }
         for path in &failed {
-            say(out, &format!("I/O error trying to read log directory {path}. Ignoring..."))?;
+            say(out, &format!("The log directory {path} cannot be read, and is skipped."))?;
         }
         match failed.len() == self.directories.len() {
             true => Err(Failure::Terse("No available log directories to format.".into())),
@@ -253,9 +249,8 @@ impl Request {
         }
         if let Some(read) = found.node_id.filter(|&read| read != self.node_id) {
             return Err(Failure::runtime(format!(
-                "Stored node id {read} doesn't match previous node id {} in {path}. If you moved your data, make \
-                 sure your configured node id matches. If you intend to create a new node, you should remove all \
-                 data in your data directories.",
+                "node.id is {}, but {path} belongs to node {read}. Correct node.id or the directories. A new node \
+                 needs empty ones.",
                 self.node_id
             )));
         }
@@ -335,7 +330,7 @@ fn check_level(name: &str, level: i16, levels: &BTreeMap<String, i16>) -> Result
         .find(|(needs, least)| levels.get(*needs).is_none_or(|level| level < least))
     {
         return Err(Failure::illegal_argument(format!(
-            "{name} could not be set to {level} because it depends on {needs} level {least}"
+            "{name}={level} needs {needs}={least} or higher"
         )));
     }
     Ok(())

@@ -19,7 +19,7 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
 /// Parses an `--add-scram` argument into a SCRAM credential record.
 pub(super) fn record(argument: &str) -> Result<MetadataRecord, Failure> {
     let Some((name, rest)) = argument.split_once('=') else {
-        return Err(terse(format!("Failed to find equals sign in SCRAM argument '{argument}'")));
+        return Err(terse(format!("--add-scram takes MECHANISM=[...], not '{argument}'")));
     };
     let Some(mechanism) = Mechanism::from_name(name) else {
         return Err(terse(format!("The add-scram mechanism {name} is not supported.")));
@@ -72,12 +72,10 @@ fn credential(
             (salt, salted)
         }
         (None, None, _) => {
-            return Err(terse(
-                "You must supply one of 'password' or 'saltedpassword' to add-scram",
-            ));
+            return Err(terse("--add-scram needs 'password' or 'saltedpassword'"));
         }
         (None, Some(_), None) => {
-            return Err(terse("You must supply 'salt' with 'saltedpassword' to add-scram"));
+            return Err(terse("--add-scram needs the 'salt' of a 'saltedpassword'"));
         }
         (None, Some(salted), Some(salt)) => (salt, salted),
     };
@@ -108,14 +106,10 @@ fn iterations(mechanism: Mechanism, text: Option<String>) -> Result<i32, Failure
         mechanism.max_iterations(),
     );
     if iterations < min {
-        return Err(terse(format!(
-            "The 'iterations' value must be >= {min} for add-scram using {name}"
-        )));
+        return Err(terse(format!("{name} needs at least {min} iterations")));
     }
     if iterations > max {
-        return Err(terse(format!(
-            "The 'iterations' value must be <= {max} for add-scram using {name}"
-        )));
+        return Err(terse(format!("{name} takes at most {max} iterations")));
     }
     Ok(iterations)
 }

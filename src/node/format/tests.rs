@@ -60,7 +60,7 @@ fn a_static_quorum_is_formatted() {
     request.ignore_formatted = true;
     assert_eq!(
         run(&request, &files).unwrap(),
-        "All of the log directories are already formatted.\n"
+        "Nothing to do: each directory is already formatted.\n"
     );
     request.cluster_id = "other".into();
     assert!(
@@ -70,11 +70,7 @@ fn a_static_quorum_is_formatted() {
     );
     request.cluster_id = ID.into();
     request.node_id = 8;
-    assert!(
-        run(&request, &files)
-            .unwrap_err()
-            .contains("Stored node id 7 doesn't match previous node id 8")
-    );
+    assert!(run(&request, &files).unwrap_err().contains("meta.properties belongs to node 7"));
 }
 
 #[test]
@@ -96,7 +92,7 @@ fn a_broken_disk_keeps_no_other_from_being_formatted() {
     };
     spoil("/d/b");
     let out = run(&request, &files).unwrap();
-    assert!(out.contains("trying to read log directory /d/b. Ignoring...\n"), "{out}");
+    assert!(out.contains("/d/b cannot be read, and is skipped.\n"), "{out}");
     assert!(out.ends_with("Formatting metadata directory /d/a with metadata.version 4.4-IV2.\n"));
     spoil("/d/a");
     assert_eq!(run(&request, &files).unwrap_err(), "No available log directories to format.");
@@ -135,13 +131,13 @@ fn initial_voters_are_read() {
     for (text, complaint) in [
         ("", "No voters given."),
         ("x", "No @ found"),
-        ("x@h:1:a", "Failed to parse node id"),
+        ("x@h:1:a", "node id is not a number"),
         ("7@h", "No colon following hostname"),
         ("7@h:1", "No colon following port"),
-        ("7@h:1:x", "Failed to parse directory ID"),
-        ("7@h:x:y", "Failed to parse port"),
+        ("7@h:1:x", "directory id is not valid"),
+        ("7@h:x:y", "port is not a number"),
         ("7@h:99999:y", "Invalid port 99999"),
-        ("7@[::1:9:x", "no right bracket"),
+        ("7@[::1:9:x", "lacks its closing bracket"),
         ("7@h:1:AAAAAAAAAAAAAAAAAAAABw,7@i:1:AAAAAAAAAAAAAAAAAAAABw", "more than once"),
     ] {
         let found = parse_voters(text).unwrap_err().to_string();
@@ -161,8 +157,8 @@ fn levels_are_checked() {
         ("group.version", 3, "No feature:group.version with feature level 3"),
         ("streams.version", 2, "No feature:streams.version with feature level 2"),
         ("metadata.version", 34, "metadata.version 4.5-IV0 is not yet stable."),
-        ("metadata.version", 99, "Valid feature levels are from 7 to 34."),
-        ("kraft.version", 1, "Cannot set kraft.version to 1 unless"),
+        ("metadata.version", 99, "no level 99, only 7 to 34."),
+        ("kraft.version", 1, "kraft.version=1 means a dynamic quorum"),
     ] {
         let mut request = Request::new(&fixed(), ID, 5);
         request.feature_levels.insert(name.into(), level);
@@ -172,34 +168,31 @@ fn levels_are_checked() {
     let mut request = Request::new(&fixed(), ID, 5);
     request.release_version = MetadataVersion::from_name("3.9");
     request.feature_levels.insert("eligible.leader.replicas.version".into(), 1);
-    assert!(run(&request, &files).unwrap_err().contains("depends on metadata.version level 23"));
+    assert!(run(&request, &files).unwrap_err().contains("needs metadata.version=23"));
 }
 
 #[test]
 fn credentials_are_checked() {
     for (argument, complaint) in [
-        ("SCRAM-SHA-256", "Failed to find equals sign in SCRAM argument 'SCRAM-SHA-256'"),
+        ("SCRAM-SHA-256", "--add-scram takes MECHANISM=[...], not 'SCRAM-SHA-256'"),
         ("SCRAM-MD5=[]", "The add-scram mechanism SCRAM-MD5 is not supported."),
         ("SCRAM-SHA-256=x", "Expected configuration string to start with ["),
         ("SCRAM-SHA-256=[name=a", "Expected configuration string to end with ]"),
         ("SCRAM-SHA-256=[password=a]", "You must supply 'name' to add-scram"),
-        (
-            "SCRAM-SHA-256=[name=a]",
-            "You must supply one of 'password' or 'saltedpassword' to add-scram",
-        ),
+        ("SCRAM-SHA-256=[name=a]", "--add-scram needs 'password' or 'saltedpassword'"),
         ("SCRAM-SHA-256=[name=a,password=]", "Empty key"),
         (
             "SCRAM-SHA-256=[name=a,password=b,iterations=10]",
-            "must be >= 4096 for add-scram using SCRAM_SHA_256",
+            "SCRAM_SHA_256 needs at least 4096 iterations",
         ),
         (
             "SCRAM-SHA-512=[name=a,password=b,iterations=99999]",
-            "must be <= 16384 for add-scram using SCRAM_SHA_512",
+            "SCRAM_SHA_512 takes at most 16384 iterations",
         ),
         ("SCRAM-SHA-256=[name=a,password=b,iterations=x]", "Failed to parse iterations count: x"),
         (
             "SCRAM-SHA-256=[name=a,saltedpassword=YCE=]",
-            "You must supply 'salt' with 'saltedpassword' to add-scram",
+            "--add-scram needs the 'salt' of a 'saltedpassword'",
         ),
         (
             "SCRAM-SHA-256=[name=a,salt=N3E=,password=b,bogus=1]",

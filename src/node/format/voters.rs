@@ -44,16 +44,15 @@ fn parse_one(text: &str) -> Result<InitialVoter, Failure> {
     let text = text.trim();
     let (id, rest) =
         text.split_once('@').ok_or_else(|| wrong("No @ found in dynamic voter string."))?;
-    let id: NodeId =
-        id.parse().map_err(|_| wrong("Failed to parse node id in dynamic voter string."))?;
+    let id: NodeId = id.parse().map_err(|_| wrong("A voter's node id is not a number."))?;
     if id < 0 {
-        return Err(wrong(&format!("Invalid negative node id {id} in dynamic voter string.")));
+        return Err(wrong(&format!("The voter's node id {id} is negative.")));
     }
     // Parses `host:port:directory` by hand, to give Kafka's error message for each missing field.
     let rest = rest.split_once("://").map_or(rest, |(_, address)| address);
     let (host, rest) = match rest.strip_prefix('[') {
         Some(rest) => {
-            let missing = "Hostname began with left bracket, but no right bracket was found.";
+            let missing = "A voter's IPv6 address lacks its closing bracket.";
             rest.split_once(']').ok_or_else(|| wrong(missing))?
         }
         None => rest.split_at(rest.find(':').unwrap_or(rest.len())),
@@ -63,20 +62,20 @@ fn parse_one(text: &str) -> Result<InitialVoter, Failure> {
         .ok_or_else(|| wrong("No colon following hostname could be found."))?;
     let missing = "No colon following port could be found.";
     let (port, directory) = rest.split_once(':').ok_or_else(|| wrong(missing))?;
-    let port: i64 =
-        port.parse().map_err(|_| wrong("Failed to parse port in dynamic voter string."))?;
+    let port: i64 = port.parse().map_err(|_| wrong("A voter's port is not a number."))?;
     let port = u16::try_from(port)
         .map_err(|_| wrong(&format!("Invalid port {port} in dynamic voter string.")))?;
-    let directory_id = directory
-        .parse()
-        .map_err(|_| wrong("Failed to parse directory ID in dynamic voter string."))?;
+    let directory_id =
+        directory.parse().map_err(|_| wrong("A voter's directory id is not valid."))?;
     Ok(InitialVoter { id, directory_id, host: host.to_owned(), port })
 }
 
 /// The only voter of `--standalone`: this node, in a directory with a new id.
 pub fn standalone(config: &Config) -> Result<Vec<InitialVoter>, Failure> {
     if !config.is_controller() {
-        return Err(Failure::Terse("You can only use --standalone on a controller.".into()));
+        return Err(Failure::Terse(
+            "--standalone is for controllers, and this node is not one.".into(),
+        ));
     }
     let Some(listener) = config.advertised_controller_listeners().next() else {
         return Err(Failure::Exception(

@@ -215,8 +215,7 @@ fn reordered_log_directories_do_not_start_a_new_cluster() {
         let Err(why) = NodeParts::prepare(dirs("/more,/data"), environment(&files)) else {
             panic!("it starts")
         };
-        let said = "Found unexpected metadata location in data directory `/data/__cluster_metadata-0` (the \
-                    configured metadata directory is /more).";
+        let said = "`/data/__cluster_metadata-0` holds a metadata log, but this node keeps its metadata in /more.";
         assert_eq!(why.to_string(), said);
         Node::start(dirs("/data,/more"), environment(&files)).await.stop().await;
     });

@@ -46,9 +46,6 @@ fn an_added_listener_is_advertised() {
         until(|| told("B").is_some() && told("B") == port("B")).await;
         assert_eq!(told("PLAINTEXT"), port("PLAINTEXT"));
         let why = node.configure("listeners", LISTENERS).await.expect("clients were told of it");
-        assert!(
-            why.contains("must be a subset of listeners 'Set(ListenerName(PLAINTEXT), "),
-            "{why}"
-        );
+        assert!(why.contains("The listeners 'Set(ListenerName(PLAINTEXT), "), "{why}");
     });
 }

@@ -138,7 +138,7 @@ fn dynamic_settings_load_no_login_modules() {
         }
         let protocol = "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,LOGIN:PLAINTEXT";
         let why = node.configure("listener.security.protocol.map", protocol).await;
-        assert!(why.expect("it is refused").contains("cannot be updated for existing listener"));
+        assert!(why.expect("it is refused").contains("cannot change its security protocol"));
         // Waits until a later setting change is applied, so the earlier ones must have been too.
         assert_eq!(node.configure("message.max.bytes", "1000").await, None);
         until(|| node.parts.current.load().message_max_bytes() == 1000).await;

@@ -139,16 +139,14 @@ impl Machine {
         match change {
             VoterChange::Add { voter, .. } if voters.get(voter.key.id).is_some() => {
                 let key = voter.key;
-                let why = format!(
-                    "The voter id for {key} is already part of the set of voters {voters}."
-                );
+                let why = format!("One of the voters {voters} already has the id of {key}.");
                 Err(ApiError::new(ErrorCode::DuplicateVoter, why))
             }
             VoterChange::Add { voter, .. } => Ok(Some(Stage::Asking(voter.clone()))),
             VoterChange::Remove(key) => match voters.without(*key) {
                 Some(fewer) => Ok(Some(Stage::Due(fewer))),
                 None => {
-                    let why = format!("Cannot remove voter {key} from the set of voters {voters}");
+                    let why = format!("{key} cannot be taken out of the voters {voters}");
                     Err(ApiError::new(ErrorCode::VoterNotFound, why))
                 }
             },
@@ -170,13 +168,11 @@ impl Machine {
             return Err(ErrorCode::NotLeaderOrFollower.into());
         }
         if leader.change.is_some() {
-            return Err(timed_out(
-                "Request timed out waiting for leader to handle previous voter change request",
-            ));
+            return Err(timed_out("Another change of the voters is under way"));
         }
         leader.high_watermark.ok_or_else(|| {
             timed_out(
-                "Request timed out waiting for leader to establish HWM and fence previous voter changes",
+                "The leader has committed nothing in its epoch yet, so the voters cannot change",
             )
         })
     }
@@ -188,7 +184,7 @@ impl Machine {
             at => {
                 let at = at.map_or("Optional.empty".to_owned(), |at| format!("Optional[{at}]"));
                 Err(timed_out(format!(
-                    "Request timed out waiting for voters to commit the latest voter change at {at} with HWM \
+                    "The last change of the voters, at offset {at}, is not committed: the high watermark is \
                      {high_watermark}"
                 )))
             }
@@ -243,7 +239,7 @@ impl Machine {
                 ),
             ),
             Err(code) => timed_out(format!(
-                "Aborted add voter operation for since API_VERSIONS returned an error {code}"
+                "The new voter was not added: asking for its versions has failed with {code}"
             )),
         };
         leader
@@ -356,9 +352,9 @@ impl Machine {
             .as_mut()
             .filter(|change| change.expires_at.is_some_and(|at| at <= now))?;
         let why = match &change.stage {
-            Stage::CatchingUp(Voter { key, .. }) => timed_out(format!(
-                "Aborted add voter operation for {key} since it is lagging behind"
-            )),
+            Stage::CatchingUp(Voter { key, .. }) => {
+                timed_out(format!("{key} was not added as a voter: it is lagging behind"))
+            }
             _ => ErrorCode::RequestTimedOut.into(),
         };
         let answer = change.answer(Err(why));

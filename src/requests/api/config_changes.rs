@@ -189,7 +189,9 @@ pub(super) fn check_node(config: &Config, name: &str) -> Result<(), ApiError> {
         Ok(_) => Err(invalid_request(format!(
             "Unexpected broker id, expected {own}, but received {name}"
         ))),
-        Err(_) => Err(invalid_request(format!("Node id must be an integer, but it is: {name}"))),
+        Err(_) => {
+            Err(invalid_request(format!("A node is named by its id, and {name} is not a number")))
+        }
     }
 }
 

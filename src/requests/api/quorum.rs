@@ -45,7 +45,7 @@ pub(super) fn check_cluster_id(context: &Context, id: Option<&str>) -> Result<()
         let (given, own) = (id.unwrap_or_default(), &context.cluster_id);
         ApiError::new(
             code,
-            format!("The given id \"{given}\" doesn't match the cluster id \"{own}\""),
+            format!("The request is for the cluster \"{given}\", and this is \"{own}\""),
         )
     })
 }

@@ -288,7 +288,7 @@ fn client_error(code: ErrorCode, supports: Supports) -> ApiError {
         return code.into();
     }
     let text = format!(
-        "Unable to verify the partition has been added to the transaction. Underlying error: {}",
+        "The coordinator could not say whether the transaction has this partition: {}",
         code.name()
     );
     ApiError::new(ErrorCode::NotEnoughReplicas, text)

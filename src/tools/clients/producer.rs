@@ -37,7 +37,7 @@ impl Settings {
         let idempotent = is_idempotent(&config, acks, retries, in_flight_max)?;
         let transactional_id = config.transactional_id().map(str::to_owned);
         if transactional_id.is_some() && !idempotent {
-            let why = "Cannot set a transactional.id without also enabling idempotence.";
+            let why = "transactional.id needs enable.idempotence=true.";
             return Err(config_exception(why.to_owned()));
         }
         let writing = producer::Settings {
@@ -104,17 +104,15 @@ fn is_idempotent(
     }
     if in_flight_max > IDEMPOTENT_IN_FLIGHT_MAX {
         return Err(config_exception(format!(
-            "To use the idempotent producer, max.in.flight.requests.per.connection must be set to at most \
-             {IDEMPOTENT_IN_FLIGHT_MAX}. Current value is {in_flight_max}."
+            "enable.idempotence allows {IDEMPOTENT_IN_FLIGHT_MAX} for max.in.flight.requests.per.connection, not \
+             {in_flight_max}."
         )));
     }
     let is_asked_for = config.is_given("enable.idempotence");
     let contradiction = if retries == 0 {
-        Some("Must set retries to non-zero when using the idempotent producer.")
+        Some("enable.idempotence needs retries above 0.")
     } else if acks != -1 {
-        Some(
-            "Must set acks to all in order to use the idempotent producer. Otherwise we cannot guarantee idempotence.",
-        )
+        Some("enable.idempotence needs acks=all.")
     } else {
         None
     };
@@ -129,8 +127,7 @@ fn is_idempotent(
 fn delivery_timeout(config: &ClientConfig) -> Result<Duration, Exception> {
     let attempt = config.linger().saturating_add(config.request_timeout());
     if config.delivery_timeout() < attempt && config.is_given("delivery.timeout.ms") {
-        let why =
-            "delivery.timeout.ms should be equal to or larger than linger.ms + request.timeout.ms";
+        let why = "delivery.timeout.ms must cover linger.ms and request.timeout.ms together";
         return Err(config.not_constructed(&config_exception(why.to_owned())));
     }
     Ok(config.delivery_timeout().max(attempt))
@@ -189,10 +186,10 @@ mod tests {
         }
         let many = "max.in.flight.requests.per.connection=6";
         for (text, why) in [
-            ("enable.idempotence=true acks=1", "Must set acks to all in order"),
-            ("enable.idempotence=true retries=0", "Must set retries to non-zero"),
-            ("transactional.id=t retries=0", "Cannot set a transactional.id"),
-            (many, "To use the idempotent producer"),
+            ("enable.idempotence=true acks=1", "enable.idempotence needs acks=all"),
+            ("enable.idempotence=true retries=0", "enable.idempotence needs retries"),
+            ("transactional.id=t retries=0", "transactional.id needs"),
+            (many, "enable.idempotence allows 5"),
         ] {
             let says = is_idempotent(text).expect_err("it is refused").message;
             assert!(says.starts_with(why), "{text}: {says}");

@@ -1,4 +1,4 @@
-//! `kafka-broker-api-versions`: prints the API versions of every broker, with Kafka's options and messages.
+//! `kafka-broker-api-versions`: prints the API versions of every broker, with Kafka's options and output.
 //! `kafka-cluster api-versions` prints the same, also of controllers.
 
 use std::collections::BTreeMap;

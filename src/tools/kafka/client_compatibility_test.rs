@@ -1,5 +1,5 @@
 //! `kafka-client-compatibility-test`: checks that a cluster supports exactly the features that its options name, with
-//! Kafka's options, messages and exit codes.
+//! Kafka's options, output and exit codes.
 //!
 //! It leaves the topic `newtopic` behind, as Kafka's tool does.
 
@@ -126,13 +126,13 @@ async fn feature(
     let unsupported = tool::exception_class(ErrorCode::UnsupportedVersion);
     match attempt.await {
         Err(thrown) if thrown.class == unsupported && is_expected => {
-            let mut why = runtime(format!("Expected {name} to be supported, but it wasn't."));
+            let mut why = runtime(format!("The cluster lacks {name}, against the expectation."));
             why.causes.push(thrown.line());
             Err(why)
         }
         Err(thrown) if thrown.class == unsupported => Ok(()),
         Ok(()) if !is_expected => {
-            Err(runtime(format!("Did not expect {name} to be supported, but it was.")))
+            Err(runtime(format!("The cluster supports {name}, against the expectation.")))
         }
         other => other,
     }
@@ -164,7 +164,7 @@ async fn administer(expected: &Expected) -> Result<(), Exception> {
 
 async fn describe_configs(cluster: &mut Cluster, node: NodeId) -> Result<(), Exception> {
     if settings::describe(cluster, BROKER, &node.to_string(), Scope::All).await?.is_empty() {
-        let why = "Expected to see config entries, but got zero entries";
+        let why = "The broker has described no settings";
         return Err(Exception::new(KAFKA_EXCEPTION, why));
     }
     Ok(())
@@ -181,7 +181,7 @@ async fn see_topic(cluster: &mut Cluster) -> Result<(), Exception> {
         let mut topics = answer.topics.iter();
         match topics.find(|topic| topic.name.as_deref() == Some(NEW_TOPIC)) {
             Some(topic) if topic.is_internal => {
-                let why = format!("Did not expect {NEW_TOPIC} to be an internal topic.");
+                let why = format!("{NEW_TOPIC} is marked as internal.");
                 return Err(Exception::new(KAFKA_EXCEPTION, why));
             }
             Some(_) => return Ok(()),
@@ -243,19 +243,17 @@ async fn consume(
     };
     if records.first() != Some(first) {
         return Err(runtime(
-            "The first message in this topic was not ours. Please use a new topic when running this program.",
+            "The first record is from another writer. The trial needs an empty topic.",
         ));
     }
     // Since KIP-74 a fetch returns the first batch whatever its size.
     if expected.record_too_large {
         return Err(runtime(
-            "Expected to get a RecordTooLargeException when reading a record bigger than max.partition.fetch.bytes",
+            "A record above max.partition.fetch.bytes was delivered, against the expectation",
         ));
     }
     if records.get(1) != Some(second) {
-        say(
-            "The second message in this topic was not ours. Please use a new topic when running this program.\n",
-        );
+        say("The second record is from another writer. The trial needs an empty topic.\n");
         return Ok(Outcome::NotOurs);
     }
     Ok(Outcome::AsExpected)
@@ -263,8 +261,8 @@ async fn consume(
 
 fn check_cluster_id(expected: &Expected, metadata: &MetadataResponse) -> Result<(), Exception> {
     match (expected.cluster_id, &metadata.cluster_id) {
-        (true, None) => Err(runtime("Expected cluster id to be supported, but it was null.")),
-        (false, Some(_)) => Err(runtime("Expected cluster id to be null, but it was supported.")),
+        (true, None) => Err(runtime("The cluster has no id, against the expectation.")),
+        (false, Some(_)) => Err(runtime("The cluster has an id, against the expectation.")),
         _ => Ok(()),
     }
 }
@@ -324,11 +322,11 @@ mod tests {
         assert_eq!(outcome(false, Err(unsupported())), Ok(()));
         assert_eq!(
             outcome(true, Err(unsupported())),
-            Err("Expected x to be supported, but it wasn't.".to_owned())
+            Err("The cluster lacks x, against the expectation.".to_owned())
         );
         assert_eq!(
             outcome(false, Ok(())),
-            Err("Did not expect x to be supported, but it was.".to_owned())
+            Err("The cluster supports x, against the expectation.".to_owned())
         );
         assert_eq!(outcome(false, Err(runtime("else"))), Err("else".to_owned()));
     }

@@ -1,4 +1,4 @@
-//! `kafka-client-metrics`: manages subscriptions to clients' metrics (KIP-714), with Kafka's options, messages and exit
+//! `kafka-client-metrics`: manages subscriptions to clients' metrics (KIP-714), with Kafka's options, output and exit
 //! codes.
 
 use crate::help::commands;
@@ -57,10 +57,10 @@ fn options(args: &[String]) -> Result<Given, Stop> {
     given.exclude("describe", &others)?;
     given.exclude("list", &["name", "generate-name", "interval", "match", "metrics"])?;
     if given.has("alter") && given.has("name") == given.has("generate-name") {
-        return wrong("One of --name or --generate-name must be specified with --alter.");
+        return wrong("--alter needs either --name or --generate-name.");
     }
     if given.has("delete") && !given.has("name") {
-        return wrong("A client metrics resource name must be specified with --delete.");
+        return wrong("--delete needs --name.");
     }
     Ok(given)
 }

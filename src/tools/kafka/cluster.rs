@@ -1,5 +1,5 @@
 //! `kafka-cluster`: prints the cluster id, lists the nodes and their APIs, and unregisters nodes, with Kafka's options,
-//! messages and exit codes.
+//! output and exit codes.
 
 use super::broker_api_versions;
 use crate::argparse::Parsed;

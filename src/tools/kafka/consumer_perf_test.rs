@@ -1,4 +1,4 @@
-//! `kafka-consumer-perf-test`: measures how fast records can be consumed, with Kafka's options, messages and exit
+//! `kafka-consumer-perf-test`: measures how fast records can be consumed, with Kafka's options, output and exit
 //! codes.
 
 use std::ops::ControlFlow;
@@ -77,7 +77,7 @@ pub(super) fn timeout(given: &Given) -> Result<Duration, Exception> {
 pub(super) fn warn_of_timeout(timeout: Duration) {
     let timeout = timeout.as_millis();
     say(&format!(
-        "WARNING: Exiting before consuming the expected number of records: timeout ({timeout} ms) exceeded. You can use the --timeout option to increase the timeout.\n"
+        "WARNING: Fewer records were read than asked for: none came for {timeout} ms (--timeout).\n"
     ));
 }
 
@@ -231,11 +231,11 @@ mod tests {
         let says = |line| refusal(options(&words(line)));
         assert_eq!(
             says("--bootstrap-server x --num-records 1"),
-            "Exactly one of the following arguments is required: [include], [topic]"
+            "Give either --include or --topic"
         );
         assert_eq!(
             says("--bootstrap-server x --topic t"),
-            "Exactly one of the following arguments is required: [messages], [num-records]"
+            "Give either --messages or --num-records"
         );
     }
 

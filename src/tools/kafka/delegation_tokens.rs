@@ -1,4 +1,4 @@
-//! `kafka-delegation-tokens`: manages delegation tokens (KIP-48), with Kafka's options, messages and exit codes.
+//! `kafka-delegation-tokens`: manages delegation tokens (KIP-48), with Kafka's options, output and exit codes.
 //!
 //! A cluster without authentication refuses every request.
 
@@ -81,7 +81,7 @@ fn principals(given: &Given, option: &str) -> Result<Vec<(String, String)>, Exce
     let principal = |text: &str| match text.trim().split_once(':') {
         Some((kind, name)) if !kind.is_empty() => Ok((kind.to_owned(), name.to_owned())),
         _ => Err(Exception::illegal_argument(format!(
-            "expected a string in format principalType:principalName but got {}",
+            "{} is not a principal such as User:alice",
             text.trim()
         ))),
     };

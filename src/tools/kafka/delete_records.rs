@@ -1,4 +1,4 @@
-//! `kafka-delete-records`: deletes the records before the offsets of a file, with Kafka's options, messages and exit
+//! `kafka-delete-records`: deletes the records before the offsets of a file, with Kafka's options, output and exit
 //! codes.
 
 use std::collections::BTreeMap;
@@ -54,7 +54,7 @@ fn offsets(given: &Given) -> Result<BTreeMap<TopicPartition, Offset>, Exception>
 
 fn parse(text: &str) -> Result<Vec<(TopicPartition, Offset)>, Exception> {
     let refuse = |why: &str| Exception::new("org.apache.kafka.tools.AdminOperationException", why);
-    let file = json::parse(text).map_err(|_| refuse("The input string is not a valid JSON"))?;
+    let file = json::parse(text).map_err(|_| refuse("The file is not valid JSON"))?;
     let version = json::optional(&file, "version")?.map_or(Ok(1), json::integer)?;
     if version != 1 {
         return Err(refuse(&format!("Not supported version field value {version}")));
@@ -106,13 +106,7 @@ async fn delete(cluster: &mut Cluster, mut left: BTreeMap<TopicPartition, Offset
 fn log(topic_partition: &TopicPartition, error: &ClientError) {
     let Some(code) = error.code() else { return };
     let name = code.name();
-    tool::log_error(
-        &format!(
-            "[AdminClient clientId=adminclient-1] DeleteRecords request for topic partition {topic_partition} failed due to an \
-             unexpected error {name}"
-        ),
-        LOGGER,
-    );
+    tool::log_error(&format!("The records of {topic_partition} were not deleted: {name}"), LOGGER);
 }
 
 async fn round(
@@ -159,7 +153,7 @@ mod tests {
         let good = parse(r#"{"partitions":[{"topic":"t","partition":1,"offset":-1}]}"#);
         assert_eq!(good, Ok(vec![(TopicPartition::new("t", 1), -1)]));
         let says = |text| parse(text).expect_err("it is wrong").message;
-        assert_eq!(says("{"), "The input string is not a valid JSON");
+        assert_eq!(says("{"), "The file is not valid JSON");
         assert_eq!(says(r#"{"version":2}"#), "Not supported version field value 2");
         assert_eq!(says("{}"), "Missing partitions field");
         assert_eq!(says(r#"{"partitions":[{"topic":"t"}]}"#), "No such field exists: `partition`");

@@ -1,4 +1,4 @@
-//! `kafka-e2e-latency`: measures how long a record takes from producer to consumer, with Kafka's options, messages and
+//! `kafka-e2e-latency`: measures how long a record takes from producer to consumer, with Kafka's options, output and
 //! exit codes.
 
 use std::ops::ControlFlow;
@@ -91,7 +91,7 @@ fn named(args: &[String]) -> Result<Vec<String>, Stop> {
         .into());
     }
     say(
-        "WARNING: Positional argument usage is deprecated and will be removed in Apache Kafka 5.0. Please use named arguments instead: --bootstrap-server, --topic, --num-records, --producer-acks, --record-size, --command-config\n",
+        "WARNING: Arguments without names are deprecated. 'vltava help e2e-latency' shows the options.\n",
     );
     let pairs = POSITIONS.iter().zip(args);
     Ok(pairs.flat_map(|(name, value)| [(*name).to_owned(), value.clone()]).collect())
@@ -140,7 +140,7 @@ async fn measure(options: Options) -> Result<(), Exception> {
         let Some(chunk) = next_chunk(&mut consumer).await? else {
             return Err(Exception::new(
                 "java.lang.RuntimeException",
-                "poll() timed out before finding a result (timeout:[60000ms])",
+                "The record has not come back within 60000 ms",
             ));
         };
         check(&chunk, &record)?;
@@ -164,9 +164,7 @@ async fn create(bootstrap: &str, topic: &str, properties: &Properties) -> Result
     if known.topics.iter().all(|topic| topic.error_code == 0) {
         return Ok(());
     }
-    say(&format!(
-        "Topic \"{topic}\" does not exist. Will create topic with 1 partition(s) and replication factor = 1\n"
-    ));
+    say(&format!("Creating the topic \"{topic}\" with one partition and one replica\n"));
     cluster.ask(&tool::small_topic(topic)).await?;
     Ok(())
 }
@@ -185,8 +183,8 @@ fn check(chunk: &Chunk, sent: &Record<'_>) -> Result<(), Exception> {
     })?;
     let wrong = match (count, same) {
         (1, true) => return Ok(()),
-        (1, false) => "The message value read did not match the message value sent".to_owned(),
-        (count, _) => format!("Only one result was expected during this test. We found [{count}]"),
+        (1, false) => "The record that came back has another value".to_owned(),
+        (count, _) => format!("One record was sent, and {count} came back"),
     };
     Err(Exception::new("java.lang.RuntimeException", wrong))
 }

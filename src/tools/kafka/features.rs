@@ -1,4 +1,4 @@
-//! `kafka-features`: describes and changes the levels of features, with Kafka's options, messages and exit codes.
+//! `kafka-features`: describes and changes the levels of features, with Kafka's options, output and exit codes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -267,7 +267,7 @@ fn wanted(parsed: &Parsed) -> Result<Levels, Exception> {
     }
     if levels.is_empty() {
         let command = parsed.command;
-        return Err(terse(format!("You must specify at least one feature to {command}")));
+        return Err(terse(format!("Name a feature to {command}")));
     }
     Ok(levels)
 }
@@ -297,9 +297,6 @@ mod tests {
             levels("upgrade --feature a=1 --feature a=2"),
             Err("Feature a was specified more than once.".to_owned())
         );
-        assert_eq!(
-            levels("downgrade"),
-            Err("You must specify at least one feature to downgrade".to_owned())
-        );
+        assert_eq!(levels("downgrade"), Err("Name a feature to downgrade".to_owned()));
     }
 }

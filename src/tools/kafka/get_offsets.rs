@@ -1,4 +1,4 @@
-//! `kafka-get-offsets`: prints the offsets of partitions at a time, with Kafka's options, messages and exit codes.
+//! `kafka-get-offsets`: prints the offsets of partitions at a time, with Kafka's options, output and exit codes.
 
 use std::collections::BTreeMap;
 
@@ -68,9 +68,7 @@ fn options(args: &[String]) -> Result<Options, Stop> {
     let (topic, partitions) = (given.value("topic")?, given.value("partitions")?);
     let rules = match given.value("topic-partitions")? {
         Some(_) if topic.is_some() || partitions.is_some() => {
-            return Err(
-                terse("--topic-partitions cannot be used with --topic or --partitions").into()
-            );
+            return Err(terse("--topic-partitions excludes --topic and --partitions").into());
         }
         Some(text) => java::split(text, ',').into_iter().map(rule).collect::<Result<_, _>>()?,
         None => plain_rules(topic, partitions)?,
@@ -83,8 +81,7 @@ fn time(text: &str) -> Result<Millis, Exception> {
     let named = TIMES.iter().find(|(name, _)| *name == text).map(|(_, time)| *time);
     named.or_else(|| java::parse_integer(text)).ok_or_else(|| {
         terse(format!(
-            "Malformed time argument {text}. Please use -1 or latest / -2 or earliest / -3 or max-timestamp / -4 or \
-             earliest-local / -5 or latest-tiered / -6 or earliest-pending-upload, or a specified long format timestamp"
+            "--time takes milliseconds since 1970 or a name such as earliest, not {text}. --help lists the names."
         ))
     })
 }
@@ -99,9 +96,7 @@ fn plain_rules(topic: Option<&str>, partitions: Option<&str>) -> Result<Vec<Rule
     };
     let one = |text: &str| match java::parse_integer::<PartitionId>(text) {
         Some(partition) => rule(partition, partition.saturating_add(1)),
-        None => Err(terse(format!(
-            "--partitions expects a comma separated list of numeric partition ids, but received: {list}"
-        ))),
+        None => Err(terse(format!("--partitions takes numbers such as 0,2, not {list}"))),
     };
     java::split(list, ',').into_iter().map(one).collect()
 }
@@ -151,7 +146,7 @@ async fn print(cluster: &mut Cluster, options: &Options) -> Result<(), Exception
         }
     }
     if times.is_empty() {
-        return Err(terse("Could not match any topic-partitions with the specified filters"));
+        return Err(terse("No partition matches these options"));
     }
     let mut lines = String::new();
     for (topic_partition, offset) in list_offsets(cluster, &times, 0).await? {
@@ -165,9 +160,7 @@ async fn print(cluster: &mut Cluster, options: &Options) -> Result<(), Exception
             Ok(_) => {}
             Err(error) => {
                 let why = Exception::from(error).in_execution().message;
-                complain(&format!(
-                    "Skip getting offsets for topic-partition {topic_partition} due to: {why}\n"
-                ));
+                complain(&format!("Skipping {topic_partition}: {why}\n"));
             }
         }
     }

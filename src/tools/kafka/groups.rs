@@ -1,4 +1,4 @@
-//! `kafka-groups`: lists groups of every type, with Kafka's options, messages and exit codes.
+//! `kafka-groups`: lists groups of every type, with Kafka's options, output and exit codes.
 
 use crate::help::commands::groups::GROUPS;
 use crate::options::{Exception, Given, Stop, Usage};
@@ -44,7 +44,7 @@ async fn list(cluster: &mut Cluster, given: &Given) -> Result<(), Exception> {
             Some((name, _)) => Some(*name),
             None => {
                 return Err(Exception::illegal_argument(
-                    "--group-type must be a valid group type.",
+                    "--group-type takes classic, consumer, share or streams.",
                 ));
             }
         },

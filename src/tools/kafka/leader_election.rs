@@ -1,4 +1,4 @@
-//! `kafka-leader-election`: elects preferred or unclean leaders, with Kafka's options, messages and exit codes.
+//! `kafka-leader-election`: elects preferred or unclean leaders, with Kafka's options, output and exit codes.
 
 use std::collections::BTreeSet;
 
@@ -61,7 +61,7 @@ fn check(given: &Given) -> Result<(), Exception> {
     let ways = ["topic", "all-topic-partitions", "path-to-json-file"];
     if ways.into_iter().filter(|option| given.has(option)).count() != 1 {
         return Err(command_failed(format!(
-            "One and only one of the following options is required: {}",
+            "Give exactly one of these options: {}",
             ways.join(", ")
         )));
     }
@@ -181,7 +181,7 @@ mod tests {
         let start = "--bootstrap-server x --election-type preferred ";
         assert_eq!(
             complaint(&format!("{start} --topic t --all-topic-partitions")),
-            "One and only one of the following options is required: topic, all-topic-partitions, path-to-json-file"
+            "Give exactly one of these options: topic, all-topic-partitions, path-to-json-file"
         );
         assert_eq!(
             complaint(&format!("{start} --topic t")),

@@ -1,4 +1,4 @@
-//! `kafka-log-dirs`: prints the replicas in the brokers' log directories as JSON, with Kafka's options, messages and
+//! `kafka-log-dirs`: prints the replicas in the brokers' log directories as JSON, with Kafka's options, output and
 //! exit codes.
 
 use std::collections::BTreeMap;

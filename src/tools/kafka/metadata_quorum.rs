@@ -1,5 +1,5 @@
 //! `kafka-metadata-quorum`: describes the voters and observers of the metadata quorum, and changes the voters, with
-//! Kafka's options, messages and exit codes.
+//! Kafka's options, output and exit codes.
 
 use std::path::Path;
 
@@ -50,7 +50,7 @@ fn execute(parsed: &Parsed, id: NodeId) -> Result<(), Exception> {
         _ => {
             let Some(path) = file else {
                 return Err(terse(
-                    "You must supply the configuration file of the controller you are adding when using add-controller.",
+                    "add-controller needs the new controller's configuration as --command-config.",
                 ));
             };
             let properties = tool::properties_of(path)?;
@@ -63,19 +63,13 @@ async fn describe(cluster: &mut Cluster, parsed: &Parsed) -> Result<(), Exceptio
     let human = parsed.has("human-readable");
     match (parsed.has("status"), parsed.has("replication")) {
         (true, true) => {
-            return Err(terse(
-                "Only one of --status or --replication should be specified with describe sub-command",
-            ));
+            return Err(terse("--status and --replication exclude each other"));
         }
         (false, false) => {
-            return Err(terse(
-                "One of --status or --replication must be specified with describe sub-command",
-            ));
+            return Err(terse("describe needs --status or --replication"));
         }
         (true, _) if human => {
-            return Err(terse(
-                "The option --human-readable is only supported along with --replication",
-            ));
+            return Err(terse("--human-readable needs --replication"));
         }
         _ => {}
     }
@@ -205,8 +199,8 @@ async fn unregister(cluster: &mut Cluster, controller_id: NodeId) -> Result<(), 
     let request = UnregisterControllerRequest { controller_id, ..Default::default() };
     cluster.call(&request).await.map_err(|error| {
         terse(format!(
-            "Failed to unregister controller {controller_id}: {}. To unregister the controller from the cluster, run \
-             `kafka-cluster.sh unregister-controller --id {controller_id}`.",
+            "Controller {controller_id} is still registered: {}. Try again with `vltava cluster \
+             unregister-controller --id {controller_id}`.",
             Exception::from(error).message
         ))
     })?;
@@ -218,8 +212,7 @@ fn directory(text: &str) -> Result<Uuid, Exception> {
     text.parse().map_err(|_| {
         let bytes = text.trim_end_matches('=').len() * 3 / 4;
         terse(format!(
-            "Failed to parse --controller-directory-id: Input string `{text}` decoded as {bytes} bytes, which is not \
-             equal to the expected 16 bytes of a base64-encoded UUID"
+            "--controller-directory-id needs 16 bytes in base64, and `{text}` has {bytes}"
         ))
     })
 }
@@ -258,9 +251,7 @@ const VALID: &str = "Is this a valid controller configuration file?";
 fn controller_id(properties: &Properties) -> Result<NodeId, Exception> {
     let roles = property(properties, "process.roles").unwrap_or_default();
     if !list_items(roles).any(|role| role == "controller") {
-        return Err(terse(format!(
-            "process.roles did not contain 'controller' in configuration file. {VALID}"
-        )));
+        return Err(terse(format!("process.roles lacks 'controller'. {VALID}")));
     }
     let Some(text) = property(properties, "node.id") else {
         return Err(terse(format!("node.id not found in configuration file. {VALID}")));
@@ -350,7 +341,7 @@ mod tests {
     fn a_controllers_configuration_is_read() {
         let listed = |text: &str| tool::properties_in(&text.split(' ').collect::<Vec<_>>());
         let why = controller_id(&listed("process.roles=broker")).expect_err("no controller");
-        assert!(why.message.starts_with("process.roles did not contain 'controller'"));
+        assert!(why.message.starts_with("process.roles lacks 'controller'"));
         let properties = listed(
             "process.roles=broker,controller node.id=3 controller.listener.names=C listeners=P://:1,C://h:2",
         );

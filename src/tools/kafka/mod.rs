@@ -1,4 +1,4 @@
-//! Kafka's tools. Each prints what Kafka's tool prints, and ends with its exit code.
+//! Kafka's tools. Each prints its results as Kafka's tool does, and ends with its exit code.
 
 pub(super) mod acls;
 pub(super) mod broker_api_versions;

@@ -1,5 +1,5 @@
 //! `kafka-share-consumer-perf-test`: measures how fast the members of a share group consume, with Kafka's options,
-//! messages and exit codes.
+//! output and exit codes.
 
 use std::cell::Cell;
 use std::ops::ControlFlow;

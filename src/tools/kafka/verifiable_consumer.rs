@@ -1,5 +1,5 @@
 //! `kafka-verifiable-consumer`: a group member that prints a line of JSON for each event, with Kafka's options,
-//! messages and exit codes.
+//! output and exit codes.
 //!
 //! Caveat: of the assignors for classic groups it supports only range and round robin.
 
@@ -50,9 +50,7 @@ fn options(parsed: &Parsed) -> Result<Result<Options, Exception>, Stop> {
     let session = TOOL.number::<i32>(parsed, "session-timeout", "Integer")?;
     let close = TOOL.number::<i32>(parsed, "close-timeout", "Integer")?.unwrap_or(30_000);
     if parsed.has("consumer.config") && parsed.has("command-config") {
-        return Err(
-            TOOL.wrong("Options --consumer.config and --command-config are mutually exclusive.")
-        );
+        return Err(TOOL.wrong("--consumer.config and --command-config exclude each other."));
     }
     Ok(settings(parsed, session).map(|consumer| Options {
         consumer,
@@ -76,10 +74,7 @@ fn settings(parsed: &Parsed, session: Option<i32>) -> Result<Settings, Exception
         }
     }
     if parsed.has("consumer.config") {
-        say(
-            "Option --consumer.config has been deprecated and will be removed in a future version. Use --command-config \
-             instead.\n",
-        );
+        say("Option --consumer.config is deprecated: its new name is --command-config.\n");
     }
     let value = |name: &str| parsed.value(name).map(str::to_owned);
     let assignor = match protocol.as_str() {

@@ -1,5 +1,5 @@
 //! `kafka-verifiable-producer`: sends increasing numbers and prints a line of JSON for each, with Kafka's options,
-//! messages and exit codes.
+//! output and exit codes.
 
 use std::time::Instant;
 

@@ -1,5 +1,5 @@
 //! `kafka-verifiable-share-consumer`: a share group member that prints a line of JSON for each event, with Kafka's
-//! options, messages and exit codes.
+//! options, output and exit codes.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -65,14 +65,11 @@ fn options(parsed: &Parsed) -> Result<Result<(Settings, Options), Exception>, St
         Err(thrown) => return Ok(Err(thrown)),
     };
     if !pattern.is_empty() && mode == Mode::Auto {
-        return Err(TOOL.wrong(
-            "--ack-pattern requires --acknowledgement-mode to be 'sync' or 'async', not 'auto'",
-        ));
+        return Err(TOOL.wrong("--ack-pattern needs --acknowledgement-mode sync or async"));
     }
     if !pattern.is_empty() && pattern.iter().all(|kind| *kind == AcknowledgeType::Renew) {
         return Err(TOOL.wrong(
-            "--ack-pattern must contain at least one non-RENEW type; a pattern of only 'renew' would re-deliver every \
-             record indefinitely without ever resolving it",
+            "--ack-pattern needs accept, release or reject too: renew alone never finishes a record",
         ));
     }
     let value = |name: &str| parsed.value(name).unwrap_or_default().to_owned();
@@ -320,8 +317,8 @@ mod tests {
         let both = "--acknowledgement-mode Sync --ack-pattern renew,Accept";
         assert_eq!(parse(both), Ok((Mode::Sync, vec![Renew, Accept])));
         for (line, why) in [
-            ("--ack-pattern accept", "not 'auto'"),
-            ("--ack-pattern renew --acknowledgement-mode async", "would re-deliver every record"),
+            ("--ack-pattern accept", "mode sync or async"),
+            ("--ack-pattern renew --acknowledgement-mode async", "never finishes a record"),
             ("--acknowledgement-mode odd", "AcknowledgementMode.ODD"),
         ] {
             let says = parse(line).expect_err("it is refused");

@@ -58,7 +58,7 @@ fn topics_that_are_read_together_have_the_same_number_of_partitions() {
     assert_eq!(missing(&fit(joined, &[("a", 2), ("b", 4)]).unwrap()), [("r", 4), ("s", 4)]);
     let (status, text) = problem("a b a&b", &[("a", 2), ("b", 4)]);
     assert_eq!(status, Status::IncorrectlyPartitionedTopics);
-    assert_eq!(text, "Following topics do not have the same number of partitions: [{a=2, b=4}]");
+    assert_eq!(text, "Co-partitioned topics differ in size: [{a=2, b=4}]");
     let (_, text) = problem("a >r | b <r=3 b&r", &[("a", 2), ("b", 4)]);
     let wanted = "Number of partitions [3] of repartition topic [r] doesn't match number of partitions [4] of the \
                   source topic.";
@@ -72,14 +72,14 @@ fn missing_and_wrong_topics_are_named() {
     assert_eq!(text, "Source topics a, b, c and 1 additional topics are missing.");
     let (status, text) = problem("a +s", &[("a", 2), ("s", 3)]);
     assert_eq!(status, Status::IncorrectlyPartitionedTopics);
-    assert_eq!(text, "Existing topic s has different number of partitions: expected 2, found 3");
+    assert_eq!(text, "The topic s has 3 partitions, and the topology needs 2");
 }
 
 #[test]
 fn topologies_that_cannot_run_are_refused() {
-    let prefix = "Failed to compute number of partitions for all repartition topics";
+    let prefix = "The size of a repartition topic cannot be derived";
     assert!(fit("<r >s | <s >r", &[]).unwrap_err().starts_with(prefix));
-    assert!(fit("a | <r", &[("a", 1)]).unwrap_err().contains("never used as a sink topic"));
+    assert!(fit("a | <r", &[("a", 1)]).unwrap_err().contains("no subtopology writes to it"));
     assert_eq!(fit("+s", &[]).unwrap_err(), "No source topics found for subtopology 0");
     let mut twice = topology(0, "a | b");
     twice.subtopologies[1].subtopology_id = "0".into();

@@ -14,8 +14,7 @@ pub(super) const BASE64: GeneralPurpose = GeneralPurpose::new(
         .with_decode_allow_trailing_bits(true),
 );
 
-const MALFORMED: &str =
-    "Malformed JWT provided; expected three sections (header, payload, and signature)";
+const MALFORMED: &str = "Malformed JWT: it does not have three parts with dots between them";
 
 /// A parsed token. Nothing in it can be trusted before its signature is checked.
 pub(super) struct Jwt<'a> {

@@ -155,8 +155,7 @@ impl Validator {
         };
         if !first.authorization_id.is_empty() && first.authorization_id != name {
             return Err(Refusal::told(format!(
-                "Authentication failed: Client requested an authorization id ({}) that is different from the token's \
-                 principal name ({name})",
+                "Authentication failed: the token is for {name}, not for the authorization id {}",
                 first.authorization_id
             )));
         }

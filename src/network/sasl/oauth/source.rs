@@ -40,26 +40,20 @@ impl Address {
     pub(super) fn load(settings: Lookup<'_>, key: &str) -> Result<Self, String> {
         let text = setting(settings, key)
             .ok_or_else(|| format!("The OAuth configuration option {key} value is required"))?;
-        let wrong = |why: &str| {
-            format!("The OAuth configuration option {key} contains a URL ({text}) that {why}")
-        };
+        let wrong = |why: &str| format!("{key} has the URL {text}, which {why}");
         let (protocol, rest) =
             text.split_once(':').ok_or_else(|| wrong("is missing the protocol"))?;
         let address = match protocol.to_ascii_lowercase().as_str() {
             "file" => Self::File(file_path(rest).into()),
             "http" | "https" => Self::Http(Url::parse(&text).ok_or_else(|| wrong("is malformed"))?),
             _ => {
-                let why = format!(
-                    "contains an invalid protocol ({protocol}); only \"http\", \"https\", and \"file\" protocol are \
-                     supported"
-                );
+                let why = format!("begins with {protocol}, not with http, https or file");
                 return Err(wrong(&why));
             }
         };
         if !allowed_urls(settings).contains(&text) {
             return Err(format!(
-                "The OAuth configuration option {key} contains a URL ({text}) that cannot be accessed due to \
-                 restrictions. Add it to {ALLOWED_URLS}"
+                "{key} has the URL {text}, which is not allowed. Add it to {ALLOWED_URLS}"
             ));
         }
         Ok(address)
@@ -83,8 +77,7 @@ pub(super) fn allowed_file(settings: Lookup<'_>, key: &str) -> Result<PathBuf, S
     match is_allowed {
         true => Ok(path.into()),
         false => Err(format!(
-            "The OAuth configuration option {key} contains a file ({path}) that cannot be accessed due to \
-             restrictions. Add file://{path} to {ALLOWED_URLS}"
+            "{key} names the file {path}, which is not allowed. Add file://{path} to {ALLOWED_URLS}"
         )),
     }
 }

@@ -262,8 +262,8 @@ fn unsigned_tokens_must_be_enabled() {
 fn addresses_must_be_allowed() {
     let issuer = Issuer::new();
     for (key, value, expected) in [
-        (ALLOWED_URLS, "file:///other", "restrictions"),
-        ("sasl.oauthbearer.jwks.endpoint.url", "ftp://x", "invalid protocol (ftp)"),
+        (ALLOWED_URLS, "file:///other", "is not allowed"),
+        ("sasl.oauthbearer.jwks.endpoint.url", "ftp://x", "begins with ftp, not"),
         ("sasl.oauthbearer.jwks.endpoint.url", "x", "missing the protocol"),
         ("sasl.oauthbearer.jwks.endpoint.url", "", "is required"),
         ("sasl.server.callback.handler.class", "com.example.Mine", "com.example.Mine"),
@@ -283,7 +283,7 @@ fn addresses_must_be_allowed() {
         settings.insert("sasl.server.callback.handler.class", SIGNED.to_owned());
         for error in [login(&settings).err(), server(&settings).err()] {
             let error = error.expect("it is not allowed");
-            assert!(error.contains("restrictions") && !error.contains("words"), "{error}");
+            assert!(error.contains("is not allowed") && !error.contains("words"), "{error}");
         }
     }
     assert!(socket.accept().is_err(), "somebody has asked");

@@ -44,7 +44,7 @@ impl Validator {
             format!("unsecuredValidatorAllowableClockSkewMs is not a number: {text}")
         })?;
         if skew_ms < 0 {
-            return Err(format!("Allowable clock skew millis must not be negative: {skew_ms}"));
+            return Err(format!("The allowed clock skew of {skew_ms} ms is negative"));
         }
         Ok(Self {
             principal_claim: option("PrincipalClaimName").unwrap_or("sub").to_owned(),
@@ -58,7 +58,9 @@ impl Validator {
     pub(super) fn check(&self, token: &str, now_ms: Millis) -> Result<(String, Millis), BadToken> {
         let jwt = Jwt::parse(token)?;
         if jwt.header("alg") != Some("none") || !jwt.signature.is_empty() {
-            return Err("Unsecured JWS must have 'none' for an algorithm and no signature".into());
+            return Err(
+                "This listener takes only unsigned tokens, with the algorithm 'none'".into()
+            );
         }
         let principal =
             jwt.claim(&self.principal_claim).and_then(Value::as_str).unwrap_or_default();
@@ -107,8 +109,7 @@ pub(super) fn token(options: &Options, now_ms: Millis) -> Result<String, String>
     let option = |name: &str| option(options, &format!("unsecuredLogin{name}"));
     if options.is_empty() {
         return Err(
-            "Token not provided, this login cannot be used to establish client connections"
-                .to_owned(),
+            "The JAAS entry has no claims from which a client could make a token".to_owned()
         );
     }
     let seconds = option("LifetimeSeconds").unwrap_or("3600");

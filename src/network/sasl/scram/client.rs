@@ -104,7 +104,7 @@ impl Exchange {
         if nonce.is_empty()
             || !field(challenge, "r=").is_some_and(|theirs| theirs.starts_with(nonce))
         {
-            return Err("Invalid server nonce: does not start with client nonce".to_owned());
+            return Err("The server's nonce does not continue the client's".to_owned());
         }
         let least = self.mechanism.min_iterations();
         let iterations = field(challenge, "i=").and_then(|text| text.parse::<i32>().ok());

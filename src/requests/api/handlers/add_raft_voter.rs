@@ -32,7 +32,7 @@ async fn asked(call: &Call, request: &AddRaftVoterRequest) -> Result<VoterChange
     check_cluster_id(&call.context, request.cluster_id.as_deref())?;
     let invalid = |why: String| Err(ApiError::new(ErrorCode::InvalidRequest, why));
     if request.voter_id < 0 || request.voter_directory_id.is_zero() {
-        return invalid("Add voter request didn't include a valid voter".to_owned());
+        return invalid("The new voter needs a node id and a directory id".to_owned());
     }
     let listener = call.context.config.load().controller_listener_name();
     let endpoints = request.listeners.iter().map(|listener| Endpoint {
@@ -44,7 +44,7 @@ async fn asked(call: &Call, request: &AddRaftVoterRequest) -> Result<VoterChange
     let Some(default) = endpoints.iter().position(|at| at.name.eq_ignore_ascii_case(&listener))
     else {
         return invalid(format!(
-            "Add voter request didn't include the endpoint ({}) for the default listener {listener}",
+            "The new voter's endpoints ({}) lack the listener {listener}",
             endpoints.iter().map(|at| &*at.name).collect::<Vec<_>>().join(", ")
         ));
     };

@@ -61,8 +61,7 @@ async fn hide_if_unauthorized(call: &Call, group: DescribedGroup) -> DescribedGr
     DescribedGroup {
         error_code: ErrorCode::TopicAuthorizationFailed.code(),
         error_message: Some(
-            "The group has described topic(s) that the client is not authorized to describe."
-                .into(),
+            "The group uses a topic on which you lack the permission Describe.".into(),
         ),
         members: Vec::new(),
         ..group

@@ -64,9 +64,7 @@ fn wanted(components: &[ComponentData]) -> Result<Wanted<'_>, ApiError> {
             return Err(invalid("Invalid empty entity type.".to_owned()));
         }
         if wanted.contains_key(kind) {
-            return Err(invalid(format!(
-                "Entity type {kind} cannot appear more than once in the filter."
-            )));
+            return Err(invalid(format!("The filter has the entity type {kind} twice.")));
         }
         if ![keys::USER, keys::CLIENT_ID, keys::IP].contains(&kind) {
             let why = format!("Unsupported entity type {kind}");
@@ -76,7 +74,7 @@ fn wanted(components: &[ComponentData]) -> Result<Wanted<'_>, ApiError> {
         let must = match (component.match_type, name) {
             (EXACT, Some(name)) => Some(Some(name)),
             (EXACT, None) => {
-                let why = "Request specified MATCH_TYPE_EXACT, but set match string to null.";
+                let why = "A filter for an exact name needs that name.";
                 return Err(invalid(why.to_owned()));
             }
             (DEFAULT, None) => Some(None),
@@ -94,8 +92,7 @@ fn wanted(components: &[ComponentData]) -> Result<Wanted<'_>, ApiError> {
     }
     if wanted.contains_key(keys::IP) && wanted.len() > 1 {
         return Err(invalid(
-            "Invalid entity filter component combination. IP filter component should not be used with user or clientId \
-             filter component."
+            "Invalid entity filter component combination: ask for addresses, or for users and clients."
                 .to_owned(),
         ));
     }
@@ -186,7 +183,7 @@ mod tests {
         assert_eq!(says(&[component("user", 7, None)]), "Unknown match type 7");
         assert_eq!(
             says(&[component("user", 0, None)]),
-            "Request specified MATCH_TYPE_EXACT, but set match string to null."
+            "A filter for an exact name needs that name."
         );
         assert_eq!(
             says(&[component("user", 1, Some("x"))]),
@@ -194,7 +191,7 @@ mod tests {
         );
         assert_eq!(
             says(&[component("user", 1, None), component("user", 2, None)]),
-            "Entity type user cannot appear more than once in the filter."
+            "The filter has the entity type user twice."
         );
         assert!(
             says(&[component("user", 1, None), component("ip", 2, None)])

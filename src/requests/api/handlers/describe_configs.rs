@@ -202,9 +202,9 @@ impl View<'_> {
             Ok(_) => Err(invalid_request(format!(
                 "Unexpected broker id, expected {own}{or} but received {name}"
             ))),
-            Err(_) => {
-                Err(invalid_request(format!("Broker id must be an integer, but it is: {name}")))
-            }
+            Err(_) => Err(invalid_request(format!(
+                "A broker is named by its id, and {name} is not a number"
+            ))),
         }
     }
 }
@@ -308,7 +308,7 @@ mod tests {
                 "9",
                 "Unexpected broker id, expected 1 or empty string, but received 9",
             ),
-            (ResourceType::BROKER, "abc", "Broker id must be an integer, but it is: abc"),
+            (ResourceType::BROKER, "abc", "A broker is named by its id, and abc is not a number"),
             (ResourceType::BROKER_LOGGER, "", "Broker id must not be empty"),
             (ResourceType::BROKER_LOGGER, "9", "Unexpected broker id, expected 1 but received 9"),
             (ResourceType::GROUP, "", "Group name must not be empty"),

@@ -212,7 +212,7 @@ mod tests {
                 "num.io.threads",
                 0,
                 Some("9"),
-                "INVALID_REQUEST: Node id must be an integer, but it is: abc",
+                "INVALID_REQUEST: A node is named by its id, and abc is not a number",
             ),
             (4, "1", "log.cleanup.policy", 2, Some("compact"), "ok"),
             (

@@ -32,7 +32,7 @@ async fn asked(call: &Call, request: &RemoveRaftVoterRequest) -> Result<VoterCha
     call.check_whole(&permissions::REMOVE_RAFT_VOTER).await?;
     check_cluster_id(&call.context, request.cluster_id.as_deref())?;
     if request.voter_id < 0 || request.voter_directory_id.is_zero() {
-        let why = "Remove voter request didn't include a valid voter";
+        let why = "The voter to remove needs a node id and a directory id";
         return Err(ApiError::new(ErrorCode::InvalidRequest, why));
     }
     Ok(VoterChange::Remove(ReplicaKey::new(request.voter_id, request.voter_directory_id)))

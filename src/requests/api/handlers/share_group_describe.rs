@@ -59,8 +59,7 @@ async fn hide_if_unauthorized(call: &Call, group: DescribedGroup) -> DescribedGr
         group_id: group.group_id,
         error_code: ErrorCode::TopicAuthorizationFailed.code(),
         error_message: Some(
-            "The group has described topic(s) that the client is not authorized to describe."
-                .into(),
+            "The group uses a topic on which you lack the permission Describe.".into(),
         ),
         ..DescribedGroup::default()
     }

@@ -70,7 +70,7 @@ async fn hide_if_unauthorized(call: &Call, group: DescribedGroup) -> DescribedGr
         group_id: group.group_id,
         error_code: ErrorCode::TopicAuthorizationFailed.code(),
         error_message: Some(
-            "The described group uses topics that the client is not authorized to describe.".into(),
+            "The group uses a topic on which you lack the permission Describe.".into(),
         ),
         ..DescribedGroup::default()
     }

@@ -81,9 +81,7 @@ async fn check_topics(call: &Call, topology: &Topology) -> Result<(), ApiError> 
     }
     let of_kafka = joined(&topics, ",", is_internal_topic);
     if !of_kafka.is_empty() {
-        let text = format!(
-            "Use of Kafka internal topics {of_kafka} in a Kafka Streams topology is prohibited."
-        );
+        let text = format!("A topology cannot use the brokers' own topics: {of_kafka}.");
         return Err(ApiError::new(ErrorCode::StreamsInvalidTopology, text));
     }
     let invalid = joined(&topics, ",", |topic| names::validate(topic).is_err());

@@ -7,7 +7,7 @@
 //! # What must stay true
 //!
 //! - A setting does what Kafka's documentation says, or the user is told: unknown settings and settings without effect
-//!   are warned of once, values that Kafka refuses are refused in Kafka's words.
+//!   are warned of once, values that Kafka refuses are refused too.
 //! - Nothing is sent in clear text for a user who asks for TLS or SASL.
 
 mod accessors;
@@ -209,8 +209,7 @@ impl ClientConfig {
             ),
             [] => {
                 return Err(config_exception(
-                    "Missing required configuration \"bootstrap.servers\" which has no default value."
-                        .to_owned(),
+                    "The setting \"bootstrap.servers\" is required.".to_owned(),
                 ));
             }
             servers => match bootstrap::addresses(servers, protocol) {
@@ -289,8 +288,8 @@ impl ClientConfig {
     pub(crate) fn admin_cluster(&self, client_id: &str) -> Result<Cluster, Exception> {
         let (call, request) = (self.default_api_timeout(), self.request_timeout());
         if call < request && self.is_given("default.api.timeout.ms") {
-            let why = "The specified value of default.api.timeout.ms must be no smaller than the value of \
-                       request.timeout.ms.";
+            let why =
+                "default.api.timeout.ms leaves no time for one request of request.timeout.ms.";
             return Err(self.not_constructed(&config_exception(why.to_owned())));
         }
         Ok(self.cluster(self.connection(client_id), call.max(request)))

@@ -45,7 +45,7 @@ fn values_that_cannot_be_read_are_refused() {
         ("fetch.min.bytes=1KB", "Not a number of type INT"),
         ("request.timeout.ms=\"5000\"", "Not a number of type INT"),
         ("auto.commit.interval.ms=1,000", "Not a number of type INT"),
-        ("enable.auto.commit=no", "Expected value to be either true or false"),
+        ("enable.auto.commit=no", "It is neither true nor false"),
         ("max.poll.records=0", "Value must be at least 1"),
         ("isolation.level=dirty", "String must be one of: read_committed, read_uncommitted"),
         ("interceptor.classes=a.B", NO_CLASSES),
@@ -109,7 +109,7 @@ fn bootstrap_servers_are_checked_at_once() {
     }
     assert!(new(Client::Admin, "h:1,").is_err() && new(Client::Producer, "").is_err());
     let missing = ClientConfig::new(Client::Producer, &Vec::new()).expect_err("it is refused");
-    assert!(missing.message.starts_with("Missing required configuration \"bootstrap.servers\""));
+    assert!(missing.message.starts_with("The setting \"bootstrap.servers\" is required"));
 }
 
 #[test]

@@ -84,8 +84,7 @@ fn reset(text: &str) -> Result<Option<Reset>, Exception> {
     let age = text.strip_prefix("by_duration:").and_then(parse_duration);
     age.map(|age| Some(Reset::Younger(age))).ok_or_else(|| {
         let why = format!(
-            "Invalid value `{text}` for configuration auto.offset.reset. The value must be either 'earliest', \
-             'latest', 'none' or of the format 'by_duration:<PnDTnHnMn.nS.>'."
+            "auto.offset.reset takes earliest, latest, none or an age such as by_duration:PT1H, not `{text}`."
         );
         invalid("auto.offset.reset", text, &why)
     })
@@ -116,12 +115,11 @@ fn check_group(
     let class = "org.apache.kafka.common.errors.";
     match group {
         None if config.is_given("enable.auto.commit") && config.enable_auto_commit() => {
-            let why =
-                "enable.auto.commit cannot be set to true when default group id (null) is used.";
+            let why = "enable.auto.commit=true needs a group.id.";
             Err(Exception::new(&format!("{class}InvalidConfigurationException"), why))
         }
         Some("") => {
-            let why = "The configured group.id should not be an empty string or whitespace.";
+            let why = "group.id is blank.";
             let class = format!("{class}InvalidGroupIdException");
             Err(config.not_constructed(&Exception::new(&class, why)))
         }
@@ -130,7 +128,7 @@ fn check_group(
             if config.heartbeat_interval() < Duration::from_millis(session) {
                 return Ok(());
             }
-            let why = "Heartbeat must be set lower than the session timeout";
+            let why = "heartbeat.interval.ms must be below session.timeout.ms";
             Err(config.not_constructed(&Exception::illegal_argument(why)))
         }
         _ => Ok(()),
@@ -224,7 +222,7 @@ mod tests {
     #[test]
     fn group_settings_must_be_consistent() {
         for (text, why) in [
-            ("enable.auto.commit=true", "enable.auto.commit cannot be set to true"),
+            ("enable.auto.commit=true", "enable.auto.commit=true needs a group.id"),
             ("group.id=", "Failed to construct kafka consumer"),
             ("group.id=g session.timeout.ms=5", "Failed to construct kafka consumer"),
         ] {

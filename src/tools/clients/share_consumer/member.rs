@@ -132,8 +132,7 @@ fn not_supported() -> ClientError {
     ClientError::Api(ApiError {
         code: ErrorCode::UnsupportedVersion,
         message: Some(
-            "The cluster does not support the share group protocol using ShareGroupHeartbeat API version 1 or later. \
-             This version of the API was introduced in Apache Kafka v4.1."
+            "These brokers have no share groups: they lack version 1 of ShareGroupHeartbeat."
                 .to_owned(),
         ),
     })

@@ -40,24 +40,21 @@ impl Settings {
         if !unsupported.is_empty() {
             let names = unsupported.join(", ");
             return Err(config_exception(format!(
-                "{names} cannot be set when using a share group."
+                "A member of a share group does not take {names}."
             )));
         }
         let modes = ["batch_optimized", "record_limit"];
         if let Some(mode) = property(properties, MODE).map(str::trim)
             && !modes.iter().any(|known| known.eq_ignore_ascii_case(mode))
         {
-            let why = format!(
-                "Invalid value `{mode}` for configuration {MODE}. The value must either be 'batch_optimized' or \
-                 'record_limit'."
-            );
+            let why = format!("{MODE} takes batch_optimized or record_limit, not `{mode}`.");
             return Err(invalid(MODE, mode, &why));
         }
         let config = ClientConfig::new(Client::ShareConsumer, properties)?;
         let group = config.group_id().unwrap_or_default().to_owned();
         if group.is_empty() {
             let class = exception_class(ErrorCode::InvalidGroupId);
-            let why = "You must provide a valid group.id in the consumer configuration.";
+            let why = "A share consumer needs a group.id.";
             return Err(config.not_constructed(&Exception::new(&class, why)));
         }
         Ok(Self {
@@ -90,7 +87,7 @@ mod tests {
     fn settings_of_other_group_types_are_refused() {
         let why =
             settings("group.id=g isolation.level=x auto.offset.reset=latest").expect_err("no");
-        let says = "auto.offset.reset, isolation.level cannot be set when using a share group.";
+        let says = "A member of a share group does not take auto.offset.reset, isolation.level.";
         assert_eq!(why.message, says);
         let why = settings("").expect_err("there is no group");
         assert_eq!(why.message, "Failed to construct Kafka share consumer");

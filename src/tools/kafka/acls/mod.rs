@@ -1,4 +1,4 @@
-//! `kafka-acls`: adds, removes and lists access control entries, with Kafka's options, messages and exit codes.
+//! `kafka-acls`: adds, removes and lists access control entries, with Kafka's options, output and exit codes.
 
 mod options;
 mod plan;
@@ -99,14 +99,10 @@ async fn describe(
 async fn remove(cluster: &mut Cluster, plan: Entries, force: bool) -> Result<(), Stop> {
     for (resource, entries) in plan {
         let question = if entries.is_empty() {
-            format!(
-                "Are you sure you want to delete all ACLs for resource filter `{resource}`? (y/n)\n"
-            )
+            format!("Delete every ACL that matches `{resource}`? (y/n)\n")
         } else {
             let entries = shown(&entries);
-            format!(
-                "Are you sure you want to remove ACLs: \n {entries}\n from resource filter `{resource}`? (y/n)\n"
-            )
+            format!("Delete these ACLs: \n {entries}\n wherever `{resource}` matches? (y/n)\n")
         };
         if !force && !confirm(&question)? {
             continue;

@@ -85,16 +85,13 @@ pub(super) fn to_add(given: &Given) -> Result<BTreeMap<Resource, BTreeSet<Entry>
     let pattern_type = pattern_type(given)?;
     if matches!(pattern_type, PatternType::Any | PatternType::Match) {
         return Err(Stop::Usage(format!(
-            "A '--resource-pattern-type' value of '{}' is not valid when adding acls.",
+            "--add takes the pattern types literal and prefixed, not '{}'.",
             pattern_type.name()
         )));
     }
     let plan = to_remove(given)?;
     if plan.values().any(BTreeSet::is_empty) {
-        return Err(Stop::Usage(
-            "You must specify one of: --allow-principal, --deny-principal when trying to add ACLs."
-                .to_owned(),
-        ));
+        return Err(Stop::Usage("--add needs --allow-principal or --deny-principal.".to_owned()));
     }
     Ok(plan)
 }
@@ -113,9 +110,7 @@ pub(super) fn to_remove(given: &Given) -> Result<BTreeMap<Resource, BTreeSet<Ent
     }
     if resources.is_empty() {
         return Err(Stop::Usage(
-            "You must provide at least one resource: --topic <topic> or --cluster or --group <group> or \
-             --delegation-token <Delegation Token ID>"
-                .to_owned(),
+            "Name a resource, such as --topic NAME, --group NAME or --cluster.".to_owned(),
         ));
     }
     let mut say = |kind: ResourceType, operations: &[Operation]| -> Result<(), Stop> {
@@ -255,9 +250,7 @@ pub(super) fn principals(given: &Given, option: &str) -> Result<BTreeSet<String>
         if text.contains(':') {
             return Ok(text.to_owned());
         }
-        Err(Exception::illegal_argument(format!(
-            "expected a string in format principalType:principalName but got {text}"
-        )))
+        Err(Exception::illegal_argument(format!("{text} is not a principal such as User:alice")))
     };
     given.values(option).into_iter().map(parse).collect()
 }
@@ -350,15 +343,15 @@ mod tests {
     #[test]
     fn incomplete_or_contradictory_options_are_refused() {
         for (line, says_so) in [
-            ("--topic t", "You must specify one of: --allow-principal"),
-            ("--allow-principal User:a", "You must provide at least one resource"),
+            ("--topic t", "--add needs --allow-principal"),
+            ("--allow-principal User:a", "Name a resource"),
             (
                 "--allow-principal User:a --group g --operation Write",
                 "ResourceType GROUP only supports operations [ALL, ALTER_CONFIGS, DELETE, DESCRIBE, DESCRIBE_CONFIGS, READ]",
             ),
             (
                 "--topic t --allow-principal User:a --resource-pattern-type any",
-                "A '--resource-pattern-type' value of 'ANY' is not valid when adding acls.",
+                "--add takes the pattern types literal and prefixed, not 'ANY'.",
             ),
         ] {
             assert!(says(line).starts_with(says_so), "{line}: {}", says(line));

@@ -128,7 +128,7 @@ fn parse(text: &str) -> Result<Properties, Exception> {
     for part in parts {
         let Some((name, value)) = part.split_once('=') else {
             return Err(Exception::illegal_argument(
-                "Invalid entity config: all configs to be added must be in the format \"key=val\" or  \"key=[val1,val2]\" to group values which contain commas.",
+                "--add-config takes K=V,K=V. A value with commas goes in brackets: K=[A,B].",
             ));
         };
         let value = value.replace(['[', ']'], "");

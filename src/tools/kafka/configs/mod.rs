@@ -1,5 +1,5 @@
 //! `kafka-configs`: describes and alters the dynamic settings of topics, brokers, loggers, groups and client metrics,
-//! quotas of users, clients and addresses, and SCRAM credentials, with Kafka's options, messages and exit codes.
+//! quotas of users, clients and addresses, and SCRAM credentials, with Kafka's options, output and exit codes.
 
 mod alter;
 mod describe;

@@ -118,7 +118,9 @@ pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<Options, Stop> {
     let kinds = kinds(&given).map_err(wrong)?;
     let entities: Vec<_> = kinds.into_iter().zip(names(&given)?).collect();
     let Some((kind, entity)) = entities.first().cloned() else {
-        return Err(wrong("At least one entity type must be specified".to_owned()));
+        return Err(wrong(
+            "Name an entity, such as --topic NAME or --entity-type topics".to_owned(),
+        ));
     };
     let options = Options { given, kind, entity, entities };
     check(&options).map_err(wrong)?;
@@ -136,7 +138,7 @@ fn kinds(given: &Given) -> Result<Vec<Kind>, String> {
         return Err(format!("Duplicate entity type(s) specified: {twice}"));
     }
     if !given.has("bootstrap-server") && !given.has("bootstrap-controller") {
-        let why = "Either --bootstrap-server or --bootstrap-controller must be specified.";
+        let why = "Give --bootstrap-server or --bootstrap-controller.";
         return Err(why.to_owned());
     }
     let kinds = all.into_iter().map(kind).collect::<Result<Vec<_>, _>>()?;
@@ -151,10 +153,7 @@ fn kind(name: &str) -> Result<Kind, String> {
     let known = KINDS.iter().find(|(known, _)| *known == name);
     known.map(|(_, kind)| *kind).ok_or_else(|| {
         let names: Vec<_> = KINDS.iter().map(|(name, _)| *name).collect();
-        format!(
-            "Invalid entity type {name}, the entity type must be one of {} with a --bootstrap-server or --bootstrap-controller argument",
-            names.join(", ")
-        )
+        format!("Invalid entity type {name}: the types are {}", names.join(", "))
     })
 }
 
@@ -180,64 +179,51 @@ fn check(options: &Options) -> Result<(), String> {
         && name.parse::<i32>().is_err()
     {
         let kinds = kind.name();
-        return Err(format!(
-            "The entity name for {kinds} must be a valid integer broker id, but it is: {name}"
-        ));
+        return Err(format!("{kinds} are named by a node's id, and {name} is not a number"));
     }
     if let Some(name) = name.filter(|name| kind == Kind::Ips && !name.is_empty())
         && (name, 0).to_socket_addrs().is_err()
     {
-        return Err(format!(
-            "The entity name for ips must be a valid IP or resolvable host, but it is: {name}"
-        ));
+        return Err(format!("{name} is neither an IP address nor a known host"));
     }
     if given.has("describe") {
         let has_default = kind.resource_type().is_none() || kind == Kind::Brokers;
         if !has_default && given.has("entity-default") {
             let kinds = kind.name();
-            return Err(format!(
-                "--entity-default must not be specified with --describe of {kinds}"
-            ));
+            return Err(format!("{kinds} have no --entity-default to describe"));
         }
         return match (kind, name) {
             (Kind::BrokerLoggers, None) => {
-                Err("An entity name must be specified with --describe of broker-loggers".to_owned())
+                Err("Describing broker-loggers needs a node's id".to_owned())
             }
             _ => Ok(()),
         };
     }
     match (kind, name) {
         (Kind::Users | Kind::Clients | Kind::Brokers | Kind::Ips, None) => {
-            return Err(
-                "An entity-name or default entity must be specified with --alter of users, clients, brokers or ips"
-                    .to_owned(),
-            );
+            return Err("--alter needs --entity-name or --entity-default".to_owned());
         }
         (kind, None | Some(""))
             if kind.source(true) != Some(3) && kind.resource_type().is_some() =>
         {
-            return Err(format!(
-                "An entity name must be specified with --alter of {}",
-                kind.name()
-            ));
+            return Err(format!("Altering {} needs an entity's name", kind.name()));
         }
         _ => {}
     }
     let (add, file) = (given.has("add-config"), given.has("add-config-file"));
     if add && file {
-        return Err("Only one of --add-config or --add-config-file must be specified".to_owned());
+        return Err("--add-config and --add-config-file exclude each other".to_owned());
     }
     if !add && !file && !given.has("delete-config") {
         return Err(
-            "At least one of --add-config, --add-config-file, or --delete-config must be specified with --alter"
-                .to_owned(),
+            "--alter needs a change: --add-config, --add-config-file or --delete-config".to_owned()
         );
     }
     // Require one name per entity type: an extra name would be ignored, and only the first entity changed.
     let names = given.in_order(&["entity-name", "entity-default"]).count();
     match names == given.values("entity-type").len() {
         true => Ok(()),
-        false => Err("An entity name must be specified for every entity type".to_owned()),
+        false => Err("Each --entity-type needs exactly one name".to_owned()),
     }
 }
 
@@ -289,25 +275,28 @@ mod tests {
             Err(Stop::Usage(text)) => text,
             _ => panic!("it makes no sense"),
         };
-        assert_eq!(says("--describe"), "At least one entity type must be specified");
+        assert_eq!(
+            says("--describe"),
+            "Name an entity, such as --topic NAME or --entity-type topics"
+        );
         assert!(says("--describe --entity-type tables").starts_with("Invalid entity type tables"));
         assert_eq!(
             says("--alter --entity-type topics --add-config a=b"),
-            "An entity name must be specified with --alter of topics"
+            "Altering topics needs an entity's name"
         );
         assert_eq!(
             says("--describe --entity-type brokers --entity-name abc"),
-            "The entity name for brokers must be a valid integer broker id, but it is: abc"
+            "brokers are named by a node's id, and abc is not a number"
         );
-        assert!(says("--alter --topic t").starts_with("At least one of --add-config"));
+        assert!(says("--alter --topic t").starts_with("--alter needs a change"));
         for (line, expected) in [
             (
                 "--alter --entity-type topics --entity-name t --entity-name u --add-config a=b",
-                "An entity name must be specified for every entity type",
+                "Each --entity-type needs exactly one name",
             ),
             (
                 "--alter --entity-type brokers --entity-default --entity-name 1 --add-config a=b",
-                "An entity name must be specified for every entity type",
+                "Each --entity-type needs exactly one name",
             ),
             (
                 "--alter --entity-type users --entity-name u --user-defaults --add-config a=b",
@@ -315,7 +304,7 @@ mod tests {
             ),
             (
                 "--alter --topic t --entity-name u --add-config a=b",
-                "An entity name must be specified for every entity type",
+                "Each --entity-type needs exactly one name",
             ),
             (
                 "--describe --topic t --add-config a=b",
@@ -323,7 +312,7 @@ mod tests {
             ),
             (
                 "--describe --entity-type topics --entity-default",
-                "--entity-default must not be specified with --describe of topics",
+                "topics have no --entity-default to describe",
             ),
         ] {
             assert_eq!(says(line), expected, "{line}");

@@ -57,7 +57,7 @@ fn check_keys(options: &Options, added: &Properties, deleted: &[String]) -> Resu
         return match unknown.is_empty() {
             true => Ok(()),
             false => wrong(format!(
-                "Only connection quota configs can be added for 'ips' using --bootstrap-server. Unexpected config names: {}",
+                "An address takes only connection_creation_rate, not {}",
                 unknown.join(", ")
             )),
         };
@@ -82,10 +82,12 @@ fn check_keys(options: &Options, added: &Properties, deleted: &[String]) -> Resu
         return Ok(());
     }
     if options.entities.iter().any(|(_, name)| name.as_deref() == Some("")) {
-        return wrong("The use of --entity-default or --user-defaults is not allowed with User SCRAM Credentials using --bootstrap-server.".to_owned());
+        return wrong(
+            "A SCRAM credential belongs to one user, and cannot be a default.".to_owned(),
+        );
     }
     if all().any(|key| is_quota(key)) {
-        return wrong("Cannot alter both quota and SCRAM credential configs simultaneously for 'users' using --bootstrap-server.".to_owned());
+        return wrong("Change quotas and SCRAM credentials in separate commands.".to_owned());
     }
     Ok(())
 }
@@ -167,9 +169,7 @@ fn credential(mechanism: Mechanism, text: &str) -> Result<(Mechanism, &str, i32)
     };
     let least = mechanism.min_iterations();
     if iterations < least {
-        return Err(wrong(format!(
-            "Iterations {iterations} is less than the minimum {least} required for {name}"
-        )));
+        return Err(wrong(format!("{name} needs at least {least} iterations, not {iterations}")));
     }
     if password.is_empty() {
         let class = tool::exception_class(ErrorCode::UnacceptableCredential);
@@ -272,7 +272,7 @@ mod tests {
         );
         assert_eq!(
             read("iterations=5,password=x"),
-            "Iterations 5 is less than the minimum 4096 required for SCRAM-SHA-256"
+            "SCRAM-SHA-256 needs at least 4096 iterations, not 5"
         );
     }
 }

@@ -1,4 +1,4 @@
-//! `kafka-console-consumer`: prints records of topics on standard output, with Kafka's options and messages.
+//! `kafka-console-consumer`: prints records of topics on standard output, with Kafka's options and output.
 
 mod coordinator;
 mod deserializer;
@@ -159,7 +159,7 @@ impl End {
                 complain(&thrown.trace());
                 return 1;
             }
-            Self::Output => complain("Unable to write to standard out, closing consumer.\n"),
+            Self::Output => complain("The output is closed, so the consumer ends.\n"),
         }
         0
     }

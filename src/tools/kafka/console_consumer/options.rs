@@ -88,10 +88,10 @@ fn generated_group() -> String {
 fn check(given: &Given) -> Result<(), Stop> {
     given.one_of(["include", "topic"])?;
     if given.has("partition") && !given.has("topic") {
-        return Err(Stop::Usage("The topic is required when partition is specified.".to_owned()));
+        return Err(Stop::Usage("--partition needs --topic.".to_owned()));
     }
     if given.has("offset") && !given.has("partition") {
-        return Err(Stop::Usage("The partition is required when offset is specified.".to_owned()));
+        return Err(Stop::Usage("--offset needs --partition.".to_owned()));
     }
     for (one, other) in [("from-beginning", "offset"), ("group", "partition")] {
         if given.has(one) && given.has(other) {
@@ -118,7 +118,7 @@ fn start(given: &Given) -> Result<Start, Stop> {
         number => match number.parse() {
             Ok(offset) if offset >= 0 => Ok(Start::At(offset)),
             _ => Err(Stop::Usage(format!(
-                "The provided offset value '{text}' is incorrect. Valid values are 'earliest', 'latest', or a non-negative long."
+                "--offset takes earliest, latest or a number from 0 up, not '{text}'."
             ))),
         },
     }
@@ -126,9 +126,9 @@ fn start(given: &Given) -> Result<Start, Stop> {
 
 fn from_beginning(given: &Given, consumer: &Properties) -> Result<bool, Stop> {
     match property(consumer, "auto.offset.reset").map(str::trim) {
-        Some(set) if given.has("from-beginning") && set != "earliest" => Err(Stop::Usage(format!(
-            "Can't simultaneously specify --from-beginning and 'auto.offset.reset={set}', please remove one option"
-        ))),
+        Some(set) if given.has("from-beginning") && set != "earliest" => {
+            Err(Stop::Usage(format!("--from-beginning contradicts auto.offset.reset={set}")))
+        }
         _ => Ok(given.has("from-beginning")),
     }
 }
@@ -145,7 +145,7 @@ pub(super) fn group(
     if groups.len() > 1 {
         let quoted: Vec<_> = groups.iter().map(|group| format!("'{group}'")).collect();
         return Err(Stop::Usage(format!(
-            "The group ids provided in different places (directly using '--group', via '--consumer-property', or via '--{file}') do not match. Detected group ids: {}",
+            "--group, the properties and --{file} name different groups: {}",
             quoted.join(", ")
         )));
     }
@@ -188,17 +188,11 @@ mod tests {
             Err(Stop::Throw(thrown)) => thrown.message,
             _ => panic!("it makes no sense"),
         };
-        let one = "Exactly one of the following arguments is required: [include], [topic]";
+        let one = "Give either --include or --topic";
         assert_eq!(says(""), one);
         assert_eq!(says("--topic t --include t"), one);
-        assert_eq!(
-            says("--topic t --offset 3"),
-            "The partition is required when offset is specified."
-        );
-        assert!(
-            says("--topic t --partition 0 --offset -5")
-                .starts_with("The provided offset value '-5'")
-        );
+        assert_eq!(says("--topic t --offset 3"), "--offset needs --partition.");
+        assert!(says("--topic t --partition 0 --offset -5").ends_with("from 0 up, not '-5'."));
         assert!(says("--topic t --group a --command-property group.id=b").ends_with("'a', 'b'"));
         assert!(says("--topic t --isolation-level dirty").starts_with("Invalid value dirty"));
     }

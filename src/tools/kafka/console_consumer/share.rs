@@ -1,5 +1,5 @@
 //! `kafka-console-share-consumer`: prints the records that a share group delivers on standard output, with Kafka's
-//! options and messages. A record is acknowledged once it is printed.
+//! options and output. A record is acknowledged once it is printed.
 
 use std::time::Duration;
 
@@ -61,7 +61,7 @@ fn parse(args: &[String]) -> Result<(Settings, Options), Stop> {
     }
     given.require(&["bootstrap-server"])?;
     if given.has("reject") && given.has("release") {
-        return wrong("At most one of --reject and --release may be specified.");
+        return wrong("--reject and --release exclude each other.");
     }
     for (old, new) in REPLACED {
         if given.has(old) && given.has(new) {
@@ -69,9 +69,7 @@ fn parse(args: &[String]) -> Result<(Settings, Options), Stop> {
         }
     }
     for (old, new) in REPLACED.into_iter().filter(|(old, _)| given.has(old)) {
-        say(&format!(
-            "Option --{old} is deprecated and will be removed in a future version. Use --{new} instead.\n"
-        ));
+        say(&format!("Option --{old} is deprecated: its new name is --{new}.\n"));
     }
     let mut properties = tool::properties_given(
         &given,
@@ -170,9 +168,9 @@ mod tests {
         assert_eq!(says("--bootstrap-server x"), "--topic is a required argument");
         assert!(says("--topic t").contains("bootstrap-server"));
         let both = "--bootstrap-server x --topic t --reject --release";
-        assert_eq!(says(both), "At most one of --reject and --release may be specified.");
+        assert_eq!(says(both), "--reject and --release exclude each other.");
         let groups =
             "--bootstrap-server 127.0.0.1:1 --topic t --group a --command-property group.id=b";
-        assert!(says(groups).contains("via '--consumer-config') do not match"));
+        assert!(says(groups).contains("--consumer-config name different groups"));
     }
 }

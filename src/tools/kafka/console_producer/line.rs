@@ -123,14 +123,14 @@ impl LineReader {
                     continue;
                 }
                 return Err(wrong(format!(
-                    "No header key separator found in pair '{}' on line number {number}",
+                    "The header '{}' in line {number} lacks headers.key.separator",
                     String::from_utf8_lossy(pair)
                 )));
             };
             let (name, value) = pair.split_at(at);
             if self.is_null(name) {
                 return Err(wrong(format!(
-                    "Header keys should not be equal to the null marker '{}' as they can't be null",
+                    "A header needs a name, and '{}' is the null.marker",
                     String::from_utf8_lossy(name)
                 )));
             }
@@ -186,7 +186,7 @@ mod tests {
         let says = |line: &[u8]| reader.parse(line, 7).expect_err("it is wrong").message;
         assert_eq!(says(b"none"), "No headers delimiter found on line number 7: 'none'");
         assert_eq!(says(b"h:v\tno"), "No key separator found on line number 7: 'h:v\tno'");
-        assert_eq!(says(b"h\tk\tv"), "No header key separator found in pair 'h' on line number 7");
+        assert_eq!(says(b"h\tk\tv"), "The header 'h' in line 7 lacks headers.key.separator");
     }
 
     #[test]

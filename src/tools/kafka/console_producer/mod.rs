@@ -1,5 +1,5 @@
 //! `kafka-console-producer`: sends the lines of standard input as records to a topic, with Kafka's options and
-//! messages.
+//! output.
 
 mod input;
 mod line;

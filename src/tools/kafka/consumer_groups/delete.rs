@@ -88,7 +88,7 @@ pub(crate) async fn delete_offsets_of(
     }
     match ErrorCode::from_code(answer.error_code) {
         Some(ErrorCode::None) if failed => {
-            print_error("Encountered some partition-level error, see the follow-up details.");
+            print_error("Some partitions have failed: see their rows.");
         }
         Some(ErrorCode::None) => {
             say(&format!("Request succeeded for deleting offsets from group {group}.\n"));

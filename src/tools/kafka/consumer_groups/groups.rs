@@ -49,10 +49,8 @@ async fn describe(cluster: &mut Cluster, name: &str) -> Result<Group, ClientErro
             }
             Err(ClientError::Api(error)) if error.code == ErrorCode::UnsupportedVersion => {}
             Err(ClientError::Api(error)) if !error.code.is_retriable() => {
-                let what = format!(
-                    "[AdminClient clientId=adminclient-1] `ConsumerGroupDescribe` request for group id {name} failed due to unexpected error {}.",
-                    error.code.name()
-                );
+                let what =
+                    format!("The group {name} could not be described: {}.", error.code.name());
                 log_error(
                     &what,
                     "org.apache.kafka.clients.admin.internals.DescribeConsumerGroupsHandler",

@@ -1,4 +1,4 @@
-//! `kafka-consumer-groups`: lists, describes, resets and deletes groups, with Kafka's options, messages and exit codes.
+//! `kafka-consumer-groups`: lists, describes, resets and deletes groups, with Kafka's options, output and exit codes.
 
 pub(crate) mod delete;
 mod describe;

@@ -18,9 +18,8 @@ pub(crate) const SCENARIOS: [&str; 8] = [
     "from-file",
 ];
 
-const NOTHING_DONE: &str = "WARN: No action will be performed as the --execute option is missing. In version 5.0, this command will \
-     require either --dry-run or --execute to be specified. You should add the --dry-run option explicitly if you are \
-     scripting this command and want to keep the current default behavior without prompting.\n";
+const NOTHING_DONE: &str = "WARN: This is only a plan. Add --execute to store the offsets, or --dry-run to silence \
+     this warning.\n";
 
 /// Parses and checks a command line. Returns its action too.
 pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<(&'static str, Given), Stop> {
@@ -127,9 +126,7 @@ fn listed(names: &[&str]) -> String {
 fn check_delete(given: &Given) -> Result<(), Stop> {
     require_one(given, "delete", &["group", "all-groups"])?;
     if given.has("topic") {
-        return usage_error(
-            "The consumer does not support topic-specific offset deletion from a consumer group.",
-        );
+        return usage_error("--delete removes whole groups. For one topic use --delete-offsets.");
     }
     Ok(())
 }

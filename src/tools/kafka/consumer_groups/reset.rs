@@ -112,7 +112,7 @@ pub(crate) async fn plan(
         for partition in partitions {
             let Some(known) = current.get(&partition) else {
                 return Err(Failure::Usage(format!(
-                    "Cannot shift offset for partition {}-{} since there is no current committed offset",
+                    "--shift-by needs a committed offset, and {}-{} has none",
                     partition.topic, partition.partition
                 )));
             };
@@ -137,8 +137,7 @@ fn datetime(text: &str) -> Result<Millis, Exception> {
         let message = if text.split_once('T').is_some_and(|(_, time)| !time.is_empty()) {
             format!("Unparseable date: \"{text}\"")
         } else {
-            "Error parsing timestamp. It does not contain a 'T' according to ISO8601 format"
-                .to_owned()
+            "A time needs a 'T' after its date, as in 2026-03-01T08:00:00.000".to_owned()
         };
         Exception::new("java.text.ParseException", message).in_runtime()
     })
@@ -154,9 +153,7 @@ async fn partitions(
         return committed_partitions(cluster, group).await;
     }
     if !given.has("topic") {
-        return Err(Failure::Usage(
-            "One of the reset scopes should be defined: --all-topics, --topic.".to_owned(),
-        ));
+        return Err(Failure::Usage("A reset needs --topic or --all-topics.".to_owned()));
     }
     existing_partitions(cluster, &given.values("topic")).await
 }
@@ -172,7 +169,7 @@ async fn at_time(
     for (partition, offset) in &mut offsets {
         if *offset < 0 {
             say(&format!(
-                "\nWarn: Partition {} from topic {} is empty. Falling back to latest known offset.\n",
+                "\nWarn: Partition {} of {} has no record from that time on, so its end is taken.\n",
                 partition.partition, partition.topic
             ));
             *offset = ends.get(partition).copied().unwrap_or(0);
@@ -208,13 +205,11 @@ fn beyond(
     (begin, end): (Offset, Offset),
 ) -> Option<(Offset, String)> {
     let (is, bound) = match offset {
-        _ if offset > end => ("higher than latest", end),
-        _ if offset < begin => ("lower than earliest", begin),
+        _ if offset > end => ("beyond the end", end),
+        _ if offset < begin => ("before the first", begin),
         _ => return None,
     };
-    let why = format!(
-        "New offset ({offset}) is {is} offset for topic partition {partition}. Value will be set to {bound}"
-    );
+    let why = format!("Offset {offset} is {is} offset of {partition}, so {bound} is taken");
     Some((bound, why))
 }
 
@@ -269,9 +264,9 @@ mod tests {
         let told = |offset| beyond(&TopicPartition::new("t", 0), offset, (5, 9));
         assert_eq!((told(5), told(9)), (None, None));
         let (bound, why) = told(4).expect("it was deleted");
-        assert!(bound == 5 && why.starts_with("New offset (4) is lower than earliest"), "{why}");
+        assert!(bound == 5 && why.starts_with("Offset 4 is before the first"), "{why}");
         let (bound, why) = told(12).expect("it is not there yet");
-        assert!(bound == 9 && why.ends_with("partition t-0. Value will be set to 9"), "{why}");
+        assert!(bound == 9 && why.ends_with("of t-0, so 9 is taken"), "{why}");
     }
 
     #[test]

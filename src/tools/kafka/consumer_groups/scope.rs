@@ -22,7 +22,7 @@ fn parse(text: &str) -> Result<(String, Option<Vec<PartitionId>>), Failure> {
         return Ok((text.to_owned(), None));
     };
     if topic.is_empty() || partitions.is_empty() {
-        let what = format!("Invalid topic arg '{text}', expected topic name and partitions");
+        let what = format!("'{text}' is neither TOPIC nor TOPIC:PARTITIONS");
         return Err(Failure::Usage(what));
     }
     let number = |number: &str| {
@@ -145,10 +145,10 @@ async fn check_topics(
         let (seen, failed) = match code {
             ErrorCode::UnknownTopicOrPartition => (
                 format!("Received unknown topic error for topic {name}"),
-                format!("{failed} because metadata for topic `{name}` could not be found"),
+                format!("{failed}: the topic `{name}` is unknown"),
             ),
             ErrorCode::InvalidTopicException => (
-                format!("Received invalid topic error for topic {name} in `Metadata` response"),
+                format!("The broker refuses {name} as the name of a topic"),
                 format!("{failed} due to invalid topic `{name}`"),
             ),
             _ => continue,

@@ -66,7 +66,7 @@ impl<'f> LogFile<'f> {
         let length = i32::from_be_bytes([front[8], front[9], front[10], front[11]]);
         let Some(length) = u64::try_from(length).ok().filter(|_| length >= RECORD_OVERHEAD) else {
             let what = format!(
-                "Found record size {length} smaller than minimum record overhead ({RECORD_OVERHEAD})"
+                "A length of {length} bytes is too short for any record, which needs {RECORD_OVERHEAD}"
             );
             let message = format!("{what} in file {}.", self.path.display());
             return Err(exception(

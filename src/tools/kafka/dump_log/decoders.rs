@@ -149,8 +149,7 @@ type Decode = fn(Bytes, Option<(Bytes, i16)>) -> Result<Decoded, DecodeError>;
 fn coordinator(record: &Record<'_>, decode: Decode) -> Result<Printed, Failure> {
     let offset = record.offset;
     let Some(key) = record.key else {
-        let what =
-            format!("Failed to decode message at offset {offset} using the specified decoder");
+        let what = format!("The decoder cannot read the record at offset {offset}");
         return Err(exception(
             "java.lang.RuntimeException",
             format!("{what} (message had a missing key)"),

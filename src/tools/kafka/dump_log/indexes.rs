@@ -186,18 +186,14 @@ impl Dump<'_> {
 fn check_offset_index(file: &Path, index: &OffsetIndex, last_offset: i64) -> Result<(), Failure> {
     let (name, base, length) = (absolute(file), index.base, index.bytes.len());
     if last_offset < base {
-        let what = format!(
-            "Corrupt index found, index file ({name}) has non-zero size but the last offset"
-        );
+        let what = format!("The index {name} is corrupt: its last offset");
         return Err(exception(
             CORRUPT,
-            format!("{what} is {last_offset} which is less than the base offset {base}"),
+            format!("{what} {last_offset} lies before its base offset {base}"),
         ));
     }
     if !length.is_multiple_of(OFFSET_ENTRY) {
-        let what = format!(
-            "Index file {name} is corrupt, found {length} bytes which is neither positive nor a multiple"
-        );
+        let what = format!("The index {name} is corrupt: its {length} bytes are not a multiple");
         return Err(exception(CORRUPT, format!("{what} of {OFFSET_ENTRY}")));
     }
     Ok(())
@@ -209,24 +205,18 @@ fn check_time_index(file: &Path, base: i64, bytes: &[u8]) -> Result<(), Failure>
     if let Some(((first, _), (last_timestamp, last_offset))) =
         entries.clone().next().zip(entries.next_back())
     {
-        let what = format!(
-            "Corrupt time index found, time index file ({name}) has non-zero size but the last"
-        );
+        let what = format!("The time index {name} is corrupt: its last");
         if last_timestamp < first {
-            let how = format!(
-                "timestamp is {last_timestamp} which is less than the first timestamp {first}"
-            );
+            let how = format!("timestamp {last_timestamp} lies before its first, {first}");
             return Err(exception(CORRUPT, format!("{what} {how}")));
         }
         if last_offset < base {
-            let how = format!("offset is {last_offset} which is less than the first offset {base}");
+            let how = format!("offset {last_offset} lies before its base offset {base}");
             return Err(exception(CORRUPT, format!("{what} {how}")));
         }
     }
     if !length.is_multiple_of(TIME_ENTRY) {
-        let what = format!(
-            "Time index file {name} is corrupt, found {length} bytes which is neither positive nor a"
-        );
+        let what = format!("The time index {name} is corrupt: its {length} bytes are not a");
         return Err(exception(CORRUPT, format!("{what} multiple of {TIME_ENTRY}")));
     }
     Ok(())

@@ -45,7 +45,7 @@ fn entries(mut bytes: &[u8]) -> Result<&[u8], String> {
     let (stored, computed) = (bytes.get_u32(), checksum(bytes));
     if stored != computed {
         return Err(format!(
-            "Snapshot is corrupt (CRC is no longer valid). Stored crc: {stored}, computed crc: {computed}"
+            "Snapshot is corrupt: it has the checksum {stored}, and its bytes give {computed}"
         ));
     }
     let count = usize::try_from(bytes.get_i32()).unwrap_or(usize::MAX);

@@ -28,10 +28,7 @@ pub(super) fn describe(value: Option<&[u8]>) -> Result<String, String> {
 
 /// Kafka's message for an unknown record type.
 pub(super) fn frame_error(frame: i32) -> String {
-    format!(
-        "Could not deserialize metadata record with frame version {frame}. Note that upgrades from the preview release \
-         of KRaft in 2.8 to newer versions are not supported."
-    )
+    format!("The metadata record has the unknown frame version {frame}.")
 }
 
 fn print(record: &RemoteLogRecord) -> String {

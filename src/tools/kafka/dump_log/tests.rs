@@ -117,7 +117,8 @@ fn damaged_batches_are_reported() {
     write(dir.path(), "00000000000000000000.log", &bytes);
     let (status, _, err) = dump(&["--files", &file]);
     assert_eq!(status, 1);
-    assert!(err.contains("CorruptRecordException: Found record size 5 smaller than minimum record overhead (14) in file"));
+    assert!(err.contains("CorruptRecordException: A length of 5 bytes is too short for any record, which needs 14 in \
+         file"));
 }
 
 #[test]

@@ -80,8 +80,7 @@ fn lock(snapshot: &Path) -> Result<Option<Arc<dyn File>>, String> {
     match Disk.lock(&file) {
         Ok(Some(lock)) => Ok(Some(lock)),
         Ok(None) => Err(format!(
-            "Unable to lock {}. Please ensure that no broker or controller process is using this directory before \
-             proceeding.",
+            "Unable to lock {}: a node is using it. Stop the node, or open a copy of the snapshot.",
             directory.display()
         )),
         Err(error) => Err(format!("{}: {error}", file.display())),

@@ -20,18 +20,14 @@ impl Keys {
         let distribution = parsed.value("key-distribution").unwrap_or("none");
         let wrong = |why: &str| Err(TOOL.wrong(why));
         if range.is_some_and(|range| range <= 0) {
-            return wrong("--record-key-range should be greater than zero.");
+            return wrong("--record-key-range must be at least 1.");
         }
         let dice = match (distribution, range) {
             ("range" | "random", None) => {
-                return wrong(
-                    "--record-key-range is required when --key-distribution is 'range' or 'random'.",
-                );
+                return wrong("This --key-distribution needs --record-key-range.");
             }
             ("none", Some(_)) => {
-                return wrong(
-                    "--key-distribution must be 'range' or 'random' when --record-key-range is specified.",
-                );
+                return wrong("--record-key-range needs --key-distribution range or random.");
             }
             ("random", _) => Some(seed),
             ("none" | "range", _) => None,

@@ -1,4 +1,4 @@
-//! `kafka-producer-perf-test`: measures how fast records can be produced, with Kafka's options, messages and exit
+//! `kafka-producer-perf-test`: measures how fast records can be produced, with Kafka's options, output and exit
 //! codes.
 //!
 //! Caveat: transactions need a cluster of transaction version 2.
@@ -70,16 +70,14 @@ fn options(parsed: &Parsed) -> Result<Result<Options, Exception>, Stop> {
         return Err(TOOL.wrong("--num-records should be greater than zero."));
     }
     if warmup >= records {
-        return Err(TOOL.wrong(
-            "The value for --warmup-records must be strictly fewer than the number of records in the test, --num-records.",
-        ));
+        return Err(TOOL.wrong("--warmup-records must be below --num-records."));
     }
     if size.is_some_and(|size| size <= 0) {
         return Err(TOOL.wrong("--record-size should be greater than zero."));
     }
     let duration = long("transaction-duration-ms")?;
     if duration.is_some_and(|duration| duration <= 0) {
-        return Err(TOOL.wrong("--transaction-duration-ms should be greater than zero."));
+        return Err(TOOL.wrong("--transaction-duration-ms must be at least 1."));
     }
     if interval <= 0 {
         return Err(TOOL.wrong("--reporting-interval should be greater than zero."));
@@ -96,8 +94,7 @@ fn options(parsed: &Parsed) -> Result<Result<Options, Exception>, Stop> {
     ];
     if !sources.iter().any(|source| parsed.has(source)) {
         return Err(TOOL.wrong(
-            "At least one of --bootstrap-server, --command-property, --producer-props, --producer.config or \
-             --command-config must be specified.",
+            "No broker is named: give --bootstrap-server, or properties with bootstrap.servers.",
         ));
     }
     let unsigned = |number: i64| u64::try_from(number).unwrap_or(0);
@@ -166,7 +163,7 @@ async fn produce(options: Options) -> Result<(), Exception> {
         options;
     if warmup > 0 {
         say(&format!(
-            "Warmup first {warmup} records. Steady state results will print after the complete test summary.\n"
+            "The first {warmup} records are a warm-up. A second summary will leave them out.\n"
         ));
     }
     let mut producer: Producer<Tag> = options.producer.producer(&topic);

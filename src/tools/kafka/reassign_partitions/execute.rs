@@ -13,10 +13,9 @@ use vltava_client::{ClientError, Cluster};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{NodeId, TopicPartition};
 
-const EXISTING: &str = "Cannot execute because there is an existing partition assignment.  Use --additional to override this and create a \
-     new partition assignment in addition to the existing one. The --additional flag can also be used to change the \
-     throttle by resubmitting the current reassignment.";
-const VERIFY: &str = "Warning: You must run --verify periodically, until the reassignment completes, to ensure the throttle is removed.\n";
+const EXISTING: &str = "Other replicas are still moving. With --additional this plan starts beside them, or changes \
+     their throttle.";
+const VERIFY: &str = "Warning: The throttle stays until --verify finds all moves complete.\n";
 
 /// The default of `--timeout`.
 const MOVE_TIMEOUT_MS: i64 = 10_000;
@@ -142,7 +141,7 @@ async fn move_replicas(
         if began.elapsed() >= time_limit {
             let replicas = pending.keys().map(|(partition, node)| format!("{partition}-{node}"));
             return Err(terse(format!(
-                "Timed out before log directory move{} could be started for: {}",
+                "The time is up, and the directory move{} of these replicas did not start: {}",
                 plural(pending.len()),
                 replicas.collect::<Vec<_>>().join(",")
             )));

@@ -65,9 +65,7 @@ pub(super) fn parse(text: &str) -> Result<(Assignment, LogDirs), Exception> {
     let doubled: Vec<_> = doubled.collect();
     if !doubled.is_empty() {
         let doubled = doubled.join("; ");
-        return Err(failed(format!(
-            "Partition replica lists may not contain duplicate entries: {doubled}"
-        )));
+        return Err(failed(format!("A partition has the same broker twice: {doubled}")));
     }
     Ok((assignment, dirs))
 }
@@ -95,7 +93,7 @@ fn entry(entry: &Value) -> Result<Entry, Exception> {
     if dirs.len() != replicas.len() {
         let listed = |all: Vec<String>| all.join(", ");
         return Err(failed(format!(
-            "Size of replicas list [{}] is different from size of log dirs list [{}] for partition {partition}",
+            "The replicas [{}] and the log_dirs [{}] of {partition} differ in number",
             listed(replicas.iter().map(ToString::to_string).collect()),
             listed(dirs)
         )));
@@ -116,7 +114,7 @@ fn not_json(why: &str) -> Exception {
 
 /// The topics that `--topics-to-move-json-file` names.
 pub(super) fn topics(text: &str) -> Result<Vec<String>, Exception> {
-    let file = json::parse(text).map_err(|_| not_json("The input string is not a valid JSON"))?;
+    let file = json::parse(text).map_err(|_| not_json("The file is not valid JSON"))?;
     check_version(&file)?;
     let Some(topics) = json::optional(&file, "topics")? else { return Ok(Vec::new()) };
     let topics = json::array(topics)?.iter();
@@ -126,7 +124,7 @@ pub(super) fn topics(text: &str) -> Result<Vec<String>, Exception> {
         twice if twice.is_empty() => Ok(topics),
         twice => {
             let twice = joined(twice);
-            Err(failed(format!("List of topics to reassign contains duplicate entries: {twice}")))
+            Err(failed(format!("The file names a topic twice: {twice}")))
         }
     }
 }
@@ -152,7 +150,7 @@ mod tests {
         assert_eq!(says(""), "Partition reassignment list cannot be empty");
         assert_eq!(
             says(r#"{"topic":"t","partition":0,"replicas":[1,1]}"#),
-            "Partition replica lists may not contain duplicate entries: t-0 contains multiple entries for 1"
+            "A partition has the same broker twice: t-0 contains multiple entries for 1"
         );
         assert_eq!(
             says(r#"{"topic":"t","partition":0,"replicas":[]}"#),
@@ -168,10 +166,10 @@ mod tests {
         );
         assert_eq!(
             says(r#"{"topic":"t","partition":0,"replicas":[1,2],"log_dirs":["any"]}"#),
-            "Size of replicas list [1, 2] is different from size of log dirs list [any] for partition t-0"
+            "The replicas [1, 2] and the log_dirs [any] of t-0 differ in number"
         );
         assert!(parse("").expect_err("empty").message.ends_with("shouldn't be empty"));
         let topics = topics(r#"{"topics":[{"topic":"a"},{"topic":"a"}]}"#);
-        assert!(topics.expect_err("twice").message.ends_with("duplicate entries: a"));
+        assert!(topics.expect_err("twice").message.ends_with("a topic twice: a"));
     }
 }

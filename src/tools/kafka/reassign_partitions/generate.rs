@@ -57,7 +57,7 @@ fn spread(current: &Assignment, brokers: &[NodeId]) -> Result<Assignment, Except
         let factor = partitions.first().map_or(0, |(_, factor)| *factor);
         if factor > brokers.len() {
             return refuse(format!(
-                "The target replication factor of {factor} cannot be reached because only {} broker(s) are registered.",
+                "{factor} replicas need as many brokers, and there are {}.",
                 brokers.len()
             ));
         }

@@ -1,4 +1,4 @@
-//! `kafka-reassign-partitions`: moves replicas between brokers and log directories, with Kafka's options, messages and
+//! `kafka-reassign-partitions`: moves replicas between brokers and log directories, with Kafka's options, output and
 //! exit codes.
 
 pub(crate) mod execute;

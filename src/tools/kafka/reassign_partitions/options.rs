@@ -109,10 +109,10 @@ pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<Options, Stop> {
     };
     match (given.has("bootstrap-server"), given.has("bootstrap-controller")) {
         (true, true) => {
-            return stop("Please don't specify both --bootstrap-server and --bootstrap-controller");
+            return stop("--bootstrap-server and --bootstrap-controller exclude each other");
         }
         (false, false) => {
-            return stop("Please specify either --bootstrap-server or --bootstrap-controller");
+            return stop("Give --bootstrap-server or --bootstrap-controller");
         }
         _ => {}
     }
@@ -148,6 +148,6 @@ mod tests {
             "Missing required argument \"[reassignment-json-file]\""
         );
         assert!(says("--execute --list --bootstrap-server x").starts_with("Command must include"));
-        assert!(says("--list").starts_with("Please specify either"));
+        assert!(says("--list").starts_with("Give --bootstrap-server or"));
     }
 }

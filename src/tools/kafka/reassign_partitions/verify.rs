@@ -74,8 +74,7 @@ async fn moves(
         let is_wanted = |dir: &str| Path::new(dir) == Path::new(wanted);
         say(&match (current, future) {
             (None, _) => format!(
-                "Partition {partition} is not found in any live log dir on broker {node}. There is likely an offline log \
-                 directory on the broker.\n"
+                "Broker {node} has {partition} in none of its working log directories. One may be offline.\n"
             ),
             (Some(_), Some(future)) if is_wanted(future) => {
                 format!("Reassignment of replica {name} is still in progress.\n")

@@ -56,7 +56,7 @@ pub(super) fn compare(
                 Some(Ok(batch)) => *batch.header(),
                 Some(Err(_)) => {
                     return Err(CompareError::Unreadable(format!(
-                        "Error in processing replica {node} in partition {topic_partition} at offset {next}"
+                        "The batch at offset {next} of {topic_partition} on broker {node} cannot be read"
                     )));
                 }
             };

@@ -1,5 +1,5 @@
 //! `kafka-replica-verification`: checks that all replicas of partitions have the same records, until it is stopped,
-//! with Kafka's options, messages and exit codes.
+//! with Kafka's options, output and exit codes.
 //!
 //! Like Kafka's tool it fetches with the replica id of a debugging consumer, so that followers answer too.
 
@@ -137,7 +137,7 @@ async fn replicas(cluster: &mut Cluster, options: &Options) -> Result<Replicas, 
         }
     }
     if replicas.is_empty() {
-        let why = "No topics found. [topics-include] if specified, is either filtering out all topics or there is no topic.";
+        let why = "No topic matches --topics-include.";
         tool::log_error(why, LOGGER);
         return Err(terse(why));
     }

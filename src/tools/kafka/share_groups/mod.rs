@@ -1,4 +1,4 @@
-//! `kafka-share-groups`: lists, describes, resets and deletes share groups, with Kafka's options, messages and exit
+//! `kafka-share-groups`: lists, describes, resets and deletes share groups, with Kafka's options, output and exit
 //! codes.
 
 mod describe;

@@ -108,11 +108,8 @@ async fn alter(cluster: &mut Cluster, group: &str, offsets: &Offsets) -> Result<
     let Some(error) = failed.into_values().next() else { return Ok(()) };
     let places: Vec<_> = in_order(&places).map(|(place, _)| place.to_string()).collect();
     let mut thrown = Exception::from(error);
-    thrown.message = format!(
-        "{} Failed altering group offsets for the following partitions: [{}]",
-        thrown.message,
-        places.join(", ")
-    );
+    thrown.message =
+        format!("{} These partitions keep their offsets: [{}]", thrown.message, places.join(", "));
     Err(thrown)
 }
 

@@ -30,8 +30,7 @@ pub(super) fn of_group(group: &DescribedGroup) -> Vec<String> {
         let is_internal = is_internal(name, topic);
         if !is_internal {
             print_error(&format!(
-                "The internal topic '{topic}' is not inferred as internal and thus will not be deleted with the group \
-                 '{name}'."
+                "The topic '{topic}' stays: its name does not mark it as internal to the group '{name}'."
             ));
         }
         is_internal

@@ -1,4 +1,4 @@
-//! `kafka-streams-groups`: lists, describes, resets and deletes groups of Kafka Streams, with Kafka's options, messages
+//! `kafka-streams-groups`: lists, describes, resets and deletes groups of Kafka Streams, with Kafka's options, output
 //! and exit codes.
 
 mod describe;
@@ -67,7 +67,7 @@ async fn delete(cluster: &mut Cluster, given: &Given) -> Result<(), Failure> {
         }
     }
     let missing = |group: &str| {
-        let why = format!("Group '{group}' does not exist or is not a streams group.");
+        let why = format!("There is no streams group '{group}'.");
         Exception::illegal_argument(why)
     };
     let deletion = STREAMS.delete(cluster, groups, missing).await?;

@@ -137,15 +137,14 @@ async fn new_offsets(
         if partitions.iter().all(|place| known.contains_key(place)) {
             partitions
         } else {
-            print_error(&format!("One or more topics are not part of the group '{group}'."));
+            print_error(&format!("The group '{group}' does not read all of these topics."));
             Vec::new()
         }
     } else if given.has("from-file") {
         Vec::new()
     } else {
         return Err(Failure::Usage(
-            "One of the reset scopes should be defined: --all-input-topics, --input-topic."
-                .to_owned(),
+            "A reset needs --input-topic or --all-input-topics.".to_owned(),
         ));
     };
     if let Err(Stop::Usage(why)) = check_scenario(given) {
@@ -183,12 +182,10 @@ async fn delete_internal_topics(
         let thrown = Exception::from(error);
         let is_missing = thrown.class.ends_with(".UnknownTopicOrPartitionException");
         print_error(&match is_missing {
-            true => format!(
-                "Deleting internal topics for group '{group}' failed because the topics do not exist."
-            ),
+            true => format!("The group '{group}' has no such internal topics to delete."),
             false => {
                 format!(
-                    "Deleting internal topics for group '{group}' failed due to {}",
+                    "The internal topics of the group '{group}' were not deleted: {}",
                     thrown.line()
                 )
             }

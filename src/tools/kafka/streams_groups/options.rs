@@ -21,7 +21,7 @@ pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<Given, Stop> {
         require_one(&given, "delete", &["all-groups", "group"])?;
         if has_input {
             return usage_error(
-                "Kafka Streams does not support topic-specific offset deletion from a streams group.",
+                "--delete removes whole groups. For one topic use --delete-offsets.",
             );
         }
     }

@@ -24,15 +24,12 @@ pub(super) fn print(group: &DescribedGroup) -> bool {
             return true;
         }
         (NOT_STORED, _) => {
-            format!("No topology description is stored for streams group '{name}'.")
+            format!("The broker has not recorded the topology of the group '{name}'.")
         }
         (FAILED, _) => format!(
-            "The broker failed to fetch the topology description for streams group '{name}'. See the broker logs for \
-             details."
+            "The broker could not read the topology of the group '{name}'. Its log says why."
         ),
-        _ => format!(
-            "No topology description is available for streams group '{name}' (status: NOT_REQUESTED)."
-        ),
+        _ => format!("The broker was not asked for the topology of the group '{name}'."),
     };
     print_error(&why);
     false

@@ -27,7 +27,7 @@ pub(super) async fn create(cluster: &mut Cluster, options: &Options) -> Result<(
     if name.is_empty() {
         return Err(ClientError::api(
             ErrorCode::InvalidTopicException.code(),
-            Some("The given topic name '' cannot be represented in a request.".to_owned()),
+            Some("A topic's name cannot be empty.".to_owned()),
         )
         .into());
     }
@@ -51,9 +51,7 @@ fn creatable(options: &Options) -> Result<CreatableTopic, Exception> {
         say(COLLISIONS);
     }
     if factor.is_some_and(|factor| !(1..=i32::from(i16::MAX)).contains(&factor)) {
-        return Err(Exception::illegal_argument(
-            "The replication factor must be between 1 and 32767 inclusive",
-        ));
+        return Err(Exception::illegal_argument("--replication-factor takes 1 to 32767"));
     }
     if partitions.is_some_and(|partitions| partitions < 1) {
         return Err(Exception::illegal_argument("The partitions must be greater than 0"));
@@ -69,7 +67,7 @@ fn topic_configs(given: &[&str]) -> Result<BTreeMap<String, String>, Exception> 
     for text in given {
         let Some((name, value)) = text.split_once('=') else {
             return Err(Exception::illegal_argument(
-                "requirement failed: Invalid topic config: all configs to be added must be in the format \"key=val\".",
+                "--config takes K=V, such as retention.ms=60000.",
             ));
         };
         configs.insert(name.trim().to_owned(), value.trim().to_owned());
@@ -102,7 +100,7 @@ fn parse_assignment(text: &str) -> Result<Assignment, Exception> {
         }
         let twice = joined(duplicates(&brokers));
         if !twice.is_empty() {
-            let why = format!("Partition replica lists may not contain duplicate entries: {twice}");
+            let why = format!("A partition has the same broker twice: {twice}");
             return Err(command_failed(why));
         }
         if assignment.first().is_some_and(|first| first.len() != brokers.len()) {
@@ -153,7 +151,7 @@ mod tests {
         assert_eq!(parse_assignment("1:2,2:3"), Ok(vec![vec![1, 2], vec![2, 3]]));
         assert_eq!(parse_assignment("1:2:,2:3,"), Ok(vec![vec![1, 2], vec![2, 3]]));
         let says = |text| parse_assignment(text).expect_err("it is wrong").message;
-        assert_eq!(says("1:1"), "Partition replica lists may not contain duplicate entries: 1");
+        assert_eq!(says("1:1"), "A partition has the same broker twice: 1");
         assert_eq!(says("1,1:2"), "Partition 1 has different replication factor: [1, 2]");
         assert_eq!(says("a"), "For input string: \"a\"");
     }
@@ -165,7 +163,7 @@ mod tests {
             says("no.such=1"),
             "org.apache.kafka.common.errors.InvalidConfigurationException: Unknown topic config name: no.such"
         );
-        assert!(says("retention.ms").ends_with("must be in the format \"key=val\"."));
+        assert!(says("retention.ms").contains("--config takes K=V"));
         assert!(topic_configs(&["retention.ms=5"]).is_ok());
     }
 }

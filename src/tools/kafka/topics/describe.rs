@@ -73,7 +73,7 @@ fn parse_id(text: &str) -> Result<Uuid, Exception> {
     if text.len() > 24 {
         let prefix = text.get(..24).unwrap_or_default();
         return Err(Exception::illegal_argument(format!(
-            "Input string with prefix `{prefix}` is too long to be decoded as a base64 UUID"
+            "The text that begins with `{prefix}` is too long for a topic id"
         )));
     }
     // The messages of Java's base64 decoder, in the order of its checks.
@@ -97,7 +97,7 @@ fn parse_id(text: &str) -> Result<Uuid, Exception> {
     text.parse().map_err(|_| {
         let bytes = text.trim_end_matches('=').len() * 3 / 4;
         Exception::illegal_argument(format!(
-            "Input string `{text}` decoded as {bytes} bytes, which is not equal to the expected 16 bytes of a base64-encoded UUID"
+            "A topic id is 16 bytes in base64, and `{text}` has {bytes}"
         ))
     })
 }
@@ -345,11 +345,8 @@ mod tests {
     #[test]
     fn invalid_topic_ids_are_refused() {
         let says = |text| parse_id(text).expect_err("it is none").message;
-        assert_eq!(
-            says("12"),
-            "Input string `12` decoded as 1 bytes, which is not equal to the expected 16 bytes of a base64-encoded UUID"
-        );
-        assert!(says("0123456789012345678901234").starts_with("Input string with prefix"));
+        assert_eq!(says("12"), "A topic id is 16 bytes in base64, and `12` has 1");
+        assert!(says("0123456789012345678901234").starts_with("The text that begins with"));
         assert!(parse_id("AAAAAAAAAAAAAAAAAAAAAQ").is_ok());
     }
 }

@@ -1,4 +1,4 @@
-//! `kafka-topics`: creates, lists, describes, alters and deletes topics, with Kafka's options, messages and exit codes.
+//! `kafka-topics`: creates, lists, describes, alters and deletes topics, with Kafka's options, output and exit codes.
 
 mod change;
 mod describe;

@@ -67,13 +67,11 @@ fn check_required(options: &Options) -> Result<(), Stop> {
         let (by_name, by_id) = (given.has("topic"), given.has("topic-id"));
         if !by_name && !by_id {
             return Err(Stop::Usage(
-                "--topic or --topic-id is required to describe a topic".to_owned(),
+                "--describe --if-exists needs --topic or --topic-id".to_owned(),
             ));
         }
         if by_name && by_id {
-            super::say(
-                "Only topic id will be used when both --topic and --topic-id are specified and topicId is not Uuid.ZERO_UUID\n",
-            );
+            super::say("--topic is ignored, unless --topic-id is all zeros\n");
         }
     }
     if !matches!(options.action, Action::List | Action::Describe) {
@@ -82,8 +80,7 @@ fn check_required(options: &Options) -> Result<(), Stop> {
     if options.action == Action::Alter {
         if given.has("config") {
             return Err(Stop::Usage(
-                "Option combination \"[[bootstrap-server], [config]]\" can't be used with option \"[alter]\" \
-                 (To alter topic configurations, the kafka-configs tool can be used.)"
+                "--alter does not take --config: 'vltava configs' changes the settings of a topic."
                     .to_owned(),
             ));
         }

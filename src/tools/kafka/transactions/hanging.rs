@@ -28,12 +28,10 @@ pub(super) async fn find(
 ) -> Result<(), Exception> {
     let topic = parsed.value("topic");
     if topic.is_none() && numbers.broker_id.is_none() {
-        return Err(terse(
-            "The `find-hanging` command requires either --topic or --broker-id to limit the scope of the search",
-        ));
+        return Err(terse("find-hanging needs a place to search: --topic or --broker-id"));
     }
     if topic.is_none() && numbers.partition.is_some() {
-        return Err(terse("The --partition argument requires --topic to be provided"));
+        return Err(terse("--partition needs --topic"));
     }
     let partitions = match (topic, numbers.partition) {
         (Some(topic), Some(partition)) => vec![TopicPartition::new(topic, partition)],
@@ -45,7 +43,7 @@ pub(super) async fn find(
         let on =
             numbers.broker_id.map_or("Optional.empty".to_owned(), |id| format!("Optional[{id}]"));
         let count = partitions.len();
-        failed(format!("Failed to describe producers for {count} partitions on broker {on}"), error)
+        failed(format!("Broker {on} has not described the producers of {count} partitions"), error)
     })?;
     let hanging = if open.is_empty() { open } else { hanging(cluster, open).await? };
     print(&hanging);

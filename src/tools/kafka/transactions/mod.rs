@@ -1,5 +1,5 @@
 //! `kafka-transactions`: lists and describes transactions and their producers, and aborts hanging transactions, with
-//! Kafka's options, messages and exit codes.
+//! Kafka's options, output and exit codes.
 
 use std::fmt::Display;
 
@@ -120,14 +120,10 @@ pub(crate) async fn list_transactions(
 fn list_failed(id: NodeId, code: ErrorCode) -> ClientError {
     let name = code.name();
     tool::log_error(
-        &format!(
-            "[AdminClient clientId=adminclient-1] The `ListTransactions` request sent to broker {id} failed because of an \
-             unexpected error {name}"
-        ),
+        &format!("Broker {id} refuses to list its transactions: {name}"),
         "org.apache.kafka.clients.admin.internals.ListTransactionsHandler",
     );
-    let why =
-        format!("ListTransactions request sent to broker {id} failed with an unexpected exception");
+    let why = format!("Broker {id} has not listed its transactions");
     ClientError::api(code.code(), Some(why))
 }
 
@@ -183,9 +179,9 @@ pub(crate) async fn description(
 
 async fn describe(cluster: &mut Cluster, parsed: &Parsed) -> Result<(), Exception> {
     let id = parsed.value("transactional-id").unwrap_or_default();
-    let (node, state) = description(cluster, id).await.map_err(|error| {
-        failed(format!("Failed to describe transaction state of transactional-id `{id}`"), error)
-    })?;
+    let (node, state) = description(cluster, id)
+        .await
+        .map_err(|error| failed(format!("The transaction `{id}` could not be described"), error))?;
     let since = Some(state.transaction_start_time_ms).filter(|since| *since >= 0);
     let duration = since.map(|since| Clock::System.now() - since);
     let shown = |ms: Option<i64>| ms.map_or("None".to_owned(), |ms| ms.to_string());
@@ -316,7 +312,7 @@ async fn marker(
         })?;
         let Some(state) = found.iter().find(|state| state.current_txn_start_offset == start) else {
             return Err(terse(format!(
-                "Could not find any open transactions starting at offset {start} on partition {partition}"
+                "No open transaction of {partition} begins at offset {start}"
             )));
         };
         let epoch = i16::try_from(state.producer_epoch).unwrap_or_default();
@@ -324,8 +320,7 @@ async fn marker(
     }
     let Some(producer_id) = numbers.producer_id else {
         return Err(terse(
-            "The transaction to abort must be identified either with --start-offset (for brokers on 3.0 or above) or with \
-             --producer-id, --producer-epoch, and --coordinator-epoch (for older brokers)",
+            "abort needs --start-offset, or all of --producer-id, --producer-epoch and --coordinator-epoch",
         ));
     };
     let missing = |name: &str| terse(format!("Missing required argument {name}"));

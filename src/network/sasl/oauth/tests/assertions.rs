@@ -155,7 +155,7 @@ fn errors_name_the_setting() {
     let locked = locked.replace("file://", "");
     for (change, words) in [
         (&[(KEY_FILE, "")][..], "sasl.oauthbearer.assertion.private.key.file value is required"),
-        (&[(ALLOWED_URLS, "http://127.0.0.1:1/")], "restrictions"),
+        (&[(ALLOWED_URLS, "http://127.0.0.1:1/")], "is not allowed"),
         (
             &[("sasl.oauthbearer.assertion.algorithm", "none")],
             "Unsupported signing algorithm: none",
