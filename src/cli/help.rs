@@ -220,18 +220,21 @@ const RANDOM_UUID: Program = Program::new("random-uuid", "Prints a new id for a 
 pub(super) const SIM: Program = Program::new("vltava sim",
     "Simulates whole clusters with faults in memory, and looks for what goes wrong.")
     .examples(&[
-        ("A hundred runs", "vltava sim --seeds 100"),
+        ("A hundred seeds", "vltava sim --seeds 100"),
         ("Repeat one, step by step", "vltava sim --seed 17 --verbose"),
     ])
     .options(&[
         ("Runs", &[
             opt("--seed N", "The first seed. A seed repeats a run. (default: 0)"),
-            opt("--seeds N", "The number of runs, with one seed after the other. (default: 1)"),
+            opt("--seeds N", "The number of seeds. Each has a run with faults, and a short one with a disaster. (default: 1)"),
             opt("--steps N", "The steps of each run until all faults end. (default: 60)"),
             opt("--jobs N", "The runs at the same time. (default: one for each core)"),
             opt("--verbose -v", "Print each step. RUST_LOG=info shows the nodes' own log too."),
         ]),
         ("Other simulations", &[
+            opt("--disasters",
+                "Only the disasters: all nodes lose power, an election is forced, a clock is wrong, first batches \
+                 are refused, controllers are erased or old, logs become strays."),
             opt("--mirrors", "Simulate two clusters that mirror a topic, stop the mirror and take the way back."),
             opt("--plant NAME",
                 "Plant a mistake, in a debug build or one with the feature faults. The name all tries each mistake \

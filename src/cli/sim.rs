@@ -8,7 +8,9 @@ use tracing_subscriber::EnvFilter;
 use super::help::SIM;
 use super::{complain, say};
 use vltava_runtime::faults::PLANTED;
-use vltava_simulator::{Counts, Finding, Plan, find_planted, run as simulate, run_mirrors};
+use vltava_simulator::{
+    Counts, Finding, Plan, find_planted, run as simulate, run_disaster, run_mirrors,
+};
 
 /// The number of seeds that `--plant all` tries for each deliberately injected bug.
 const SEEDS_FOR_EACH: u64 = 1_000;
@@ -21,11 +23,25 @@ struct Options {
     jobs: usize,
     is_loud: bool,
     has_mirrors: bool,
+    only_disasters: bool,
     planted: Option<&'static str>,
     plants_all: bool,
 }
 
+/// A kind of run, and the option that repeats it.
+type Run = (fn(Plan) -> Result<Counts, Finding>, &'static str);
+
 impl Options {
+    /// The runs of each seed.
+    fn runs(&self) -> &'static [Run] {
+        const DISASTER: Run = (run_disaster, " --disasters");
+        match (self.has_mirrors, self.only_disasters) {
+            (true, _) => &[(run_mirrors, " --mirrors")],
+            (_, true) => &[DISASTER],
+            _ => &[(simulate, ""), DISASTER],
+        }
+    }
+
     /// The plan (seed and options) of simulation run `number`.
     const fn plan(&self, number: u64) -> Plan {
         let seed = self.first.wrapping_add(number);
@@ -101,23 +117,23 @@ fn work(options: &Options, next: &AtomicU64, findings: &AtomicUsize) -> Counts {
             return counts;
         }
         let plan = options.plan(number);
-        let outcome = if options.has_mirrors { run_mirrors(plan) } else { simulate(plan) };
-        match outcome {
-            Ok(more) => counts.add(&more),
-            Err(finding) => {
-                findings.fetch_add(1, Ordering::Relaxed);
-                say(&report(&finding, options));
+        for (run, option) in options.runs() {
+            match run(plan) {
+                Ok(more) => counts.add(&more),
+                Err(finding) => {
+                    findings.fetch_add(1, Ordering::Relaxed);
+                    say(&report(&finding, option, options));
+                }
             }
         }
     }
 }
 
-fn report(finding: &Finding, options: &Options) -> String {
+fn report(finding: &Finding, kind: &str, options: &Options) -> String {
     let mut text = format!("seed {}:\n", finding.seed);
     let steps = if options.is_loud { &[] } else { &finding.steps[..] };
     steps.iter().for_each(|step| text += &format!("  {step}\n"));
     finding.findings.iter().for_each(|one| text += &format!("  WRONG {one}\n"));
-    let kind = if options.has_mirrors { " --mirrors" } else { "" };
     let plant = options.planted.map(|name| format!(" --plant {name}")).unwrap_or_default();
     text + &format!(
         "  repeat: vltava sim{kind}{plant} --seed {} --steps {}\n",
@@ -150,6 +166,7 @@ fn parse(arguments: &[String]) -> Result<Options, String> {
             "--jobs" => options.jobs = size(number()?).clamp(1, 1_024),
             "--verbose" | "-v" => options.is_loud = true,
             "--mirrors" => options.has_mirrors = true,
+            "--disasters" => options.only_disasters = true,
             "--plant" => {
                 let wanted = value()?;
                 let found = PLANTED.iter().copied().find(|known| *known == wanted);
@@ -161,6 +178,9 @@ fn parse(arguments: &[String]) -> Result<Options, String> {
             }
             other => return Err(format!("there is no option {other}")),
         }
+    }
+    if options.has_mirrors && options.only_disasters {
+        return Err("--mirrors and --disasters exclude each other".to_owned());
     }
     options.count = count.unwrap_or(if options.plants_all { SEEDS_FOR_EACH } else { 1 });
     Ok(options)

@@ -63,6 +63,9 @@ impl Deletions {
     /// The node's own time and the agreed time; none until another node has answered.
     pub fn times(&self, clock: &Clock) -> Option<(Millis, Millis)> {
         let (others, own, monotonic) = (self.others.load(), clock.now(), clock.monotonic());
+        if vltava_runtime::faults::is_planted("disaster-own-clock-trusted") {
+            return Some((own, own));
+        }
         let others = others.as_deref()?;
         // The lower median of all is the own time, held between its two possible neighbours.
         let (earlier, later) = others.split_at(others.len() / 2);

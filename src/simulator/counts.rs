@@ -55,6 +55,18 @@ pub(super) enum Event {
     BrokerLoss,
     HealerMove,
     KeptRecord,
+    Blackout,
+    ForcedElection,
+    WrongClock,
+    Refusals,
+    RefusedFirstBatch,
+    ErasedControllers,
+    OldControllers,
+    Strays,
+    Stray,
+    ServedRecord,
+    RecordAside,
+    DestroyedRecord,
     MirrorStart,
     Failback,
     Pause,
@@ -84,7 +96,7 @@ pub(super) enum Event {
     SetAside,
 }
 
-const TEXTS: [(Event, &str); 46] = [
+const TEXTS: [(Event, &str); 58] = [
     (Event::PowerFailure, "power failures"),
     (Event::HungDisk, "disks: hangs"),
     (Event::HandOver, "disks: leaderships moved away from a hung disk"),
@@ -131,6 +143,18 @@ const TEXTS: [(Event, &str); 46] = [
     (Event::BrokerLoss, "healer: brokers gone for good"),
     (Event::HealerMove, "healer: moves completed"),
     (Event::KeptRecord, "records not meant to be deleted, read back at the end"),
+    (Event::Blackout, "disasters: power failures of all nodes"),
+    (Event::ForcedElection, "disasters: forced elections"),
+    (Event::WrongClock, "disasters: wrong clocks"),
+    (Event::Refusals, "disasters: leaders that refused batches for a while"),
+    (Event::RefusedFirstBatch, "disasters: first batches refused with others in flight"),
+    (Event::ErasedControllers, "disasters: erased controllers"),
+    (Event::OldControllers, "disasters: controllers with old metadata"),
+    (Event::Strays, "disasters: starts without the metadata"),
+    (Event::Stray, "disasters: logs that became strays"),
+    (Event::ServedRecord, "disasters: delivered records that are served"),
+    (Event::RecordAside, "disasters: delivered records that are set aside and reported"),
+    (Event::DestroyedRecord, "disasters: delivered records that no disk had any more"),
 ];
 
 /// The events that runs with two clusters report, each with its label.

@@ -1,5 +1,7 @@
 //! The scenario of a run, drawn from its seed: which features the cluster uses, and the kinds of its steps.
 
+use std::ops::RangeInclusive;
+
 use crate::counts::{Counts, Event};
 use crate::home::NODES;
 use vltava_protocol::random::Random;
@@ -29,6 +31,10 @@ pub(super) struct Features {
     pub(super) lost_object: bool,
     /// One node has the only replica of everything, and is the only voter. It excludes most other features.
     pub(super) single_node: bool,
+    /// The run has a disaster. Each broker has a replica of everything, and no administrator changes that.
+    pub(super) disaster: bool,
+    /// The number of nodes that are only controllers. With none, the first brokers are controllers too.
+    pub(super) separate_controllers: i32,
 }
 
 /// A kind of fault or operator action in a simulation. [`World::step`](crate::world::World::step) runs each.
@@ -165,11 +171,24 @@ impl Features {
             settings: has(33),
             racks: has(20),
             lost_object: tiering && has(33),
-            single_node: false,
+            ..Self::default()
         }
     }
 
-    /// The number of nodes that are brokers and controllers.
+    /// The ids of the controllers.
+    pub(super) const fn controllers(self) -> RangeInclusive<i32> {
+        match self.separate_controllers {
+            0 => 1..=self.nodes(),
+            count => NODES + 1..=NODES + count,
+        }
+    }
+
+    /// Whether the node with this id is a broker.
+    pub(super) const fn is_broker(self, id: i32) -> bool {
+        self.separate_controllers == 0 || id <= NODES
+    }
+
+    /// The number of brokers that stay for the whole run.
     pub(super) const fn nodes(self) -> i32 {
         if self.single_node { 1 } else { NODES }
     }

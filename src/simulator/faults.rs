@@ -112,7 +112,7 @@ impl World {
         self.return_soon(node).await;
     }
 
-    fn kill_node(&mut self, node: usize) {
+    pub(super) fn kill_node(&mut self, node: usize) {
         self.event_log.note(format!("kill node {}", self.homes[node].id));
         self.homes[node].kill(&self.network);
     }
@@ -277,7 +277,8 @@ impl World {
         let mut partitions = image.topics.iter().flat_map(|topic| topic.partitions.iter());
         let voters = node.quorum().voters();
         let votes = |home: &Home| voters.get(home.id).is_some() && home.role() != Some("observer");
-        self.homes.iter().all(|home| is_alive(home) && (votes(home) || !home.is_controller()))
+        self.homes.iter().all(|home| is_alive(home) || !home.is_broker())
+            && self.homes.iter().all(|home| votes(home) || !home.is_controller())
             && partitions.all(|(_, partition)| is_in_sync(partition))
             && node.replicas().all().iter().all(|replica| replica.proposal().is_none())
     }

@@ -1,5 +1,6 @@
 //! The end of all faults. From then on the cluster must serve every client again, and all replicas must come into sync.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::home::Home;
@@ -22,6 +23,7 @@ impl World {
         self.homes.iter_mut().for_each(|home| home.set_dead_disk(None));
         let before = self.shared.progress.borrow().clone();
         let mut waited = Duration::ZERO;
+        let mut started = BTreeSet::new();
         loop {
             for node in 0..self.homes.len() {
                 // A restart, as operators do after a disk has failed.
@@ -29,6 +31,11 @@ impl World {
                     self.stop_node(node).await;
                 }
                 if self.homes[node].node.is_none() {
+                    if !started.insert(node) {
+                        let id = self.homes[node].id;
+                        self.event_log
+                            .find(format!("node {id} needs a second restart after all faults"));
+                    }
                     self.start(node);
                 }
             }
@@ -60,6 +67,11 @@ impl World {
             return;
         }
         self.event_log.find(format!("replicas or voters are missing {seconds} s after all faults"));
+        self.describe();
+    }
+
+    /// Notes each node's view of the quorum, and of the brokers and partitions that are not healthy.
+    pub(super) fn describe(&self) {
         for home in &self.homes {
             let Some(node) = &home.node else { continue };
             let image = node.image();

@@ -71,7 +71,7 @@ pub(super) struct Site {
     pub(super) features: Features,
     /// The node with the only replica of [`PLUMS`]. It never gets a new disk.
     pub(super) sole_keeper: Option<NodeId>,
-    /// The default retention settings of the cluster's nodes.
+    /// Further settings of the cluster's nodes, such as their default retention.
     pub(super) defaults: Vec<(&'static str, &'static str)>,
 }
 
@@ -93,7 +93,7 @@ impl Site {
         // The only voter cannot be removed.
         let is_needed = features.single_node && voters == Voters::Removed;
         let voters = if is_needed { Voters::Replaced } else { voters };
-        let initial_voters = (1..=features.nodes()).map(|id| InitialVoter {
+        let initial_voters = features.controllers().map(|id| InitialVoter {
             id,
             directory_id: Uuid::random(),
             host: ip_in(subnet, id).to_string(),
@@ -149,7 +149,7 @@ pub(super) struct Home {
     pub(super) ip: IpAddr,
     pub(super) clock: Clock,
     site: Site,
-    config: Config,
+    pub(super) config: Config,
     files: MemoryFiles,
     /// The remote storage, with the faults that it has for this machine.
     store: Memory,
@@ -239,15 +239,32 @@ impl Home {
         network.switch_off(self.ip);
     }
 
+    /// Like `lose_power`, on a machine that writes each file back in order.
+    pub(super) fn lose_file_ends(&mut self, network: &Network, seed: u64) {
+        let left = self.files.after_ordered_power_loss(seed);
+        self.end(left);
+        network.switch_off(self.ip);
+    }
+
     /// Kills the process, and replaces the disks of these directories by new ones.
     pub(super) fn wipe(&mut self, network: &Network, directories: &[&str]) {
+        self.erase(network, directories);
+        self.format(None);
+    }
+
+    /// Like `wipe`, and formats the disks as for a new cluster, with the same ids.
+    pub(super) fn found_again(&mut self, network: &Network, directories: &[&str]) {
+        self.erase(network, directories);
+        self.format(self.site.initial_voters.clone().filter(|_| self.is_controller()));
+    }
+
+    fn erase(&mut self, network: &Network, directories: &[&str]) {
         self.kill(network);
         for directory in directories {
             self.files.remove_dir(Path::new(directory)).expect("memory can be wiped");
         }
         // Syncs the removal before the new disks come, so that a power failure does not bring the old ones back.
         self.files.fsync_dir(Path::new("/")).expect("memory can be synced");
-        self.format(None);
     }
 
     /// Kills the process, and puts a copy of the disks in their place.
@@ -288,9 +305,12 @@ impl Home {
         self.site.sole_keeper == Some(self.id)
     }
 
-    /// Whether this node is a controller as well as a broker.
-    pub(super) const fn is_controller(&self) -> bool {
-        self.id <= NODES
+    pub(super) fn is_controller(&self) -> bool {
+        self.site.features.controllers().contains(&self.id)
+    }
+
+    pub(super) const fn is_broker(&self) -> bool {
+        self.site.features.is_broker(self.id)
     }
 
     /// Whether the node's process runs, and is an active broker according to its own metadata.
@@ -392,7 +412,9 @@ impl Home {
 
 fn config(id: NodeId, site: &Site) -> Config {
     let ip = site.ip_of(id);
-    let (roles, listeners) = match id <= NODES {
+    let is_controller = site.features.controllers().contains(&id);
+    let (roles, listeners) = match is_controller {
+        true if !site.features.is_broker(id) => ("controller", format!("CONTROLLER://{ip}:9093")),
         true => ("broker,controller", format!("PLAINTEXT://{ip}:9092,CONTROLLER://{ip}:9093")),
         false => ("broker", format!("PLAINTEXT://{ip}:9092")),
     };
@@ -401,13 +423,13 @@ fn config(id: NodeId, site: &Site) -> Config {
         true => format!("{}:9093", site.ip_of(id)),
         false => format!("{id}@{}:9093", site.ip_of(id)),
     };
-    let controllers = (1..=site.features.nodes()).map(controller).collect::<Vec<_>>().join(",");
+    let controllers = site.features.controllers().map(controller).collect::<Vec<_>>().join(",");
     let quorum = match is_dynamic {
         true => "controller.quorum.bootstrap.servers",
         false => "controller.quorum.voters",
     };
     let flush = if site.is_durable { "1" } else { "9223372036854775807" };
-    let joins = if is_dynamic && id <= NODES { "true" } else { "false" };
+    let joins = if is_dynamic && is_controller { "true" } else { "false" };
     let gone_ms = HEALER_GONE.as_millis().to_string();
     let with_racks = [
         ("broker.rack", rack_of(id)),

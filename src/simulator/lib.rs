@@ -34,14 +34,16 @@
 //! * A backup that reports success has every record that it claims, and a restore brings them back.
 //! * No reassignment by the healer raises the largest number of a partition's replicas in one rack.
 //! * A setting whose change was acknowledged keeps its value.
-//! * No process exits by itself while its disks work.
+//! * No process exits by itself while its disks work. After all faults no node needs a second restart.
+//! * In the end every replica has all records of its partition. No producer id is handed out twice.
 //!
 //! The tests also run a single node, where no other replica can hide a mistake. Its process dies in the middle of
 //! writes, and members join its groups. There every error must be retriable, and every start must succeed.
 //!
 //! `founding_tests` starts nodes with empty disks, which must never begin two clusters.
 //!
-//! [`run_mirrors`] is a second kind of run, with two such clusters: see `regions`.
+//! There are two more kinds of runs. [`run_disaster`] has faults beyond those that a cluster tolerates: see
+//! `disasters`. [`run_mirrors`] has two clusters: see `regions`.
 //!
 //! # How far a seed repeats a run
 //!
@@ -56,6 +58,7 @@ mod counts;
 mod course;
 mod deliveries;
 mod directories;
+mod disasters;
 mod event_log;
 mod faults;
 mod healing;
@@ -78,4 +81,4 @@ mod founding_tests;
 mod tests;
 
 pub use counts::Counts;
-pub use run::{Finding, Plan, find_planted, run, run_mirrors};
+pub use run::{Finding, Plan, find_planted, run, run_disaster, run_mirrors};

@@ -50,11 +50,17 @@ impl Replicas {
         }
     }
 
-    /// Forgets the records of a topic that a mirror is about to truncate, and compares none until the next call.
+    /// Forgets the records of a topic that is about to lose some, and compares none until the next call.
     pub(super) fn ignore(&mut self, topic: Option<Uuid>) {
         self.ignored = topic;
         self.committed.retain(|id, _| Some(id.topic_id) != topic);
         self.compared.retain(|(_, id), _| Some(id.topic_id) != topic);
+    }
+
+    /// Forgets the metadata log, which an operator has replaced.
+    pub(super) fn forget_metadata(&mut self) {
+        self.committed.retain(|id, _| id.topic_id != Uuid::ONE);
+        self.newest = -1;
     }
 
     /// Compares all logs once more from their beginnings, after the end of all faults: earlier records may have been
@@ -181,7 +187,7 @@ impl Replicas {
         }
         self.newest = image.provenance.offset;
         // A failing disk may lose records, and the controller learns of it a little later.
-        for home in homes.iter().filter(|home| !home.has_bad_disk) {
+        for home in homes.iter().filter(|home| self.is_over || !home.has_bad_disk) {
             let Some(node) = &home.node else { continue };
             // Skips a restarted broker until the controller knows it: only its earlier incarnation was in sync.
             let broker = image.cluster.broker(home.id);

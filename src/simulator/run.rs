@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use crate::counts::Counts;
 use crate::course::Course;
+use crate::disasters::Disaster;
 use crate::event_log::EventLog;
 use crate::regions::Regions;
 use crate::world::World;
@@ -46,6 +47,15 @@ pub fn run(plan: Plan) -> Result<Counts, Finding> {
     follow(plan, Course::draw(plan.seed, plan.steps))
 }
 
+/// Like `run`, for a short run with one disaster. It takes no random steps.
+///
+/// # Errors The violated invariants.
+pub fn run_disaster(plan: Plan) -> Result<Counts, Finding> {
+    watch(plan, async move |event_log: EventLog| {
+        Disaster::new(plan.seed, event_log).live().await;
+    })
+}
+
 /// Like `run`, for a run with two clusters that mirror a topic.
 ///
 /// # Errors The violated invariants.
@@ -58,8 +68,11 @@ pub fn run_mirrors(plan: Plan) -> Result<Counts, Finding> {
 /// Tries `seeds` one after the other with the planted bug of `plan`, in the kind of run that it needs. Returns the
 /// first violation.
 pub fn find_planted(plan: Plan, mut seeds: impl Iterator<Item = u64>) -> Option<Finding> {
-    let needs_mirrors = plan.planted.is_some_and(|name| name.starts_with("mirror-"));
-    let run = if needs_mirrors { run_mirrors } else { run };
+    let run = match plan.planted.and_then(|name| name.split('-').next()) {
+        Some("mirror") => run_mirrors,
+        Some("disaster") => run_disaster,
+        _ => run,
+    };
     seeds.find_map(|seed| run(Plan { seed, ..plan }).err())
 }
 

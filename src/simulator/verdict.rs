@@ -23,6 +23,7 @@ impl World {
             let Some(found) = self.read(&mut client, &place).await else { return };
             self.event_log.count(Event::KeptRecord, found.len());
             lasting.insert(place.clone(), self.compare(&place, &found));
+            self.check_copies(&place).await;
             match &*place.topic {
                 INPUT => input.extend(found.into_values()),
                 OUTPUT => output.extend(found.into_values()),
@@ -57,7 +58,11 @@ impl World {
     }
 
     /// Compares all records of a partition with what is known. Returns the offsets of those that stay for ever.
-    fn compare(&self, place: &TopicPartition, found: &BTreeMap<Offset, String>) -> Vec<Offset> {
+    pub(super) fn compare(
+        &self,
+        place: &TopicPartition,
+        found: &BTreeMap<Offset, String>,
+    ) -> Vec<Offset> {
         if place.topic == LEDGER {
             let (mut ledger, found) =
                 (self.shared.ledger.borrow_mut(), Vec::from_iter(found.clone()));
@@ -74,6 +79,27 @@ impl World {
             known.check_gaps(place, found);
         }
         found.keys().copied().collect()
+    }
+
+    /// Checks that each in-sync replica reaches from the first to the last record. Readers see only the leader's log,
+    /// and a follower's loss would show after the next election.
+    pub(super) async fn check_copies(&self, place: &TopicPartition) {
+        let (first, end) = (self.shared.known.borrow().deleted(place), self.known_end(place));
+        for home in &self.homes {
+            let replica = home.node.as_ref().and_then(|node| node.replicas().find(place));
+            let Some(replica) = replica.filter(|it| it.is_in_sync(home.id)) else { continue };
+            // The healer may just have moved the replica away.
+            let Ok(view) = replica.view().await else { continue };
+            let (id, start, last) = (home.id, view.log_start_offset(), view.log_end_offset());
+            // A compacted log may begin with its first remaining record.
+            if start > first && place.topic != LEDGER {
+                self.event_log
+                    .find(format!("{place}: node {id}, in sync, begins at {start}, not {first}"));
+            } else if last < end {
+                self.event_log
+                    .find(format!("{place}: node {id}, in sync, ends at {last}, not {end}"));
+            }
+        }
     }
 
     /// Waits until the share group is done with the records at `offsets`.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
-use crate::clients::{self, Shared, topics};
+use crate::clients::{self, Running, Shared, topics};
 use crate::counts::Event;
 use crate::course::{Features, Steps};
 use crate::event_log::EventLog;
@@ -36,6 +36,8 @@ pub(super) struct World {
     pub(super) node_with_loss: Option<usize>,
     /// The node with a damaged segment, which nobody may have noticed yet.
     pub(super) node_with_damage: Option<usize>,
+    /// Whether some nodes have false metadata. They then agree on nothing, and may refuse to run.
+    pub(super) has_two_histories: bool,
     pub(super) replicas: Replicas,
     pub(super) bucket: Bucket,
     pub(super) metadata: Metadata,
@@ -61,8 +63,8 @@ impl World {
         let bucket = Bucket::new(event_log.clone(), &site);
         let mut home =
             |id| Home::new(id, &site, random.below(20_000) as i64 - 10_000, &bucket.store);
-        let homes =
-            (1..=site.features.nodes() + i32::from(site.features.racks)).map(&mut home).collect();
+        let more = i32::from(site.features.racks) + site.features.separate_controllers;
+        let homes = (1..=site.features.nodes() + more).map(&mut home).collect();
         event_log.note(&site);
         Self {
             shared: Shared::new(&event_log, &network, &site),
@@ -77,16 +79,15 @@ impl World {
             homes,
             node_with_loss: None,
             node_with_damage: None,
+            has_two_histories: false,
         }
     }
 
     /// Carries out the whole run, up to the first finding.
     pub(super) async fn live(mut self, mut steps: Steps) {
         (0..self.homes.len()).for_each(|node| self.start(node));
-        let set_up = timeout(START_MAX, topics::set_up(&self.shared, self.random.next_u64()));
-        // Every node must know the settings before a client comes.
-        if set_up.await.is_err() || !self.gather().await {
-            return self.event_log.find("a new cluster does not serve");
+        if self.set_up().await.is_none() {
+            return;
         }
         let clients = clients::start(&mut self.random, &self.shared);
         while let Some(step) = steps(&self.event_log.counts()) {
@@ -96,9 +97,24 @@ impl World {
             }
         }
         self.heal().await;
-        if self.event_log.has_findings() {
-            return;
+        if !self.event_log.has_findings() {
+            self.finish(clients).await;
         }
+    }
+
+    /// Creates the clients' topics. None after a finding.
+    pub(super) async fn set_up(&mut self) -> Option<()> {
+        let set_up = timeout(START_MAX, topics::set_up(&self.shared, self.random.next_u64()));
+        // Every node must know the settings before a client comes.
+        if set_up.await.is_err() || !self.gather().await {
+            self.event_log.find("a new cluster does not serve");
+            return None;
+        }
+        Some(())
+    }
+
+    /// Ends the clients of a healed cluster, and makes the final checks.
+    pub(super) async fn finish(mut self, clients: Running) {
         self.shared.is_over.set(true);
         self.join(clients.first).await;
         self.shared.is_fed.set(true);
@@ -173,12 +189,15 @@ impl World {
         for home in &mut self.homes {
             if let Some(why) = home.node.as_mut().and_then(|node| node.has_ended()) {
                 let text = format!("node {} has ended: {why}", home.id);
-                match why.contains("GaveUp") && !home.has_bad_disk {
+                match why.contains("GaveUp") && !home.has_bad_disk && !self.has_two_histories {
                     true => self.event_log.find(text),
                     false => self.event_log.note(text),
                 }
                 home.kill(&self.network);
             }
+        }
+        if self.has_two_histories {
+            return;
         }
         self.replicas.check(&self.homes);
         self.metadata.check(&self.homes);
@@ -195,7 +214,7 @@ impl World {
     }
 
     /// Waits until clients have ended their last requests.
-    async fn join(&self, clients: Vec<JoinHandle<()>>) {
+    pub(super) async fn join(&self, clients: Vec<JoinHandle<()>>) {
         for client in clients {
             match timeout(END_MAX, client).await {
                 Err(_) => self.event_log.find("a client does not finish"),

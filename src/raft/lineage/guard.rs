@@ -256,6 +256,9 @@ impl QuorumActor {
 
     /// The objection to a response by its numbers alone, which Kafka's controllers send too.
     pub(crate) fn judge_answer(&mut self, fetched: &Fetched) -> Option<String> {
+        if vltava_runtime::faults::is_planted("disaster-any-history-followed") {
+            return None;
+        }
         let core = self.core.as_ref()?;
         let (epoch, own) = (fetched.leader.epoch, core.machine.shape().last_epoch());
         if fetched.leader.leader_id.is_some() && epoch < own {

@@ -163,6 +163,9 @@ impl Lineage {
 
     /// The lineage in a message; none from Kafka's nodes and earlier releases.
     pub(crate) fn of_tags(tags: &UnknownTags) -> Option<Self> {
+        if vltava_runtime::faults::is_planted("disaster-any-history-followed") {
+            return None;
+        }
         let bytes = tags.get(tag::LINEAGE).filter(|bytes| bytes.len() <= BYTES_MAX)?;
         serde_json::from_slice(bytes).ok()
     }

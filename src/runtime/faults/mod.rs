@@ -11,9 +11,10 @@ use std::cell::Cell;
 
 pub use points::{Held, hold, pass, plant};
 
-/// Every deliberate bug that tests can enable. Those that begin with `mirror-` need a run with two clusters.
+/// Every deliberate bug that tests can enable. Those that begin with `mirror-` need a run with two clusters, and
+/// those with `disaster-` one with a disaster.
 #[cfg(any(debug_assertions, feature = "faults"))]
-pub const PLANTED: [&str; 34] = [
+pub const PLANTED: [&str; 37] = [
     "acknowledged-before-replicated",
     "no-deduplication-after-election",
     "high-watermark-ahead",
@@ -38,6 +39,9 @@ pub const PLANTED: [&str; 34] = [
     "healer-counts-racks",
     "upload-without-receipt",
     "unknown-run-swept",
+    "disaster-own-clock-trusted",
+    "disaster-batch-overtakes",
+    "disaster-any-history-followed",
     "mirror-keeps-tail",
     "mirror-remembers-producers",
     "mirror-leaves-transactions",

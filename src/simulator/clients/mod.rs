@@ -8,6 +8,7 @@ mod committer;
 mod copier;
 mod member;
 pub(super) mod mover;
+pub(super) mod pipeliner;
 mod producer;
 mod reader;
 pub(super) mod records;
@@ -18,7 +19,7 @@ pub(super) mod worker;
 pub(super) mod writers;
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::rc::Rc;
 use std::time::Duration;
@@ -68,6 +69,8 @@ pub(super) struct Shared {
     pub(super) changes: Rc<RefCell<tuner::Changes>>,
     /// The topics whose creation was acknowledged, and that nobody deletes.
     pub(super) kept: Rc<RefCell<Vec<String>>>,
+    /// The ids that producers without transactions have got.
+    producer_ids: Rc<RefCell<BTreeSet<i64>>>,
     /// Set when the clients are to end.
     pub(super) is_over: Rc<Cell<bool>>,
     /// Set when no more input comes for the client that copies records.
@@ -89,6 +92,7 @@ impl Shared {
             site: Rc::new(site.clone()),
             changes: Rc::default(),
             kept: Rc::default(),
+            producer_ids: Rc::default(),
             is_over: Rc::default(),
             is_fed: Rc::default(),
             is_drained: Rc::default(),
@@ -312,7 +316,7 @@ pub(super) fn start(random: &mut Random, shared: &Shared) -> Running {
         actix_rt::spawn(reader::run(client("reader-3"), first_of(OUTPUT), true)),
         actix_rt::spawn(committer::run(client("committer"))),
     ];
-    if !features.single_node {
+    if !features.single_node && !features.disaster {
         first.push(actix_rt::spawn(administrator::run(client("administrator"))));
     }
     if features.directories {

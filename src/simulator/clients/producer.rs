@@ -37,11 +37,18 @@ pub(super) async fn run(mut client: Client, places: Vec<TopicPartition>) {
     }
 }
 
-async fn new_producer(client: &mut Client) -> Option<i64> {
+/// Asks for a producer id, which must be a new one. None when the run is over.
+pub(super) async fn new_producer(client: &mut Client) -> Option<i64> {
     let request = InitProducerIdRequest { transactional_id: None, ..Default::default() };
     while !client.is_over() {
         match client.cluster.ask(&request).await {
-            Ok(answer) if answer.error_code == 0 => return Some(answer.producer_id),
+            Ok(answer) if answer.error_code == 0 => {
+                let id = answer.producer_id;
+                if !client.shared.producer_ids.borrow_mut().insert(id) {
+                    client.shared.event_log.find(format!("the producer id {id} is used twice"));
+                }
+                return Some(id);
+            }
             _ => client.pause(200).await,
         }
     }

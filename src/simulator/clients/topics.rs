@@ -25,7 +25,8 @@ pub(crate) const PLUMS: &str = "plums";
 
 /// The topics of a cluster, each with its number of partitions and replicas.
 fn topics(site: &Site) -> Vec<(&'static str, i32, i16)> {
-    let mut topics = vec![("apples", 2, 3), (PEARS, 1, 2), (INPUT, 1, 3), (OUTPUT, 1, 3)];
+    let pears = (PEARS, 1, if site.features.disaster { 3 } else { 2 });
+    let mut topics = vec![("apples", 2, 3), pears, (INPUT, 1, 3), (OUTPUT, 1, 3)];
     topics.extend(site.features.compaction.then_some((LEDGER, 1, 3)));
     topics.extend(site.features.directories.then_some((PLUMS, 1, 1)));
     topics.extend(site.features.racks.then_some((CHERRIES, 3, 4)));
@@ -59,14 +60,7 @@ pub(crate) async fn set_up(shared: &Shared, seed: u64) {
     shared.progress.borrow_mut().clear();
     for topic in topics(&shared.site) {
         let request = creation(&mut client, topic);
-        loop {
-            let answer = client.cluster.ask(&request).await;
-            let code = answer.map_or(-1, |answer| answer.topics[0].error_code);
-            if code == 0 || code == ErrorCode::TopicAlreadyExists.code() {
-                break;
-            }
-            client.pause(200).await;
-        }
+        insist(&mut client, &request).await;
     }
     if shared.site.features.share_group {
         let settings =
@@ -77,6 +71,18 @@ pub(crate) async fn set_up(shared: &Shared, seed: u64) {
         // With this throttle, moving a long log between directories takes seconds, and so meets more faults.
         let settings = [("replica.alter.log.dirs.io.max.bytes.per.second", "500000")];
         set(&mut client, ResourceType::BROKER, "", &settings).await;
+    }
+}
+
+/// Asks for a topic until it is there.
+pub(crate) async fn insist(client: &mut Client, request: &CreateTopicsRequest) {
+    loop {
+        let answer = client.cluster.ask(request).await;
+        let code = answer.map_or(-1, |answer| answer.topics[0].error_code);
+        if code == 0 || code == ErrorCode::TopicAlreadyExists.code() {
+            break;
+        }
+        client.pause(200).await;
     }
 }
 

@@ -133,7 +133,7 @@ impl World {
 }
 
 /// A copy of `files` in which these directories have the content that they have in `old`.
-fn with_directories(
+pub(crate) fn with_directories(
     files: &MemoryFiles,
     old: &MemoryFiles,
     directories: &[&str],
@@ -142,20 +142,24 @@ fn with_directories(
     for directory in directories.iter().map(Path::new) {
         files.remove_dir(directory)?;
         files.fsync_dir(root)?;
-        copy_directory(old, &files, directory)?;
+        copy_directory((old, directory), (&files, directory))?;
     }
     files.fsync_dir(root)?;
     Ok(files)
 }
 
-fn copy_directory(from: &MemoryFiles, to: &MemoryFiles, directory: &Path) -> io::Result<()> {
-    to.create_dir(directory)?;
-    for entry in from.list(directory)? {
-        let path = directory.join(entry.name);
+/// Copies a directory of one machine to a new one on another.
+pub(crate) fn copy_directory(
+    (from, source): (&MemoryFiles, &Path),
+    (to, target): (&MemoryFiles, &Path),
+) -> io::Result<()> {
+    to.create_dir(target)?;
+    for entry in from.list(source)? {
+        let (old, new) = (source.join(&entry.name), target.join(&entry.name));
         match entry.is_dir {
-            true => copy_directory(from, to, &path)?,
-            false => replace(to, &path, &from.read(&path)?, Durability::Content)?,
+            true => copy_directory((from, &old), (to, &new))?,
+            false => replace(to, &new, &from.read(&old)?, Durability::Content)?,
         }
     }
-    to.fsync_dir(directory)
+    to.fsync_dir(target)
 }

@@ -17,6 +17,7 @@ mod tests;
 use crate::event_log::EventLog;
 use backups::Backups;
 use disks::Copies;
+pub(super) use disks::{copy_directory, with_directories};
 use losses::Loss;
 use racks::Racks;
 

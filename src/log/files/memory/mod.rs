@@ -408,6 +408,15 @@ impl MemoryFiles {
     /// The file system after a power loss: everything that was synced, and of the rest the part that `seed` chooses,
     /// torn or not.
     pub fn after_power_loss(&self, seed: u64) -> Self {
+        self.lose_power(seed, false)
+    }
+
+    /// Like `after_power_loss`, where each file is written back in order: it is whole, or lacks its last changes.
+    pub fn after_ordered_power_loss(&self, seed: u64) -> Self {
+        self.lose_power(seed, true)
+    }
+
+    fn lose_power(&self, seed: u64, is_ordered: bool) -> Self {
         let mut random = Random::new(seed);
         let old = self.0.lock();
         let mut names = old.durable_names.clone();
@@ -426,8 +435,12 @@ impl MemoryFiles {
         for id in ids {
             let node = &old.nodes[&id];
             let mut data = node.synced.clone();
-            for dirty in &node.dirty {
-                match (random.below(3), dirty) {
+            let last = is_ordered.then(|| random.below(node.dirty.len() * 3 / 2 + 1));
+            for (at, dirty) in node.dirty.iter().enumerate() {
+                // A change is lost (0), torn (1) or whole.
+                let fate =
+                    last.map_or_else(|| random.below(3), |last| (last + 1).saturating_sub(at));
+                match (fate, dirty) {
                     (0, _) => {}
                     (1, Dirty::Write { position, bytes }) => {
                         let torn = random.below(bytes.len() + 1);

@@ -460,6 +460,7 @@ fn send(
     let place = (replica.name.topic.as_str(), replica.id.topic_id, index);
     // Without a response there is no retry.
     append.may_overtake = terms.acks != 0
+        && !vltava_runtime::faults::is_planted("disaster-batch-overtakes")
         && sequence.is_some_and(|batch| refused_batches::may_overtake(call, place, batch));
     if let Some(id) = terms.transactional_id.filter(|_| checked.header.is_transactional()) {
         verify(call, id, &replica, &checked.header, &mut append);

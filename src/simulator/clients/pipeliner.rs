@@ -1,0 +1,109 @@
+//! Short-lived producers with idempotence and `acks=all`, which have several batches in flight.
+//!
+//! They report delivery as librdkafka does: a batch that succeeds confirms all earlier ones, whatever their own
+//! responses said, because a broker takes a producer's batches only in their order.
+
+use std::cell::RefCell;
+use std::collections::VecDeque;
+use std::rc::Rc;
+
+use bytes::Bytes;
+
+use super::producer::new_producer;
+use super::{Client, records};
+use crate::counts::Event;
+use crate::disasters::Receipts;
+use vltava_client::requests::{PRODUCE, produce, produced};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{Offset, TopicPartition};
+
+/// The most batches in flight that idempotence allows.
+const IN_FLIGHT_MAX: usize = 5;
+/// The pause between two batches in flight, and after their delivery, in milliseconds.
+const GAP_MS: usize = 300;
+const PAUSE_MS: usize = 1_500;
+
+/// A batch of one record.
+struct Batch {
+    sequence: i32,
+    value: String,
+    bytes: Bytes,
+}
+
+/// Writes to `place` with one producer after the other, until the run is over.
+pub(crate) async fn run(
+    mut client: Client,
+    place: TopicPartition,
+    receipts: Rc<RefCell<Receipts>>,
+) {
+    while let Some(id) = new_producer(&mut client).await {
+        let mut sequences = 0..;
+        for _ in 0..=client.random.below(2) {
+            let (count, now) = (2 + client.random.below(IN_FLIGHT_MAX - 1), client.clock.now());
+            let batches = sequences.by_ref().take(count).map(|sequence| {
+                let value = format!("{id}/{sequence}");
+                let bytes = records::write(&[], [&value], (id, 0, sequence), false, now);
+                Batch { sequence, value, bytes }
+            });
+            if let Err(code) = deliver(&mut client, &place, batches.collect(), &receipts).await {
+                receipts.borrow().give_up(&place, id, code);
+                break;
+            }
+            client.pause(PAUSE_MS).await;
+        }
+    }
+}
+
+/// Sends batches until all count as delivered, or the oldest is refused for good.
+async fn deliver(
+    client: &mut Client,
+    place: &TopicPartition,
+    mut batches: VecDeque<Batch>,
+    receipts: &RefCell<Receipts>,
+) -> Result<(), ErrorCode> {
+    loop {
+        let answers = send(client, place, &batches).await;
+        if batches[0].sequence == 0 && answers.len() > 1 && answers[0].is_err() {
+            client.shared.event_log.count(Event::RefusedFirstBatch, 1);
+        }
+        let delivered = answers.iter().rposition(Result::is_ok).map_or(0, |last| last + 1);
+        for (batch, answer) in batches.drain(..delivered).zip(&answers) {
+            receipts.borrow_mut().add(place, batch.value, answer.ok());
+            client.succeeded();
+        }
+        match answers.get(delivered) {
+            Some(Err(code)) if !code.is_retriable() => return Err(*code),
+            _ if batches.is_empty() => return Ok(()),
+            _ => client.cluster.forget_leader(place),
+        }
+        client.pause(if answers.is_empty() { PAUSE_MS / 2 } else { GAP_MS / 3 }).await;
+    }
+}
+
+/// Sends all batches before it reads a response. Returns the responses up to the first that does not come.
+async fn send(
+    client: &mut Client,
+    place: &TopicPartition,
+    batches: &VecDeque<Batch>,
+) -> Vec<Result<Offset, ErrorCode>> {
+    let (mut in_flight, mut answers) = (Vec::new(), Vec::new());
+    let Ok(leader) = client.cluster.find_leader(place).await else { return answers };
+    let Ok(connection) = client.cluster.node(leader).await else { return answers };
+    for batch in batches {
+        if !in_flight.is_empty() {
+            client.pause(GAP_MS).await;
+        }
+        let request = produce(&place.topic, place.partition, batch.bytes.clone());
+        let Ok(answer) = connection.start(&request, PRODUCE) else { break };
+        in_flight.push(answer);
+    }
+    for answer in in_flight {
+        let Ok(answer) = answer.wait().await else { break };
+        let told = produced(&answer);
+        answers.push(match ErrorCode::from_code(told.error_code) {
+            Some(ErrorCode::None) => Ok(told.base_offset),
+            code => Err(code.unwrap_or(ErrorCode::UnknownServerError)),
+        });
+    }
+    answers
+}

@@ -1,0 +1,63 @@
+//! Small accidents that damage no disk, and so excuse no loss.
+
+use std::time::Duration;
+
+use super::{BROKERS, Disaster, TOPIC};
+use crate::clients::topics;
+use vltava_metadata::configs::ResourceType;
+use vltava_network::transport::memory::Link;
+use vltava_protocol::types::Millis;
+
+/// Longer than records, offsets and producers are kept.
+const MONTH_MS: Millis = 30 * 24 * 60 * 60 * 1_000;
+/// Time for every periodic check of expiry.
+const CHECKS: Duration = Duration::from_millis(3_500);
+
+impl Disaster {
+    /// One node's clock is wrong for some seconds, in which it or another node may restart. Then leaders change.
+    pub(super) async fn set_clock_wrong(&mut self) -> Option<()> {
+        let order = self.shuffled(self.world.homes.len());
+        let (node, by_ms) = (order[0], if self.one_in(4) { -MONTH_MS } else { MONTH_MS });
+        let restarted = order[..2].get(self.world.random.below(4)).copied();
+        if let Some(restarted) = restarted {
+            self.end(restarted).await;
+        }
+        self.note(format!("the clock of node {} is set by {by_ms} ms", self.world.homes[node].id));
+        self.world.homes[node].clock.set_by(by_ms);
+        if self.one_in(4) {
+            self.note("that node is cut off");
+            self.world.isolate(node);
+            self.world.pass(CHECKS).await;
+        }
+        self.gather().await?;
+        self.world.pass(CHECKS).await;
+        self.note("the clock is right again");
+        self.world.homes[node].clock.set_by(-by_ms);
+        self.world.pass(CHECKS).await;
+        self.roll(1).await
+    }
+
+    /// Slows the links between the nodes, so that clients hear of a leader before it knows that it leads.
+    pub(super) fn delay_metadata(&mut self) {
+        let (homes, slow) = (&self.world.homes, Link { is_cut: false, delay_max_ms: 900 });
+        let late = &homes[self.world.random.below(BROKERS)];
+        for other in homes.iter().filter(|other| other.id != late.id) {
+            self.world.network.set_link(other.ip, late.ip, slow);
+        }
+    }
+
+    /// Leaders refuse batches for a while, and then take them: replicas are missing, or leaders change.
+    pub(super) async fn refuse_batches(&mut self) -> Option<()> {
+        self.operate("a new setting", async |client| {
+            topics::set(client, ResourceType::TOPIC, TOPIC, &[("min.insync.replicas", "3")]).await;
+        })
+        .await?;
+        for node in self.shuffled(BROKERS).into_iter().take(2) {
+            self.end(node).await;
+            self.world.pause(2_000).await;
+            self.gather().await?;
+            self.write().await?;
+        }
+        Some(())
+    }
+}

@@ -1,0 +1,68 @@
+//! Runs with disasters, the planted mistakes that they must find, and the rules of the verdict.
+
+use super::Kind;
+use super::receipts::{Duty, Receipts, Values};
+use crate::event_log::EventLog;
+use crate::tests::text;
+use crate::{Plan, find_planted, run_disaster};
+use vltava_protocol::types::TopicPartition;
+use vltava_testing::for_seeds;
+
+const PLAN: Plan = Plan { seed: 0, steps: 0, is_loud: false, planted: None };
+
+#[test]
+fn clusters_survive_wrong_clocks_and_refused_batches() {
+    for_seeds("", 7, |seed| {
+        if !matches!(Kind::of(seed), Kind::WrongClock | Kind::Refusals) {
+            return;
+        }
+        run_disaster(Plan { seed, ..PLAN }).unwrap_or_else(|finding| panic!("{}", text(&finding)));
+    });
+}
+
+#[test]
+fn a_record_that_a_disk_had_is_served_or_reported() {
+    let (place, none, one) =
+        (TopicPartition::new("t", 0), Values::new(), Values::from(["7/0".to_owned()]));
+    let is_wrong = |before: &Values, duty, at: Option<i64>, aside: &Values, reported: &Values| {
+        let event_log = EventLog::new(false);
+        let mut receipts = Receipts::new(event_log.clone());
+        receipts.add(&place, "7/0".to_owned(), Some(3));
+        receipts.lower(before, &none, duty);
+        let served = at.into_iter().zip(one.clone()).collect();
+        receipts.compare(&place, &served, aside, reported);
+        event_log.has_findings()
+    };
+    assert!(!is_wrong(&one, Duty::Serve, Some(3), &none, &none));
+    assert!(!is_wrong(&one, Duty::Keep, None, &one, &one));
+    assert!(!is_wrong(&one, Duty::Nothing, None, &none, &none));
+    assert!(is_wrong(&one, Duty::Serve, Some(4), &none, &none), "it has moved");
+    assert!(is_wrong(&one, Duty::Serve, None, &one, &one), "it could have been served");
+    assert!(is_wrong(&one, Duty::Keep, None, &one, &none), "nobody is told");
+    assert!(is_wrong(&one, Duty::Keep, None, &none, &none), "it is destroyed");
+    assert!(is_wrong(&none, Duty::Nothing, None, &none, &none), "it was lost before the disaster");
+}
+
+/// Plants a mistake, and runs the disasters of one kind among 300 seeds. The first finding must have one of `signs`.
+fn must_find(planted: &'static str, kind: Kind, signs: &[&str]) {
+    let seeds = (0..300).filter(|seed| Kind::of(*seed) == kind);
+    let found = find_planted(Plan { planted: Some(planted), ..PLAN }, seeds);
+    let found = found.unwrap_or_else(|| panic!("{planted} is not found"));
+    println!("{planted}: seed {}: {}", found.seed, found.findings[0]);
+    assert!(signs.iter().any(|sign| found.findings[0].contains(sign)), "{}", text(&found));
+}
+
+#[test]
+fn planted_trust_in_one_clock_is_found() {
+    must_find("disaster-own-clock-trusted", Kind::WrongClock, &["in sync, begins at"]);
+}
+
+#[test]
+fn planted_overtaking_batch_is_found() {
+    must_find("disaster-batch-overtakes", Kind::Refusals, &["with a later batch, and is lost"]);
+}
+
+#[test]
+fn planted_trust_in_another_history_is_found() {
+    must_find("disaster-any-history-followed", Kind::ErasedControllers, &["has erased its copy"]);
+}
