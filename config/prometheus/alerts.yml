@@ -134,6 +134,22 @@ groups:
           summary: "The disk of {{ $labels.log_dir }} on {{ $labels.instance }} does not answer"
           description: "Its replicas give up leadership where others are in sync, and return when it answers again. Look at the volume."
 
+      - alert: VltavaRecordsAreSetAside
+        expr: vltava_log_set_aside_bytes{kind=~"aside|damaged"} > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has cut records that may have been acknowledged"
+          description: "No consumer gets them. vltava cluster status names their folders, and docs/recovery.md says how to read them before they expire."
+
+      - alert: VltavaStrayLogs
+        expr: vltava_log_set_aside_bytes{kind="stray"} > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has logs that no replica uses"
+          description: "vltava cluster status names them. Remove them if their topics were deleted or moved; else see docs/recovery.md."
+
       - alert: VltavaGroupLags
         expr: max by (group) (kafka_consumergroup_group_max_lag_seconds) > 600
         for: 10m

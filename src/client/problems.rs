@@ -43,12 +43,14 @@ pub enum Kind {
     Offline,
     /// The disk of a log directory hangs, or has only just recovered.
     Hung,
-    /// Vault has not given a master key. The flag says whether the node still has it from before.
+    /// A master key is missing, or Vault has not given it. The flag says whether the node still has it from before.
     MasterKey(bool),
     /// The node itself reports that a part of it does not work.
     Reported,
     /// The node works, but the operator should know: a wrong clock, a setting without effect, paused deletions.
     Notice,
+    /// Records that may have been acknowledged were cut from a log, and are kept beside it.
+    SetAside,
     /// The broker has not responded. It may be healthy but unreachable from here.
     Unanswered,
 }
@@ -75,10 +77,13 @@ pub fn attach(tags: &mut UnknownTags, lines: &[String]) {
     }
 }
 
-/// Adds a broker's notices to the tagged fields of a response, after its report.
-pub fn attach_notices(tags: &mut UnknownTags, lines: &[String]) {
-    if !lines.is_empty() {
-        tags.push(tag::NOTICES, lines.join("\n").as_bytes());
+/// Adds a broker's lines about records that are set aside, and its notices, to the tagged fields of a response, after
+/// its report. Earlier tools would take them for failures if they were in that.
+pub fn attach_notices(tags: &mut UnknownTags, set_aside: &[String], notices: &[String]) {
+    for (tag, lines) in [(tag::SET_ASIDE, set_aside), (tag::NOTICES, notices)] {
+        if !lines.is_empty() {
+            tags.push(tag, lines.join("\n").as_bytes());
+        }
     }
 }
 
@@ -129,10 +134,12 @@ fn in_answer(node: NodeId, answer: &DescribeLogDirsResponse) -> Vec<Problem> {
             text: no_room(&dir.log_dir),
         })
     };
+    let lines = |(tag, kind)| {
+        let text = String::from_utf8_lossy(answer.unknown_tags.get(tag).unwrap_or_default());
+        Vec::from_iter(text.lines().map(|line| Problem { node, kind, text: line.into() }))
+    };
     let notices =
-        String::from_utf8_lossy(answer.unknown_tags.get(tag::NOTICES).unwrap_or_default());
-    let notices =
-        notices.lines().map(|line| Problem { node, kind: Kind::Notice, text: line.into() });
+        [(tag::SET_ASIDE, Kind::SetAside), (tag::NOTICES, Kind::Notice)].map(lines).concat();
     let of_dirs = answer.results.iter().filter_map(of_dir);
     of_dirs.chain(reported(node, &answer.unknown_tags)).chain(notices).collect()
 }

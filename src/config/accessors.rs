@@ -196,6 +196,8 @@ accessors! {
     pub request_timeout_ms: i32 = "request.timeout.ms";
     pub num_network_threads: i32 = "num.network.threads";
     pub serving_threads: i32 = "serving.threads";
+    pub log_aside_reserved_bytes: i64 = "log.aside.reserved.bytes";
+    pub log_aside_retention_ms: i64 = "log.aside.retention.ms";
     pub log_dir_response_timeout_ms: i32 = "log.dir.response.timeout.ms";
     pub num_io_threads: i32 = "num.io.threads";
     pub num_replica_fetchers: i32 = "num.replica.fetchers";

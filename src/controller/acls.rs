@@ -9,10 +9,10 @@ use crate::machine::Machine;
 use crate::requests::{Decision, code_and_message};
 use vltava_metadata::MetadataVersion;
 use vltava_metadata::records::acl_record;
+use vltava_metadata::support::GROUPS;
 use vltava_protocol::acl::Acl;
 use vltava_protocol::error::{ApiError, ErrorCode};
-use vltava_protocol::extensions::feature;
-use vltava_protocol::types::{NodeId, Uuid};
+use vltava_protocol::types::Uuid;
 use vltava_protocol::wire::messages::create_acls::{
     AclCreation, AclCreationResult, CreateAclsRequest, CreateAclsResponse,
 };
@@ -26,7 +26,7 @@ use vltava_security::cidr;
 use vltava_security::filter::AclFilter;
 use vltava_security::groups;
 use vltava_security::vocabulary::{
-    CLUSTER_NAME, OnOneLine, Operation, PatternType, PermissionType, ResourceType,
+    CLUSTER_NAME, Operation, PatternType, PermissionType, ResourceType,
 };
 
 /// The most ACLs that one request may create or delete.
@@ -73,45 +73,11 @@ impl Machine {
 
     /// A node that would ignore a denial for a group or a role; none where such ACLs do not count at all.
     fn node_without_groups(&self) -> Option<String> {
-        let (config, cluster) = (&self.settings.config, &self.image().cluster);
-        if !config.authorizer_groups_enable() {
+        if !self.settings.config.authorizer_groups_enable() {
             return None;
         }
-        let mut brokers = cluster.brokers.values();
-        if let Some(broker) =
-            brokers.find(|it| it.supported_features.get(feature::GROUPS).is_none())
-        {
-            return Some(format!("broker {}", broker.id));
-        }
-        // A controller that has left a static quorum stays registered.
-        let voters = config.controller_quorum_voters();
-        let is_voter = |id: NodeId| {
-            self.settings.kraft_version > 0 || voters.iter().any(|voter| voter.id == id)
-        };
-        let mut others = cluster.controllers.values().filter(|it| it.id != self.settings.node_id);
-        others
-            .find(|it| is_voter(it.id) && it.supported_features.get(feature::GROUPS).is_none())
-            .map(|controller| format!("controller {}", controller.id))
-    }
-
-    /// Keeps out a node that would ignore a denial for a group or a role. `features` are those of its registration.
-    pub(crate) fn check_groups<'a>(
-        &self,
-        mut features: impl Iterator<Item = &'a str>,
-    ) -> Result<(), ApiError> {
-        if !self.settings.config.authorizer_groups_enable()
-            || features.any(|name| name == feature::GROUPS)
-        {
-            return Ok(());
-        }
-        let mut acls = self.image().acls.by_id().values();
-        let Some(denial) = acls.find(|acl| acl.is_group_denial()) else { return Ok(()) };
-        let text = format!(
-            "A node of Apache Kafka, or one without authorizer.groups.enable=true, cannot join while an ACL denies \
-             something to {}: it would ignore the denial.",
-            OnOneLine(&denial.principal)
-        );
-        Err(ApiError::new(ErrorCode::UnsupportedVersion, text))
+        let broker = GROUPS.broker_without(self.image()).map(|id| format!("broker {id}"));
+        broker.or_else(|| self.controller_without(&GROUPS))
     }
 
     /// Deletes the ACLs that match the filters, all or none: beyond the limit, every filter is refused.

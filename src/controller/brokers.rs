@@ -26,6 +26,7 @@ use crate::elections::Election;
 use crate::heartbeats::{BrokerState, Heartbeat};
 use crate::machine::Machine;
 use crate::requests::Decision;
+use vltava_metadata::support::RECOVERY;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{Millis, NodeId, TopicIdPartition, Uuid};
 use vltava_protocol::wire::messages::broker_heartbeat::{
@@ -75,6 +76,7 @@ impl Machine {
             return Decision::reply(BrokerHeartbeatResponse { error_code, ..Default::default() });
         };
         self.heartbeats.contact(id, epoch, now);
+        self.keep_answers(request, now);
         let heartbeat = Heartbeat {
             metadata_offset: request.current_metadata_offset,
             // A fenced broker with a newly failed directory stays fenced, or it would lead partitions there.
@@ -97,6 +99,10 @@ impl Machine {
         // Update the heartbeat state before the records are committed, because the next heartbeat may come sooner.
         self.heartbeats.touch(id, next.fenced(), request.current_metadata_offset);
         self.report_directories(request, &mut records);
+        // Two changes of one partition would both start from its present state. The next heartbeat repeats the report.
+        if records.is_empty() {
+            self.elect_reported(id, &mut records);
+        }
         if next == BrokerState::ControlledShutdown {
             // Brokers that have read up to `last` know that the stopping broker leads no partition.
             let last = self.next_offset + i64::try_from(records.len()).unwrap_or(0) - 1;
@@ -227,7 +233,8 @@ impl Machine {
         clean: bool,
         records: &mut Vec<VersionedRecord>,
     ) {
-        if self.is_elr_enabled() && !clean {
+        // Without eligible leader replicas this may empty an in-sync set, which other controllers would never fill.
+        if !clean && (self.is_elr_enabled() || self.controller_without(&RECOVERY).is_none()) {
             let happening = BrokerTransition { unclean: Some(id), ..BrokerTransition::default() };
             self.update_partitions(self.index.in_sync_on(id), happening, records);
             self.update_partitions(self.index.eligible_on(id), happening, records);

@@ -21,7 +21,8 @@ impl Machine {
         let id = TopicIdPartition { topic_id: topic.id, partition: index };
         let rules = self.rules(&topic.name, partition);
         let default_directory = |node| self.default_directory(node);
-        Change::new(id, partition, rules, Box::new(serves), Box::new(default_directory))
+        let candidates = Box::new(move || self.candidates(id, partition));
+        Change::new(id, partition, rules, Box::new(serves), Box::new(default_directory), candidates)
     }
 
     /// Whether `node` may lead `partition` now: the broker is active and the replica's directory is online.

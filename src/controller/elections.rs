@@ -8,10 +8,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::best_copy::{self, Candidate};
 use vltava_metadata::delta::NO_LEADER_CHANGE;
 use vltava_metadata::topics::{LeaderRecoveryState, PartitionRegistration};
 use vltava_protocol::types::{NONE, NodeId, TopicIdPartition, Uuid};
 use vltava_protocol::wire::stored::metadata::PartitionChangeRecord;
+use vltava_runtime::faults;
 
 pub(crate) const NO_LEADER: NodeId = NONE;
 /// The `leader_recovery_state` in a `PartitionChangeRecord` that means "unchanged".
@@ -26,6 +28,8 @@ pub(crate) enum Election {
     Online,
     /// Any working replica, even one that may lack data, if there is no other.
     Unclean,
+    /// As `Unclean`, by an operator's request.
+    Forced,
 }
 
 /// The rules that follow from the feature levels and the topic's configuration.
@@ -48,6 +52,7 @@ pub(crate) struct Change<'a> {
     rules: Rules,
     acceptable: Box<dyn Fn(NodeId) -> bool + 'a>,
     default_directory: Box<dyn Fn(NodeId) -> Uuid + 'a>,
+    candidates: Box<dyn Fn() -> Option<Vec<Candidate>> + 'a>,
     pub(crate) election: Election,
     pub(crate) isr: Vec<NodeId>,
     pub(crate) replicas: Vec<NodeId>,
@@ -63,13 +68,14 @@ pub(crate) struct Change<'a> {
 
 impl<'a> Change<'a> {
     /// Starts from `partition`. `acceptable` tells whether a replica may lead now, and `default_directory` where a
-    /// broker puts a replica without an assigned directory.
+    /// broker puts a replica without an assigned directory. `candidates` gives the replicas' logs, if all report them.
     pub(crate) fn new(
         id: TopicIdPartition,
         partition: &'a PartitionRegistration,
         rules: Rules,
         acceptable: Box<dyn Fn(NodeId) -> bool + 'a>,
         default_directory: Box<dyn Fn(NodeId) -> Uuid + 'a>,
+        candidates: Box<dyn Fn() -> Option<Vec<Candidate>> + 'a>,
     ) -> Self {
         let directories =
             partition.replicas.iter().copied().zip(partition.directories.iter().copied());
@@ -79,6 +85,7 @@ impl<'a> Change<'a> {
             rules,
             acceptable,
             default_directory,
+            candidates,
             election: Election::Online,
             isr: partition.isr.clone(),
             replicas: partition.replicas.clone(),
@@ -94,6 +101,11 @@ impl<'a> Change<'a> {
     /// Puts the replica of `broker` into `directory`.
     pub(crate) fn set_directory(&mut self, broker: NodeId, directory: Uuid) {
         self.directories.insert(broker, directory);
+    }
+
+    /// Whether the partition elects its best copy when no replica is in sync or eligible.
+    pub(crate) fn compares_logs(&self) -> bool {
+        (self.candidates)().is_some()
     }
 
     /// The record of the change; none if nothing changes.
@@ -232,12 +244,23 @@ impl<'a> Change<'a> {
         {
             return (online, false);
         }
+        let is_unclean = matches!(self.election, Election::Unclean | Election::Forced);
+        let is_planted = is_unclean && faults::is_planted("disaster-first-replica-leads");
+        if let Some(mut all) = (self.candidates)().filter(|_| !is_planted) {
+            all.retain(|one| self.replicas.contains(&one.id));
+            for one in &mut all {
+                one.is_complete = self.isr.contains(&one.id) || self.elr.contains(&one.id);
+                one.may_lead = (self.acceptable)(one.id);
+            }
+            let best = best_copy::choose(&all, self.election);
+            return (best.unwrap_or(NO_LEADER), best.is_some());
+        }
         if let Some(last) = self.last_known_leader() {
             return (last, true);
         }
         // Any working replica, even though it may lack committed records: the topic's configuration allows it.
         let any = self.replicas.iter().copied().find(|&replica| (self.acceptable)(replica));
-        match any.filter(|_| self.election == Election::Unclean) {
+        match any.filter(|_| is_unclean) {
             Some(unclean) => (unclean, true),
             None => (NO_LEADER, false),
         }
@@ -253,7 +276,7 @@ impl<'a> Change<'a> {
         safe && (self.acceptable)(replica)
     }
 
-    /// Without in-sync and eligible replicas, the last known leader is the best choice (KIP-966, "balanced").
+    /// Without in-sync and eligible replicas, Kafka elects the last known leader (KIP-966, "balanced").
     fn last_known_leader(&self) -> Option<NodeId> {
         if !self.rules.elr || !self.elr.is_empty() || !self.isr.is_empty() {
             return None;
@@ -272,8 +295,12 @@ impl<'a> Change<'a> {
             record.eligible_leader_replicas = Some(self.elr.clone());
         }
         // Without eligible leader replicas, the last in-sync replica stays in the set even if its broker is dead,
-        // because the set is the only record of which replica has the data.
-        let may_be_empty = self.rules.elr || !self.isr.is_empty();
+        // because the set is the only record of which replica has the data. If that replica may have lost records, or
+        // is removed, the logs must be compared instead.
+        let is_in_doubt = self.incomplete.is_some() && self.replicas.len() > 1
+            || !contains_all(&self.replicas, &self.partition.isr);
+        let may_be_empty =
+            self.rules.elr || !self.isr.is_empty() || is_in_doubt && self.compares_logs();
         if record.isr.is_none() && may_be_empty && self.isr != self.partition.isr {
             record.isr = Some(self.isr.clone());
         }

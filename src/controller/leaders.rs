@@ -4,7 +4,7 @@
 //! | election | chooses | not needed if |
 //! |---|---|---|
 //! | preferred (KIP-183) | the first replica, if it is in sync | it leads already |
-//! | unclean (KIP-460) | any working replica, though it may lack data | there is a leader |
+//! | unclean (KIP-460) | the best working replica, though it may lack data | there is a leader |
 
 use crate::elections::{Election, NO_LEADER};
 use crate::machine::Machine;
@@ -32,7 +32,7 @@ impl Machine {
     ) -> Decision<ElectLeadersResponse> {
         let election = match request.election_type {
             PREFERRED => Election::Preferred,
-            UNCLEAN => Election::Unclean,
+            UNCLEAN => Election::Forced,
             other => {
                 let text = format!("Unknown election type {other}");
                 return Decision::reply(all_refused(
@@ -112,6 +112,10 @@ impl Machine {
         }
         self.election_record(found, index, partition, election).ok_or(match election {
             Election::Preferred => ErrorCode::PreferredLeaderNotAvailable.into(),
+            _ if partition.replicas.iter().any(|node| self.serves(*node, partition)) => ApiError::new(
+                ErrorCode::EligibleLeadersNotAvailable,
+                "The running replicas have not all reported their logs yet, or have none: see `vltava why leader`.",
+            ),
             _ => ErrorCode::EligibleLeadersNotAvailable.into(),
         })
     }

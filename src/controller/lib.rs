@@ -11,8 +11,8 @@
 //!    derived data for that.
 //! 3. `elections`: builds every change of a partition, so that its rules hold everywhere. `leaders`, `alter_partition`,
 //!    `reassign` and `directories` request such changes. `eligible` keeps a partition without a leader electable when
-//!    settings change.
-//! 4. `registration`, `brokers` and `heartbeats`: a broker's lifecycle.
+//!    settings change. `best_copy` compares the logs when no replica is known to have all records.
+//! 4. `registration`, `brokers` and `heartbeats`: a broker's lifecycle. `support` keeps out nodes that lack an ability.
 //! 5. `create_topics` (with `placement`, `names`, `topic_configs`, `internal_topics`), `topics`, `configs`, `features`,
 //!    `acls`, `quotas`, `scram`, `delegation_tokens`, `producer_ids`: one kind of request each. `topic_rules` judges
 //!    the topics that would result.
@@ -76,6 +76,7 @@ mod acls;
 mod activation;
 mod alter_partition;
 mod batches;
+mod best_copy;
 mod brokers;
 mod changes;
 mod configs;
@@ -98,6 +99,7 @@ mod quotas;
 mod reassign;
 mod registration;
 mod scram;
+mod support;
 mod timers;
 mod topic_configs;
 mod topics;

@@ -12,6 +12,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use crate::best_copy::Answers;
 use crate::delegation_tokens::{TokenIds, TokenSettings};
 use crate::heartbeats::Heartbeats;
 use crate::index::Index;
@@ -99,6 +100,8 @@ pub struct Machine {
     pub(crate) index: Index,
     /// The sessions of brokers. Soft state.
     pub(crate) heartbeats: Heartbeats,
+    /// The log ends that brokers have reported. Soft state.
+    pub(crate) answers: Answers,
     /// Random numbers for ids and placements. Soft state.
     pub(crate) random: Random,
     /// The offset of the next record, which is also the epoch of the next broker that registers.
@@ -125,6 +128,7 @@ impl Machine {
             heartbeats: Heartbeats::new(settings.session_timeout_ms),
             config: Config::clone(&settings.config),
             timers: Timers::default(),
+            answers: Answers::default(),
             transaction: None,
             settings,
             index: Index::default(),
@@ -412,6 +416,7 @@ impl Machine {
             }
             MetadataRecord::UnregisterBroker(broker) => {
                 self.registrations.remove(&broker.broker_id);
+                self.answers.forget(broker.broker_id);
                 self.heartbeats.remove(broker.broker_id);
             }
             MetadataRecord::DelegationToken(token) => {

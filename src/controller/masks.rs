@@ -4,9 +4,9 @@ use vltava_config::Config;
 use vltava_metadata::Image;
 use vltava_metadata::configs::{ConfigMap, ResourceType};
 use vltava_metadata::masks::{self, MASKED_TAGS, tags_in};
+use vltava_metadata::support;
 use vltava_protocol::acl::tag_resource;
 use vltava_protocol::error::{ApiError, ErrorCode};
-use vltava_protocol::extensions::feature;
 use vltava_protocol::wire::stored::metadata::MetadataRecord;
 use vltava_raft::events::VersionedRecord;
 use vltava_security::vocabulary::ResourceType as AclType;
@@ -70,7 +70,7 @@ pub(crate) fn check_new(
         "an internal topic cannot have it.".to_owned()
     } else if !config.has_authorizer() {
         "it needs an authorizer on all nodes. Without one, everybody could remove it.".to_owned()
-    } else if let Some(node) = node_without_masks(image, config) {
+    } else if let Some(node) = support::MASKS.node_without(image, config) {
         format!(
             "{node} would not apply it: it runs Apache Kafka or an earlier Vltava, or has no authorizer. Change \
              that, or unregister the node if it is gone."
@@ -83,34 +83,4 @@ pub(crate) fn check_new(
         return Ok(());
     };
     Err(ApiError::new(ErrorCode::InvalidConfig, format!("{MASKED_TAGS} cannot be set: {why}")))
-}
-
-fn node_without_masks(image: &Image, config: &Config) -> Option<String> {
-    let mut brokers = image.cluster.brokers.values();
-    if let Some(broker) = brokers.find(|it| it.supported_features.get(feature::MASKS).is_none()) {
-        return Some(format!("broker {}", broker.id));
-    }
-    // A controller that has left a static quorum stays registered.
-    let voters = config.controller_quorum_voters();
-    let mut others = image.cluster.controllers.values().filter(|it| {
-        it.id != config.node_id() && (voters.is_empty() || voters.iter().any(|one| one.id == it.id))
-    });
-    let lacking = others.find(|it| it.supported_features.get(feature::MASKS).is_none());
-    lacking.map(|controller| format!("controller {}", controller.id))
-}
-
-/// Keeps out a node that would serve masked fields to everybody. `features` are those of its registration.
-pub(crate) fn check_node<'a>(
-    image: &Image,
-    mut features: impl Iterator<Item = &'a str>,
-) -> Result<(), ApiError> {
-    if features.any(|name| name == feature::MASKS) {
-        return Ok(());
-    }
-    let Some((topic, _)) = masks::masked_topics(image).next() else { return Ok(()) };
-    let text = format!(
-        "A node of Apache Kafka, of an earlier Vltava, or without an authorizer cannot join while topic '{topic}' \
-         has {MASKED_TAGS}: it would not protect those fields."
-    );
-    Err(ApiError::new(ErrorCode::UnsupportedVersion, text))
 }

@@ -101,9 +101,11 @@ impl Machine {
         change.isr = old(&partition.isr);
         change.replicas = old(&partition.replicas);
         if change.isr.is_empty() {
-            // None of the remaining replicas is in sync. An empty in-sync set would leave the partition without a
-            // leader for good, so the first replica joins it, even if it lacks data.
-            change.isr = change.replicas.first().copied().into_iter().collect();
+            // None of the remaining replicas is in sync. Unless their logs can be compared, the first one joins the
+            // set even if it lacks data: an empty set would leave the partition without a leader for good.
+            if !change.compares_logs() {
+                change.isr = change.replicas.first().copied().into_iter().collect();
+            }
             let serves = change.replicas.iter().any(|node| self.serves(*node, partition));
             if !serves || !self.is_unclean_election_enabled(topic) {
                 return Err(ApiError::new(

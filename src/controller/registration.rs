@@ -7,17 +7,14 @@ use std::collections::BTreeSet;
 
 use crate::brokers::BrokerTransition;
 use crate::machine::Machine;
-use crate::masks;
 use crate::requests::Decision;
 use vltava_client::identity;
-use vltava_config::{DISKLESS_ENABLE, is_true};
-use vltava_metadata::configs::ResourceType;
 use vltava_metadata::features::METADATA_VERSION;
-use vltava_metadata::mirrors;
+use vltava_metadata::support;
 use vltava_metadata::topics::is_reserved;
 use vltava_protocol::error::{ApiError, ErrorCode};
+use vltava_protocol::extensions::feature::NODE;
 use vltava_protocol::types::{Millis, Uuid};
-use vltava_protocol::wire::codec::UnknownTags;
 use vltava_protocol::wire::messages::broker_registration::{
     self, BrokerRegistrationRequest, BrokerRegistrationResponse, Feature,
 };
@@ -74,7 +71,7 @@ impl Machine {
             incarnation_id: request.incarnation_id,
             rack: request.rack.clone(),
             end_points: request.listeners.iter().map(broker_endpoint).collect(),
-            features: request.features.iter().map(broker_feature).collect(),
+            features: broker_features(request),
             fenced: true,
             ..Default::default()
         };
@@ -147,34 +144,8 @@ impl Machine {
             self.check_directories(request)?;
         }
         self.check_features(&request.features)?;
-        self.check_groups(request.features.iter().map(|feature| feature.name.as_str()))?;
-        masks::check_node(self.image(), request.features.iter().map(|one| one.name.as_str()))?;
-        self.check_software(&request.unknown_tags)
-    }
-
-    /// Keeps Kafka's nodes out while a topic needs Vltava: they would accept writes to a mirrored topic, and serve the
-    /// references of a diskless one as records. `tags` are those of a registration.
-    fn check_software(&self, tags: &UnknownTags) -> Result<(), ApiError> {
-        if identity::is_marked(tags) {
-            return Ok(());
-        }
-        let image = self.image();
-        for topic in image.topics.iter() {
-            let name = &*topic.name;
-            let diskless = image.configs.value(ResourceType::TOPIC, name, DISKLESS_ENABLE);
-            let why = if diskless.is_some_and(is_true) {
-                "is diskless. Copy it into an ordinary topic, and delete it"
-            } else if mirrors::is_mirrored(image, name) {
-                "is mirrored. Stop its mirror"
-            } else {
-                continue;
-            };
-            let text = format!(
-                "A node of Apache Kafka, or of an earlier Vltava, cannot join while topic '{name}' {why}."
-            );
-            return Err(ApiError::new(ErrorCode::UnsupportedVersion, text));
-        }
-        Ok(())
+        let features = broker_features(request);
+        self.check_abilities(&features.iter().map(|one| &*one.name).collect::<Vec<_>>(), true)
     }
 
     fn check_directories(&self, request: &BrokerRegistrationRequest) -> Result<(), ApiError> {
@@ -270,10 +241,9 @@ impl Machine {
             });
         }
         // Refusing a Kafka controller's registration only informs the operator: it stays a voter in the quorum.
-        let names = || request.features.iter().map(|one| one.name.as_str());
-        let checked =
-            self.check_groups(names()).and_then(|()| masks::check_node(self.image(), names()));
-        if let Err(error) = checked.and_then(|()| self.check_software(&request.unknown_tags)) {
+        let mut names: Vec<_> = request.features.iter().map(|one| one.name.as_str()).collect();
+        names.extend(identity::is_marked(&request.unknown_tags).then_some(NODE));
+        if let Err(error) = self.check_abilities(&names, false) {
             tracing::info!(controller = request.controller_id, %error, "controller registration refused");
             return Decision::reply(ControllerRegistrationResponse {
                 error_code: error.code.code(),
@@ -345,6 +315,16 @@ fn broker_endpoint(listener: &broker_registration::Listener) -> BrokerEndpoint {
         security_protocol: listener.security_protocol,
         ..Default::default()
     }
+}
+
+/// The features to store for a broker. Releases up to 568dc3d6 show by a tag alone that they are Vltava.
+fn broker_features(request: &BrokerRegistrationRequest) -> Vec<BrokerFeature> {
+    let mut features: Vec<_> = request.features.iter().map(broker_feature).collect();
+    if identity::is_marked(&request.unknown_tags) && features.iter().all(|one| one.name != NODE) {
+        let (name, max_supported_version) = (NODE.to_owned(), support::LEVELS.max);
+        features.push(BrokerFeature { name, max_supported_version, ..Default::default() });
+    }
+    features
 }
 
 fn broker_feature(feature: &Feature) -> BrokerFeature {

@@ -30,6 +30,7 @@ impl Machine {
         if !overrides.is_empty() {
             dynamic::validate_topic(&self.config, overrides)?;
             crate::masks::check_new(self.image(), &self.config, topic, overrides)?;
+            crate::support::check_new(self.image(), overrides)?;
         }
         // Brokers read internal topics themselves, and must not depend on the object store for that.
         let is_internal = topic.starts_with("__") || topic == self.config.schema_registry_topic();

@@ -1,14 +1,14 @@
-//! Keeps the records that a mirror truncates from a log for one day, as segments that `dump-log` can read.
+//! Keeps the records that are cut from a log, as segments that `dump-log` can read. [`crate::kept`] has the kinds.
 //!
 //! ```text
 //! orders-0/
-//!   cut.1767225600000/               the time of the cut
+//!   cut.1767225600000/               the kind and the time of the cut
 //!     00000000000000004711.log       batches as they were stored, so encrypted ones stay encrypted
 //!     encryption-keys
 //! ```
 //!
 //! Neither Kafka nor Vltava looks into subfolders of a partition's directory at startup, and they are deleted with it.
-//! A folder gets its final name when its content is durable. Segments that are removed whole are hard-linked into it,
+//! A folder gets its final name when its content is complete. Segments that are removed whole are hard-linked into it,
 //! which takes neither time nor space.
 
 use std::io;
@@ -16,23 +16,18 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::files::{Durability, Files, read_exact_at, write_new};
+use crate::files::{Durability, File, Files, read_exact_at, write_new};
+use crate::kept::Kind;
 use crate::manager::LogManager;
 use crate::segment::Segment;
 use crate::{Log, names};
 use vltava_protocol::error::Error;
 use vltava_protocol::types::{Millis, Offset, TopicPartition};
 
-/// How long truncated records are kept.
+/// How long the records of a mirror's cut, or of an ordinary one, are kept.
 pub const KEPT_MS: Millis = 24 * 60 * 60 * 1_000;
-const PREFIX: &str = "cut.";
 const UNFINISHED: &str = "cut.tmp";
 const CHUNK: u64 = 1 << 20;
-
-/// The time of the truncation, if `name` is that of a folder of truncated records.
-pub(super) fn time_of(name: &str) -> Option<Millis> {
-    name.strip_prefix(PREFIX)?.parse().ok()
-}
 
 /// A run of whole batches within one segment.
 struct Piece {
@@ -62,10 +57,10 @@ impl Piece {
         Ok(Self { segment: segment.clone(), first_offset, bytes, may_link: false })
     }
 
-    fn store(&self, files: &dyn Files, folder: &Path) -> io::Result<()> {
+    fn store(&self, files: &dyn Files, folder: &Path) -> io::Result<Arc<dyn File>> {
         let path = folder.join(names::file(self.first_offset, names::LOG));
         if self.may_link && files.link(&self.segment.path(names::LOG), &path).is_ok() {
-            return self.segment.file()?.fdatasync();
+            return self.segment.file();
         }
         let size = self.bytes.end - self.bytes.start;
         // Check free space before copying: a failed copy would fill the disk for all other partitions.
@@ -79,7 +74,7 @@ impl Piece {
             read_exact_at(&*from, &mut buffer, self.bytes.start + done)?;
             to.write_at(&buffer, done)?;
         }
-        to.fdatasync()
+        Ok(to)
     }
 }
 
@@ -93,24 +88,68 @@ impl Log {
         now: Millis,
     ) -> Result<Option<PathBuf>, Error> {
         self.check_usable()?;
-        let pieces = self.pieces(head, tail)?;
+        self.store_pieces(&self.pieces(head, tail)?, Kind::Mirror, now)
+    }
+
+    /// Like [`Log::keep_aside`], for the records from `offset` on, before the log is cut there or earlier. A
+    /// [`Kind::Tail`] is not synced: no producer was promised that, and a failover would wait for it.
+    pub fn keep_from(
+        &self,
+        offset: Offset,
+        kind: Kind,
+        now: Millis,
+    ) -> Result<Option<PathBuf>, Error> {
+        self.check_usable()?;
+        let offsets = offset.max(self.log_start_offset())..self.log_end_offset();
+        let (segments, mut pieces) = (self.view.segments(), Vec::new());
+        let first = segments.partition_point(|one| one.base_offset() <= offsets.start);
+        for segment in segments.iter().skip(first.saturating_sub(1)).filter(|_| !offsets.is_empty())
+        {
+            let piece = match Piece::of(segment, offsets.end, &offsets) {
+                // Damage hides the position, so the whole segment is kept.
+                Err(Error::Corrupt(_)) => Piece::of(segment, offsets.end, &(0..offsets.end))?,
+                piece => piece?,
+            };
+            let may_link = segment.base_offset() > offsets.start;
+            pieces.extend((!piece.bytes.is_empty()).then_some(Piece { may_link, ..piece }));
+        }
+        self.store_pieces(&pieces, kind, now)
+    }
+
+    /// Removes a folder of [`Log::keep_from`], because the cut has not happened.
+    pub fn drop_folder(&self, folder: &Path) -> io::Result<()> {
+        remove_folder(&*self.place.files, folder)
+    }
+
+    fn store_pieces(
+        &self,
+        pieces: &[Piece],
+        kind: Kind,
+        now: Millis,
+    ) -> Result<Option<PathBuf>, Error> {
         if pieces.is_empty() {
             return Ok(None);
         }
-        let (files, dir) = (&*self.place.files, self.dir());
-        let (unfinished, folder) = (dir.join(UNFINISHED), dir.join(format!("{PREFIX}{now}")));
+        let (files, dir, syncs) = (&*self.place.files, self.dir(), kind != Kind::Tail);
+        let (unfinished, folder) = (dir.join(UNFINISHED), kind.free_folder(files, &dir, now));
+        let sync_dir = |dir: &Path| if syncs { files.fsync_dir(dir) } else { Ok(()) };
         let store = || -> io::Result<()> {
             remove_folder(files, &unfinished)?;
             files.create_dir(&unfinished)?;
-            pieces.iter().try_for_each(|piece| piece.store(files, &unfinished))?;
-            if self.place.data_keys.in_use() {
-                let keys = files.read(&dir.join(names::ENCRYPTION_KEYS))?;
-                write_new(files, &unfinished.join(names::ENCRYPTION_KEYS), &keys, Durability::All)?;
+            for piece in pieces {
+                let file = piece.store(files, &unfinished)?;
+                if syncs {
+                    file.fdatasync()?;
+                }
             }
-            files.fsync_dir(&unfinished)?;
+            if self.place.data_keys.in_use() {
+                let durability = if syncs { Durability::All } else { Durability::None };
+                copy_keys(files, &dir, &unfinished, durability)?;
+            }
+            sync_dir(&unfinished)?;
             files.rename(&unfinished, &folder)?;
-            files.fsync_dir(&dir)?;
-            dir.parent().map_or(Ok(()), |parent| files.fsync_dir(parent))
+            sync_dir(&dir)?;
+            dir.parent().map_or(Ok(()), sync_dir)
         };
         store().map_err(|error| {
             // If this cleanup fails too, the folder is removed by the next attempt or when it expires.
@@ -141,14 +180,27 @@ impl Log {
     }
 }
 
-fn remove_folder(files: &dyn Files, path: &Path) -> io::Result<()> {
+/// Copies the data keys of the partition's directory `dir` into `folder`, unless their file is lost.
+pub(super) fn copy_keys(
+    files: &dyn Files,
+    dir: &Path,
+    folder: &Path,
+    durability: Durability,
+) -> io::Result<()> {
+    match files.read(&dir.join(names::ENCRYPTION_KEYS)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        keys => write_new(files, &folder.join(names::ENCRYPTION_KEYS), &keys?, durability),
+    }
+}
+
+pub(super) fn remove_folder(files: &dyn Files, path: &Path) -> io::Result<()> {
     match files.remove_dir(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
         _ => Ok(()),
     }
 }
 
-/// Removes the folders of the partition's directory `dir` that are older than [`KEPT_MS`].
+/// Removes a mirror's folders of the partition's directory `dir` that are older than [`KEPT_MS`].
 pub(super) fn remove_expired(files: &dyn Files, dir: &Path, now: Millis) -> io::Result<()> {
     let entries = match files.list(dir) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
@@ -158,7 +210,7 @@ pub(super) fn remove_expired(files: &dyn Files, dir: &Path, now: Millis) -> io::
         let path = dir.join(&entry.name);
         let time = match entry.name == UNFINISHED {
             true => files.modified(&path).ok(),
-            false => time_of(&entry.name),
+            false => Kind::of_folder(&entry.name).filter(|it| it.0 == Kind::Mirror).map(|it| it.1),
         };
         if time.is_some_and(|time| now.saturating_sub(time) > KEPT_MS) {
             remove_folder(files, &path)?;

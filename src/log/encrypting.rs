@@ -54,6 +54,16 @@ impl Place {
 }
 
 impl PartitionView {
+    /// The master key, missing or wrong, for lack of which a segment could not be read; until the keys change, or the
+    /// segment is deleted.
+    pub fn locked_by(&self) -> Option<Arc<str>> {
+        let segments = self.segments();
+        let first = segments.first()?;
+        let keys = &first.place().data_keys;
+        let (changes, base_offset, master) = keys.locked.lock().clone()?;
+        (changes == keys.masters.changes() && base_offset >= first.base_offset()).then_some(master)
+    }
+
     /// Whether Vault has not given this master key to the node.
     pub fn awaits_master_key(&self, master: &str) -> bool {
         let segments = self.segments();

@@ -17,7 +17,7 @@
 //!   leader-epoch-checkpoint          the first offset of each leader epoch
 //!   encryption-keys                  the data keys of encrypted segments; missing if there are none
 //!   partition.metadata               the topic's id
-//!   cut.1767225600000/               records that a mirror has cut, for a day
+//!   aside.1767225600000/             records that were cut from the log; `kept` has the kinds of such folders
 //! ```
 //!
 //! The log directory above has four checkpoint files for all partitions ([`checkpoint`]), the lock, `meta.properties`,
@@ -90,6 +90,7 @@ mod final_gap;
 pub mod flush;
 mod follow;
 mod index;
+pub mod kept;
 pub mod log_dir;
 pub mod lookup;
 mod making;

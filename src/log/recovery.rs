@@ -2,7 +2,7 @@
 //!
 //! After a clean stop nothing is checked: the end of the log is read, and the last producers' snapshot. After any other
 //! stop the records above the recovery point are checked: the log ends at the first damaged batch, and everything after
-//! it is removed, or kept beside the only replica's log (`rescue`). Indexes, leader epochs and producers are rebuilt
+//! it is removed, or kept beside the log if it is intact (`rescue`). Indexes, leader epochs and producers are rebuilt
 //! for that part only.
 //!
 //! ```text
@@ -29,6 +29,7 @@ use crate::encryption::{is_encrypted, key_id};
 use crate::epoch_recovery::{read_epochs, with_earlier_epochs};
 use crate::epochs::Epochs;
 use crate::files::{Durability, remove_if_there, replace};
+use crate::kept::Kind;
 use crate::open::or_later;
 use crate::producers::{Marker, Producers, marker, snapshot};
 use crate::rebuild::rebuild_producers;
@@ -40,7 +41,7 @@ use crate::settings::LogSettings;
 use crate::txn_index::AbortedTxn;
 use crate::{OpenOptions, making, names, old_format, tidy};
 use vltava_protocol::error::Error;
-use vltava_protocol::types::{Millis, NONE, Offset, TopicId, TopicPartition};
+use vltava_protocol::types::{METADATA_TOPIC, Millis, NONE, Offset, TopicId, TopicPartition};
 
 /// The state of a log that recovery has read from its directory.
 pub(super) struct Loaded {
@@ -381,17 +382,21 @@ impl Loading<'_> {
         Ok(offset)
     }
 
-    /// Keeps the intact records after the damage at `offset` in the segment `at`, if no other replica has them.
+    /// Keeps the intact records after the damage at `offset` in the segment `at`.
     fn rescue_behind(&self, at: usize, offset: Offset) -> Result<(), Error> {
-        if !self.options.owner.is_alone {
-            return Ok(());
-        }
+        let name =
+            self.place.dir().file_name().map(|name| names::directory(&name.to_string_lossy()));
+        let kind = match name {
+            _ if self.options.owner.is_alone => Kind::Damaged,
+            Some(names::Directory::Partition(at)) if at.topic != METADATA_TOPIC => Kind::Aside,
+            // The quorum repairs its own log, and the copy of a move has its original.
+            _ => return Ok(()),
+        };
         let (damaged, later) = (&self.segments[at], &self.segments[at + 1..]);
-        let rescued = rescue(self.place, damaged, offset, later, self.options.now);
+        let rescued = rescue(self.place, damaged, offset, later, kind, self.options.now);
         if let Some(folder) = rescued.map_err(Error::io(damaged.path(names::LOG).display()))? {
             tracing::error!(folder = %folder.display(), offset,
-                "records after a damaged batch were moved out of the log: read them with `vltava dump-log`, then \
-                 remove the folder");
+                "records after a damaged batch were moved out of the log: `vltava dump-log` reads them");
         }
         Ok(())
     }

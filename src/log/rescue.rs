@@ -1,20 +1,22 @@
-//! Keeps the intact records after a damaged batch, when recovery truncates a log that has no other replica.
+//! Keeps the intact records after a damaged batch, when recovery truncates a log.
 //!
-//! A torn end has no records after it. A flipped bit may have days of records after it, and this log is their only
-//! copy. They go into the folder `damaged.<time>` of the partition's directory, which only an operator removes.
+//! A torn end has no records after it. A flipped bit may have days of records after it, and this log may be their only
+//! copy. They go into a folder of the partition's directory ([`crate::kept`]).
 
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use crate::files::{Durability, File, write_new};
+use crate::aside::copy_keys;
+use crate::files::{Durability, File};
+use crate::kept::Kind;
 use crate::names;
 use crate::salvage::intact_batches;
 use crate::segment::{Place, Segment};
 use vltava_protocol::types::{Millis, Offset};
 
 /// A batch size above this in a header is treated as damage.
-const BATCH_BYTES_MAX: usize = 256 << 20;
+pub(super) const BATCH_BYTES_MAX: usize = 256 << 20;
 
 /// Copies the valid batches of `damaged` from `offset` on, and moves the `later` segments' records. Returns their
 /// folder when it is durable; none if there are no such records.
@@ -23,11 +25,11 @@ pub(super) fn rescue(
     damaged: &Arc<Segment>,
     offset: Offset,
     later: &[Arc<Segment>],
+    kind: Kind,
     now: Millis,
 ) -> io::Result<Option<PathBuf>> {
     let (files, dir) = (&*place.files, place.dir());
-    let mut folders = (now..).map(|time| dir.join(format!("damaged.{time}")));
-    let folder = folders.find(|folder| files.list(folder).is_err()).expect("the range has no end");
+    let folder = kind.free_folder(files, &dir, now);
     let mut copy: Option<(Arc<dyn File>, u64)> = None;
     let mut add = |base_offset: Offset, bytes: &[u8]| -> io::Result<()> {
         let (file, len) = match &mut copy {
@@ -59,8 +61,7 @@ pub(super) fn rescue(
     files.create_dir(&folder)?;
     files.fsync_dir(&dir)?;
     if place.data_keys.in_use() {
-        let keys = files.read(&dir.join(names::ENCRYPTION_KEYS))?;
-        write_new(files, &folder.join(names::ENCRYPTION_KEYS), &keys, Durability::All)?;
+        copy_keys(files, &dir, &folder, Durability::All)?;
     }
     for segment in later {
         segment.close_file();

@@ -18,8 +18,8 @@ use crate::image::{Image, Provenance};
 use crate::own_settings;
 use crate::quotas::QuotaEntity;
 use crate::topics::{
-    DIRECTORY_MIGRATING, DIRECTORY_UNASSIGNED, LeaderRecoveryState, PartitionRegistration,
-    TopicImage,
+    CleanSince, DIRECTORY_MIGRATING, DIRECTORY_UNASSIGNED, LeaderRecoveryState,
+    PartitionRegistration, TopicImage,
 };
 use vltava_network::sasl::scram::ScramCredential;
 use vltava_protocol::acl::Acl;
@@ -279,6 +279,7 @@ impl Delta {
                 leader_recovery_state: recovery_state(record.leader_recovery_state)?,
                 leader_epoch: record.leader_epoch,
                 partition_epoch: record.partition_epoch,
+                clean_since: CleanSince(record.leader_epoch),
             },
         );
         self.touch(record.topic_id, record.partition_id);
@@ -428,6 +429,9 @@ pub fn merge(
     partition: &mut PartitionRegistration,
     record: &PartitionChangeRecord,
 ) -> Result<(), Error> {
+    if may_lose_records(partition, record) {
+        partition.clean_since = CleanSince(partition.leader_epoch.wrapping_add(1));
+    }
     if let Some(replicas) = &record.replicas {
         partition.replicas.clone_from(replicas);
     }
@@ -458,6 +462,17 @@ pub fn merge(
     }
     partition.partition_epoch = partition.partition_epoch.wrapping_add(1);
     Ok(())
+}
+
+/// Whether `record` elects a leader that may lack committed records. Without eligible leader replicas, that includes
+/// the return of the last replica in sync: it may have lost power.
+fn may_lose_records(before: &PartitionRegistration, record: &PartitionChangeRecord) -> bool {
+    let elected = record.leader;
+    // The end of a reassignment may bring a replica in sync and elect it in one step.
+    let was_in_sync = before.is_in_sync(elected) || before.adding_replicas.contains(&elected);
+    let is_complete = before.elr.contains(&elected) || before.leader().is_some() && was_in_sync;
+    let recovers = record.leader_recovery_state == LeaderRecoveryState::Recovering.code();
+    elected >= 0 && (recovers || !is_complete)
 }
 
 fn endpoint(name: &str, host: &str, port: u16, security_protocol: i16) -> Endpoint {

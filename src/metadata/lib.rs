@@ -10,6 +10,7 @@
 //! 2. [`delta`]: the effect of each record. [`changes`]: the parts of an image that differ from the one before.
 //! 3. [`loader`]: the same with transactions. [`records`]: turns an image into records.
 //! 4. [`snapshot`] and [`bootstrap`]: files. [`store`]: a backup in sled.
+//! 5. [`support`]: the abilities that nodes of Kafka, or of an earlier release, may lack.
 //!
 //! # How a record is processed
 //!
@@ -45,6 +46,7 @@ pub mod quotas;
 pub mod records;
 pub mod snapshot;
 pub mod store;
+pub mod support;
 pub mod topics;
 
 pub use changes::Changes;

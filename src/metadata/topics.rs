@@ -53,6 +53,17 @@ impl LeaderRecoveryState {
     }
 }
 
+/// A leader epoch after which every elected leader had all committed records. It comes from the replayed elections, so
+/// after a snapshot it is the epoch in the snapshot. That is history and not state: comparisons ignore it.
+#[derive(Clone, Copy, Eq, Debug, Default)]
+pub struct CleanSince(pub LeaderEpoch);
+
+impl PartialEq for CleanSince {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
 /// The state of one partition, as the metadata has it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PartitionRegistration {
@@ -78,6 +89,8 @@ pub struct PartitionRegistration {
     pub leader_epoch: LeaderEpoch,
     /// The partition epoch, which rises with each change.
     pub partition_epoch: i32,
+    /// The epoch of the last election that may have lost committed records.
+    pub clean_since: CleanSince,
 }
 
 impl Default for PartitionRegistration {
@@ -94,6 +107,7 @@ impl Default for PartitionRegistration {
             leader_recovery_state: LeaderRecoveryState::Recovered,
             leader_epoch: 0,
             partition_epoch: 0,
+            clean_since: CleanSince::default(),
         }
     }
 }

@@ -14,7 +14,8 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::parts::NodeParts;
 use vltava_metadata::Image;
-use vltava_protocol::types::NodeId;
+use vltava_protocol::types::{NodeId, TopicIdPartition};
+use vltava_replicas::partition::fitness::all_stand_aside;
 use vltava_requests::api::problems;
 use vltava_requests::broker::lifecycle::State;
 use vltava_requests::net::metrics_actor::Checks;
@@ -73,7 +74,12 @@ pub(super) fn unready(parts: &NodeParts) -> Vec<String> {
             State::NotRunning | State::Starting => {
                 Some("the broker is registering, or reading the metadata".to_owned())
             }
-            State::Running if image.cluster.is_alive(node_id) => lagging(&image, node_id),
+            State::Running if image.cluster.is_alive(node_id) => {
+                let lacks_key = |id| {
+                    parts.table.get(&id).is_some_and(|one| one.missing_key(&parts.logs).is_some())
+                };
+                lagging(&image, node_id, lacks_key)
+            }
             State::Running | State::Recovery => Some("the broker is fenced".to_owned()),
         });
     }
@@ -87,14 +93,21 @@ pub(super) fn unready(parts: &NodeParts) -> Vec<String> {
     causes
 }
 
-/// The replicas of a node that are not in sync. Those that a reassignment is adding do not count.
-pub(super) fn lagging(image: &Image, node_id: NodeId) -> Option<String> {
+/// The replicas of a node that are not in sync. Those that a reassignment is adding do not count. Neither do those
+/// whose key all followers lack: one missing key must not take all brokers out of service.
+pub(super) fn lagging(
+    image: &Image,
+    node_id: NodeId,
+    lacks_key: impl Fn(TopicIdPartition) -> bool,
+) -> Option<String> {
     let (mut count, mut names) = (0, Vec::new());
     for topic in image.topics.iter() {
         for (partition, state) in topic.partitions.iter() {
             let lags = state.is_replica(node_id)
                 && !state.is_in_sync(node_id)
-                && !state.adding_replicas.contains(&node_id);
+                && !state.adding_replicas.contains(&node_id)
+                && !(all_stand_aside(state)
+                    && lacks_key(TopicIdPartition { topic_id: topic.id, partition }));
             if lags {
                 count += 1;
                 if count <= NAMED_MAX {

@@ -29,6 +29,11 @@ pub mod tag {
     pub const HEALER_STATE: u32 = 30_305;
     /// In BrokerHeartbeat requests: the broker's disks and traffic (`healer::load`).
     pub const LOAD: u32 = 30_306;
+    /// In BrokerHeartbeat requests: the ends of logs without a leader ([`crate::log_ends`]). In DescribeLogDirs: asks
+    /// for them, and returns them.
+    pub const LOG_ENDS: u32 = 30_329;
+    /// In responses to DescribeLogDirs: records that were cut, and may have been acknowledged (`client::problems`).
+    pub const SET_ASIDE: u32 = 30_330;
     /// In Fetch: asks why a partition has no records, and returns the end of the gap (`client::consumer::gap`).
     pub const GAP: u32 = 30_307;
     /// In DescribeCluster: asks whether a node is empty, joining or stopping, and returns that (`client::membership`).
@@ -36,8 +41,12 @@ pub mod tag {
 }
 
 /// Supported features in the registrations of nodes. They are never finalized. A controller of Kafka stores them too,
-/// so the metadata tells what each node can do, also one that is down.
+/// so the metadata tells what each node can do, also one that is down (`metadata::support`).
 pub mod feature {
+    /// The node runs Vltava.
+    pub const NODE: &str = "vltava.node";
+    /// The node reports and compares log ends (`controller::best_copy`), and keeps the records that it cuts.
+    pub const RECOVERY: &str = "vltava.recovery";
     /// The node applies ACLs for groups and roles (`security::groups`).
     pub const GROUPS: &str = "vltava.authorizer.groups";
     /// The node has an authorizer, and applies `masked.tags` (`api::masks`).

@@ -47,3 +47,6 @@ pub mod healer;
 
 // An ACL as a value.
 pub mod acl;
+
+// The ends of the logs of partitions without a leader.
+pub mod log_ends;

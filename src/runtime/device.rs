@@ -89,6 +89,7 @@ pub struct Device {
     is_stalled: AtomicBool,
     is_hung: AtomicBool,
     is_recovering: AtomicBool,
+    is_flagged: AtomicBool,
     reads: Arc<Semaphore>,
     jobs: Arc<Semaphore>,
     serving_calls: AtomicU64,
@@ -104,6 +105,7 @@ impl Default for Device {
             is_stalled: AtomicBool::new(false),
             is_hung: AtomicBool::new(false),
             is_recovering: AtomicBool::new(false),
+            is_flagged: AtomicBool::new(false),
             reads: Arc::new(Semaphore::new(READS_MAX)),
             jobs: Arc::new(Semaphore::new(JOBS_MAX)),
             serving_calls: AtomicU64::new(0),
@@ -176,6 +178,16 @@ impl Device {
     /// Whether the disk is stalled (see `is_stalled`) or hung.
     pub fn is_stuck(&self) -> bool {
         self.is_stalled() || self.health() == Health::Hung
+    }
+
+    /// Asks for a check of this disk's replicas, because one of them may be unable to serve.
+    pub fn flag(&self) {
+        self.is_flagged.store(true, Ordering::Release);
+    }
+
+    /// Whether [`Device::flag`] was called since the last call.
+    pub fn take_flag(&self) -> bool {
+        self.is_flagged.swap(false, Ordering::AcqRel)
     }
 
     /// Publishes a health verdict.

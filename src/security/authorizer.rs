@@ -25,9 +25,7 @@ use crate::vocabulary::{
 use vltava_config::Config;
 use vltava_metadata::Image;
 use vltava_metadata::acls::{AclsImage, Patterns, Rules};
-use vltava_metadata::cluster::VersionRange;
 use vltava_protocol::acl::{Acl, TAGS};
-use vltava_protocol::extensions::feature;
 use vltava_protocol::principal::Principal;
 
 /// The principal that sends a request, and its host.
@@ -67,11 +65,6 @@ impl Action<'_> {
             && self.resource_type == ResourceType::Topic
             && self.name.starts_with(TAGS)
     }
-}
-
-/// The feature by which the registration of a node says that it protects masked fields.
-pub fn masks_feature(config: &Config) -> Option<(&'static str, VersionRange)> {
-    config.has_authorizer().then_some((feature::MASKS, VersionRange { min: 0, max: 1 }))
 }
 
 /// The reason why an action is allowed or denied.

@@ -12,21 +12,13 @@ use parking_lot::Mutex;
 use crate::authorizer::is_host;
 use crate::granted::Granted;
 use crate::vocabulary::{PermissionType, WILDCARD_PRINCIPAL};
-use vltava_config::Config;
 use vltava_metadata::acls::{AclsImage, Rules};
-use vltava_metadata::cluster::VersionRange;
 use vltava_protocol::acl::Acl;
 use vltava_protocol::error::{ApiError, ErrorCode};
-use vltava_protocol::extensions::feature;
 use vltava_protocol::principal::{GROUP, Groups, Principal, ROLE};
 
 /// The most patterns that one login remembers.
 const PATTERNS_MAX: usize = 1_024;
-
-/// The feature by which the registration of a node says that it applies ACLs for groups and roles.
-pub fn supported_feature(config: &Config) -> Option<(&'static str, VersionRange)> {
-    config.authorizer_groups_enable().then_some((feature::GROUPS, VersionRange { min: 0, max: 1 }))
-}
 
 /// The refusal of a denial for a group or a role that `node` would ignore.
 pub fn ignored_denial(node: &str) -> ApiError {

@@ -115,7 +115,10 @@ impl Tiering {
     pub(super) async fn needs_of_strays(&self) -> Result<Needs, String> {
         let (notes, table) = (self.node.notes.clone(), self.node.table.clone());
         let reading = spawn_blocking(move || {
-            notes.strays.lock().needs((&*notes.files, &notes.dirs), |at| table.find(at).is_some())
+            notes
+                .strays
+                .lock()
+                .needs((&*notes.files, &notes.dirs), |at| Some(table.find(at)?.is_diskless()))
         });
         reading.await.map_err(|error| error.to_string())?
     }

@@ -1,11 +1,13 @@
 //! The shared objects that stray logs refer to. The metadata does not list such a log, but the metadata may be older
-//! than the log, or come from new controllers. So the objects stay for as long as the directory does.
+//! than the log, or come from new controllers. So the objects stay for as long as the directory does. The same
+//! holds for references that were cut from a log, and may have been acknowledged.
 
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
 use vltava_log::files::Files;
+use vltava_log::kept::Kind;
 use vltava_log::names::{self, Directory};
 use vltava_log::reference::{Needs, Reference};
 use vltava_protocol::types::{METADATA_TOPIC, TopicPartition};
@@ -20,23 +22,35 @@ pub(super) struct Strays(BTreeMap<PathBuf, Needs>);
 
 impl Strays {
     /// The shared objects that all stray logs in the log directories refer to. Blocks on the disks. Also fails if a log
-    /// is neither a replica's nor set aside yet.
+    /// is neither a replica's nor set aside yet: `is_diskless` gives none for it.
     pub(super) fn needs(
         &mut self,
         (files, dirs): (&dyn Files, &[PathBuf]),
-        is_replica: impl Fn(&TopicPartition) -> bool,
+        is_diskless: impl Fn(&TopicPartition) -> Option<bool>,
     ) -> Result<Needs, String> {
         let mut present = Vec::new();
         for dir in dirs {
             // An offline directory can be skipped: its replicas block the sweep anyway.
             for entry in files.list(dir).unwrap_or_default().iter().filter(|entry| entry.is_dir) {
+                let path = dir.join(&entry.name);
                 match names::directory(&entry.name) {
-                    Directory::Stray(_) => present.push(dir.join(&entry.name)),
-                    Directory::Partition(at) if at.topic != METADATA_TOPIC && !is_replica(&at) => {
-                        return Err(format!("the directory {at} belongs to no replica"));
+                    Directory::Stray(_) => present.push(path.clone()),
+                    Directory::Partition(at) if at.topic != METADATA_TOPIC => {
+                        match is_diskless(&at) {
+                            None => {
+                                return Err(format!("the directory {at} belongs to no replica"));
+                            }
+                            Some(false) => continue,
+                            Some(true) => {}
+                        }
                     }
-                    _ => {}
+                    _ => continue,
                 }
+                let inside =
+                    files.list(&path).map_err(|error| format!("{}: {error}", path.display()))?;
+                let cuts =
+                    inside.iter().filter(|it| it.is_dir && it.name.starts_with(Kind::Aside.name()));
+                present.extend(cuts.map(|folder| path.join(&folder.name)));
             }
         }
         self.0.retain(|path, _| present.contains(path));

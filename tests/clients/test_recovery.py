@@ -24,8 +24,8 @@ def write(site: Site, topic: str = "orders") -> None:
     assert errors == [None] * 100
 
 
-def fill(site: Site, replicas: str = "") -> None:
-    assignment = replicas or ":".join(map(str, site.brokers))
+def fill(site: Site) -> None:
+    assignment = ":".join(map(str, site.brokers))
     site.start().ready().tool(f"topics --create --topic orders --replica-assignment {assignment}")
     write(site)
 
@@ -41,7 +41,9 @@ def assert_recovered(site: Site) -> None:
 
 
 def test_each_recipe_has_a_test() -> None:
-    tests = Path(__file__).read_text() + Path(support.__file__).read_text()
+    tests = "".join(
+        file.read_text() for file in [*Path(__file__).parent.glob("test_recovery*.py"), Path(support.__file__)]
+    )
     assert [title for title in recipes() if f'"{title}"' not in tests] == []
 
 
@@ -59,7 +61,7 @@ def test_controllers_that_were_formatted_again_are_refused_and_recovered(tmp_pat
 
 def test_the_last_voter_keeps_its_copy_over_a_restart(tmp_path: Path) -> None:
     with Site(tmp_path, "nnn") as site:
-        fill(site, "2:0:1")
+        fill(site)
         site.kill(2)
         site.erase(0, 1)
         site.start(0, 1).ready().start(2).says("another history", 2)
@@ -115,7 +117,7 @@ def test_a_copy_keeps_away_from_its_original_until_it_is_recovered(tmp_path: Pat
 
 def test_one_pod_of_three_has_its_volume(tmp_path: Path) -> None:
     with Site(tmp_path, "nnn", True) as site:
-        fill(site, "2:0:1")
+        fill(site)
         site.erase(0, 1)
         site.says("no active controller", 2)
         site.start(0, 1).says("docs/recovery.md", 0, 1)

@@ -193,7 +193,7 @@ def test_a_key_outlasts_outages_and_goes_when_it_is_refused(
     vault.allow_decrypting(False)
     until_key(cluster, available=0, confirmed=0)
     assert_offline(topic)
-    assert "Vault has not given broker 1" in run("why", "-b", cluster.address, "isr", f"{topic.name}-0", code=1)
+    assert "broker 1 lacks a master key" in run("why", "-b", cluster.address, "isr", f"{topic.name}-0", code=1)
     vault.allow_decrypting(True)
     until_key(cluster, available=1, confirmed=1)
 

@@ -95,6 +95,10 @@ pub static OWN: &[Key] = keys! {
         "The healer starts no move while more than this percentage of the brokers is down.";
     "healer.moves.max": Int = "10", Between(1, 100), Medium, ClusterWide,
         "How many replicas the healer moves at the same time, in the whole cluster.";
+    "log.aside.reserved.bytes": Long = "1073741824", AtLeast(-1), Low, ClusterWide,
+        "How many bytes of records that were set aside a log directory keeps even when it is full. -1: all.";
+    "log.aside.retention.ms": Long = "604800000", AtLeast(-1), Medium, ClusterWide,
+        "How long a replica keeps records that it had to cut, and that may have been acknowledged. -1: no limit.";
     "log.dir.response.timeout.ms": Int = "6000", AtLeast(-1), Medium, ClusterWide,
         "How long an I/O call on a log directory may hang before its replicas hand over leadership. -1: no limit, as in Kafka.";
     "log.encryption.key": String = "", Any, Medium, ClusterWide,

@@ -2,6 +2,7 @@
 
 mod acls;
 mod actor;
+mod best_copy;
 mod brokers;
 mod client;
 mod controllers;

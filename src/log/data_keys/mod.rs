@@ -154,7 +154,7 @@ pub(crate) struct LastKeys {
 /// The data keys of one log.
 #[derive(Debug)]
 pub(crate) struct DataKeys {
-    masters: MasterKeys,
+    pub(crate) masters: MasterKeys,
     partition: String,
     /// Whether the log may have encrypted batches.
     in_use: AtomicBool,
@@ -162,6 +162,9 @@ pub(crate) struct DataKeys {
     table: Mutex<Option<Box<Table>>>,
     /// Held while the key file is rewritten.
     storing: Mutex<()>,
+    /// The last data key that could not be unwrapped: the count of changes of the master keys at that time, the first
+    /// offset of its segment, and its master key.
+    pub(crate) locked: Mutex<Option<(u64, Offset, Arc<str>)>>,
 }
 
 impl DataKeys {
@@ -172,6 +175,7 @@ impl DataKeys {
             in_use: AtomicBool::new(false),
             table: Mutex::default(),
             storing: Mutex::default(),
+            locked: Mutex::default(),
         }
     }
 
@@ -242,8 +246,8 @@ impl Place {
         Ok(self.table()?.find(id).is_some())
     }
 
-    /// The data key `id`. Errors: `Io`; `Corrupt` if it is missing, or its master key is; `KAFKA_STORAGE_ERROR` while
-    /// Vault has not given that master key, so that nobody takes the records for damaged.
+    /// The data key `id`. Errors: `Io`; `Corrupt` if it is missing. Without its master key the records are intact, so
+    /// the error is an `Api` one: `KAFKA_STORAGE_ERROR` while Vault has not given it, else `CORRUPT_MESSAGE`.
     pub(crate) fn data_key(&self, id: u32) -> Result<Arc<DataKey>, Error> {
         let keys = &self.data_keys;
         let mut table = self.table()?;
@@ -253,22 +257,25 @@ impl Place {
         // A key whose master key was destroyed must not stay in memory either.
         table.open.retain(|_, open| keys.is_current(open));
         let unreadable = |why: &str| {
-            let partition = &keys.partition;
-            Error::Corrupt(format!(
-                "records of {partition} are encrypted and cannot be read: {why}"
-            ))
+            format!("records of {} are encrypted and cannot be read: {why}", keys.partition)
         };
         let path = self.keys_path();
         let line = table.find(id).ok_or_else(|| {
-            unreadable(&format!("there is no data key {id:08x} in {}", path.display()))
+            Error::Corrupt(unreadable(&format!(
+                "there is no data key {id:08x} in {}",
+                path.display()
+            )))
         })?;
-        let context = keys.context(line.base_offset, id);
+        let (context, changes) = (keys.context(line.base_offset, id), keys.masters.changes());
         let opened = DataKey::open(&keys.masters, &line.master, id, &context, &line.wrapped);
+        if opened.is_err() {
+            *keys.locked.lock() = Some((changes, line.base_offset, line.master.clone()));
+        }
         let opened = Arc::new(opened.map_err(|error| match error {
-            KeyError::Lost(why) => unreadable(&why),
+            KeyError::Lost(why) => ApiError::new(ErrorCode::CorruptMessage, unreadable(&why)),
             KeyError::Unavailable(why) => {
                 let text = format!("records of {} cannot be read now: {why}", keys.partition);
-                ApiError::new(ErrorCode::KafkaStorageError, text).into()
+                ApiError::new(ErrorCode::KafkaStorageError, text)
             }
         })?);
         if table.open.len() >= OPEN_MAX {
@@ -448,7 +455,7 @@ pub struct KeyReader(Arc<Place>);
 impl KeyReader {
     /// The keys in `dir`; none if it is neither a partition's directory nor a folder of records that were cut from one.
     pub fn open(dir: &Path, masters: MasterKeys) -> Option<Self> {
-        let is_aside = crate::aside::time_of(dir.file_name()?.to_str()?).is_some();
+        let is_aside = crate::kept::Kind::of_folder(dir.file_name()?.to_str()?).is_some();
         let named = if is_aside { dir.parent()? } else { dir };
         let (Directory::Partition(at)
         | Directory::Future(at)

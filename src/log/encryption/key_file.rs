@@ -217,6 +217,10 @@ impl KeyProvider for KeyFile {
         self.keys.read().wrapped.get(master).is_some_and(|held| held.key.is_none())
     }
 
+    fn has(&self, master: &str) -> bool {
+        self.keys.read().get(master).is_some()
+    }
+
     fn look(&self) {
         let mut looks = self.looks.lock();
         let found = match read(&self.path) {

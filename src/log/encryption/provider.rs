@@ -60,6 +60,9 @@ pub trait KeyProvider: Send + Sync + fmt::Debug {
 
     /// Whether this master key is wrapped, and Vault has not given it.
     fn is_unavailable(&self, master: &str) -> bool;
+
+    /// Whether this master key can be used now.
+    fn has(&self, master: &str) -> bool;
 }
 
 /// The master keys of a node. By default it has none.
@@ -126,8 +129,13 @@ impl MasterKeys {
     }
 
     /// See [`KeyProvider::is_unavailable`].
-    pub fn is_unavailable(&self, master: &str) -> bool {
+    pub(crate) fn is_unavailable(&self, master: &str) -> bool {
         self.0.as_ref().is_some_and(|provider| provider.is_unavailable(master))
+    }
+
+    /// See [`KeyProvider::has`].
+    pub fn has(&self, master: &str) -> bool {
+        self.0.as_ref().is_some_and(|provider| provider.has(master))
     }
 
     /// See [`KeyProvider::look`].

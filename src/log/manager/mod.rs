@@ -23,6 +23,7 @@
 //! opening a log concerns its partition alone.
 
 mod checkpoints;
+mod keeping;
 
 use std::collections::BTreeSet;
 use std::io;
@@ -63,6 +64,7 @@ pub struct LogManager {
     failures: Arc<Failures>,
     /// The incarnation id of this process.
     incarnation: Uuid,
+    kept: parking_lot::Mutex<keeping::KeptList>,
 }
 
 impl LogManager {
@@ -89,7 +91,8 @@ impl LogManager {
             return Err(Error::Config("none of the log directories (log.dirs) can be used".into()));
         }
         let (cache, master_keys) = (Cache::new(limits), MasterKeys::default());
-        Ok(Self { files, cache, master_keys, dirs, failures, incarnation: Uuid::random() })
+        let (incarnation, kept) = (Uuid::random(), Default::default());
+        Ok(Self { files, cache, master_keys, dirs, failures, incarnation, kept })
     }
 
     /// Sets the master keys for encrypted topics.
@@ -401,6 +404,8 @@ impl LogManager {
     pub fn forget(&self, log_dir: usize, at: &TopicPartition) {
         if let Some(dir) = self.dirs.get(log_dir) {
             dir.checkpointed.lock().forget(at);
+            let path = dir.path.join(names::partition(at));
+            self.unlist_kept(at, |kept| kept.path.starts_with(&path));
         }
     }
 
@@ -516,6 +521,7 @@ impl LogManager {
             None => Ok(()),
         });
         synced.map_err(Error::io(path.display()))?;
+        self.note_stray(log_dir, target.clone());
         Ok(target)
     }
 

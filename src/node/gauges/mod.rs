@@ -7,6 +7,7 @@ mod connections;
 mod exporters;
 mod groups;
 mod healer;
+mod kept;
 mod lags;
 mod mailboxes;
 mod metadata;
@@ -59,6 +60,7 @@ pub(super) fn install(metrics: &Metrics, parts: &Arc<NodeParts>) {
     metrics.on_scrape(reading(parts, node));
     metrics.on_scrape(reading(parts, crate::survey::families));
     metrics.on_scrape(reading(parts, healer::families));
+    metrics.on_scrape(reading(parts, kept::families));
     metrics.on_scrape(reading(parts, master_keys::families));
     metrics.on_scrape(reading(parts, |parts| Registry::of(parts.context.clone()).families()));
     metrics

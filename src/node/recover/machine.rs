@@ -7,6 +7,7 @@
 use vltava_metadata::configs::ResourceType;
 use vltava_metadata::features::ELR_VERSION;
 use vltava_metadata::snapshot::SnapshotId;
+use vltava_metadata::support::RECOVERY;
 use vltava_metadata::{Delta, Image, Provenance};
 use vltava_protocol::error::Error;
 use vltava_protocol::types::{NONE, NodeId};
@@ -98,12 +99,8 @@ fn depose(
     partition.leader_epoch = epoch(unused(copies, EPOCH_STEP, |copy| epochs(copy).0.into()))?;
     partition.partition_epoch = epoch(unused(copies, EPOCH_STEP, |copy| epochs(copy).1.into()))?;
     let leader = std::mem::replace(&mut partition.leader, NONE);
-    let can_describe = |id: &NodeId| {
-        let broker = image.cluster.brokers.get(id);
-        broker.is_none_or(|one| {
-            one.supported_features.iter().any(|(name, _)| name == "vltava.recovery")
-        })
-    };
+    let can_describe =
+        |id: &NodeId| image.cluster.broker(*id).is_none() || RECOVERY.is_on_broker(image, *id);
     if partition.replicas.len() > 1 && partition.replicas.iter().all(can_describe) {
         partition.isr.clear();
         (partition.eligible_leader_replicas, partition.last_known_elr) = (None, None);

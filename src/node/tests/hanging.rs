@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use super::builders::create_assigned;
-use super::harness::{Node, with_node};
+use super::harness::{Node, environment, run, with_node};
 use super::peer::Peer;
 use super::replication::{leads, replica};
 use super::requests::{CREATE, FETCH, PRODUCE, batch, fetch, fetched, produce, produced};
@@ -12,6 +12,7 @@ use crate::health::unready;
 use vltava_client::problems::does_not_answer;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::NodeId;
+use vltava_protocol::wire::messages::delete_topics::DeleteTopicsRequest;
 use vltava_protocol::wire::messages::metadata::MetadataRequest;
 use vltava_runtime::device::{Fault, Health};
 use vltava_testing::until;
@@ -94,6 +95,63 @@ fn the_replicas_of_a_hung_disk_give_up_leadership_and_return() {
             assert_eq!(records(&sick).await, records(&other).await);
         }
         for node in [sick, other, controller] {
+            node.stop().await;
+        }
+    });
+}
+
+#[test]
+fn leaderships_that_come_after_the_hang_are_handed_over_too() {
+    run(async {
+        let [sick, other, controller] = cluster().await;
+        create_on(&sick, "t", &[&[2, 3], &[2, 3]]).await;
+        assert_eq!([write(&sick, 0).await, write(&sick, 1).await], [0, 0]);
+        for disk in ["/data", "/more"] {
+            sick.set_disk_fault(Path::new(disk), Fault::Hang);
+        }
+        let deletion = DeleteTopicsRequest {
+            topic_names: vec!["t".to_owned()],
+            timeout_ms: 60_000,
+            ..Default::default()
+        };
+        assert_eq!(other.answer(&deletion, 5).await.responses[0].error_code, 0);
+        until(|| other.image().topics.id("t").is_none()).await;
+        // The first waits for the name of the deleted one, and the log of the second never opens.
+        for topic in ["t", "new"] {
+            create_on(&other, topic, &[&[2, 3]]).await;
+            until(|| leads(&other, topic, 0)).await;
+            assert_eq!(write_to(&other, topic, 0).await, 0);
+        }
+        sick.end_disk_faults();
+        until(|| unready(&sick.parts).is_empty() && in_sync(&other, 0) == [2, 3]).await;
+        for node in [sick, other, controller] {
+            node.stop().await;
+        }
+    });
+}
+
+#[test]
+fn a_leader_whose_disk_is_full_hands_over() {
+    run(async {
+        let (split, controller) = Split::start(&[]).await;
+        let (config, files) = split.format("2", &[("metadata.log.dir", "/meta")]);
+        let (full, other) =
+            (Node::start(config, environment(&files)).await, split.broker("3", &[]).await);
+        create_on(&full, "t", &[&[2, 3]]).await;
+        assert_eq!(write(&full, 0).await, 0);
+        files.fill_under(Some(Path::new("/data")));
+        while !leads(&other, "t", 0) {
+            assert_ne!(write(&full, 0).await, 0);
+            tokio::time::sleep(std::time::Duration::from_millis(50)).await;
+        }
+        assert_eq!(write(&other, 0).await, 0);
+        files.fill_under(None);
+        until(|| {
+            in_sync(&other, 0) == [2, 3]
+                && replica(&full, "t", 0).is_some_and(|one| !one.stands_aside())
+        })
+        .await;
+        for node in [full, other, controller] {
             node.stop().await;
         }
     });

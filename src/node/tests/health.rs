@@ -16,7 +16,10 @@ fn a_node_is_ready_while_it_serves() {
         assert_eq!(unready(&parts), [""; 0]);
         assert_eq!(stuck(parts.threads.clone()).await, [""; 0]);
         let image: Arc<Image> = parts.image.load_full();
-        assert_eq!((lagging(&image, 1), lagging(&Image::default(), 1)), (None, None));
+        assert_eq!(
+            (lagging(&image, 1, |_| false), lagging(&Image::default(), 1, |_| false)),
+            (None, None)
+        );
         node.stop().await;
         assert_eq!(unready(&parts), ["the broker is stopping"]);
     });

@@ -8,9 +8,10 @@ use crate::connections::controller_client;
 use crate::parts::NodeParts;
 use vltava_client::identity;
 use vltava_metadata::cluster::VersionRange;
-use vltava_metadata::features;
+use vltava_metadata::support;
 use vltava_protocol::types::{Millis, Uuid};
 use vltava_protocol::wire::messages::broker_registration::{BrokerRegistrationRequest, Feature};
+use vltava_replicas::partition::log_ends::Surveyor;
 use vltava_requests::broker::assignments_actor::{Assignments, AssignmentsSpec};
 use vltava_requests::broker::in_sync_actor::{InSync, InSyncSpec};
 use vltava_requests::broker::lifecycle::Settings as LifecycleSettings;
@@ -69,6 +70,7 @@ pub(crate) fn lifecycle(parts: &Arc<NodeParts>, name: &str) -> Child {
         admission: parts.admission.clone(),
         lost: parts.lost.clone(),
         healer: parts.context.healer.clone(),
+        surveyor: Surveyor { table: parts.table.clone(), logs: parts.logs.clone() },
         failed_dirs: Arc::new({
             let logs = parts.logs.clone();
             move || crate::directories::failed(&logs)
@@ -107,11 +109,7 @@ fn registration(parts: &NodeParts) -> BrokerRegistrationRequest {
         broker_id: parts.config.node_id(),
         cluster_id: parts.cluster_id.clone(),
         incarnation_id: parts.incarnation_id,
-        features: features::supported()
-            .chain(vltava_security::groups::supported_feature(&parts.config))
-            .chain(vltava_security::authorizer::masks_feature(&parts.config))
-            .map(feature)
-            .collect(),
+        features: support::registered(&parts.config).map(feature).collect(),
         rack: parts.config.broker_rack().map(str::to_owned),
         log_dirs: parts.features.broker.directory_ids.clone(),
         unknown_tags: identity::mark(),

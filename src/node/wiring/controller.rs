@@ -12,7 +12,7 @@ use vltava_controller::actor::{Controller, ControllerSpec};
 use vltava_controller::machine::Settings;
 use vltava_log::manager::LogManager;
 use vltava_metadata::cluster::VersionRange;
-use vltava_metadata::{bootstrap, features};
+use vltava_metadata::{bootstrap, support};
 use vltava_protocol::error::Error;
 use vltava_protocol::wire::messages::controller_registration::{
     ControllerRegistrationRequest, Feature, Listener,
@@ -74,11 +74,7 @@ pub(crate) fn registrar(parts: &Arc<NodeParts>, name: &str) -> Child {
             incarnation_id: parts.incarnation_id,
             zk_migration_ready: false,
             listeners: listeners.map(listener).collect(),
-            features: features::supported()
-                .chain(vltava_security::groups::supported_feature(&parts.config))
-                .chain(vltava_security::authorizer::masks_feature(&parts.config))
-                .map(feature)
-                .collect(),
+            features: support::registered(&parts.config).map(feature).collect(),
             unknown_tags: identity::mark(),
         },
         controller: controller_client(parts),

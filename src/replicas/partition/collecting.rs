@@ -27,6 +27,7 @@ impl PendingBatch for Pending {
     }
 
     fn refuse(self: Box<Self>) {
+        self.replica.note_failed_write();
         // An error means that the caller is gone.
         drop(self.append.reply.send(Err(ErrorCode::KafkaStorageError.into())));
     }

@@ -137,6 +137,9 @@ impl Replica {
 
     /// Records damage that a reader has met in the batch at `offset`, and returns the error for that reader.
     pub fn report_damage(&self, offset: Offset, error: &Error) -> ErrorCode {
+        if matches!(error, Error::Api(_)) && self.locked_by().is_some() {
+            return self.report_locked(error);
+        }
         let (leads, epoch) = self.shared_view().leadership();
         let segments = self.shared_view().segments();
         let segment = segments.iter().rfind(|segment| segment.base_offset() <= offset);

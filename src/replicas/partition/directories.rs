@@ -4,6 +4,7 @@
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use actix::Addr;
@@ -12,6 +13,7 @@ use tokio::task::JoinHandle;
 use super::name_queue::Ticket;
 use super::opening::Opening;
 use super::replica::Replica;
+use vltava_log::kept::Kind;
 use vltava_log::manager::LogManager;
 use vltava_log::names;
 use vltava_protocol::error::{Error, ErrorCode};
@@ -59,7 +61,7 @@ pub(super) fn set_aside(logs: &LogManager, log_dir: usize, name: &TopicPartition
 }
 
 /// Moves the subfolders of a partition's directory into a stray directory before the replica leaves that disk. They
-/// hold records that a mirror or a recovery has truncated, and no other replica has them.
+/// hold records that were cut, and no other replica has them. Those that were never committed go with the log.
 pub(super) fn spare_folders(
     logs: &LogManager,
     log_dir: usize,
@@ -71,7 +73,7 @@ pub(super) fn spare_folders(
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
         entries => entries?,
     };
-    folders.retain(|entry| entry.is_dir);
+    folders.retain(|entry| entry.is_dir && !entry.name.starts_with(Kind::Tail.name()));
     if folders.is_empty() {
         return Ok(());
     }
@@ -82,21 +84,24 @@ pub(super) fn spare_folders(
         files.rename(&dir.join(&folder.name), &stray.join(&folder.name))?;
     }
     tracing::warn!(partition = %name, path = %stray.display(), "records that were truncated from this replica are kept in this directory");
+    logs.note_stray(log_dir, stray.clone());
     files.fsync_dir(&stray)
 }
 
 /// Starts a replica when the actors and directories of earlier ones with the same name are gone.
 pub(super) fn start_late(
     supervisor: Addr<Supervisor>,
-    name: TopicPartition,
+    replica: Arc<Replica>,
     child: Child,
     mut ticket: Ticket,
 ) -> JoinHandle<()> {
+    replica.fitness.is_waiting.store(true, Ordering::Release);
     actix_rt::spawn(async move {
         ticket.comes().await;
+        replica.fitness.is_waiting.store(false, Ordering::Release);
         // Any other error means that the supervisor has ended, and the manager with it.
         if let Ok(Err(error)) = supervisor.send(AddChild(child)).await {
-            tracing::error!(partition = %name, ?error, "cannot start the actor of a replica");
+            tracing::error!(partition = %replica.name, ?error, "cannot start the actor of a replica");
         }
     })
 }
@@ -133,9 +138,13 @@ pub(super) async fn remove_replica(
     };
     let named = if fate == Fate::Kept { names::stray } else { names::deleted };
     let new_name = named(&replica.name, Uuid::random());
-    let wanted = new_name.clone();
+    let (wanted, list, log_dir) = (new_name.clone(), logs.clone(), replica.log_dir());
     // Rename first: if the process dies now, the next start finds a deleted directory and not a partition.
-    let renamed = replica.with_log(move |log| log.rename_dir(&wanted)).await;
+    let renamed = replica
+        .with_log(move |log| {
+            log.rename_dir(&wanted).inspect(|path| list.note_stray(log_dir, path.clone()))
+        })
+        .await;
     // The supervisor's reply only says whether the child existed.
     let _ = supervisor.send(RemoveChild(replica.name.to_string().into())).await;
     let renamed = match renamed {
@@ -155,8 +164,7 @@ pub(super) async fn remove_replica(
     match renamed {
         Ok(path) if fate == Fate::Kept => {
             tracing::warn!(partition = %replica.name, path = %path.display(),
-                "the partition is missing from a metadata snapshot: its directory was set aside. Remove the \
-                 directory if the partition was deleted or moved");
+                "the replica is removed, and nothing proves that its records are unwanted: its directory was set aside");
         }
         Ok(path) => {
             let delay_ms = replica.settings().config.file_delete_delay_ms;

@@ -2,7 +2,7 @@
 //! their directory is gone.
 //!
 //! A replica without its records must never lead: all other replicas would truncate theirs. So it stays offline until
-//! the directory is back, unless others have the records.
+//! the directory is back, or another replica leads.
 
 use super::manager_actor::PartitionManager;
 use super::replica::Replica;
@@ -32,9 +32,10 @@ pub(super) enum Home {
 /// The prefix of each [`unknown_directory`].
 const UNKNOWN: &[u8] = b"vltava";
 
-/// The placeholder directory id stored in the metadata for a replica in [`Home::Unknown`]. No directory has it, so the
-/// replica counts as offline. Unlike `LOST`, it does not tell later starts that a log existed: they would wait for ever
-/// for one never created. It is derived from the node's directory ids, so it changes with any disk.
+/// The placeholder directory id stored in the metadata for a replica in [`Home::Unknown`], or one that stands aside. No
+/// directory has it, so the replica counts as offline. Unlike `LOST`, it does not tell later starts that a log existed:
+/// they would wait for ever for one never created. It is derived from the node's directory ids, so it changes with any
+/// disk.
 pub(super) fn unknown_directory(logs: &LogManager) -> Uuid {
     let ids = logs.directory_ids().unwrap_or_default();
     let mixed = ids.iter().fold(0, |mixed, id| mixed ^ u128::from_be_bytes(*id.as_bytes()));
@@ -85,6 +86,19 @@ impl PartitionManager {
         }
     }
 
+    /// Whether a stray of the partition should become a new replica's log. Not for a replica that a reassignment adds:
+    /// its old log would keep records whose tombstones have expired since. And not while the true log may be on a
+    /// failed disk, or if the stray is the unusable log that this replica replaces.
+    pub(super) fn wants_stray(
+        &self,
+        id: TopicIdPartition,
+        registration: &PartitionRegistration,
+    ) -> bool {
+        !registration.adding_replicas.contains(&self.spec.node_id)
+            && !self.misses_directories()
+            && !self.replaced.contains(&id)
+    }
+
     /// The index of the log directory with this id, if it works.
     pub(super) fn working_dir(&self, directory: Uuid) -> Option<usize> {
         let logs = &self.spec.logs;
@@ -110,7 +124,7 @@ impl PartitionManager {
         has_copy || was_removed
     }
 
-    fn has_found(&self, name: &TopicPartition, id: TopicIdPartition) -> bool {
+    pub(super) fn has_found(&self, name: &TopicPartition, id: TopicIdPartition) -> bool {
         self.places.found_in(name).iter().any(|at| self.is_own(*at, name, id))
     }
 

@@ -4,7 +4,8 @@
 //! has one from the start; its log is opened when it is needed. The directories of new replicas are created in the
 //! background, even if nobody writes to them. The manager itself reads and writes no log.
 //!
-//! The manager's other files: `home` and `reports` (log directories), `configs` (settings), `starting` (actors).
+//! The manager's other files: `home` and `reports` (log directories), `configs` (settings), `starting` (actors),
+//! `kept` (records outside of the logs).
 //!
 //! # The effects of an image
 //!
@@ -13,7 +14,7 @@
 //! | a topic that is new, or has new partitions of this node | a replica, its actor, its directory |
 //! | a leader or its epoch | the replica's, at once; waiting appends are checked against it |
 //! | a topic that is gone, or a replica of it | out of the table, renamed, removed later |
-//! | the same, if the image comes from a snapshot | out of the table, set aside: the reason is unknown |
+//! | the same, unless this node has replayed the decision | out of the table, set aside: the reason is unknown |
 //! | a configuration | the settings, then the open log's |
 //! | the first with this process's registration | all replicas start; unwanted directories are set aside |
 //!
@@ -24,6 +25,7 @@
 use std::collections::{BTreeSet, HashSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use actix::{Actor, ActorContext, AsyncContext, Context, Handler};
@@ -34,6 +36,7 @@ use tokio::task::JoinHandle;
 use super::configs::opening_max;
 use super::directories::{Fate, make_dirs, remove_deleted, remove_replica, set_aside};
 use super::home::Home;
+use super::kept::Review;
 use super::mover_actor::Mover;
 use super::name_queue::NameQueue;
 use super::opening::Opening;
@@ -45,6 +48,7 @@ use super::table::PartitionTable;
 use super::writers::Writers;
 use vltava_config::Config;
 use vltava_log::manager::LogManager;
+use vltava_log::names::Directory;
 use vltava_metadata::Image;
 use vltava_metadata::topics::{PartitionRegistration, TopicImage, TopicsImage};
 use vltava_metrics::Metrics;
@@ -149,7 +153,11 @@ impl PartitionManager {
 
     /// Lists the log directories. Deletions that an earlier process has begun are finished.
     fn discover(&mut self) -> Result<(), Error> {
-        let deleted = self.places.take_in(self.spec.logs.discover()?);
+        let found = self.spec.logs.discover()?;
+        for stray in found.iter().filter(|one| matches!(one.kind, Directory::Stray(_))) {
+            self.spec.logs.note_stray(stray.log_dir, stray.path.clone());
+        }
+        let deleted = self.places.take_in(found);
         self.remove_dirs(deleted);
         Ok(())
     }
@@ -322,7 +330,8 @@ impl PartitionManager {
                     tracing::warn!(partition = %lost.name, "the replica's log is unusable: fetching its records from other replicas");
                     self.replaced.insert(id);
                 }
-                self.remove(&lost, Fate::Deleted);
+                // An unclean election may have made this the only log with some records.
+                self.remove(&lost, if lost.is_log_unusable() { Fate::Kept } else { Fate::Deleted });
             }
             let replica = known.unwrap_or_else(|| {
                 let settings =
@@ -347,14 +356,23 @@ impl PartitionManager {
         // With `unclean.leader.election.enable`, a replica may even lead without its records.
         let gives_up =
             replica.settings().config.unclean_leader_election_enable && !self.misses_directories();
-        let home = self.home(&replica.name, replica.id, registration);
+        let (name, id) = (&replica.name, replica.id);
+        let wants_stray = self.wants_stray(id, registration);
+        replica.takes_stray.store(wants_stray, Ordering::Release);
+        let stray = wants_stray.then(|| self.spec.logs.stray_of(name, id.topic_id)).flatten();
+        let home = match stray.filter(|_| !self.has_found(name, id)) {
+            Some(stray) => {
+                self.places.disown(name, stray.log_dir);
+                Home::Named(stray.log_dir)
+            }
+            None => self.home(name, id, registration),
+        };
         let wanted = match home {
             Home::Named(log_dir) => Some(log_dir),
             Home::Any => None,
             Home::Missing if gives_up || self.may_copy(image, registration) => None,
             Home::Missing | Home::Unknown => {
-                tracing::error!(partition = %replica.name, "the replica's log directory is missing: it stays offline until other replicas have all records, \
-                     or unclean.leader.election.enable is set");
+                tracing::error!(partition = %replica.name, "the replica's log is missing: it stays offline until another replica leads; see docs/recovery.md");
                 replica.set_homeless();
                 self.unknown.extend((home == Home::Unknown).then_some(replica.id));
                 Some(0)
@@ -393,12 +411,14 @@ impl PartitionManager {
     }
 
     /// Removes a replica that the metadata no longer gives to this node. Its records are deleted only if this node has
-    /// replayed the decision.
+    /// replayed the decision, and no other replica may lack them.
     fn remove_unassigned(&mut self, replica: &Arc<Replica>) {
-        let fate = match self.image.topics.by_id(replica.id.topic_id) {
+        let TopicIdPartition { topic_id, partition } = replica.id;
+        let fate = match self.image.topics.partition_by_id(topic_id, partition) {
             _ if !self.spec.table.has_seen_all_changes() => Fate::Kept,
-            Some(_) => Fate::Moved,
-            None => Fate::Deleted,
+            Some(partition) if replica.history().is_covered_by(partition) => Fate::Moved,
+            None if self.image.removals.has(topic_id) => Fate::Deleted,
+            _ => Fate::Kept,
         };
         self.remove(replica, fate);
     }
@@ -438,7 +458,9 @@ impl Actor for PartitionManager {
             self.watch.fail();
             return ctx.stop();
         }
-        ctx.run_interval(CHECK_EVERY, |manager, _| {
+        let review = Review::new(&self.spec);
+        ctx.run_interval(CHECK_EVERY, move |manager, _| {
+            review.begin();
             manager.replace_failed();
             manager.report_directories(&manager.image.clone());
         });

@@ -19,7 +19,10 @@
 //! 5. Three actors work on all partitions: [`upkeep_actor`] (retention, syncs, checkpoints; scheduled by `upkeep`),
 //!    [`cleaner_actor`] (`cleaner` picks the logs, `compaction` compacts one), [`mover_actor`] (moves to other log
 //!    directories; [`future_log`] is the copy). [`expiry`] runs retention and compaction when a test asks for it.
-//! 6. [`writers`] are the threads of each log directory. [`disk_health`] takes a hung disk's replicas out of the ISR.
+//! 6. [`writers`] are the threads of each log directory. [`disk_health`] finds disks that hang, and [`fitness`] has a
+//!    replica hand over that cannot serve, for that reason or another.
+//! 7. [`log_ends`] measures the logs of partitions without a leader. `history` keeps the records that a follower cuts,
+//!    and `kept` removes them later.
 //!
 //! # The lifecycle of a replica
 //!
@@ -57,10 +60,14 @@ mod deletion;
 mod directories;
 pub mod disk_health;
 pub mod expiry;
+pub mod fitness;
 pub mod future_log;
+pub(crate) mod history;
 mod home;
+mod kept;
 mod leadership_check;
 mod leading;
+pub mod log_ends;
 pub mod machine;
 pub mod manager_actor;
 pub mod mover_actor;

@@ -70,6 +70,13 @@ impl Places {
         self.found.get(name).copied().into_iter().chain(doubles).collect()
     }
 
+    /// Makes a stray of the directory with this name, unless it is in `log_dir`.
+    pub(super) fn disown(&mut self, name: &TopicPartition, log_dir: usize) {
+        if self.found.get(name) != Some(&log_dir) {
+            self.doubles.extend(self.found.remove_entry(name));
+        }
+    }
+
     /// Chooses the log directory of a replica, and counts the replica there. `wanted` is the one in the metadata;
     /// `pick` chooses by the number of replicas in each.
     pub(super) fn place(

@@ -19,6 +19,8 @@ use super::actor::relocation::Handover;
 use super::actor::{Exchange, ExchangeWork, PartitionActor, WithLog};
 use super::append::Append;
 use super::damage::Damage;
+use super::fitness::Fitness;
+use super::history::History;
 use super::machine::Machine;
 use super::settings::ReplicaSettings;
 use vltava_log::view::{FetchData, PartitionView, ReadRange};
@@ -78,6 +80,12 @@ pub struct Replica {
     is_log_unusable: AtomicBool,
     /// Whether the node has started without the log, which may have had records.
     is_homeless: AtomicBool,
+    /// Whether the log has a later leader epoch than the metadata.
+    pub(super) is_ahead: AtomicBool,
+    /// Whether a stray of the partition is to become the log, when that is first opened.
+    pub(super) takes_stray: AtomicBool,
+    pub(super) history: Mutex<History>,
+    pub(super) fitness: Fitness,
     /// The number of callers that wait for the next fetches of followers ([`Replica::still_leads`],
     /// [`Replica::until_deleted`]).
     pub(super) leadership_checks: AtomicUsize,
@@ -117,6 +125,10 @@ impl Replica {
             may_recopy: AtomicBool::new(false),
             is_log_unusable: AtomicBool::new(false),
             is_homeless: AtomicBool::new(false),
+            is_ahead: AtomicBool::new(false),
+            takes_stray: AtomicBool::new(false),
+            history: Mutex::default(),
+            fitness: Fitness::default(),
             leadership_checks: AtomicUsize::new(0),
         }
     }
@@ -207,8 +219,21 @@ impl Replica {
         self.set_offline();
     }
 
-    pub(super) fn is_homeless(&self) -> bool {
+    /// Whether the replica is offline because its log is missing.
+    pub fn is_homeless(&self) -> bool {
         self.is_homeless.load(Ordering::Acquire)
+    }
+
+    /// Whether the replica is offline because the metadata is older than its log.
+    pub fn is_ahead(&self) -> bool {
+        self.is_ahead.load(Ordering::Acquire)
+    }
+
+    /// The facts by which a cut of the log is judged.
+    pub(crate) fn history(&self) -> History {
+        let mut history = *self.history.lock();
+        history.is_mirrored = self.settings().is_mirrored;
+        history
     }
 
     /// Whether the log is open, and its high watermark has moved since the last call.

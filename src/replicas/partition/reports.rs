@@ -37,12 +37,15 @@ pub struct Announce {
 vltava_runtime::without_reply!(Placed, Announce);
 
 /// The directory id that the metadata must have for an online replica: its future log's in the last phase of a move,
-/// else its own. None if the directory has no id.
+/// else its own, or a placeholder while it stands aside. None if the directory has no id.
 pub(super) fn directory_to_report(
     table: &PartitionTable,
     logs: &LogManager,
     replica: &Replica,
 ) -> Option<Uuid> {
+    if replica.stands_aside() {
+        return Some(unknown_directory(logs));
+    }
     let target = table.moving(&replica.id).filter(|moving| moving.is_announced());
     let target = target.map(|moving| moving.to).filter(|to| logs.is_working(*to));
     logs.directory_id(target.unwrap_or(replica.log_dir()))
@@ -52,8 +55,9 @@ impl PartitionManager {
     /// Reports each replica whose log directory differs from the one in the metadata.
     pub(super) fn report_directories(&mut self, image: &Image) {
         let table = &self.spec.table;
-        // Only a move or going offline can make a replica's directory differ from unchanged metadata.
-        let mut agrees = table.move_count() == 0 && table.filtered(Replica::is_offline).is_empty();
+        // Only these, or a move, can make a replica's directory differ from unchanged metadata.
+        let may_differ = |replica: &Replica| replica.is_offline() || replica.stands_aside();
+        let mut agrees = table.move_count() == 0 && table.filtered(may_differ).is_empty();
         if agrees && self.agreed.as_ref().is_some_and(|topics| topics.is_same(&image.topics)) {
             return;
         }

@@ -1,6 +1,7 @@
 //! Starts the actors of new replicas, and continues the moves that an earlier process has begun.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::actor::{LogClosed, MAILBOX, OpenLog, PartitionActor, PartitionSpec};
@@ -9,6 +10,7 @@ use super::manager_actor::PartitionManager;
 use super::mover_actor::Resume;
 use super::replica::Replica;
 use super::writers::Writers;
+use vltava_log::manager::LogManager;
 use vltava_protocol::error::{Error, ErrorCode};
 use vltava_runtime::supervision::{AddChild, Child, Intensity};
 
@@ -23,8 +25,7 @@ impl PartitionManager {
         // All replicas share these callbacks, because there are many replicas.
         let (open, closed) = (self.open(), self.closed());
         for replica in &replicas {
-            let (ticket, name) =
-                (self.spec.names.lock().join_if_taken(&replica.name), replica.name.clone());
+            let ticket = self.spec.names.lock().join_if_taken(&replica.name);
             let spec = PartitionSpec {
                 replica: replica.clone(),
                 table: self.spec.table.clone(),
@@ -39,7 +40,9 @@ impl PartitionManager {
             let child = child(spec, &self.spec.writers);
             match ticket {
                 None => supervisor.do_send(AddChild(child)),
-                Some(ticket) => self.late.push(start_late(supervisor.clone(), name, child, ticket)),
+                Some(ticket) => {
+                    self.late.push(start_late(supervisor.clone(), replica.clone(), child, ticket))
+                }
             }
         }
         self.spec.table.change(|table| {
@@ -77,6 +80,10 @@ impl PartitionManager {
     fn open(&self) -> OpenLog {
         let logs = self.spec.logs.clone();
         Arc::new(move |replica, now| {
+            let is_first = replica.shared_view().segments().is_empty();
+            let is_adopted = take_stray(&logs, replica)?
+                || is_first && logs.is_unlisted(replica.log_dir(), &replica.name);
+            check_epoch(&logs, replica)?;
             let (view, settings) = (replica.shared_view().clone(), replica.settings().log.clone());
             let open = |view, settings| {
                 logs.open_log(replica.log_dir(), view, settings, replica.owner(), now)
@@ -92,6 +99,8 @@ impl PartitionManager {
             if replica.is_alone() {
                 log.accept_gap();
             }
+            replica.history.lock().is_adopted |= is_adopted && log.size() > 0;
+            logs.note_folders(replica.log_dir(), &replica.name);
             Ok(log)
         })
     }
@@ -105,6 +114,40 @@ impl PartitionManager {
             Some(_) => logs.note(replica.log_dir(), &replica.name, || log.offsets()),
         })
     }
+}
+
+/// Takes back the stray of a new replica. True if there is one.
+fn take_stray(logs: &LogManager, replica: &Replica) -> Result<bool, Error> {
+    let (log_dir, name, topic_id) = (replica.log_dir(), &replica.name, replica.id.topic_id);
+    let wanted = replica.takes_stray.load(Ordering::Acquire).then(|| logs.stray_of(name, topic_id));
+    let mut is_taken = false;
+    if let Some(stray) = wanted.flatten().filter(|stray| stray.log_dir == log_dir) {
+        if logs.is_of_another(log_dir, name, topic_id) {
+            set_aside(logs, log_dir, name);
+        }
+        is_taken = logs.take_back(&stray, name)?;
+    }
+    replica.takes_stray.store(false, Ordering::Release);
+    Ok(is_taken)
+}
+
+/// Refuses a log that is newer than the metadata. Its leader would use epochs a second time, by which replicas compare
+/// their logs.
+fn check_epoch(logs: &LogManager, replica: &Replica) -> Result<(), Error> {
+    let (log_dir, name) = (replica.log_dir(), &replica.name);
+    if !replica.is_alone()
+        && !replica.settings().is_mirrored
+        && let Some(stored) = logs.stored_epoch(log_dir, name)
+        && stored > replica.leader_epoch()
+        && !logs.is_of_another(log_dir, name, replica.id.topic_id)
+    {
+        replica.is_ahead.store(true, Ordering::Release);
+        let known = replica.leader_epoch();
+        return Err(Error::Corrupt(format!(
+            "the metadata is older than the log of {name}: its leader epoch is {known}, and the log has {stored}"
+        )));
+    }
+    Ok(())
 }
 
 /// A partition's actor on a thread of its log directory.

@@ -58,7 +58,7 @@ pub(super) fn replica_with_id(topic_id: u8, partition: PartitionId) -> Arc<Repli
 }
 
 /// The logs of two directories in memory.
-pub(super) fn log_manager(files: MemoryFiles) -> LogManager {
+pub fn log_manager(files: MemoryFiles) -> LogManager {
     let dirs = [PathBuf::from("/one"), PathBuf::from("/two")];
     let logs = LogManager::open(Arc::new(files), &dirs, Limits::default()).expect("one disk works");
     logs.files().fsync_dir(Path::new("/")).expect("memory does not fail");

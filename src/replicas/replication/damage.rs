@@ -88,5 +88,5 @@ pub(super) fn truncate_damaged(
         replica.report_damage(log.log_end_offset(), &error);
         return Err(error);
     }
-    follower_log::cut_last_segment(log, now)
+    follower_log::cut_last_segment(log, replica.history(), now)
 }

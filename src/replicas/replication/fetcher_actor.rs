@@ -320,7 +320,9 @@ async fn work(spec: Rc<FetcherSpec>, counts: Arc<FetcherCounts>, job: Job) -> Do
         let result = Err(Failure::Refused(ErrorCode::UnknownTopicOrPartition));
         return Done::Job { id, epoch, result, pause: 0 };
     };
-    if replica.stays_away() || matches!(task, Task::Locate) && lacks_master_key(&spec, &replica) {
+    // Without its key, a follower of an idle partition would join the in-sync set, and might then lead.
+    let lacks_key = matches!(task, Task::Locate) && replica.missing_key(&spec.logs).is_some();
+    if replica.stays_away() || lacks_key {
         let result = Err(Failure::Refused(ErrorCode::KafkaStorageError));
         return Done::Job { id, epoch, result, pause: 0 };
     }
@@ -349,14 +351,6 @@ async fn work(spec: Rc<FetcherSpec>, counts: Arc<FetcherCounts>, job: Job) -> Do
 /// A number that grows whenever a log may have become unusable: it has failed, or the master keys have changed.
 fn log_failures(spec: &FetcherSpec) -> u64 {
     spec.table.log_failures() + spec.logs.master_keys().changes()
-}
-
-/// Whether Vault has not given the topic's master key. Such a replica must not fetch: in an idle partition it would
-/// join the in-sync set, and then take the leadership from one that has the key.
-fn lacks_master_key(spec: &FetcherSpec, replica: &Replica) -> bool {
-    let settings = replica.settings();
-    let master = settings.log.encryption_key.as_ref();
-    master.is_some_and(|master| spec.logs.master_keys().is_unavailable(master))
 }
 
 /// How long the replica must pause after `bytes` of records, to keep to the quota.
@@ -402,7 +396,10 @@ async fn change_log(
         true => Some(find_damage(&spec.clock, replica, leader_epoch).await),
         false => None,
     };
-    let (owner, logs, now) = (replica.clone(), spec.logs.clone(), spec.clock.now());
+    // The records of a cut expire by its time, so a clock that is behind must not give that.
+    let now =
+        if task.truncates() { spec.table.deletions().stamp(&spec.clock) } else { spec.clock.now() };
+    let (owner, logs) = (replica.clone(), spec.logs.clone());
     let is_aside = repairs || waits_for_disk(&task, &replica.settings().log);
     let evicts = match &task {
         Task::Append { records, .. } => {
@@ -458,12 +455,18 @@ fn carry_out(
     let (truncates, committed) = (task.truncates() && !repairs, log.view().high_watermark());
     // `Locate` comes first and after each error, when the log directory may not know of the last truncation.
     let is_first = matches!(task, Task::Locate);
-    let done = match follower_log::carry_out(log, task, leader_epoch, now) {
+    let done = match follower_log::carry_out(log, task, leader_epoch, replica.history(), now) {
         Err(error @ Error::Corrupt(_)) if truncates => truncate_damaged(replica, log, error, now),
         done => done,
     };
     if repairs && log.repair_offset().is_none() {
         replica.repaired(done.is_ok());
+    }
+    if log.truncations() != truncations {
+        logs.note_folders(replica.log_dir(), &replica.name);
+    }
+    if done.as_ref().is_err_and(Error::is_shortage) {
+        replica.note_failed_write();
     }
     let noted = match is_first || log.truncations() != truncations {
         true if log.view().high_watermark() < committed => {

@@ -132,7 +132,7 @@ impl Cluster {
         machine.wake(now);
         for job in machine.take_jobs() {
             let result = match job.leader_epoch == epoch && !log.view().is_leader() {
-                true => carry_out(log, job.task, epoch, now)
+                true => carry_out(log, job.task, epoch, Default::default(), now)
                     .map_err(|error| Failure::Refused(error.code())),
                 false => Err(Failure::Outdated(epoch)),
             };

@@ -1,14 +1,17 @@
 //! The reasons why a node does not serve as it should, which the metadata does not show. `/readyz` lists them, and
 //! tools get them with DescribeLogDirs and DescribeQuorum ([`vltava_client::problems`]).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::context::Context;
 use vltava_client::problems::{does_not_answer, has_failed, no_room};
 use vltava_groups::request::GroupRequest;
+use vltava_log::kept::Kind;
 use vltava_log::log_dir::LogDir;
-use vltava_protocol::types::{OFFSETS_TOPIC, SHARE_TOPIC, TRANSACTION_TOPIC};
+use vltava_metadata::support;
+use vltava_protocol::types::{NONE, OFFSETS_TOPIC, SHARE_TOPIC, TRANSACTION_TOPIC};
+use vltava_replicas::partition::replica::Replica;
 use vltava_replicas::remote_log::SYSTEM_IS_OFF;
 use vltava_runtime::device::Health;
 use vltava_runtime::together::together;
@@ -38,15 +41,81 @@ pub fn all(context: &Context) -> Vec<String> {
     find(context, |_| true)
 }
 
-/// The problems that DescribeLogDirs has no field for. Those of tiered storage and of Vault are listed only here: a
+/// The problems that DescribeLogDirs has no field for. Those of tiered storage and of keys are listed only here: a
 /// service that is away must not take all brokers out of service at once.
 pub(super) fn beside_log_dirs(context: &Context) -> Vec<String> {
     let listed = context.config.load().log_dirs();
     let mut problems = find(context, |dir| listed.iter().all(|path| path != dir.path()));
     problems.extend(of_tiered_storage(context));
-    let wrapped = context.logs.iter().flat_map(|logs| logs.master_keys().wrapped());
-    problems.extend(wrapped.filter_map(|key| key.problem_line()).take(NAMED_MAX));
+    problems.extend(of_master_keys(context));
     problems
+}
+
+/// The records that were cut from this node's logs, and may have been acknowledged.
+pub(super) fn losses(context: &Context) -> Vec<String> {
+    Vec::from_iter(of_kept(
+        context,
+        Kind::Aside,
+        "records that may have been acknowledged are set aside",
+    ))
+}
+
+/// The things that an operator should know, although the node works.
+pub(super) fn notices(context: &Context) -> Vec<String> {
+    let mut lines = context.notices.lock().clone();
+    lines.extend(of_kept(context, Kind::Stray, "stray logs are set aside"));
+    lines.extend(of_kept(context, Kind::Damaged, "records behind a damaged batch are set aside"));
+    let mut aside: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for replica in context.partitions.all().into_iter().filter(|one| one.stands_aside()) {
+        if let Some(cause) =
+            context.logs.as_ref().and_then(|logs| replica.obstacle(&context.partitions, logs))
+        {
+            aside.entry(cause).or_default().push(replica.name.to_string());
+        }
+    }
+    for (cause, names) in aside {
+        lines.push(format!(
+            "{} replicas do not lead, because {}: {}",
+            names.len(),
+            cause.text(),
+            some(names)
+        ));
+    }
+    lines.extend(support::warnings(&context.image(), &context.config.load()));
+    lines
+}
+
+fn of_kept(context: &Context, kind: Kind, subject: &str) -> Option<String> {
+    let mut kept = context.logs.as_ref()?.kept();
+    kept.retain(|one| one.kind == kind);
+    let (count, bytes) = (kept.len(), kept.iter().map(|one| one.bytes).sum::<u64>());
+    let paths = some(kept.iter().map(|one| one.path.display().to_string()).collect());
+    (count > 0)
+        .then(|| format!("{subject}, {bytes} bytes in {count} folders (docs/recovery.md): {paths}"))
+}
+
+/// The first few of these names.
+fn some(mut names: Vec<String>) -> String {
+    let more = if names.len() > NAMED_MAX { ", …" } else { "" };
+    names.sort_unstable();
+    names.truncate(NAMED_MAX);
+    names.join(", ") + more
+}
+
+fn of_master_keys(context: &Context) -> Vec<String> {
+    let Some(logs) = &context.logs else { return Vec::new() };
+    let line = |name: &str| {
+        format!(
+            "the master key {name} is missing, so its topics are offline: encryption.keys.location lacks it"
+        )
+    };
+    let missing = context.partitions.all().into_iter().filter_map(|one| one.missing_key(logs));
+    let mut lines: BTreeMap<_, _> =
+        missing.map(|name| (name.to_string(), Some(line(&name)))).collect();
+    lines.extend(
+        logs.master_keys().wrapped().iter().map(|key| (key.name.clone(), key.problem_line())),
+    );
+    lines.into_values().flatten().take(NAMED_MAX).collect()
 }
 
 fn of_tiered_storage(context: &Context) -> Vec<String> {
@@ -56,9 +125,8 @@ fn of_tiered_storage(context: &Context) -> Vec<String> {
     let replicas = context.partitions.all();
     let tiered = replicas.iter().filter(|replica| replica.is_tiered() || replica.is_diskless());
     let topics: BTreeSet<_> = tiered.map(|replica| replica.name.topic.as_str()).collect();
-    let named: Vec<_> = topics.iter().copied().take(NAMED_MAX).collect();
-    let more = if topics.len() > NAMED_MAX { ", …" } else { "" };
-    let problem = format!("{SYSTEM_IS_OFF}: {}{more}", named.join(", "));
+    let problem =
+        format!("{SYSTEM_IS_OFF}: {}", some(topics.iter().map(ToString::to_string).collect()));
     (!topics.is_empty()).then_some(problem).into_iter().collect()
 }
 
@@ -69,7 +137,7 @@ fn find(context: &Context, is_wanted: impl Fn(&LogDir) -> bool) -> Vec<String> {
     let working = context.logs.iter().flat_map(|logs| logs.dirs()).filter(|dir| !dir.is_offline());
     let hung = working.filter(|dir| dir.device().health() != Health::Healthy);
     problems.extend(hung.map(|dir| does_not_answer(&dir.path().display().to_string())));
-    problems.extend(of_leaders(context));
+    problems.extend(of_offline_logs(context));
     problems.extend(of_coordinators(context));
     problems
 }
@@ -82,21 +150,32 @@ fn of_directory(dir: &LogDir) -> Option<String> {
     }
 }
 
-/// The problem of offline logs that this node still leads: a partition without other replicas keeps its leader when its
-/// log fails.
-fn of_leaders(context: &Context) -> Option<String> {
-    let replicas = context.partitions.all();
-    let failed = replicas.iter().filter(|one| one.is_offline() && one.leader() == context.node_id);
-    let mut names: Vec<_> = failed.map(|replica| replica.name.to_string()).collect();
-    names.sort_unstable();
-    let (count, more) = (names.len(), if names.len() > NAMED_MAX { ", …" } else { "" });
-    names.truncate(NAMED_MAX);
-    (count > 0).then(|| {
-        format!(
-            "the logs of {count} partitions that this node leads are offline: {}{more}",
-            names.join(", ")
-        )
-    })
+/// The problems of offline logs that do not end by themselves.
+fn of_offline_logs(context: &Context) -> Vec<String> {
+    let mut offline = context.partitions.all();
+    offline.retain(|one| one.is_offline());
+    let line = |is_meant: &dyn Fn(&Replica) -> bool, state: &str, remedy: &str| {
+        let names: Vec<_> =
+            offline.iter().filter(|one| is_meant(one)).map(|one| one.name.to_string()).collect();
+        let count = names.len();
+        (count > 0)
+            .then(|| format!("the logs of {count} partitions {state}: {}{remedy}", some(names)))
+    };
+    let lines = [
+        // A partition without other replicas keeps its leader when its log fails.
+        line(&|one| one.leader() == context.node_id, "that this node leads are offline", ""),
+        line(
+            &|one| one.is_homeless() && [NONE, context.node_id].contains(&one.leader()),
+            "are missing, and no other replica leads",
+            ". Bring back the disk, or the brokers of the other replicas; docs/recovery.md says how to give the records up",
+        ),
+        line(
+            &Replica::is_ahead,
+            "are newer than the metadata, and stay offline",
+            ". The controllers run on an old copy: see docs/recovery.md",
+        ),
+    ];
+    lines.into_iter().flatten().collect()
 }
 
 fn of_coordinators(context: &Context) -> Vec<String> {

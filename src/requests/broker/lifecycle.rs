@@ -84,6 +84,8 @@ pub enum Event {
     /// The log directories that take no new partitions (KIP-1066); none if the cluster's metadata version lacks the
     /// feature.
     DirsCordoned(Option<Vec<Uuid>>),
+    /// The report on the logs of partitions without a leader has changed, and elections wait for it.
+    Surveyed,
     /// The content of the registration has changed, so it must be sent again.
     Changed,
     /// The broker wants to stop.
@@ -236,6 +238,7 @@ impl Lifecycle {
                 self.urgent |= self.is_read_back() && dirs != self.cordoned_dirs;
                 self.cordoned_dirs = dirs;
             }
+            Event::Surveyed => self.urgent |= self.registered,
             Event::Changed => {
                 self.registered = false;
                 self.urgent = true;

@@ -17,12 +17,15 @@ use super::publisher_actor::Published;
 use crate::broker::healer_reports::HealerReports;
 use vltava_controller::client::ControllerClient;
 use vltava_metadata::Image;
+use vltava_metadata::topics::TopicsImage;
 use vltava_network::transport::Admission;
 use vltava_protocol::clock::Clock;
 use vltava_protocol::error::ErrorCode;
+use vltava_protocol::log_ends::{self, Report};
 use vltava_protocol::types::{Millis, NodeId, Offset, Uuid};
 use vltava_protocol::wire::messages::broker_heartbeat::BrokerHeartbeatRequest;
 use vltava_protocol::wire::messages::broker_registration::{BrokerRegistrationRequest, Listener};
+use vltava_replicas::partition::log_ends::Surveyor;
 use vltava_runtime::supervision::DeathWatch;
 
 /// How long registrations may fail without a warning. The session of an earlier process usually ends before.
@@ -62,6 +65,8 @@ pub struct LifecycleSpec {
     pub cordoned_dirs: CordonedDirs,
     /// The report for the healer, which is attached to the next heartbeat.
     pub healer: Arc<HealerReports>,
+    /// Finds the ends of the logs that have no leader, for the heartbeats.
+    pub surveyor: Surveyor,
     /// The clock.
     pub clock: Clock,
 }
@@ -83,6 +88,11 @@ pub struct LifecycleActor {
     refusal: Option<ErrorCode>,
     /// The time of the next warning, while registrations fail.
     warn_at: Option<Millis>,
+    /// The ends of the logs that have no leader.
+    log_ends: Arc<Report>,
+    /// The topics in the latest metadata.
+    topics: TopicsImage,
+    is_surveying: bool,
     watch: DeathWatch,
 }
 
@@ -99,6 +109,9 @@ impl LifecycleActor {
             dirs_told: false,
             refusal: None,
             warn_at: None,
+            log_ends: Arc::default(),
+            topics: TopicsImage::default(),
+            is_surveying: false,
             watch,
         }
     }
@@ -108,6 +121,15 @@ impl LifecycleActor {
         let me = image.cluster.brokers.get(&self.spec.node_id);
         image.features.metadata_version().is_directory_assignment_supported()
             && me.is_some_and(|me| me.epoch == self.machine.epoch() && me.log_dirs.is_empty())
+    }
+
+    /// Whether the controllers were recovered from a copy that is older than this broker's registration. A broker that
+    /// was unregistered has none, and one that another process has replaced has a later one.
+    fn is_forgotten(&self, image: &Image) -> bool {
+        let (me, epoch) = (image.cluster.brokers.get(&self.spec.node_id), self.machine.epoch());
+        self.refusal == Some(ErrorCode::StaleBrokerEpoch)
+            && image.provenance.offset > epoch
+            && me.is_some_and(|me| me.epoch < epoch)
     }
 
     /// Whether another broker is about to stop. The controller lets it stop when all others know its partitions' new
@@ -205,6 +227,10 @@ impl LifecycleActor {
             };
             let is_registered = matches!(event, Event::Registered(Ok(_)));
             actor.step(event, ctx);
+            if is_registered && actor.refusal.take().is_some() {
+                // The broker has a new epoch without entering a new state.
+                actor.spec.standing.send_modify(|(_, epoch)| *epoch = actor.machine.epoch());
+            }
             // The listeners may have changed during the request.
             if is_registered && actor.listeners != (actor.spec.listeners)() {
                 actor.step(Event::Changed, ctx);
@@ -224,8 +250,35 @@ impl LifecycleActor {
         }
     }
 
+    /// Renews the report on the logs without a leader.
+    fn survey(&mut self, ctx: &mut Context<Self>) {
+        if self.is_surveying {
+            return;
+        }
+        let replicas = self.spec.surveyor.leaderless();
+        if replicas.is_empty() {
+            return self.log_ends = Arc::default();
+        }
+        self.is_surveying = true;
+        let (surveyor, before, topics) =
+            (self.spec.surveyor.clone(), self.log_ends.clone(), self.topics.clone());
+        let surveying = async move { surveyor.survey(&replicas, &before).await };
+        ctx.spawn(wrap_future::<_, Self>(surveying).map(move |(report, is_whole), actor, ctx| {
+            actor.is_surveying = false;
+            let has_news = report.iter().any(|(id, entry)| actor.log_ends.get(id) != Some(entry));
+            actor.log_ends = Arc::new(report);
+            if has_news {
+                actor.step(Event::Surveyed, ctx);
+            }
+            if !is_whole || !topics.is_same(&actor.topics) {
+                actor.survey(ctx);
+            }
+        }));
+    }
+
     fn heartbeat(&self, mut request: BrokerHeartbeatRequest, ctx: &mut Context<Self>) {
         self.spec.healer.attach_report(&mut request.unknown_tags);
+        log_ends::attach(&mut request.unknown_tags, &self.log_ends);
         let timeout =
             Duration::from_millis(self.spec.settings.heartbeat_timeout_ms().unsigned_abs());
         let asked = tokio::time::timeout(timeout, self.spec.controller.send(request));
@@ -241,6 +294,10 @@ impl LifecycleActor {
             if let Event::Heard(heard) = &event {
                 actor.note_refusal(heard.err());
             }
+            // A disk may have recovered or failed.
+            if !actor.log_ends.is_empty() {
+                actor.survey(ctx);
+            }
             actor.step(event, ctx);
         }));
     }
@@ -251,7 +308,8 @@ impl LifecycleActor {
         if let Some(code) = refusal.filter(|_| refusal != self.refusal) {
             tracing::warn!(
                 %code,
-                "the controller refuses this broker's heartbeats; if it was unregistered, start it again"
+                "the controller refuses this broker's heartbeats; a restart registers it again, unless its /readyz \
+                 reports another history (docs/recovery.md)"
             );
         }
         self.refusal = refusal;
@@ -295,7 +353,10 @@ impl Handler<Published> for LifecycleActor {
         // Dynamic settings take effect before the image that contains them is published.
         self.step(Event::DirsCordoned((self.spec.cordoned_dirs)(&published.image)), ctx);
         let lacks_dirs = !self.dirs_told && self.lacks_dirs(&published.image);
-        if lacks_dirs || self.listeners != (self.spec.listeners)() {
+        if lacks_dirs
+            || self.is_forgotten(&published.image)
+            || self.listeners != (self.spec.listeners)()
+        {
             self.dirs_told |= lacks_dirs;
             self.step(Event::Changed, ctx);
         }
@@ -303,6 +364,11 @@ impl Handler<Published> for LifecycleActor {
         let me = published.image.cluster.brokers.get(&self.spec.node_id);
         if me.is_some_and(|me| me.epoch == self.machine.epoch() && !me.fenced) {
             self.admit(Admission::Serve);
+        }
+        let topics = std::mem::replace(&mut self.topics, published.image.topics.clone());
+        // The replicas start with the image that has the registration, in which no topic need have changed.
+        if !topics.is_same(&self.topics) || self.spec.standing.borrow().0 != State::Running {
+            self.survey(ctx);
         }
         let offset: Offset = published.image.provenance.offset;
         self.step(Event::Published(offset), ctx);

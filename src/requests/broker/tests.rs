@@ -14,6 +14,7 @@ use super::lifecycle_actor::{LifecycleActor, LifecycleSpec};
 use super::publisher_actor::Published;
 use vltava_client::testing::{Asked, serve};
 use vltava_controller::testing::{TestQuorum, client};
+use vltava_log::files::memory::MemoryFiles;
 use vltava_metadata::Image;
 use vltava_metadata::cluster::BrokerRegistration;
 use vltava_network::transport::Admission;
@@ -27,6 +28,8 @@ use vltava_protocol::wire::messages::broker_heartbeat::{
 use vltava_protocol::wire::messages::broker_registration::{
     BrokerRegistrationRequest, BrokerRegistrationResponse,
 };
+use vltava_replicas::partition::log_ends::Surveyor;
+use vltava_replicas::partition::testing::log_manager;
 use vltava_runtime::supervision::DeathWatch;
 use vltava_testing::{Outcome, scripts, until};
 
@@ -159,6 +162,10 @@ async fn spec(controller: &Arc<Controller>, clock: &Clock) -> LifecycleSpec {
         lost: watch::Sender::new(None),
         failed_dirs: Arc::new(Vec::new),
         healer: Arc::default(),
+        surveyor: Surveyor {
+            table: Arc::default(),
+            logs: Arc::new(log_manager(MemoryFiles::new())),
+        },
         cordoned_dirs: Arc::new(|_| None),
         listeners: Arc::new(Vec::new),
         clock: clock.clone(),

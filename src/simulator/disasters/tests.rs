@@ -1,4 +1,4 @@
-//! Runs with disasters, the planted mistakes that they must find, and the rules of the verdict.
+//! One run of each disaster, the planted mistakes that they must find, and the rules of the verdict.
 
 use super::Kind;
 use super::receipts::{Duty, Receipts, Values};
@@ -11,13 +11,15 @@ use vltava_testing::for_seeds;
 const PLAN: Plan = Plan { seed: 0, steps: 0, is_loud: false, planted: None };
 
 #[test]
-fn clusters_survive_wrong_clocks_and_refused_batches() {
+fn clusters_survive_each_disaster() {
     for_seeds("", 7, |seed| {
-        if !matches!(Kind::of(seed), Kind::WrongClock | Kind::Refusals) {
-            return;
-        }
         run_disaster(Plan { seed, ..PLAN }).unwrap_or_else(|finding| panic!("{}", text(&finding)));
     });
+}
+
+#[test]
+fn brokers_that_registered_after_the_recovered_copy_register_again() {
+    run_disaster(Plan { seed: 60, ..PLAN }).unwrap_or_else(|finding| panic!("{}", text(&finding)));
 }
 
 #[test]
@@ -52,6 +54,25 @@ fn must_find(planted: &'static str, kind: Kind, signs: &[&str]) {
     assert!(signs.iter().any(|sign| found.findings[0].contains(sign)), "{}", text(&found));
 }
 
+/// The signs of a leader that lacks records which another replica has.
+const SHORT_LEADER: &[&str] =
+    &["was committed", "instead of being served", "is lost", "OutOfOrder"];
+
+#[test]
+fn planted_election_of_a_short_log_is_found() {
+    must_find("disaster-last-leader-leads", Kind::Blackout, SHORT_LEADER);
+}
+
+#[test]
+fn planted_election_of_a_stale_replica_is_found() {
+    must_find("disaster-first-replica-leads", Kind::ForcedElection, SHORT_LEADER);
+}
+
+#[test]
+fn planted_cut_that_keeps_nothing_is_found() {
+    must_find("disaster-cut-keeps-nothing", Kind::ForcedElection, &["is lost"]);
+}
+
 #[test]
 fn planted_trust_in_one_clock_is_found() {
     must_find("disaster-own-clock-trusted", Kind::WrongClock, &["in sync, begins at"]);
@@ -65,4 +86,9 @@ fn planted_overtaking_batch_is_found() {
 #[test]
 fn planted_trust_in_another_history_is_found() {
     must_find("disaster-any-history-followed", Kind::ErasedControllers, &["has erased its copy"]);
+}
+
+#[test]
+fn planted_empty_log_beside_a_stray_is_found() {
+    must_find("disaster-stray-ignored", Kind::Strays, SHORT_LEADER);
 }

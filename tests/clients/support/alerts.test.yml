@@ -143,6 +143,19 @@ tests:
           - {labels: '{alertname="VltavaDeletionsArePaused", instance="a"}', value: 1}
           - {labels: '{alertname="VltavaClocksDiffer", instance="a"}', value: 1}
 
+  - name: records that are set aside, a stray, and an ordinary cut
+    interval: 1m
+    input_series:
+      - {series: 'vltava_log_set_aside_bytes{instance="a", kind="aside"}', values: "70x20"}
+      - {series: 'vltava_log_set_aside_bytes{instance="b", kind="stray"}', values: "70x20"}
+      - {series: 'vltava_log_set_aside_bytes{instance="fine", kind="tail"}', values: "70x20"}
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing", alertname=~"Vltava(Records|Stray).*"})
+        eval_time: 19m
+        exp_samples:
+          - {labels: '{alertname="VltavaRecordsAreSetAside", instance="a"}', value: 1}
+          - {labels: '{alertname="VltavaStrayLogs", instance="b"}', value: 1}
+
   - name: a master key that is missing, one that Vault does not confirm, and one that is fine
     interval: 1m
     input_series:

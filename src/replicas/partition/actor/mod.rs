@@ -253,6 +253,7 @@ impl PartitionActor {
             let written = log.append_as_leader(&mut group, epoch, time);
             if let Err(error) = written {
                 log_failed_write(&mut self.failed_write_at, log, &error);
+                replica.note_failed_write();
             }
         }
         let answers = replies.into_iter().zip(group).map(Answer::new).collect();

@@ -1,6 +1,5 @@
 //! The actor that watches the disks of a broker. It runs on the control thread, and never waits for one of them.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,22 +8,16 @@ use actix::{Actor, AsyncContext, Context};
 use arc_swap::ArcSwap;
 
 use super::machine::{LOOK_EVERY, Machine};
-use crate::partition::replica::Replica;
+use crate::partition::fitness::watch::Watch;
 use crate::partition::reports::Placed;
 use crate::partition::table::PartitionTable;
 use vltava_config::Config;
 use vltava_log::manager::LogManager;
 use vltava_metadata::Image;
-use vltava_metadata::topics::{DIRECTORY_LOST, DIRECTORY_MIGRATING};
 use vltava_protocol::clock::Clock;
 use vltava_protocol::error::ErrorCode;
-use vltava_protocol::types::{Millis, TopicIdPartition};
 use vltava_runtime::device::{Call, Health};
 use vltava_runtime::supervision::{DeathWatch, Port};
-
-/// The time for followers on a hung disk to stop fetching, here and on nodes that share the disk. Before that, their
-/// leaders would readmit them to the ISR at once, or hand leadership to them.
-const FETCHES_END: Duration = Duration::from_secs(1);
 
 /// The dependencies of the actor that watches the disks.
 #[derive(Clone)]
@@ -37,7 +30,7 @@ pub struct DiskWatchSpec {
     pub logs: Arc<LogManager>,
     /// The node's replicas.
     pub table: Arc<PartitionTable>,
-    /// Tells the controller of a replica that must leave the in-sync set because its disk hangs.
+    /// Tells the controller of a replica that cannot serve, or can again.
     pub placed: Port<Placed>,
     /// The clock.
     pub clock: Clock,
@@ -48,8 +41,7 @@ pub struct DiskWatch {
     spec: DiskWatchSpec,
     /// The state of each disk, by the index of its log directory.
     disks: Vec<Machine>,
-    /// The replicas that were reported during the present hang, with the partition's epoch at that time.
-    reported: HashMap<TopicIdPartition, i32>,
+    replicas: Watch,
     _watch: DeathWatch,
 }
 
@@ -57,7 +49,7 @@ impl DiskWatch {
     /// An actor that assumes at first that all disks are healthy.
     pub fn new(spec: DiskWatchSpec, watch: DeathWatch) -> Self {
         let disks = spec.logs.dirs().iter().map(|_| Machine::default()).collect();
-        Self { spec, disks, reported: HashMap::new(), _watch: watch }
+        Self { spec, disks, replicas: Watch::default(), _watch: watch }
     }
 
     fn look(&mut self, ctx: &mut Context<Self>) {
@@ -93,10 +85,10 @@ impl DiskWatch {
                 self.spec.table.count_log_failure();
             }
         }
-        match logs.devices().iter().any(|device| device.is_stuck()) {
-            true => self.relieve(),
-            false => self.reported = HashMap::new(),
+        if logs.devices().iter().any(|device| device.is_stalled()) {
+            self.refuse_appends();
         }
+        self.replicas.look(&self.spec, LOOK_EVERY);
     }
 
     fn announce(&self, log_dir: usize) {
@@ -112,45 +104,13 @@ impl DiskWatch {
         }
     }
 
-    /// Moves work away from the disks that are stuck.
-    fn relieve(&mut self) {
-        let image = self.spec.image.load_full();
-        let mut replicas = self.spec.table.all();
-        replicas.retain(|replica| replica.device().is_stuck());
+    /// Refuses the appends that wait for a stalled disk.
+    fn refuse_appends(&self) {
+        let mut replicas = self.spec.table.filtered(|replica| replica.device().is_stalled());
         // Sort the replicas: the partition table's order is random, and a simulation must be repeatable.
         replicas.sort_unstable_by_key(|replica| replica.id);
-        for replica in replicas {
-            if replica.device().is_stalled() {
-                let waiting = replica.inbox().take_of_clients().into_iter();
-                waiting.for_each(|append| append.refuse(ErrorCode::KafkaStorageError));
-            }
-            if let Some(epoch) = self.may_step_aside(&image, &replica)
-                && self.reported.get(&replica.id) != Some(&epoch)
-                && self
-                    .spec
-                    .placed
-                    .try_send(Placed { id: replica.id, directory: DIRECTORY_LOST })
-                    .is_ok()
-            {
-                self.reported.insert(replica.id, epoch);
-            }
-        }
-    }
-
-    /// The partition's epoch if the replica is in sync on a hung disk, and another one can go on without it.
-    fn may_step_aside(&self, image: &Image, replica: &Replica) -> Option<i32> {
-        let (disk, me) = (&self.disks[replica.log_dir()], self.spec.config.load().node_id());
-        let waited =
-            disk.age().checked_sub(FETCHES_END).filter(|_| disk.health() == Health::Hung)?;
-        let partition = image.topics.partition_by_id(replica.id.topic_id, replica.id.partition)?;
-        let since = self.spec.clock.monotonic()
-            - Millis::try_from(waited.min(FETCHES_END * 2).as_millis()).ok()?;
-        let may = partition.is_in_sync(me)
-            // Before metadata version 3.7 the controller knows no directories.
-            && partition.directory(me) != Some(DIRECTORY_MIGRATING)
-            && partition.isr.iter().any(|id| *id != me && image.cluster.is_alive(*id))
-            && (partition.leader != me || replica.hears_others(since));
-        may.then_some(partition.partition_epoch)
+        let waiting = replicas.iter().flat_map(|replica| replica.inbox().take_of_clients());
+        waiting.for_each(|append| append.refuse(ErrorCode::KafkaStorageError));
     }
 }
 

@@ -38,11 +38,6 @@ impl Machine {
         self.health
     }
 
-    /// For how long the disk has had its present health.
-    pub(super) const fn age(&self) -> Duration {
-        self.age
-    }
-
     /// Whether a write has been waiting for seconds.
     pub(super) fn is_blocked(&self, waits: Waits) -> bool {
         waits.write >= STALLED && self.blocked > LOOK_EVERY

@@ -11,12 +11,7 @@
 //! busy disk answers. Requests for a hung disk's partitions fail at once, and its followers stop fetching. If it has
 //! the metadata log, the broker asks to be fenced, and `api::outdated` sends clients to other brokers.
 //!
-//! `machine` judges one disk; [`actor`] judges all and acts. A replica on a hung disk leaves the in-sync set like a
-//! damaged one: it reports its directory as lost, which Kafka's controller understands too; the manager later reports
-//! the true directory. No record is touched. The replica rejoins like any follower that has caught up.
-//!
-//! The last in-sync replica stays in the in-sync set even if its disk hangs. So does a leader that has not heard from
-//! another replica since the hang began.
+//! `machine` judges one disk, and [`actor`] all. [`super::fitness`] has their replicas hand over.
 
 pub mod actor;
 mod machine;

@@ -7,8 +7,8 @@ use crate::api::answer::Pending;
 use crate::api::context::Call;
 use crate::api::table::{decode, run};
 use crate::api::{Refusal, forward, permissions};
+use vltava_metadata::support;
 use vltava_protocol::error::{ApiError, ErrorCode};
-use vltava_protocol::extensions::feature;
 use vltava_protocol::principal::is_group_or_role;
 use vltava_protocol::wire::codec::Reader;
 use vltava_protocol::wire::messages::create_acls::{
@@ -64,9 +64,7 @@ fn check_group_denials(call: &Call, request: &CreateAclsRequest) -> Option<ApiEr
     let Some(leader) = context.quorum.leader_and_epoch().leader_id else {
         return Some(ApiError::new(ErrorCode::NotController, "There is no active controller."));
     };
-    let image = context.image();
-    let known = image.cluster.controllers.get(&leader);
-    let has_groups = known.is_some_and(|it| it.supported_features.get(feature::GROUPS).is_some());
+    let has_groups = support::GROUPS.is_on_controller(&context.image(), leader);
     (leader != context.node_id && !has_groups)
         .then(|| groups::ignored_denial(&format!("controller {leader}")))
 }

@@ -23,6 +23,7 @@ use vltava_protocol::wire::messages::delete_records::{
     DeleteRecordsPartitionResult, DeleteRecordsRequest, DeleteRecordsResponse, DeleteRecordsTopic,
     DeleteRecordsTopicResult,
 };
+use vltava_replicas::partition::fitness::has_placeholder;
 use vltava_replicas::partition::replica::Replica;
 
 /// A partition whose leader has deleted the records before this offset.
@@ -115,6 +116,12 @@ async fn until_gone(
     (replica, offset): Deleted,
     deadline: Instant,
 ) -> Result<Offset, ErrorCode> {
-    let is_alive = |node| call.context.image().cluster.is_alive(node);
+    // A replica that stands aside outside of the in-sync set may not fetch, so it counts as down.
+    let is_alive = |node| {
+        let image = call.context.image();
+        let partition = image.topics.partition_by_id(replica.id.topic_id, replica.id.partition);
+        image.cluster.is_alive(node)
+            && partition.is_none_or(|it| it.is_in_sync(node) || !has_placeholder(it, node))
+    };
     replica.until_deleted(offset, deadline, is_alive).await
 }

@@ -15,12 +15,15 @@ use vltava_client::problems::{attach, attach_notices};
 use vltava_log::log_dir::LogDir;
 use vltava_log::manager::LogManager;
 use vltava_protocol::error::ErrorCode;
+use vltava_protocol::extensions::tag;
+use vltava_protocol::log_ends::{self, Report};
 use vltava_protocol::types::PartitionId;
 use vltava_protocol::wire::messages::describe_log_dirs::{
     DescribableLogDirTopic, DescribeLogDirsPartition, DescribeLogDirsRequest,
     DescribeLogDirsResponse, DescribeLogDirsResult, DescribeLogDirsTopic,
 };
 use vltava_replicas::partition::future_log::Move;
+use vltava_replicas::partition::log_ends::Surveyor;
 use vltava_replicas::partition::replica::Replica;
 
 pub(crate) async fn handle(
@@ -53,7 +56,17 @@ pub(crate) async fn handle(
     // The node's problems go into tagged fields, which versions before 2 lack.
     if call.version >= 2 {
         attach(&mut response.unknown_tags, &problems::beside_log_dirs(&call.context));
-        attach_notices(&mut response.unknown_tags, &call.context.notices.lock());
+        if request.unknown_tags.get(tag::LOG_ENDS).is_some() {
+            let surveyor = Surveyor { table: call.context.partitions.clone(), logs: logs.clone() };
+            let mut asked = surveyor.leaderless();
+            asked.retain(|replica| is_wanted(replica));
+            log_ends::attach(
+                &mut response.unknown_tags,
+                &surveyor.survey(&asked, &Report::new()).await.0,
+            );
+        }
+        let (losses, notices) = (problems::losses(&call.context), problems::notices(&call.context));
+        attach_notices(&mut response.unknown_tags, &losses, &notices);
     }
     Ok(response)
 }

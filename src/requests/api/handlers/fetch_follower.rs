@@ -7,6 +7,8 @@ use super::fetch_read::Read;
 use crate::api::context::Call;
 use crate::api::fetch_session::Wanted;
 use crate::broker::in_sync_actor::Propose;
+use vltava_client::identity;
+use vltava_metadata::support;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{Millis, NONE, NodeId};
 use vltava_replicas::partition::machine::{Progress, SessionPlace};
@@ -42,6 +44,14 @@ impl Follower {
         let broker = image.cluster.broker(id);
         let is_eligible = broker.is_some_and(|broker| broker.is_active() && is_same(broker.epoch));
         Self { id, broker_epoch, is_eligible, session }
+    }
+
+    /// Whether this follower would store an encrypted topic in clear. The controller cannot always keep such a broker
+    /// out: it may run Kafka itself, and does not see the brokers' files.
+    pub(in crate::api) fn would_store_in_clear(&self, call: &Call, replica: &Replica) -> bool {
+        call.session.software.get().is_none_or(|(name, _)| !identity::is_own(name))
+            && replica.settings().log.encryption_key.is_some()
+            && !support::ENCRYPTION.is_on_broker(&call.context.image(), self.id)
     }
 
     /// Whether the leader of a partition waits for the next fetch of this follower.

@@ -150,6 +150,9 @@ impl Rounds<'_> {
         room: Room,
     ) -> Read {
         let (call, limits) = (self.call, self.limits);
+        if limits.follower.is_some_and(|follower| follower.would_store_in_clear(call, replica)) {
+            return Read::failed(wanted.partition, ErrorCode::PolicyViolation);
+        }
         let (waiters, watch) = (replica.waiters(), limits.watch());
         interest.subscription.take_if(|known| !known.is_for(waiters, watch));
         let subscribe = || Subscription::new(waiters, watch, &self.news, slot);

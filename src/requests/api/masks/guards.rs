@@ -6,11 +6,9 @@
 use crate::api::context::Call;
 use crate::api::permissions::{self, Permission};
 use vltava_metadata::configs::ResourceType;
-use vltava_metadata::{Image, masks, own_settings};
+use vltava_metadata::{Image, masks, own_settings, support};
 use vltava_protocol::acl::tag_resource;
 use vltava_protocol::error::{ApiError, ErrorCode};
-use vltava_protocol::extensions::feature;
-use vltava_protocol::types::NodeId;
 
 /// A change of the settings of one resource.
 pub(in crate::api) struct Change<'a> {
@@ -59,7 +57,7 @@ pub(in crate::api) fn check_controller(call: &Call, change: &Change<'_>) -> Resu
         }
         _ => false,
     };
-    if leader == context.node_id || knows_masks(&image, leader) || !can_lift() {
+    if leader == context.node_id || support::MASKS.is_on_controller(&image, leader) || !can_lift() {
         return Ok(());
     }
     let why = format!(
@@ -67,11 +65,6 @@ pub(in crate::api) fn check_controller(call: &Call, change: &Change<'_>) -> Resu
          Apache Kafka or an earlier Vltava, or has no authorizer."
     );
     Err(ApiError::new(ErrorCode::PolicyViolation, why))
-}
-
-fn knows_masks(image: &Image, controller: NodeId) -> bool {
-    let known = image.cluster.controllers.get(&controller);
-    known.is_some_and(|it| it.supported_features.get(feature::MASKS).is_some())
 }
 
 impl Call {

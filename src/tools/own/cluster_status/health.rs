@@ -86,6 +86,12 @@ pub(super) fn lacks_replicas(partition: &MetadataResponsePartition) -> bool {
 }
 
 impl Seen {
+    /// The state that the report gives. Records that are set aside need a person, but hold up no restart.
+    pub(super) fn verdict(&self) -> Level {
+        let has_cut = self.problems.iter().any(|problem| problem.kind == Kind::SetAside);
+        self.level().max(if has_cut { Level::Degraded } else { Level::Healthy })
+    }
+
     /// The health of the whole cluster.
     pub(crate) fn level(&self) -> Level {
         let findings = self.findings();
@@ -95,7 +101,7 @@ impl Seen {
         let level_of = |problem: &Problem| match problem.kind {
             Kind::Full(_) | Kind::Hung | Kind::MasterKey(false) | Kind::Reported => Level::Failing,
             Kind::Offline | Kind::MasterKey(true) => Level::Degraded,
-            Kind::Notice | Kind::Unanswered => Level::Healthy,
+            Kind::Notice | Kind::SetAside | Kind::Unanswered => Level::Healthy,
         };
         let by_problems = self.problems.iter().map(level_of).max().unwrap_or(Level::Healthy);
         let voters_are_healthy = self.silent_voters().is_empty() && self.stale.is_empty();
@@ -115,8 +121,10 @@ impl Seen {
     pub(crate) fn unhealthy_nodes(&self) -> BTreeSet<NodeId> {
         let mut nodes = &self.silent_voters() | &self.stale;
         nodes.extend(self.brokers.iter().filter(|one| one.is_fenced).map(|one| one.broker_id));
-        let problems =
-            self.problems.iter().filter(|one| !matches!(one.kind, Kind::Notice | Kind::Unanswered));
+        let problems = self
+            .problems
+            .iter()
+            .filter(|one| !matches!(one.kind, Kind::Notice | Kind::SetAside | Kind::Unanswered));
         nodes.extend(problems.map(|problem| problem.node));
         for topic in &self.topics {
             let name = topic.name.as_deref().unwrap_or_default();
@@ -242,6 +250,8 @@ impl Seen {
             format!("broker {id} does not serve")
         } else if partition.offline_replicas.contains(&id) {
             format!("the log directory of broker {id} is offline")
+        } else if partition.leader_id < 0 {
+            format!("broker {id} waits for an election (vltava why leader)")
         } else {
             format!("broker {id} is behind")
         }
@@ -249,7 +259,7 @@ impl Seen {
 
     /// The report as text.
     pub(crate) fn text(&self) -> String {
-        let mut text = format!("cluster {}: {}\n\n", self.cluster_id, self.level().name());
+        let mut text = format!("cluster {}: {}\n\n", self.cluster_id, self.verdict().name());
         self.describe_controllers(&mut text);
         self.describe_brokers(&mut text);
         self.describe_partitions(&mut text);
@@ -343,7 +353,7 @@ impl Seen {
         let problem = |(id, line): &(NodeId, &str)| json!({"node": id, "why": line});
         json!({
             "cluster": self.cluster_id,
-            "state": self.level().name(),
+            "state": self.verdict().name(),
             "quorum": quorum,
             "brokers": self.brokers.iter().map(broker).collect::<Vec<_>>(),
             "partitions": self.topics.iter().map(|topic| topic.partitions.len()).sum::<usize>(),

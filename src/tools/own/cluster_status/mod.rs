@@ -71,7 +71,7 @@ async fn report(cluster: &mut Cluster, json: bool, clears: bool) -> i32 {
                 true => format!("{value}\n"),
                 false => format!("{start}{text}"),
             });
-            seen.level() as i32
+            seen.verdict() as i32
         }
         Err(error) => {
             complain(&format!("vltava cluster status: {error}\n"));

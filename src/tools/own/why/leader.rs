@@ -1,7 +1,8 @@
 //! Why has a partition no leader, or not its preferred one? Pure.
 
 use super::answer::{Answer, Cause};
-use vltava_protocol::types::{NodeId, TopicPartition};
+use vltava_protocol::log_ends::{Holding, LogEnd};
+use vltava_protocol::types::{NodeId, Offset, TopicPartition};
 
 /// A partition and its replicas.
 #[derive(Clone, Debug)]
@@ -24,6 +25,10 @@ pub(crate) struct Replica {
     pub(crate) is_offline: bool,
     /// Whether the replica has all committed records: it is in sync, or eligible to lead (KIP-966).
     pub(crate) is_complete: bool,
+    /// Its records, by its broker's report. Kafka and earlier releases make none.
+    pub(crate) holding: Option<Holding>,
+    /// The end of its log, by ListOffsets.
+    pub(crate) end: Option<Offset>,
 }
 
 /// Explains the leader of a partition.
@@ -68,10 +73,17 @@ fn without(facts: &Facts) -> Answer {
     let complete: Vec<_> = facts.replicas.iter().filter(|one| one.is_complete).collect();
     let seen = format!("replicas: {}", replicas(facts));
     if complete.is_empty() {
-        return answer.because(unclean(
-            Cause::new("no replica is known to have all committed records").seen(seen),
-            facts,
-        ));
+        let mut cause = Cause::new("no replica is known to have all committed records").seen(seen);
+        for Replica { id, serves, holding, .. } in &facts.replicas {
+            if !serves {
+                cause = cause.next(format!("start broker {id}: the election waits for its log"));
+            } else if *holding == Some(Holding::Unknown) {
+                cause = cause.next(format!(
+                    "repair the disk or the log of broker {id}: the election waits for it"
+                ));
+            }
+        }
+        return answer.because(unclean(cause, facts));
     }
     let mut answer = answer;
     for replica in complete {
@@ -96,13 +108,30 @@ fn without(facts: &Facts) -> Answer {
     answer
 }
 
-/// Adds an unclean election to the cause's next steps as a last resort, if another replica could lead.
+/// Adds an unclean election to the cause's next steps as a last resort, with its price, if another replica could lead.
 fn unclean(cause: Cause, facts: &Facts) -> Cause {
-    let can_lead = |one: &Replica| one.serves && !one.is_offline && !one.is_complete;
-    if !facts.replicas.iter().any(can_lead) {
-        return cause;
-    }
-    cause.next(format!(
+    let end = |one: &Replica| one.holding?.end();
+    let can_lead = |one: &&Replica| {
+        one.serves
+            && !one.is_offline
+            && !one.is_complete
+            && (one.holding.is_none() || end(one).is_some())
+    };
+    let able: Vec<_> = facts.replicas.iter().filter(can_lead).collect();
+    let compares = able.iter().all(|one| one.holding.is_some());
+    let best = able.iter().rev().max_by_key(|one| end(one).filter(|_| compares));
+    let Some(&&Replica { id, holding, end: listed, .. }) = best else { return cause };
+    let offset = holding.and_then(Holding::end).map(|end| end.offset).or(listed);
+    let lost = offset.map_or("that it lacks".to_owned(), |end| format!("from offset {end} on"));
+    let price = match compares {
+        true => format!(
+            "an election now takes broker {id}, and gives up the records {lost}; a replica that returns with them sets them aside"
+        ),
+        false => format!(
+            "not all brokers report their logs, so an election may take broker {id}, the first in the list, and give up the records {lost}: stop the brokers with shorter logs first"
+        ),
+    };
+    cause.seen(price).next(format!(
         "only if that data is lost for good, give up the newest records: vltava leader-election \
          --election-type unclean --topic {} --partition {}",
         facts.place.topic, facts.place.partition
@@ -115,9 +144,24 @@ fn replicas(facts: &Facts) -> String {
             Replica { serves: false, .. } => "does not serve",
             Replica { is_offline: true, .. } => "offline",
             Replica { is_complete: true, .. } => "in sync",
+            _ if facts.leader.is_none() => "serves",
             _ => "behind",
         };
-        format!("{} {state}", one.id)
+        let log = match (one.holding, one.end) {
+            (
+                Some(
+                    Holding::Log(LogEnd { epoch, offset })
+                    | Holding::Unserved(LogEnd { epoch, offset }),
+                ),
+                _,
+            ) => {
+                format!(" (ends at offset {offset} in epoch {epoch})")
+            }
+            (Some(Holding::Nothing), _) => " (has no log)".to_owned(),
+            (_, Some(end)) => format!(" (ends at offset {end})"),
+            _ => String::new(),
+        };
+        format!("{} {state}{log}", one.id)
     };
     facts.replicas.iter().map(shown).collect::<Vec<_>>().join(", ")
 }
@@ -127,7 +171,14 @@ mod tests {
     use super::*;
 
     fn facts(leader: Option<NodeId>) -> Facts {
-        let replica = |id| Replica { id, serves: true, is_offline: false, is_complete: true };
+        let replica = |id| Replica {
+            id,
+            serves: true,
+            is_offline: false,
+            is_complete: true,
+            holding: None,
+            end: None,
+        };
         Facts {
             place: TopicPartition::new("t", 1),
             leader,
@@ -155,6 +206,23 @@ mod tests {
         assert_eq!(down.0, "the preferred leader, broker 1, does not serve");
         let behind = told(Some(2), |facts| facts.replicas[0].is_complete = false);
         assert_eq!(behind.1, "vltava why isr t-1");
+    }
+
+    #[test]
+    fn an_election_is_offered_with_its_price() {
+        let mut facts = facts(None);
+        for (replica, offset) in facts.replicas.iter_mut().zip([100, 1_000]) {
+            (replica.is_complete, replica.end) = (false, Some(offset));
+            replica.holding = Some(Holding::Log(LogEnd { epoch: 3, offset }));
+        }
+        let evidence = |facts: &Facts| explain(facts).causes[0].evidence.join("; ");
+        assert!(evidence(&facts).contains("1 serves (ends at offset 100 in epoch 3)"));
+        assert!(
+            evidence(&facts)
+                .contains("takes broker 2, and gives up the records from offset 1000 on")
+        );
+        facts.replicas[0].holding = None;
+        assert!(evidence(&facts).contains("may take broker 1, the first in the list"));
     }
 
     #[test]

@@ -14,13 +14,14 @@ pub(super) fn cause(problem: &Problem) -> Option<Cause> {
             .next("look at the volume, and at the kernel's log of that machine")
             .next("its replicas have handed over leadership where others are in sync, and return by themselves"),
         Kind::MasterKey(false) => {
-            Cause::new(format!("Vault has not given broker {id} a master key"))
-                .next("unseal Vault, or correct the login, the policy or min_decryption_version")
+            Cause::new(format!("broker {id} lacks a master key"))
+                .next("put the key into its file. If Vault wraps it: unseal Vault, or correct the login, the policy or min_decryption_version")
                 .next("the topics with that key return by themselves; no restart is needed")
         }
         Kind::Reported => Cause::new(format!("a part of broker {id} does not work"))
             .next(format!("look for errors in the log of broker {id}")),
-        Kind::Full(false) | Kind::MasterKey(true) | Kind::Offline | Kind::Notice | Kind::Unanswered => return None,
+        Kind::Full(false) | Kind::MasterKey(true) | Kind::Offline => return None,
+        Kind::Notice | Kind::SetAside | Kind::Unanswered => return None,
     };
     Some(cause.seen(&problem.text))
 }

@@ -16,9 +16,13 @@ use vltava_client::offsets::{self, LATEST};
 use vltava_client::{ClientError, Cluster, problems};
 use vltava_planner::layout::{Layout, Partition};
 use vltava_protocol::clock::Clock;
+use vltava_protocol::extensions::tag;
+use vltava_protocol::log_ends::{self, Holding};
 use vltava_protocol::types::{Millis, NodeId, Offset, TopicPartition, list_items};
 use vltava_protocol::wire::api_key::ApiKey;
-use vltava_protocol::wire::messages::describe_log_dirs::DescribableLogDirTopic;
+use vltava_protocol::wire::messages::describe_log_dirs::{
+    DescribableLogDirTopic, DescribeLogDirsRequest,
+};
 use vltava_protocol::wire::messages::describe_topic_partitions::{
     Cursor, DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponsePartition, TopicRequest,
 };
@@ -182,11 +186,18 @@ pub(in crate::own::why) async fn leader(
     let described = describe(cluster, &place).await?;
     let eligible = described.as_ref().and_then(|one| one.eligible_leader_replicas.as_deref());
     let eligible = eligible.unwrap_or_default();
+    let asked =
+        partition.replicas.iter().filter(|id| partition.leader.is_none() && layout.serves(**id));
+    let asked: BTreeSet<_> = asked.copied().collect();
+    let holdings = holdings(cluster, &asked, &place).await;
+    let ends = ends(cluster, &asked, &BTreeSet::from([place.clone()])).await;
     let replica = |id: &NodeId| Replica {
         id: *id,
         serves: layout.serves(*id),
         is_offline: partition.offline.contains(id),
         is_complete: partition.in_sync.contains(id) || eligible.contains(id),
+        holding: holdings.get(id).copied(),
+        end: ends.get(id).and_then(|ends| ends.get(&place)).copied(),
     };
     let answer = leader::explain(&leader::Facts {
         leader: partition.leader,
@@ -196,6 +207,27 @@ pub(in crate::own::why) async fn leader(
         place,
     });
     Ok(problems.into_iter().fold(answer, Answer::because))
+}
+
+/// The reports of these brokers on their replicas of a partition without a leader.
+async fn holdings(
+    cluster: &mut Cluster,
+    brokers: &BTreeSet<NodeId>,
+    place: &TopicPartition,
+) -> BTreeMap<NodeId, Holding> {
+    let (topic, partitions) = (place.topic.clone(), vec![place.partition]);
+    let topics = Some(vec![DescribableLogDirTopic { topic, partitions, ..Default::default() }]);
+    let mut request = DescribeLogDirsRequest { topics, ..Default::default() };
+    request.unknown_tags.push(tag::LOG_ENDS, &[]);
+    let mut holdings = BTreeMap::new();
+    for id in brokers {
+        let asked = async { cluster.node(*id).await?.ask(&request).await };
+        let Ok::<_, ClientError>(answer) = asked.await else { continue };
+        holdings.extend(
+            log_ends::reported(&answer.unknown_tags).map(|(_, (_, holding))| (*id, holding)),
+        );
+    }
+    holdings
 }
 
 /// The partition with its eligible leaders; none if the brokers are too old to report those.

@@ -1,6 +1,6 @@
 //! The rules for going back to Kafka: features and settings that Vltava supports and Kafka does not.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::super::look::cluster::{Facts, has_groups};
 use super::super::look::disks::Dir;
@@ -10,15 +10,9 @@ use crate::own::command::list;
 use vltava_config::OPA_AUTHORIZER;
 use vltava_config::keys::{self, OWN, listener_key};
 use vltava_config::topic_rules;
-use vltava_config::{Config, DISKLESS_ENABLE, JAAS_FILE, is_true, master_key, refused_by_kafka};
-use vltava_metadata::configs::ResourceType;
-use vltava_metadata::masks::MASKED_TAGS;
-use vltava_metadata::own_settings::{self, ENCRYPTION_KEY};
-use vltava_protocol::types::list_items;
+use vltava_config::{Config, JAAS_FILE, is_true, master_key, refused_by_kafka};
+use vltava_metadata::support::{self, Usage};
 
-/// The advice for ending the encryption of a topic.
-const DECRYPT: &str = "set encryption.key=none, and wait until retention has removed the encrypted segments; or copy the \
-                       records to a topic without encryption, and delete this one";
 /// The only folder in a log directory that Kafka accepts besides those of partitions.
 const KAFKAS_FOLDER: &str = "remote-log-index-cache";
 
@@ -164,7 +158,7 @@ pub(super) fn of_dir(dir: &Dir, findings: &mut Findings) {
         .collect();
     if !encrypted.is_empty() {
         let cause = format!("Kafka cannot read the encrypted segments of {}", some(encrypted));
-        findings.obstacle("encryption", dir.path.display(), cause, DECRYPT);
+        findings.obstacle("encryption", dir.path.display(), cause, support::ENCRYPTION.remedy);
     }
     let foreign: Vec<_> = dir.foreign.iter().filter(|name| *name != KAFKAS_FOLDER).collect();
     if !foreign.is_empty() {
@@ -178,50 +172,34 @@ pub(super) fn of_dir(dir: &Dir, findings: &mut Findings) {
 
 /// Judges the cluster. The settings in `known` are reported already.
 pub(super) fn of_cluster(facts: &Facts, known: &Settings, findings: &mut Findings) {
-    let is_encrypted = |settings: &Settings| {
-        settings.get(ENCRYPTION_KEY).is_some_and(|key| master_key(key).is_some())
+    let knows_groups = has_groups(known) || facts.files.values().any(has_groups);
+    let principals = |is_denial: bool| {
+        let acls = facts.group_acls.iter().filter(|_| knows_groups);
+        let acls = acls.filter(|acl| acl.is_group_denial() == is_denial);
+        Vec::from_iter(acls.map(|acl| acl.principal.clone()).collect::<BTreeSet<_>>())
     };
-    let topics: Vec<_> = facts
-        .topics
-        .iter()
-        .filter(|(_, settings)| is_encrypted(settings))
-        .map(|(name, _)| name)
-        .collect();
-    if !topics.is_empty() {
-        let cause = "Kafka cannot read encrypted records, and would store new ones unencrypted";
-        findings.obstacle("encryption", format!("topic {}", some(topics)), cause, DECRYPT);
-    }
-    if !facts.mirrored.is_empty() {
-        findings.obstacle(
-            "mirror",
-            format!("topic {}", some(facts.mirrored.iter().collect::<Vec<_>>())),
-            "Kafka has no cluster mirrors: it would copy nothing, and accept writes",
-            "stop the mirror of each topic",
-        );
-    }
-    validated_topics(facts, findings);
-    diskless_topics(facts, findings);
-    masked_topics(facts, findings);
-    if has_groups(known) || facts.files.values().any(has_groups) {
-        group_acls(facts, findings);
-    }
-    for key in own_settings::own_keys(ResourceType::GROUP) {
-        let groups: Vec<_> = facts
-            .groups
-            .iter()
-            .filter(|(_, settings)| settings.contains_key(key))
-            .map(|(name, _)| name)
-            .collect();
-        if !groups.is_empty() {
-            let cause =
-                format!("Kafka has no {key}, and would deliver records without regard to it");
-            findings.obstacle(
-                "own-setting",
-                format!("group {}", some(groups)),
-                cause,
-                "delete it with `vltava configs --alter --entity-type groups`",
-            );
+    for ability in support::ALL {
+        let (kind, users) = match ability.usage {
+            Usage::Topic(needs) => ("topic", names_with(&facts.topics, needs)),
+            Usage::Group(needs) => ("group", names_with(&facts.groups, needs)),
+            Usage::Mirror => ("topic", facts.mirrored.iter().cloned().collect()),
+            Usage::GroupDenial => ("the ACLs of", principals(true)),
+            Usage::Automatic => continue,
+        };
+        if !users.is_empty() {
+            let (subject, cause) =
+                (format!("{kind} {}", some(users)), format!("Kafka {}", ability.harm));
+            findings.obstacle(ability.name, subject, cause, ability.remedy);
         }
+    }
+    let allowed = principals(false);
+    if !allowed.is_empty() {
+        findings.obstacle(
+            support::GROUPS.name,
+            format!("the ACLs of {}", some(allowed)),
+            "Kafka knows no groups or roles: their members would lose these permissions",
+            support::GROUPS.remedy,
+        );
     }
     let files = facts.files.iter().map(|(id, settings)| (Some(*id), settings));
     for (id, settings) in files.chain(facts.dynamic.iter().map(|(id, settings)| (*id, settings))) {
@@ -232,82 +210,12 @@ pub(super) fn of_cluster(facts: &Facts, known: &Settings, findings: &mut Finding
     }
 }
 
-/// Reports the ACLs for groups and roles, which Kafka keeps and ignores.
-fn group_acls(facts: &Facts, findings: &mut Findings) {
-    for (is_denial, cause) in [
-        (
-            true,
-            "Kafka knows no groups or roles, and would ignore their denials. Its nodes cannot join",
-        ),
-        (false, "Kafka knows no groups or roles: their members would lose these permissions"),
-    ] {
-        let acls = facts.group_acls.iter().filter(|acl| acl.is_group_denial() == is_denial);
-        let principals: BTreeSet<_> = acls.map(|acl| &acl.principal).collect();
-        if !principals.is_empty() {
-            findings.obstacle(
-                "groups",
-                format!("the ACLs of {}", some(principals.into_iter().collect::<Vec<_>>())),
-                cause,
-                "add the same ACLs for each user, and remove these: `vltava acls --list --principal NAME` shows them",
-            );
-        }
-    }
-}
-
-/// Reports the diskless topics, whose logs only refer to records in object storage.
-fn diskless_topics(facts: &Facts, findings: &mut Findings) {
-    let is_on =
-        |settings: &Settings| settings.get(DISKLESS_ENABLE).is_some_and(|text| is_true(text));
-    let topics: Vec<_> =
-        facts.topics.iter().filter(|(_, settings)| is_on(settings)).map(|(name, _)| name).collect();
-    if !topics.is_empty() {
-        findings.obstacle(
-            "diskless",
-            format!("topic {}", some(topics)),
-            "Kafka cannot read the records of a diskless topic",
-            "copy them into an ordinary topic, and delete this one",
-        );
-    }
-}
-
-/// Reports the topics with fields that only some may read.
-fn masked_topics(facts: &Facts, findings: &mut Findings) {
-    let is_on = |settings: &Settings| {
-        settings.get(MASKED_TAGS).is_some_and(|tags| list_items(tags).next().is_some())
+/// The topics or groups whose settings pass `test`, each with the settings that do.
+fn names_with(all: &BTreeMap<String, Settings>, test: fn(&Settings) -> bool) -> Vec<String> {
+    let named = |(name, settings): (&String, &Settings)| {
+        let passing =
+            settings.iter().filter(|&(key, value)| test(&[(key.clone(), value.clone())].into()));
+        format!("{name} ({})", list(passing.map(|(key, _)| key)))
     };
-    let topics: Vec<_> =
-        facts.topics.iter().filter(|(_, settings)| is_on(settings)).map(|(name, _)| name).collect();
-    if !topics.is_empty() {
-        findings.obstacle(
-            "masks",
-            format!("topic {}", some(topics)),
-            "Kafka masks no fields: every reader would see them. Its nodes cannot join",
-            "take Read on the topic from those who may not see the fields, and delete masked.tags",
-        );
-    }
-}
-
-/// Reports the topics that refuse records without a schema.
-fn validated_topics(facts: &Facts, findings: &mut Findings) {
-    for key in
-        own_settings::own_keys(ResourceType::TOPIC).filter(|key| key.ends_with(".validation"))
-    {
-        let is_on = |settings: &Settings| {
-            settings.get(key).is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
-        };
-        let topics: Vec<_> = facts
-            .topics
-            .iter()
-            .filter(|(_, settings)| is_on(settings))
-            .map(|(name, _)| name)
-            .collect();
-        if !topics.is_empty() {
-            findings.obstacle(
-                "validation",
-                format!("topic {}", some(topics)),
-                format!("Kafka has no {key}, and would accept records without a schema"),
-                "delete it with `vltava configs --alter` when you can do without it",
-            );
-        }
-    }
+    all.iter().filter(|(_, settings)| test(settings)).map(named).collect()
 }

@@ -1,0 +1,73 @@
+//! Applies the table of abilities ([`vltava_metadata::support`]) to registrations and to new settings.
+
+use crate::machine::Machine;
+use vltava_metadata::Image;
+use vltava_metadata::configs::ConfigMap;
+use vltava_metadata::support::{self, Ability, Rule, Usage};
+use vltava_protocol::error::{ApiError, ErrorCode};
+use vltava_protocol::wire::stored::metadata::MetadataRecord;
+use vltava_raft::events::VersionedRecord;
+
+impl Machine {
+    /// Keeps out a node that lacks an ability in use. `features` are those of its registration.
+    pub(crate) fn check_abilities(
+        &self,
+        features: &[&str],
+        is_broker: bool,
+    ) -> Result<(), ApiError> {
+        for ability in support::ALL {
+            let Ability { rule, lacked_by, harm, remedy, .. } = ability;
+            let refuses = *rule == Rule::RefusesNodes || is_broker && *rule == Rule::RefusesBrokers;
+            if refuses
+                && !features.iter().any(|name| ability.is_proved_by(name))
+                && let Some(user) = ability.user(self.image(), &self.settings.config)
+            {
+                let text = format!(
+                    "The node cannot join because of {user}. It runs {lacked_by}, so it {harm}. To let it join, \
+                     {remedy}."
+                );
+                return Err(ApiError::new(ErrorCode::UnsupportedVersion, text));
+            }
+        }
+        Ok(())
+    }
+
+    /// Another controller that may become active, and lacks an ability.
+    pub(crate) fn controller_without(&self, ability: &Ability) -> Option<String> {
+        // A controller that has left a static quorum stays registered.
+        let is_voter = |id| {
+            self.settings.kraft_version > 0
+                || self.settings.config.controller_quorum_voters().iter().any(|one| one.id == id)
+        };
+        ability.controller_without(self.image(), |id| id != self.settings.node_id && is_voter(id))
+    }
+}
+
+/// Refuses new settings that need an ability of all brokers, while one lacks it.
+pub(crate) fn check_new(image: &Image, settings: &ConfigMap) -> Result<(), ApiError> {
+    for ability in support::ALL.iter().filter(|ability| ability.rule == Rule::RefusesBrokers) {
+        if matches!(ability.usage, Usage::Topic(needs) if needs(settings))
+            && let Some(id) = ability.broker_without(image)
+        {
+            let Ability { name, lacked_by, harm, .. } = ability;
+            let text = format!(
+                "All brokers must support {name}, and broker {id} runs {lacked_by}. Kafka {harm}. Upgrade or replace \
+                 that broker, or unregister it if it is gone."
+            );
+            return Err(ApiError::new(ErrorCode::InvalidConfig, text));
+        }
+    }
+    Ok(())
+}
+
+/// Like [`check_new`], for the records that change the settings of one resource.
+pub(crate) fn check_change(
+    image: &Image,
+    records: Vec<VersionedRecord>,
+) -> Result<Vec<VersionedRecord>, ApiError> {
+    let set = records.iter().filter_map(|(record, _)| match record {
+        MetadataRecord::Config(change) => Some((change.name.clone(), change.value.clone()?)),
+        _ => None,
+    });
+    check_new(image, &set.collect()).map(|()| records)
+}

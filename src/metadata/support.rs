@@ -1,0 +1,285 @@
+//! THE TABLE OF ABILITIES THAT A NODE MAY LACK, because it runs Kafka or an earlier release, or by its settings.
+//!
+//! A node names its abilities as features in its registration, so the metadata has them even while it is down.
+//! Registrations, changes of settings, elections, `cluster status`, `takeover check --back` and the manual read this
+//! table. A feature that needs the other nodes gets a row here.
+
+use crate::cluster::{SupportedFeatures, VersionRange};
+use crate::configs::{ConfigMap, ResourceType};
+use crate::image::Image;
+use crate::own_settings::{self, ENCRYPTION_KEY};
+use crate::{features, masks, mirrors};
+use vltava_config::{Config, DISKLESS_ENABLE, is_true, master_key};
+use vltava_protocol::extensions::feature;
+use vltava_protocol::types::NodeId;
+
+/// The levels of each of our features. None is ever finalized, so 0 must be among them.
+pub const LEVELS: VersionRange = VersionRange { min: 0, max: 1 };
+
+/// An ability of nodes.
+#[derive(Debug)]
+pub struct Ability {
+    /// A short name, as `takeover check` prints it.
+    pub name: &'static str,
+    /// The feature in a registration that proves it.
+    feature: &'static str,
+    /// The nodes that lack it.
+    pub lacked_by: &'static str,
+    /// The sign that a cluster uses it.
+    pub usage: Usage,
+    /// The treatment of a node that lacks it while it is in use.
+    pub rule: Rule,
+    /// The effect of such a node, as the end of a sentence about it.
+    pub harm: &'static str,
+    /// The way to stop using it.
+    pub remedy: &'static str,
+}
+
+/// The sign that a cluster uses an ability.
+#[derive(Clone, Copy, Debug)]
+pub enum Usage {
+    /// The settings of a topic, or the brokers' defaults for them, pass this test.
+    Topic(fn(&ConfigMap) -> bool),
+    /// The settings of a group pass this test.
+    Group(fn(&ConfigMap) -> bool),
+    /// A topic is mirrored.
+    Mirror,
+    /// An ACL denies something to a group or a role.
+    GroupDenial,
+    /// It is used wherever the nodes have it.
+    Automatic,
+}
+
+/// The treatment of a node that lacks an ability in use.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Rule {
+    /// It cannot register.
+    RefusesNodes,
+    /// It cannot register as a broker.
+    RefusesBrokers,
+    /// It joins, and `cluster status` names it.
+    Warns,
+    /// It joins, and Kafka's rules apply.
+    FallsBack,
+}
+
+const KAFKA: &str = "Apache Kafka or an earlier Vltava";
+
+/// Encryption at rest.
+pub const ENCRYPTION: Ability = Ability {
+    name: "encryption",
+    feature: feature::NODE,
+    lacked_by: KAFKA,
+    usage: Usage::Topic(|settings| {
+        let keys = [ENCRYPTION_KEY, "log.encryption.key"];
+        keys.iter().filter_map(|key| settings.get(*key)).any(|name| master_key(name).is_some())
+    }),
+    rule: Rule::RefusesBrokers,
+    harm: "cannot read encrypted records, and would store new ones unencrypted",
+    remedy: "set encryption.key=none, and wait until retention has removed the encrypted segments; or copy the \
+             records to a topic without encryption, and delete this one",
+};
+
+const MIRRORS: Ability = Ability {
+    name: "mirror",
+    feature: feature::NODE,
+    lacked_by: KAFKA,
+    usage: Usage::Mirror,
+    rule: Rule::RefusesNodes,
+    harm: "has no cluster mirrors: it would copy nothing, and accept writes",
+    remedy: "stop the mirror of each topic",
+};
+
+const VALIDATION: Ability = Ability {
+    name: "validation",
+    feature: feature::NODE,
+    lacked_by: KAFKA,
+    usage: Usage::Topic(|settings| {
+        let mut own = settings.iter().filter(|(key, _)| key.ends_with(".validation"));
+        own.any(|(key, value)| own_settings::is_own(ResourceType::TOPIC, key) && is_true(value))
+    }),
+    rule: Rule::Warns,
+    harm: "checks no schema ids, and would accept records without a schema",
+    remedy: "delete the topic's settings that end in .validation when you can do without them",
+};
+
+const DISKLESS: Ability = Ability {
+    name: "diskless",
+    feature: feature::NODE,
+    lacked_by: KAFKA,
+    usage: Usage::Topic(|settings| settings.get(DISKLESS_ENABLE).is_some_and(|text| is_true(text))),
+    rule: Rule::RefusesNodes,
+    harm: "cannot read the records of a diskless topic",
+    remedy: "copy them into an ordinary topic, and delete this one",
+};
+
+/// Masked fields.
+pub const MASKS: Ability = Ability {
+    name: "masks",
+    feature: feature::MASKS,
+    lacked_by: "Apache Kafka or an earlier Vltava, or has no authorizer",
+    usage: Usage::Topic(|settings| masks::tags_in(settings).next().is_some()),
+    rule: Rule::RefusesNodes,
+    harm: "masks no fields: every reader would see them",
+    remedy: "take Read on the topic from those who may not see the fields, and delete masked.tags",
+};
+
+/// ACLs for groups and roles.
+pub const GROUPS: Ability = Ability {
+    name: "groups",
+    feature: feature::GROUPS,
+    lacked_by: "Apache Kafka, or lacks authorizer.groups.enable=true",
+    usage: Usage::GroupDenial,
+    rule: Rule::RefusesNodes,
+    harm: "knows no groups or roles, and would ignore their denials",
+    remedy: "add the same ACLs for each user, and remove these: `vltava acls --list --principal NAME` shows them",
+};
+
+const QUEUES: Ability = Ability {
+    name: "own-setting",
+    feature: feature::NODE,
+    lacked_by: KAFKA,
+    usage: Usage::Group(|settings| {
+        settings.keys().any(|key| own_settings::is_own(ResourceType::GROUP, key))
+    }),
+    rule: Rule::Warns,
+    harm: "would deliver records without regard to share.filter and our other settings of groups",
+    remedy: "delete them with `vltava configs --alter --entity-type groups`",
+};
+
+/// Reports of log ends, and the election of the best copy.
+pub const RECOVERY: Ability = Ability {
+    name: "recovery",
+    feature: feature::RECOVERY,
+    lacked_by: "Apache Kafka, or Vltava up to 568dc3d6",
+    usage: Usage::Automatic,
+    rule: Rule::FallsBack,
+    harm: "reports no log ends, so its partitions may elect a worse copy, and keeps no records that it cuts",
+    remedy: "nothing",
+};
+
+/// All abilities.
+pub const ALL: [&Ability; 8] =
+    [&ENCRYPTION, &MIRRORS, &VALIDATION, &DISKLESS, &MASKS, &GROUPS, &QUEUES, &RECOVERY];
+
+/// The features in the registration of a node with these settings: Kafka's, and ours.
+pub fn registered(config: &Config) -> impl Iterator<Item = (&'static str, VersionRange)> + use<> {
+    let own = [
+        (feature::NODE, true),
+        (feature::RECOVERY, true),
+        (feature::GROUPS, config.authorizer_groups_enable()),
+        (feature::MASKS, config.has_authorizer()),
+    ];
+    let own = own.into_iter().filter_map(|(name, has)| has.then_some((name, LEVELS)));
+    features::supported().chain(own)
+}
+
+impl Ability {
+    /// Whether a feature of this name proves the ability.
+    pub fn is_proved_by(&self, name: &str) -> bool {
+        // Releases up to 568dc3d6 register only these two.
+        let is_earlier = || [feature::GROUPS, feature::MASKS].contains(&name);
+        name == self.feature || self.feature == feature::NODE && is_earlier()
+    }
+
+    fn is_among(&self, features: &SupportedFeatures) -> bool {
+        features.iter().any(|(name, _)| self.is_proved_by(name))
+    }
+
+    /// Whether the broker is registered with this ability.
+    pub fn is_on_broker(&self, image: &Image, id: NodeId) -> bool {
+        image.cluster.broker(id).is_some_and(|node| self.is_among(&node.supported_features))
+    }
+
+    /// Whether the controller is registered with this ability.
+    pub fn is_on_controller(&self, image: &Image, id: NodeId) -> bool {
+        let found = image.cluster.controllers.get(&id);
+        found.is_some_and(|node| self.is_among(&node.supported_features))
+    }
+
+    /// A registered broker without this ability.
+    pub fn broker_without(&self, image: &Image) -> Option<NodeId> {
+        image.cluster.brokers.keys().copied().find(|id| !self.is_on_broker(image, *id))
+    }
+
+    /// A registered node without this ability, as the active controller with `config` sees it: `broker 3`.
+    pub fn node_without(&self, image: &Image, config: &Config) -> Option<String> {
+        if let Some(id) = self.broker_without(image) {
+            return Some(format!("broker {id}"));
+        }
+        // A controller that has left a static quorum stays registered.
+        let voters = config.controller_quorum_voters();
+        let is_voter = |id: NodeId| voters.is_empty() || voters.iter().any(|one| one.id == id);
+        self.controller_without(image, |id| id != config.node_id() && is_voter(id))
+    }
+
+    /// One of the registered controllers that `counts` accepts, and that lacks this ability: `controller 3`.
+    pub fn controller_without(
+        &self,
+        image: &Image,
+        counts: impl Fn(NodeId) -> bool,
+    ) -> Option<String> {
+        let mut all = image.cluster.controllers.keys();
+        let id = all.find(|id| counts(**id) && !self.is_on_controller(image, **id))?;
+        Some(format!("controller {id}"))
+    }
+
+    /// Something in the cluster that needs this ability: `topic 'orders'`.
+    pub fn user(&self, image: &Image, config: &Config) -> Option<String> {
+        let first = |kind, needs: fn(&ConfigMap) -> bool| {
+            image.configs.of_kind(kind).find(|(_, settings)| needs(settings)).map(|(name, _)| name)
+        };
+        match self.usage {
+            Usage::Topic(needs) => match first(ResourceType::TOPIC, needs) {
+                Some(topic) => Some(format!("topic '{topic}'")),
+                None => {
+                    let defaults = image.configs.get(ResourceType::BROKER, "")?;
+                    needs(defaults).then(|| "the brokers' defaults".to_owned())
+                }
+            },
+            Usage::Group(needs) => {
+                Some(format!("group '{}'", first(ResourceType::GROUP, needs)?.escape_debug()))
+            }
+            Usage::Mirror => {
+                let mut names = image.topics.iter().map(|topic| &topic.name);
+                Some(format!("topic '{}'", names.find(|name| mirrors::is_mirrored(image, name))?))
+            }
+            Usage::GroupDenial if config.authorizer_groups_enable() => {
+                let denial = image.acls.by_id().values().find(|acl| acl.is_group_denial())?;
+                Some(format!("the ACLs of {}", denial.principal.escape_debug()))
+            }
+            Usage::GroupDenial | Usage::Automatic => None,
+        }
+    }
+}
+
+/// A line for each ability that is in use although a registered broker lacks it.
+pub fn warnings(image: &Image, config: &Config) -> Vec<String> {
+    let line = |ability: &&Ability| {
+        let (id, user) = (ability.broker_without(image)?, ability.user(image, config)?);
+        let Ability { lacked_by, harm, .. } = ability;
+        Some(format!("{user} may be unsafe on broker {id}, which runs {lacked_by}: Kafka {harm}"))
+    };
+    ALL.iter().filter_map(line).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_manual_has_each_row() {
+        let row = |Ability { lacked_by, rule, harm, remedy, .. }: &Ability| {
+            let rule = match rule {
+                Rule::RefusesNodes => "cannot join",
+                Rule::RefusesBrokers => "cannot join as a broker",
+                Rule::Warns => "is named by `cluster status`",
+                Rule::FallsBack => "joins",
+            };
+            format!("| {lacked_by} | {harm} | {rule} | {remedy} |\n")
+        };
+        let table = ALL.map(row).concat();
+        let page = std::fs::read_to_string("../../docs/upgrading.md").unwrap();
+        assert!(page.contains(&table), "docs/upgrading.md must have:\n{table}");
+    }
+}

@@ -1,0 +1,89 @@
+//! A broker's report on its replicas of partitions without a leader. The controller gets it with each heartbeat, and
+//! `why leader` with DescribeLogDirs, so both compare the same values in the same way.
+
+use std::collections::BTreeMap;
+
+use bytes::{Buf, BufMut};
+
+use crate::extensions::tag;
+use crate::types::{LeaderEpoch, NONE, Offset, TopicIdPartition, Uuid};
+use crate::wire::codec::UnknownTags;
+
+/// Topic id, partition, leader epoch, kind, last epoch and end offset.
+const ENTRY_BYTES: usize = 16 + 4 + 4 + 1 + 4 + 8;
+
+/// The end of a log. The greater one is the better copy: a later leader had all that was committed before it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct LogEnd {
+    /// The leader epoch of the last record; −1 without records.
+    pub epoch: LeaderEpoch,
+    /// The offset after the last record.
+    pub offset: Offset,
+}
+
+/// The records that a replica has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Holding {
+    /// A log with this end.
+    Log(LogEnd),
+    /// A log with this end, which the replica cannot serve now.
+    Unserved(LogEnd),
+    /// None: all disks work, and none has a usable log.
+    Nothing,
+    /// The broker cannot tell, because a disk has failed or hangs.
+    Unknown,
+}
+
+impl Holding {
+    /// The end of the log, if there is one.
+    pub const fn end(self) -> Option<LogEnd> {
+        match self {
+            Self::Log(end) | Self::Unserved(end) => Some(end),
+            Self::Nothing | Self::Unknown => None,
+        }
+    }
+}
+
+/// The records of each replica, with the leader epoch in which it had no leader. No log grows during such an epoch.
+pub type Report = BTreeMap<TopicIdPartition, (LeaderEpoch, Holding)>;
+
+/// Adds a report to tagged fields, unless it is empty.
+pub fn attach(tags: &mut UnknownTags, report: &Report) {
+    let mut body = Vec::with_capacity(report.len() * ENTRY_BYTES);
+    for (id, (leader_epoch, holding)) in report {
+        let end = holding.end().unwrap_or(LogEnd { epoch: NONE, offset: 0 });
+        body.put_slice(id.topic_id.as_bytes());
+        body.put_i32(id.partition);
+        body.put_i32(*leader_epoch);
+        body.put_u8(match holding {
+            Holding::Log(_) => 0,
+            Holding::Unserved(_) => 1,
+            Holding::Nothing => 2,
+            Holding::Unknown => 3,
+        });
+        body.put_i32(end.epoch);
+        body.put_i64(end.offset);
+    }
+    if !body.is_empty() {
+        tags.push(tag::LOG_ENDS, &body);
+    }
+}
+
+/// The entries of the report in tagged fields.
+pub fn reported(
+    tags: &UnknownTags,
+) -> impl Iterator<Item = (TopicIdPartition, (LeaderEpoch, Holding))> {
+    tags.get(tag::LOG_ENDS).unwrap_or_default().chunks_exact(ENTRY_BYTES).map(|mut entry| {
+        let topic_id = Uuid::from_bytes(entry.get_u128().to_be_bytes());
+        let id = TopicIdPartition { topic_id, partition: entry.get_i32() };
+        let (leader_epoch, kind) = (entry.get_i32(), entry.get_u8());
+        let end = LogEnd { epoch: entry.get_i32(), offset: entry.get_i64() };
+        let holding = match kind {
+            0 => Holding::Log(end),
+            1 => Holding::Unserved(end),
+            2 => Holding::Nothing,
+            _ => Holding::Unknown,
+        };
+        (id, (leader_epoch, holding))
+    })
+}

@@ -1,0 +1,150 @@
+//! Decides when a replica with an obstacle stands aside. Pure.
+//!
+//! The last replica that could lead never does. Followers go first: if all brokers share the cause, the leader then
+//! sees that nobody is better off, and stays.
+
+use std::time::Duration;
+
+/// The time for followers to stop fetching, here and on nodes with the same cause. Before that, their leaders would
+/// readmit them to the in-sync set at once, or hand the leadership to them.
+pub(super) const FETCHES_END: Duration = Duration::from_secs(1);
+/// The time for the other replicas to notice a shared cause, and to show that in the metadata.
+const OTHERS_NOTICE: Duration = Duration::from_secs(3);
+
+/// A reason why a replica cannot serve.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Obstacle {
+    /// Its disk hangs, or has only just recovered.
+    Disk,
+    /// The node lacks the topic's master key.
+    Key,
+    /// A deleted replica of the same name has not left its disk yet.
+    Waiting,
+    /// Its writes keep failing: the disk is full, the node has no file descriptors, or the store refuses them.
+    Writes,
+    /// The node lacks the master key of some stored records.
+    OldKey,
+    /// The topic is diskless, and the node has no object store.
+    Store,
+}
+
+impl Obstacle {
+    /// The cause, for an operator.
+    pub const fn text(self) -> &'static str {
+        match self {
+            Self::Disk => "the disk does not answer",
+            Self::Key => "the master key is missing",
+            Self::Waiting => "a deleted log of the same name is still in the way",
+            Self::Writes => "writes keep failing",
+            Self::OldKey => "the master key of stored records is missing or wrong",
+            Self::Store => "the node has no object store",
+        }
+    }
+
+    /// Whether the replica can do a part of its work. It goes on fetching, and is better than no leader.
+    const fn is_partial(self) -> bool {
+        matches!(self, Self::Writes | Self::OldKey | Self::Store)
+    }
+}
+
+/// A replica's place in its partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Role {
+    Leader,
+    InSync,
+    OutOfSync,
+    Leaderless,
+}
+
+/// The state of a replica with an obstacle.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Facts {
+    pub(super) obstacle: Obstacle,
+    pub(super) lasted: Duration,
+    pub(super) role: Role,
+    pub(super) stands_aside: bool,
+    /// Whether the metadata shows another replica with all committed records that could lead.
+    pub(super) has_successor: bool,
+    /// Whether a write has failed just now.
+    pub(super) fails_now: bool,
+    /// How long a leader waits for a fetch from a successor. After that time a dead one would be fenced.
+    pub(super) patience: Duration,
+}
+
+/// A change for the controller.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Step {
+    /// Leave the in-sync set, and ask not to be elected.
+    Aside,
+    /// Be electable again.
+    Back,
+}
+
+/// The next step. `hears_others` tells whether another replica in sync still fetches from this leader.
+pub(super) fn decide(facts: Facts, hears_others: impl FnOnce() -> bool) -> Option<Step> {
+    let Facts { obstacle, lasted, role, stands_aside, .. } = facts;
+    let delay = match (obstacle, role) {
+        (Obstacle::Disk, _) => FETCHES_END,
+        // Deleting a large topic takes seconds on all brokers.
+        (Obstacle::Waiting, Role::Leader) => OTHERS_NOTICE * 2,
+        (Obstacle::Waiting, _) | (_, Role::Leader) => OTHERS_NOTICE,
+        _ => FETCHES_END,
+    };
+    let steps = match role {
+        Role::Leaderless => return (stands_aside && obstacle.is_partial()).then_some(Step::Back),
+        _ if lasted < delay || !facts.has_successor => false,
+        Role::Leader => hears_others() || lasted >= facts.patience.max(OTHERS_NOTICE),
+        // One that has rejoined leaves again only if producers would wait for it.
+        Role::InSync => !stands_aside || !obstacle.is_partial() || facts.fails_now,
+        Role::OutOfSync => !stands_aside,
+    };
+    steps.then_some(Step::Aside)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const LEADER: Facts = Facts {
+        obstacle: Obstacle::Key,
+        lasted: Duration::ZERO,
+        role: Role::Leader,
+        stands_aside: false,
+        has_successor: true,
+        fails_now: false,
+        patience: Duration::from_secs(9),
+    };
+
+    /// The second in which the replica takes its first step.
+    fn first_step(facts: Facts, hears: bool) -> Option<(u64, Step)> {
+        (0..60).find_map(|at| {
+            Some((at, decide(Facts { lasted: Duration::from_secs(at), ..facts }, || hears)?))
+        })
+    }
+
+    #[test]
+    fn followers_go_first_and_the_last_replica_stays() {
+        assert_eq!(
+            first_step(Facts { role: Role::InSync, ..LEADER }, false),
+            Some((1, Step::Aside))
+        );
+        assert_eq!(
+            first_step(Facts { role: Role::OutOfSync, ..LEADER }, false),
+            Some((1, Step::Aside))
+        );
+        assert_eq!(first_step(LEADER, true), Some((3, Step::Aside)));
+        assert_eq!(first_step(LEADER, false), Some((9, Step::Aside)));
+        assert_eq!(first_step(Facts { has_successor: false, ..LEADER }, true), None);
+    }
+
+    #[test]
+    fn a_replica_that_can_do_a_part_stays_in_sync_and_leads_if_no_other_does() {
+        let aside =
+            Facts { obstacle: Obstacle::Writes, stands_aside: true, role: Role::InSync, ..LEADER };
+        assert_eq!(first_step(aside, true), None);
+        assert_eq!(first_step(Facts { fails_now: true, ..aside }, true), Some((1, Step::Aside)));
+        let leaderless = Facts { role: Role::Leaderless, ..aside };
+        assert_eq!(first_step(leaderless, true), Some((0, Step::Back)));
+        assert_eq!(first_step(Facts { obstacle: Obstacle::Key, ..leaderless }, true), None);
+    }
+}

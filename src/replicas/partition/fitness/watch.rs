@@ -1,0 +1,148 @@
+//! Finds the replicas with an obstacle, and tells the controller of their steps.
+//!
+//! All replicas are searched only after something has changed, so an idle node pays nothing for their number.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use super::machine::{FETCHES_END, Facts, Obstacle, Role, Step, decide};
+use super::{FAILING_MIN, has_placeholder};
+use crate::partition::disk_health::actor::DiskWatchSpec;
+use crate::partition::replica::Replica;
+use crate::partition::reports::{Placed, directory_to_report};
+use vltava_metadata::Image;
+use vltava_metadata::topics::{DIRECTORY_LOST, DIRECTORY_MIGRATING, PartitionRegistration};
+use vltava_protocol::types::{Millis, NodeId, TopicIdPartition};
+use vltava_runtime::device::Health;
+
+/// The replicas that have an obstacle.
+#[derive(Default)]
+pub(in crate::partition) struct Watch {
+    troubled: BTreeMap<TopicIdPartition, Trouble>,
+    /// The metadata, and the count of changes of the master keys, at the last search.
+    searched: (Arc<Image>, u64),
+}
+
+#[derive(Default)]
+struct Trouble {
+    /// Counted in checks, so that a pause of the whole process does not count.
+    lasted: Duration,
+    /// The partition's epoch when the replica last asked to leave the in-sync set.
+    reported_in: Option<i32>,
+}
+
+impl Watch {
+    /// Checks the replicas once. The next check follows after `interval`.
+    pub(in crate::partition) fn look(&mut self, spec: &DiskWatchSpec, interval: Duration) {
+        let (image, keys) = (spec.image.load_full(), spec.logs.master_keys().changes());
+        let (before, keys_before) = std::mem::replace(&mut self.searched, (image.clone(), keys));
+        let devices = spec.logs.devices().iter();
+        let suspect = devices.filter(|one| one.take_flag() || one.health() != Health::Healthy);
+        let is_same =
+            image.topics.is_same(&before.topics) && image.configs.is_same(&before.configs);
+        let obstacle = |replica: &Replica| replica.obstacle(&spec.table, &spec.logs);
+        if suspect.count() > 0 || !is_same || keys != keys_before {
+            let is_troubled =
+                |one: &Replica| one.stands_aside() || !one.is_alone() && obstacle(one).is_some();
+            for replica in spec.table.filtered(is_troubled) {
+                self.troubled.entry(replica.id).or_default();
+            }
+        }
+        self.troubled.retain(|id, trouble| {
+            let Some(replica) = spec.table.get(id) else { return false };
+            let Some(obstacle) = obstacle(&replica) else {
+                step_back(spec, &replica);
+                return false;
+            };
+            if let Some(partition) = image.topics.partition_by_id(id.topic_id, id.partition) {
+                trouble.act(spec, (&image, partition), &replica, obstacle);
+            }
+            trouble.lasted += interval;
+            true
+        });
+    }
+}
+
+impl Trouble {
+    fn act(
+        &mut self,
+        spec: &DiskWatchSpec,
+        (image, partition): (&Image, &PartitionRegistration),
+        replica: &Replica,
+        obstacle: Obstacle,
+    ) {
+        let config = spec.config.load();
+        let me = config.node_id();
+        // No follower can be heard while the log is not open.
+        let patience_ms = replica.open_view().map_or(0, |_| config.broker_session_timeout_ms());
+        let facts = Facts {
+            obstacle,
+            lasted: self.lasted,
+            role: role(partition, me),
+            stands_aside: replica.stands_aside(),
+            has_successor: has_successor(image, partition, me),
+            fails_now: replica.fitness.has_failed_within(FAILING_MIN),
+            patience: Duration::from_millis(patience_ms.unsigned_abs().into()),
+        };
+        let recently = self.lasted.saturating_sub(FETCHES_END).min(FETCHES_END * 2);
+        let since = spec.clock.monotonic() - recently.as_millis() as Millis;
+        match decide(facts, || replica.hears_others(since)) {
+            Some(Step::Aside) if self.reported_in != Some(partition.partition_epoch) => {
+                if !replica.fitness.stands_aside.swap(true, Ordering::AcqRel) {
+                    tracing::warn!(partition = %replica.name, cause = obstacle.text(), "the replica cannot serve, and leaves the leadership to others");
+                }
+                // The controller acts only on a change. The manager then reports the placeholder again.
+                let directory = match has_placeholder(partition, me) {
+                    true => Some(DIRECTORY_LOST),
+                    false => directory_to_report(&spec.table, &spec.logs, replica),
+                };
+                if directory.is_some_and(|directory| {
+                    spec.placed.try_send(Placed { id: replica.id, directory }).is_ok()
+                }) {
+                    self.reported_in = Some(partition.partition_epoch);
+                }
+            }
+            Some(Step::Back) => step_back(spec, replica),
+            Some(Step::Aside) | None => {}
+        }
+        if facts.role == Role::Leaderless {
+            // After the election the followers must go first again.
+            *self = Self::default();
+        }
+    }
+}
+
+fn step_back(spec: &DiskWatchSpec, replica: &Replica) {
+    if replica.fitness.stands_aside.swap(false, Ordering::AcqRel)
+        && !replica.is_offline()
+        && let Some(directory) = directory_to_report(&spec.table, &spec.logs, replica)
+    {
+        // If the queue is full, the manager's next comparison finds the difference.
+        let _ = spec.placed.try_send(Placed { id: replica.id, directory });
+    }
+}
+
+fn role(partition: &PartitionRegistration, me: NodeId) -> Role {
+    match partition.leader() {
+        None => Role::Leaderless,
+        Some(leader) if leader == me => Role::Leader,
+        Some(_) if partition.is_in_sync(me) => Role::InSync,
+        Some(_) => Role::OutOfSync,
+    }
+}
+
+fn has_successor(image: &Image, partition: &PartitionRegistration, me: NodeId) -> bool {
+    let could_lead = |id: NodeId| {
+        let found = image.cluster.broker(id).zip(partition.directory(id));
+        found.is_some_and(|(broker, directory)| {
+            broker.is_active() && broker.has_online_dir(directory)
+        })
+    };
+    // Eligible replicas are elected only when none is in sync.
+    let next = if partition.isr == [me] { &partition.elr } else { &partition.isr };
+    // Before metadata version 3.7 the controller knows no directories.
+    partition.directory(me) != Some(DIRECTORY_MIGRATING)
+        && next.iter().any(|id| *id != me && could_lead(*id))
+}

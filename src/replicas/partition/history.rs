@@ -1,0 +1,98 @@
+//! Keeps the records that a follower cuts, and decides whether the cut deserves an alarm.
+//!
+//! A leader that was elected from the in-sync or eligible replicas has all committed records. So if all elections since
+//! this log's last record were of that kind, the cut takes nothing that `acks=all` has acknowledged. The high watermark
+//! alone cannot tell: a follower learns it late, and a crash sets it back.
+
+use vltava_log::Log;
+use vltava_log::kept::Kind;
+use vltava_metadata::topics::PartitionRegistration;
+use vltava_protocol::error::Error;
+use vltava_protocol::types::{LeaderEpoch, Millis, NONE, NodeId, Offset};
+
+/// A replica's knowledge of its past.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct History {
+    /// See [`vltava_metadata::topics::CleanSince`].
+    clean_since: LeaderEpoch,
+    /// Whether the replica has been in sync since that election.
+    has_matched: bool,
+    /// Whether the log came without a high watermark, as a stray does, and has not been in sync since.
+    pub(super) is_adopted: bool,
+    /// Whether the records are a mirror's. Their epochs are the source's, and the leader keeps those that it cuts.
+    pub(super) is_mirrored: bool,
+}
+
+/// The reason for a cut.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Cut {
+    /// The leader lacks the records.
+    Diverged,
+    /// The leader is expected to send the records again.
+    Refetch,
+}
+
+impl History {
+    /// Applies newer metadata.
+    pub(crate) fn update(&mut self, me: NodeId, partition: &PartitionRegistration) {
+        let is_in_sync = partition.leader().is_some() && partition.is_in_sync(me);
+        let is_same = self.clean_since == partition.clean_since.0;
+        self.has_matched = is_in_sync || self.has_matched && is_same;
+        self.is_adopted &= !is_in_sync;
+        self.clean_since = partition.clean_since.0;
+    }
+
+    /// Whether the replicas that stay in `partition` have all that this one has seen committed.
+    pub(super) fn is_covered_by(self, partition: &PartitionRegistration) -> bool {
+        let has_complete = !partition.isr.is_empty() || !partition.elr.is_empty();
+        has_complete && self.clean_since == partition.clean_since.0
+    }
+
+    /// The kind of folder for a cut at `offset`, and its first offset.
+    fn judge(self, log: &Log, offset: Offset, why: Cut) -> (Kind, Offset) {
+        let last = log.view().epochs().epoch_for_offset(log.log_end_offset() - 1).unwrap_or(NONE);
+        let (is_clean, committed) =
+            (last >= self.clean_since && !self.is_adopted, log.view().high_watermark());
+        match why {
+            Cut::Refetch if is_clean || self.has_matched => (Kind::Tail, offset.max(committed)),
+            Cut::Diverged if is_clean && offset >= committed => (Kind::Tail, offset),
+            _ if self.is_mirrored => (Kind::Tail, offset),
+            _ => (Kind::Aside, offset),
+        }
+    }
+
+    /// Keeps the records from `offset` on, and then has `cut` remove them.
+    ///
+    /// # Errors
+    /// Those of `cut`; and those of the disk, with nothing cut, if the records may have been committed.
+    pub(crate) fn keeping<T>(
+        self,
+        log: &mut Log,
+        (offset, why): (Offset, Cut),
+        now: Millis,
+        cut: impl FnOnce(&mut Log) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        if vltava_runtime::faults::is_planted("disaster-cut-keeps-nothing") {
+            return cut(log);
+        }
+        let ((kind, from), end) = (self.judge(log, offset, why), log.log_end_offset());
+        let folder = match log.keep_from(from, kind, now) {
+            // A full disk must not keep the replica out of sync for records that were never committed.
+            Err(error) if kind == Kind::Tail && error.is_disk_full() => None,
+            kept => kept?,
+        };
+        let done = cut(log);
+        match folder {
+            // Each further attempt would leave another folder.
+            Some(folder) if !log.is_failed() && log.log_end_offset() == end => {
+                log.drop_folder(&folder)?
+            }
+            Some(folder) if kind == Kind::Aside => {
+                tracing::error!(partition = %log.topic_partition(), offset, end, folder = %folder.display(),
+                    "records that may have been acknowledged were cut, and are set aside: see docs/recovery.md");
+            }
+            _ => {}
+        }
+        done
+    }
+}

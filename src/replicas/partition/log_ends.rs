@@ -1,0 +1,97 @@
+//! Finds out where this node's logs end, for the partitions without a leader. The controller elects the best copy by
+//! these reports ([`vltava_protocol::log_ends`]).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::replica::Replica;
+use super::table::PartitionTable;
+use vltava_log::Log;
+use vltava_log::log_dir::LogDir;
+use vltava_log::manager::LogManager;
+use vltava_protocol::log_ends::{Holding, LogEnd, Report};
+use vltava_protocol::types::{LeaderEpoch, NONE};
+use vltava_runtime::together::together;
+
+/// How many logs are asked at a time.
+const CHUNK: usize = 64;
+/// After this long a survey returns the ends that it has. After a crash each log must be checked first, and the
+/// elections of the first should not wait for the last.
+const SURVEY_MAX: Duration = Duration::from_millis(500);
+
+/// The replicas of a node, and their log directories.
+#[derive(Clone)]
+pub struct Surveyor {
+    /// The replicas.
+    pub table: Arc<PartitionTable>,
+    /// The log directories.
+    pub logs: Arc<LogManager>,
+}
+
+impl Surveyor {
+    /// The replicas that need a report. The only replica of a partition is its best.
+    pub fn leaderless(&self) -> Vec<Arc<Replica>> {
+        let mut found = self.table.filtered(|one| one.leader() == NONE && !one.is_alone());
+        found.sort_unstable_by_key(|replica| replica.id);
+        found
+    }
+
+    /// The report on `replicas`, and whether it has all of them. Logs that are as in `before` are not asked again.
+    pub async fn survey(&self, replicas: &[Arc<Replica>], before: &Report) -> (Report, bool) {
+        let (mut report, mut unknown) = (Report::new(), Vec::new());
+        for replica in replicas {
+            let earlier = before.get(&replica.id).filter(|it| it.0 == replica.leader_epoch());
+            report.extend(earlier.map(|entry| (replica.id, *entry)));
+            let end = replica.open_view().map(|view| view.log_end_offset());
+            let is_same = matches!(earlier, Some((_, Holding::Log(it))) if Some(it.offset) == end);
+            if !is_same || replica.obstacle(&self.table, &self.logs).is_some() {
+                unknown.push((earlier.is_some(), replica));
+            }
+        }
+        unknown.sort_by_key(|(has_entry, _)| *has_entry);
+        let began = Instant::now();
+        for chunk in unknown.chunks(CHUNK).take_while(|_| began.elapsed() < SURVEY_MAX) {
+            let asked =
+                chunk.iter().map(async |(_, replica)| (replica.id, self.ask(replica).await));
+            report.extend(together(asked).await);
+        }
+        let is_whole = report.len() == replicas.len();
+        (report, is_whole)
+    }
+
+    async fn ask(&self, replica: &Replica) -> (LeaderEpoch, Holding) {
+        let epoch = replica.leader_epoch();
+        // Asked in the partition's actor, behind the last append of an earlier epoch.
+        let asked =
+            replica.device().unless_stuck(replica.with_log(move |log| end_of(log, epoch))).await;
+        let is_missing = replica.is_homeless() && !self.logs.dirs().iter().any(LogDir::is_offline);
+        // An unusable log that is known to be the best must not be passed over without an operator.
+        let is_useless =
+            replica.is_log_unusable() && !replica.may_be_elected() && !replica.is_ahead();
+        let holding = match asked {
+            Ok(Ok(end)) if !replica.is_offline() => match replica.obstacle(&self.table, &self.logs)
+            {
+                None => Holding::Log(end),
+                Some(_) => Holding::Unserved(end),
+            },
+            _ if is_missing || is_useless => Holding::Nothing,
+            _ => Holding::Unknown,
+        };
+        (epoch, holding)
+    }
+}
+
+/// The end of the records that follow each other without a doubt: before any that a crash has taken, and before an
+/// epoch that never was. No checksum covers a batch's epoch, and a flipped bit must not win the election.
+fn end_of(log: &Log, leader_epoch: LeaderEpoch) -> LogEnd {
+    let epochs = log.view().epochs();
+    let invented = epochs.entries().iter().find(|entry| entry.epoch > leader_epoch);
+    let doubts = log.gap().into_iter().chain(invented.map(|entry| entry.start_offset));
+    let offset = doubts.fold(log.log_end_offset(), i64::min);
+    // Retention may have emptied the log. Its first epoch is then that of its last record.
+    let emptied =
+        epochs.earliest().map(|it| it.epoch).filter(|it| offset > 0 && *it <= leader_epoch);
+    LogEnd { epoch: epochs.epoch_for_offset(offset - 1).or(emptied).unwrap_or(NONE), offset }
+}

@@ -1,0 +1,291 @@
+//! A follower's log under each answer of its leader.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use super::*;
+use vltava_log::OpenOptions;
+use vltava_log::files::Files as _;
+use vltava_log::files::memory::MemoryFiles;
+use vltava_log::settings::LogSettings;
+use vltava_metadata::topics::{CleanSince, PartitionRegistration};
+use vltava_protocol::types::TopicPartition;
+use vltava_protocol::wire::records::BatchBuilder;
+
+fn carry_out(
+    log: &mut Log,
+    task: Task,
+    epoch: LeaderEpoch,
+    now: Millis,
+) -> Result<Position, Error> {
+    super::carry_out(log, task, epoch, History::default(), now)
+}
+
+fn open(files: &MemoryFiles) -> Log {
+    let settings = LogSettings { segment_bytes: 100, ..LogSettings::default() };
+    let (files, name) = (Arc::new(files.clone()), TopicPartition::new("t", 0));
+    let options = OpenOptions::default();
+    Log::open(files, Path::new("/t-0"), name, Arc::new(settings), &options).unwrap()
+}
+
+/// A log of three segments whose second was lost in a power failure.
+fn doubtful(files: &MemoryFiles) -> Log {
+    let mut log = open(files);
+    for offset in 0..3 {
+        let mut batch = BatchBuilder::new().base_offset(offset).partition_leader_epoch(4);
+        batch.append(0, None, Some(&[0; 50]));
+        log.append_as_follower(&batch.build(), 4, 0).unwrap();
+    }
+    drop(log);
+    files.create(Path::new("/t-0/00000000000000000001.log")).unwrap();
+    open(files)
+}
+
+#[test]
+fn records_after_a_gap_stay_until_a_leader_has_answered() {
+    let mut log = doubtful(&MemoryFiles::new());
+    let found = carry_out(&mut log, Task::Locate, 5, 0).unwrap();
+    assert_eq!((found.end, found.epoch, found.is_doubtful), (1, 4, true));
+    assert_eq!(log.log_end_offset(), 3, "no leader has answered");
+    let leader = LeaderOffsets { start: 0, high_watermark: 1 };
+    let answer = Task::Append { after: found, records: Bytes::new(), leader };
+    let cut = carry_out(&mut log, answer, 5, 0).unwrap();
+    assert_eq!((cut.end, cut.epoch, cut.is_doubtful), (1, 4, false));
+    assert_eq!(log.log_end_offset(), 1);
+}
+
+/// A batch of two records, which fills a segment.
+fn pair(offset: Offset) -> Bytes {
+    let mut batch = BatchBuilder::new().base_offset(offset).partition_leader_epoch(4);
+    (0..2).for_each(|_| batch.append(0, None, Some(&[0; 50])));
+    batch.build()
+}
+
+#[test]
+fn a_segment_whose_first_header_is_damaged_is_fetched_again() {
+    // The second log begins within the damaged batch.
+    for start in [0, 3] {
+        let files = MemoryFiles::new();
+        let mut log = open(&files);
+        for offset in [0, 2, 4] {
+            log.append_as_follower(&pair(offset), 4, 0).unwrap();
+        }
+        log.set_high_watermark(6);
+        log.delete_records(start).unwrap();
+        let segment = files.open(Path::new("/t-0/00000000000000000002.log")).unwrap();
+        segment.write_at(&[0xff; 61], 0).unwrap();
+        log.recopy_from(2);
+        let found = carry_out(&mut log, Task::Locate, 5, 0).unwrap();
+        assert_eq!((found.end, found.is_doubtful), (start.max(2), true));
+        let leader = LeaderOffsets { start, high_watermark: 6 };
+        let answer = Task::Append { after: found, records: pair(2), leader };
+        let done = carry_out(&mut log, answer, 5, 0).unwrap();
+        assert_eq!((done.start, done.end, done.is_doubtful), (start, 4, false));
+    }
+}
+
+#[test]
+fn a_damaged_batch_does_not_prevent_a_truncation() {
+    let files = MemoryFiles::new();
+    let settings = LogSettings { segment_bytes: 400, ..LogSettings::default() };
+    let (shared, name) = (Arc::new(files.clone()), TopicPartition::new("t", 0));
+    let options = OpenOptions::default();
+    let mut log = Log::open(shared, Path::new("/t-0"), name, Arc::new(settings), &options).unwrap();
+    for offset in (0..12).step_by(2) {
+        log.append_as_follower(&pair(offset), 4, 0).unwrap();
+    }
+    let bases: Vec<_> = log.view().segments().iter().map(|segment| segment.base_offset()).collect();
+    assert_eq!(bases, [0, 4, 8]);
+    // The magic byte of the first batch of the second segment.
+    let segment = files.open(Path::new("/t-0/00000000000000000004.log")).unwrap();
+    segment.write_at(&[0xff], 16).unwrap();
+    let diverging = || Task::Truncate(EpochEnd { epoch: 4, end: 6 });
+    let damaged = |log: &mut Log| {
+        matches!(carry_out(log, diverging(), 5, 0), Err(Error::Corrupt(_))) && !log.is_failed()
+    };
+    assert!(damaged(&mut log));
+    assert_eq!(cut_last_segment(&mut log, History::default(), 0).unwrap().end, 8);
+    assert!(damaged(&mut log));
+    assert_eq!(cut_last_segment(&mut log, History::default(), 0).unwrap().end, 4);
+    log.append_as_follower(&pair(4), 4, 0).unwrap();
+}
+
+#[test]
+fn a_log_that_retention_has_emptied_keeps_its_end() {
+    let mut log = open(&MemoryFiles::new());
+    for offset in [0, 2, 4] {
+        log.append_as_follower(&pair(offset), 4, 0).unwrap();
+    }
+    log.set_high_watermark(6);
+    log.delete_records(6).unwrap();
+    let found = carry_out(&mut log, Task::Locate, 5, 0).unwrap();
+    // The leader has not deleted its last segment yet.
+    let leader = LeaderOffsets { start: 4, high_watermark: 6 };
+    assert!(!found.is_apart(&leader));
+    let answer = Task::Append { after: found, records: Bytes::new(), leader };
+    let done = carry_out(&mut log, answer, 5, 0).unwrap();
+    assert_eq!((done.start, done.end), (6, 6));
+}
+
+#[test]
+fn a_log_whose_gap_is_below_its_start_continues() {
+    let mut log = doubtful(&MemoryFiles::new());
+    log.set_high_watermark(3);
+    log.delete_records(2).unwrap();
+    let found = carry_out(&mut log, Task::Locate, 5, 0).unwrap();
+    assert_eq!((found.start, found.end, found.is_doubtful), (2, 2, true));
+    let leader = LeaderOffsets { start: 2, high_watermark: 3 };
+    let mut batch = BatchBuilder::new().base_offset(2).partition_leader_epoch(4);
+    batch.append(0, None, Some(&[0; 50]));
+    let answer = Task::Append { after: found, records: batch.build(), leader };
+    let done = carry_out(&mut log, answer, 5, 0).unwrap();
+    assert_eq!((done.start, done.end, done.is_doubtful), (2, 3, false));
+}
+
+#[test]
+fn an_epoch_without_records_is_forgotten_though_no_record_is_cut() {
+    let mut log = open(&MemoryFiles::new());
+    log.append_as_follower(&pair(0), 4, 0).unwrap();
+    // This node was the leader for a moment, and has written nothing.
+    log.assign_epoch(6, 2).unwrap();
+    let found = carry_out(&mut log, Task::Locate, 7, 0).unwrap();
+    assert_eq!((found.end, found.epoch), (2, 6));
+    let diverging = Task::Truncate(EpochEnd { epoch: 4, end: 2 });
+    let done = carry_out(&mut log, diverging, 7, 0).unwrap();
+    assert_eq!((done.end, done.epoch), (2, 4), "the same fetch would follow for ever");
+}
+
+#[test]
+fn a_compacted_log_keeps_its_end_if_it_may_be_elected_or_its_epoch_goes_on() {
+    for (epoch, high_watermark, end) in [(5, 2, 4), (4, 4, 4), (5, 4, 0)] {
+        let mut log = open(&MemoryFiles::new());
+        log.update_config(Arc::new(LogSettings { compact: true, ..LogSettings::default() }));
+        log.append_as_follower(&pair(0), 4, 0).unwrap();
+        let mut batch = BatchBuilder::new().base_offset(2).partition_leader_epoch(epoch);
+        (0..2).for_each(|_| batch.append(0, None, None));
+        let (after, leader) = (position(&log), LeaderOffsets { start: 0, high_watermark });
+        let answer = Task::Append { after, records: batch.build(), leader };
+        assert_eq!(carry_out(&mut log, answer, 5, 0).unwrap().end, end, "epoch {epoch}");
+    }
+}
+
+#[test]
+fn a_log_with_compaction_switched_off_drops_its_tail_before_a_gap() {
+    for (next, end) in [(2, 4), (3, 0)] {
+        let mut log = open(&MemoryFiles::new());
+        log.append_as_follower(&pair(0), 4, 0).unwrap();
+        let mut batch = BatchBuilder::new().base_offset(next).partition_leader_epoch(5);
+        (0..2).for_each(|_| batch.append(0, None, None));
+        let (after, leader) = (position(&log), LeaderOffsets { start: 0, high_watermark: 5 });
+        let answer = Task::Append { after, records: batch.build(), leader };
+        assert_eq!(carry_out(&mut log, answer, 5, 0).unwrap().end, end, "next {next}");
+    }
+}
+
+#[test]
+fn a_follower_that_is_in_sync_before_a_final_gap_keeps_its_records() {
+    let (mut leading, mut log) = (open(&MemoryFiles::new()), open(&MemoryFiles::new()));
+    leading.append_as_follower(&pair(0), 4, 0).unwrap();
+    leading.skip_to(50, 0).unwrap();
+    leading.set_high_watermark(50);
+    assert_eq!(leading.view().behind_gap(2), 50);
+    let told = [0, 2, 30, 50].map(|end| leading.view().high_watermark_for_follower(end));
+    assert_eq!(told, [50, 2, 30, 50]);
+    log.update_config(Arc::new(LogSettings { compact: true, ..LogSettings::default() }));
+    log.append_as_follower(&pair(0), 4, 0).unwrap();
+    let (after, leader) = (position(&log), LeaderOffsets { start: 0, high_watermark: told[1] });
+    let answer = Task::Append { after, records: Bytes::new(), leader };
+    let done = carry_out(&mut log, answer, 5, 0).unwrap();
+    assert_eq!((done.end, done.high_watermark), (2, 2));
+}
+
+#[test]
+fn records_that_another_fetcher_could_not_sync_are_not_reported() {
+    let files = MemoryFiles::new();
+    let mut log = open(&files);
+    log.update_config(Arc::new(LogSettings { flush_messages: 1, ..LogSettings::default() }));
+    let after = carry_out(&mut log, Task::Locate, 4, 0).unwrap();
+    files.fill_at_sync_under(Some(Path::new("/t-0/00000000000000000000.log")));
+    assert!(log.append_as_follower(&pair(0), 4, 0).is_err());
+    let leader = LeaderOffsets { start: 0, high_watermark: 0 };
+    let answer = Task::Append { after, records: pair(0), leader };
+    assert!(carry_out(&mut log, answer.clone(), 4, 0).is_err());
+    files.fill_at_sync_under(None);
+    assert_eq!(carry_out(&mut log, answer, 4, 0).unwrap().end, 2);
+    assert_eq!(log.recovery_point(), 2);
+}
+
+#[test]
+fn records_fetched_for_another_log_end_are_skipped() {
+    let mut log = open(&MemoryFiles::new());
+    log.append_as_follower(&pair(0), 4, 0).unwrap();
+    let found = carry_out(&mut log, Task::Locate, 4, 0).unwrap();
+    // The fetcher that had the partition before still appends.
+    log.append_as_follower(&pair(2), 4, 0).unwrap();
+    let leader = LeaderOffsets { start: 0, high_watermark: 4 };
+    let answer = Task::Append { after: found, records: pair(2), leader };
+    let done = carry_out(&mut log, answer, 4, 0).unwrap();
+    assert_eq!(done.end, 4, "the next fetch goes on from there");
+}
+
+fn after_unclean_election(epoch: LeaderEpoch) -> History {
+    let mut history = History::default();
+    history
+        .update(1, &PartitionRegistration { clean_since: CleanSince(epoch), ..Default::default() });
+    history
+}
+
+/// The names of the folders in the partition's directory, and the records in them.
+fn kept(files: &MemoryFiles) -> (Vec<String>, Vec<u8>) {
+    let dir = Path::new("/t-0");
+    let folders = files.list(dir).unwrap().into_iter().filter(|entry| entry.is_dir);
+    let names: Vec<_> = folders.map(|entry| entry.name).collect();
+    let mut bytes = Vec::new();
+    for folder in names.iter().map(|name| dir.join(name)) {
+        let mut segments = files.list(&folder).unwrap();
+        segments.sort();
+        bytes.extend(segments.iter().flat_map(|one| files.read(&folder.join(&one.name)).unwrap()));
+    }
+    (names, bytes)
+}
+
+#[test]
+fn a_cut_keeps_its_records_and_raises_an_alarm_if_they_may_be_committed() {
+    for (unclean_epoch, high_watermark, end, folder) in
+        [(4, 2, 2, "tail.0"), (4, 4, 2, "aside.0"), (5, 2, 2, "aside.0"), (5, 0, 0, "aside.0")]
+    {
+        let files = MemoryFiles::new();
+        let mut log = open(&files);
+        for offset in [0, 2, 4] {
+            log.append_as_follower(&pair(offset), 4, 0).unwrap();
+        }
+        log.set_high_watermark(high_watermark);
+        let (task, history) =
+            (Task::Truncate(EpochEnd { epoch: 4, end }), after_unclean_election(unclean_epoch));
+        assert_eq!(super::carry_out(&mut log, task, 6, history, 0).unwrap().end, end);
+        let records = (end..6).step_by(2).flat_map(pair).collect();
+        assert_eq!(kept(&files), (vec![folder.to_owned()], records));
+    }
+}
+
+#[test]
+fn records_after_a_gap_are_kept_if_the_leader_may_lack_them() {
+    let files = MemoryFiles::new();
+    let mut log = doubtful(&files);
+    let last = files.read(Path::new("/t-0/00000000000000000002.log")).unwrap();
+    let leader = LeaderOffsets { start: 0, high_watermark: 1 };
+    let answer = Task::Append { after: position(&log), records: Bytes::new(), leader };
+    super::carry_out(&mut log, answer, 5, after_unclean_election(5), 0).unwrap();
+    assert_eq!((log.log_end_offset(), kept(&files)), (1, (vec!["aside.0".to_owned()], last)));
+}
+
+#[test]
+fn nothing_is_cut_while_the_disk_has_no_room_for_the_copy() {
+    let files = MemoryFiles::new();
+    let mut log = open(&files);
+    log.append_as_follower(&pair(0), 4, 0).unwrap();
+    files.fill_at_sync_under(Some(Path::new("/t-0/cut.tmp")));
+    let task = Task::Truncate(EpochEnd { epoch: 4, end: 0 });
+    assert!(super::carry_out(&mut log, task, 5, after_unclean_election(5), 0).is_err());
+    assert_eq!((log.log_end_offset(), kept(&files)), (2, (vec![], vec![])));
+}
