@@ -90,9 +90,7 @@ impl Machine {
         for filter in &request.filters {
             let matched = parse(filter).map(|filter| self.matching(&filter, &mut gone));
             if gone.len() > RECORDS_MAX {
-                let why = format!(
-                    "Cannot remove more than {RECORDS_MAX} acls in a single delete operation."
-                );
+                let why = format!("One request deletes at most {RECORDS_MAX} ACLs.");
                 let refusal = deleted(Err(invalid(why)));
                 let filter_results = vec![refusal; request.filters.len()];
                 return Decision::reply(DeleteAclsResponse {
@@ -170,9 +168,7 @@ fn result(verdict: &Result<Acl, ApiError>) -> AclCreationResult {
 fn validate(creation: &AclCreation, version: MetadataVersion) -> Result<Acl, ApiError> {
     let name = creation.resource_name.as_str();
     if creation.resource_type == ResourceType::Cluster.code() && name != CLUSTER_NAME {
-        return Err(invalid(format!(
-            "The only valid name for the CLUSTER resource is {CLUSTER_NAME}"
-        )));
+        return Err(invalid(format!("In an ACL the cluster is always called {CLUSTER_NAME}")));
     }
     if name.is_empty() {
         return Err(invalid("Invalid empty resource name"));
@@ -195,10 +191,7 @@ fn validate(creation: &AclCreation, version: MetadataVersion) -> Result<Acl, Api
     }
     let principal = creation.principal.as_str();
     if !principal.contains(':') {
-        return Err(invalid(format!(
-            "Could not parse principal from `{principal}` (no colon is present separating the principal type from the \
-             principal name)"
-        )));
+        return Err(invalid(format!("The principal `{principal}` lacks a type, as in User:alice")));
     }
     check_host(&creation.host, version)?;
     Ok(Acl {
@@ -221,7 +214,7 @@ fn check_host(host: &str, version: MetadataVersion) -> Result<(), ApiError> {
         return Ok(());
     }
     if !version.is_cidr_acl_supported() {
-        let why = "CIDR-based ACL host patterns require metadata version 4.4-IV1 or higher.";
+        let why = "A range of addresses in an ACL needs metadata.version 4.4-IV1 or later.";
         return Err(ApiError::new(ErrorCode::UnsupportedVersion, why));
     }
     let range = cidr::Range::parse(host);

@@ -131,8 +131,8 @@ impl Machine {
         if let Some(existing) = self.broker(request.broker_id) {
             let alive = self.heartbeats.has_valid_session(request.broker_id, existing.epoch, now);
             if alive && existing.incarnation_id != request.incarnation_id {
-                let text = "Another broker is registered with that broker id. If the broker was recently restarted \
-                            this should self-resolve once the heartbeat manager expires the broker's session.";
+                let text = "Another process has a session with this node.id. After a restart, the old session ends \
+                     within broker.session.timeout.ms.";
                 return Err(ApiError::new(ErrorCode::DuplicateBrokerRegistration, text));
             }
         }
@@ -178,8 +178,7 @@ impl Machine {
     fn check_features(&self, features: &[Feature]) -> Result<(), ApiError> {
         let unsupported = |name: &str, level: i16, min: i16, max: i16| {
             let text = format!(
-                "Unable to register because the broker does not support finalized version {level} of {name}. The \
-                 broker wants a version between {min} and {max}, inclusive."
+                "The cluster runs with {name}={level}, and this broker supports only {min} to {max}."
             );
             ApiError::new(ErrorCode::UnsupportedVersion, text)
         };
@@ -232,8 +231,7 @@ impl Machine {
         request: &ControllerRegistrationRequest,
     ) -> Decision<ControllerRegistrationResponse> {
         if !self.image().features.metadata_version().is_controller_registration_supported() {
-            let text =
-                "The current MetadataVersion is too old to support controller registrations.";
+            let text = "Controllers cannot register at this metadata.version.";
             return Decision::reply(ControllerRegistrationResponse {
                 error_code: ErrorCode::UnsupportedVersion.code(),
                 error_message: Some(text.to_owned()),
@@ -293,8 +291,7 @@ impl Machine {
             return refuse(ErrorCode::InvalidRequest, text.to_owned());
         }
         if !self.image().features.metadata_version().is_controller_unregistration_supported() {
-            let text =
-                "The current MetadataVersion is too old to support controller unregistration.";
+            let text = "Unregistering a controller needs a higher metadata.version.";
             return refuse(ErrorCode::UnsupportedVersion, text.to_owned());
         }
         if !self.image().cluster.controllers.contains_key(&controller_id) {

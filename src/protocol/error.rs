@@ -165,7 +165,7 @@ error_codes! {
     SnapshotNotFound = 98, "SNAPSHOT_NOT_FOUND", final, "The leader has no such snapshot.";
     PositionOutOfRange = 99, "POSITION_OUT_OF_RANGE", final, "The position lies outside the snapshot.";
     UnknownTopicId = 100, "UNKNOWN_TOPIC_ID", retriable, "No topic with this id is known here.";
-    DuplicateBrokerRegistration = 101, "DUPLICATE_BROKER_REGISTRATION", final, "This broker ID is already in use.";
+    DuplicateBrokerRegistration = 101, "DUPLICATE_BROKER_REGISTRATION", final, "Another running broker has this id.";
     BrokerIdNotRegistered = 102, "BROKER_ID_NOT_REGISTERED", final, "No broker with this id is registered.";
     InconsistentTopicId = 103, "INCONSISTENT_TOPIC_ID", retriable, "The partition here belongs to a topic with another id.";
     InconsistentClusterId = 104, "INCONSISTENT_CLUSTER_ID", final, "The request is meant for another cluster.";

@@ -62,7 +62,7 @@ fn entries_are_checked_as_kafka_checks_them() {
     let at = |host: &str| creation(|one| one.host = host.to_owned());
     assert_eq!(
         create(&mut cluster, vec![at("10.0.0.0/8")]),
-        ["35: CIDR-based ACL host patterns require metadata version 4.4-IV1 or higher."]
+        ["35: A range of addresses in an ACL needs metadata.version 4.4-IV1 or later."]
     );
     cluster.take(vec![feature(METADATA_VERSION, 32)]);
     for (creation, says) in [
@@ -79,12 +79,11 @@ fn entries_are_checked_as_kafka_checks_them() {
         (creation(|one| one.resource_name.clear()), "42: Invalid empty resource name"),
         (
             creation(|one| one.resource_type = 4),
-            "42: The only valid name for the CLUSTER resource is kafka-cluster",
+            "42: In an ACL the cluster is always called kafka-cluster",
         ),
         (
             creation(|one| one.principal = "x".to_owned()),
-            "42: Could not parse principal from `x` (no colon is present separating the principal type from the \
-             principal name)",
+            "42: The principal `x` lacks a type, as in User:alice",
         ),
         (creation(|one| one.principal = ":".to_owned()), "made"),
         (creation(|one| one.operation = 9), "made"),
@@ -119,8 +118,7 @@ fn too_many_entries_at_once_are_refused_whole() {
         assert!(create(&mut cluster, creations).iter().all(|told| told == "made"));
     }
     let one = filter(|one| one.resource_name_filter = Some("a-1".to_owned()));
-    let too_many =
-        Err("Cannot remove more than 10000 acls in a single delete operation.".to_owned());
+    let too_many = Err("One request deletes at most 10000 ACLs.".to_owned());
     assert_eq!(
         delete(&mut cluster, vec![one.clone(), filter(|_| ()), one.clone()]),
         [too_many.clone(), too_many.clone(), too_many]

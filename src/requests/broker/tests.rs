@@ -215,7 +215,9 @@ fn a_broker_that_cannot_register_in_time_ends_the_process() {
         })
         .await;
         let why = lost.borrow().clone().unwrap_or_default();
-        assert!(why.ends_with("DUPLICATE_BROKER_REGISTRATION: This broker ID is already in use."));
+        assert!(
+            why.ends_with("DUPLICATE_BROKER_REGISTRATION: Another running broker has this id.")
+        );
     });
 }
 
