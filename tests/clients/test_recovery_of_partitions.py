@@ -97,7 +97,7 @@ def test_strays_are_shown_and_taken_back(tmp_path: Path) -> None:
         start_with_the_controllers_metadata()
         assert count(site) == 100
         shows(site, r"stray logs are set aside, \d+ bytes in 1 folders", "cluster status")
-        site.follow(*recipes()["Strays"], nodes=site.brokers)
+        site.follow(recipes()["Strays"][0], site.brokers)
         until("the strays are gone", lambda: "stray logs" not in site.tool("cluster status", None))
 
 
