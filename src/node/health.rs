@@ -105,10 +105,9 @@ pub(super) fn lagging(
         for (partition, state) in topic.partitions.iter() {
             let lags = state.is_replica(node_id)
                 && !state.is_in_sync(node_id)
-                && !state.adding_replicas.contains(&node_id)
-                && !(all_stand_aside(state)
-                    && lacks_key(TopicIdPartition { topic_id: topic.id, partition }));
-            if lags {
+                && !state.adding_replicas.contains(&node_id);
+            let id = TopicIdPartition { topic_id: topic.id, partition };
+            if lags && !(all_stand_aside(state) && lacks_key(id)) {
                 count += 1;
                 if count <= NAMED_MAX {
                     names.push(format!("{}-{partition}", topic.name));
