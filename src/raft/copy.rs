@@ -6,6 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use crate::batch;
+use crate::lineage::guard::REJOINING;
 use crate::lineage::ledger::{HISTORY, Ledger, Stored};
 use crate::lineage::{Lineage, Span};
 use crate::log_repair::{IntactBatches, segments};
@@ -52,6 +53,14 @@ pub(crate) fn scan(
         }
     }
     Ok(())
+}
+
+/// Keeps the node of the log in `dir` out of elections until a leader has answered it. Returns the file's name.
+///
+/// Errors: `Io`.
+pub fn abstain(files: &dyn Files, dir: &Path) -> Result<String, Error> {
+    Stored { objection: Some(REJOINING.to_owned()), ..Stored::default() }.write(files, dir)?;
+    Ok(HISTORY.to_owned())
 }
 
 /// The contents of a directory `__cluster_metadata-0`.

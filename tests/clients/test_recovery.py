@@ -141,6 +141,18 @@ def test_old_voters_that_have_more_than_a_recovery_form_no_second_quorum(tmp_pat
         assert_recovered(site)
 
 
+def test_a_voter_that_has_given_up_its_log_elects_nobody(tmp_path: Path) -> None:
+    with Site(tmp_path, "ccc", settings={"controller.quorum.fetch.timeout.ms": 1000}) as site:
+        site.start().ready().stop(2)
+        until("it rejoins", lambda: "replaced-1" in site.shell(2, f"{RECOVER} --rejoin --execute", None))
+        site.kill(0, 1)
+        site.start(1, 2).says("has given up its metadata", 2)
+        attempts = site.log(1).count("standing for election")
+        until("it has tried again", lambda: site.log(1).count("standing for election") > attempts + 1)
+        assert "has given up its metadata" in site.unready(2)
+        site.start(0).ready()
+
+
 def test_an_old_voter_finds_a_recovered_one_at_its_new_address(tmp_path: Path) -> None:
     with Site(tmp_path, "ccc", True) as site:
         site.start().ready()

@@ -188,6 +188,9 @@ pub fn rejoin(
 ) -> Result<Option<PathBuf>, Error> {
     let _lock = lock(files, config)?;
     let saved = save(files, config)?;
-    clear(files, &log_dir(config), &[])?;
+    let dir = log_dir(config);
+    let kept =
+        config.is_controller().then(|| vltava_raft::copy::abstain(files, &dir)).transpose()?;
+    clear(files, &dir, kept.as_slice())?;
     name_cluster(files, config, cluster_id, None).map(|()| saved)
 }

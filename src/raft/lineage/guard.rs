@@ -30,6 +30,9 @@ use vltava_protocol::wire::stored::metadata::MetadataRecord;
 const REMEDY: &str = "`vltava storage recover` (docs/recovery.md)";
 /// The beginning of the objection of a node that has more than the copy of a recovery.
 const RECOVERED: &str = "the controllers were recovered";
+/// The objection of a controller after `--rejoin`.
+pub(crate) const REJOINING: &str =
+    "this node has given up its metadata, and votes only after an active controller has answered";
 /// How long a refused node is reported after its last fetch.
 const STRANGER_MEMORY: Duration = Duration::from_secs(10);
 /// After how many fetch timeouts a leader of an earlier epoch would have resigned, were it only cut off.
@@ -70,6 +73,9 @@ impl Quorum {
     pub fn objection(&self) -> Option<String> {
         let guard = &self.0.guard;
         if let Some(why) = &*guard.objection.lock() {
+            if why == REJOINING {
+                return Some(why.clone());
+            }
             return Some(format!(
                 "{why}. This node keeps its copy, and does not follow them. Bring their right disks back, or use {REMEDY}"
             ));
@@ -106,8 +112,9 @@ impl Quorum {
     }
 
     /// Whether this node keeps out of elections. Voters that a recovery has left behind could form a second quorum.
+    /// One that has given up its log would vote for any candidate.
     pub(crate) fn abstains(&self) -> bool {
-        let is_left_behind = |why: &String| why.starts_with(RECOVERED);
+        let is_left_behind = |why: &String| why.starts_with(RECOVERED) || why == REJOINING;
         self.is_displaced() || self.0.guard.objection.lock().as_ref().is_some_and(is_left_behind)
     }
 
@@ -152,7 +159,7 @@ impl Quorum {
     /// The tagged fields of this node's fetches.
     pub(crate) fn fetch_tags(&self) -> UnknownTags {
         let mut tags = self.lineage_tags(false);
-        if self.0.guard.objection.lock().is_some() {
+        if self.0.guard.objection.lock().as_ref().is_some_and(|why| why != REJOINING) {
             tags.push(tag::OBJECTION, &[]);
         }
         tags
