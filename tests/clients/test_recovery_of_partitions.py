@@ -1,13 +1,17 @@
 """While one disk has a record, it is served or set aside; with the recipes of docs/recovery.md for partitions."""
 
+import json
 import os
 import re
 import shutil
 from pathlib import Path
 
+from drills.diskless import is_shared
 from drills.takeover_load import read_all
 from support.node import until
 from support.recipes import Site, recipes
+from support.stores import new_store
+from support.tiered_cluster import replicated
 from test_recovery import write
 
 FIRST = f"orders-0/{0:020}.log"
@@ -24,6 +28,12 @@ def count(site: Site) -> int:
 
 def shows(site: Site, pattern: str, command: str = "topics --describe --topic orders") -> None:
     until(f"{command} shows {pattern}", lambda: re.search(pattern, site.tool(command, None)))
+
+
+def delete_records(site: Site, end: int) -> None:
+    partition = {"topic": "orders", "partition": 0, "offset": end}
+    (site.folder(0) / "end.json").write_text(json.dumps({"partitions": [partition]}))
+    assert f"low_watermark: {end}" in site.tool("delete-records --offset-json-file end.json")
 
 
 def test_the_longest_log_leads_after_a_power_failure(tmp_path: Path) -> None:
@@ -61,6 +71,32 @@ def test_a_forced_election_takes_the_best_copy_and_the_rest_is_set_aside(tmp_pat
         assert re.findall(r"\| offset: (\d+)", site.follow(read, [1])) == [str(at) for at in range(200, 300)]
         site.follow(remove, [1])
         shows(site, ": well", "cluster status")
+
+
+def test_shared_objects_stay_while_their_references_are_set_aside(tmp_path: Path) -> None:
+    def shared() -> set[str]:
+        return set(filter(is_shared, list(store.objects)))
+
+    quick = replicated(2) | {"diskless.linger.ms": 5, "diskless.sweep.interval.ms": 200}
+    quick |= {"remote.log.storage.system.enable": True, "rlmm.config.remote.log.metadata.topic.num.partitions": 1}
+    quick |= {"log.retention.check.interval.ms": 100, "log.initial.task.delay.ms": 0, "log.segment.delete.delay.ms": 0}
+    with new_store() as store, Site(tmp_path, "cbb", settings=store.properties() | quick) as site:
+        create(
+            site.start().ready(), "1:2", "--config diskless.enable=true --config unclean.leader.election.enable=true"
+        )
+        site.stop(2)
+        write(site)
+        written = shared()
+        site.stop(1)
+        shows(site.start(2), "Leader: 2")
+        shows(site.start(1).ready(), "may have been acknowledged are set aside", "cluster status")
+        site.tool("configs --alter --topic orders --add-config retention.ms=1")
+        until("the logs are empty", lambda: not any((site.data(one) / FIRST).exists() for one in site.brokers))
+        asked = len(store.requests)
+        until("some rounds have passed", lambda: [method for method, _ in store.requests[asked:]].count("PUT") > 10)
+        assert max(written) in shared()
+        site.follow(recipes()["Records are set aside"][1], [1])
+        until("the objects are deleted", lambda: not shared())
 
 
 def test_records_behind_damage_are_set_aside_until_the_log_has_them_again(tmp_path: Path) -> None:
@@ -132,8 +168,7 @@ def test_a_broker_without_its_key_hands_over_and_keeps_its_log(tmp_path: Path) -
             file.write_text(other)
         shows(site, r"Isr: \d\s")
         assert "the master key orders is missing" in site.ready().tool("cluster status", 2)
-        (site.folder(0) / "ten.json").write_text('{"partitions": [{"topic": "orders", "partition": 0, "offset": 10}]}')
-        assert "low_watermark: 10" in site.tool("delete-records --offset-json-file ten.json")
+        delete_records(site, 10)
         for file in keys.values():
             file.write_text(other + own)
         shows(site, ": well", "cluster status")
