@@ -15,6 +15,7 @@ impl Machine {
         features: &[&str],
         is_broker: bool,
     ) -> Result<(), ApiError> {
+        let mut reasons = Vec::new();
         for ability in support::ALL {
             let Ability { rule, lacked_by, harm, remedy, .. } = ability;
             let refuses = *rule == Rule::RefusesNodes || is_broker && *rule == Rule::RefusesBrokers;
@@ -22,14 +23,16 @@ impl Machine {
                 && !features.iter().any(|name| ability.is_proved_by(name))
                 && let Some(user) = ability.user(self.image(), &self.settings.config)
             {
-                let text = format!(
+                reasons.push(format!(
                     "The node cannot join because of {user}. It runs {lacked_by}, so it {harm}. To let it join, \
                      {remedy}."
-                );
-                return Err(ApiError::new(ErrorCode::UnsupportedVersion, text));
+                ));
             }
         }
-        Ok(())
+        if reasons.is_empty() {
+            return Ok(());
+        }
+        Err(ApiError::new(ErrorCode::UnsupportedVersion, reasons.join(" ")))
     }
 
     /// Another controller that may become active, and lacks an ability.

@@ -250,7 +250,7 @@ def test_groups_reach_the_controller_and_no_node_ignores_a_denial(tmp_path: Path
         assert tool("cluster", "unregister", "--id=3", f"--bootstrap-server=127.0.0.1:{node.ports[3]}").returncode == 0
         assert run_as(tmp_path, users, "admin", "", denial).returncode == 0
         unaware.start()
-        until("the broker is refused", lambda: "would ignore the denial" in Path(f"{node.file}.log").read_text())
+        until("the broker is refused", lambda: "would ignore their denials" in Path(f"{node.file}.log").read_text())
         checked = tool("takeover", "check", second.file, "--back")
         assert checked.returncode == 1, checked
         assert "the ACLs of Group:guests: Kafka knows no groups or roles, and would ignore" in checked.stdout

@@ -263,7 +263,7 @@ def test_nodes_that_mask_nothing_stay_out(site: MaskedSite, tmp_path: Path) -> N
     asked = {"broker_id": 9, "cluster_id": cluster_id, "features": features, "log_dirs": [b"\x7f" * 16]}
     with closing(Connection(port)) as controller:
         assert controller.ask("BrokerRegistration", 3, asked)["error_code"] == UNSUPPORTED_VERSION
-    assert "would not protect those fields" in (site.directory / "1.properties.log").read_text()
+    assert "so it masks no fields" in (site.directory / "1.properties.log").read_text()
     with (
         Site(tmp_path / "open", authorizer_class_name="") as open_site,
         pytest.raises(Refused, match="needs an authorizer"),
