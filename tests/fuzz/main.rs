@@ -14,9 +14,11 @@ mod table;
 
 mod coordinators;
 mod files;
+mod http;
 mod kerberos;
 mod masks;
 mod mutate;
+mod proofs;
 mod requests;
 mod targets;
 

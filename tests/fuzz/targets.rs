@@ -10,7 +10,7 @@ use vltava_raft::quorum_state::ElectionState;
 
 use crate::messages::unhex;
 use crate::table::{self, ALL};
-use crate::{coordinators, files, kerberos, masks, requests};
+use crate::{coordinators, files, http, kerberos, masks, proofs, requests};
 
 /// Something that reads bytes.
 pub(crate) struct Target {
@@ -37,6 +37,10 @@ pub(crate) const TARGETS: &[Target] = &[
     target("coordinator-logs", coordinators::log_corpus, coordinators::load),
     target("pushes", coordinators::pushes, coordinators::push),
     target("requests", requests::corpus, requests::run),
+    target("certificates", proofs::chains, proofs::chain),
+    target("tokens", proofs::tokens, proofs::token),
+    target("http", http::requests, http::request),
+    target("store-answers", http::answers, http::store_answer),
     target("kerberos", kerberos::corpus, kerberos::run),
     target("masks", masks::corpus, masks::run),
 ];

@@ -103,7 +103,7 @@ impl Endpoint {
     pub fn new(url: Url, options: &BTreeMap<String, String>) -> Result<Self, String> {
         let tls = url
             .is_secure
-            .then(|| tls::Client::load(&|key| options.get(key).cloned()))
+            .then(|| tls::Client::for_https(&|key| options.get(key).cloned()))
             .transpose()?;
         let proxies = Proxies::read(&java_switch, &|name| std::env::var(name).ok());
         if let Err(why) = proxies.choose(&url) {

@@ -150,6 +150,10 @@ pub fn explain(error: &io::Error) -> String {
         (Cause::RefusedByPeer, rustls::Error::AlertReceived(alert)) => {
             format!("the peer does not accept this side's certificate ({alert:?})")
         }
+        (_, rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer)) => {
+            "the authority of the server's certificate is not in the trust store of the system"
+                .to_owned()
+        }
         _ => tls.to_string(),
     }
 }

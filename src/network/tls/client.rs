@@ -8,9 +8,9 @@ use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 
 use super::identity::Identities;
-use super::server::trust;
+use super::server::{named_authorities, trust_in};
 use super::settings::{Files, Settings};
-use super::verifier::ServerCheck;
+use super::verifier::{ServerCheck, of_browsers};
 use super::{Lookup, store, suites};
 use vltava_protocol::clock::Clock;
 
@@ -19,6 +19,7 @@ pub struct Client {
     settings: Settings,
     clock: Clock,
     checks_names: bool,
+    is_for_https: bool,
     current: ArcSwap<Loaded>,
 }
 
@@ -33,7 +34,17 @@ impl Client {
         Self::load_at(settings, Clock::System)
     }
 
+    /// As [`load`](Self::load). With the system's authorities, webpki judges the server: anybody can get a certificate
+    /// from those, and none needs Java's rules.
+    pub(crate) fn for_https(settings: Lookup<'_>) -> Result<Self, String> {
+        Self::read(settings, Clock::System, true)
+    }
+
     pub(super) fn load_at(settings: Lookup<'_>, clock: Clock) -> Result<Self, String> {
+        Self::read(settings, clock, false)
+    }
+
+    fn read(settings: Lookup<'_>, clock: Clock, is_for_https: bool) -> Result<Self, String> {
         let settings = Settings::new(settings);
         let checks_names = match settings
             .get("ssl.endpoint.identification.algorithm")
@@ -48,8 +59,9 @@ impl Client {
                 ));
             }
         };
-        let current = ArcSwap::from_pointee(Loaded::read(&settings, &clock, checks_names)?);
-        Ok(Self { settings, clock, checks_names, current })
+        let current =
+            ArcSwap::from_pointee(Loaded::read(&settings, &clock, checks_names, is_for_https)?);
+        Ok(Self { settings, clock, checks_names, is_for_https, current })
     }
 
     /// The current configuration. Call this again for each connection.
@@ -63,7 +75,9 @@ impl Client {
         if !self.current.load().files.have_changed() {
             return Ok(false);
         }
-        self.current.store(Arc::new(Loaded::read(&self.settings, &self.clock, self.checks_names)?));
+        let loaded =
+            Loaded::read(&self.settings, &self.clock, self.checks_names, self.is_for_https)?;
+        self.current.store(Arc::new(loaded));
         Ok(true)
     }
 
@@ -82,15 +96,25 @@ impl Client {
 }
 
 impl Loaded {
-    fn read(settings: &Settings, clock: &Clock, checks_names: bool) -> Result<Self, String> {
+    fn read(
+        settings: &Settings,
+        clock: &Clock,
+        checks_names: bool,
+        is_for_https: bool,
+    ) -> Result<Self, String> {
         let mut files = Files::default();
         let identities = Identities::new(store::key_entries(settings, &mut files)?)
             .map_err(|error| format!("the key store: {error}"))?;
-        let trust = Arc::new(trust(settings, &mut files, clock)?);
+        let named = named_authorities(settings, &mut files)?;
+        let is_usual =
+            named.is_none() && checks_names && settings.filled("ssl.crl.location").is_none();
+        let trust = Arc::new(trust_in(named, settings, &mut files, clock)?);
+        let public =
+            (is_for_https && is_usual).then(|| of_browsers(trust.certificates())).flatten();
+        let verifier = public.unwrap_or_else(|| Arc::new(ServerCheck { trust, checks_names }));
         let builder =
             suites::builder(ClientConfig::builder_with_details, settings, clock)?.dangerous();
-        let builder =
-            builder.with_custom_certificate_verifier(Arc::new(ServerCheck { trust, checks_names }));
+        let builder = builder.with_custom_certificate_verifier(verifier);
         let config = if identities.is_empty() {
             builder.with_no_client_auth()
         } else {

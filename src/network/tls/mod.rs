@@ -1,5 +1,6 @@
 //! TLS: certificates, keys and settings. It has no sockets: [`Server`] and [`Client`] make the configurations that
-//! rustls works with, by Kafka's `ssl.…` settings, and check the certificates of peers as Java would.
+//! rustls works with, by Kafka's `ssl.…` settings, and check the certificates of peers as Java would. HTTPS with the
+//! system's authorities is left to webpki.
 //!
 //! Read in this order: `server` and `client`, then `trust` and `path` (whose certificate is accepted) and `identity`
 //! (which one is shown), then `store` with the formats below it: `pem`, `pkcs12`, `jks`.
@@ -32,6 +33,7 @@ mod settings;
 mod signature;
 mod store;
 mod suites;
+pub mod testing;
 mod trial;
 mod trust;
 mod verifier;

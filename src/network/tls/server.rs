@@ -272,10 +272,27 @@ pub(super) fn trust(
     files: &mut Files,
     clock: &Clock,
 ) -> Result<Trust, String> {
-    let named = match store::trusted(settings, files)? {
-        None => super::java_trust::trusted(&vltava_config::java_switch, files)?,
-        named => named,
-    };
+    trust_in(named_authorities(settings, files)?, settings, files, clock)
+}
+
+/// The certificates of the trust store that a setting or a switch of Java names.
+pub(super) fn named_authorities(
+    settings: &Settings,
+    files: &mut Files,
+) -> Result<Option<Vec<CertificateDer<'static>>>, String> {
+    match store::trusted(settings, files)? {
+        None => super::java_trust::trusted(&vltava_config::java_switch, files),
+        named => Ok(named),
+    }
+}
+
+/// Trust in the `named` certificates, or else in the system's.
+pub(super) fn trust_in(
+    named: Option<Vec<CertificateDer<'static>>>,
+    settings: &Settings,
+    files: &mut Files,
+    clock: &Clock,
+) -> Result<Trust, String> {
     let certificates = match named {
         Some(certificates) => certificates,
         None => {

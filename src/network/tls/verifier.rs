@@ -2,22 +2,33 @@
 
 use std::sync::Arc;
 
+use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::verify_tls13_signature_with_raw_key;
+use rustls::crypto::{CryptoProvider, verify_tls13_signature_with_raw_key};
 use rustls::pki_types::{CertificateDer, ServerName, SubjectPublicKeyInfoDer, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::{DigitallySignedStruct, DistinguishedName, SignatureScheme};
+use rustls::{DigitallySignedStruct, DistinguishedName, RootCertStore, SignatureScheme};
 
 use super::cause::{Cause, Refusal};
 use super::certificate::Certificate;
 use super::host;
 use super::path::Peer;
-use super::signature::{ALGORITHMS, is_valid};
+use super::signature::{ALGORITHMS, is_valid, provider};
 use super::trust::Trust;
 
 /// The size limit of the authority list in the server's certificate request. A longer list is omitted, and clients then
 /// present any certificate.
 const HINT_BYTES_MAX: usize = 60_000;
+
+/// The verifier of webpki; none without any authority that it can read.
+pub(super) fn of_browsers(
+    authorities: &[CertificateDer<'static>],
+) -> Option<Arc<dyn ServerCertVerifier>> {
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(authorities.iter().cloned());
+    let provider = CryptoProvider { signature_verification_algorithms: *ALGORITHMS, ..provider() };
+    Some(WebPkiServerVerifier::builder_with_provider(roots.into(), provider.into()).build().ok()?)
+}
 
 /// Verifies the certificates of servers.
 #[derive(Debug)]

@@ -15,6 +15,7 @@
 pub(crate) mod azure;
 mod backend;
 mod directory;
+mod fuzzing;
 pub(crate) mod gcs;
 mod http;
 mod memory;

@@ -85,3 +85,27 @@ fn both_sides_may_have_keys_of_p521() {
         assert_eq!(connect(&server, &client, "node.test"), Ok("User:CN=node".to_owned()));
     }
 }
+
+#[test]
+fn webpki_judges_only_https_with_the_authorities_of_the_system() {
+    let refusal = |client: Result<Client, String>| {
+        connect(&server("node.pem", &[]), &client.expect("valid"), "node.test")
+            .expect_err("a stranger")
+            .1
+    };
+    // Only our own check names the certificate.
+    let is_ours = |client| refusal(client).starts_with("the certificate of");
+    let other = file("other.pem");
+    assert!(is_ours(Client::for_https(&lookup(side("", &[("ssl.truststore.location", &other)])))));
+    assert!(is_ours(Client::load(&|_| None)));
+    assert!(!is_ours(Client::for_https(&|_| None)));
+
+    let webpki =
+        crate::tls::verifier::of_browsers(&certificates("house.pem")).expect("an authority");
+    let now = UnixTime::since_unix_epoch(Duration::from_millis(now().unsigned_abs()));
+    let accepts = |host: &str| {
+        let (chain, host) = (certificates("node.pem"), host.try_into().expect("a name"));
+        webpki.verify_server_cert(&chain[0], &chain[1..], &host, &[], now).is_ok()
+    };
+    assert_eq!(["node.test", "stranger.example"].map(accepts), [true, false]);
+}

@@ -133,17 +133,17 @@ fn a_key_store_as_ber() {
 /// Truncates and corrupts every file at every position, since a peer may send any such bytes as a certificate.
 #[test]
 fn damaged_files_are_refused() {
-    let trust = || Trust::new(certificates("house.pem"), Revocations::default());
-    let (house, now) =
-        (trust(), rustls::pki_types::UnixTime::since_unix_epoch(std::time::Duration::from_secs(1)));
-    let check = |bytes: Vec<u8>| {
-        let certificate = CertificateDer::from(bytes);
-        assert!(house.check(Peer::Client, &certificate, &[], now).is_err());
-        let _ = Trust::new(vec![certificate], Revocations::default());
-    };
+    let house = Trust::new(certificates("house.pem"), Revocations::default());
+    let now = std::time::Duration::from_millis(now().unsigned_abs());
+    let now = rustls::pki_types::UnixTime::since_unix_epoch(now);
+    let is_trusted = |bytes: &[u8]| house.check(Peer::Client, &bytes.into(), &[], now).is_ok();
     for name in ["client.pem", "old.pem", "marked.pem"] {
         let bytes = certificates(name)[0].to_vec();
-        mutations(&bytes, 1).for_each(check);
+        assert!(is_trusted(&bytes), "{name} is intact");
+        for (number, damaged) in mutations(&bytes, 1).enumerate() {
+            assert!(!is_trusted(&damaged), "variant {number} of {name}");
+            let _ = Trust::new(vec![damaged.into()], Revocations::default());
+        }
     }
     for name in ["java-ec.jks", "java-trust.jks", "openssl.p12", "openssl-old.p12"] {
         let bytes = fs::read(file(name)).expect("it is there");
