@@ -5,10 +5,10 @@
 //! topic.rule.safe = name NOT LIKE 'prod.%' OR (replicas >= 3 AND min.insync.replicas >= 2)
 //! ```
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::dynamic::Settings;
-use crate::keys::{self, Kind, TOPIC};
+use crate::keys::{self, Kind, TOPIC, Validator};
 use crate::log_config;
 use crate::record_filter::{Comparison, Literal, RecordFilter};
 use crate::server::Config;
@@ -38,7 +38,7 @@ pub fn validate(setting: &str, text: &str, per_broker: bool) -> Result<(), Strin
             Err(format!("Cannot update {setting} for one broker, use --entity-default"))
         }
         Some(_) => parse(text)
-            .map(drop)
+            .and_then(|condition| condition.iter().try_for_each(check_texts))
             .map_err(|why| format!("Invalid value {text} for configuration {setting}: {why}")),
     }
 }
@@ -48,6 +48,39 @@ fn parse(text: &str) -> Result<Option<RecordFilter>, String> {
     let mut condition = RecordFilter::parse(text).map_err(|error| error.to_string())?;
     condition.iter_mut().try_for_each(bind)?;
     Ok(condition)
+}
+
+/// Refuses a text that a setting cannot have: `!= 'GZIP'` would forbid nothing. A stored rule with one stays in force.
+fn check_texts(condition: &RecordFilter) -> Result<(), String> {
+    let check = |name: &str, literal: &Literal| match (keys::find(TOPIC, name), literal) {
+        (Some(key), Literal::Text(text)) => match key.validator {
+            Validator::OneOf(all) | Validator::ListOf(all)
+                if value::parse_list(text).iter().any(|one| !all.contains(&one.as_str())) =>
+            {
+                Err(format!("{name} is never '{text}': its values are {}", all.join(", ")))
+            }
+            _ => Ok(()),
+        },
+        _ => Ok(()),
+    };
+    match condition {
+        RecordFilter::And(one, other) | RecordFilter::Or(one, other) => {
+            check_texts(one).and_then(|()| check_texts(other))
+        }
+        RecordFilter::Not(inner) => check_texts(inner),
+        RecordFilter::Compare(name, _, literal) => check(name, literal),
+        RecordFilter::In(name, literals) => literals.iter().try_for_each(|one| check(name, one)),
+        RecordFilter::Has(_) | RecordFilter::Like(..) => Ok(()),
+    }
+}
+
+/// One text for all spellings of a value, so that none is a way round a rule.
+fn canonical(name: &str, text: &str) -> String {
+    match name {
+        "encryption.key" if text == "none" => String::new(),
+        "cleanup.policy" => Vec::from_iter(BTreeSet::from_iter(value::parse_list(text))).join(","),
+        _ => text.to_owned(),
+    }
 }
 
 fn kind_of(name: &str) -> Result<Kind, String> {
@@ -100,6 +133,10 @@ fn bind_literal(name: &str, comparison: Comparison, literal: &mut Literal) -> Re
         Literal::Text(_) if is_number(kind) => Err(format!("compare {name} with a number")),
         Literal::Text(text) if kind == Kind::Boolean && text != "true" && text != "false" => {
             Err(format!("compare {name} with 'true' or 'false'"))
+        }
+        Literal::Text(text) => {
+            *text = canonical(name, text);
+            Ok(())
         }
         Literal::Number(_) if !is_number(kind) => {
             Err(format!("compare {name} with a text in single quotes"))
@@ -204,7 +241,11 @@ impl TopicRules {
         match (value.as_i64().filter(|_| LIMITS.contains(&name)), name.strip_prefix("local.")) {
             (Some(-2), Some(whole)) => self.value(topic, whole),
             (Some(..0), _) => Some(f64::INFINITY.to_string()),
-            _ => Some(value.to_string()),
+            // Without a cleanup policy, no limit of retention applies.
+            (Some(_), None) if self.value(topic, "cleanup.policy")?.is_empty() => {
+                Some(f64::INFINITY.to_string())
+            }
+            _ => Some(canonical(name, &value.to_string())),
         }
     }
 }
@@ -236,6 +277,18 @@ mod tests {
     }
 
     #[test]
+    fn another_spelling_is_no_way_round_a_rule() {
+        for (rule, setting) in [
+            ("encryption.key", ("encryption.key", "none")),
+            ("encryption.key != 'none'", ("encryption.key", "")),
+            ("cleanup.policy != 'compact, delete'", ("cleanup.policy", "delete,compact")),
+            ("retention.ms <= 3600000", ("cleanup.policy", "")),
+        ] {
+            assert!(!holds(rule, &[setting]), "{rule}");
+        }
+    }
+
+    #[test]
     fn a_rule_that_cannot_be_meant_is_refused() {
         for (rule, why) in [
             ("replica >= 3", "replica is neither"),
@@ -245,6 +298,7 @@ mod tests {
             ("name IN ('a', 1)", "single quotes"),
             ("preallocate = 'yes'", "'true' or 'false'"),
             ("retention.ms > -1", "larger than every number"),
+            ("compression.type != 'GZIP'", "is never 'GZIP'"),
             ("replicas >=", "at character 12"),
         ] {
             let error = validate("topic.rule.r", rule, false).unwrap_err();
