@@ -224,6 +224,12 @@ impl Opened {
                 topics.first().filter(|_| topics.len() == 1).and_then(|it| it.name.as_deref());
             let all = match vltava_client::mirrors::stored(&mut self.source, only).await {
                 Err(ClientError::Unsupported(_)) => Vec::new(),
+                Err(ClientError::Api(error))
+                    if error.code == ErrorCode::ClusterAuthorizationFailed =>
+                {
+                    let why = "for a topic that exists here, the link's user needs DescribeConfigs on the source cluster";
+                    return Err(ClientError::Api(ApiError::new(error.code, why)));
+                }
                 found => found?,
             };
             self.mirrored = Some(all.into_iter().map(|one| (one.topic.clone(), one)).collect());

@@ -1,5 +1,6 @@
 """The sync of a mirror between clusters with an authorizer. Its users have only the rights that the docs name."""
 
+import subprocess
 from pathlib import Path
 
 from confluent_kafka import Producer, TopicPartition
@@ -113,6 +114,13 @@ def test_the_copier_needs_the_rights_that_the_docs_name_and_no_others(tmp_path: 
         link.await_problems(acls=(there,), quotas=(there,), groups=(here,))
         stage.until("the setting arrives", lambda: "7654321" in tool(destination, f"configs --describe {TOPIC}"))
         assert arrived() == (False, False, False)
+
+        for cluster in (source, destination):
+            cluster.create("prepared", 1)
+        allow(source, "link", "--topic prepared", "Read", "DescribeConfigs")
+        start = Link.command(link, "--start", "--topics", "prepared")
+        done = subprocess.run(start, capture_output=True, text=True, check=False)
+        assert "needs DescribeConfigs on the source cluster" in done.stdout + done.stderr
 
         # The link's user sees all, but the link gives its owner no right.
         allow(source, "link", CLUSTER, "Describe", "DescribeConfigs")
