@@ -267,6 +267,38 @@ groups:
           summary: "{{ $labels.instance }} cannot ask Vault for the master key {{ $labels.key }}"
           description: "The key stays in use, but a restart would lose it. `vltava status` has the reason."
 
+      - alert: VltavaServiceIsUnavailable
+        expr: vltava_service_up == 0 and vltava_service_credentials_refused == 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} gets no answers from {{ $labels.service }}"
+          description: "Earlier answers still count, but a restart loses them. `vltava cluster status` has the reason."
+
+      - alert: VltavaCredentialsAreRefused
+        expr: vltava_service_credentials_refused == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.service }} refuses the credentials of {{ $labels.instance }}"
+          description: "Give the node new ones: see docs/services.md."
+
+      - alert: VltavaCredentialsExpire
+        expr: vltava_service_credentials_expiring == 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The credentials of {{ $labels.instance }} for {{ $labels.service }} end soon"
+          description: "The node cannot replace them. `vltava cluster status` has the time."
+
+      - alert: VltavaServiceRequestsFail
+        expr: increase(vltava_service_failed_requests_total[5m]) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Some requests of {{ $labels.instance }} to {{ $labels.service }} keep failing"
+          description: "Single users or resources are affected. `vltava cluster status` has the last error."
+
       - alert: VltavaActorsDie
         expr: sum by (instance) (increase(vltava_actor_restarts_total[15m])) > 3
         labels: {severity: warning}

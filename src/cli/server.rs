@@ -108,7 +108,20 @@ fn parse(arguments: &[String]) -> Result<Parsed, Stop> {
 fn load(parsed: &Parsed) -> Result<Config, Error> {
     let file = parsed.arguments.first().map(Path::new);
     let overrides = parsed.values("override").to_vec();
-    Sources { file, variables: variables()?, overrides }.load()
+    let (sources, mut told) = (Sources { file, variables: variables()?, overrides }, String::new());
+    loop {
+        match sources.load() {
+            // If the process ended, its supervisor would restart it until Vault locks the role for all nodes.
+            Err(error) if vltava_network::vault::refuses_secret_id() => {
+                let line = format!("{error}; waiting for another secret id\n");
+                if std::mem::replace(&mut told, line) != told {
+                    complain(&told);
+                }
+                std::thread::sleep(std::time::Duration::from_secs(1));
+            }
+            loaded => return loaded.inspect(|config| sources.keep_for(config)),
+        }
+    }
 }
 
 /// The variables of the environment.

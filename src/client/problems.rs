@@ -9,6 +9,7 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
 use crate::{ClientError, Cluster};
+use vltava_network::dependency::{self, Report};
 use vltava_protocol::extensions::tag;
 use vltava_protocol::types::NodeId;
 use vltava_protocol::wire::codec::UnknownTags;
@@ -51,8 +52,43 @@ pub enum Kind {
     Notice,
     /// Records that may have been acknowledged were cut from a log, and are kept beside it.
     SetAside,
+    /// The state of another service that the node needs. A restart would not change it.
+    Service(Service),
     /// The broker has not responded. It may be healthy but unreachable from here.
     Unanswered,
+}
+
+/// The state of another service, as tools tell it apart.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Service {
+    /// Nothing is wrong.
+    Fine,
+    /// Single requests fail, or a credential will end.
+    Impaired,
+    /// It is away or busy, or refuses the node.
+    Down,
+}
+
+/// Adds the state of this process's other services to the tagged fields of a response, as their last one.
+pub fn attach_services(tags: &mut UnknownTags) {
+    let line = |one: &Report| {
+        let state = one.state.name();
+        format!("{state} {}: {}", one.service, if one.why.is_empty() { state } else { &one.why })
+    };
+    let lines: Vec<_> = dependency::reports().iter().map(line).collect();
+    if !lines.is_empty() {
+        tags.push(tag::SERVICES, lines.join("\n").as_bytes());
+    }
+}
+
+fn service(node: NodeId, line: &str) -> Option<Problem> {
+    let (state, text) = line.split_once(' ')?;
+    let state = match state {
+        "idle" | "working" => Service::Fine,
+        "unavailable" | "refusing" => Service::Down,
+        _ => Service::Impaired,
+    };
+    Some(Problem { node, kind: Kind::Service(state), text: text.to_owned() })
 }
 
 /// The problem description for a full log directory.
@@ -89,7 +125,7 @@ pub fn attach_notices(tags: &mut UnknownTags, set_aside: &[String], notices: &[S
 
 /// The report of `node` in the tagged fields of its response.
 pub fn reported(node: NodeId, tags: &UnknownTags) -> Vec<Problem> {
-    let Some(body) = tags.get(tag::PROBLEMS) else { return Vec::new() };
+    let text = |tag| String::from_utf8_lossy(tags.get(tag).unwrap_or_default());
     let problem = |line: &str| {
         let kind = match line.split_once(": ").map_or(line, |(problem, _)| problem) {
             key if key.starts_with("the master key ") => Kind::MasterKey(key.contains(KEY_IS_KEPT)),
@@ -98,11 +134,26 @@ pub fn reported(node: NodeId, tags: &UnknownTags) -> Vec<Problem> {
         };
         Problem { node, kind, text: line.to_owned() }
     };
-    String::from_utf8_lossy(body).lines().map(problem).collect()
+    let (problems, services) = (text(tag::PROBLEMS), text(tag::SERVICES));
+    problems
+        .lines()
+        .map(problem)
+        .chain(services.lines().filter_map(|line| service(node, line)))
+        .collect()
 }
 
 /// The problems of all unfenced brokers. Empty for a user who may not describe the cluster.
 pub async fn of_brokers(
+    cluster: &mut Cluster,
+    partitions: Vec<DescribableLogDirTopic>,
+) -> Result<Vec<Problem>, ClientError> {
+    let mut all = with_services(cluster, partitions).await?;
+    all.retain(|one| one.kind != Kind::Service(Service::Fine));
+    Ok(all)
+}
+
+/// As [`of_brokers`], and also the services with which nothing is wrong.
+pub async fn with_services(
     cluster: &mut Cluster,
     partitions: Vec<DescribableLogDirTopic>,
 ) -> Result<Vec<Problem>, ClientError> {

@@ -10,7 +10,7 @@
 //! `${vault:PATH:KEY}` reads a secret of Vault, by another function of the program. It works whatever
 //! `config.providers` lists, because the chart and Strimzi own that list. DescribeConfigs hides such a setting.
 //!
-//! References are resolved once, when the node starts: a changed secret needs a new start.
+//! References are resolved when the node starts. Only a secret that another service refuses is read again.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;

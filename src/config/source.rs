@@ -4,7 +4,8 @@
 //! `max.connections.per.ip` are two settings, not a table within a value.
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 
 use ::config::{ConfigError, Map, Source, Value, ValueKind};
 
@@ -49,7 +50,40 @@ pub struct Sources<'a> {
     pub overrides: Vec<String>,
 }
 
+/// The sources of the node that this process runs.
+struct Running {
+    file: Option<PathBuf>,
+    others: Sources<'static>,
+    /// The settings that references need, as they were at the start.
+    of_providers: BTreeMap<String, String>,
+}
+
+static RUNNING: OnceLock<Running> = OnceLock::new();
+
+/// The value that a setting of the running node would have after a restart; none if it has none, or cannot be read.
+/// Blocks.
+pub fn read_again(name: &str) -> Option<String> {
+    let Running { file, others, of_providers } = RUNNING.get()?;
+    let sources = Sources { file: file.as_deref(), ..others.clone() };
+    let (mut written, _) = sources.unresolved(is_container(&others.variables)).ok()?;
+    let mut settings = of_providers.clone();
+    settings.extend([written.remove_entry(name)?]);
+    providers::resolve(&mut settings, &others.variables).ok()?;
+    Some(settings.get(name)?.trim().to_owned()).filter(|value| !value.is_empty())
+}
+
 impl Sources<'_> {
+    /// Keeps these sources, from which `config` was loaded, for [`read_again`].
+    pub fn keep_for(self, config: &Config) {
+        let mut of_providers = config.originals().clone();
+        of_providers.retain(|name, _| {
+            name.starts_with("config.providers") || name.starts_with(crate::vault::PREFIX)
+        });
+        let Self { file, variables, overrides } = self;
+        let others = Sources { file: None, variables, overrides };
+        RUNNING.get_or_init(|| Running { file: file.map(Path::to_owned), others, of_providers });
+    }
+
     /// Reads and checks everything. The error names the file and the problem.
     pub fn load(&self) -> Result<Config, Error> {
         let (settings, remarks) = self.settings()?;
@@ -86,11 +120,19 @@ impl Sources<'_> {
         in_container: bool,
         asks_vault: bool,
     ) -> Result<(BTreeMap<String, String>, Remarks), Error> {
+        let (mut settings, mut remarks) = self.unresolved(in_container)?;
+        let warnings = providers::resolve_some(&mut settings, &self.variables, asks_vault);
+        remarks.warnings.extend(warnings.map_err(Error::Config)?);
+        remarks.warnings.extend(java_switches::ignored(&self.variables));
+        Ok((settings, remarks))
+    }
+
+    fn unresolved(&self, in_container: bool) -> Result<(BTreeMap<String, String>, Remarks), Error> {
         let file = match self.file {
             Some(path) => Layer { origin: path.display().to_string(), settings: read(path)? },
             None => Layer { origin: "no file".to_string(), settings: BTreeMap::new() },
         };
-        let (settings, mut remarks) =
+        let (settings, remarks) =
             environment::settings(&self.variables, &file.settings, in_container);
         let environment = Layer { origin: "the environment".to_string(), settings };
         let overrides =
@@ -104,14 +146,11 @@ impl Sources<'_> {
             .and_then(|built| built.get_table(TABLE))
             .map_err(|error| Error::Config(error.to_string()))?;
         let text = |(name, value): (String, Value)| value.into_string().map(|text| (name, text));
-        let mut settings: BTreeMap<String, String> = table
+        let settings: BTreeMap<String, String> = table
             .into_iter()
             .map(text)
             .collect::<Result<_, _>>()
             .map_err(|error| Error::Config(error.to_string()))?;
-        let warnings = providers::resolve_some(&mut settings, &self.variables, asks_vault);
-        remarks.warnings.extend(warnings.map_err(Error::Config)?);
-        remarks.warnings.extend(java_switches::ignored(&self.variables));
         Ok((settings, remarks))
     }
 }
@@ -219,7 +258,7 @@ mod tests {
             ("broker", true, false, "/var/lib/vltava/broker"),
             ("controller", false, true, "/var/lib/vltava/controller"),
         ] {
-            let path = std::path::PathBuf::from(vltava_testing::repository_file(&format!(
+            let path = PathBuf::from(vltava_testing::repository_file(&format!(
                 "config/{name}.properties"
             )));
             let config = Sources { file: Some(&path), ..Sources::default() }

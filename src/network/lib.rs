@@ -12,6 +12,9 @@ mod dial;
 // HTTP: the client, and the connections of our own servers.
 pub mod http;
 
+// The state of other services, and the credentials that they have refused.
+pub mod dependency;
+
 // Kubernetes' API, for a program in a pod.
 pub mod kubernetes;
 

@@ -1,5 +1,5 @@
 //! A dry run of the startup steps for the console, the schema registry, master keys and remote storage, for `vltava
-//! config check`. Opens no port, asks no server but Vault, and changes no file.
+//! config check`. Opens no port, asks no server but Vault and the directory, and changes no file.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -11,10 +11,12 @@ use crate::wiring::tiering;
 use vltava_config::{Config, MetadataSettings};
 use vltava_log::encryption::MasterKeys;
 use vltava_log::files::disk::Disk;
+use vltava_network::vault::wait_for;
 use vltava_objects::archive::{self, Archive};
 use vltava_protocol::clock::Clock;
 use vltava_protocol::error::Error;
 use vltava_requests::api::policy::Policy;
+use vltava_security::listener::directory_of;
 
 /// The errors and warnings that a start would produce.
 #[derive(Debug, Default)]
@@ -25,6 +27,8 @@ pub struct Rehearsal {
     pub warnings: Vec<String>,
     /// The problems of master keys that Vault has not given.
     pub missing_keys: Vec<String>,
+    /// The reason why the directory cannot be searched, and whether the settings are the cause.
+    pub directory: Option<(bool, String)>,
 }
 
 /// Dry-runs a node's start. `resolve` gives a host's address; a listener whose host has none is skipped.
@@ -44,7 +48,11 @@ pub fn rehearse(config: &Config, resolve: &dyn Fn(&str) -> Option<IpAddr>) -> Re
         Policy::of(config, &Clock::System).err().map(Error::Config),
     ];
     let errors = errors.iter().flatten().map(ToString::to_string).collect();
-    let mut found = Rehearsal { errors, warnings: Vec::new(), missing_keys };
+    // The check of the listeners reports settings that cannot be read.
+    let has_directory = config.originals().contains_key("ldap.java.naming.provider.url");
+    let directory = has_directory.then(|| directory_of(config).ok()).flatten();
+    let directory = directory.and_then(|directory| wait_for(directory.try_search()).err());
+    let mut found = Rehearsal { errors, warnings: Vec::new(), missing_keys, directory };
     if tiering::is_on(config) {
         let of_metadata = MetadataSettings::of(config).map(|settings| settings.warnings);
         for outcome in [open_store(config), of_metadata] {

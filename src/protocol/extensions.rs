@@ -19,6 +19,10 @@ pub mod tag {
     pub const SURVEY: u32 = 30_350;
     /// In the principal of an Envelope: the groups of the client's login (`principal`).
     pub const GROUPS: u32 = 30_320;
+    /// Beside `GROUPS`: the only further groups that the login may be in. A node that skips it assumes any.
+    pub const POSSIBLE_GROUPS: u32 = 30_371;
+    /// In responses to DescribeLogDirs and DescribeQuorum: the state of other services (`client::problems`).
+    pub const SERVICES: u32 = 30_370;
     /// In the quorum's fetches, their responses, and requests of elections: the sender's history (`raft::lineage`).
     pub const LINEAGE: u32 = 30_340;
     /// Empty, in the quorum's fetches: the sender does not follow its controllers.

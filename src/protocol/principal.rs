@@ -12,9 +12,10 @@ use crate::wire::stored::principal::DefaultPrincipalData;
 pub const GROUP: &str = "Group:";
 /// The start of a principal that names a role.
 pub const ROLE: &str = "Role:";
-/// The most groups of one login, and the longest name of one.
+/// The most groups of one login.
 pub const GROUPS_MAX: usize = 1_000;
-const GROUP_BYTES_MAX: usize = 512;
+/// The longest name of a group.
+pub const GROUP_BYTES_MAX: usize = 512;
 
 /// Whether a principal of an ACL names a group or a role.
 pub fn is_group_or_role(principal: &str) -> bool {
@@ -27,6 +28,8 @@ pub struct Groups {
     /// `Group:NAME`, sorted. Never an empty list, so that most logins allocate nothing.
     principals: Option<Arc<[String]>>,
     is_partial: bool,
+    /// The only further groups that the user may be in, if a partial list has such a limit.
+    possible: Option<Arc<Self>>,
 }
 
 impl Groups {
@@ -45,15 +48,33 @@ impl Groups {
         principals.sort_unstable();
         principals.dedup();
         let principals = (!principals.is_empty()).then(|| principals.into());
-        Ok(Self { principals, is_partial: false })
+        Ok(Self { principals, ..Self::default() })
     }
 
     /// These groups, and perhaps any others: for an identity that is only a stored name.
     pub fn partial(self) -> Self {
-        Self { is_partial: true, ..self }
+        Self { is_partial: true, possible: None, ..self }
     }
 
-    /// Whether the user may be in further groups. Then the denials of all groups apply.
+    /// These groups, and perhaps those of `other`: their denials apply, and their permissions do not.
+    pub fn perhaps_in(self, other: &Self) -> Self {
+        if self.is_partial || other.is_partial {
+            return self.partial();
+        }
+        match other.principals().iter().all(|one| self.principals().binary_search(one).is_ok()) {
+            true => self,
+            false => Self { is_partial: true, possible: Some(Arc::new(other.clone())), ..self },
+        }
+    }
+
+    /// Whether `principal` is among the further groups that the user may be in.
+    pub fn may_include(&self, principal: &str) -> bool {
+        let has =
+            |all: &Self| all.principals().binary_search_by(|one| (**one).cmp(principal)).is_ok();
+        self.is_partial && principal.starts_with(GROUP) && self.possible.as_deref().is_none_or(has)
+    }
+
+    /// Whether the user may be in further groups. Then their denials apply.
     pub const fn is_partial(&self) -> bool {
         self.is_partial
     }
@@ -140,10 +161,14 @@ impl Principal {
             token_authenticated: self.by_token,
             ..Default::default()
         };
-        if self.groups != (Groups { principals: None, is_partial: self.by_token }) {
+        if self.groups != (Groups { is_partial: self.by_token, ..Groups::default() }) {
             let names: Vec<&str> = self.groups.names().collect();
             let groups = serde_json::json!([self.groups.is_partial, names]);
             data.unknown_tags.push(tag::GROUPS, groups.to_string().as_bytes());
+        }
+        if let Some(possible) = &self.groups.possible {
+            let names = serde_json::Value::from_iter(possible.names());
+            data.unknown_tags.push(tag::POSSIBLE_GROUPS, names.to_string().as_bytes());
         }
         data
     }
@@ -152,13 +177,19 @@ impl Principal {
     pub fn from_wire(data: &DefaultPrincipalData) -> Option<Self> {
         let principal = Self::new(&data.r#type, &data.name).by_token(data.token_authenticated);
         let Some(field) = data.unknown_tags.get(tag::GROUPS) else { return Some(principal) };
+        let possible = data.unknown_tags.get(tag::POSSIBLE_GROUPS);
         // An escape in JSON has at most six bytes.
-        if field.len() > GROUPS_MAX * (6 * GROUP_BYTES_MAX + 4) {
+        if field.len().max(possible.map_or(0, <[u8]>::len)) > GROUPS_MAX * (6 * GROUP_BYTES_MAX + 4)
+        {
             return None;
         }
         let (is_partial, names): (bool, Vec<String>) = serde_json::from_slice(field).ok()?;
         let groups = Groups::new(names.iter().map(String::as_str)).ok()?;
-        Some(principal.in_groups(Groups { is_partial, ..groups }))
+        let possible = possible.and_then(|field| {
+            let names: Vec<String> = serde_json::from_slice(field).ok()?;
+            Groups::new(names.iter().map(String::as_str)).ok().map(Arc::new)
+        });
+        Some(principal.in_groups(Groups { is_partial, possible, ..groups }))
     }
 
     /// Whether the peer authenticated with a delegation token.
@@ -220,7 +251,11 @@ mod tests {
         let (ann, unknown) = (Principal::user("ann"), Groups::default().partial());
         let plain = [ann.clone(), ann.clone().by_token(true)];
         assert!(plain.iter().all(|one| one.to_wire().unknown_tags.is_empty()));
-        for one in plain.into_iter().chain([groups, unknown].map(|it| ann.clone().in_groups(it))) {
+        let some = Groups::default().perhaps_in(&groups);
+        assert!(some.may_include("Group:b") && !some.may_include("Group:c"));
+        for one in
+            plain.into_iter().chain([groups, unknown, some].map(|it| ann.clone().in_groups(it)))
+        {
             let read = Principal::from_wire(&one.to_wire()).expect("it is whole");
             assert!(read.is_same_login(&one) && read.is_by_token() == one.is_by_token());
         }

@@ -74,7 +74,8 @@ impl Membership {
         }
         let mut possible_roles = BTreeSet::new();
         if groups.is_partial() {
-            for acl in bindings.of_kind(GROUP).filter(|acl| is_host(acl, host)) {
+            let possible = bindings.of_kind(GROUP).filter(|acl| groups.may_include(&acl.principal));
+            for acl in possible.filter(|acl| is_host(acl, host)) {
                 let role = role_of(acl);
                 if !is_denial(acl) || roles.remove(&role).is_some() {
                     possible_roles.insert(role);
@@ -107,7 +108,7 @@ impl Membership {
     pub(crate) fn might_have(&self, principal: &str) -> bool {
         self.groups.is_partial()
             && !self.has(principal)
-            && (principal.starts_with(GROUP) || self.possible_roles.contains(principal))
+            && (self.groups.may_include(principal) || self.possible_roles.contains(principal))
     }
 
     /// How an ACL for a group or a role comes to apply, such as `Role:reader of Group:payments`.

@@ -84,6 +84,24 @@ pub fn has_directory_groups(config: &Config) -> bool {
         && !given("ldap.group.authorization.enable").eq_ignore_ascii_case("false")
 }
 
+/// The directory server of the settings `ldap.*`.
+pub fn directory_of(config: &Config) -> Result<Arc<Directory>, String> {
+    let all = config.originals();
+    let given = all
+        .iter()
+        .filter_map(|(key, text)| Some((key.strip_prefix("ldap.")?.to_owned(), text.clone())));
+    let given: BTreeMap<_, _> = given.collect();
+    for (key, text) in all {
+        let own = key.strip_prefix("listener.name.").and_then(|rest| rest.split_once(".ldap."));
+        if own.is_some_and(|(_, own)| given.get(own) != Some(text)) {
+            return Err(format!(
+                "{key} would have no effect: all listeners share the settings ldap.*"
+            ));
+        }
+    }
+    Directory::shared(given, has_directory_groups(config))
+}
+
 /// The certificate of the listener called `name`; none without TLS.
 pub(super) fn server_of(config: &Config, name: &str) -> Result<Option<tls::Server>, String> {
     let protocol = config.security_protocol(name).ok_or_else(|| no_protocol(name))?;
@@ -112,13 +130,7 @@ impl ListenerSecurity {
         let logins = protocol.has_sasl().then(|| Self::logins(config, name)).transpose()?;
         let has_passwords = logins.as_ref().is_some_and(|logins| logins.server.has_directory());
         let has_groups = has_directory_groups(config);
-        let directory = (has_passwords || has_groups).then(|| {
-            let given = config.originals().iter();
-            let given = given.filter_map(|(key, text)| {
-                Some((key.strip_prefix("ldap.")?.to_owned(), text.clone()))
-            });
-            Directory::shared(given.collect(), has_groups)
-        });
+        let directory = (has_passwords || has_groups).then(|| directory_of(config));
         let super_users = config.super_users().map(str::to_owned).collect();
         Ok(Self { tls, logins, directory: directory.transpose()?, super_users })
     }

@@ -146,17 +146,37 @@ pub fn input(sender: &Sender<'_>, question: &Question<'_>) -> String {
     json!({"input": {"requestContext": context, "action": action}}).to_string()
 }
 
-/// The decision in the body of a response with status 200; none if the body is no JSON object.
-///
-/// An undefined rule has no result, and denies. Texts and numbers count as they do in the plug-in.
-pub fn is_allowed_by(body: &[u8]) -> Option<bool> {
-    let response: Value = serde_json::from_slice(body).ok()?;
-    Some(match response.as_object()?.get("result") {
-        Some(Value::Bool(is_allowed)) => *is_allowed,
-        Some(Value::String(text)) => text.trim() == "true",
-        Some(Value::Number(number)) => number.as_i64().is_some_and(|number| number != 0),
+/// The [`input`] about a tag, with a made-up resource type. A policy that allows this has not meant the tag.
+pub fn without_type(input: &str) -> String {
+    // Within a client's texts the quotes are escaped.
+    input.replace(r#""resourceType":"TAG""#, r#""resourceType":"NO_SUCH_TYPE""#)
+}
+
+/// Whether the value of a rule allows. Texts and numbers count as they do in the plug-in.
+pub fn is_allowed_by(result: &Value) -> bool {
+    match result {
+        Value::Bool(is_allowed) => *is_allowed,
+        Value::String(text) => text.trim() == "true",
+        Value::Number(number) => number.as_i64().is_some_and(|number| number != 0),
         _ => false,
-    })
+    }
+}
+
+/// The result in the body of a response with status 200. An undefined rule has none.
+pub fn result_in(body: &[u8]) -> Result<Option<Value>, &'static str> {
+    match serde_json::from_slice(body) {
+        Ok(Value::Object(mut response)) => Ok(response.remove("result")),
+        _ => Err("the response is no JSON object"),
+    }
+}
+
+/// The error in the body of a response with status 500, if the policy would fail for this input again.
+pub fn policy_error(body: &[u8]) -> Option<String> {
+    let response: Value = serde_json::from_slice(body).ok()?;
+    let code = response.pointer("/errors/0/code")?.as_str()?;
+    let lasting =
+        ["eval_conflict_error", "eval_type_error", "eval_builtin_error", "eval_with_merge_error"];
+    lasting.contains(&code).then(|| format!("the policy fails with {code}: see the server's log"))
 }
 
 #[cfg(test)]
@@ -198,15 +218,18 @@ mod tests {
 
     #[test]
     fn only_a_true_result_allows() {
+        let decision = |body: &str| {
+            Some(result_in(body.as_bytes()).ok()?.is_some_and(|it| is_allowed_by(&it)))
+        };
         for body in [r#"{"result":true}"#, r#"{"result":"true"}"#, r#"{"result":1}"#] {
-            assert_eq!(is_allowed_by(body.as_bytes()), Some(true), "{body}");
+            assert_eq!(decision(body), Some(true), "{body}");
         }
         for body in ["{}", r#"{"result":false}"#, r#"{"result":{"allow":true}}"#, r#"{"result":0}"#]
         {
-            assert_eq!(is_allowed_by(body.as_bytes()), Some(false), "{body}");
+            assert_eq!(decision(body), Some(false), "{body}");
         }
         for body in ["", "true", "<html>", r#"{"result":tr"#] {
-            assert_eq!(is_allowed_by(body.as_bytes()), None, "{body}");
+            assert_eq!(decision(body), None, "{body}");
         }
     }
 }

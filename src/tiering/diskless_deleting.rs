@@ -173,7 +173,12 @@ impl Tiering {
             return Ok(());
         }
         let is_adopted = self.adopted_runs().contains(&first.run) || !is_guarded();
-        for name in self.tier().storage.list_shared(folder).await?.objects {
+        let names = self.tier().storage.list_shared(folder).await?.objects;
+        if names.is_empty() && !self.tier().diskless.path_of(unsettled).starts_with(folder) {
+            // Otherwise each sweep would list it again. After a failure the next one does.
+            drop(self.tier().storage.remove_shared_folder(folder).await);
+        }
+        for name in names {
             let Ok(number) = name.parse() else { continue };
             let (object, is_running) = (ObjectId { number, ..*first }, first.run == unsettled.run);
             if needs.has(object) || is_running && number >= unsettled.number {

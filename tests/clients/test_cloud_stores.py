@@ -98,3 +98,23 @@ def test_config_check_takes_the_settings_and_sends_no_request(kind: str, tmp_pat
         checked = tool("config", "check", str(file))
         assert checked.returncode != 0 and wrong in checked.stdout + checked.stderr
         assert not store.requests
+
+
+def test_empty_directories_of_azure_are_removed(tmp_path: Path) -> None:
+    with AzureServer() as store:
+        store.access = "key"
+        nodes = Cluster(tmp_path, 1, store.properties(prefix=PREFIX) | {"diskless.sweep.interval.ms": 200})
+        try:
+            nodes.start()
+            topic = nodes.create([1], settings={"diskless.enable": "true"}).produce(0, 1)
+            store.directories = {
+                key.rpartition("/")[0] for key in list(store.objects) if is_shared(key.removeprefix(PREFIX))
+            }
+            assert store.directories
+            nodes.servers[1].stop()
+            nodes.start()
+            assert topic.read() == values(0, 1)
+            nodes.ask("DeleteTopics", 4, {"topic_names": [topic.name], "timeout_ms": 60_000})
+            until("the directory is removed", lambda: not store.directories)
+        finally:
+            nodes.end()

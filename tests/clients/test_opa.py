@@ -3,6 +3,7 @@
 import json
 import re
 import shutil
+import socket
 import struct
 import urllib.request
 from collections.abc import Iterator
@@ -257,23 +258,48 @@ def test_known_users_go_on_in_an_outage_and_others_get_no_answer(stack: ExitStac
     versions = f"/subjects/{TOPIC}-value/versions"
     alice.ok("POST", versions, {"schema": '"int"'})
     assert [write(node, user, TOPIC) for user in ("alice", "bob")] == [0, DENIED]
-    assert write(node, "alice", "conflict") is None
+    assert write(node, "alice", "conflict") == DENIED
     opa.kill()
     for _ in range(5):
         assert [write(node, user, TOPIC) for user in ("alice", "bob", "carol", "admin")] == [0, DENIED, None, 0]
     alice.ok("POST", versions, {"schema": '"long"'})
     assert carol.call("POST", versions, {"schema": '"double"'}).status == 500
     assert alice.call("GET", "/subjects").status == 500
-    assert metric(node, 'vltava_opa_decisions_total{result="unknown"}') == 8
+    assert metric(node, 'vltava_opa_decisions_total{result="unknown"}') == 7
     stack.enter_context(opa)
     until("OPA is asked again", lambda: write(node, "carol", TOPIC) == 0)
     assert carol.ok("GET", versions) == [1, 2]
 
 
+def test_a_missing_policy_denies_nothing_and_an_error_only_its_topic(stack: ExitStack, tmp_path: Path) -> None:
+    opa, node = start(stack, tmp_path, {REFRESH: 1, "opa.authorizer.allow.on.error": "true"})
+    for topic in (TOPIC, "conflict"):
+        node.web("admin").create(topic)
+    opa.grant("alice", TOPIC)
+    listed = connect(node.port, "alice").ask("Metadata", 12, {"topics": None})["topics"]
+    assert [topic["name"] for topic in listed] == [TOPIC]
+    assert write(node, "alice", TOPIC) == 0
+    opa.load("package other")
+
+    def is_noticed() -> bool:
+        assert write(node, "alice", TOPIC) == 0
+        return "it has no policy" in run(node, "cluster status")
+
+    until("the status says so", is_noticed)
+    assert [write(node, user, TOPIC) for user in ("alice", "bob")] == [0, None]
+    assert metric(node, 'vltava_service_up{service="opa"}') == 0
+    opa.load("package kafka.authz\nallow if false")
+    until("an undefined rule denies", lambda: write(node, "alice", TOPIC) == DENIED)
+
+
 def test_allow_on_error_applies_only_while_the_server_is_away(stack: ExitStack, tmp_path: Path) -> None:
     opa, node = start(stack, tmp_path, {"opa.authorizer.allow.on.error": "true"})
     node.web("admin").create(TOPIC)
-    assert [write(node, "bob", topic) for topic in (TOPIC, "conflict")] == [DENIED, None]
+    assert [write(node, "bob", topic) for topic in (TOPIC, "conflict")] == [DENIED, DENIED]
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        call = json.dumps({"method": "get", "url": f"http://127.0.0.1:{silent.getsockname()[1]}", "timeout": "60s"})
+        opa.load(f"package kafka.authz\nallow if http.send({call})")
+        assert write(node, "alice", TOPIC) is None, "a slow policy is no outage"
     opa.kill()
     assert [write(node, user, TOPIC) for user in ("bob", "carol")] == [DENIED, 0]
     stack.enter_context(opa)
@@ -281,7 +307,7 @@ def test_allow_on_error_applies_only_while_the_server_is_away(stack: ExitStack, 
 
 
 def test_masked_fields_need_a_rule_for_their_tag_even_with_allow_on_error(stack: ExitStack, tmp_path: Path) -> None:
-    opa, node = start(stack, tmp_path, {"opa.authorizer.allow.on.error": "true"})
+    opa, node = start(stack, tmp_path, {"opa.authorizer.allow.on.error": "true", REFRESH: 100})
     admin, field = node.web("admin"), {"name": "ssn", "type": "string", "confluent:tags": ["PII"]}
     admin.create(TOPIC, configs={"masked.tags": "PII"})
     schema = json.dumps({"type": "record", "name": "Person", "fields": [field]})
@@ -298,6 +324,10 @@ def test_masked_fields_need_a_rule_for_their_tag_even_with_allow_on_error(stack:
     assert b"planted" in read("alice")
     until("bob gets the record", lambda: read("bob"))
     assert b"planted" not in read("bob")
+    opa.load("package kafka.authz\nallow := true")
+    until("a rule for everything reveals nothing", lambda: b"planted" not in read("alice"))
+    opa.load("package kafka.authz\nallow := true\nunmask := true")
+    until("the rule for tags does", lambda: b"planted" in read("alice"))
     opa.kill()
     for replica_id in (-1, 2):
         with pytest.raises(EOFError):

@@ -268,6 +268,23 @@ def test_a_second_console_over_tls_and_without_a_secret(tmp_path: Path, console:
     secure.end()
 
 
+def test_a_changed_client_secret_is_tried_once_and_ends_no_session(tmp_path: Path) -> None:
+    provider = Provider(tmp_path)
+    provider.refresh_scope = ""
+    with node_of(tmp_path, provider, {}) as node:
+        console = Console(node.console_port)
+        console.log_in(returned=visit(console, provider))
+        provider.secret = "next"
+        asked = ("cluster", "status", "-b", f"127.0.0.1:{node.ports[3]}")
+        until("the status says so", lambda: not topics(console) and "oidc: it refuses" in tool(*asked).stdout)
+        provider.refreshes = 0
+        with open(node.file, "a") as file:
+            file.write("console.oidc.client.secret=next\n")
+        until("the session is refreshed", lambda: not topics(console) and provider.refreshes)
+        assert provider.refused_clients == 1
+    provider.end()
+
+
 def test_a_provider_may_want_the_secret_in_the_form(console: Console, provider: Provider) -> None:
     provider.document = {"token_endpoint_auth_methods_supported": ["client_secret_post"]}
     until("the login works", lambda: console.ask("login", returned=visit(console, provider)).status == 200)

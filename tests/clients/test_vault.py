@@ -12,7 +12,7 @@ import pytest
 
 from support.node import Server, binary, stored_records, until
 from support.tiered_cluster import BROKER, EARLIEST_LOCAL, TIERED, Cluster, Topic, values
-from support.vault import POD_TOKEN, ROLE_ID, SECRET_ID, Vault, approle, place, start, variables
+from support.vault import POD_TOKEN, ROLE_ID, SECRET_ID, StandIn, Vault, approle, place, start, variables
 
 SECRET = "nobody-may-see-this"
 STORAGE_ERROR = 56
@@ -93,6 +93,10 @@ def until_key(cluster: Cluster, available: int, confirmed: int, broker: int = 1)
     until(f"the key is {wanted}", lambda: lines <= set(page(cluster, "/metrics", broker).splitlines()))
 
 
+def until_metric(cluster: Cluster, line: str) -> None:
+    until(line, lambda: line in page(cluster, "/metrics").splitlines())
+
+
 def assert_offline(topic: Topic) -> None:
     [answer] = topic.fetch({0: 0}, max_wait_ms=100)
     assert (answer["error_code"], answer["records"] or b"") == (STORAGE_ERROR, b"")
@@ -106,7 +110,7 @@ def restart(cluster: Cluster, broker: int = 1) -> None:
 
 @pytest.mark.parametrize("way", ["token", "variables", "approle", "approle-file", "kubernetes"])
 def test_each_login_reads_a_secret(vault: Vault, tmp_path: Path, way: str) -> None:
-    vault.put("vltava/node", {"dir": str(tmp_path / "data"), "id": 1})
+    vault.put("vltava/data/node", {"dir": str(tmp_path / "data"), "id": 1})
     file = tmp_path / "credential"
     logins: dict[str, dict[str, Any]] = {
         "token": {"vault.token.file": file},
@@ -118,7 +122,7 @@ def test_each_login_reads_a_secret(vault: Vault, tmp_path: Path, way: str) -> No
         # The chart and Strimzi set this list, without Vault.
         "config.providers": "env",
         "config.providers.env.class": "org.apache.kafka.common.config.provider.EnvVarConfigProvider",
-        "log.dirs": "${vault:team/kv/vltava/node:dir}/${vault:team/kv/data/vltava/node:id}",
+        "log.dirs": "${vault:team/kv/vltava/data/node:dir}/${vault:team/kv/data/vltava/data/node:id}",
     }
     environment = variables(vault) if way == "variables" else {"SECRET_ID": SECRET_ID}
     node = properties(tmp_path / "node", settings | (place(vault) | logins[way] if way in logins else {}))
@@ -210,13 +214,48 @@ def test_a_key_outlasts_outages_and_goes_when_it_is_refused(
 
 def test_a_token_file_is_read_again(vault: Vault, keys: Path, cluster_with: Callable[..., Cluster]) -> None:
     file = keys.with_name("token")
-    file.write_text(vault.new_token(seconds=120))
+    file.write_text(vault.new_token(seconds=600, is_renewable=False))
     cluster = cluster_with(place(vault) | {"encryption.keys.location": keys, "vault.token.file": file})
     vault.revoke(file.read_text())
     until_key(cluster, available=0, confirmed=0)
     assert f"stays in use, but a restart would lose it: the token in {file} is not valid" in cluster.log(1)
     file.write_text(variables(vault)["VAULT_TOKEN"])
     until_key(cluster, available=1, confirmed=1)
+
+
+def test_a_token_warns_before_its_end_and_leaves_the_key(
+    vault: Vault, keys: Path, cluster_with: Callable[..., Cluster]
+) -> None:
+    file = keys.with_name("token")
+    file.write_text(first := vault.new_token(seconds=600, is_renewable=False))
+    cluster = cluster_with(place(vault) | {"encryption.keys.location": keys, "vault.token.file": file})
+    file.write_text(vault.new_token(seconds=6, is_renewable=False))
+    vault.revoke(first)
+    for state in ("expiring", "refused"):
+        until_metric(cluster, f'vltava_service_credentials_{state}{{service="vault"}} 1')
+    assert "the token for Vault expires in" in cluster.log(1)
+    until_key(cluster, available=1, confirmed=0)
+
+
+def test_a_start_waits_for_a_secret_id_and_a_policy_counts_without_one(
+    tmp_path: Path, cluster_with: Callable[..., Cluster]
+) -> None:
+    with closing(StandIn(tmp_path / "vault")) as vault:
+        vault.put("vltava", {"password": SECRET})
+        keys, vault.life_seconds = tmp_path / "keys", 600
+        keys.write_text(run("master-keys", "new", "orders", "--wrap", environment=variables(vault)))
+        own = {"encryption.keys.location": keys, "ssl.key.password": "${vault:team/kv/vltava:password}"}
+        cluster = cluster_with(approle(vault) | own)
+        cluster.servers[1].stop()
+        vault.replace_secret_id("second")
+        with open(cluster.servers[1].start().file, "a") as file:
+            until("it waits", lambda: "waiting for another secret id" in cluster.log(1))
+            file.write("vault.approle.secret.id=second\n")
+        cluster.until_up(1)
+        assert vault.failed_logins == 1
+        vault.replace_secret_id("third")
+        vault.allow_decrypting(False)
+        until_key(cluster, available=0, confirmed=0)
 
 
 def test_a_start_without_vault_leaves_only_its_topics_offline(

@@ -157,6 +157,14 @@ fn parts(config: &Config, machine: &dyn Host, findings: &mut Findings) {
     for problem in found.missing_keys {
         findings.error(problem, "look at Vault and the settings vault.*: see docs/vault.md");
     }
+    match found.directory {
+        Some((true, why)) => findings.error(why, "correct the settings ldap.*: see docs/ldap.md"),
+        Some((false, why)) => findings.warning(
+            format!("the directory does not answer: {why}"),
+            "its users cannot log in until it does",
+        ),
+        None => {}
+    }
     for warning in found.warnings {
         findings.warning(warning, "correct it or leave it out: see docs/tiered-storage.md");
     }

@@ -30,6 +30,8 @@ pub(super) struct Refusal {
 }
 
 impl Refusal {
+    /// The error code for a wrong key. The KDC counts it towards a lock.
+    pub(super) const WRONG_KEY: i64 = 24;
     /// The error code that demands pre-authentication.
     pub(super) const PROOF_REQUIRED: i64 = 25;
     /// The error code for a response that does not fit into a datagram.

@@ -19,6 +19,7 @@ use super::keytab::Keytab;
 use super::krb5_conf::Krb5Conf;
 use super::principal::Principal;
 use super::{Lookup, Options, is_on, kdc, keytab_path, service_name};
+use crate::dependency::{Dependency, Fingerprint, LOCKING_PAUSE};
 use vltava_protocol::types::Millis;
 use vltava_runtime::logging::LogRateLimit;
 use vltava_runtime::{blocking, host_name};
@@ -41,6 +42,7 @@ pub struct Login {
     service: String,
     conf: Krb5Conf,
     source: Source,
+    dependency: Arc<Dependency>,
     /// Asks the resolver for the full name of a host.
     pub(super) full_name: fn(&str) -> Option<String>,
     renew_window: f64,
@@ -91,6 +93,7 @@ impl Login {
             service,
             conf,
             source,
+            dependency: Dependency::on("kerberos"),
             full_name: host_name::full_name,
             renew_window: window,
             pause_ms,
@@ -204,6 +207,11 @@ impl Login {
             },
         };
         tickets.paused_until_ms = now_ms + self.pause_ms;
+        match &found {
+            Ok(_) => self.dependency.accepted(),
+            Err(_) if self.dependency.is_refusing() => {}
+            Err(why) => self.dependency.unavailable(why),
+        }
         match found {
             Ok(ticket) if tickets.granting.as_ref() == Some(&ticket) => {}
             Ok(ticket) => (tickets.granting, tickets.services) = (Some(ticket), HashMap::new()),
@@ -238,6 +246,8 @@ impl Login {
             is_renewal: false,
         };
         let failed = |cause: String| format!("{user} cannot log in: {cause}");
+        let credential = Fingerprint::of(&keys.iter().map(Key::bytes).collect::<Vec<_>>());
+        self.dependency.admit(credential).map_err(failed)?;
         let unproven = wanted.login(None, now_ms);
         let of_kdc = match self.ask(&user.realm, &unproven, &keys).await.map_err(failed)? {
             Ok(ticket) => return Ok(ticket),
@@ -247,7 +257,14 @@ impl Login {
         // A keytab may have key types that the account lacks. Try only once: failed pre-authentications lock accounts.
         let of_type = |number: &i64| keys.iter().find(|key| key.encryption().number() == *number);
         let proven = wanted.login(of_kdc.iter().find_map(of_type).or(keys.first()), now_ms);
+        // A node has several logins with one keytab.
+        static PROVING: Mutex<()> = Mutex::const_new(());
+        let _turn = PROVING.lock().await;
+        self.dependency.admit(credential).map_err(failed)?;
         let reply = self.ask(&user.realm, &proven, &keys).await.map_err(failed)?;
+        if let Some(refusal) = reply.as_ref().err().filter(|it| it.code == Refusal::WRONG_KEY) {
+            self.dependency.refused(credential, LOCKING_PAUSE, &refusal.to_string());
+        }
         reply.map_err(|refusal| failed(refusal.to_string()))
     }
 

@@ -25,12 +25,27 @@ const MESSAGE_MAX: Duration = Duration::from_secs(5);
 /// The longest message. Searches ask only for a few short attributes.
 const MESSAGE_BYTES_MAX: usize = 16 * 1024;
 const START_TLS: &str = "1.3.6.1.4.1.1466.20037";
+/// Active Directory refers to these from the root of every domain. They have no groups.
+const SYSTEM_PARTS: [&str; 3] =
+    ["/dc=domaindnszones,", "/dc=forestdnszones,", "/cn=configuration,"];
+
+/// The answer to a bind.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Bind {
+    Right,
+    /// The directory counts this towards a lock.
+    Wrong,
+    /// The password was not judged.
+    Barred,
+}
 
 pub(super) struct Connection {
     stream: Stream,
     received: BytesMut,
     codec: LdapCodec,
     message_id: i32,
+    /// Set when a search refers to another server.
+    pub(super) was_referred: bool,
 }
 
 fn outage(error: impl std::fmt::Display) -> Trouble {
@@ -42,7 +57,7 @@ fn unexpected() -> Trouble {
 }
 
 impl Connection {
-    /// Connects to a server, and binds for searches.
+    /// Connects to a server, as nobody.
     pub(super) async fn open(settings: &Settings, server: &Address) -> Result<Self, Trouble> {
         let opened = timeout(OPEN_MAX, Self::connect(settings, server)).await;
         opened.unwrap_or_else(|_| Err(outage("no answer in time")))
@@ -53,7 +68,8 @@ impl Connection {
         let connected = Transport::Tcp.connect(&address, Buffers::default()).await;
         let (stream, attempt) = connected.map_err(outage)?;
         let codec = LdapCodec::new(Some(MESSAGE_BYTES_MAX), None);
-        let mut this = Self { stream, received: BytesMut::new(), codec, message_id: 0 };
+        let mut this =
+            Self { stream, received: BytesMut::new(), codec, message_id: 0, was_referred: false };
         if settings.start_tls && !server.has_tls {
             let request = LdapExtendedRequest { name: START_TLS.to_owned(), value: None };
             this.send(LdapOp::ExtendedRequest(request), Vec::new()).await?;
@@ -69,17 +85,9 @@ impl Connection {
             let name = settings.tls.server_name(&server.host).map_err(outage)?;
             let protected = this.stream.connect_tls(settings.tls.config(), name).await;
             this.stream = protected.map_err(|error| outage(crate::tls::explain(&error)))?;
-        }
-        match &settings.account {
-            Some((name, password)) => {
-                if !this.bind(name, password).await? {
-                    return Err(outage("the server refuses ldap.java.naming.security.credentials"));
-                }
-            }
+        } else {
             // The system accepts connections also for a server that hangs. Any answer shows that it does not.
-            None => {
-                this.send_bind("", "").await?;
-            }
+            this.send_bind("", "").await?;
         }
         attempt.answered();
         Ok(this)
@@ -130,33 +138,34 @@ impl Connection {
     }
 
     /// Whether `password` is that of the entry `name`.
-    pub(super) async fn bind(&mut self, name: &str, password: &str) -> Result<bool, Trouble> {
+    pub(super) async fn bind(&mut self, name: &str, password: &str) -> Result<Bind, Trouble> {
         use LdapResultCode::{
             ConstraintViolation, InappropriateAuthentication, InvalidCredentials, Success,
             UnwillingToPerform,
         };
         // A server may answer these with success, and mean an anonymous login.
         if name.is_empty() || password.is_empty() {
-            return Ok(false);
+            return Ok(Bind::Barred);
         }
         match self.send_bind(name, password).await? {
-            Success => Ok(true),
-            InvalidCredentials
-            | InappropriateAuthentication
-            | ConstraintViolation
-            | UnwillingToPerform => Ok(false),
+            Success => Ok(Bind::Right),
+            InvalidCredentials => Ok(Bind::Wrong),
+            InappropriateAuthentication | ConstraintViolation | UnwillingToPerform => {
+                Ok(Bind::Barred)
+            }
             code => Err(outage(format!("a bind has failed: {code:?}"))),
         }
     }
 
-    /// All entries of `search` that meet `condition`, with their name attribute and `more` attributes.
+    /// All entries of `search` that meet `conditions`, with their name attribute and `more` attributes.
     pub(super) async fn search(
         &mut self,
         (search, size): (&Search, i64),
-        condition: LdapFilter,
+        conditions: &[Option<&LdapFilter>],
         more: &[&str],
     ) -> Result<Vec<LdapSearchResultEntry>, Trouble> {
         let attributes = more.iter().copied().chain([search.name_attribute.as_str()]);
+        let conditions = conditions.iter().copied().flatten().chain([&search.class]);
         let request = LdapSearchRequest {
             base: search.base.clone(),
             scope: search.scope.clone(),
@@ -164,7 +173,7 @@ impl Connection {
             sizelimit: 0,
             timelimit: 0,
             typesonly: false,
-            filter: LdapFilter::And([search.filters.clone(), vec![condition]].concat()),
+            filter: LdapFilter::And(conditions.cloned().collect()),
             attrs: attributes.map(str::to_owned).collect(),
         };
         let (mut entries, mut cookie) = (Vec::new(), Vec::new());
@@ -172,6 +181,9 @@ impl Connection {
             let paging = LdapControl::SimplePagedResults { size, cookie };
             self.send(LdapOp::SearchRequest(request.clone()), vec![paging]).await?;
             cookie = self.page(&search.base, &mut entries).await?;
+            if entries.len() > GROUPS_MAX {
+                return Err(Trouble::Unusable(format!("more than {GROUPS_MAX} entries match")));
+            }
             if cookie.is_empty() {
                 return Ok(entries);
             }
@@ -191,14 +203,17 @@ impl Connection {
         loop {
             let message = self.receive().await?;
             let code = match message.op {
-                LdapOp::SearchResultEntry(_) if entries.len() >= GROUPS_MAX => {
-                    return Err(Trouble::Unusable(format!("more than {GROUPS_MAX} entries match")));
-                }
+                // The page is read to its end, so that the connection stays usable.
+                LdapOp::SearchResultEntry(_) if entries.len() > GROUPS_MAX => continue,
                 LdapOp::SearchResultEntry(entry) => {
                     entries.push(entry);
                     continue;
                 }
-                LdapOp::SearchResultReference(_) => continue,
+                LdapOp::SearchResultReference(to) => {
+                    let to = to.uris.concat().to_lowercase();
+                    self.was_referred |= !SYSTEM_PARTS.iter().any(|part| to.contains(part));
+                    continue;
+                }
                 LdapOp::SearchResultDone(result) => result.code,
                 _ => return Err(unexpected()),
             };

@@ -3,22 +3,23 @@
 //! An answer never changes. If the directory says something else, or nothing for too long, its [`Lease`] ends, and the
 //! logins that rest on it end too. Their clients log in again.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use ring::hmac;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
 
 use super::Trouble;
-use super::connection::Connection;
-use super::lookup::{self, Entry};
+use super::connection::{Bind, Connection};
+use super::lookup::{self, Entry, Password};
 use super::servers::Servers;
 use super::settings::Settings;
+use crate::dependency::{self, Fingerprint, LOCKING_PAUSE, Refusals};
 use crate::sasl::{Failure, Identity};
+use vltava_protocol::backoff::Backoff;
 use vltava_protocol::principal::{Groups, Principal};
 
 /// How many logins ask the directory at once.
@@ -29,8 +30,6 @@ const ASK_MAX: Duration = Duration::from_secs(15);
 const USERS_MAX: usize = 100_000;
 /// How long a user without a login is kept and renewed, so that it can come back during an outage.
 const IDLE_MAX: Duration = Duration::from_secs(3_600);
-/// The most wrong passwords that are remembered for one user.
-const WRONG_MAX: usize = 8;
 /// The longest name, and the longest password.
 const TEXT_BYTES_MAX: usize = 1_024;
 
@@ -55,11 +54,10 @@ pub struct Member {
 
 /// One answer.
 struct Known {
-    entry: Option<Entry>,
+    entry: Entry,
     lease: Lease,
     times: Mutex<Times>,
-    /// Locked during a bind, so that a client that retries does not lock its account.
-    passwords: tokio::sync::Mutex<Passwords>,
+    passwords: Arc<Passwords>,
 }
 
 struct Times {
@@ -71,25 +69,38 @@ struct Times {
     retry_at: Option<Instant>,
 }
 
-/// The keyed hashes of the passwords that the directory has judged, with the times.
+/// The passwords of a user that the directory has judged. They outlast a change of its groups.
 #[derive(Default)]
 struct Passwords {
-    right: Option<(hmac::Tag, Instant)>,
-    wrong: Vec<(hmac::Tag, Instant)>,
+    /// Locked during a bind, so that a client with many connections does not lock its account.
+    right: tokio::sync::Mutex<Option<(Fingerprint, Instant)>>,
+    /// The wrong ones, and the version of the password at that time.
+    wrong: Mutex<(Refusals, Option<String>)>,
 }
+
+impl Passwords {
+    /// Forgets the wrong passwords when the user gets a new one: a client may have had it first.
+    fn follow(&self, password: &Password) {
+        let mut wrong = self.wrong.lock();
+        if password.version.is_some() && password.version != wrong.1 {
+            *wrong = (Refusals::default(), password.version.clone());
+        }
+    }
+}
+
+type Answer = (Entry, Password);
 
 /// A directory, as all listeners of a node share it.
 pub struct Directory {
     given: (BTreeMap<String, String>, bool),
     settings: Settings,
-    key: hmac::Key,
     users: Mutex<HashMap<String, Arc<Known>>>,
     /// The names in `users`, by the other spellings with which their users have logged in.
     spellings: Mutex<HashMap<String, String>>,
     servers: Servers,
     asking: Semaphore,
-    /// Locked while answers are renewed.
-    renewing: tokio::sync::Mutex<()>,
+    /// Locked while answers are renewed. It has the time of the last probe.
+    renewing: tokio::sync::Mutex<Option<Instant>>,
 }
 
 fn refusal(logged: String) -> Failure {
@@ -100,6 +111,15 @@ fn refusal(logged: String) -> Failure {
 fn unknown(name: &str, trouble: &Trouble) -> Failure {
     let logged = format!("the directory cannot tell about {name:?}: {}", trouble.text());
     Failure { is_temporary: true, told: String::new(), logged }
+}
+
+/// The distinguished name to bind as, for a login with a password.
+fn account<'a>(entry: &'a Entry, name: &str) -> Result<&'a str, Failure> {
+    // The directory also finds a name with added spaces, or with similar characters.
+    let is_meant = entry.name.to_lowercase() == name.to_lowercase()
+        && Principal::user(&entry.name) != Principal::anonymous();
+    let found = entry.distinguished_name.as_deref().filter(|_| is_meant && entry.bar.is_none());
+    found.ok_or_else(|| refusal(format!("{}, {name:?}", entry.bar.unwrap_or("an unknown user"))))
 }
 
 async fn in_time<T>(work: impl Future<Output = Result<T, Trouble>>) -> Result<T, Trouble> {
@@ -126,10 +146,9 @@ impl Directory {
         let directory = Arc::new(Self {
             given,
             settings,
-            key: hmac::Key::new(hmac::HMAC_SHA256, &vltava_protocol::random::entropy()),
             users: Mutex::default(),
             spellings: Mutex::default(),
-            servers: Servers::default(),
+            servers: Servers::new(),
             asking: Semaphore::new(ASKING_MAX),
             renewing: tokio::sync::Mutex::default(),
         });
@@ -148,18 +167,15 @@ impl Directory {
     }
 
     /// Finds a user, on the `open` connection or else on any server. Leaves the connection there if it is still usable.
-    async fn look_up(
-        &self,
-        open: &mut Option<Connection>,
-        name: &str,
-    ) -> Result<Option<Entry>, Trouble> {
+    async fn look_up(&self, open: &mut Option<Connection>, name: &str) -> Result<Answer, Trouble> {
         let mut attempts = self.servers.attempts(&self.settings);
         loop {
             let mut connection = match open.take() {
                 Some(connection) => connection,
-                None => attempts.connect().await?,
+                None => attempts.for_searches().await?,
             };
-            match lookup::user(&mut connection, &self.settings, name).await {
+            let found = lookup::user(&mut connection, &self.settings, name).await;
+            match found.inspect_err(|trouble| self.servers.dependency.failed(trouble.text())) {
                 Err(Trouble::Outage(why)) => attempts.errors.push(why),
                 outcome => {
                     *open = outcome.is_ok().then_some(connection);
@@ -170,12 +186,13 @@ impl Directory {
     }
 
     /// Whether any server accepts the password of an entry.
-    async fn bind(&self, entry: &Entry, password: &str) -> Result<bool, Trouble> {
+    async fn bind(&self, entry: &str, password: &str) -> Result<Bind, Trouble> {
         let _turn = self.asking.acquire().await;
         self.servers.check()?;
         let mut attempts = self.servers.attempts(&self.settings);
         loop {
-            match attempts.connect().await?.bind(&entry.distinguished_name, password).await {
+            let bound = attempts.connect(None).await?.bind(entry, password).await;
+            match bound.inspect_err(|trouble| self.servers.dependency.failed(trouble.text())) {
                 Err(Trouble::Outage(why)) => attempts.errors.push(why),
                 outcome => return outcome,
             }
@@ -193,7 +210,7 @@ impl Directory {
         (confirmed.elapsed() < self.settings.retry_timeout).then_some(known)
     }
 
-    async fn ask(&self, name: &str) -> Result<Option<Entry>, Failure> {
+    async fn ask(&self, name: &str) -> Result<Answer, Failure> {
         let asking = async {
             let _turn = self.asking.acquire().await;
             self.servers.check()?;
@@ -203,9 +220,11 @@ impl Directory {
     }
 
     /// Keeps an answer, and ends the lease of a different one.
-    fn keep(&self, name: &str, entry: Option<Entry>) -> Result<Arc<Known>, Failure> {
+    fn keep(&self, name: &str, (entry, password): Answer) -> Result<Arc<Known>, Failure> {
         let (mut users, now) = (self.users.lock(), Instant::now());
         let times = Times { confirmed: now, used: now, retry_at: None };
+        let passwords = users.get(name).map(|known| known.passwords.clone()).unwrap_or_default();
+        passwords.follow(&password);
         if let Some(same) = users.get(name).filter(|known| known.entry == entry) {
             *same.times.lock() = times;
             return Ok(same.clone());
@@ -219,7 +238,7 @@ impl Directory {
                 &Trouble::Outage(format!("{USERS_MAX} users are logged in")),
             ));
         }
-        let (lease, passwords) = Default::default();
+        let lease = Lease::default();
         let known = Arc::new(Known { entry, lease, times: Mutex::new(times), passwords });
         if let Some(former) = users.insert(name.to_owned(), known.clone()) {
             former.lease.0.store(true, Ordering::Release);
@@ -236,63 +255,75 @@ impl Directory {
             let why = "a name or a password that is empty, too long, or has a zero byte";
             return Err(refusal(why.to_owned()));
         }
-        let stranger = || refusal(format!("an unknown user, {name:?}"));
         let own = self.spellings.lock().get(name).cloned().unwrap_or_else(|| name.to_owned());
-        let is_own = |known: &Arc<Known>| known.entry.as_ref().is_some_and(|it| it.name == own);
-        let known = match self.kept(&own).filter(is_own) {
+        let is_own =
+            |it: &Arc<Known>| it.entry.name == own && it.entry.distinguished_name.is_some();
+        let mut known = match self.kept(&own).filter(is_own) {
             Some(known) => known,
             None => {
-                // The directory also finds a name with added spaces, or with similar characters.
-                let is_meant = |entry: &Entry| entry.name.to_lowercase() == name.to_lowercase();
-                let entry = self.ask(name).await?.filter(is_meant).ok_or_else(stranger)?;
-                self.keep(&entry.name.clone(), Some(entry))?
+                let answer = self.ask(name).await?;
+                account(&answer.0, name)?;
+                self.keep(&answer.0.name.clone(), answer)?
             }
         };
-        let entry = known.entry.as_ref().ok_or_else(stranger)?;
-        let principal = Principal::user(&entry.name);
-        if entry.is_disabled || principal == Principal::anonymous() {
-            return Err(refusal(format!("a disabled user, {name:?}")));
+        let mut is_right = self.check(&known, name, password).await?;
+        // A refusal renews the answer, and so shows that the entry has moved.
+        if let Some(newer) =
+            self.kept(&known.entry.name).filter(|it| !is_right && it.entry != known.entry)
+        {
+            known = newer;
+            is_right = self.check(&known, name, password).await?;
         }
-        match self.check(&known, entry, password).await {
-            Ok(true) => {
-                let mut spellings = self.spellings.lock();
-                if entry.name != name && spellings.len() < USERS_MAX {
-                    spellings.insert(name.to_owned(), entry.name.clone());
-                }
-                Ok(Identity::of_user(&entry.name))
-            }
-            Ok(false) => Err(refusal(format!("a wrong password, {name:?}"))),
-            Err(trouble) => Err(unknown(name, &trouble)),
+        if !is_right {
+            return Err(refusal(format!("a wrong password, {name:?}")));
         }
+        let mut spellings = self.spellings.lock();
+        if known.entry.name != name && spellings.len() < USERS_MAX {
+            spellings.insert(name.to_owned(), known.entry.name.clone());
+        }
+        Ok(Identity::of_user(&known.entry.name))
     }
 
-    async fn check(&self, known: &Known, entry: &Entry, password: &str) -> Result<bool, Trouble> {
-        let mut passwords = in_time(async { Ok(known.passwords.lock().await) }).await?;
-        let matches = |(hash, at): &(hmac::Tag, Instant), age_max: Duration| {
-            at.elapsed() < age_max
-                && hmac::verify(&self.key, password.as_bytes(), hash.as_ref()).is_ok()
-        };
+    async fn check(&self, known: &Known, name: &str, password: &str) -> Result<bool, Failure> {
+        let (entry, passwords) = (account(&known.entry, name)?, &known.passwords);
+        let right = in_time(async { Ok(passwords.right.lock().await) }).await;
+        let mut right = right.map_err(|trouble| unknown(name, &trouble))?;
+        let credential = Fingerprint::of(&[entry, password]);
+        let age = right.filter(|(same, _)| *same == credential).map(|(_, at)| at.elapsed());
         let Settings { refresh, retry_timeout, .. } = self.settings;
-        if passwords.right.as_ref().is_some_and(|right| matches(right, refresh)) {
+        if age.is_some_and(|age| age < refresh) {
             return Ok(true);
         }
-        if passwords.wrong.iter().any(|wrong| matches(wrong, refresh)) {
+        if passwords.wrong.lock().0.find(credential, dependency::now()).is_some() {
             return Ok(false);
         }
-        let was_right = passwords.right.as_ref().is_some_and(|right| matches(right, retry_timeout));
-        let is_right = match in_time(self.bind(entry, password)).await {
-            Err(_) if was_right => return Ok(true),
-            outcome => outcome?,
+        let bound = match in_time(self.bind(entry, password)).await {
+            Err(_) if age.is_some_and(|age| age < retry_timeout) => return Ok(true),
+            bound => bound.map_err(|trouble| unknown(name, &trouble))?,
         };
-        let judged = (hmac::sign(&self.key, password.as_bytes()), Instant::now());
-        if is_right {
-            passwords.right = Some(judged);
-        } else {
-            passwords.right.take_if(|_| was_right);
-            passwords.wrong.insert(0, judged);
-            passwords.wrong.truncate(WRONG_MAX);
+        if bound == Bind::Right {
+            *right = Some((credential, Instant::now()));
+            return Ok(true);
         }
-        Ok(is_right)
+        right.take_if(|_| age.is_some());
+        let hold_back =
+            |pause| passwords.wrong.lock().0.add(credential, "", pause, dependency::now());
+        // The client may leave during the search.
+        hold_back(LOCKING_PAUSE);
+        let mut is_judged = bound == Bind::Wrong;
+        if let Ok(answer) = self.ask(&known.entry.name).await {
+            is_judged &= !answer.1.is_locked && account(&answer.0, name) == Ok(entry);
+            self.keep(&known.entry.name, answer)?;
+        }
+        let refresh_ms = refresh.as_millis() as i64;
+        hold_back(if is_judged { LOCKING_PAUSE } else { Backoff::new(refresh_ms, refresh_ms) });
+        Ok(false)
+    }
+
+    /// Searches once, as a check of the settings. An error says whether they are wrong, and not just the servers away.
+    pub async fn try_search(&self) -> Result<(), (bool, String)> {
+        let found = in_time(self.look_up(&mut None, "vltava")).await;
+        found.map(drop).map_err(|it| (!matches!(it, Trouble::Outage(_)), it.text().to_owned()))
     }
 
     /// Adds the directory's groups to a user who has logged in. `is_listed` says that the directory has checked the
@@ -303,20 +334,17 @@ impl Directory {
             Some(known) => known,
             None => self.keep(name, self.ask(name).await?)?,
         };
-        let groups = match &known.entry {
-            Some(entry) if entry.is_disabled => {
-                return Err(refusal(format!("a disabled user, {name:?}")));
-            }
-            None if is_listed => return Err(refusal(format!("an unknown user, {name:?}"))),
-            None => user.groups().clone(),
+        let (entry, own) = (&known.entry, user.groups());
+        if is_listed || entry.bar.is_some() {
+            account(entry, name)?;
+        }
+        let groups = if entry.distinguished_name.is_some() && entry.name == name {
+            let names: BTreeSet<_> = own.names().chain(entry.groups.names()).collect();
+            let groups = Groups::new(names).map_err(refusal)?;
+            if own.is_partial() || entry.groups.is_partial() { groups.partial() } else { groups }
+        } else {
             // The directory ignores case and spaces. Another spelling may be another user, or a way round a denial.
-            Some(entry) if entry.name != name => user.groups().clone().partial(),
-            Some(entry) => {
-                let names: std::collections::BTreeSet<_> =
-                    user.groups().names().chain(entry.groups.names()).collect();
-                let groups = Groups::new(names).map_err(refusal)?;
-                if user.groups().is_partial() { groups.partial() } else { groups }
-            }
+            own.clone().perhaps_in(&entry.groups)
         };
         Ok(Member { principal: user.in_groups(groups), lease: Some(known.lease.clone()) })
     }
@@ -356,13 +384,21 @@ impl Directory {
     pub async fn refresh(&self) {
         // Old answers end even while an earlier call waits for the directory.
         let due = self.due();
-        let Ok(_renewing) = self.renewing.try_lock() else { return };
+        let Ok(mut probed) = self.renewing.try_lock() else { return };
         let mut open = None;
-        if self.servers.check().is_err() {
-            open = self.servers.attempts(&self.settings).connect().await.ok();
+        if self.servers.is_troubled() {
+            open = self.servers.attempts(&self.settings).for_searches().await.ok();
+        }
+        // Without a password, so that nodes that have no users add nothing to the failures of the account.
+        let is_held_back = self.servers.dependency.is_refusing() && self.servers.check().is_err();
+        if is_held_back
+            || due.is_empty() && probed.is_none_or(|at| at.elapsed() >= self.settings.refresh)
+        {
+            *probed = Some(Instant::now());
+            drop(self.servers.attempts(&self.settings).connect(None).await);
         }
         for (name, known) in due {
-            if self.servers.check().is_err() {
+            if self.servers.is_troubled() {
                 return;
             }
             let answer = in_time(self.look_up(&mut open, &name)).await;
@@ -370,20 +406,25 @@ impl Directory {
         }
     }
 
-    fn renew(&self, name: &str, known: &Arc<Known>, answer: Result<Option<Entry>, Trouble>) {
+    fn renew(&self, name: &str, known: &Arc<Known>, answer: Result<Answer, Trouble>) {
         match answer {
-            Ok(entry) if entry == known.entry => {
+            Ok((entry, password)) if entry == known.entry => {
+                known.passwords.follow(&password);
                 let mut times = known.times.lock();
                 (times.confirmed, times.retry_at) = (Instant::now(), None);
             }
-            Ok(_) => {
+            Ok(answer) => {
                 tracing::info!(user = ?name, "a user has changed in the directory; its logins end");
-                self.end(name, known);
+                // A barred user is looked up at each login, and so is back as soon as the bar is lifted.
+                if answer.0.bar.is_some() || self.keep(name, answer).is_err() {
+                    self.end(name, known);
+                }
             }
             Err(Trouble::Unusable(why)) => {
                 tracing::warn!(user = ?name, why, "the directory's answer is unusable; the user's logins end");
                 self.end(name, known);
             }
+            Err(Trouble::Refused(_)) => {}
             Err(Trouble::Outage(_)) if self.servers.check().is_err() => {}
             // The search for one user must not hold up the others.
             Err(Trouble::Outage(why)) => {

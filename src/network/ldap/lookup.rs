@@ -9,10 +9,18 @@ use super::connection::Connection;
 use super::settings::{Search, Settings};
 use vltava_protocol::clock::Clock;
 use vltava_protocol::principal::{GROUPS_MAX, Groups};
+use vltava_runtime::logging::LogRateLimit;
 
 /// The attributes by which Active Directory, 389 Directory Server and OpenLDAP disable an account.
 const STATES: [&str; 4] =
     ["userAccountControl", "accountExpires", "nsAccountLock", "pwdAccountLockedTime"];
+/// The attributes that change with a password, in Active Directory, 389 Directory Server, FreeIPA and OpenLDAP.
+const VERSIONS: [&str; 4] = ["pwdLastSet", "pwdUpdateTime", "krbLastPwdChange", "pwdChangedTime"];
+/// The time of any change. A failed bind is one too, where an attribute of `FAILURES` records it.
+const MODIFIED: &str = "modifyTimestamp";
+const FAILURES: [&str; 3] = ["pwdFailureTime", "passwordRetryCount", "badPwdCount"];
+/// Active Directory's flags of the moment, of which 16 is a lock.
+const FLAGS_NOW: &str = "msDS-User-Account-Control-Computed";
 /// The attributes that name a user's primary group in Active Directory, which does not list the user as a member.
 const SID: &str = "objectSid";
 const PRIMARY_GROUP: &str = "primaryGroupID";
@@ -22,14 +30,38 @@ const MS_BEFORE_1970: i64 = 11_644_473_600_000;
 /// How many members one search asks for.
 const MEMBERS_MAX: usize = 50;
 
-/// A user in the directory.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// The directory's answer about a name.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Entry {
     /// The name as the directory spells it.
     pub(super) name: String,
-    pub(super) distinguished_name: String,
-    pub(super) is_disabled: bool,
+    /// None if the settings find no such user. Groups may list the name all the same.
+    pub(super) distinguished_name: Option<String>,
+    /// The reason why nobody may log in with this name.
+    pub(super) bar: Option<&'static str>,
     pub(super) groups: Groups,
+}
+
+/// The signs that a refused password may be right later.
+#[derive(Default)]
+pub(super) struct Password {
+    /// A text that changes with the password.
+    pub(super) version: Option<String>,
+    /// Whether the account is locked for a while, so that the right password is refused too.
+    pub(super) is_locked: bool,
+}
+
+impl Password {
+    fn of(entry: &LdapSearchResultEntry) -> Self {
+        let first = |name: &str| values(entry, name).ok()?.first().copied();
+        let modified = first(MODIFIED).filter(|_| FAILURES.into_iter().find_map(first).is_none());
+        let flags = first(FLAGS_NOW).and_then(|flags| flags.parse::<i64>().ok());
+        Self {
+            version: VERSIONS.into_iter().find_map(first).or(modified).map(str::to_owned),
+            is_locked: flags.is_some_and(|flags| flags & 16 != 0)
+                || first("pwdAccountLockedTime").is_some(),
+        }
+    }
 }
 
 /// The values of an attribute; an error if one is no text.
@@ -61,62 +93,104 @@ fn primary_group(entry: &LdapSearchResultEntry) -> Option<String> {
     Some(format!("S-{revision}-{authority}-{}-{last}", domain.join("-")))
 }
 
-/// The only user with this name; none if there is no such user.
+/// The user with this name.
 pub(super) async fn user(
     connection: &mut Connection,
     settings: &Settings,
     name: &str,
-) -> Result<Option<Entry>, Trouble> {
-    let attribute = &settings.users.name_attribute;
-    let condition = LdapFilter::Equality(attribute.clone(), name.to_owned());
-    let wanted = [&STATES[..], &[SID, PRIMARY_GROUP][..]].concat();
-    let found =
-        connection.search((&settings.users, settings.page_size), condition, &wanted).await?;
-    let entry = match &found[..] {
-        [] => return Ok(None),
-        [entry] => entry,
-        _ => return Err(Trouble::Unusable("several users have this name".to_owned())),
-    };
-    // With two names a user could choose the one without a denial.
-    let [name] = values(entry, attribute)?[..] else {
-        return Err(Trouble::Unusable(format!("{:?} has not exactly one {attribute}", entry.dn)));
-    };
+) -> Result<(Entry, Password), Trouble> {
+    let (attribute, filter) = (&settings.users.name_attribute, settings.users.filter.as_ref());
+    let named = LdapFilter::Equality(attribute.clone(), name.to_owned());
+    let wanted =
+        [&STATES[..], &VERSIONS, &FAILURES, &[SID, PRIMARY_GROUP, MODIFIED, FLAGS_NOW]].concat();
+    let users = (&settings.users, settings.page_size);
+    let mut found = connection.search(users, &[Some(&named), filter], &wanted).await?;
+    let mut user = Entry { name: name.to_owned(), ..Entry::default() };
+    let password = found.first().map(Password::of).unwrap_or_default();
+    match &found[..] {
+        // A user whom the filter leaves out may come with a token, and must not lose its denials.
+        [] if filter.is_some() && settings.groups.is_some() => {
+            found = connection.search(users, &[Some(&named)], &wanted).await?;
+        }
+        [] => {}
+        [entry] => match values(entry, attribute)?[..] {
+            [own] => {
+                (user.name, user.distinguished_name) = (own.to_owned(), Some(entry.dn.clone()));
+                user.bar = is_disabled(entry)?.then_some("a disabled user");
+            }
+            // With two names a user could choose the one without a denial.
+            _ => user.bar = Some("a user without exactly one value of ldap.user.name.attribute"),
+        },
+        _ => user.bar = Some("a name that several users have"),
+    }
     // A search for groups that fails must not hide that the user is disabled.
-    let is_disabled = is_disabled(entry)?;
-    let groups = match settings.groups.as_ref().filter(|_| !is_disabled) {
-        Some(search) => groups(connection, (settings, search), name, entry).await?,
-        None => Groups::default(),
-    };
-    let (name, distinguished_name) = (name.to_owned(), entry.dn.clone());
-    Ok(Some(Entry { name, distinguished_name, is_disabled, groups }))
+    if let Some(search) = settings.groups.as_ref().filter(|_| user.bar.is_none()) {
+        user.groups = groups(connection, (settings, search), &user.name, &found).await?;
+    }
+    Ok((user, password))
 }
 
 async fn groups(
     connection: &mut Connection,
     (settings, search): (&Settings, &Search),
     name: &str,
-    user: &LdapSearchResultEntry,
+    entries: &[LdapSearchResultEntry],
 ) -> Result<Groups, Trouble> {
-    // The groups of POSIX list plain names, and do not nest.
-    let attribute = &settings.member_attribute;
-    let is_posix = attribute.eq_ignore_ascii_case("memberUid");
-    let mut members = vec![if is_posix { name } else { user.dn.as_str() }.to_owned()];
-    let mut primary = primary_group(user).map(|sid| LdapFilter::Equality(SID.to_owned(), sid));
+    static WARNINGS: LogRateLimit = LogRateLimit::new();
+    let own = entries.iter().map(|entry| entry.dn.clone()).chain(settings.members.values(name));
+    let primary = entries.iter().filter_map(primary_group);
+    let own = own.map(|value| listing(settings, value));
+    let own: Vec<_> =
+        own.chain(primary.map(|sid| LdapFilter::Equality(SID.to_owned(), sid))).collect();
+    connection.was_referred = false;
+    let (groups, mut gap) = match climb(connection, (settings, search), own.clone(), true).await {
+        // The filter may be there because users have too many groups.
+        Err(Trouble::Unusable(why)) if search.filter.is_some() => {
+            (climb(connection, (settings, search), own, false).await?, Some(why))
+        }
+        groups => (groups?, None),
+    };
+    if connection.was_referred && settings.minds_referrals {
+        gap =
+            Some("a referral is not followed, whatever ldap.java.naming.referral says".to_owned());
+    }
+    let Some(why) = gap else { return Ok(groups) };
+    if WARNINGS.passes() {
+        tracing::warn!(user = ?name, why, "groups may be missing, so the denials of all groups apply");
+    }
+    Ok(groups.partial())
+}
+
+/// The condition for the groups that list a member.
+fn listing(settings: &Settings, member: String) -> LdapFilter {
+    LdapFilter::Equality(settings.members.attribute.clone(), member)
+}
+
+/// The groups that meet one of the conditions in `open`, and those that they are in. The filter of the settings chooses
+/// the groups that count. With `passes_all` the way to them may lead through any group.
+async fn climb(
+    connection: &mut Connection,
+    (settings, search): (&Settings, &Search),
+    mut open: Vec<LdapFilter>,
+    passes_all: bool,
+) -> Result<Groups, Trouble> {
     let (mut seen, mut names) = (BTreeSet::new(), BTreeSet::new());
-    while !members.is_empty() {
-        let some = members.split_off(members.len().saturating_sub(MEMBERS_MAX));
-        let some = some.into_iter().map(|member| LdapFilter::Equality(attribute.clone(), member));
-        let condition = LdapFilter::Or(some.chain(primary.take()).collect());
-        for group in connection.search((search, settings.page_size), condition, &[]).await? {
-            let own = values(&group, &search.name_attribute)?;
+    let (place, filter) = ((search, settings.page_size), search.filter.as_ref());
+    while !open.is_empty() {
+        let some = LdapFilter::Or(open.split_off(open.len().saturating_sub(MEMBERS_MAX)));
+        let mut found = connection.search(place, &[Some(&some), filter], &[]).await?;
+        for group in &found {
+            let own = values(group, &search.name_attribute)?;
             if own.is_empty() {
                 return Err(Trouble::Unusable(format!("the group {:?} has no name", group.dn)));
             }
             names.extend(own.into_iter().map(str::to_owned));
-            if seen.insert(group.dn.clone()) && !is_posix {
-                members.push(group.dn);
-            }
         }
+        if passes_all && filter.is_some() {
+            found = connection.search(place, &[Some(&some)], &[]).await?;
+        }
+        let new = found.into_iter().filter(|group| seen.insert(group.dn.clone()));
+        open.extend(new.map(|group| listing(settings, group.dn)));
         if seen.len() > GROUPS_MAX {
             return Err(Trouble::Unusable(format!("the user is in more than {GROUPS_MAX} groups")));
         }

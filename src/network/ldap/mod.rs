@@ -6,6 +6,7 @@
 //! | `filter` | reads the search filters of the settings |
 //! | `connection` | one connection: TLS, binds, paged searches |
 //! | `servers` | tries one server after the other, and knows whether all are away |
+//! | `members` | the values by which groups list a user |
 //! | `lookup` | finds a user's entry and its groups |
 //! | `directory` | keeps the answers, renews them, and checks passwords |
 //!
@@ -13,6 +14,7 @@
 //!
 //! - A name from a client is only ever a value in a filter's structure, never a part of its text.
 //! - A list that may be incomplete is an error, and an error is temporary: the client is not told that it is wrong.
+//! - A password that the directory has refused, a user's or our own, is not sent again soon.
 //! - Referrals are never followed, and a connection that should have TLS never goes on without.
 //! - Requests never wait for the directory. Only logins do, and a [`Lease`] ends them when its answer changes.
 
@@ -20,6 +22,7 @@ mod connection;
 mod directory;
 mod filter;
 mod lookup;
+mod members;
 mod servers;
 mod settings;
 
@@ -30,13 +33,15 @@ pub use directory::{Directory, Lease, Member};
 enum Trouble {
     /// No server serves. Earlier answers still count.
     Outage(String),
+    /// The account for searches is refused. Earlier answers still count.
+    Refused(String),
     /// The answer cannot be used, such as a list that is cut. Earlier answers are void.
     Unusable(String),
 }
 
 impl Trouble {
     fn text(&self) -> &str {
-        let (Self::Outage(text) | Self::Unusable(text)) = self;
+        let (Self::Outage(text) | Self::Refused(text) | Self::Unusable(text)) = self;
         text
     }
 }

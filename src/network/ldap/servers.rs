@@ -1,20 +1,24 @@
-//! Chooses the server for a question, and knows whether all are away.
+//! Chooses the server for a question, binds as the account for searches, and knows whether all servers are away.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
 
 use super::Trouble;
-use super::connection::Connection;
-use super::settings::Settings;
+use super::connection::{Bind, Connection};
+use super::settings::{Address, PASSWORD, Settings};
+use crate::dependency::{Dependency, Fingerprint, LOCKING_PAUSE};
 
 /// The state of the directory's servers.
-#[derive(Default)]
 pub(super) struct Servers {
+    pub(super) dependency: Arc<Dependency>,
     /// The server that answered last.
     preferred: AtomicUsize,
     /// The errors of the last attempt, if it reached no server.
     outage: Mutex<Option<String>>,
+    /// Locked during a bind for searches: logins that arrive together must not each try a wrong password.
+    binding: tokio::sync::Mutex<()>,
 }
 
 /// The attempts for one question: each server gets one.
@@ -29,20 +33,60 @@ pub(super) struct Attempts<'a> {
 }
 
 impl Servers {
+    pub(super) fn new() -> Self {
+        let (preferred, outage, binding) = Default::default();
+        Self { dependency: Dependency::on("ldap"), preferred, outage, binding }
+    }
+
     /// Fails if no server could be reached lately. Logins then do not wait: the background finds the way back.
     pub(super) fn check(&self) -> Result<(), Trouble> {
         self.outage.lock().clone().map_or(Ok(()), |why| Err(Trouble::Outage(why)))
+    }
+
+    /// Whether searches cannot succeed now.
+    pub(super) fn is_troubled(&self) -> bool {
+        self.check().is_err() || self.dependency.is_refusing()
     }
 
     pub(super) fn attempts<'a>(&'a self, settings: &'a Settings) -> Attempts<'a> {
         let first = self.preferred.load(Ordering::Relaxed);
         Attempts { servers: self, settings, first, tried: 0, has_connected: false, errors: vec![] }
     }
+
+    fn reached(&self) {
+        self.dependency.answered();
+        if self.outage.lock().take().is_some() {
+            tracing::info!("the directory answers again");
+        }
+    }
 }
 
+/// The name, the password and the fingerprint of the account for searches.
+type Account<'a> = (&'a str, &'a str, Fingerprint);
+
 impl Attempts<'_> {
+    /// Connects to the next server that answers, and binds for searches.
+    pub(super) async fn for_searches(&mut self) -> Result<Connection, Trouble> {
+        let Some((name, secret)) = &self.settings.account else { return self.connect(None).await };
+        let dependency = &self.servers.dependency;
+        let (start, mut is_first) = (self.tried, true);
+        loop {
+            let password = secret.value(dependency).await;
+            let credential = Fingerprint::of(&[PASSWORD, name, &password]);
+            dependency.admit(credential).map_err(Trouble::Refused)?;
+            match self.connect(Some((name, &password, credential))).await {
+                // The setting may have the next password already.
+                Err(Trouble::Refused(_)) if std::mem::take(&mut is_first) => self.tried = start,
+                outcome => return outcome,
+            }
+        }
+    }
+
     /// Connects to the next server that answers.
-    pub(super) async fn connect(&mut self) -> Result<Connection, Trouble> {
+    pub(super) async fn connect(
+        &mut self,
+        account: Option<Account<'_>>,
+    ) -> Result<Connection, Trouble> {
         let all = &self.settings.servers;
         while self.tried < all.len() {
             let at = (self.first + self.tried) % all.len();
@@ -50,23 +94,50 @@ impl Attempts<'_> {
             // Set before the attempt: a question that runs out of time leaves the next one a start further on.
             self.servers.preferred.store(at, Ordering::Relaxed);
             let server = &all[at];
-            match Connection::open(self.settings, server).await {
-                Ok(connection) => {
-                    self.has_connected = true;
-                    if self.servers.outage.lock().take().is_some() {
-                        tracing::info!("the directory answers again");
-                    }
-                    return Ok(connection);
+            match self.open(server, account).await {
+                Err(Trouble::Outage(why)) => {
+                    self.errors.push(format!("{}:{}: {why}", server.host, server.port));
                 }
-                Err(why) => {
-                    self.errors.push(format!("{}:{}: {}", server.host, server.port, why.text()));
+                // A refusal is not tried on the other servers: they count failures together.
+                outcome => {
+                    self.has_connected = true;
+                    self.servers.reached();
+                    return outcome;
                 }
             }
         }
         let why = self.errors.join("; ");
-        if !self.has_connected && self.servers.outage.lock().replace(why.clone()).is_none() {
-            tracing::warn!(why, "the directory does not answer; its last answers still count");
+        if !self.has_connected {
+            self.servers.dependency.unavailable(&why);
+            if self.servers.outage.lock().replace(why.clone()).is_none() {
+                tracing::warn!(why, "the directory does not answer; its last answers still count");
+            }
         }
         Err(Trouble::Outage(why))
+    }
+
+    async fn open(
+        &self,
+        server: &Address,
+        account: Option<Account<'_>>,
+    ) -> Result<Connection, Trouble> {
+        let mut connection = Connection::open(self.settings, server).await?;
+        let Some((name, password, credential)) = account else { return Ok(connection) };
+        let (_turn, dependency) = (self.servers.binding.lock().await, &self.servers.dependency);
+        dependency.admit(credential).map_err(Trouble::Refused)?;
+        match connection.bind(name, password).await? {
+            Bind::Right => {
+                dependency.accepted();
+                Ok(connection)
+            }
+            Bind::Wrong => {
+                let why = format!("the directory refuses {PASSWORD} for {name}");
+                dependency.refused(credential, LOCKING_PAUSE, &why);
+                Err(Trouble::Refused(why))
+            }
+            Bind::Barred => {
+                Err(Trouble::Outage(format!("the server does not let {name} bind now")))
+            }
+        }
     }
 }

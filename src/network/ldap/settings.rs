@@ -7,19 +7,15 @@ use ldap3_proto::proto::{LdapFilter, LdapSearchScope};
 use percent_encoding::percent_decode_str;
 
 use super::filter;
+use super::members::Members;
+use crate::dependency::Secret;
 use crate::tls;
 
 const URL: &str = "java.naming.provider.url";
+pub(super) const PASSWORD: &str = "ldap.java.naming.security.credentials";
 
-/// The beginnings of settings that are accepted without being read: they tune Java, or ways of searching that are not
-/// needed where each user is looked up by itself.
-const IGNORED: [&str; 5] = [
-    "com.sun.jndi.",
-    "java.naming.factory.",
-    "java.naming.referral",
-    "retry.backoff.",
-    "group.member.attribute.pattern",
-];
+/// The beginnings of settings that are accepted without being read: they only tune Java.
+const IGNORED: [&str; 3] = ["com.sun.jndi.", "java.naming.factory.", "retry.backoff."];
 
 /// One server.
 pub(super) struct Address {
@@ -33,8 +29,9 @@ pub(super) struct Address {
 pub(super) struct Search {
     pub(super) base: String,
     pub(super) scope: LdapSearchScope,
-    /// The conditions that every entry must meet.
-    pub(super) filters: Vec<LdapFilter>,
+    pub(super) class: LdapFilter,
+    /// The further condition of the settings.
+    pub(super) filter: Option<LdapFilter>,
     pub(super) name_attribute: String,
 }
 
@@ -44,11 +41,13 @@ pub(super) struct Settings {
     pub(super) start_tls: bool,
     pub(super) tls: tls::Client,
     /// The name and the password for searches; none if they are anonymous.
-    pub(super) account: Option<(String, String)>,
+    pub(super) account: Option<(String, Secret)>,
     pub(super) users: Search,
     /// None if groups do not count.
     pub(super) groups: Option<Search>,
-    pub(super) member_attribute: String,
+    pub(super) members: Members,
+    /// Whether the settings count on the groups behind referrals.
+    pub(super) minds_referrals: bool,
     pub(super) page_size: i64,
     pub(super) refresh: Duration,
     pub(super) retry_timeout: Duration,
@@ -86,11 +85,10 @@ impl Unread {
     fn search(&mut self, kind: &str, defaults: [&str; 3], root: &str) -> Result<Search, String> {
         let [base, class, name] = defaults;
         let class = self.text(&format!("{kind}.object.class"), class);
-        let mut filters = vec![LdapFilter::Equality("objectClass".to_owned(), class)];
-        if let Some(text) = self.take(&format!("{kind}.search.filter")) {
-            let wrong = || format!("ldap.{kind}.search.filter is not a filter of RFC 4515");
-            filters.push(filter::parse(&text).ok_or_else(wrong)?);
-        }
+        let class = LdapFilter::Equality("objectClass".to_owned(), class);
+        let wrong = || format!("ldap.{kind}.search.filter is not a filter of RFC 4515");
+        let filter = self.take(&format!("{kind}.search.filter"));
+        let filter = filter.map(|text| filter::parse(&text).ok_or_else(wrong)).transpose()?;
         let scope = match &*self.one_of(&format!("{kind}.search.scope"), &["1", "0", "2"])? {
             "0" => LdapSearchScope::Base,
             "1" => LdapSearchScope::OneLevel,
@@ -99,7 +97,7 @@ impl Unread {
         let base = self.text(&format!("{kind}.search.base"), base);
         let base = if root.is_empty() { base } else { format!("{base},{root}") };
         let name_attribute = self.text(&format!("{kind}.name.attribute"), name);
-        Ok(Search { base, scope, filters, name_attribute })
+        Ok(Search { base, scope, class, filter, name_attribute })
     }
 }
 
@@ -142,7 +140,7 @@ impl Settings {
         unread.one_of("search.mode", &["groups"])?;
         let name = unread.take("java.naming.security.principal");
         let account = match (name, unread.take("java.naming.security.credentials")) {
-            (Some(name), Some(password)) => Some((name, password)),
+            (Some(name), Some(password)) => Some((name, Secret::new(PASSWORD, password))),
             (None, None) => None,
             _ => {
                 return Err(
@@ -151,6 +149,7 @@ impl Settings {
             }
         };
         let groups = unread.search("group", ["ou=groups", "groupOfNames", "cn"], &root)?;
+        let pattern = unread.take("group.member.attribute.pattern").filter(|_| has_groups);
         let settings = Self {
             servers: servers.into_iter().map(|(server, _)| server).collect(),
             start_tls: unread.one_of("starttls.enable", &["false", "true"])? == "true",
@@ -158,7 +157,13 @@ impl Settings {
             account,
             users: unread.search("user", ["ou=users", "person", "uid"], &root)?,
             groups: has_groups.then_some(groups),
-            member_attribute: unread.text("group.member.attribute", "member"),
+            members: Members::new(
+                unread.text("group.member.attribute", "member"),
+                pattern.as_deref(),
+            )?,
+            minds_referrals: !unread
+                .text("java.naming.referral", "ignore")
+                .eq_ignore_ascii_case("ignore"),
             page_size: unread.number("search.page.size", 100)?.into(),
             refresh: Duration::from_millis(unread.number("refresh.interval.ms", 45_000)?.into()),
             retry_timeout: Duration::from_millis(

@@ -231,11 +231,13 @@ const HANDLERS: [&str; 3] = [
 impl Server {
     /// Reads and checks the settings of `mechanisms`.
     pub fn load(mechanisms: &[Mechanism], settings: Lookup<'_>) -> Result<Self, String> {
-        let (mut plain, mut oauth, mut kerberos) = (Vec::new(), None, None);
+        let (mut plain, mut oauth, mut kerberos, mut groups_claim) = (Vec::new(), None, None, None);
         for &mechanism in mechanisms {
             let modules = jaas::load(mechanism, settings, jaas::Side::Server)?;
             if mechanism == Mechanism::OAuthBearer {
-                oauth = Some(Arc::new(oauth::Validator::load(&jaas::only(modules)?, settings)?));
+                let module = jaas::only(modules)?;
+                oauth = Some(Arc::new(oauth::Validator::load(&module, settings)?));
+                groups_claim = oauth::groups::GroupsClaim::load(&module, settings)?.map(Arc::new);
                 continue;
             }
             let class = settings(mechanism, "sasl.server.callback.handler.class");
@@ -269,10 +271,7 @@ impl Server {
                 && settings(Mechanism::Plain, "sasl.server.callback.handler.class").as_deref()
                     == Some(LDAP_HANDLER),
             scram: Arc::new(scram),
-            groups_claim: match oauth {
-                Some(_) => oauth::groups::GroupsClaim::load(settings)?.map(Arc::new),
-                None => None,
-            },
+            groups_claim,
             oauth,
             kerberos,
         })

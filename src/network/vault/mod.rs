@@ -24,6 +24,14 @@ const BACKOFF: Backoff = Backoff::new(200, 2_000);
 
 type Map = BTreeMap<String, String>;
 
+/// Settings and master keys share one login: a secret id may be good for a single use.
+static LAST: Mutex<Option<Arc<Vault>>> = Mutex::new(None);
+
+/// Whether Vault has refused this process's last login by AppRole.
+pub fn refuses_secret_id() -> bool {
+    LAST.lock().as_ref().is_some_and(|vault| vault.session.is_role_refused())
+}
+
 /// One Vault, with the token of this process.
 pub struct Vault {
     session: Session,
@@ -34,8 +42,6 @@ pub struct Vault {
 impl Vault {
     /// The Vault of a node's settings and of the variables of this process. Sends no request.
     pub fn of(settings: &Map) -> Result<Arc<Self>, String> {
-        // Settings and master keys share one login: a secret id may be good for a single use.
-        static LAST: Mutex<Option<Arc<Vault>>> = Mutex::new(None);
         let settings = Settings::read(settings, &|name| std::env::var(name).ok())?;
         let mut last = LAST.lock();
         if let Some(last) = last.as_ref().filter(|last| last.session.settings == settings) {
@@ -45,7 +51,7 @@ impl Vault {
         Ok(last.insert(Arc::new(vault)).clone())
     }
 
-    /// Renews the token if half of its time has passed.
+    /// Renews the token if half of its time has passed, and replaces it before its end.
     pub async fn renew_token(&self) {
         self.session.renew().await;
     }
@@ -66,9 +72,7 @@ impl Vault {
     /// The values of a secret. `path` is that of Vault's command line, or that of its API, with `/data/`.
     async fn secret(&self, path: &str) -> Result<Map, Failure> {
         let path = path.trim_matches('/');
-        let path =
-            if path.contains("/data/") { path.to_owned() } else { self.in_api(path).await? };
-        let answer = self.session.call(&path, None).await?;
+        let (path, answer) = self.find(path).await?;
         if answer.status == 404 {
             return Err(Failure::Refused(format!("Vault has no secret at {path}")));
         }
@@ -79,8 +83,29 @@ impl Vault {
         Ok(given.map(|(key, value)| (key.clone(), text(value))).collect())
     }
 
-    /// The path with `data` after that of its engine, which may have several parts.
-    async fn in_api(&self, path: &str) -> Result<String, Failure> {
+    /// The secret's path in the API, and the answer there. `data` may also be the name of a folder.
+    async fn find(&self, path: &str) -> Result<(String, Answer), Failure> {
+        let ask = async |path: String| self.session.call(&path, None).await.map(|it| (path, it));
+        let (engine, rest) = match self.engine_of(path).await {
+            // A proxy may pass on only the secret's own path.
+            Err(_) if path.contains("/data/") => return ask(path.to_owned()).await,
+            found => found?,
+        };
+        let in_api = format!("{engine}data/{rest}");
+        if !rest.starts_with("data/") {
+            return ask(in_api).await;
+        }
+        let first = ask(path.to_owned()).await?;
+        if !matches!(first.1.status, 403 | 404) {
+            return Ok(first);
+        }
+        Ok(Some(ask(in_api).await?)
+            .filter(|(_, it)| !matches!(it.status, 403 | 404))
+            .unwrap_or(first))
+    }
+
+    /// The path of the engine, which may have several parts, and the rest.
+    async fn engine_of<'a>(&self, path: &'a str) -> Result<(String, &'a str), Failure> {
         // Vault answers this for every token with any right in the engine.
         let answer = self.session.call(&format!("sys/internal/ui/mounts/{path}"), None).await?;
         if answer.status == 403 {
@@ -91,7 +116,7 @@ impl Vault {
         let engine = answer.text("/data/path")?;
         let is_kv = answer.text("/data/options/version").is_ok_and(|version| version == "2");
         match path.strip_prefix(engine).filter(|_| is_kv) {
-            Some(rest) => Ok(format!("{engine}data/{rest}")),
+            Some(rest) => Ok((engine.to_owned(), rest)),
             None => Err(not_kv(path)),
         }
     }
@@ -135,8 +160,9 @@ pub async fn unwrap_keys(settings: &Map, texts: &[String]) -> Vec<Result<Vec<u8>
                 STANDARD.decode(key).map_err(unreadable)
             })),
             // The connection or the login has failed, so the other keys would only wait for the same.
+            // Neither is a decision about a key.
             Err(failure) => {
-                keys.resize(texts.len(), Err(failure));
+                keys.resize(texts.len(), Err(Failure::Unknown(failure.to_string())));
                 break;
             }
         }

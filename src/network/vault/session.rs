@@ -14,6 +14,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
+use crate::dependency::{Dependency, Fingerprint, LOCKING_PAUSE, PAUSE, Secret};
 use crate::http::{Endpoint, Message, Url};
 use vltava_config::vault::{Credential, Failure, Login, Settings};
 use vltava_protocol::encoding;
@@ -27,9 +28,7 @@ const ANSWER_MAX: usize = 4 << 20;
 const CREDENTIAL_MAX: u64 = 64 << 10;
 /// The most characters of Vault's own error that are passed on.
 const ERROR_MAX: usize = 200;
-/// How long a rejected credential is not sent again: Vault locks a role after some failed logins.
-const LOGIN_PAUSE: Duration = Duration::from_secs(60);
-/// The pause after a renewal that Vault has not answered.
+/// The pause after a renewal that Vault has not answered, and between two attempts to replace a token.
 const RENEWAL_PAUSE: Duration = Duration::from_secs(5);
 /// A token with a longer life is renewed as if it had this one, in seconds.
 const LIFE_MAX_S: u64 = 86_400;
@@ -57,6 +56,12 @@ impl Answer {
         text.ok_or_else(|| Failure::Unknown(format!("Vault's answer lacks {pointer}")))
     }
 
+    /// A token's time at a JSON pointer; none if it is unknown or unlimited.
+    fn time(&self, pointer: &str) -> Option<Duration> {
+        let seconds = u32::try_from(self.json.pointer(pointer)?.as_u64()?).ok()?;
+        (seconds > 0).then(|| Duration::from_secs(seconds.into()))
+    }
+
     /// The time for the next renewal of the token in this answer; none if it can have no more.
     fn renew_at(&self) -> Option<Instant> {
         let life_s = self.json.pointer("/auth/lease_duration")?.as_u64()?.min(LIFE_MAX_S);
@@ -73,8 +78,25 @@ struct State {
     renew_at: Option<Instant>,
     /// Since when Vault has answered, and has known no token from the file.
     dead_since: Option<Instant>,
-    /// The last credential that Vault has rejected, with the failure and its time.
-    rejected: Option<(String, Failure, Instant)>,
+    /// The token's end, unless it is renewed.
+    ends_at: Option<Instant>,
+    /// The longest time that the token had left.
+    life: Duration,
+    /// The last attempt to replace the token before its end.
+    tried_at: Option<Instant>,
+}
+
+impl State {
+    fn lasts(&mut self, left: Option<Duration>) {
+        if let Some(left) = left {
+            (self.ends_at, self.life) = (Some(Instant::now() + left), self.life.max(left));
+        }
+    }
+
+    /// The token's remaining time, in the last third of its life. Renewals come earlier, so they no longer extend it.
+    fn last_stretch(&self) -> Option<Duration> {
+        Some(self.ends_at? - Instant::now()).filter(|left| *left < self.life / 3)
+    }
 }
 
 /// The connection to one Vault.
@@ -82,101 +104,169 @@ pub(super) struct Session {
     pub(super) settings: Settings,
     url: Url,
     state: Mutex<State>,
+    dependency: Arc<Dependency>,
+    /// The secret id, if a setting has it.
+    secret_id: Option<Secret>,
+    /// Locked during a login.
+    logging_in: tokio::sync::Mutex<()>,
 }
 
 impl Session {
     pub(super) fn new(settings: Settings) -> Result<Self, String> {
         let url = Url::parse(&settings.address)
             .ok_or("the address of Vault must be a URL such as https://HOST:8200")?;
-        Ok(Self { settings, url, state: Mutex::default() })
+        let secret_id = match (&settings.login, &settings.credential) {
+            (Login::AppRole(_), Credential::Text(id)) => {
+                Some(Secret::new("vault.approle.secret.id", id.clone()))
+            }
+            _ => None,
+        };
+        let (state, logging_in) = Default::default();
+        Ok(Self {
+            settings,
+            url,
+            state,
+            dependency: Dependency::on("vault"),
+            secret_id,
+            logging_in,
+        })
+    }
+
+    pub(super) fn is_role_refused(&self) -> bool {
+        matches!(self.settings.login, Login::AppRole(_)) && self.dependency.is_refusing()
     }
 
     /// Sends a GET, or a POST if there is a body. After a 403 it logs in again, because the token may have expired.
     /// The error is that of the connection or of the login.
     pub(super) async fn call(&self, path: &str, body: Option<&Value>) -> Result<Answer, Failure> {
         let old = self.state.lock().token.clone();
+        let mut denial = None;
         if let Some(old) = old.as_deref() {
             let answer = self.send(path, Some(old), body).await?;
             if answer.status != 403 {
                 return Ok(answer);
             }
+            denial = Some((old, answer));
         }
-        let token = self.log_in().await?;
+        let token = match (self.log_in().await, denial) {
+            // A policy must be able to take a key from a node that cannot log in again.
+            (Err(_), Some((old, denial))) if self.look_up(old).await?.status == 200 => {
+                return Ok(denial);
+            }
+            (token, _) => token?,
+        };
         if let Some(old) = old.filter(|old| *old != token && self.settings.login != Login::Token) {
             // If a policy is the cause, the old token is still valid, and each attempt would leave another one.
             drop(self.send("auth/token/revoke-self", Some(&old), Some(&json!({}))).await);
         }
         let answer = self.send(path, Some(&token), body).await?;
-        if let (403, Login::Token, Credential::File(file)) =
-            (answer.status, &self.settings.login, &self.settings.credential)
-        {
-            self.check_token(&token, file).await?;
+        if answer.status == 403 && self.settings.login == Login::Token {
+            self.check_token(&token).await?;
         }
         Ok(answer)
     }
 
-    /// Fails while the token of a file is dead and may still be replaced. It dies in any long outage, and the program
-    /// that writes the file needs time to log in again.
-    async fn check_token(&self, token: &str, file: &Path) -> Result<(), Failure> {
-        let answer = self.send("auth/token/lookup-self", Some(token), None).await?;
+    async fn look_up(&self, token: &str) -> Result<Answer, Failure> {
+        self.send("auth/token/lookup-self", Some(token), None).await
+    }
+
+    /// Fails if a given token is dead without a decision of anybody: it has run out, or its file may still get a new
+    /// one. It dies in any long outage, and the program that writes the file needs time to log in again.
+    async fn check_token(&self, token: &str) -> Result<(), Failure> {
+        let answer = self.look_up(token).await?;
         if answer.status != 403 {
             return answer.body().map(drop);
         }
-        let since = *self.state.lock().dead_since.get_or_insert_with(Instant::now);
-        match since.elapsed() < self.settings.replacement_time {
-            true => Err(Failure::Unknown(format!("the token in {} is not valid", file.display()))),
-            false => Ok(()),
+        let (place, patience) = match &self.settings.credential {
+            Credential::File(file) => (file.display().to_string(), self.settings.replacement_time),
+            Credential::Text(_) => ("VAULT_TOKEN".to_owned(), Duration::ZERO),
+        };
+        let why = format!("the token in {place} is not valid");
+        // A token locks nothing, and a valid one may only lack the right to look itself up. So it is never held back.
+        self.dependency.refused(Fingerprint::of(&[token]), PAUSE, &why);
+        let mut state = self.state.lock();
+        let since = *state.dead_since.get_or_insert_with(Instant::now);
+        // Vault rounds a token's time to seconds.
+        let has_run_out = state.ends_at.is_some_and(|end| end <= since + Duration::from_secs(1));
+        if has_run_out || since.elapsed() < patience { Err(Failure::Unknown(why)) } else { Ok(()) }
+    }
+
+    /// Renews the token if that is due. If it ends all the same, gets another one early, so that a login that no
+    /// longer works shows while there is time.
+    pub(super) async fn renew(&self) {
+        let Some(token) = self.state.lock().token.clone() else { return };
+        if self.state.lock().renew_at.is_some_and(|at| at <= Instant::now()) {
+            let next = self.extend(&token).await.unwrap_or(Some(Instant::now() + RENEWAL_PAUSE));
+            self.state.lock().renew_at = next;
+        }
+        let is_due = {
+            let state = self.state.lock();
+            (state.last_stretch().is_some() || self.dependency.is_refusing())
+                && state.tried_at.is_none_or(|at| at.elapsed() >= RENEWAL_PAUSE)
+        };
+        if is_due {
+            self.state.lock().tried_at = Some(Instant::now());
+            if !self.dependency.is_refusing() {
+                // Another program may renew the token, so its end is looked up again.
+                self.state.lock().renew_at.get_or_insert_with(Instant::now);
+            }
+            drop(self.log_in().await);
+        }
+        let left = self.state.lock().last_stretch();
+        if is_due || left.is_none() {
+            self.dependency.expires(left.map(|left| ("the token for Vault", left)));
         }
     }
 
-    /// Renews the token if that is due. One that cannot be renewed is replaced at the first 403.
-    pub(super) async fn renew(&self) {
-        let token = {
-            let state = self.state.lock();
-            state.token.clone().filter(|_| state.renew_at.is_some_and(|at| at <= Instant::now()))
+    /// Renews the token, and returns the time for the next renewal.
+    async fn extend(&self, token: &str) -> Result<Option<Instant>, Failure> {
+        let answer = self.send("auth/token/renew-self", Some(token), Some(&json!({}))).await?;
+        let left = match answer.status {
+            200 => answer.time("/auth/lease_duration"),
+            400 | 403 => self.look_up(token).await?.time("/data/ttl"),
+            _ => return Err(answer.failure),
         };
-        let Some(token) = token else { return };
-        let next = match self.send("auth/token/renew-self", Some(&token), Some(&json!({}))).await {
-            Ok(answer) if matches!(answer.status, 200 | 400 | 403) => answer.renew_at(),
-            _ => Some(Instant::now() + RENEWAL_PAUSE),
-        };
-        self.state.lock().renew_at = next;
+        self.state.lock().lasts(left);
+        Ok(answer.renew_at())
     }
 
     async fn log_in(&self) -> Result<String, Failure> {
-        let secret = match self.settings.credential.clone() {
-            Credential::Text(text) => text,
-            Credential::File(path) => aside(move || read_credential(&path)).await?,
+        let _turn = self.logging_in.lock().await;
+        let secret = match (&self.secret_id, self.settings.credential.clone()) {
+            (Some(id), _) => id.value(&self.dependency).await,
+            (None, Credential::Text(text)) => text,
+            (None, Credential::File(path)) => aside(move || read_credential(&path)).await?,
         };
-        let body = match &self.settings.login {
-            Login::Token => return Ok(self.keep(secret, Some(Instant::now()))),
-            Login::AppRole(role) => json!({"role_id": role, "secret_id": secret}),
-            Login::Kubernetes(role) => json!({"role": role, "jwt": secret}),
+        let (body, pause) = match &self.settings.login {
+            Login::Token => return Ok(self.keep(secret, Some(Instant::now()), None)),
+            Login::AppRole(role) => (json!({"role_id": role, "secret_id": secret}), LOCKING_PAUSE),
+            Login::Kubernetes(role) => (json!({"role": role, "jwt": secret}), PAUSE),
         };
-        let rejected = self.state.lock().rejected.clone();
-        if let Some((same, failure, at)) = rejected
-            && same == secret
-            && at.elapsed() < LOGIN_PAUSE
-        {
-            return Err(failure);
-        }
         let path = format!("auth/{}/login", self.settings.login_path);
+        let credential = Fingerprint::of(&[&self.settings.address, &path, &body.to_string()]);
+        self.dependency.admit(credential).map_err(Failure::Refused)?;
         let answer = self.send(&path, None, Some(&body)).await?;
-        let failure = match answer.text("/auth/client_token") {
-            Ok(token) => return Ok(self.keep(token.to_owned(), answer.renew_at())),
-            // Vault also says 403 if it cannot reach Kubernetes, or has locked the role for another node's mistakes.
-            Err(Failure::Refused(why)) if answer.status == 403 => Failure::Unknown(why),
-            Err(failure) => failure,
-        };
-        if matches!(answer.status, 400 | 403) {
-            self.state.lock().rejected = Some((secret, failure.clone(), Instant::now()));
-        }
-        Err(failure)
+        let token = answer.text("/auth/client_token").inspect_err(|failure| {
+            if let Failure::Refused(why) = failure {
+                // Vault says 403 if it cannot reach Kubernetes, or has locked the role already. Both may pass.
+                self.dependency.refused(
+                    credential,
+                    if answer.status == 403 { PAUSE } else { pause },
+                    why,
+                );
+            }
+        })?;
+        self.dependency.accepted();
+        Ok(self.keep(token.to_owned(), answer.renew_at(), answer.time("/auth/lease_duration")))
     }
 
-    fn keep(&self, token: String, renew_at: Option<Instant>) -> String {
+    fn keep(&self, token: String, renew_at: Option<Instant>, life: Option<Duration>) -> String {
         let mut state = self.state.lock();
-        (state.token, state.renew_at, state.rejected) = (Some(token.clone()), renew_at, None);
+        if state.token.replace(token.clone()).as_ref() != Some(&token) {
+            (state.renew_at, state.tried_at) = (renew_at, None);
+            (state.ends_at, state.life) = (None, Duration::ZERO);
+            state.lasts(life);
+        }
         token
     }
 
@@ -221,12 +311,20 @@ impl Session {
         }
         let response = response.map_err(|why| {
             self.state.lock().endpoint = None;
-            Failure::Unknown(format!("Vault at {} cannot be reached: {why}", self.url.host()))
+            let why = format!("Vault at {} cannot be reached: {why}", self.url.host());
+            self.dependency.unavailable(&why);
+            Failure::Unknown(why)
         })?;
         let json = serde_json::from_slice(&response.body).unwrap_or_default();
         let sent = ["secret_id", "jwt", "plaintext"].map(|name| body?.get(name)?.as_str());
         let secrets: Vec<_> = sent.into_iter().flatten().chain(token).collect();
         let failure = failure(path, response.status, &json, &secrets);
+        match (response.status, &failure) {
+            (200, _) if self.settings.login == Login::Token => self.dependency.accepted(),
+            (200..300 | 404, _) | (_, Failure::Refused(_)) => self.dependency.answered(),
+            (500, Failure::Unknown(why)) => self.dependency.failed(why),
+            (_, Failure::Unknown(why)) => self.dependency.unavailable(why),
+        }
         Ok(Answer { status: response.status, json, failure })
     }
 }

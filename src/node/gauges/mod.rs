@@ -16,6 +16,7 @@ mod process;
 mod quorum;
 mod replica_list;
 mod replicas;
+mod services;
 mod share_partitions;
 mod threads;
 mod transactions;
@@ -60,6 +61,7 @@ pub(super) fn install(metrics: &Metrics, parts: &Arc<NodeParts>) {
     metrics.on_scrape(reading(parts, node));
     metrics.on_scrape(reading(parts, crate::survey::families));
     metrics.on_scrape(reading(parts, healer::families));
+    metrics.on_scrape(services::families);
     metrics.on_scrape(reading(parts, kept::families));
     metrics.on_scrape(reading(parts, master_keys::families));
     metrics.on_scrape(reading(parts, |parts| Registry::of(parts.context.clone()).families()));

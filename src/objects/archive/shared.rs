@@ -62,6 +62,15 @@ impl Archive {
         self.0.worker.run(listing).await.map_err(|error| error.about(path))
     }
 
+    /// Removes a folder if it is empty, unless the settings forbid deletions.
+    pub async fn remove_shared_folder(&self, path: &str) -> Result<(), Error> {
+        if !self.0.settings.deletes {
+            return Ok(());
+        }
+        let (store, folder) = (self.0.store.clone(), self.shared_key(path));
+        self.0.worker.run(async move { store.remove_folder(&folder).await }).await
+    }
+
     /// Deletes objects, unless the settings forbid deletions. Gives their number; an error if any is left.
     pub async fn delete_shared(&self, paths: &[String]) -> Result<usize, Error> {
         if !self.0.settings.deletes {

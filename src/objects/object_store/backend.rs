@@ -90,6 +90,11 @@ pub(super) trait Backend: Send + Sync {
     /// Deletes objects, and returns those that are left. A missing one counts as deleted.
     fn delete<'a>(&'a self, keys: &'a [String]) -> Attempt<'a, Vec<(String, Error)>>;
 
+    /// Removes a folder if it is empty, in a store that keeps such folders. Its name has no slash at the end.
+    fn remove_folder<'a>(&'a self, _folder: &'a str) -> Attempt<'a, ()> {
+        Box::pin(async { Ok(()) })
+    }
+
     /// Begins an upload in parts, and returns its id.
     fn begin<'a>(&'a self, key: &'a str) -> Attempt<'a, String>;
 
@@ -109,7 +114,7 @@ pub(super) trait Backend: Send + Sync {
         1_000
     }
 
-    /// Whether the store has ever answered. If not, its address may be wrong.
+    /// Whether the store has ever answered, or its token service is busy. If not, an address may be wrong.
     fn has_answered(&self) -> bool {
         true
     }

@@ -70,7 +70,7 @@ impl Retrying {
         let retry_policy = &self.retry_policy;
         let more =
             Duration::from_secs(if retry_policy.grows_with_size { bytes / RATE_MIN } else { 0 });
-        let (end, mut tries) = (Instant::now() + retry_policy.total + more, 0);
+        let (end, mut tries, mut unanswered) = (Instant::now() + retry_policy.total + more, 0, 0);
         loop {
             tries += 1;
             self.requests.fetch_add(1, Ordering::Relaxed);
@@ -84,7 +84,8 @@ impl Retrying {
             };
             let pause =
                 retry_policy.pause(tries).max(pause.unwrap_or_default().min(retry_policy.total));
-            let is_hopeless = tries >= retry_policy.first_tries && !self.backend.has_answered();
+            unanswered += u32::from(!self.backend.has_answered());
+            let is_hopeless = unanswered >= retry_policy.first_tries;
             let is_late = Instant::now() + pause >= end;
             if !matches!(error, Error::Unavailable(_)) || is_hopeless || is_late {
                 return Err(error);

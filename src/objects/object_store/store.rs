@@ -219,6 +219,11 @@ impl Store {
         Err(Error::Damaged("the listing of objects does not end".to_owned()))
     }
 
+    /// Removes a folder if it is empty.
+    pub(crate) async fn remove_folder(&self, folder: &str) -> Result<(), Error> {
+        self.0.repeat(folder, 0, &|| self.0.backend.remove_folder(folder)).await
+    }
+
     /// Deletes objects, and returns those that are left. A missing one counts as deleted.
     pub(crate) async fn delete(&self, mut keys: Vec<String>) -> BTreeMap<String, Error> {
         let mut left = BTreeMap::new();

@@ -184,3 +184,21 @@ tests:
         eval_time: 295m
         exp_samples:
           - {labels: '{alertname="VltavaDiskFills", instance="a"}', value: 1}
+
+  - name: each trouble with another service has one alert
+    interval: 1m
+    input_series:
+      - {series: 'vltava_service_up{service="ldap"}', values: "0x20"}
+      - {series: 'vltava_service_credentials_refused{service="ldap"}', values: "1x20"}
+      - {series: 'vltava_service_up{service="oidc"}', values: "0x20"}
+      - {series: 'vltava_service_credentials_refused{service="oidc"}', values: "0x20"}
+      - {series: 'vltava_service_credentials_expiring{service="vault"}', values: "1x20"}
+      - {series: 'vltava_service_failed_requests_total{service="opa"}', values: "0+1x20"}
+    promql_expr_test:
+      - expr: count by (alertname, service) (ALERTS{alertstate="firing", service!=""})
+        eval_time: 15m
+        exp_samples:
+          - {labels: '{alertname="VltavaCredentialsAreRefused", service="ldap"}', value: 1}
+          - {labels: '{alertname="VltavaServiceIsUnavailable", service="oidc"}', value: 1}
+          - {labels: '{alertname="VltavaCredentialsExpire", service="vault"}', value: 1}
+          - {labels: '{alertname="VltavaServiceRequestsFail", service="opa"}', value: 1}

@@ -36,6 +36,8 @@ class AzureServer(StoreServer):
     def __init__(self, seed: int = 0, connection: type["AzureConnection"] | None = None) -> None:
         super().__init__(connection or AzureConnection, seed)
         self.token, self.access = ExpiringToken(self.resources), "token"
+        # The directories of a hierarchical namespace, which outlive their blobs.
+        self.directories: set[str] = set()
         self.endpoint = f"{self.url}/{ACCOUNT}"
         self.connection_string = f"AccountName={ACCOUNT};AccountKey={KEY};BlobEndpoint={self.endpoint};"
 
@@ -92,6 +94,11 @@ class AzureConnection(Connection):
             return self.page(parameters)
         if self.command == "PUT":
             return self.upload(key, parameters, body)
+        if self.command == "DELETE" and key in store.directories:
+            if any(name.startswith(f"{key}/") for name in list(store.objects)):
+                return error(409, "DirectoryIsNotEmpty")
+            store.directories.remove(key)
+            return 202, b"", FROM_AZURE
         content = store.objects.pop(key, None) if self.command == "DELETE" else store.objects.get(key)
         if content is None:
             return error(404, "BlobNotFound")
@@ -117,7 +124,12 @@ class AzureConnection(Connection):
 
     def page(self, parameters: dict[str, str]) -> Answer:
         sizes, folders, marker = self.store.page(parameters.get("prefix", ""), parameters.get("marker", ""))
-        text = "".join(f"<BlobPrefix><Name>{escape(folder)}</Name></BlobPrefix>" for folder in folders)
+        kept = {
+            f"{one}/"
+            for one in list(self.store.directories)
+            if one.rpartition("/")[0] + "/" == parameters.get("prefix")
+        }
+        text = "".join(f"<BlobPrefix><Name>{escape(one)}</Name></BlobPrefix>" for one in sorted(kept.union(folders)))
         for key, size in sizes.items():
             when = formatdate(self.store.modified.get(key, 0), usegmt=True)
             facts = f"<Last-Modified>{when}</Last-Modified><Content-Length>{size}</Content-Length>"

@@ -36,6 +36,7 @@ limits users size=100 size.pr=100 size.prtotal=unlimited
 access to attrs=userPassword by anonymous auth
 access to * by users read
 overlay ppolicy
+ppolicy_default cn=policy,{base}
 """
 
 
@@ -85,6 +86,16 @@ class Directory(Process):
         login = ["-x", "-H", f"ldap://127.0.0.1:{self.port}", "-D", f"cn=admin,{BASE}", "-w", "admin-secret"]
         text = "\n".join([f"dn: {name}", *lines, ""])
         subprocess.run(["ldapmodify", *login], input=text, text=True, check=True, capture_output=True)
+
+    def set_password(self, name: str, password: str) -> None:
+        self.change(name, "changetype: modify", "replace: userPassword", f"userPassword: {password}")
+
+    def lock_after(self, failures: int) -> None:
+        policy = ["objectClass: device", "objectClass: pwdPolicy", "pwdAttribute: userPassword", "pwdLockout: TRUE"]
+        self.change(f"cn=policy,{BASE}", "changetype: add", *policy, f"pwdMaxFailure: {failures}")
+
+    def failed_binds(self) -> int:
+        return self.log.read_text().count("tag=97 err=49")
 
     def leave(self, name: str, former: str) -> None:
         self.change(group(former), "changetype: modify", "delete: member", f"member: {user(name)}")

@@ -1,7 +1,7 @@
 """A node that asks a directory, and its users' clients: librdkafka, Java, REST and the console."""
 
 import subprocess
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from pathlib import Path
 from typing import Any
 
@@ -9,6 +9,7 @@ from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, Topi
 
 from support import apache_kafka
 from support.access import PLAIN, AccessNode, Console
+from support.messages import Connection
 from support.node import until
 from support.web import Web
 
@@ -30,6 +31,17 @@ def allow(node: AccessNode, group: str) -> None:
     """Creates the topic, for one group."""
     node.web("admin").create(TOPIC)
     node.acl("", "ALL", TOPIC, principal=f"Group:{group}")
+
+
+def log_in(port: int, name: str, password: str) -> str:
+    """One login by PLAIN: "in", "refused", or "closed" without an answer."""
+    try:
+        with closing(Connection(port)) as connection:
+            connection.ask("SaslHandshake", 1, {"mechanism": "PLAIN"})
+            told = connection.ask("SaslAuthenticate", 2, {"auth_bytes": f"\0{name}\0{password}".encode()})
+    except (EOFError, ConnectionError):
+        return "closed"
+    return "refused" if told["error_code"] else "in"
 
 
 def log_of(node: AccessNode) -> str:

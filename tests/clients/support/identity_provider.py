@@ -64,7 +64,8 @@ class Provider(ThreadingHTTPServer):
         self.access_claims: dict[str, Any] = {}
         self.id_claims: dict[str, Any] = {}
         self.id_header: dict[str, Any] = {}
-        self.refreshes = self.missed_refreshes = 0
+        self.refreshes = self.missed_refreshes = self.refused_clients = 0
+        self.secret, self.refresh_scope = SECRET, "openid profile"
 
     def end(self) -> None:
         self.shutdown()
@@ -150,20 +151,23 @@ class Handler(BaseHTTPRequestHandler):
 
     def do_POST(self) -> None:
         provider, form = self.server, dict(parse_qsl(self.rfile.read(int(self.headers["Content-Length"])).decode()))
-        basic = "Basic " + base64.b64encode(f"{CLIENT}:{quote_plus(SECRET)}".encode()).decode()
+        basic = "Basic " + base64.b64encode(f"{CLIENT}:{quote_plus(provider.secret)}".encode()).decode()
         is_client = {
             "client_secret_basic": self.headers["Authorization"] == basic,
-            "client_secret_post": (form.get("client_id"), form.get("client_secret")) == (CLIENT, SECRET),
+            "client_secret_post": (form.get("client_id"), form.get("client_secret")) == (CLIENT, provider.secret),
             "none": form.get("client_id") == CLIENT and "Authorization" not in self.headers,
         }
         if provider.is_away:
             provider.missed_refreshes += "refresh_token" in form
             self.send(503, "<h1>Away</h1>")
         elif not is_client[provider.document.get("token_endpoint_auth_methods_supported", ["client_secret_basic"])[0]]:
+            provider.refused_clients += 1
             self.send(401, {"error": "invalid_client"})
         elif self.path == "/realm/revocation":
             provider.refresh_tokens.pop(form["token"], None)
             self.send(200, "")
+        elif "refresh_token" in form and form.get("scope", "") != provider.refresh_scope:
+            self.send(400, {"error": "invalid_scope"})
         elif tokens := provider.tokens(form):
             self.send(200, tokens)
         else:

@@ -6,6 +6,7 @@ import json
 import os
 import signal
 import subprocess
+from contextlib import closing
 from pathlib import Path
 from typing import Any, Self
 
@@ -87,10 +88,17 @@ class Opa(Process):
         self.grants[holder] = list(prefixes)
         Web(self.port).ok("PUT", "/v1/data/grants", self.grants)
 
+    def load(self, policy: str) -> None:
+        """Replaces the policy."""
+        with closing(Web(self.port).connect()) as connection:
+            connection.request("PUT", "/v1/policies/policy.rego", policy)
+            assert connection.getresponse().status == 200
+
     def inputs(self) -> list[Any]:
-        """The inputs of all decisions so far."""
+        """The inputs of all decisions of the rule `allow` so far."""
         lines = (self.folder / "log").read_text().split("\n")[:-1]
-        return [json.loads(line)["input"] for line in lines if '"Decision Log"' in line]
+        decisions = [json.loads(line) for line in lines if '"Decision Log"' in line]
+        return [one["input"] for one in decisions if one["path"].endswith("/allow")]
 
     def settings(self, scheme: str = "http") -> dict[str, Any]:
         url = f"{scheme}://127.0.0.1:{self.port}/v1/data/kafka/authz/allow"

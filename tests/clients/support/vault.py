@@ -81,14 +81,15 @@ class StandIn(JsonServer):
         self.secrets: dict[str, dict[str, Any]] = {}
         self.plaintexts: dict[str, str] = {}
         self.version, self.version_min, self.is_sealed, self.may_decrypt = 1, 1, False, True
+        self.secret_id, self.failed_logins, self.life_seconds = SECRET_ID, 0, LIFE_SECONDS
         super().__init__(directory / "localhost.pem")
         self.address = f"https://127.0.0.1:{self.server_port}"
 
     def put(self, path: str, values: dict[str, Any]) -> None:
         self.secrets[f"team/kv/data/{path}"] = values
 
-    def new_token(self, seconds: int = LIFE_SECONDS) -> str:
-        token = secrets.token_hex()
+    def new_token(self, seconds: int = LIFE_SECONDS, is_renewable: bool = True) -> str:
+        token = secrets.token_hex() + ("" if is_renewable else "-fixed")
         self.tokens[token] = time.monotonic() + seconds
         return token
 
@@ -97,6 +98,12 @@ class StandIn(JsonServer):
 
     def revoke_logins(self) -> None:
         self.tokens = {ROOT: float("inf")}
+
+    def replace_secret_id(self, secret_id: str) -> None:
+        self.secret_id = secret_id
+
+    def has_locked(self) -> bool:
+        return self.failed_logins >= 5
 
     def rotate(self) -> int:
         self.version += 1
@@ -116,24 +123,25 @@ class StandIn(JsonServer):
 
     def answer(self, path: str, headers: Any, body: dict[str, Any]) -> Answer:
         path, token = path.removeprefix("/v1/"), headers.get("X-Vault-Token")
-        login = {"lease_duration": LIFE_SECONDS, "renewable": True}
+        login = {"lease_duration": self.life_seconds, "renewable": True}
         if self.is_sealed:
             return 503, {"errors": ["Vault is sealed"]}
         if headers.get("X-Vault-Namespace") != NAMESPACE:
             return DENIED
-        if path == "auth/approle/login" and body != {"role_id": ROLE_ID, "secret_id": SECRET_ID}:
+        if path == "auth/approle/login" and body != {"role_id": ROLE_ID, "secret_id": self.secret_id}:
+            self.failed_logins += 1
             return 400, {"errors": ["invalid role or secret ID"]}
         if path == "auth/kubernetes/login" and body != {"role": "vltava", "jwt": POD_TOKEN}:
             return DENIED
         if path in ("auth/approle/login", "auth/kubernetes/login"):
-            return 200, {"auth": {"client_token": self.new_token(), **login}}
+            return 200, {"auth": {"client_token": self.new_token(self.life_seconds), **login}}
         if self.tokens.get(token, 0) < time.monotonic():
             return DENIED
-        if path == "auth/token/renew-self" and token != ROOT:
-            self.tokens[token] = time.monotonic() + LIFE_SECONDS
+        if path == "auth/token/renew-self" and token != ROOT and not token.endswith("-fixed"):
+            self.tokens[token] = time.monotonic() + self.life_seconds
             return 200, {"auth": login}
         if path == "auth/token/lookup-self":
-            return 200, {}
+            return 200, {"data": {"ttl": 0 if token == ROOT else int(self.tokens[token] - time.monotonic())}}
         if path == "auth/token/revoke-self":
             self.revoke(token)
             return 200, {}
@@ -203,9 +211,9 @@ class Real(Process):
         account = {"bound_service_account_names": "vltava", "bound_service_account_namespaces": "kafka"}
         self.call("auth/kubernetes/role/vltava", **account, **tokens)
 
-    def call(self, path: str, **body: Any) -> Any:
+    def call(self, path: str, method: str = "POST", /, **body: Any) -> Any:
         request = urllib.request.Request(
-            f"{self.address}/v1/{path}", json.dumps(body).encode(), {"X-Vault-Token": ROOT}
+            f"{self.address}/v1/{path}", json.dumps(body).encode(), {"X-Vault-Token": ROOT}, method=method
         )
         trust = urllib.request.HTTPSHandler(context=ssl.create_default_context(cafile=self.authority))
         with urllib.request.build_opener(urllib.request.ProxyHandler({}), trust).open(request, timeout=60) as answer:
@@ -214,14 +222,22 @@ class Real(Process):
     def put(self, path: str, values: dict[str, Any]) -> None:
         self.call(f"team/kv/data/{path}", data=values)
 
-    def new_token(self, seconds: int = LIFE_SECONDS) -> str:
-        return str(self.call("auth/token/create", policies=["vltava"], ttl=seconds)["auth"]["client_token"])
+    def new_token(self, seconds: int = LIFE_SECONDS, is_renewable: bool = True) -> str:
+        made = self.call("auth/token/create", policies=["vltava"], ttl=seconds, renewable=is_renewable)
+        return str(made["auth"]["client_token"])
 
     def revoke(self, token: str) -> None:
         self.call("auth/token/revoke", token=token)
 
     def revoke_logins(self) -> None:
         self.call("sys/leases/revoke-prefix/auth/approle")
+
+    def replace_secret_id(self, secret_id: str) -> None:
+        self.call("auth/approle/role/vltava/secret-id/destroy", secret_id=SECRET_ID)
+        self.call("auth/approle/role/vltava/custom-secret-id", secret_id=secret_id)
+
+    def has_locked(self) -> bool:
+        return bool(self.call("sys/locked-users", "GET")["data"]["total"])
 
     def rotate(self) -> int:
         return int(self.call("transit/keys/vltava/rotate")["data"]["latest_version"])

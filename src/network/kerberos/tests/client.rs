@@ -139,6 +139,33 @@ async fn a_reply_too_large_for_a_datagram_comes_by_tcp() {
     assert!(exchange.is_ok());
 }
 
+#[tokio::test]
+async fn a_refused_key_is_tried_once() {
+    let (mut recording, folder) = (recording(), tempfile::tempdir().expect("there is room"));
+    // Other keys, as the refusal holds for the whole process.
+    for entry in keytab::parse(&recording.client_keytab).expect("it is right") {
+        let key = entry.key.expect("it is supported");
+        let at =
+            recording.client_keytab.windows(key.bytes().len()).position(|it| it == key.bytes());
+        recording.client_keytab[at.expect("it is there")] ^= 1;
+    }
+    let kdc = UdpSocket::bind("127.0.0.1:0").await.expect("there is a free port");
+    let login = login(&folder, &recording, kdc.local_addr().expect("it is bound").port());
+    let mut reply = recording.asked[0].1.clone();
+    let at = reply.windows(5).position(|field| field == [0xa6, 3, 2, 1, 25]).expect("a code");
+    let serve = async move {
+        for code in [25, 24] {
+            let (_, client) = kdc.recv_from(&mut [0; 4096]).await.expect("the client asks");
+            reply[at + 4] = code;
+            kdc.send_to(&reply, client).await.expect("the client waits");
+        }
+    };
+    let (first, ()) = tokio::join!(login.begin("localhost", recording.now_ms), serve);
+    for outcome in [first, login.begin("localhost", recording.now_ms).await] {
+        assert!(outcome.is_err_and(|why| why.contains("create a new keytab")));
+    }
+}
+
 #[test]
 fn changed_replies_do_no_harm() {
     let recording = recording();

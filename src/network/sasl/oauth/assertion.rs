@@ -9,7 +9,7 @@ use std::path::Path;
 use base64::Engine;
 use ring::rand::SystemRandom;
 use ring::signature::{
-    ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, RSA_PKCS1_SHA256, RsaKeyPair,
+    ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair as _, RSA_PKCS1_SHA256, RsaKeyPair,
 };
 use rustls::pki_types::PrivateKeyDer;
 use serde_json::{Map, Value};
@@ -98,6 +98,17 @@ impl Assertions {
             early_s: seconds("sasl.oauthbearer.assertion.claim.nbf.seconds", 60)?,
             has_id: is_on(settings, "sasl.oauthbearer.assertion.claim.jti.include"),
         })))
+    }
+
+    /// The public key and the fixed claims, if assertions are signed here.
+    pub(super) fn signer(&self) -> Option<String> {
+        let Self::Signed(signer) = self else { return None };
+        let key = signer.key.get().ok()?;
+        let public = match &*key {
+            Key::Rsa(key) => key.public_key().as_ref(),
+            Key::Ecdsa(key) => key.public_key().as_ref(),
+        };
+        Some(format!("{public:?} {:?}", signer.claims))
     }
 
     /// An assertion for a request at this time.

@@ -21,6 +21,7 @@ use super::assertion::{self, Assertions};
 use super::jwt::Jwt;
 use super::source::{Address, Watched, is_on, number, setting};
 use super::{PACKAGE, is_extension, is_token, unsecured};
+use crate::dependency::{Dependency, Fingerprint, PAUSE};
 use crate::http::{self, Request, Url};
 use crate::sasl::jaas::Module;
 use crate::sasl::{Lookup, Mechanism};
@@ -43,6 +44,8 @@ const BEARER_GRANT: &str = "urn:ietf:params:oauth:grant-type:jwt-bearer";
 const RENEWAL_PAUSE_MS: Millis = 10_000;
 /// Limits the log to one failure a minute, since every connection may cause another.
 static FAILURES: LogRateLimit = LogRateLimit::new();
+/// The errors by which a provider asks to try again.
+const TEMPORARY: [&str; 3] = ["temporarily_unavailable", "server_error", "slow_down"];
 /// The HTTP statuses that are not retried.
 const FINAL: [u16; 17] =
     [400, 401, 402, 403, 404, 405, 406, 407, 409, 410, 411, 412, 413, 414, 415, 501, 505];
@@ -62,6 +65,7 @@ enum Source {
 
 struct Credentials {
     endpoint: http::Endpoint,
+    dependency: Arc<Dependency>,
     form: Form,
     /// The connect timeout and the response timeout.
     timeouts: [Duration; 2],
@@ -235,6 +239,14 @@ impl Form {
         })
     }
 
+    /// The identity of the credential in a request with this `body`.
+    fn fingerprint(&self, url: &Url, body: &str) -> Fingerprint {
+        // An assertion that is signed here differs each time.
+        let stable = self.assertions.as_ref().and_then(Assertions::signer);
+        let proof = self.authorization.as_deref().unwrap_or_default();
+        Fingerprint::of(&[&url.to_string(), proof, stable.as_deref().unwrap_or(body), &self.end])
+    }
+
     fn body(&self, now_ms: Millis) -> Result<String, String> {
         let assertion = self.assertions.as_ref().map(|all| all.get(now_ms)).transpose()?;
         Ok([&self.start, &*encode(&assertion.unwrap_or_default()), &self.end].concat())
@@ -254,6 +266,7 @@ impl Credentials {
         let default_ms = http::TIMEOUT.as_secs() * 1000;
         Ok(Self {
             endpoint: http::Endpoint::new(url, &module.options)?.for_logins(),
+            dependency: Dependency::on("oauth-tokens"),
             form,
             timeouts: [
                 time("sasl.login.connect.timeout.ms", default_ms)?,
@@ -329,6 +342,7 @@ impl Credentials {
                 Err((error, true)) => return Err(error),
                 Err((error, false)) => error,
             };
+            self.dependency.unavailable(&format!("{}: {error}", self.endpoint.url));
             if Instant::now() + backoff.delay() > end {
                 return Err(error);
             }
@@ -345,6 +359,8 @@ impl Credentials {
         ];
         headers.extend(self.form.authorization.as_deref().map(|proof| ("Authorization", proof)));
         let body = self.form.body(now_ms).map_err(|error| (error, true))?;
+        let credential = self.form.fingerprint(&self.endpoint.url, &body);
+        self.dependency.admit(credential).map_err(|error| (error, true))?;
         let request = Request { headers: &headers, body: Some(body.as_bytes()) };
         let response =
             self.endpoint.send(&request, self.timeouts).await.map_err(|error| (error, false))?;
@@ -356,8 +372,16 @@ impl Credentials {
             let (error, detail) =
                 (text(["error", "errorCode"]), text(["error_description", "errorSummary"]));
             let error = format!("status {} {error:?} {detail:?}", response.status);
-            return Err((error, FINAL.contains(&response.status)));
+            let is_refusal = is_refusal(response.status, text(["error", "errorCode"]));
+            let is_final = FINAL.contains(&response.status)
+                && !TEMPORARY.contains(&text(["error", "errorCode"]));
+            match is_refusal {
+                true => self.dependency.refused(credential, PAUSE, &error),
+                false => self.dependency.unavailable(&error),
+            }
+            return Err((error, is_final));
         }
+        self.dependency.accepted();
         let mut tokens =
             ["access_token", "id_token"].into_iter().filter_map(|name| answer.get(name)?.as_str());
         let token = tokens.find(|token| !token.trim().is_empty()).ok_or("the answer has no token");
@@ -366,6 +390,11 @@ impl Credentials {
             .and_then(|token| checked(token.trim()))
             .map_err(|error| (error, true))
     }
+}
+
+/// Whether the endpoint itself refuses a request. The error page of a proxy has no `error`.
+pub(super) fn is_refusal(status: u16, error: &str) -> bool {
+    matches!(status, 400 | 401 | 403) && !error.is_empty() && !TEMPORARY.contains(&error)
 }
 
 /// Checks that a token can be sent and has a readable expiration time.
@@ -398,6 +427,7 @@ mod tests {
         let held = Held { token: "old".to_owned(), renew_at_ms: 10, expires_at_ms: 100 };
         let credentials = Arc::new(Credentials {
             endpoint: http::Endpoint::new(url, &BTreeMap::new()).expect("it needs nothing"),
+            dependency: Dependency::on("oauth-tokens"),
             form: Form {
                 authorization: None,
                 start: String::new(),

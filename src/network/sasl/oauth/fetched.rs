@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::keys::Keys;
+use crate::dependency::Dependency;
 use crate::http::{self, Endpoint, Request};
 
 /// The shortest time between two requests in the background.
@@ -25,6 +26,7 @@ const CURRENT_FOR: Duration = Duration::from_secs(1);
 
 pub(super) struct Fetched {
     endpoint: Endpoint,
+    dependency: Arc<Dependency>,
     refresh: Duration,
     known: Mutex<Known>,
     /// Whether a token has arrived that the known keys could not verify.
@@ -84,6 +86,7 @@ impl Fetched {
         let keys = other.map(|other| other.keys()).unwrap_or_default();
         let fetched = Arc::new(Self {
             endpoint,
+            dependency: Dependency::on("oauth-keys"),
             refresh,
             known: Mutex::new(Known { keys, inherited_since, ..Known::default() }),
             is_wanted: AtomicBool::new(false),
@@ -137,9 +140,11 @@ impl Fetched {
             Err(error) => {
                 let url = &self.endpoint.url;
                 tracing::warn!("cannot fetch the keys of OAUTHBEARER from {url}: {error}");
+                self.dependency.unavailable(&format!("{url}: {error}"));
                 return false;
             }
         };
+        self.dependency.answered();
         let mut known = self.known.lock();
         // A slow response must not overwrite the response to a later request.
         if known.since <= Some(began) {

@@ -5,9 +5,10 @@
 use serde_json::Value;
 
 use super::jwt::Jwt;
-use super::{BadToken, Checked, First, source};
+use super::{BadToken, Checked, First, source, strimzi};
+use crate::sasl::jaas::Module;
 use crate::sasl::{Identity, Lookup};
-use vltava_protocol::principal::Groups;
+use vltava_protocol::principal::{GROUP_BYTES_MAX, Groups};
 
 const KEY: &str = "sasl.oauthbearer.groups.claim.name";
 
@@ -17,21 +18,32 @@ pub(in crate::sasl) struct GroupsClaim {
     name: String,
     /// The names from a claim down to the groups; never empty.
     path: Vec<String>,
+    /// The text between two groups, if the claim is a text.
+    delimiter: String,
 }
 
 impl GroupsClaim {
     /// None if tokens give no groups.
-    pub(in crate::sasl) fn load(settings: Lookup<'_>) -> Result<Option<Self>, String> {
-        source::setting(settings, KEY).map(Self::parse).transpose()
-    }
-
-    fn parse(name: String) -> Result<Self, String> {
+    pub(in crate::sasl) fn load(
+        module: &Module,
+        settings: Lookup<'_>,
+    ) -> Result<Option<Self>, String> {
+        let has_groups = source::is_on(settings, "authorizer.groups.enable");
+        let of_strimzi =
+            |key| strimzi::option(module, key).filter(|text| has_groups && !text.is_empty());
+        let (key, name) = match (source::setting(settings, KEY), of_strimzi("groups.claim")) {
+            (Some(name), _) => (KEY, name),
+            (None, Some(name)) => ("oauth.groups.claim", name),
+            (None, None) => return Ok(None),
+        };
         let path = match name.strip_prefix('$') {
             Some(path) => steps(path),
+            None if name.contains('[') => steps(&format!(".{name}")),
             None => Some(name.split('.').map(str::to_owned).collect()),
         };
-        let wrong = || format!("{KEY}={name} is not a path such as $.a.b or $['a.b'].c");
-        Ok(Self { path: path.ok_or_else(wrong)?, name })
+        let wrong = || format!("{key}={name} is not a path such as $.a.b or $['a.b'].c");
+        let delimiter = of_strimzi("groups.claim.delimiter").unwrap_or_else(|| ",".to_owned());
+        Ok(Some(Self { path: path.ok_or_else(wrong)?, name, delimiter }))
     }
 
     /// Adds the groups to the result of checking the first `message` of a client.
@@ -69,7 +81,11 @@ impl GroupsClaim {
         }
         match found {
             None => Ok(Groups::default()),
-            Some(Value::String(text)) => Groups::new(text.split(',').map(str::trim)),
+            Some(Value::String(text)) => {
+                // Some providers send a single group as a text, and its name may have commas.
+                let whole = Some(text.as_str()).filter(|text| text.len() <= GROUP_BYTES_MAX);
+                Groups::new(text.split(&self.delimiter).chain(whole).map(str::trim))
+            }
             Some(Value::Array(all)) if all.iter().all(Value::is_string) => {
                 Groups::new(all.iter().filter_map(Value::as_str))
             }

@@ -16,7 +16,7 @@ use vltava_config::java_switch;
 use vltava_protocol::types::Millis;
 
 /// The options that are followed, without `oauth.`, besides those of [`TLS`].
-const FOLLOWED: [&str; 15] = [
+const FOLLOWED: [&str; 17] = [
     "access.token.is.jwt",
     "check.access.token.type",
     "check.audience",
@@ -24,6 +24,8 @@ const FOLLOWED: [&str; 15] = [
     "client.id",
     "fallback.username.claim",
     "fallback.username.prefix",
+    "groups.claim",
+    "groups.claim.delimiter",
     "jwks.endpoint.uri",
     "jwks.expiry.seconds",
     "jwks.refresh.seconds",
@@ -41,8 +43,8 @@ const TLS: [&str; 5] = [
     "ssl.truststore.password",
     "ssl.truststore.type",
 ];
-/// The options that refuse no token: they tune requests, get tokens as a client, or serve Strimzi's authorizer.
-const NEEDLESS: [&str; 19] = [
+/// The options that refuse no token: they tune requests, or get tokens as a client.
+const NEEDLESS: [&str; 17] = [
     "audience",
     "client.secret",
     "config.id",
@@ -51,8 +53,6 @@ const NEEDLESS: [&str; 19] = [
     "crypto.provider.bouncycastle.position",
     "enable.metrics",
     "fail.fast",
-    "groups.claim",
-    "groups.claim.delimiter",
     "http.retries",
     "http.retry.pause.millis",
     "include.accept.header",
@@ -73,6 +73,11 @@ const REFUSED: [&str; 5] = [
 ];
 /// How far the clock of an issuer may be ahead.
 const SKEW_MS: Millis = 30_000;
+
+/// The option `oauth.KEY`.
+pub(super) fn option(module: &Module, key: &str) -> Option<String> {
+    Options(module).text(key)
+}
 
 struct Options<'a>(&'a Module);
 

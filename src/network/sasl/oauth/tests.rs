@@ -472,6 +472,7 @@ async fn a_refusal_is_final() {
     let error = login.begin("localhost").await.err().expect("there is no token");
     assert!(error.contains("invalid_client") && error.contains("who?"), "{error}");
     assert!(!error.contains("my secret"), "{error}");
+    assert_eq!(login.begin("localhost").await.err(), Some(error), "the secret is not sent again");
     requests.recv().await.expect("a request");
 }
 

@@ -216,7 +216,10 @@ impl Site {
     /// The problems that `vltava status` would show.
     async fn problems(&self) -> String {
         let answer = self.node().answer(&DescribeLogDirsRequest::default(), 4).await;
-        problems::reported(1, &answer.unknown_tags).into_iter().map(|one| one.text).collect()
+        let mut all = problems::reported(1, &answer.unknown_tags);
+        // Services belong to the process, which all tests share.
+        all.retain(|one| !matches!(one.kind, problems::Kind::Service(_)));
+        all.into_iter().map(|one| one.text).collect()
     }
 
     async fn until_problem(&self, says: &str) {

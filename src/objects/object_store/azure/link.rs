@@ -1,5 +1,6 @@
 //! Authorizes a request and sends it to the container. It adapts to the store's clock, and to an expired token.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -13,7 +14,8 @@ use super::{Settings, answer};
 use crate::object_store::backend::Failure;
 use crate::object_store::http::{self, ANSWER_MAX, Headers, Server, encoded, parameter};
 use crate::object_store::tokens::{Token, Tokens};
-use crate::object_store::{Error, Variables};
+use crate::object_store::{Error, Variables, xml};
+use vltava_network::dependency::Dependency;
 use vltava_network::http::{Response, unescaped};
 use vltava_protocol::clock::Clock;
 use vltava_protocol::types::Millis;
@@ -70,9 +72,21 @@ pub(super) struct Link {
     /// The prefix of all keys: empty, or with a slash at its end.
     pub(super) prefix: String,
     access: Access,
-    tokens: Option<Tokens>,
+    pub(super) tokens: Option<Tokens>,
+    /// Reports the end of a SAS token.
+    _expiry: Option<Arc<Dependency>>,
     /// How far the store's clock is ahead, in ms.
     skew_ms: AtomicI64,
+}
+
+fn expiry_of(access: &Access) -> Option<Arc<Dependency>> {
+    let Access::Sas(sas) = access else { return None };
+    // The time of day is optional.
+    let end = xml::time_in(&(unescaped(parameter(sas, "se")?) + "000000"))?;
+    let left = Duration::from_millis((end - Clock::System.now()).max(0).unsigned_abs());
+    let dependency = Dependency::on("cloud-credentials");
+    dependency.expires(Some(("the SAS token", left)));
+    Some(dependency)
 }
 
 impl Link {
@@ -94,7 +108,15 @@ impl Link {
             Access::Key { .. } | Access::Sas(_) => None,
         };
         let server = Server::new(url.clone(), "Azure Blob Storage", tokens.is_some())?;
-        Ok(Self { server, path, prefix, access, tokens, skew_ms: 0.into() })
+        Ok(Self {
+            _expiry: expiry_of(&access),
+            server,
+            path,
+            prefix,
+            access,
+            tokens,
+            skew_ms: 0.into(),
+        })
     }
 
     /// The URL under which the container's blobs are stored.

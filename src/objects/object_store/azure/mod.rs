@@ -18,7 +18,7 @@ use md5::{Digest as _, Md5};
 
 use super::backend::{Attempt, Backend, Begun, Failure, Found, Page};
 use super::receipt::{self, Receipt};
-use super::tokens::AzureIdentity;
+use super::tokens::{AzureIdentity, Tokens};
 use super::{Error, Variables, http};
 pub(crate) use account::{Access, Account, Names};
 use answer::{has_code, is_missing};
@@ -185,6 +185,11 @@ impl Backend for Azure {
         Box::pin(http::delete_each(keys, move |key| self.delete_one(key)))
     }
 
+    /// With a hierarchical namespace a directory outlives its blobs. Azure refuses to delete one that has any.
+    fn remove_folder<'a>(&'a self, folder: &'a str) -> Attempt<'a, ()> {
+        Box::pin(self.delete_one(folder))
+    }
+
     /// Azure has no uploads, only blocks that belong to a key. A random id keeps those of two writers apart.
     fn begin<'a>(&'a self, _: &'a str) -> Attempt<'a, String> {
         Box::pin(async { Ok(hex(&entropy()[..15])) })
@@ -225,6 +230,6 @@ impl Backend for Azure {
     }
 
     fn has_answered(&self) -> bool {
-        self.link.server.has_answered()
+        self.link.server.has_answered() || self.link.tokens.as_ref().is_some_and(Tokens::is_busy)
     }
 }

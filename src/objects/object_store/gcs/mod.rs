@@ -314,6 +314,6 @@ impl Backend for Gcs {
     }
 
     fn has_answered(&self) -> bool {
-        self.server.has_answered()
+        self.server.has_answered() || self.tokens.as_ref().is_some_and(Tokens::is_busy)
     }
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use super::account::{Account, Variables};
 use super::machine_role::MachineRole;
 use super::web_identity::Role;
-use crate::object_store::tokens::{Cache, Issued, Named};
+use crate::object_store::tokens::{Cache, Issued, Issuer, Named};
 use crate::object_store::{Error, aside};
 use vltava_config::parse_properties;
 use vltava_protocol::clock::Clock;
@@ -95,7 +95,7 @@ enum Given {
 }
 
 /// The current S3 access keys, with their source.
-pub(super) struct Credentials(Cache<Keys>);
+pub(super) struct Credentials(Cache<Keys>, pub(super) Arc<Issuer>);
 
 impl Credentials {
     /// Loads the credentials from local files only, without a request. Fails if no access keys are configured.
@@ -110,8 +110,11 @@ impl Credentials {
             Given::Keys(keys) => Some(keys),
             Given::Role(_) | Given::MachineRole(_) => None,
         };
-        let renew = move || renew(source.clone(), variables.clone(), region.clone());
-        Ok(Self(Cache::new(first, renew)))
+        let issuer = Arc::<Issuer>::default();
+        let own = issuer.clone();
+        let renew =
+            move || renew(source.clone(), variables.clone(), region.clone(), issuer.clone());
+        Ok(Self(Cache::new(first, renew), own))
     }
 
     /// The keys for a request.
@@ -129,11 +132,13 @@ async fn renew(
     mut source: Source,
     variables: Variables,
     region: String,
+    issuer: Arc<Issuer>,
 ) -> Result<Issued<Keys>, Error> {
-    match aside(move || source.read(&variables, &region).map_err(Error::Refused)).await? {
+    // The files were in order at the start, so another program may just be writing them.
+    match aside(move || source.read(&variables, &region).map_err(Error::Unavailable)).await? {
         Given::Keys(keys) => Ok(Issued::local(keys)),
-        Given::Role(role) => role.assume().await,
-        Given::MachineRole(role) => role.keys().await,
+        Given::Role(role) => role.assume(&issuer).await,
+        Given::MachineRole(role) => role.keys(&issuer).await,
     }
 }
 

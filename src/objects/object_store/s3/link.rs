@@ -190,7 +190,7 @@ impl Link {
     }
 
     pub(super) fn has_answered(&self) -> bool {
-        self.has_answered.load(Ordering::Relaxed)
+        self.has_answered.load(Ordering::Relaxed) || self.credentials.1.is_busy()
     }
 
     /// The object key with the configured prefix in front.

@@ -7,7 +7,7 @@ use serde_json::Value;
 use super::account::{Account, Variables};
 use super::{Keys, xml};
 use crate::object_store::Error;
-use crate::object_store::tokens::{Issued, Named, Server};
+use crate::object_store::tokens::{Asked, Issued, Issuer, Named, Server, Setback};
 
 const FULL_URI: &str = "AWS_CONTAINER_CREDENTIALS_FULL_URI";
 const RELATIVE_URI: &str = "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI";
@@ -76,7 +76,17 @@ impl MachineRole {
     }
 
     /// Asks for the role's current keys.
-    pub(super) async fn keys(&self) -> Result<Issued<Keys>, Error> {
+    pub(super) async fn keys(&self, issuer: &Issuer) -> Result<Issued<Keys>, Error> {
+        let credential = match self {
+            Self::Container { server, authorization } => {
+                server.fingerprint(authorization.as_deref().as_slice())
+            }
+            Self::Instance(server) => server.fingerprint(&[]),
+        };
+        issuer.ask(credential, self.ask()).await
+    }
+
+    async fn ask(&self) -> Asked<Issued<Keys>> {
         match self {
             Self::Container { server, authorization } => {
                 let secret = authorization.as_deref();
@@ -91,7 +101,7 @@ impl MachineRole {
 }
 
 /// Opens a session, asks for the name of the role, and then for its keys.
-async fn ask_instance(server: &Server) -> Result<Vec<u8>, Error> {
+async fn ask_instance(server: &Server) -> Asked<Vec<u8>> {
     let word = |body: Vec<u8>, lacks: &str| {
         let text = String::from_utf8(body).unwrap_or_default();
         let line = text.lines().next().unwrap_or_default().trim();
@@ -104,9 +114,12 @@ async fn ask_instance(server: &Server) -> Result<Vec<u8>, Error> {
     let lifetime = [("X-aws-ec2-metadata-token-ttl-seconds", "300")];
     let session = server.ask(("PUT", &path), &lifetime, Some(String::new()), &[]).await;
     let session = session.map_err(|error| match error {
-        Error::Unavailable(why) => Error::Unavailable(format!(
-            "{why}. In a container, the instance's hop limit for metadata must be 2 or more"
-        )),
+        (Setback::Away, why) => (
+            Setback::Away,
+            format!(
+                "{why}. In a container, the instance's hop limit for metadata must be 2 or more"
+            ),
+        ),
         other => other,
     })?;
     let session = word(session, "its answer has no session token")?;

@@ -8,7 +8,8 @@ use super::link::endpoint;
 use super::{Keys, xml};
 use crate::object_store::Error;
 use crate::object_store::http::query;
-use crate::object_store::tokens::Issued;
+use crate::object_store::tokens::{Asked, Issued, Issuer, Setback};
+use vltava_network::dependency::Fingerprint;
 use vltava_network::http::{Endpoint, Message, Url};
 use vltava_protocol::encoding;
 
@@ -37,6 +38,9 @@ impl Role {
         let session = account.setting(&["AWS_ROLE_SESSION_NAME"], "role_session_name");
         let address =
             account.setting(&["AWS_ENDPOINT_URL_STS", "AWS_ENDPOINT_URL"], "endpoint_url");
+        // A private network may reach only the service of its own region, which need not be the bucket's.
+        let own = account.variable("AWS_REGION");
+        let region = own.as_deref().unwrap_or(region);
         let url = Url::parse(&address.unwrap_or_else(|| amazon("sts", region)));
         let url = url.ok_or("AWS_ENDPOINT_URL_STS is not http(s)://HOST[:PORT]")?;
         let authorities = account.setting(&["AWS_CA_BUNDLE"], "ca_bundle");
@@ -49,7 +53,12 @@ impl Role {
     }
 
     /// Assumes the role, and returns new keys with their lifetime.
-    pub(super) async fn assume(&self) -> Result<Issued<Keys>, Error> {
+    pub(super) async fn assume(&self, issuer: &Issuer) -> Result<Issued<Keys>, Error> {
+        let credential = Fingerprint::of(&[&self.service.url.origin(), &self.name, &self.token]);
+        issuer.ask(credential, self.ask()).await
+    }
+
+    async fn ask(&self) -> Asked<Issued<Keys>> {
         let body = query(&[
             ("Action", "AssumeRoleWithWebIdentity".to_owned()),
             ("Version", "2011-06-15".to_owned()),
@@ -70,18 +79,25 @@ impl Role {
             self.service.url.origin()
         );
         let answer = self.service.call(&message, TIMES).await;
-        let answer = answer.map_err(|why| Error::Unavailable(why).about(&about))?;
+        let answer = answer.map_err(|why| (Setback::Away, format!("{about}: {why}")))?;
         let text = String::from_utf8_lossy(&answer.body);
         let part = |name| xml::text(&text, name).map(|part| part.trim().to_owned());
         let (200, Some(id), Some(secret)) =
             (answer.status, part("AccessKeyId"), part("SecretAccessKey"))
         else {
             let why = refusal(&answer, &[&self.token]);
-            let passes = is_busy(&answer)
-                || matches!(part("Code").as_deref(), Some("IDPCommunicationError" | "Throttling"));
-            return Err(
-                if passes { Error::Unavailable(why) } else { Error::Refused(why) }.about(&about)
-            );
+            let setback = match part("Code").unwrap_or_default().as_str() {
+                _ if is_busy(&answer) => Setback::Busy,
+                "IDPCommunicationError"
+                | "Throttling"
+                | "ThrottlingException"
+                | "RequestLimitExceeded" => Setback::Busy,
+                // Also the answer when the keys of the token's issuer could not be fetched.
+                "InvalidIdentityToken" => Setback::Doubtful,
+                _ if answer.status == 200 => Setback::Away,
+                _ => Setback::Refused,
+            };
+            return Err((setback, format!("{about}: {why}")));
         };
         Ok(Keys { id, secret, token: part("SessionToken") }.until(xml::time(&text, "Expiration")))
     }

@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::input::{Named, at_most_one, field, reread};
 use super::server::{Server, form};
-use super::{Issued, Token};
+use super::{Issued, Issuer, Token};
 use crate::object_store::{Error, Variables};
 
 /// The audience of the tokens, the same in all of Azure's clouds.
@@ -192,7 +192,10 @@ fn token_in(file: &Named) -> Result<Token, String> {
 }
 
 impl Source {
-    pub(super) async fn fetch(self: Arc<Self>) -> Result<Issued<Token>, Error> {
+    pub(super) async fn fetch(
+        self: Arc<Self>,
+        issuer: Arc<Issuer>,
+    ) -> Result<Issued<Token>, Error> {
         match &*self {
             Self::File(file) => {
                 let file = file.clone();
@@ -213,7 +216,9 @@ impl Source {
                     }
                 };
                 fields.push((name, &secret));
-                server.read(&server.post(&fields, &[&secret]).await?, Token::issued)
+                let request =
+                    async { server.read(&server.post(&fields, &[&secret]).await?, Token::issued) };
+                issuer.ask(server.fingerprint(&[client.value(), &secret]), request).await
             }
             Self::Managed { server, client, header } => {
                 let secret = header.as_ref().map(Named::value);
@@ -228,8 +233,12 @@ impl Source {
                     Some(path) => path,
                 };
                 let path = format!("{path}?{}", form(&fields));
-                let body = server.ask(("GET", &path), &[header], None, secret.as_slice()).await?;
-                server.read(&body, Token::issued)
+                let request = async {
+                    let body =
+                        server.ask(("GET", &path), &[header], None, secret.as_slice()).await?;
+                    server.read(&body, Token::issued)
+                };
+                issuer.ask(server.fingerprint(&[&path]), request).await
             }
         }
     }

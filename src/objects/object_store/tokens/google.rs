@@ -14,15 +14,16 @@ use serde_json::{Value, json};
 
 use super::input::{Named, at_most_one, field, reread};
 use super::server::Server;
-use super::{Issued, Token};
+use super::{Asked, Issued, Issuer, Token};
 use crate::object_store::{Error, Variables};
+use vltava_network::dependency::Fingerprint;
 use vltava_network::tls;
 use vltava_protocol::clock::Clock;
 
 const STORAGE_SCOPE: &str = "https://www.googleapis.com/auth/devstorage.read_write";
 /// The scope that an exchange of tokens and an impersonation need.
 const PLATFORM_SCOPE: &str = "https://www.googleapis.com/auth/cloud-platform";
-/// The token endpoint of a file that names none.
+/// The token endpoint of a file that names none. It is the audience also behind a private endpoint or a proxy.
 const TOKEN_URI: &str = "https://oauth2.googleapis.com/token";
 const METADATA_PATH: &str = "/computeMetadata/v1/instance/service-accounts/default/token";
 /// The lifetime of an assertion, and the usual one of an impersonated account's token, in seconds.
@@ -125,24 +126,34 @@ impl Source {
         Ok(Self::Metadata(Box::new(Server::of_machine(&address, advice)?)))
     }
 
-    pub(super) async fn fetch(self: Arc<Self>) -> Result<Issued<Token>, Error> {
+    pub(super) async fn fetch(
+        self: Arc<Self>,
+        issuer: Arc<Issuer>,
+    ) -> Result<Issued<Token>, Error> {
         let credentials = match &*self {
             Self::Credentials(credentials) => credentials.clone(),
             Self::Metadata(server) => {
                 let headers = [("Metadata-Flavor", "Google")];
-                let body = server.ask(("GET", server.path()), &headers, None, &[]).await?;
-                return server.read(&body, Token::issued);
+                let request = async {
+                    let body = server.ask(("GET", server.path()), &headers, None, &[]).await?;
+                    server.read(&body, Token::issued)
+                };
+                return issuer.ask(server.fingerprint(&[]), request).await;
             }
         };
-        let Plan { first, impersonation } = reread(move || credentials.plan()).await?;
-        let issued = match first {
-            First::Token(token) => Issued::local(token),
-            First::Grant(grant) => grant.send().await?,
+        let Plan { first, impersonation, credential } = reread(move || credentials.plan()).await?;
+        let grant = match first {
+            First::Token(token) => return Ok(Issued::local(token)),
+            First::Grant(grant) => grant,
         };
-        match impersonation {
-            Some(impersonation) => impersonation.send(issued.value()).await,
-            None => Ok(issued),
-        }
+        let requests = async {
+            let issued = grant.send().await?;
+            match impersonation {
+                Some(impersonation) => impersonation.send(issued.value()).await,
+                None => Ok(issued),
+            }
+        };
+        issuer.ask(credential, requests).await
     }
 }
 
@@ -166,6 +177,7 @@ impl Credentials {
 struct Plan {
     first: First,
     impersonation: Option<Impersonation>,
+    credential: Fingerprint,
 }
 
 enum First {
@@ -195,7 +207,8 @@ impl Plan {
     fn read(json: &Value) -> Result<Self, String> {
         if let Some(token) = field(json, "access_token").filter(|_| json["type"].is_null()) {
             let token = Token::new(token).ok_or("the field access_token is not a token")?;
-            return Ok(Self { first: First::Token(token), impersonation: None });
+            let credential = Fingerprint::of(&[token.secret()]);
+            return Ok(Self { first: First::Token(token), impersonation: None, credential });
         }
         let url = "service_account_impersonation_url";
         let (own, address) = match needed(json, "type")? {
@@ -226,7 +239,11 @@ impl Plan {
             delegates: json["delegates"].clone(),
             lifetime_s: lifetime_s.unwrap_or(HOUR_S.unsigned_abs()),
         });
-        Ok(Self { first: First::Grant(Box::new(grant)), impersonation })
+        // An assertion differs each time, and its key is in the JSON.
+        let outside = grant.secrets.iter().find(|(name, _)| *name == "subject_token");
+        let credential =
+            Fingerprint::of(&[&*json.to_string(), outside.map_or("", |(_, token)| token)]);
+        Ok(Self { first: First::Grant(Box::new(grant)), impersonation, credential })
     }
 }
 
@@ -242,7 +259,7 @@ impl Grant {
         let claims = json!({
             "iss": needed(json, "client_email")?,
             "scope": scope,
-            "aud": address,
+            "aud": TOKEN_URI,
             "iat": start_s,
             "exp": start_s + HOUR_S,
         });
@@ -285,7 +302,7 @@ impl Grant {
         Ok(Self { server: Server::of_logins(&address, advice)?, fields, secrets })
     }
 
-    async fn send(&self) -> Result<Issued<Token>, Error> {
+    async fn send(&self) -> Asked<Issued<Token>> {
         let (mut fields, mut secrets) = (Vec::new(), Vec::new());
         for (name, value) in self.fields.iter().chain(&self.secrets) {
             fields.push((*name, value.as_str()));
@@ -321,7 +338,7 @@ fn subject_token(source: &Value) -> Result<String, String> {
 }
 
 impl Impersonation {
-    async fn send(&self, own: &Token) -> Result<Issued<Token>, Error> {
+    async fn send(&self, own: &Token) -> Asked<Issued<Token>> {
         let server = &self.server;
         let mut body =
             json!({"scope": [STORAGE_SCOPE], "lifetime": format!("{}s", self.lifetime_s)});

@@ -1,7 +1,7 @@
 //! Credentials that expire: the access tokens of Azure and Google Cloud, and the renewal that S3's keys share.
 //!
 //! `cache` keeps a credential and renews it, `server` asks for one, and `input` reads settings and files. `azure` and
-//! `google` choose the source and know its requests.
+//! `google` choose the source and know its requests. `issuer` sorts their failures.
 //!
 //! Invariants:
 //! * No address of a metadata service is built in. The identity of a machine or pod comes only from an address in a
@@ -13,6 +13,7 @@ mod azure;
 mod cache;
 mod google;
 mod input;
+mod issuer;
 mod server;
 #[cfg(test)]
 pub(super) mod tests;
@@ -28,6 +29,7 @@ pub(super) use cache::{Cache, Issued};
 pub(crate) use google::GoogleIdentity;
 pub(crate) use input::Named;
 use input::{Secret, field};
+pub(super) use issuer::{Asked, Issuer, Setback};
 pub(super) use server::Server;
 use vltava_protocol::clock::Clock;
 
@@ -66,13 +68,15 @@ impl Token {
 }
 
 /// The access tokens of one identity.
-pub(crate) struct Tokens(Cache<Token>);
+pub(crate) struct Tokens(Cache<Token>, Arc<Issuer>);
 
 impl Tokens {
     /// Chooses the source of tokens for Azure Storage. Reads local files, and sends no request.
     pub(crate) fn azure(identity: &AzureIdentity, variables: &Variables) -> Result<Self, String> {
         let source = Arc::new(identity.source(variables)?);
-        Ok(Self(Cache::new(None, move || source.clone().fetch())))
+        let issuer = Arc::<Issuer>::default();
+        let own = issuer.clone();
+        Ok(Self(Cache::new(None, move || source.clone().fetch(issuer.clone())), own))
     }
 
     /// Chooses the source of tokens for Google Cloud Storage; none if requests go without credentials. Reads local
@@ -82,7 +86,16 @@ impl Tokens {
         variables: &Variables,
     ) -> Result<Option<Self>, String> {
         let source = identity.source(variables)?.map(Arc::new);
-        Ok(source.map(|source| Self(Cache::new(None, move || source.clone().fetch()))))
+        let issuer = Arc::<Issuer>::default();
+        let own = issuer.clone();
+        Ok(source.map(|source| {
+            Self(Cache::new(None, move || source.clone().fetch(issuer.clone())), own)
+        }))
+    }
+
+    /// Whether the token service has last asked for patience.
+    pub(crate) fn is_busy(&self) -> bool {
+        self.1.is_busy()
     }
 
     /// The token for a request.

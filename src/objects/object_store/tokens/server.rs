@@ -8,8 +8,9 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 
 use super::input::Named;
-use crate::object_store::Error;
+use super::{Asked, Setback};
 use crate::object_store::http::is_private;
+use vltava_network::dependency::Fingerprint;
 use vltava_network::http::{Endpoint, Message, Response, Url};
 
 /// The connect and response timeouts. Short, so that a request that waits for credentials learns why there are none.
@@ -69,6 +70,11 @@ impl Server {
         self.endpoint.url.path()
     }
 
+    /// The identity of a credential for this server.
+    pub(crate) fn fingerprint(&self, parts: &[&str]) -> Fingerprint {
+        Fingerprint::of(&[&[&self.endpoint.url.origin(), self.path()], parts].concat())
+    }
+
     /// Sends a request, and returns the body of a success. An error shows none of `secrets`.
     pub(crate) async fn ask(
         &self,
@@ -76,7 +82,7 @@ impl Server {
         headers: &[(&str, &str)],
         body: Option<String>,
         secrets: &[&str],
-    ) -> Result<Vec<u8>, Error> {
+    ) -> Asked<Vec<u8>> {
         let body = body.map(Bytes::from);
         let message = Message { method, path, headers, body, answer_max: ANSWER_MAX };
         let answer = self.endpoint.call(&message, TIMES).await;
@@ -88,40 +94,34 @@ impl Server {
         };
         let comma = if why.is_empty() { "" } else { ", " };
         let why = format!("it answers {}{comma}{why}", answer.status);
-        match matches!(answer.status, 408 | 429 | 500..) || self.busy.contains(&answer.status) {
-            true => Err(self.unavailable(&why)),
-            false => Err(self.about(Error::Refused(format!("{why}. {}", self.advice)))),
+        let is_busy =
+            matches!(answer.status, 408 | 429 | 500..) || self.busy.contains(&answer.status);
+        match is_busy || why.contains("temporarily_unavailable") {
+            true => Err((Setback::Busy, self.about(&why))),
+            false => Err((Setback::Refused, self.about(&format!("{why}. {}", self.advice)))),
         }
     }
 
     /// Posts a form to the address.
-    pub(super) async fn post(
-        &self,
-        fields: &[(&str, &str)],
-        secrets: &[&str],
-    ) -> Result<Vec<u8>, Error> {
+    pub(super) async fn post(&self, fields: &[(&str, &str)], secrets: &[&str]) -> Asked<Vec<u8>> {
         let headers = [("Content-Type", "application/x-www-form-urlencoded")];
         self.ask(("POST", self.path()), &headers, Some(form(fields)), secrets).await
     }
 
     /// Takes the credentials out of a successful JSON answer. One without them may be from a proxy.
-    pub(crate) fn read<T>(
-        &self,
-        body: &[u8],
-        read: impl FnOnce(&Value) -> Option<T>,
-    ) -> Result<T, Error> {
+    pub(crate) fn read<T>(&self, body: &[u8], read: impl FnOnce(&Value) -> Option<T>) -> Asked<T> {
         let found = serde_json::from_slice(body).ok().and_then(|answer| read(&answer));
         found.ok_or_else(|| self.unavailable(&format!("its answer has none. {}", self.advice)))
     }
 
-    pub(crate) fn unavailable(&self, why: &str) -> Error {
-        self.about(Error::Unavailable(why.to_owned()))
+    pub(crate) fn unavailable(&self, why: &str) -> (Setback, String) {
+        (Setback::Away, self.about(why))
     }
 
     /// Shows no path: that of a container's credentials is a secret.
-    fn about(&self, error: Error) -> Error {
+    fn about(&self, why: &str) -> String {
         let origin = self.endpoint.url.origin();
-        error.about(&format!("cannot get credentials from {origin} ({})", self.name))
+        format!("cannot get credentials from {origin} ({}): {why}", self.name)
     }
 }
 
@@ -142,6 +142,10 @@ fn reason(answer: &Response, secrets: &[&str]) -> String {
     let body: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
     let parts: Vec<_> = REASONS.iter().filter_map(|place| body.pointer(place)?.as_str()).collect();
     let mut text = parts.join(": ");
+    // GKE explains in plain text. A page of HTML is from a proxy, and says no more than the status.
+    if body.is_null() && !answer.body.trim_ascii().starts_with(b"<") {
+        text = String::from_utf8_lossy(answer.body.trim_ascii()).into_owned();
+    }
     for secret in secrets.iter().filter(|secret| !secret.is_empty()) {
         text = text.replace(secret, "[hidden]").replace(&escaped(secret), "[hidden]");
     }

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use crate::api::context::Call;
 use crate::api::{permissions, problems};
-use vltava_client::problems::{attach, attach_notices};
+use vltava_client::problems::{attach, attach_notices, attach_services};
 use vltava_log::log_dir::LogDir;
 use vltava_log::manager::LogManager;
 use vltava_protocol::error::ErrorCode;
@@ -67,6 +67,7 @@ pub(crate) async fn handle(
         }
         let (losses, notices) = (problems::losses(&call.context), problems::notices(&call.context));
         attach_notices(&mut response.unknown_tags, &losses, &notices);
+        attach_services(&mut response.unknown_tags);
     }
     Ok(response)
 }

@@ -7,7 +7,7 @@
 
 use crate::api::context::Call;
 use crate::api::{forward, permissions, problems};
-use vltava_client::problems::attach;
+use vltava_client::problems::{attach, attach_services};
 use vltava_controller::handle::ControllerHandle;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::healer::{self, Kind, Line};
@@ -126,6 +126,9 @@ fn describe(description: &Description, call: &Call) -> DescribeQuorumResponse {
     let mut found = if is_broker { Vec::new() } else { problems::all(&call.context) };
     found.extend(call.context.quorum.stranger());
     attach(&mut partition.unknown_tags, &found);
+    if !is_broker {
+        attach_services(&mut partition.unknown_tags);
+    }
     let listeners = |voter: &vltava_raft::voters::Voter| {
         let listener = |endpoint: &vltava_raft::voters::Endpoint| Listener {
             name: endpoint.name.clone(),

@@ -34,6 +34,8 @@ struct Entry {
     answered_at: Millis,
     /// When to ask again, if the last renewal has failed.
     retry_at: Option<Millis>,
+    /// Since when the rule has been undefined.
+    doubted_at: Option<Millis>,
 }
 
 pub(super) struct Cache {
@@ -84,7 +86,20 @@ impl Cache {
         if self.entries.len() >= self.entries_max && !self.entries.contains_key(&key) {
             self.evict(now);
         }
-        self.entries.insert(key, Entry { is_allowed, answered_at: now, retry_at: None });
+        self.entries
+            .insert(key, Entry { is_allowed, answered_at: now, retry_at: None, doubted_at: None });
+    }
+
+    /// Whether a permission is cached.
+    pub(super) fn allows(&self, key: Key, now: Millis) -> bool {
+        matches!(self.find(key, now), Found::Fresh(true) | Found::Due(true) | Found::Old(true))
+    }
+
+    /// Notes that the rule is undefined, and returns whether a permission outlasts that: for one refresh interval.
+    pub(super) fn spares(&mut self, key: Key, now: Millis) -> bool {
+        let is_allowed = self.allows(key, now);
+        let entry = self.entries.get_mut(&key).filter(|_| is_allowed);
+        entry.is_some_and(|entry| now - *entry.doubted_at.get_or_insert(now) < self.refresh_ms)
     }
 
     /// Notes a failed renewal. The answer stays in use until its lifetime ends.
@@ -166,6 +181,14 @@ mod tests {
         assert_eq!(cache.find(1, 3_600_000), Missing);
         cache.store(1, false, 3_600_000);
         assert_eq!(cache.find(1, 3_600_001), Fresh(false));
+    }
+
+    #[test]
+    fn a_permission_outlasts_an_undefined_rule_for_one_interval() {
+        let mut cache = Cache::new(10, 3_600_000, 20_000);
+        cache.store(1, true, 0);
+        assert_eq!([50_000, 69_999, 70_000].map(|now| cache.spares(1, now)), [true, true, false]);
+        assert!(!cache.spares(2, 0));
     }
 
     #[test]

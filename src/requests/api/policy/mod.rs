@@ -10,7 +10,8 @@
 //! # Invariants
 //!
 //! - An answer serves only the same user, groups, address, listener, client id, operation and resource.
-//! - A missing answer is never a denial: the request ends without a response.
+//! - A missing answer is never a denial: the request ends without a response. An error of the policy for one input
+//!   is an answer: it denies that resource alone, unless a permission is cached.
 //! - `opa.authorizer.allow.on.error` applies only if the server cannot be reached. A client can cause an overload, or
 //!   an error in the policy, so these let nobody in. It never reveals masked fields.
 
@@ -28,9 +29,10 @@ use tokio::sync::{Semaphore, watch};
 
 use super::decision::Decision;
 use machine::{Cache, Found, Health};
-use server::{Failure, Server};
+use server::{Asked, Failure, Server};
 use vltava_config::Config;
 use vltava_metrics::{Family, Sample};
+use vltava_network::dependency::Dependency;
 use vltava_protocol::clock::Clock;
 use vltava_protocol::principal::Principal;
 use vltava_security::authorizer::Rule;
@@ -55,6 +57,7 @@ pub(crate) type Verdict = Option<Rule<'static>>;
 /// The client of Open Policy Agent, with its cache.
 pub struct Policy {
     server: Server,
+    dependency: Arc<Dependency>,
     allows_on_error: bool,
     clock: Clock,
     /// The secret of the digests, so that no client can make two questions collide.
@@ -88,6 +91,7 @@ struct Open {
     policy: Arc<Policy>,
     key: Key,
     is_probe: bool,
+    is_about_tag: bool,
     outcome: Outcome,
     sender: watch::Sender<Option<Outcome>>,
 }
@@ -128,6 +132,7 @@ impl Policy {
             State { cache, health: Health::default(), open: HashMap::new(), warn_at: i64::MIN };
         Ok(Some(Arc::new(Self {
             server: Server::of(config)?,
+            dependency: Dependency::on("opa"),
             allows_on_error: config.opa_authorizer_allow_on_error(),
             clock: clock.clone(),
             hasher: RandomState::new(),
@@ -171,7 +176,8 @@ impl Policy {
         question: &Question<'_>,
         input: impl FnOnce() -> String,
     ) -> Decision<Verdict> {
-        let on_error = self.allows_on_error && question.masked_tag().is_none();
+        let is_about_tag = question.masked_tag().is_some();
+        let on_error = self.allows_on_error && !is_about_tag;
         let on_error = on_error.then_some(Rule::AllowOnError);
         let (now, mut state) = (self.clock.monotonic(), self.state.lock());
         let is_down = state.health.is_down();
@@ -195,7 +201,14 @@ impl Policy {
                 drop(state);
                 let outcome = Err(Failure::Overloaded);
                 self.send(
-                    Open { policy: self.clone(), key, is_probe: is_down, outcome, sender },
+                    Open {
+                        policy: self.clone(),
+                        key,
+                        is_probe: is_down,
+                        is_about_tag,
+                        outcome,
+                        sender,
+                    },
                     input(),
                 );
                 receiver
@@ -230,18 +243,42 @@ impl Policy {
             return self.warn("too many questions are waiting");
         };
         tokio::spawn(async move {
-            let outcome = open.policy.exchange(input, open.is_probe).await;
+            let outcome = open.policy.exchange(&input, &open).await;
             open.outcome = outcome;
             drop((open, room));
         });
     }
 
-    async fn exchange(&self, input: String, is_probe: bool) -> Outcome {
+    /// Asks the server, and reports its state. A failure that concerns this question alone may become a denial.
+    async fn decide(&self, input: &str, open: &Open) -> Asked<bool> {
+        let was_allowed = self.state.lock().cache.allows(open.key, self.clock.monotonic());
+        let outcome = match open.is_about_tag {
+            true => self.server.ask_about_tag(input, was_allowed).await,
+            false => self.server.ask(input, was_allowed).await,
+        };
+        match &outcome {
+            Ok(_) | Err((Failure::Undefined, _)) => self.dependency.answered(),
+            Err((Failure::Broken | Failure::Other, why)) => self.dependency.failed(why),
+            Err((_, why)) => self.dependency.unavailable(why),
+        }
+        let is_spared = || self.state.lock().cache.spares(open.key, self.clock.monotonic());
+        match outcome {
+            Err((Failure::Undefined, _)) if !is_spared() => Ok(false),
+            // A denied tag would blank fields without an error, so that reader waits instead.
+            Err((Failure::Broken, why)) if !was_allowed && !open.is_about_tag => {
+                self.warn(&why);
+                Ok(false)
+            }
+            outcome => outcome,
+        }
+    }
+
+    async fn exchange(&self, input: &str, open: &Open) -> Outcome {
         let _turn = self.turns.acquire().await;
-        if !is_probe && self.state.lock().health.is_down() {
+        if !open.is_probe && self.state.lock().health.is_down() {
             return Err(Failure::Unreachable);
         }
-        let outcome = self.server.ask(input).await;
+        let outcome = self.decide(input, open).await;
         let mut state = self.state.lock();
         let was_down = state.health.is_down();
         match &outcome {

@@ -1,7 +1,11 @@
-//! One request to Open Policy Agent over HTTP, and the meaning of its failures.
+//! One question for Open Policy Agent over HTTP, and the meaning of its failures.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
+
+use parking_lot::Mutex;
+use serde_json::Value;
+use tokio::time::Instant;
 
 use vltava_config::Config;
 use vltava_network::http::{Endpoint, Message, TOO_LONG, Url};
@@ -10,19 +14,38 @@ use vltava_security::opa;
 /// The timeout for connecting, and for the response, as in the plug-in.
 const TIMEOUT: Duration = Duration::from_secs(5);
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
+/// The rule, beside that of the URL, that decides about masked fields.
+const UNMASK: &str = "unmask";
+/// How long the policy counts as loaded, so that a flood of denials does not cost two requests each.
+const LOADED_FOR: Duration = Duration::from_millis(250);
 
 /// The reason why a question has no answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Failure {
     /// The server does not respond, or a proxy in front of it says so.
     Unreachable,
-    /// The server responds with an error, or with something that is no decision.
-    Refused,
+    /// The server responds, but decides nothing now: it is busy, or has no policy yet.
+    Unready,
+    /// The server does not let this node ask at this path.
+    Forbidden,
+    /// The policy has an error for this input.
+    Broken,
+    /// The rule is undefined, and the server does not say whether it has the policy.
+    Undefined,
+    /// Any other failure of this request.
+    Other,
     /// Too many questions are waiting on this node.
     Overloaded,
 }
 
-pub(super) struct Server(Endpoint);
+/// A result, or the failure with a text for the log.
+pub(super) type Asked<T> = Result<T, (Failure, String)>;
+
+pub(super) struct Server {
+    endpoint: Endpoint,
+    /// When the server last had the rule's package.
+    loaded_at: Mutex<Option<Instant>>,
+}
 
 impl Server {
     pub(super) fn of(config: &Config) -> Result<Self, String> {
@@ -46,31 +69,103 @@ impl Server {
         let endpoint = Endpoint::new(url, &options)
             .map_err(|why| format!("opa.authorizer.truststore.path cannot be used: {why}"))?;
         // A proxy that is set for all programs of a machine could forge decisions.
-        Ok(Self(endpoint.direct().keeping_connections()))
+        Ok(Self { endpoint: endpoint.direct().keeping_connections(), loaded_at: Mutex::default() })
     }
 
     /// The server's address without the path, for the log.
     pub(super) fn origin(&self) -> String {
-        self.0.url.origin()
+        self.endpoint.url.origin()
     }
 
-    /// The policy's decision about `input`, or the failure with a text for the log.
-    pub(super) async fn ask(&self, input: String) -> Result<bool, (Failure, String)> {
+    /// The path of the rule's package, and the rule's name.
+    fn rule(&self) -> (&str, &str) {
+        let path = self.endpoint.url.path().split('?').next().unwrap_or_default();
+        path.trim_end_matches('/').rsplit_once('/').unwrap_or_default()
+    }
+
+    /// The policy's decision about `input`. `was_allowed` says that a denial would end a permission.
+    pub(super) async fn ask(&self, input: &str, was_allowed: bool) -> Asked<bool> {
+        let is_loaded = self.loaded_at.lock().is_some_and(|at| at.elapsed() < LOADED_FOR);
+        match self.evaluate(self.endpoint.url.path(), input).await? {
+            Some(result) => return Ok(opa::is_allowed_by(&result)),
+            None if is_loaded && !was_allowed => return Ok(false),
+            None => {}
+        }
+        // A policy without a default denies in this way, but a server without the policy answers alike.
+        let (package, rule) = self.rule();
+        match self.evaluate(package, input).await {
+            Ok(Some(rules)) => {
+                *self.loaded_at.lock() = Some(Instant::now());
+                Ok(opa::is_allowed_by(&rules[rule]))
+            }
+            Ok(None) => {
+                *self.loaded_at.lock() = None;
+                Err((Failure::Unready, format!("it has no policy at {package}")))
+            }
+            Err(failure @ (Failure::Unreachable, _)) if was_allowed => Err(failure),
+            Err(_) => Err((Failure::Undefined, format!("the rule {rule} is undefined"))),
+        }
+    }
+
+    /// The decision about masked fields. Only a policy that knows of tags reveals them.
+    pub(super) async fn ask_about_tag(&self, input: &str, was_allowed: bool) -> Asked<bool> {
+        match self.evaluate(&format!("{}/{UNMASK}", self.rule().0), input).await {
+            Ok(Some(result)) => return Ok(opa::is_allowed_by(&result)),
+            // The server may let nodes ask only the rule of the URL.
+            Err((Failure::Forbidden, _)) => {}
+            undefined => drop(undefined?),
+        }
+        if !self.ask(input, was_allowed).await? {
+            return Ok(false);
+        }
+        match self.ask(&opa::without_type(input), true).await {
+            Err((Failure::Undefined, _)) => Ok(true),
+            allows_any_type => Ok(!allows_any_type?),
+        }
+    }
+
+    async fn is_alive(&self) -> bool {
+        let base = self.endpoint.url.path().split_once("/v1/").map_or("", |(base, _)| base);
+        let path = format!("{base}/health");
         let message = Message {
-            method: "POST",
-            path: self.0.url.path(),
-            headers: &[("Content-Type", "application/json")],
-            body: Some(input.into()),
+            method: "GET",
+            path: &path,
+            headers: &[],
+            body: None,
             answer_max: RESPONSE_BYTES_MAX,
         };
-        let response = self.0.call(&message, [TIMEOUT; 2]).await.map_err(|why| {
-            (if why.starts_with(TOO_LONG) { Failure::Refused } else { Failure::Unreachable }, why)
-        })?;
-        match response.status {
-            200 => opa::is_allowed_by(&response.body)
-                .ok_or_else(|| (Failure::Refused, "the response is no JSON object".to_owned())),
-            status @ 502..=504 => Err((Failure::Unreachable, format!("status {status}"))),
-            status => Err((Failure::Refused, format!("status {status}: see the server's log"))),
-        }
+        self.endpoint.call(&message, [TIMEOUT / 5; 2]).await.is_ok_and(|it| it.status == 200)
+    }
+
+    async fn evaluate(&self, path: &str, input: &str) -> Asked<Option<Value>> {
+        let message = Message {
+            method: "POST",
+            path,
+            headers: &[("Content-Type", "application/json")],
+            body: Some(input.to_owned().into()),
+            answer_max: RESPONSE_BYTES_MAX,
+        };
+        let began = Instant::now();
+        let response = match self.endpoint.call(&message, [TIMEOUT; 2]).await {
+            Ok(response) => response,
+            Err(why) => {
+                // A policy that is slow for one input must not pass for an outage, which may allow everything.
+                let is_local = why.starts_with(TOO_LONG)
+                    || began.elapsed() >= TIMEOUT && self.is_alive().await;
+                return Err((if is_local { Failure::Other } else { Failure::Unreachable }, why));
+            }
+        };
+        let failure = match response.status {
+            200 => {
+                return opa::result_in(&response.body)
+                    .map_err(|why| (Failure::Other, why.to_owned()));
+            }
+            401 | 403 | 404 => Failure::Forbidden,
+            408 | 429 => Failure::Unready,
+            502..=504 => Failure::Unreachable,
+            _ => Failure::Other,
+        };
+        let other = || (failure, format!("status {}: see the server's log", response.status));
+        Err(opa::policy_error(&response.body).map_or_else(other, |why| (Failure::Broken, why)))
     }
 }

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 
 use serde_json::{Value, json};
 
-use vltava_client::problems::{Kind, Problem};
+use vltava_client::problems::{Kind, Problem, Service};
 use vltava_protocol::types::{Millis, NodeId, PartitionId, host_port};
 use vltava_protocol::wire::messages::describe_cluster::DescribeClusterBroker;
 use vltava_protocol::wire::messages::describe_quorum::{PartitionDataResponse, ReplicaState};
@@ -86,10 +86,14 @@ pub(super) fn lacks_replicas(partition: &MetadataResponsePartition) -> bool {
 }
 
 impl Seen {
-    /// The state that the report gives. Records that are set aside need a person, but hold up no restart.
+    /// The state that the report gives. Records that are set aside and services that are down need a person, but hold
+    /// up no restart.
     pub(super) fn verdict(&self) -> Level {
-        let has_cut = self.problems.iter().any(|problem| problem.kind == Kind::SetAside);
-        self.level().max(if has_cut { Level::Degraded } else { Level::Healthy })
+        let needs_person = self
+            .problems
+            .iter()
+            .any(|problem| matches!(problem.kind, Kind::SetAside | Kind::Service(Service::Down)));
+        self.level().max(if needs_person { Level::Degraded } else { Level::Healthy })
     }
 
     /// The health of the whole cluster.
@@ -101,7 +105,7 @@ impl Seen {
         let level_of = |problem: &Problem| match problem.kind {
             Kind::Full(_) | Kind::Hung | Kind::MasterKey(false) | Kind::Reported => Level::Failing,
             Kind::Offline | Kind::MasterKey(true) => Level::Degraded,
-            Kind::Notice | Kind::SetAside | Kind::Unanswered => Level::Healthy,
+            Kind::Notice | Kind::Service(_) | Kind::SetAside | Kind::Unanswered => Level::Healthy,
         };
         let by_problems = self.problems.iter().map(level_of).max().unwrap_or(Level::Healthy);
         let voters_are_healthy = self.silent_voters().is_empty() && self.stale.is_empty();
@@ -121,10 +125,9 @@ impl Seen {
     pub(crate) fn unhealthy_nodes(&self) -> BTreeSet<NodeId> {
         let mut nodes = &self.silent_voters() | &self.stale;
         nodes.extend(self.brokers.iter().filter(|one| one.is_fenced).map(|one| one.broker_id));
-        let problems = self
-            .problems
-            .iter()
-            .filter(|one| !matches!(one.kind, Kind::Notice | Kind::SetAside | Kind::Unanswered));
+        let problems = self.problems.iter().filter(|one| {
+            !matches!(one.kind, Kind::Notice | Kind::Service(_) | Kind::SetAside | Kind::Unanswered)
+        });
         nodes.extend(problems.map(|problem| problem.node));
         for topic in &self.topics {
             let name = topic.name.as_deref().unwrap_or_default();
@@ -167,9 +170,19 @@ impl Seen {
         let stale =
             self.stale.difference(&silent).map(|id| (*id, "does not keep up with the metadata"));
         let mut lines: Vec<_> = stale.collect();
-        lines.extend(self.problems.iter().map(|problem| (problem.node, problem.text.as_str())));
+        let problems = self.problems.iter().filter(|one| one.kind != Kind::Service(Service::Fine));
+        lines.extend(problems.map(|problem| (problem.node, problem.text.as_str())));
         lines.sort_by_key(|(id, _)| *id);
         lines
+    }
+
+    /// The states of the other services with which nothing is wrong, each with the nodes that report it.
+    fn services(&self) -> BTreeMap<&str, Vec<NodeId>> {
+        let mut all = BTreeMap::<_, Vec<_>>::new();
+        for one in self.problems.iter().filter(|one| one.kind == Kind::Service(Service::Fine)) {
+            all.entry(one.text.as_str()).or_default().push(one.node);
+        }
+        all
     }
 
     /// The time since the active controller last heard from a node; none if it does not know.
@@ -263,6 +276,10 @@ impl Seen {
         self.describe_controllers(&mut text);
         self.describe_brokers(&mut text);
         self.describe_partitions(&mut text);
+        for (state, nodes) in self.services() {
+            let nodes: Vec<_> = nodes.iter().map(ToString::to_string).collect();
+            let _ = writeln!(text, "service       {state}, for nodes {}", nodes.join(", "));
+        }
         for (id, line) in self.node_lines() {
             let _ = writeln!(text, "node {id:<8} {line}");
         }

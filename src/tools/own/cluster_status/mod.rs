@@ -93,7 +93,7 @@ async fn mirror_problems(cluster: &mut Cluster, seen: &Seen) -> Vec<String> {
 /// Asks for everything that the report needs, and makes sure that each node works now.
 pub(crate) async fn examine(cluster: &mut Cluster) -> Result<Seen, ClientError> {
     // Ask for the brokers' problems first: later requests may queue behind one that needs the active controller.
-    let problems = problems::of_brokers(cluster, Vec::new()).await?;
+    let problems = problems::with_services(cluster, Vec::new()).await?;
     let mut seen = Seen { problems, ..look(cluster).await? };
     if let Some(quorum) = &seen.quorum {
         seen.problems.extend(problems::reported(quorum.leader_id, &quorum.unknown_tags));

@@ -21,7 +21,7 @@ pub(super) fn cause(problem: &Problem) -> Option<Cause> {
         Kind::Reported => Cause::new(format!("a part of broker {id} does not work"))
             .next(format!("look for errors in the log of broker {id}")),
         Kind::Full(false) | Kind::MasterKey(true) | Kind::Offline => return None,
-        Kind::Notice | Kind::SetAside | Kind::Unanswered => return None,
+        Kind::Notice | Kind::Service(_) | Kind::SetAside | Kind::Unanswered => return None,
     };
     Some(cause.seen(&problem.text))
 }

@@ -23,10 +23,11 @@ use serde_json::Value;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
-use super::client::encode;
+use super::client::{encode, is_refusal};
 use super::is_token;
 use super::jwt::Jwt;
 use super::keys::Keys;
+use crate::dependency::{Dependency, Fingerprint, PAUSE};
 use crate::http::{self, Endpoint, Request};
 use attempt::Attempts;
 use discovery::Endpoints;
@@ -38,8 +39,8 @@ use vltava_protocol::types::Millis;
 const DISCOVERY_KEPT: Duration = Duration::from_secs(2);
 /// The most characters of a provider's error that are passed on.
 const ERROR_CHARS_MAX: usize = 300;
-/// The errors by which a provider asks to try again.
-const TEMPORARY: [&str; 3] = ["temporarily_unavailable", "server_error", "slow_down"];
+/// The errors that are about this program's registration, and not about a user.
+const OF_CLIENT: [&str; 2] = ["invalid_client", "unauthorized_client"];
 
 /// The reason why there are no tokens.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -65,6 +66,7 @@ pub struct Tokens {
 /// An identity provider, and this program's registration there.
 pub struct Provider {
     settings: Settings,
+    dependency: Arc<Dependency>,
     attempts: Attempts,
     /// The latest endpoints. They stay when the provider is away.
     known: parking_lot::Mutex<Option<Arc<Endpoints>>>,
@@ -77,6 +79,7 @@ impl Provider {
     pub fn load(config: &Config) -> Result<Option<Self>, String> {
         Ok(Settings::load(config)?.map(|settings| Self {
             settings,
+            dependency: Dependency::on("oidc"),
             attempts: Attempts::new(),
             known: parking_lot::Mutex::default(),
             discovered: Mutex::default(),
@@ -124,7 +127,9 @@ impl Provider {
         let secrets = [("code", code), ("code_verifier", attempt.verifier.as_str())];
         let answer = self.post(&endpoints, &endpoints.token, &fields, &secrets).await?;
         let keys = discovery::get(&endpoints.keys).await.and_then(|text| Keys::parse(&text));
-        let keys = keys.map_err(NoTokens::Unavailable)?;
+        let keys = keys
+            .inspect_err(|why| self.dependency.unavailable(why))
+            .map_err(NoTokens::Unavailable)?;
         let expected = id_token::Expected {
             issuer: &endpoints.issuer,
             client_id: &self.settings.client_id,
@@ -138,9 +143,18 @@ impl Provider {
     /// Gets new tokens. The provider may accept `refresh_token` only once, so the call must not be cancelled.
     pub async fn refresh_tokens(&self, refresh_token: &str) -> Result<Tokens, NoTokens> {
         let endpoints = self.endpoints().ok_or(NoTokens::UnknownAttempt)?;
-        let (fields, secrets) =
-            ([("grant_type", "refresh_token")], [("refresh_token", refresh_token)]);
-        Tokens::of(&self.post(&endpoints, &endpoints.token, &fields, &secrets).await?)
+        let fields = [("grant_type", "refresh_token"), ("scope", self.settings.scope.as_str())];
+        let secrets = [("refresh_token", refresh_token)];
+        // Entra ID needs the scope. Others refuse it if they have granted only a part of it.
+        let answer = match self.post(&endpoints, &endpoints.token, &fields, &secrets).await {
+            Err(NoTokens::Refused(why))
+                if why.starts_with("invalid_scope") || why.starts_with("invalid_request") =>
+            {
+                self.post(&endpoints, &endpoints.token, &fields[..1], &secrets).await
+            }
+            answer => answer,
+        };
+        Tokens::of(&answer?)
     }
 
     /// Makes a refresh token useless (RFC 7009), if the provider offers that.
@@ -170,6 +184,10 @@ impl Provider {
             Some(recent) => recent,
             None => {
                 let found = Endpoints::discover(&self.settings, self.endpoints()).await;
+                match &found {
+                    Ok(_) => self.dependency.answered(),
+                    Err(why) => self.dependency.unavailable(why),
+                }
                 (Instant::now(), found.map(|found| *self.known.lock() = Some(found)))
             }
         };
@@ -177,7 +195,7 @@ impl Provider {
         Ok(self.endpoints().expect("a discovery that succeeds stores its endpoints"))
     }
 
-    /// Posts a form as this client. The values of `secrets` are hidden in errors, where some providers repeat them.
+    /// Posts a form as this client. If the provider refuses the client itself, that ends nobody's session.
     async fn post(
         &self,
         endpoints: &Endpoints,
@@ -185,7 +203,44 @@ impl Provider {
         fields: &[(&str, &str)],
         secrets: &[(&str, &str)],
     ) -> Result<Value, NoTokens> {
-        let (id, secret) = (self.settings.client_id.as_str(), self.settings.secret.as_deref());
+        let Settings { client_id, secret, .. } = &self.settings;
+        let secret = match secret {
+            Some(secret) => Some(secret.value(&self.dependency).await),
+            None => None,
+        };
+        // With the kind of grant: a visitor's odd code, which some providers blame on the client, stops no refresh.
+        let way = format!(
+            "{} {client_id} {} {:?}",
+            to.url,
+            endpoints.takes_secret_in_form,
+            fields.first()
+        );
+        let credential = Fingerprint::of(&[&way, secret.as_deref().unwrap_or_default()]);
+        self.dependency.admit(credential).map_err(NoTokens::Unavailable)?;
+        let outcome = self.send((endpoints, secret.as_deref()), to, fields, secrets).await;
+        match &outcome {
+            Ok(_) => self.dependency.accepted(),
+            Err(NoTokens::Refused(why)) if OF_CLIENT.iter().any(|error| why.starts_with(error)) => {
+                let why =
+                    format!("the provider refuses console.oidc.client.id or its secret: {why}");
+                self.dependency.refused(credential, PAUSE, &why);
+                return Err(NoTokens::Unavailable(why));
+            }
+            Err(NoTokens::Unavailable(why)) => self.dependency.unavailable(why),
+            Err(_) => self.dependency.answered(),
+        }
+        outcome
+    }
+
+    /// The values of `secrets` are hidden in errors, where some providers repeat them.
+    async fn send(
+        &self,
+        (endpoints, secret): (&Endpoints, Option<&str>),
+        to: &Endpoint,
+        fields: &[(&str, &str)],
+        secrets: &[(&str, &str)],
+    ) -> Result<Value, NoTokens> {
+        let id = self.settings.client_id.as_str();
         let mut fields = [fields, secrets].concat();
         let mut basic = None;
         match secret {
@@ -242,7 +297,7 @@ fn judge(status: u16, body: &[u8], hidden: &[&str]) -> Result<Value, NoTokens> {
     }
     let why = why.trim().chars().filter(|letter| !letter.is_control());
     let why: String = why.take(ERROR_CHARS_MAX).collect();
-    match matches!(status, 400 | 401 | 403) && !TEMPORARY.contains(&error) {
+    match is_refusal(status, error) {
         true => Err(NoTokens::Refused(why)),
         false => Err(NoTokens::Unavailable(format!("status {status}: {why}"))),
     }

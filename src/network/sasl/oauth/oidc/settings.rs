@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use crate::dependency::Secret;
 use crate::http::{Endpoint, Url};
 use vltava_config::Config;
 
@@ -28,7 +29,7 @@ pub(super) struct Settings {
     pub(super) discovery: Endpoint,
     pub(super) client_id: String,
     /// None for a public client, which has only PKCE.
-    pub(super) secret: Option<String>,
+    pub(super) secret: Option<Secret>,
     pub(super) redirect_url: String,
     pub(super) scope: String,
     /// Further parameters of the authorization request.
@@ -75,7 +76,8 @@ impl Settings {
             issuer: issuer.to_owned(),
             discovery: discovery.for_logins(),
             client_id: client_id.to_owned(),
-            secret: secret.map(str::to_owned),
+            secret: secret
+                .map(|secret| Secret::new("console.oidc.client.secret", secret.to_owned())),
             redirect_url: redirect_url.to_owned(),
             scope: scopes.collect::<Vec<_>>().join(" "),
             parameters: parameters.map(|pair| parameter(pair)).collect::<Result<_, _>>()?,

@@ -99,7 +99,8 @@ async fn a_failure_names_its_cause_and_no_secret() {
     let long = format!(r#"{{"access_token": "{}"}}"#, "a".repeat(100_000));
     for (status, body, may_pass, expected) in [
         (401, quoting, false, "401, invalid_client: not [hidden] or [hidden]. Check the ids"),
-        (400, "client_secret=hush/1", false, "it answers 400. Check"),
+        (400, "client_secret=hush/1", false, "400, client_secret=[hidden]. Check"),
+        (400, r#"{"error": "temporarily_unavailable"}"#, true, "it answers 400"),
         (307, "", false, "a redirection, which is not followed"),
         (429, "", true, "it answers 429"),
         (503, "", true, "it answers 503"),
@@ -108,7 +109,9 @@ async fn a_failure_names_its_cause_and_no_secret() {
         (200, &*long, true, "too long"),
     ] {
         with_server(&|_, _| (status, body.to_owned()), async |address| {
-            let settings = [("client.secret", "hush/1"), ("authority.host", &*address)];
+            // The system may give out a port twice, and a refusal is remembered by its address.
+            let host = format!("{address}/{status}-{}", body.len());
+            let settings = [("client.secret", "hush/1"), ("authority.host", &*host)];
             let error = azure(&settings, &IDS).expect("valid").get().await.expect_err(expected);
             let text = error.to_string();
             assert!(text.contains(expected) && !text.contains("hush"), "{text}");
@@ -117,6 +120,24 @@ async fn a_failure_names_its_cause_and_no_secret() {
         })
         .await;
     }
+}
+
+#[tokio::test]
+async fn a_refused_secret_is_sent_once_and_another_one_at_once() {
+    let requests = std::cell::Cell::new(0);
+    let refuse = |_: &Head, _: &str| {
+        requests.set(requests.get() + 1);
+        (401, String::new())
+    };
+    with_server(&refuse, async |address| {
+        for (secret, sent) in [("old", 1), ("old", 1), ("new", 2)] {
+            let settings = [("client.secret", secret), ("authority.host", &*address)];
+            let outcome = azure(&settings, &IDS).expect("valid").get().await;
+            assert!(matches!(outcome, Err(Error::Refused(_))));
+            assert_eq!(requests.get(), sent);
+        }
+    })
+    .await;
 }
 
 #[test]

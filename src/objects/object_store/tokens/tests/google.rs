@@ -27,7 +27,7 @@ fn valid(settings: &[(&str, &str)], environment: &[(&str, &str)]) -> Tokens {
 
 #[tokio::test]
 async fn a_service_account_signs_an_assertion() {
-    let rule = |head: &Head, form: &str| {
+    let rule = |_: &Head, form: &str| {
         assert_eq!(posted(form, "grant_type"), "urn:ietf:params:oauth:grant-type:jwt-bearer");
         let assertion = posted(form, "assertion");
         let parts = assertion.split('.').map(|part| URL_SAFE_NO_PAD.decode(part).expect("base64"));
@@ -41,7 +41,7 @@ async fn a_service_account_signs_an_assertion() {
         let [header, claims] =
             [0, 1].map(|at| serde_json::from_slice::<Value>(&parts[at]).expect("JSON"));
         assert_eq!(header, json!({"alg": "RS256", "typ": "JWT", "kid": "k"}));
-        assert_eq!(claims["aud"], format!("http://{}/token", head.header("Host").expect("a host")));
+        assert_eq!(claims["aud"], "https://oauth2.googleapis.com/token");
         assert_eq!(claims["scope"], "https://www.googleapis.com/auth/devstorage.read_write");
         assert_eq!(claims["exp"].as_i64(), claims["iat"].as_i64().map(|start| start + 3_600));
         granted(claims["iss"].as_str().expect("an issuer"))

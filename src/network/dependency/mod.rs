@@ -1,0 +1,201 @@
+//! The one way to depend on another service. Its client sorts each outcome, and tells its [`Dependency`]:
+//!
+//! | outcome | call | consequence |
+//! |---|---|---|
+//! | our credential is refused | `refused` | `admit` holds it back for a pause; another one passes at once |
+//! | the service is away or busy | `unavailable` | the client retries, and goes on with earlier answers |
+//! | this one request has failed | `failed` | none for other requests |
+//! | our credential will end | `expires` | a warning |
+//!
+//! [`reports`] has the states for `cluster status` and the metrics. `machine` decides.
+//!
+//! Refusals belong to the process, so that a client that is built anew, as after a change of settings, does not send
+//! the credential again. Only keyed hashes of credentials are kept.
+
+mod machine;
+
+use std::sync::{Arc, LazyLock, Weak};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use ring::hmac;
+use ring::rand::SystemRandom;
+
+pub(crate) use machine::Refusals;
+use machine::{Events, WARNING_MS};
+pub use machine::{Fingerprint, State};
+use vltava_protocol::backoff::Backoff;
+use vltava_protocol::clock::Clock;
+use vltava_protocol::types::Millis;
+use vltava_runtime::blocking::spawn_blocking;
+
+/// The pause where failures lock an account. It outlasts the 15 or 30 minutes for which they usually count.
+pub(crate) const LOCKING_PAUSE: Backoff = Backoff::new(35 * 60_000, 35 * 60_000);
+/// The pauses where nothing is locked. There the remedy is often at the service, and the credential stays the same.
+pub const PAUSE: Backoff = Backoff::new(30_000, 300_000);
+/// The shortest time between two readings of a refused secret's setting.
+const REREAD_MS: Millis = 2_000;
+
+static ALL: Mutex<Vec<Weak<Dependency>>> = Mutex::new(Vec::new());
+static REFUSALS: LazyLock<Mutex<Refusals>> = LazyLock::new(Mutex::default);
+
+pub(crate) fn now() -> Millis {
+    Clock::System.monotonic()
+}
+
+impl Fingerprint {
+    /// The fingerprint of a secret together with its account and its server.
+    pub fn of(parts: &[impl AsRef<[u8]>]) -> Self {
+        static KEY: LazyLock<hmac::Key> = LazyLock::new(|| {
+            // Not from `random`: in a seeded run, the first caller would shift all later numbers.
+            hmac::Key::generate(hmac::HMAC_SHA256, &SystemRandom::new())
+                .expect("the system has entropy")
+        });
+        let mut hash = hmac::Context::with_key(&KEY);
+        for part in parts.iter().map(AsRef::as_ref) {
+            hash.update(&part.len().to_be_bytes());
+            hash.update(part);
+        }
+        Self(hash.sign().as_ref().try_into().expect("SHA-256 has 32 bytes"))
+    }
+}
+
+/// A service that this process depends on. It is reported for as long as it is held.
+pub struct Dependency {
+    service: &'static str,
+    events: Mutex<Events>,
+}
+
+impl Dependency {
+    /// `service` is one word: its name in reports and metrics.
+    pub fn on(service: &'static str) -> Arc<Self> {
+        let (new, mut all) = (Arc::new(Self { service, events: Mutex::default() }), ALL.lock());
+        all.retain(|one| one.strong_count() > 0);
+        all.push(Arc::downgrade(&new));
+        new
+    }
+
+    /// Fails with the earlier reason if the credential must not be sent now. Where failures lock an account, the
+    /// caller must send one request at a time.
+    pub fn admit(&self, credential: Fingerprint) -> Result<(), String> {
+        let Some(why) = REFUSALS.lock().find(credential, now()).map(str::to_owned) else {
+            return Ok(());
+        };
+        self.events.lock().refused = Some((why.clone(), now()));
+        Err(why)
+    }
+
+    /// Notes that the service has refused the credential. The reasons here and below must have no secret.
+    pub fn refused(&self, credential: Fingerprint, pause: Backoff, why: &str) {
+        REFUSALS.lock().add(credential, why, pause, now());
+        self.answered();
+        let mut events = self.events.lock();
+        events.refused = Some((why.to_owned(), now()));
+        if events.credential.replace(credential) != Some(credential) {
+            tracing::warn!(service = self.service, why, "a service refuses the credentials");
+        }
+    }
+
+    /// Notes that the service has accepted a credential. That resets its count of failures, so the last pause ends.
+    pub fn accepted(&self) {
+        self.answered();
+        let mut events = self.events.lock();
+        if let Some(credential) = events.credential.take() {
+            REFUSALS.lock().forget(credential);
+        }
+        if events.refused.take().is_some() {
+            tracing::info!(service = self.service, "a service accepts the credentials again");
+        }
+    }
+
+    /// Notes that the service works, whatever it thinks of the credential.
+    pub fn answered(&self) {
+        let mut events = self.events.lock();
+        (events.has_answered, events.unavailable) = (true, None);
+    }
+
+    /// Notes that the service cannot be reached, or is busy.
+    pub fn unavailable(&self, why: &str) {
+        let mut events = self.events.lock();
+        events.unavailable = Some((why.to_owned(), now()));
+    }
+
+    /// Notes a failure that says nothing about other requests.
+    pub fn failed(&self, why: &str) {
+        let mut events = self.events.lock();
+        events.failed = Some((why.to_owned(), now()));
+        events.failures += 1;
+    }
+
+    /// Sets the name and the remaining time of a credential that the node cannot replace by itself.
+    pub fn expires(&self, end: Option<(&str, Duration)>) {
+        let millis = |left: Duration| Millis::try_from(left.as_millis()).unwrap_or(Millis::MAX);
+        let expiry = end.map(|(name, left)| (name.to_owned(), now().saturating_add(millis(left))));
+        let is_new = std::mem::replace(&mut self.events.lock().expiry, expiry).is_none();
+        if let Some((name, left)) = end.filter(|(_, left)| is_new && millis(*left) < WARNING_MS) {
+            tracing::warn!(service = self.service, "{name} expires in {} s", left.as_secs());
+        }
+    }
+
+    /// Whether the last credential was refused, and none was accepted since.
+    pub(crate) fn is_refusing(&self) -> bool {
+        self.events.lock().refused.is_some()
+    }
+}
+
+/// A secret in a node's setting. While it is refused, the setting is read again, so a new one needs no restart.
+pub(crate) struct Secret {
+    setting: &'static str,
+    /// The value, and when it may be read again.
+    latest: Mutex<(String, Millis)>,
+}
+
+impl Secret {
+    pub(crate) const fn new(setting: &'static str, value: String) -> Self {
+        Self { setting, latest: Mutex::new((value, Millis::MIN)) }
+    }
+
+    /// The value to send to the service of `dependency`.
+    pub(crate) async fn value(&self, dependency: &Dependency) -> String {
+        if dependency.is_refusing() && self.latest.lock().1 <= now() {
+            self.latest.lock().1 = now() + REREAD_MS;
+            let setting = self.setting;
+            if let Ok(Some(value)) = spawn_blocking(|| vltava_config::read_again(setting)).await {
+                self.latest.lock().0 = value;
+            }
+        }
+        self.latest.lock().0.clone()
+    }
+}
+
+/// The state of one service.
+pub struct Report {
+    /// The service's name.
+    pub service: &'static str,
+    /// Its state.
+    pub state: State,
+    /// The reasons for the state, on one line.
+    pub why: String,
+    /// The number of single requests that have failed.
+    pub failures: u64,
+    /// Whether a credential will end soon, whatever the state is.
+    pub is_expiring: bool,
+}
+
+/// A report for each service of this process, by name. Of several clients of a service, the worst state counts.
+pub fn reports() -> Vec<Report> {
+    let report = |one: Arc<Dependency>| {
+        let (events, now) = (one.events.lock(), now());
+        let (state, why) = events.state(now);
+        let (why, is_expiring) =
+            (why.replace(char::is_control, " "), events.near_end(now).is_some());
+        Report { service: one.service, state, why, failures: events.failures, is_expiring }
+    };
+    let mut all: Vec<_> = ALL.lock().iter().filter_map(Weak::upgrade).map(report).collect();
+    all.sort_by_key(|one| (one.service, std::cmp::Reverse(one.state)));
+    all.dedup_by(|next, worst| {
+        worst.failures += if next.service == worst.service { next.failures } else { 0 };
+        next.service == worst.service
+    });
+    all
+}
