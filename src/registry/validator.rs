@@ -140,6 +140,12 @@ impl<'a> Validator<'a> {
                 Ok((prefix, &holders[at]))
             }
             _ => {
+                // The producer may have no right to the schema's name, or to the target of an alias.
+                let subject = match self.strategy {
+                    Strategy::Topic => format!("{topic}-{side}"),
+                    Strategy::Record => "<record name>".to_owned(),
+                    Strategy::TopicRecord => format!("{topic}-<record name>"),
+                };
                 Err(self.miss(frame.id, format!("is not registered under the subject '{subject}'")))
             }
         }

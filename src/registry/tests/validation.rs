@@ -42,6 +42,8 @@ fn the_name_of_a_record_follows_from_its_schema_and_its_indexes() {
     early.unparsed.parse(&registry.state);
     let mut later = validator(Strategy::TopicRecord);
     assert_eq!(later.check(None, &first), Ok(()));
-    assert!(later.check(None, &second).unwrap_err().contains("'t-p.B'"));
-    assert!(validator(Strategy::Record).check(None, &first).unwrap_err().contains("'p.A'"));
+    assert!(later.check(None, &second).unwrap_err().ends_with("'t-<record name>'"));
+    assert!(
+        validator(Strategy::Record).check(None, &first).unwrap_err().ends_with("'<record name>'")
+    );
 }

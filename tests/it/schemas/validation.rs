@@ -65,7 +65,7 @@ fn a_broker_without_the_listener_validates_records_and_keeps_their_order() {
             check_refusals(&broker, &topic).await;
             assert_eq!(refusals(&broker, &named, batch(Codec::None, &[2], "")).await, []);
             let refused = refusals(&broker, &named, batch(Codec::None, &[1], "")).await;
-            assert!(refused[0].1.contains(&format!("'{named}-A'")), "{refused:?}");
+            assert!(refused[0].1.contains(&format!("'{named}-<record name>'")), "{refused:?}");
             assert_eq!(client.register(&format!("{named}-A"), "A")["id"], 1);
             assert_eq!(refusals(&broker, &named, batch(Codec::None, &[1, 2], "")).await, []);
         });
