@@ -46,7 +46,7 @@ pub(super) struct Chooser<'a> {
     inflow: BTreeMap<NodeId, u64>,
     limit: usize,
     pub(super) choices: Vec<Choice>,
-    /// The problems that no move can repair.
+    /// The problems that no move can repair now.
     pub(super) stuck: Vec<Line>,
 }
 
@@ -287,8 +287,27 @@ impl<'a> Chooser<'a> {
                 "broker {to} cannot get its share of replicas: it has no rack, unlike other brokers"
             );
             self.stuck.push(Line::new(Kind::Stuck, reason, "set its broker.rack"));
+        } else if !goes_on && self.placement.held(to) < share && self.could_fill_later(to) {
+            let reason = format!("broker {to} gets its share of replicas later");
+            let detail =
+                "partitions that have moved stay for a day; vltava rebalance moves them now";
+            self.stuck.push(Line::new(Kind::Waits, reason, detail));
         }
         goes_on
+    }
+
+    /// Whether `to` could take a partition, if that had not moved lately.
+    fn could_fill_later(&self, to: NodeId) -> bool {
+        let has_moved = |index: usize| {
+            let (place, partition) = self.partitions[index];
+            !self.memory.of(place).is_empty()
+                && self.is_healthy(index)
+                && self.disks.has_room(to, partition.bytes)
+        };
+        self.open.iter().any(|from| {
+            self.placement.held(*from) >= self.placement.held(to) + 2
+                && self.placement.choose(*from, to, has_moved).is_some()
+        })
     }
 
     /// Moves traffic off the busiest brokers, until their excess over the average is half the allowed excess.
