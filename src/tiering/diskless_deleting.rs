@@ -4,7 +4,7 @@
 //! (`machine::census`), and lists its own objects. An object is deleted if the broker's ledger covers it
 //! (`machine::ledger`), and two sweeps in a row find it unneeded. So objects of deleted topics, failed uploads and
 //! earlier runs need no special rule. Those outside the ledger are only reported. The first live broker also sweeps for
-//! removed brokers.
+//! removed brokers, and reports the objects of those that are down and have no replica left.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -229,16 +229,36 @@ impl Tiering {
     /// The folders that this broker may have to sweep.
     async fn shared_folders(&self) -> Result<Vec<Folder>, archive::Error> {
         let (image, mut nodes) = (self.node.image.load_full(), vec![self.node.node_id]);
+        let mut down = Vec::new();
         if image.cluster.alive_brokers().map(|broker| broker.id).min() == Some(self.node.node_id) {
             let names = self.tier().storage.list_shared(&self.node.cluster_id).await?.folders;
             let writers = names.iter().filter_map(|name| name.parse::<NodeId>().ok());
-            nodes.extend(writers.filter(|node| image.cluster.broker(*node).is_none()));
+            for node in writers.filter(|node| !image.cluster.is_alive(*node)) {
+                match image.cluster.broker(node) {
+                    Some(_) => down.push(node),
+                    None => nodes.push(node),
+                }
+            }
         }
+        self.report_unswept(&image, &down);
         let mut folders = Vec::new();
         for node in nodes {
             folders.extend(self.folders_of(node).await?);
         }
         Ok(folders)
+    }
+
+    /// Reports the brokers with objects that are `down` and have no diskless replica, so that no sweep misses them.
+    /// Their objects stay: they may come back with logs that were set aside.
+    fn report_unswept(&self, image: &Image, down: &[NodeId]) {
+        let is_empty = |node: &&NodeId| assigned(image).iter().all(|(holder, ..)| holder != *node);
+        let lines = down.iter().filter(is_empty).take(NAMED_MAX).map(|node| {
+            format!(
+                "the shared objects of broker {node} are not deleted while it is down: start it, or run vltava \
+                 cluster unregister --id {node}"
+            )
+        });
+        self.set_problem("unswept objects", lines.reduce(|all, line| format!("{all}; {line}")));
     }
 
     async fn folders_of(&self, node: NodeId) -> Result<Vec<Folder>, archive::Error> {

@@ -94,6 +94,7 @@ def test_a_broker_refuses_another_prefix_and_its_objects_go_when_it_is_gone(tmp_
             assert leaving.process.wait(60) != 0 and "the new location lacks the shared objects" in nodes.log(2)
 
             topic.move([1])
+            until("its objects are reported", lambda: "the shared objects of broker 2" in nodes.log(1))
             assert nodes.ask("UnregisterBroker", 0, {"broker_id": 2})["error_code"] == 0
             asked = len(store.requests)
             until("three rounds have passed", lambda: [method for method, _ in store.requests[asked:]].count("PUT") > 3)
