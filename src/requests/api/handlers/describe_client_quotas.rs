@@ -9,6 +9,7 @@ use crate::api::context::Call;
 use crate::api::permissions;
 use vltava_metadata::quotas::{ClientQuotasImage, QuotaEntity, QuotaMap};
 use vltava_protocol::error::{ApiError, ErrorCode};
+use vltava_protocol::java;
 use vltava_protocol::wire::messages::describe_client_quotas::{
     ComponentData, DescribeClientQuotasRequest, DescribeClientQuotasResponse, EntityData,
     EntryData, ValueData,
@@ -125,11 +126,11 @@ fn shown(entity: &QuotaEntity, quotas: &QuotaMap) -> EntryData {
         value: *value,
         ..Default::default()
     };
-    EntryData {
-        entity: entity.iter().map(part).collect(),
-        values: quotas.iter().map(value).collect(),
-        ..Default::default()
-    }
+    // Kafka's order for quotas that were set together: it copies a default hash map into one that grows from nothing.
+    let mut values: Vec<_> = quotas.iter().map(value).collect();
+    let capacities = [0, 16].map(|initial| java::table_capacity(initial, values.len()));
+    values.sort_by_key(|one| capacities.map(|size| java::bucket(java::hash_code(&one.key), size)));
+    EntryData { entity: entity.iter().map(part).collect(), values, ..Default::default() }
 }
 
 #[cfg(test)]
@@ -143,6 +144,14 @@ mod tests {
             r#match: name.map(str::to_owned),
             ..Default::default()
         }
+    }
+
+    #[test]
+    fn values_come_in_the_order_of_kafka() {
+        let keys = ["request_percentage", "producer_byte_rate"];
+        let quotas = keys.into_iter().map(|key| (key.to_owned(), 1.0)).collect();
+        let values = shown(&QuotaEntity::default(), &quotas).values;
+        assert_eq!(values.iter().map(|one| one.key.as_str()).collect::<Vec<_>>(), keys);
     }
 
     #[test]
