@@ -93,7 +93,10 @@ fn options(parsed: Parsed) -> Result<Options, Stop> {
 
 fn test_options(parsed: &Parsed, nodes: u16) -> Result<Option<dev_test::Options>, Stop> {
     if !parsed.has("test") {
-        return if parsed.has("from") { Err(DEV.wrong("--from needs --test")) } else { Ok(None) };
+        let given = ["from", "user", "advertise", "refuse-unknown"]
+            .into_iter()
+            .find(|name| parsed.has(name));
+        return given.map_or(Ok(None), |name| Err(DEV.wrong(format!("--{name} needs --test"))));
     }
     if let Some(name) = ["dir", "hello", "secure"].into_iter().find(|name| parsed.has(name)) {
         return Err(DEV.wrong(format!("--{name} cannot be used with --test")));
@@ -104,6 +107,9 @@ fn test_options(parsed: &Parsed, nodes: u16) -> Result<Option<dev_test::Options>
         overrides: parsed.values("override").to_vec(),
         log: parsed.has("log"),
         from: parsed.value("from").map(PathBuf::from),
+        users: parsed.values("user").to_vec(),
+        advertise: parsed.value("advertise").map(str::to_owned),
+        refuses_unknown: parsed.has("refuse-unknown"),
     }))
 }
 

@@ -51,6 +51,11 @@ pub(super) const DEV: Program = Program::new("vltava dev",
                  closes. Prints a line of JSON when it serves, and answers each line of input, such as 'kill 1' or \
                  'fail Produce lose times=1'. See docs/test-commands.md."),
             opt("--from DIR", "With --test: start from a copy of the cluster that the command 'save DIR' has written."),
+            opt("--user NAME=PASSWORD", "With --test: create a SCRAM user, and require a login. Can be repeated."),
+            opt("--advertise HOST",
+                "With --test: also serve applications in containers, which reach this machine as HOST. Other \
+                 machines may then be able to connect."),
+            opt("--refuse-unknown", "With --test: do not start if --override names an unknown setting."),
         ]),
     ]);
 

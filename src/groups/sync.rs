@@ -245,6 +245,13 @@ impl ClassicGroup {
         }
     }
 
+    /// Removes all members, also those that wait in a rebalance and have no session to time out.
+    pub(super) fn end_all_sessions(&mut self, step: &mut Step) {
+        let members: Vec<_> = self.members.keys().cloned().collect();
+        members.iter().for_each(|member| self.dismiss(member, step));
+        self.rebalance_or_complete("the members' sessions have expired", step);
+    }
+
     /// Members leave, or are removed by their instance ids.
     pub(super) fn leave(
         &mut self,

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use crate::parts::NodeParts;
 use crate::wiring;
+use vltava_groups::describe;
 use vltava_groups::request::{GroupReply, GroupRequest};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{Millis, OFFSETS_TOPIC, TRANSACTION_TOPIC};
@@ -12,6 +13,7 @@ use vltava_replicas::partition::expiry;
 use vltava_requests::api::transactions::fresh_producer_id;
 use vltava_requests::broker::lifecycle::State;
 use vltava_requests::broker::lifecycle_actor::BeginShutdown;
+use vltava_transactions::list;
 use vltava_transactions::request::{TransactionReply, TransactionRequest};
 use vltava_transactions::state::Status;
 
@@ -49,16 +51,56 @@ impl Controls {
 
     /// Aborts an open transaction as its timeout does, if this node is its coordinator, and waits for the markers.
     pub async fn expire_transaction(&self, id: &str) -> Outcome {
-        let none_open = || Err(format!("the transactional id '{id}' has no open transaction"));
+        self.abort(id, Err(format!("the transactional id '{id}' has no open transaction"))).await
+    }
+
+    /// Ends the sessions and transactions that this node coordinates. In a saved cluster their clients do not exist.
+    pub async fn expire_clients(&self) -> Outcome {
+        let (groups, transactions) = (&self.0.context.groups, &self.0.context.transactions);
+        if groups.led().len() != self.led_count(OFFSETS_TOPIC)
+            || transactions.led().len() != self.led_count(TRANSACTION_TOPIC)
+        {
+            return Ok(false);
+        }
+        let mut is_done = true;
+        let all = Arc::new(describe::Filters::new(&Default::default()));
+        for reply in groups.ask_all(|| GroupRequest::List(all.clone())).await {
+            let Ok(GroupReply::List(listed)) = reply else { return Ok(false) };
+            is_done &= listed.error_code == ErrorCode::None.code();
+            for group in listed.groups {
+                // A group without members is refused.
+                is_done &= self.expire_group(&group.group_id).await != Ok(false);
+            }
+        }
+        let all =
+            Arc::new(list::Filters::new(Default::default()).map_err(|code| code.to_string())?);
+        for reply in transactions.ask_all(|| TransactionRequest::List(all.clone())).await {
+            let Ok(TransactionReply::List(listed)) = reply else { return Ok(false) };
+            for one in listed.iter().filter(|one| one.transaction_state == Status::Ongoing.name()) {
+                is_done &= self.abort(&one.transactional_id, Ok(true)).await?;
+            }
+        }
+        Ok(is_done)
+    }
+
+    /// The number of a topic's partitions that this node leads.
+    fn led_count(&self, name: &str) -> usize {
+        let image = self.0.image.load();
+        let topics = image.topics.iter().filter(|topic| &*topic.name == name);
+        let partitions = topics.flat_map(|topic| topic.partitions.iter());
+        partitions.filter(|(_, one)| one.leader == self.0.config.node_id()).count()
+    }
+
+    async fn abort(&self, id: &str, none_open: Outcome) -> Outcome {
         if !self.has_topic(TRANSACTION_TOPIC) {
-            return none_open();
+            return none_open;
         }
         let shards = &self.0.context.transactions;
         let Ok(fresh_id) = fresh_producer_id(&self.0.context).await else { return Ok(false) };
         let request = TransactionRequest::Expire { transactional_id: id.to_owned(), fresh_id };
         match shards.ask(id, request).await {
             Ok(TransactionReply::Done) => {}
-            Ok(TransactionReply::Refused(ErrorCode::InvalidTxnState)) => return none_open(),
+            Ok(TransactionReply::Refused(ErrorCode::InvalidTxnState)) => return none_open,
             Ok(reply) => return outcome(reply.error()),
             Err(code) => return outcome(code),
         }

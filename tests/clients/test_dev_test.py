@@ -5,7 +5,6 @@ import os
 import re
 import signal
 import socket
-import struct
 import subprocess
 import sys
 import urllib.request
@@ -19,7 +18,7 @@ from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, Topi
 
 from support.acl_requests import BATCH
 from support.dev_test import Dev, fetch_request, offset, processes_using, produce, produce_request
-from support.messages import Connection, Fields, api, encode
+from support.messages import Connection, Fields, api
 from support.node import binary, free_ports, listens, until
 
 NOT_LEADER, NOT_ENOUGH_REPLICAS, POLICY_VIOLATION = 6, 19, 44
@@ -54,12 +53,6 @@ def start(temporary: Path) -> Iterator[Start]:
             dev.close()
 
 
-def send(connection: Connection, name: str, version: int, fields: Fields) -> None:
-    """Sends a request without waiting for its answer."""
-    request = encode(name, version, fields)
-    connection.socket.sendall(struct.pack(">i", len(request)) + request)
-
-
 def write(dev: Dev, topic: str, *records: tuple[str, str | None], **settings: Any) -> None:
     producer = Producer(dev.client(**settings))
     errors: list[object] = []
@@ -89,6 +82,8 @@ def test_the_first_line_describes_a_cluster_that_serves(start: Start, temporary:
     assert json.load(urllib.request.urlopen(first["schema_registry"] + "/subjects")) == []
     assert "serving" in Path(node["log"]).read_text()
     assert produce(dev.connect(), "orders") == {"orders": 0}
+    # A running node renames files and directories under the walk.
+    dev.do("pause 1")
     assert sum(file.stat().st_blocks * 512 for file in temporary.rglob("*")) < 1 << 20, "no space is reserved"
     assert dev.close() == 0
     assert (processes_using(temporary), list(temporary.iterdir())) == ([], []), "nothing is left when it has exited"
@@ -101,6 +96,12 @@ def test_a_start_that_fails_says_why(start: Start, tmp_path: Path) -> None:
             (["--port", port], f"port {port} cannot be used"),
             (["--override", "num.partitions=many"], "num.partitions"),
             (["--override", f"log.dirs={tmp_path}"], "log.dirs cannot be overridden"),
+            (["--refuse-unknown", "--override", "num.partition=3"], "did you mean num.partitions?"),
+            (["--refuse-unknown", "--override", "retention.ms=3"], "is a topic setting"),
+            (["--refuse-unknown", "--override", "listener.name.PLAINTEXT.max.connections=3"], "lower case"),
+            (["--user", "ann"], "NAME=PASSWORD"),
+            (["--user", "ann=x", "--override", "sasl.enabled.mechanisms=OAUTHBEARER"], "needs SASL and a SCRAM"),
+            (["--advertise", "localhost:9092"], "without a port"),
             (["--from", str(tmp_path)], "was not written by the command save"),
             (["--nodes", "3", "--override", f"metrics.prometheus.listener=127.0.0.1:{port}"], "node 1 has ended: "),
         ]:
@@ -131,6 +132,10 @@ def test_a_wrong_command_gets_one_line_that_says_what_is_right(start: Start) -> 
         ("fail Produce error=NONE", "such as NOT_ENOUGH_REPLICAS"),
         ("fail Produce lose times=0", "from 1 on"),
         ("fail Produce lose topic=a,b", "write one name"),
+        ("fail Produce lose partition=0", "needs topic="),
+        ("fail CreateTopics lose topic=a partition=0", "names partitions"),
+        ("fail Produce lose topic=orders partition=1", "the last partition is 0"),
+        ("fail Produce delay=0ms", "at least 1ms"),
         ("save ~/state", "plain path"),
         ("fail Produce delay=2", "with ms, s, m, h or d"),
         ("fail Metadata error=POLICY_VIOLATION", "only with Produce, Fetch"),
@@ -278,8 +283,8 @@ def test_a_request_that_is_held_back_is_not_overtaken(start: Start, action: str)
     dev = start()
     dev.do("topic a", "topic b", f"fail Produce {action} topic=a")
     held, other = dev.connect(), dev.connect()
-    send(held, "Produce", 9, produce_request("a"))
-    send(held, "Produce", 9, produce_request("b"))
+    held.send("Produce", 9, produce_request("a"))
+    held.send("Produce", 9, produce_request("b"))
     until("the rule has a hit", lambda: dev.hits() == [1])
     assert (offset(other, "a"), offset(other, "b")) == (0, 0)
     dev.do("fail none")

@@ -103,6 +103,7 @@ async fn obey(controls: &Controls, words: &[String]) -> Outcome {
     match words.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         ["serve"] => Ok(true),
         ["fence"] => controls.fence_broker().await,
+        ["clients"] => controls.expire_clients().await,
         ["group", name] => controls.expire_group(name).await,
         ["transaction", id] => controls.expire_transaction(id).await,
         ["topic", name, time] => controls.expire_topic(name, parse_period(time)?).await,

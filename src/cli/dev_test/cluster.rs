@@ -6,15 +6,16 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::command::Command;
-use super::directory::{Directory, Saved};
+use super::directory::Directory;
+use super::faults::Faults;
 use super::process::{Node, State};
+use super::saved::{Saved, opening};
 use super::settings::{self, Plan, Ports};
-use super::{Options, PROTOCOL, refuse, topics, until};
+use super::{Options, PROTOCOL, access, refuse, topics, until};
 use crate::cli::dev_cluster::CONTROLLERS_MAX;
 use vltava_protocol::error::Error;
-use vltava_protocol::types::{NodeId, Uuid};
+use vltava_protocol::types::NodeId;
 use vltava_protocol::wire::messages::metadata::{MetadataResponse, MetadataResponsePartition};
-use vltava_requests::api::injected::Rules;
 
 /// How long one node is waited for before all are checked: it may be waiting for another that has ended.
 const SERVE_CHECK: Duration = Duration::from_millis(200);
@@ -25,9 +26,8 @@ pub(super) struct TestCluster {
     directory: Directory,
     identity: Saved,
     registry: Option<String>,
-    rules: Rules,
-    /// The number of rules so far.
-    rule_count: u64,
+    advertised_registry: Option<String>,
+    faults: Faults,
     _ports: Ports,
 }
 
@@ -36,9 +36,7 @@ impl TestCluster {
     pub(super) async fn start(options: &Options) -> Result<Self, Error> {
         let identity = match &options.from {
             Some(dir) => Saved::read(dir)?,
-            None => {
-                Saved { cluster_id: Uuid::random().to_string(), nodes: options.nodes.unwrap_or(1) }
-            }
+            None => Saved::new(options.nodes.unwrap_or(1)),
         };
         if options.nodes.is_some_and(|nodes| nodes != identity.nodes) {
             let saved = identity.nodes;
@@ -47,28 +45,47 @@ impl TestCluster {
             ));
         }
         let directory = Directory::create()?;
-        let Plan { nodes, registry, ports } =
+        let Plan { nodes, registry, advertised_registry, ports } =
             settings::plan(options, identity.nodes, directory.path())?;
         if let Some(dir) = &options.from {
-            identity.copy(dir, directory.path())?;
+            identity.load(dir, directory.path())?;
         }
         let node = |(id, plan)| Node::new(id, plan, &directory, options.log);
-        let (nodes, rules) = ((1..).zip(nodes).map(node).collect(), Rules::new(directory.path()));
-        let mut cluster =
-            Self { nodes, directory, identity, registry, rules, rule_count: 0, _ports: ports };
+        let (nodes, faults) = ((1..).zip(nodes).map(node).collect(), Faults::new(directory.path()));
+        let mut cluster = Self {
+            nodes,
+            directory,
+            identity,
+            registry,
+            advertised_registry,
+            faults,
+            _ports: ports,
+        };
         cluster.start_all().await?;
+        if options.from.is_some() {
+            opening::open(&mut cluster.nodes).await?;
+            // Followers of the partitions that have just got a leader.
+            cluster.settle().await?;
+        }
+        for user in &options.users {
+            access::create_user(&cluster.nodes, user).await?;
+        }
         Ok(cluster)
     }
 
     /// The fields of the first line.
     pub(super) fn description(&self) -> Value {
         let addresses: Vec<_> = self.nodes.iter().map(|node| &*node.plan.address).collect();
+        let advertised: Option<Vec<_>> =
+            self.nodes.iter().map(|node| node.plan.advertised.as_deref()).collect();
         json!({
             "protocol": PROTOCOL,
             "version": env!("CARGO_PKG_VERSION"),
             "bootstrap_servers": addresses.join(","),
             "cluster_id": self.identity.cluster_id,
             "schema_registry": self.registry,
+            "advertised_servers": advertised.map(|all| all.join(",")),
+            "advertised_schema_registry": self.advertised_registry,
             "directory": self.directory.path(),
             "nodes": self.node_list(),
         })
@@ -100,17 +117,14 @@ impl TestCluster {
                 self.settle().await?;
             }
             Command::Fail(rule) => {
-                self.rule_count += 1;
-                self.rules.add(self.rule_count, &rule)?;
-                return Ok(json!({ "id": self.rule_count }));
+                if let Some(place) = rule.place().filter(|_| self.has_quorum()) {
+                    topics::check_partition(&self.nodes, &place).await?;
+                }
+                return self.faults.add(&rule);
             }
-            Command::ListRules => {
-                let rules = self.rules.list()?.into_iter();
-                let rules =
-                    rules.map(|it| json!({ "id": it.id, "rule": it.text, "hits": it.hits }));
-                return Ok(json!({ "rules": rules.collect::<Vec<_>>() }));
-            }
-            Command::RemoveRules => return self.rules.clear().map(done).map_err(Error::from),
+            Command::ListRules => return self.faults.list(),
+            Command::UnusedRules => return Ok(json!({ "unused": self.faults.unused()? })),
+            Command::RemoveRules => return self.faults.clear().map(done),
             Command::Topic(topic) => return topics::create(self.usable()?, *topic).await.map(done),
             Command::Leader(partition) => {
                 return Ok(json!({ "leader": topics::leader(self.usable()?, &partition).await? }));
@@ -218,7 +232,7 @@ impl TestCluster {
         for node in &mut self.nodes {
             node.await_end().await?;
         }
-        let copied = self.identity.copy(self.directory.path(), target);
+        let copied = self.identity.save(self.directory.path(), target);
         self.start_all().await.and(copied)
     }
 }

@@ -1,4 +1,4 @@
-//! The files of a test cluster: its temporary directory, and the copies that `save` writes and `--from` reads.
+//! The temporary directory of a test cluster.
 //!
 //! The directory is removed by a process of its own, the remover, so that `kill -9` of `vltava dev` leaves no file. The
 //! remover reads a pipe that `vltava dev` and all nodes hold open. The pipe ends when the last of them is gone.
@@ -9,10 +9,8 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
 
-use serde_json::{Value, json};
-
 use super::refuse;
-use crate::cli::dev_cluster::{NODES_MAX, own_command};
+use crate::cli::dev_cluster::own_command;
 use vltava_protocol::error::Error;
 use vltava_protocol::types::{NodeId, Uuid};
 
@@ -20,8 +18,6 @@ use vltava_protocol::types::{NodeId, Uuid};
 pub(super) const REMOVER: &str = "--test-remover";
 /// The start of the directory's name.
 const PREFIX: &str = "vltava-test-";
-/// The file that describes a saved cluster. It is written last, so a directory that has it is complete.
-const SAVED: &str = "saved.json";
 
 /// The temporary directory. It is removed when this is dropped, after the nodes have ended.
 pub(super) struct Directory {
@@ -97,59 +93,7 @@ pub(super) fn remove_at_end(path: &Path) -> i32 {
     i32::from(!(has_ended && fs::remove_dir_all(path).is_ok()))
 }
 
-/// The identity of a cluster whose data is copied.
-pub(super) struct Saved {
-    pub(super) cluster_id: String,
-    pub(super) nodes: u16,
-}
-
-impl Saved {
-    /// Reads the description of the cluster that was saved in `dir`.
-    pub(super) fn read(dir: &Path) -> Result<Self, Error> {
-        let unusable = format!("{} was not written by the command save", dir.display());
-        let bytes = fs::read(dir.join(SAVED)).map_err(Error::io(format!("{unusable}: {SAVED}")))?;
-        let saved: Value = serde_json::from_slice(&bytes).unwrap_or_default();
-        let nodes = saved["nodes"].as_u64().and_then(|nodes| u16::try_from(nodes).ok());
-        match (saved["cluster_id"].as_str(), nodes) {
-            (Some(id), Some(nodes @ 1..=NODES_MAX)) => {
-                Ok(Self { cluster_id: id.to_owned(), nodes })
-            }
-            _ => refuse(format!("{unusable}: {SAVED} is damaged")),
-        }
-    }
-
-    /// Copies the data of all nodes, none of which runs, and then writes the description.
-    pub(super) fn copy(&self, from: &Path, to: &Path) -> Result<(), Error> {
-        for id in 1..=NodeId::from(self.nodes) {
-            copy_tree(&node_dir(from, id).join("data"), &node_dir(to, id).join("data"))?;
-        }
-        let saved = json!({ "cluster_id": self.cluster_id, "nodes": self.nodes });
-        fs::write(to.join(SAVED), format!("{saved}\n")).map_err(Error::io(to.display()))
-    }
-}
-
 /// The directory of one node's data and log.
 pub(super) fn node_dir(root: &Path, id: NodeId) -> PathBuf {
     root.join(format!("node-{id}"))
-}
-
-fn copy_tree(from: &Path, to: &Path) -> Result<(), Error> {
-    let entries = fs::read_dir(from).map_err(Error::io(from.display()))?;
-    fs::create_dir_all(to).map_err(Error::io(to.display()))?;
-    for entry in entries {
-        let entry = entry?;
-        let (from, to) = (entry.path(), to.join(entry.file_name()));
-        if entry.file_type()?.is_dir() {
-            copy_tree(&from, &to)?;
-            continue;
-        }
-        // `fs::copy` would keep the permissions, and build tools make the files of tests read-only.
-        let copy = || io::copy(&mut fs::File::open(&from)?, &mut fs::File::create(&to)?);
-        copy().map_err(Error::io(format!(
-            "{} cannot be copied to {}",
-            from.display(),
-            to.display()
-        )))?;
-    }
-    Ok(())
 }

@@ -5,17 +5,21 @@
 //!
 //! `command` parses a line. `cluster` runs it, with `topics` for those about topics. `process` is one node as seen from
 //! here, `child` the other side of it. `settings` has the nodes' ports and configuration, `directory` their files.
+//! `faults` keeps the rules, `access` has users and the listener for containers, and `saved` the copies of a cluster.
 //!
 //! # Nothing is left behind
 //!
 //! This process ends when its input closes, at a signal, or when its parent is gone. The nodes end with this process,
 //! however it ends: see `child`. A process of its own removes the files after the last of them: see `directory`.
 
+mod access;
 pub(super) mod child;
 mod cluster;
 mod command;
 mod directory;
+mod faults;
 mod process;
+mod saved;
 mod settings;
 mod topics;
 
@@ -50,6 +54,12 @@ pub(super) struct Options {
     pub(super) log: bool,
     /// The directory that `save` has written.
     pub(super) from: Option<PathBuf>,
+    /// The SCRAM users, as `NAME=PASSWORD`.
+    pub(super) users: Vec<String>,
+    /// The host by which containers reach this machine.
+    pub(super) advertise: Option<String>,
+    /// Whether an unknown setting is an error.
+    pub(super) refuses_unknown: bool,
 }
 
 /// Runs the cluster until it is no longer needed, and returns the exit code.
@@ -106,6 +116,10 @@ fn answer(outcome: Result<Value, Error>) {
 /// An error with a message for the user.
 fn refuse<T>(why: impl Into<String>) -> Result<T, Error> {
     Err(Error::Config(why.into()))
+}
+
+fn failed(error: vltava_client::ClientError) -> Error {
+    Error::Config(error.to_string())
 }
 
 /// Repeats `check` until it has a result. The timeout of the command ends the wait.

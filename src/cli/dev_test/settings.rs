@@ -6,6 +6,7 @@ use std::path::Path;
 
 use socket2::{Domain, Socket, Type};
 
+use super::access::{self, ADVERTISED};
 use super::{Options, refuse};
 use crate::cli::dev_cluster::{CONTROLLERS_MAX, is_for_first_node, url};
 use crate::cli::{complain, dev};
@@ -31,6 +32,9 @@ const FIXED: [&str; 13] = [
     "metadata.log.dir",
 ];
 
+/// The words of the warnings about a name that no node reads.
+const UNKNOWN: [&str; 3] = ["unknown setting ", " is a topic setting", " must be in lower case"];
+
 /// The defaults that differ from a server's, so that tests do not wait.
 const DEFAULTS: [&str; 18] = [
     "serving.threads=2",
@@ -39,7 +43,7 @@ const DEFAULTS: [&str; 18] = [
     // A follower that learns of a new partition before its leader would delay the first record by a second.
     "replica.fetch.backoff.ms=10",
     "controller.quorum.retry.backoff.ms=5",
-    // Without sessions every fetch names its topics, which rules with `topic=` need.
+    // Without sessions every fetch names its topics, so no rule has to ask the client for them.
     "max.incremental.fetch.session.cache.slots=0",
     "transaction.abort.timed.out.transaction.cleanup.interval.ms=500",
     "group.streams.initial.rebalance.delay.ms=0",
@@ -61,6 +65,8 @@ pub(super) struct NodePlan {
     pub(super) address: String,
     /// The address for other nodes and for the commands, where no rule applies.
     pub(super) internal_address: String,
+    /// The address for clients in containers.
+    pub(super) advertised: Option<String>,
     pub(super) settings: Vec<String>,
 }
 
@@ -68,6 +74,7 @@ pub(super) struct NodePlan {
 pub(super) struct Plan {
     pub(super) nodes: Vec<NodePlan>,
     pub(super) registry: Option<String>,
+    pub(super) advertised_registry: Option<String>,
     pub(super) ports: Ports,
 }
 
@@ -79,9 +86,13 @@ pub(super) struct Ports(Vec<Socket>);
 impl Ports {
     /// Reserves `port`, or a free one for 0.
     fn reserve(&mut self, port: u16) -> Result<u16, Error> {
+        self.reserve_at(Ipv4Addr::LOCALHOST, port)
+    }
+
+    fn reserve_at(&mut self, ip: Ipv4Addr, port: u16) -> Result<u16, Error> {
         let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
         socket.set_reuse_address(true)?;
-        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
+        let address = SocketAddr::from((ip, port));
         socket.bind(&address.into()).map_err(Error::io(format!("port {port} cannot be used")))?;
         let bound = socket.local_addr()?.as_socket().map_or(port, |address| address.port());
         self.0.push(socket);
@@ -100,13 +111,22 @@ pub(super) fn plan(options: &Options, count: u16, root: &Path) -> Result<Plan, E
     let voters =
         (1..).zip(&controllers).map(|(id, port): (u16, _)| format!("{id}@127.0.0.1:{port}"));
     let voters = voters.collect::<Vec<_>>().join(",");
-    let (mut nodes, mut registry) = (Vec::new(), None);
+    let host = options.advertise.as_deref();
+    let bound = host.map_or(Ok(Ipv4Addr::LOCALHOST), access::bound_for)?;
+    let (mut nodes, mut registry, mut advertised_registry) = (Vec::new(), None, None);
     for (id, port) in (1..=count).zip(clients) {
         let address = format!("127.0.0.1:{port}");
         let internal_address = format!("127.0.0.1:{}", ports.reserve(0)?);
-        let listeners =
+        let mut listeners =
             format!("listeners=PLAINTEXT://{address},{INTERNAL_LISTENER}://{internal_address}");
         let mut settings = defaults(id, count, options);
+        let mut advertised = None;
+        if let Some(host) = host {
+            let port = ports.reserve_at(bound, 0)?;
+            settings.push(format!("advertised.{listeners},{ADVERTISED}://{host}:{port}"));
+            listeners = format!("{listeners},{ADVERTISED}://{bound}:{port}");
+            advertised = Some(format!("{host}:{port}"));
+        }
         settings.extend(match controllers.get(usize::from(id) - 1) {
             Some(port) => [
                 "process.roles=broker,controller".to_owned(),
@@ -117,26 +137,28 @@ pub(super) fn plan(options: &Options, count: u16, root: &Path) -> Result<Plan, E
         settings.push(format!("controller.quorum.voters={voters}"));
         settings.push(format!("log.dirs={}/node-{id}/data", root.display()));
         if id == 1 {
-            settings.push(format!("schema.registry.listener=127.0.0.1:{}", ports.reserve(0)?));
+            let port = ports.reserve_at(bound, 0)?;
+            settings.push(format!("schema.registry.listener={bound}:{port}"));
         }
         let overrides = options.overrides.iter().filter(|one| id == 1 || !is_for_first_node(one));
         settings.extend(overrides.cloned());
+        if host.is_some() {
+            settings.extend(access::same_security(&settings));
+        }
         if id == 1 {
             let config = load(&settings)?;
-            // A mistyped setting must not be reported only in a file that is about to be removed.
-            if !options.log {
-                for warning in config.warnings() {
-                    complain(&format!("vltava: {warning}\n"));
-                }
-            }
+            check_loaded(options, &config)?;
             registry = registry_url(&config, &mut settings);
+            let listener = registry.as_ref().and(config.schema_registry_listener());
+            let outside = host.zip(listener.map(|(_, port)| port));
+            advertised_registry = url(outside, config.schema_registry_security_protocol());
         }
-        nodes.push(NodePlan { address, internal_address, settings });
+        nodes.push(NodePlan { address, internal_address, advertised, settings });
     }
     if !system().shares_bound_ports() {
         ports = Ports::default();
     }
-    Ok(Plan { nodes, registry, ports })
+    Ok(Plan { nodes, registry, advertised_registry, ports })
 }
 
 /// The configuration that these settings make.
@@ -155,6 +177,19 @@ fn check(options: &Options, count: u16) -> Result<(), Error> {
         )),
         None => Ok(()),
     }
+}
+
+fn check_loaded(options: &Options, config: &Config) -> Result<(), Error> {
+    for warning in config.warnings() {
+        if options.refuses_unknown && UNKNOWN.iter().any(|words| warning.contains(words)) {
+            return refuse(warning);
+        }
+        // A mistyped setting must not be reported only in a file that is about to be removed.
+        if !options.log {
+            complain(&format!("vltava: {warning}\n"));
+        }
+    }
+    if options.users.is_empty() { Ok(()) } else { access::check_logins(config) }
 }
 
 /// The address of the first node's schema registry. Disables the registry if nobody could log in to it.
@@ -183,9 +218,13 @@ fn defaults(id: u16, count: u16, options: &Options) -> Vec<String> {
     ];
     settings.extend(dev::coordinator_settings(factor, min_isr));
     settings.extend(DEFAULTS.map(str::to_owned));
+    if !options.users.is_empty() {
+        settings.extend(access::LOGINS.map(str::to_owned));
+    }
     if options.from.is_some() {
-        // Saved records may be older than their topic's retention by now.
+        // Saved records and offsets may be older than their retention by now.
         settings.push("log.initial.task.delay.ms=86400000".to_owned());
+        settings.push("offsets.retention.check.interval.ms=86400000".to_owned());
     }
     settings
 }

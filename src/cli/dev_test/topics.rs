@@ -5,8 +5,7 @@
 use std::collections::BTreeSet;
 
 use super::process::{Node, State};
-use super::{refuse, until};
-use vltava_client::ClientError;
+use super::{failed, refuse, until};
 use vltava_client::admin::partitions::{self, Election};
 use vltava_client::admin::topics;
 use vltava_protocol::error::{Error, ErrorCode};
@@ -97,7 +96,7 @@ fn is_down(nodes: &[Node], id: NodeId) -> bool {
     nodes.iter().any(|node| node.id == id && node.state() == State::Down)
 }
 
-fn first(nodes: &[Node]) -> Result<&Node, Error> {
+pub(super) fn first(nodes: &[Node]) -> Result<&Node, Error> {
     nodes.iter().find(|node| node.is_running()).map_or_else(|| refuse("no node runs"), Ok)
 }
 
@@ -129,6 +128,21 @@ async fn partition(
     found.map_or_else(|| refuse(format!("there is no {place}; the last partition is {last}")), Ok)
 }
 
+/// Refuses a partition that its topic lacks. A topic that does not exist may still be created.
+pub(super) async fn check_partition(nodes: &[Node], place: &TopicPartition) -> Result<(), Error> {
+    let mut outcome = Ok(());
+    // One node is enough: the others may not know of new partitions yet.
+    for node in nodes.chunks(1) {
+        if existing(node, &place.topic).await.is_ok() {
+            outcome = partition(node, place).await.map(drop);
+            if outcome.is_ok() {
+                break;
+            }
+        }
+    }
+    outcome
+}
+
 async fn await_shown(
     nodes: &[Node],
     name: &str,
@@ -138,8 +152,4 @@ async fn await_shown(
         until(async || Ok(shown(node, name).await?.filter(&is_done))).await?;
     }
     Ok(())
-}
-
-fn failed(error: ClientError) -> Error {
-    Error::Config(error.to_string())
 }

@@ -67,8 +67,7 @@ impl GroupMachine {
             None => ErrorCode::GroupIdNotFound,
             Some(group) if group.member_count() == 0 => ErrorCode::UnknownMemberId,
             Some(Group::Classic(group)) => {
-                let members: Vec<_> = group.members.keys().cloned().collect();
-                members.iter().for_each(|member| group.session_ended(member, step));
+                group.end_all_sessions(step);
                 ErrorCode::None
             }
             Some(group) => {

@@ -241,6 +241,7 @@ pub(super) fn session(kind: ListenerKind, principal: &str) -> Arc<Session> {
         misdirected: None,
         successor: Default::default(),
         is_on_behalf: false,
+        watched: Default::default(),
     })
 }
 

@@ -108,6 +108,8 @@ pub struct Session {
     pub successor: OnceLock<Arc<Self>>,
     /// Whether this is such a successor.
     pub is_on_behalf: bool,
+    /// The socket, only on a node of `vltava dev --test`: its faults are for clients that are still connected.
+    pub watched: std::sync::Weak<tokio::net::TcpStream>,
 }
 
 /// Longer client ids are not kept between requests, in bytes.

@@ -151,13 +151,14 @@ pub(crate) fn is_pipelined(frame: &[u8]) -> bool {
     frame.starts_with(&(ApiKey::Produce as i16).to_be_bytes())
 }
 
+const LONG_POLLS: [ApiKey; 4] =
+    [ApiKey::Fetch, ApiKey::JoinGroup, ApiKey::SyncGroup, ApiKey::ShareFetch];
+
 /// Whether the request may wait for long: for records, or for other members of a group. Its frame is then released
 /// while it waits, and the handler keeps copies of the parts it needs.
 pub(crate) fn is_long_poll(session: &Session, frame: &[u8]) -> bool {
-    const LONG: [ApiKey; 4] =
-        [ApiKey::Fetch, ApiKey::JoinGroup, ApiKey::SyncGroup, ApiKey::ShareFetch];
     session.kind == ListenerKind::Broker
-        && LONG.iter().any(|key| frame.starts_with(&(*key as i16).to_be_bytes()))
+        && LONG_POLLS.iter().any(|key| frame.starts_with(&(*key as i16).to_be_bytes()))
 }
 
 /// Starts the request in `frame`, which arrived at `began`.

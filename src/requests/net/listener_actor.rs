@@ -228,6 +228,7 @@ async fn serve(
     peer: SocketAddr,
     mut shutdown: watch::Receiver<bool>,
 ) {
+    let watched = crate::api::injected::watch(&stream);
     let greeted = tokio::select! {
         greeted = greet(stream, &spec) => greeted,
         _ = shutdown.wait_for(|stopping| *stopping) => return,
@@ -256,6 +257,7 @@ async fn serve(
         misdirected: None,
         successor: OnceLock::new(),
         is_on_behalf: false,
+        watched: watched.as_ref().map(Arc::downgrade).unwrap_or_default(),
     });
     let settings =
         ConnectionSettings { request_bytes_max: spec.request_bytes_max, idle_max: spec.idle_max };

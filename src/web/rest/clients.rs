@@ -19,7 +19,7 @@ use vltava_protocol::principal::Groups;
 use vltava_requests::registry::{Caller, Registry};
 
 /// The client id of all requests, for quotas and logs.
-pub(super) const CLIENT_ID: &str = "rest";
+pub(super) const CLIENT_ID: &str = vltava_requests::api::injected::REST_CLIENT_ID;
 /// How many calls of one user at one address work at once; more wait for [`PLACE_WAIT`].
 const CALLS_MAX: usize = 8;
 const PLACE_WAIT: Duration = Duration::from_secs(30);

@@ -249,8 +249,14 @@ class Connection:
 
     def ask(self, name: str, version: int, fields: Fields) -> Fields:
         """The response; EOFError if the node closes the connection instead."""
+        self.send(name, version, fields)
+        return self.receive(name, version)
+
+    def send(self, name: str, version: int, fields: Fields) -> None:
         request = encode(name, version, fields)
         self.socket.sendall(struct.pack(">i", len(request)) + request)
+
+    def receive(self, name: str, version: int) -> Fields:
         reader = Reader(self.take(struct.unpack(">i", self.take(4))[0]))
         reader.take(4)
         if version >= api(name).flexible and name != "ApiVersions":

@@ -105,6 +105,7 @@ pub(in crate::api) fn session(
         misdirected: Some(Arc::default()),
         successor: Default::default(),
         is_on_behalf: false,
+        watched: call.session.watched.clone(),
     })
 }
 

@@ -1,29 +1,30 @@
 //! The error responses of the rule `error=`, for each API that supports it, and the topics that requests name.
 //!
-//! A rule for one topic fails only that topic: the rest of the request goes to its handler.
+//! A rule for one topic or partition fails only that: the rest of the request goes to the other rules and its handler.
 
 use bytes::Bytes;
 
+use super::Subject;
 use super::rule::Rule;
 use crate::api::answer::{Answer, Outgoing, Part, Pending};
 use crate::api::context::Call;
-use crate::api::table::{Row, decode};
+use crate::api::table::decode;
 use crate::api::{Refusal, frame, refused_batches};
 use vltava_protocol::error::ErrorCode;
-use vltava_protocol::types::Uuid;
+use vltava_protocol::types::{NONE, PartitionId, Uuid};
 use vltava_protocol::wire::api_key::ApiKey;
 use vltava_protocol::wire::codec::{Reader, Writer};
 use vltava_protocol::wire::header::ResponseHeader;
 use vltava_protocol::wire::message::{Message, Request};
 use vltava_protocol::wire::messages::*;
 
+/// Chooses partitions by their topic's name and id, and their index. A version has either the name or the id.
+type Keep<'a> = &'a dyn Fn(&str, Uuid, PartitionId) -> bool;
+
 /// A request that a rule can answer with an error.
 trait Refusable: Request<Response: 'static> + 'static {
     /// Whether the response has a result for each topic of the request.
     const HAS_TOPICS: bool = false;
-
-    /// Keeps the topics for which `keep` is true. It gets the name and the id; a version has only one of them.
-    fn retain_topics(&mut self, _keep: impl FnMut(&str, Uuid) -> bool) {}
 
     /// Adds the error to `response`, for everything that the request asks for.
     fn refuse(&self, error_code: i16, version: i16, response: &mut Self::Response);
@@ -31,24 +32,27 @@ trait Refusable: Request<Response: 'static> + 'static {
     /// Records the refusal where the handler would have.
     fn note(&self, _call: &Call, _code: ErrorCode) {}
 
-    /// Whether the client waits for a response.
-    fn is_answered(&self) -> bool {
+    /// Prepares the part of a request that has not failed for its handler.
+    fn prepare_rest(&mut self) {}
+
+    /// Keeps the chosen partitions, and returns whether the request still asks for anything.
+    fn retain(&mut self, _keep: Keep<'_>) -> bool {
         true
     }
 }
 
-type Refuse = fn(&Row, Call, Reader, Option<&str>, ErrorCode) -> Result<Pending, Refusal>;
+type Refuse = fn(Subject, &Rule, ErrorCode) -> Result<Pending, Refusal>;
 
 /// The functions of one [`Refusable`].
 struct Support {
     key: ApiKey,
     has_topics: bool,
-    names_topic: fn(&Call, Reader, &str) -> bool,
+    names_target: fn(&Subject, &Rule) -> bool,
     refuse: Refuse,
 }
 
 const fn support<R: Refusable>() -> Support {
-    Support { key: R::KEY, has_topics: R::HAS_TOPICS, names_topic: names::<R>, refuse: fail::<R> }
+    Support { key: R::KEY, has_topics: R::HAS_TOPICS, names_target: names::<R>, refuse: fail::<R> }
 }
 
 static SUPPORTED: &[Support] = &[
@@ -80,66 +84,69 @@ pub(super) fn apis(with_topics: bool) -> impl Iterator<Item = ApiKey> {
     SUPPORTED.iter().filter(move |api| api.has_topics || !with_topics).map(|api| api.key)
 }
 
-/// Whether the request in `reader` names `topic`.
-pub(super) fn names_topic(key: ApiKey, call: &Call, reader: Reader, topic: &str) -> bool {
-    let api = SUPPORTED.iter().find(|api| api.key == key);
-    api.is_some_and(|api| (api.names_topic)(call, reader, topic))
+/// Whether the request names something that `rule` is for. Otherwise the response would have no place for an error.
+pub(super) fn names_target(subject: &Subject, rule: &Rule) -> bool {
+    let api = SUPPORTED.iter().find(|api| api.key == subject.row.key);
+    api.is_some_and(|api| (api.names_target)(subject, rule))
 }
 
-/// Answers the request in `reader` with `code`: for the topic of `rule`, or as a whole.
-pub(super) fn refuse(
-    row: &Row,
-    call: Call,
-    reader: Reader,
-    rule: &Rule,
-    code: ErrorCode,
-) -> Result<Pending, Refusal> {
-    let api = SUPPORTED.iter().find(|api| api.key == row.key);
+/// Answers the request with `code`: for the topic or partition of `rule`, or as a whole.
+pub(super) fn refuse(subject: Subject, rule: &Rule, code: ErrorCode) -> Result<Pending, Refusal> {
+    let api = SUPPORTED.iter().find(|api| api.key == subject.row.key);
     let api = api.expect("rules with an error are parsed only for these APIs");
-    (api.refuse)(row, call, reader, rule.topic.as_deref(), code)
+    (api.refuse)(subject, rule, code)
 }
 
-/// A test for the name and the id of `topic`.
-fn is_topic<'a>(call: &Call, topic: &'a str) -> impl Fn(&str, Uuid) -> bool + use<'a> {
-    let topic_id = call.context.image().topics.id(topic);
-    move |name, id| name == topic || Some(id) == topic_id
+/// The request, if it is a valid `R`.
+fn request<R: Request>(subject: &Subject) -> Option<R> {
+    (subject.row.key == R::KEY).then(|| decode(&subject.call, subject.reader.clone()).ok())?
 }
 
-fn names<R: Refusable>(call: &Call, reader: Reader, topic: &str) -> bool {
-    let Ok(mut request) = decode::<R>(call, reader) else { return false };
-    let (is_topic, mut is_named) = (is_topic(call, topic), false);
-    request.retain_topics(|name, id| {
-        is_named |= is_topic(name, id);
-        true
-    });
-    is_named
+/// Whether the client expects a response.
+pub(super) fn is_answered(subject: &Subject) -> bool {
+    request::<produce::ProduceRequest>(subject).is_none_or(|request| request.acks != 0)
 }
 
-fn fail<R: Refusable>(
-    row: &Row,
-    call: Call,
-    reader: Reader,
-    topic: Option<&str>,
-    code: ErrorCode,
-) -> Result<Pending, Refusal> {
-    let (mut failed, head) = (decode::<R>(&call, reader)?, call.head());
-    let mut others = None;
-    if let Some(topic) = topic {
-        let (is_topic, mut rest, mut has_rest) = (is_topic(&call, topic), failed.clone(), false);
-        failed.retain_topics(&is_topic);
-        rest.retain_topics(|name, id| {
-            has_rest |= !is_topic(name, id);
-            !is_topic(name, id)
-        });
-        failed.note(&call, code);
-        if has_rest {
-            let mut writer = Writer::new();
-            rest.encode(&mut writer, head.version)
-                .map_err(|_| Refusal::Nonsense("the request does not fit its version"))?;
-            others = Some((row.serve)(call, Reader::new(writer.freeze()))?);
-        }
-    } else {
-        failed.note(&call, code);
+pub(super) fn is_incremental_fetch(subject: &Subject) -> bool {
+    request::<fetch::FetchRequest>(subject).is_some_and(|request| request.session_epoch > 0)
+}
+
+/// The answer that makes a client repeat its fetch in full.
+pub(super) fn end_fetch_session(call: &Call) -> Pending {
+    let error_code = ErrorCode::FetchSessionIdNotFound.code();
+    let response = fetch::FetchResponse { error_code, ..Default::default() };
+    Box::pin(std::future::ready(frame::<fetch::FetchRequest>(call.head(), &response)))
+}
+
+/// A test for the partitions that `rule` is for.
+fn is_target<'a>(
+    call: &Call,
+    rule: &'a Rule,
+) -> impl Fn(&str, Uuid, PartitionId) -> bool + use<'a> {
+    let topic = rule.topic.as_deref();
+    let topic_id = topic.and_then(|topic| call.context.image().topics.id(topic));
+    move |name, id, index| {
+        topic.is_none_or(|topic| name == topic || Some(id) == topic_id)
+            && rule.partition.is_none_or(|wanted| wanted == index)
+    }
+}
+
+fn names<R: Refusable>(subject: &Subject, rule: &Rule) -> bool {
+    request::<R>(subject).is_some_and(|mut request| request.retain(&is_target(&subject.call, rule)))
+}
+
+fn fail<R: Refusable>(subject: Subject, rule: &Rule, code: ErrorCode) -> Result<Pending, Refusal> {
+    let (call, is_answered) = (&subject.call, is_answered(&subject));
+    let (mut failed, head) = (decode::<R>(call, subject.reader.clone())?, call.head());
+    let (is_target, mut rest, mut others) = (is_target(call, rule), failed.clone(), None);
+    failed.retain(&is_target);
+    failed.note(call, code);
+    if R::HAS_TOPICS && rest.retain(&|name, id, index| !is_target(name, id, index)) {
+        let mut writer = Writer::new();
+        rest.prepare_rest();
+        rest.encode(&mut writer, head.version)
+            .map_err(|_| Refusal::Nonsense("the request does not fit its version"))?;
+        others = Some(Subject { reader: Reader::new(writer.freeze()), ..subject }.start()?);
     }
     Ok(Box::pin(async move {
         let response = match others {
@@ -147,7 +154,7 @@ fn fail<R: Refusable>(
             None => Some(R::Response::default()),
         };
         // Without a response, an error can only be reported by closing the connection.
-        let Some(mut response) = response.filter(|_| failed.is_answered()) else {
+        let Some(mut response) = response.filter(|_| is_answered) else {
             return Answer::Close;
         };
         failed.refuse(code.code(), head.version, &mut response);
@@ -173,6 +180,19 @@ fn response_in<R: Request>(answer: Answer, version: i16) -> Option<R::Response> 
     let mut reader = Reader::new(head.freeze().slice(size_of::<u32>()..));
     ResponseHeader::decode(&mut reader, R::KEY.response_header_version(version)).ok()?;
     R::Response::decode(&mut reader, version).ok()
+}
+
+/// Joins the last topic of a response with an earlier entry of its name: some clients keep only one entry for each.
+fn merge<T, K: PartialEq, P>(
+    topics: &mut Vec<T>,
+    key: impl Fn(&T) -> K,
+    partitions: impl Fn(&mut T) -> &mut Vec<P>,
+) {
+    let Some(mut last) = topics.pop() else { return };
+    match topics.iter_mut().find(|topic| key(topic) == key(&last)) {
+        Some(earlier) => partitions(earlier).append(partitions(&mut last)),
+        None => topics.push(last),
+    }
 }
 
 /// Requests whose response has one error code for all of it.
@@ -207,14 +227,19 @@ macro_rules! commits {
         impl Refusable for $request {
             const HAS_TOPICS: bool = true;
 
-            fn retain_topics(&mut self, mut keep: impl FnMut(&str, Uuid) -> bool) {
-                self.topics.retain(|topic| keep(&topic.name, topic.topic_id));
+            fn retain(&mut self, keep: Keep<'_>) -> bool {
+                self.topics.retain_mut(|topic| {
+                    topic.partitions.retain(|one| keep(&topic.name, topic.topic_id, one.partition_index));
+                    !topic.partitions.is_empty()
+                });
+                !self.topics.is_empty()
             }
 
             fn refuse(&self, error_code: i16, _: i16, response: &mut Self::Response) {
                 let code = ErrorCode::from_code(error_code).unwrap_or(ErrorCode::UnknownServerError);
                 let refused = vltava_groups::commit_messages::CommitRequest::refused(self, code);
                 response.topics.extend(refused.topics);
+                merge(&mut response.topics, |it| (it.name.clone(), it.topic_id), |it| &mut it.partitions);
             }
         }
     )*};
@@ -225,8 +250,12 @@ commits!(offset_commit::OffsetCommitRequest, txn_offset_commit::TxnOffsetCommitR
 impl Refusable for produce::ProduceRequest {
     const HAS_TOPICS: bool = true;
 
-    fn retain_topics(&mut self, mut keep: impl FnMut(&str, Uuid) -> bool) {
-        self.topic_data.retain(|topic| keep(topic.name.as_str(), topic.topic_id));
+    fn retain(&mut self, keep: Keep<'_>) -> bool {
+        self.topic_data.retain_mut(|topic| {
+            topic.partition_data.retain(|one| keep(topic.name.as_str(), topic.topic_id, one.index));
+            !topic.partition_data.is_empty()
+        });
+        !self.topic_data.is_empty()
     }
 
     fn refuse(&self, error_code: i16, _: i16, response: &mut Self::Response) {
@@ -244,22 +273,27 @@ impl Refusable for produce::ProduceRequest {
                 ..Default::default()
             }
         }));
+        merge(
+            &mut response.responses,
+            |it| (it.name.clone(), it.topic_id),
+            |it| &mut it.partition_responses,
+        );
     }
 
     fn note(&self, call: &Call, code: ErrorCode) {
         refused_batches::note_all(call, self, code);
-    }
-
-    fn is_answered(&self) -> bool {
-        self.acks != 0
     }
 }
 
 impl Refusable for fetch::FetchRequest {
     const HAS_TOPICS: bool = true;
 
-    fn retain_topics(&mut self, mut keep: impl FnMut(&str, Uuid) -> bool) {
-        self.topics.retain(|topic| keep(&topic.topic, topic.topic_id));
+    fn retain(&mut self, keep: Keep<'_>) -> bool {
+        self.topics.retain_mut(|topic| {
+            topic.partitions.retain(|one| keep(&topic.topic, topic.topic_id, one.partition));
+            !topic.partitions.is_empty()
+        });
+        !self.topics.is_empty()
     }
 
     fn refuse(&self, error_code: i16, _: i16, response: &mut Self::Response) {
@@ -276,14 +310,28 @@ impl Refusable for fetch::FetchRequest {
             partitions: topic.partitions.iter().map(partition).collect(),
             ..Default::default()
         }));
+        merge(
+            &mut response.responses,
+            |it| (it.topic.clone(), it.topic_id),
+            |it| &mut it.partitions,
+        );
+    }
+
+    /// An error does not wait for the records of other partitions, and no session may lack the failed ones.
+    fn prepare_rest(&mut self) {
+        (self.max_wait_ms, self.session_epoch) = (0, -1);
     }
 }
 
 impl Refusable for list_offsets::ListOffsetsRequest {
     const HAS_TOPICS: bool = true;
 
-    fn retain_topics(&mut self, mut keep: impl FnMut(&str, Uuid) -> bool) {
-        self.topics.retain(|topic| keep(&topic.name, Uuid::ZERO));
+    fn retain(&mut self, keep: Keep<'_>) -> bool {
+        self.topics.retain_mut(|topic| {
+            topic.partitions.retain(|one| keep(&topic.name, Uuid::ZERO, one.partition_index));
+            !topic.partitions.is_empty()
+        });
+        !self.topics.is_empty()
     }
 
     fn refuse(&self, error_code: i16, _: i16, response: &mut Self::Response) {
@@ -300,14 +348,16 @@ impl Refusable for list_offsets::ListOffsetsRequest {
             partitions: topic.partitions.iter().map(partition).collect(),
             ..Default::default()
         }));
+        merge(&mut response.topics, |it| it.name.clone(), |it| &mut it.partitions);
     }
 }
 
 impl Refusable for create_topics::CreateTopicsRequest {
     const HAS_TOPICS: bool = true;
 
-    fn retain_topics(&mut self, mut keep: impl FnMut(&str, Uuid) -> bool) {
-        self.topics.retain(|topic| keep(&topic.name, Uuid::ZERO));
+    fn retain(&mut self, keep: Keep<'_>) -> bool {
+        self.topics.retain(|topic| keep(&topic.name, Uuid::ZERO, NONE));
+        !self.topics.is_empty()
     }
 
     fn refuse(&self, error_code: i16, _: i16, response: &mut Self::Response) {

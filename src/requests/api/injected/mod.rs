@@ -3,13 +3,17 @@
 //! Only a node of that command calls [`enable`]. No request and no setting does, so a server never has faults.
 //!
 //! `rule` parses a rule. `rules` shares the rules and their hits between the nodes. `errors` builds error responses.
+//! `peer` tells whether a client is still connected.
 
 mod errors;
+mod peer;
 mod rule;
 mod rules;
 
+use std::future::poll_fn;
 use std::sync::OnceLock;
 use std::sync::atomic::Ordering;
+use std::task::Poll;
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -18,16 +22,18 @@ use super::Refusal;
 use super::answer::{Answer, Pending};
 use super::context::Call;
 use super::table::Row;
+pub(crate) use peer::watch;
 use rule::Action;
 pub use rule::{Rule, parse_period};
 use rules::Hit;
 pub use rules::{Listed, Rules};
 use vltava_client::membership::Stage;
-use vltava_protocol::wire::api_key::ApiKey;
 use vltava_protocol::wire::codec::Reader;
 
-/// The listener that the nodes of a test cluster use among themselves. Rules never apply to it.
+/// The listener that the nodes of a test cluster use among themselves. Rules apply there only to the REST proxy.
 pub const INTERNAL_LISTENER: &str = "INTERNAL";
+/// The client id with which the REST proxy acts for its clients.
+pub const REST_CLIENT_ID: &str = "rest";
 /// How often a request that is held back checks whether its rule still exists.
 const CHECK: Duration = Duration::from_millis(20);
 
@@ -54,70 +60,135 @@ fn serve_by_rules(
     call: Call,
     reader: Reader,
 ) -> Result<Pending, Refusal> {
-    if call.session.is_controllers() || &*call.session.listener == INTERNAL_LISTENER {
+    let is_own = &*call.session.listener == INTERNAL_LISTENER
+        && call.client_id.as_deref() != Some(REST_CLIENT_ID);
+    if is_own || call.session.is_controllers() {
         return (row.serve)(call, reader);
     }
-    if let Some(hit) = find(rules, row, &call, &reader) {
-        return apply(hit, row, call, reader);
-    }
-    if row.key != ApiKey::Fetch {
-        return (row.serve)(call, reader);
-    }
-    // A fetch that is already waiting when a rule is added must not deliver the records that come after it.
-    let again = call.copy();
-    let fetching = (row.serve)(call, reader.clone())?;
-    Ok(Box::pin(async move {
-        let answer = fetching.await;
-        match find(rules, row, &again, &reader) {
-            Some(hit) => finish(apply(hit, row, again, reader)).await,
-            None => answer,
+    Subject { rules, row, call, reader, delayed_by: None }.start()
+}
+
+/// A client's request, to which rules may apply.
+struct Subject {
+    rules: &'static Rules,
+    row: &'static Row,
+    call: Call,
+    reader: Reader,
+    /// The last rule that has delayed it.
+    delayed_by: Option<Hit>,
+}
+
+enum Verdict {
+    Hit(Hit),
+    /// An incremental fetch does not name its partitions, and a rule needs them.
+    NeedsFullFetch,
+}
+
+impl Subject {
+    fn start(mut self) -> Result<Pending, Refusal> {
+        if let Some(verdict) = self.judge(false) {
+            return self.apply(verdict, None);
         }
-    }))
-}
+        let working = self.handle()?;
+        Ok(self.watch(working))
+    }
 
-/// The first rule that applies to a request. Counts the hit.
-fn find(rules: &Rules, row: &Row, call: &Call, reader: &Reader) -> Option<Hit> {
-    rules.hit(|rule| {
-        let is_client = |client: &str| call.client_id.as_deref().unwrap_or_default() == client;
-        let has_topic = |topic: &str| errors::names_topic(row.key, call, reader.clone(), topic);
-        rule.api == row.key
-            && rule.client.as_deref().is_none_or(is_client)
-            && rule.topic.as_deref().is_none_or(has_topic)
-    })
-}
+    /// Starts the handler, which gets the call that measures time.
+    fn handle(&mut self) -> Result<Pending, Refusal> {
+        let copy = self.call.copy();
+        (self.row.serve)(std::mem::replace(&mut self.call, copy), self.reader.clone())
+    }
 
-fn apply(hit: Hit, row: &'static Row, call: Call, reader: Reader) -> Result<Pending, Refusal> {
-    tracing::info!(rule = hit.id, api = row.key.name(), "a rule of the test applies to a request");
-    let time = match hit.rule.action {
-        Action::Error(code) => return errors::refuse(row, call, reader, &hit.rule, code),
-        Action::Lose => {
-            let working = (row.serve)(call, reader)?;
-            return Ok(Box::pin(async move {
-                working.await;
+    /// Applies rules that are added while the handler waits. They are checked before it continues, so a ShareFetch
+    /// that fails has acquired no records.
+    fn watch(self, mut working: Pending) -> Pending {
+        Box::pin(async move {
+            let outcome = poll_fn(|cx| match self.judge(true) {
+                Some(verdict) => Poll::Ready(Err(verdict)),
+                None => working.as_mut().poll(cx).map(Ok),
+            })
+            .await;
+            match outcome {
+                Ok(answer) => answer,
+                Err(verdict) => finish(self.apply(verdict, Some(working))).await,
+            }
+        })
+    }
+
+    /// Finds the first rule that applies, and counts the hit.
+    fn judge(&self, has_begun: bool) -> Option<Verdict> {
+        let (key, client) = (self.row.key, self.call.client_id.as_deref().unwrap_or_default());
+        // A write that has begun has its effect. The rules that promise none are left for the next request.
+        let can_fail = !has_begun || super::LONG_POLLS.contains(&key);
+        for hit in self.rules.candidates(key) {
+            let rule = &hit.rule;
+            let is_eligible = rule.client.as_deref().is_none_or(|wanted| wanted == client)
+                && (can_fail || matches!(rule.action, Action::Lose | Action::Delay(_)))
+                && self.delayed_by.as_ref().is_none_or(|delay| delay.is_followed_by(&hit));
+            if !is_eligible {
+                continue;
+            }
+            if rule.needs_partitions() && errors::is_incremental_fetch(self) {
+                return Some(Verdict::NeedsFullFetch);
+            }
+            if rule.needs_partitions() && !errors::names_target(self, rule) {
+                continue;
+            }
+            // A client that has gone would never see the fault, so it gets no hit.
+            let applies = match peer::has_gone(&self.call.session) && errors::is_answered(self) {
+                true => rule.times.is_none(),
+                false => hit.count(),
+            };
+            if applies {
+                return Some(Verdict::Hit(hit));
+            }
+        }
+        None
+    }
+
+    /// `working` is the handler, if it has begun.
+    fn apply(mut self, verdict: Verdict, working: Option<Pending>) -> Result<Pending, Refusal> {
+        let Verdict::Hit(hit) = verdict else { return Ok(errors::end_fetch_session(&self.call)) };
+        let api = self.row.key.name();
+        tracing::info!(rule = hit.id, api, "a rule of the test applies to a request");
+        let (session, is_new) = (self.call.session.clone(), working.is_none());
+        let answer: Pending = match hit.rule.action {
+            Action::Error(code) => return errors::refuse(self, &hit.rule, code),
+            Action::Lose => {
+                let working = working.map_or_else(|| self.handle(), Ok)?;
+                Box::pin(async move {
+                    working.await;
+                    Answer::Close
+                })
+            }
+            Action::Drop => Box::pin(async move {
+                let idle_ms = self.call.context.config.load().connections_max_idle_ms();
+                let idle = Duration::from_millis(u64::try_from(idle_ms).unwrap_or(u64::MAX));
+                self.hold(idle, || hit.has_rule() && !peer::has_gone(&self.call.session)).await;
                 Answer::Close
-            }));
-        }
-        Action::Delay(time) => time,
-        // The connection is not read meanwhile, so it would never notice that its client has gone.
-        Action::Drop => {
-            let idle_ms = call.context.config.load().connections_max_idle_ms();
-            Duration::from_millis(u64::try_from(idle_ms).unwrap_or(u64::MAX))
-        }
-    };
-    // Later Produce requests of the connection must not overtake this one.
-    call.session.is_long.store(true, Ordering::Relaxed);
-    Ok(Box::pin(async move {
-        let is_stopping = || *call.context.stage.lock() == Stage::Leaving;
+            }),
+            Action::Delay(time) => Box::pin(async move {
+                self.hold(time, || hit.has_rule()).await;
+                self.delayed_by = Some(hit);
+                if let Some(working) = working {
+                    return self.watch(working).await;
+                }
+                self.call.session.is_long.store(false, Ordering::Relaxed);
+                finish(self.start()).await
+            }),
+        };
+        // Later Produce requests of the connection must not overtake this one, nor use up faults behind a lost answer.
+        session.is_long.fetch_or(is_new, Ordering::Relaxed);
+        Ok(answer)
+    }
+
+    async fn hold(&self, time: Duration, goes_on: impl Fn() -> bool) {
+        let is_stopping = || *self.call.context.stage.lock() == Stage::Leaving;
         let began = Instant::now();
-        while began.elapsed() < time && hit.has_rule() && !is_stopping() {
+        while began.elapsed() < time && goes_on() && !is_stopping() {
             tokio::time::sleep(CHECK.min(time.saturating_sub(began.elapsed()))).await;
         }
-        if hit.rule.action == Action::Drop {
-            return Answer::Close;
-        }
-        call.session.is_long.store(false, Ordering::Relaxed);
-        finish((row.serve)(call, reader)).await
-    }))
+    }
 }
 
 /// The answer of a request that was started late. One that cannot be decoded closes the connection, as always.

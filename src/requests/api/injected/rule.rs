@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use super::errors;
 use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{PartitionId, TopicPartition};
 use vltava_protocol::wire::api_key::{ApiKey, ListenerKind};
 
-const USAGE: &str =
-    "write: fail API error=NAME|lose|delay=TIME|drop [topic=NAME] [client=ID] [times=N]";
+const USAGE: &str = "write: fail API error=NAME|lose|delay=TIME|drop [topic=NAME [partition=N]] [client=ID] [times=N]";
 
 /// The fate of a request that a rule matches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,6 +28,7 @@ pub struct Rule {
     pub(super) api: ApiKey,
     pub(super) action: Action,
     pub(super) topic: Option<String>,
+    pub(super) partition: Option<PartitionId>,
     pub(super) client: Option<String>,
     /// The most hits in the whole cluster.
     pub(super) times: Option<u64>,
@@ -41,6 +42,7 @@ impl Rule {
         let (api, rest) = words.split_first().ok_or(USAGE)?;
         let api = api_of(api)?;
         let (mut action, mut topic, mut client, mut times) = (None, None, None, None);
+        let mut partition = None;
         for word in rest {
             let is_repeated = match word.split_once('=') {
                 None if word == "lose" => action.replace(Action::Lose).is_some(),
@@ -51,6 +53,12 @@ impl Rule {
                 }
                 Some(("topic", name)) if !name.is_empty() => {
                     topic.replace(topic_of(name)?).is_some()
+                }
+                Some(("partition", index)) => {
+                    let index = index.parse::<PartitionId>().ok().filter(|index| *index >= 0);
+                    partition
+                        .replace(index.ok_or("partition must be a number from 0 on")?)
+                        .is_some()
                 }
                 Some(("client", id)) => client.replace(id.to_owned()).is_some(),
                 Some(("times", count)) => {
@@ -70,7 +78,34 @@ impl Rule {
         if topic.is_some() {
             check_api(api, "topic=", errors::apis(true).collect())?;
         }
-        Ok(Self { api, action, topic, client, times, words: words.to_vec() })
+        if partition.is_some() && (topic.is_none() || api == ApiKey::CreateTopics) {
+            return Err("partition= needs topic=, and an API that names partitions".to_owned());
+        }
+        if action == Action::Delay(Duration::ZERO) {
+            return Err("a delay must be at least 1ms".to_owned());
+        }
+        Ok(Self { api, action, topic, partition, client, times, words: words.to_vec() })
+    }
+
+    /// The partition that the rule is for, if it names one.
+    pub fn place(&self) -> Option<TopicPartition> {
+        Some(TopicPartition::new(self.topic.as_deref()?, self.partition?))
+    }
+
+    /// Whether the rule depends on the topics and partitions that a request names.
+    pub(super) const fn needs_partitions(&self) -> bool {
+        self.topic.is_some() || matches!(self.action, Action::Error(_))
+    }
+
+    /// Whether this rule takes all requests of a `later` one for good, and gives them another fault.
+    pub(super) fn hides(&self, later: &Self) -> bool {
+        self.api == later.api
+            && self.times.is_none()
+            && self.action != later.action
+            && !matches!(self.action, Action::Delay(_))
+            && (self.client.is_none() || self.client == later.client)
+            && (self.topic.is_none() || self.topic == later.topic)
+            && (self.partition.is_none() || self.partition == later.partition)
     }
 }
 
@@ -93,7 +128,7 @@ fn api_of(name: &str) -> Result<ApiKey, String> {
 
 /// A rule for a name that no topic can have would never apply, and its test would pass without the fault.
 fn topic_of(name: &str) -> Result<String, String> {
-    if name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte)) {
+    if vltava_controller::names::validate(name).is_ok() {
         return Ok(name.to_owned());
     }
     Err(format!("'{name}' is not a topic; write one name, without quotes or wildcards"))

@@ -9,6 +9,7 @@ use std::io::{self, Seek as _, Write as _};
 use std::path::{Path, PathBuf};
 
 use super::rule::Rule;
+use vltava_protocol::wire::api_key::ApiKey;
 
 /// The most rules at a time.
 const RULES_MAX: usize = 256;
@@ -30,17 +31,37 @@ pub struct Listed {
     pub hits: u64,
 }
 
-/// A rule that applies to a request.
+/// A rule with hits left, as one request has found it.
 pub(super) struct Hit {
     pub(super) id: u64,
     pub(super) rule: Rule,
     counter: PathBuf,
+    /// The id of the newest rule at that time.
+    newest: u64,
 }
 
 impl Hit {
     /// Whether the rule has not been removed since.
     pub(super) fn has_rule(&self) -> bool {
         self.counter.exists()
+    }
+
+    /// Counts the hit. False if another request has taken the last, or the rule has just been removed.
+    pub(super) fn count(&self) -> bool {
+        let number = OpenOptions::new().append(true).open(&self.counter).and_then(|mut counter| {
+            counter.write_all(b".")?;
+            counter.stream_position()
+        });
+        number.is_ok_and(|number| self.rule.times.is_none_or(|times| number <= times))
+    }
+
+    /// Whether a request that this rule has delayed goes on to `other`. A delay with `times` and the next rule for the
+    /// same target are a sequence: each is for requests of its own.
+    pub(super) fn is_followed_by(&self, other: &Self) -> bool {
+        let is_sequence = self.rule.times.is_some()
+            && other.id <= self.newest
+            && (&self.rule.topic, self.rule.partition) == (&other.rule.topic, other.rule.partition);
+        other.id > self.id && !is_sequence
     }
 }
 
@@ -52,6 +73,12 @@ impl Rules {
 
     /// Adds a rule, with an id that was never used in this directory.
     pub fn add(&self, id: u64, rule: &Rule) -> io::Result<()> {
+        if let Some((_, older)) = self.all().find(|(_, older)| older.hides(rule)) {
+            return Err(io::Error::other(format!(
+                "the rule would never apply, because '{}' takes its requests; first: fail none",
+                older.words.join(" ")
+            )));
+        }
         let mut all: Vec<_> = self.all().map(|(id, rule)| (id, rule.words)).collect();
         if all.len() >= RULES_MAX {
             let why = format!("there are {RULES_MAX} rules already; remove them with: fail none");
@@ -79,12 +106,15 @@ impl Rules {
         self.all().map(listed).collect()
     }
 
-    /// The first rule that `matches` and has a hit left. Counts the hit.
-    pub(super) fn hit(&self, matches: impl Fn(&Rule) -> bool) -> Option<Hit> {
-        let matching = self.all().filter(|(_, rule)| matches(rule));
-        let mut hits = matching.map(|(id, rule)| Hit { id, rule, counter: self.counter(id) });
-        // An error means that the rule has just been removed.
-        hits.find(|hit| count(hit).unwrap_or(false))
+    /// The rules for `api` that have hits left, the oldest first.
+    pub(super) fn candidates(&self, api: ApiKey) -> impl Iterator<Item = Hit> {
+        let all: Vec<_> = self.all().collect();
+        let newest = all.last().map_or(0, |(id, _)| *id);
+        all.into_iter().filter(move |(_, rule)| rule.api == api).filter_map(move |(id, rule)| {
+            let counter = self.counter(id);
+            let hits = fs::metadata(&counter).ok()?.len();
+            rule.times.is_none_or(|times| hits < times).then_some(Hit { id, rule, counter, newest })
+        })
     }
 
     fn all(&self) -> impl Iterator<Item = (u64, Rule)> + use<> {
@@ -105,17 +135,6 @@ impl Rules {
     }
 }
 
-/// Counts a hit. False if the rule has none left.
-fn count(hit: &Hit) -> io::Result<bool> {
-    let times = hit.rule.times.unwrap_or(u64::MAX);
-    let mut counter = OpenOptions::new().append(true).open(&hit.counter)?;
-    if counter.metadata()?.len() >= times {
-        return Ok(false);
-    }
-    counter.write_all(b".")?;
-    Ok(counter.stream_position()? <= times)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -126,7 +145,8 @@ mod tests {
         let words = ["Produce", "lose", "times=100"].map(str::to_owned);
         let rules = Rules::new(dir.path());
         rules.add(1, &Rule::parse(&words).expect("a rule")).expect("added");
-        let node = || (0..100).filter_map(|_| Rules::new(dir.path()).hit(|_| true)).count();
+        let node =
+            || (0..100).flat_map(|_| rules.candidates(ApiKey::Produce)).filter(Hit::count).count();
         let hits: usize = std::thread::scope(|scope| {
             let nodes: Vec<_> = (0..4).map(|_| scope.spawn(node)).collect();
             nodes.into_iter().map(|node| node.join().expect("it ends")).sum()
