@@ -25,6 +25,10 @@ var ErrEnded = errors.New("vltava: the cluster has ended")
 // logLines is how much of each node's log a failed test shows.
 const logLines = 40
 
+// running holds the open clusters. A test may keep only an address, and the garbage collector would close the
+// program's input.
+var running sync.Map
+
 // An Option changes the cluster that Start or New makes.
 type Option struct{ arguments []string }
 
@@ -40,6 +44,12 @@ func From(directory string) Option { return Option{[]string{"--from", directory}
 // Port sets the port of the first broker. The default is free ports.
 func Port(port int) Option { return Option{[]string{"--port", strconv.Itoa(port)}} }
 
+// User creates a SCRAM user. Clients must then log in.
+func User(name, password string) Option { return Option{[]string{"--user", name + "=" + password}} }
+
+// Advertise also serves applications in containers, which reach this machine as host.
+func Advertise(host string) Option { return Option{[]string{"--advertise", host}} }
+
 // Log sends the nodes' logs to standard error.
 func Log() Option { return Option{[]string{"--log"}} }
 
@@ -52,10 +62,15 @@ type Cluster struct {
 	SchemaRegistry   string   `json:"schema_registry"` // a URL, or empty if the registry is turned off
 	Directory        string   `json:"directory"`
 
-	close  func() error
-	mutex  sync.Mutex
-	input  io.Writer
-	output *bufio.Reader
+	// The addresses for containers, with the option Advertise.
+	AdvertisedServers        string `json:"advertised_servers"`
+	AdvertisedSchemaRegistry string `json:"advertised_schema_registry"`
+
+	close     func() error
+	mutex     sync.Mutex
+	input     io.Writer
+	output    *bufio.Reader
+	hasFaults bool
 }
 
 // Start starts a cluster that ends with the test. If the test fails, it shows the end of the nodes' logs.
@@ -82,7 +97,7 @@ func New(options ...Option) (*Cluster, error) {
 	if err != nil {
 		return nil, err
 	}
-	process := exec.Command(program, "dev", "--test")
+	process := exec.Command(program, "dev", "--test", "--refuse-unknown")
 	for _, option := range options {
 		process.Args = append(process.Args, option.arguments...)
 	}
@@ -96,13 +111,16 @@ func New(options ...Option) (*Cluster, error) {
 		return nil, fmt.Errorf("vltava: cannot run %s (%w): set VLTAVA to a vltava program", program, err)
 	}
 	cluster := &Cluster{input: input, output: bufio.NewReader(output)}
+	running.Store(cluster, nil)
 	cluster.close = sync.OnceValue(func() error {
+		defer running.Delete(cluster)
+		unused := cluster.checkFaults()
 		// The signal also interrupts a command. It fails only if the program has ended, which Wait reports.
 		_ = process.Process.Signal(syscall.SIGTERM)
 		if err := process.Wait(); err != nil {
 			return fmt.Errorf("vltava: %w", err)
 		}
-		return nil
+		return unused
 	})
 	if err := cluster.receive(cluster); err != nil {
 		_ = cluster.Close()
@@ -115,13 +133,32 @@ func New(options ...Option) (*Cluster, error) {
 	return cluster, nil
 }
 
-// Close ends the nodes and removes their files.
+// Close ends the nodes and removes their files. It is an error if a fault has met no request, unless
+// [Cluster.Faults] has listed it.
 func (c *Cluster) Close() error { return c.close() }
 
 // Command sends any command, and decodes the JSON of its answer into answer, unless that is nil.
 func (c *Cluster) Command(answer any, words ...string) error {
 	c.mutex.Lock()
 	defer c.mutex.Unlock()
+	return c.ask(answer, words...)
+}
+
+func (c *Cluster) checkFaults() error {
+	// A command that is still running is interrupted, not waited for.
+	if !c.mutex.TryLock() {
+		return nil
+	}
+	defer c.mutex.Unlock()
+	var answer struct{ Unused []string }
+	if c.hasFaults && c.ask(&answer, "fail", "unused") == nil && len(answer.Unused) > 0 {
+		return errors.New("vltava: no request has met these faults: " + strings.Join(answer.Unused, "; "))
+	}
+	return nil
+}
+
+func (c *Cluster) ask(answer any, words ...string) error {
+	c.hasFaults = c.hasFaults || len(words) > 0 && words[0] == "fail"
 	if json.NewEncoder(c.input).Encode(append([]string{}, words...)) != nil {
 		return ErrEnded
 	}

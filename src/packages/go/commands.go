@@ -25,10 +25,14 @@ type Rule struct {
 	Drop  bool          // do no work, and never answer
 	Delay time.Duration // wait, then do the work
 
-	Topic  string
-	Client string // a client id
-	Times  int
+	Topic     string
+	Client    string // a client id
+	Times     int
+	Partition *int // of Topic; see [Partition]
 }
+
+// Partition makes the field of a [Rule] for one partition.
+func Partition(index int) *int { return &index }
 
 // A Fault is a rule that [Cluster.Fail] has added, and the number of requests that it has hit.
 type Fault struct {
@@ -80,6 +84,9 @@ func (c *Cluster) Fail(api string, rule Rule) error {
 		words = appendPair(words, "delay", milliseconds(rule.Delay))
 	}
 	words = appendPair(words, "topic", rule.Topic)
+	if rule.Partition != nil {
+		words = append(words, "partition="+strconv.Itoa(*rule.Partition))
+	}
 	words = appendPair(words, "client", rule.Client)
 	words = appendPair(words, "times", rule.Times)
 	return c.Command(nil, words...)

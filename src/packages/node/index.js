@@ -6,6 +6,17 @@ const { Program, VltavaError } = require("./program.js");
 
 /** @import * as api from "./types" */
 
+/**
+ * Refuses a number, an array or a Map in the place of an object: it would count as an empty one.
+ * @template T
+ * @param {T} value
+ * @param {string} name
+ */
+function object(value, name) {
+  if (Object.prototype.toString.call(value) === "[object Object]") return value;
+  throw new VltavaError(`${name} must be a plain object`);
+}
+
 /** @param {Record<string, unknown>} values */
 function pairs(values) {
   return Object.entries(values).flatMap(([key, value]) => (value === undefined ? [] : [`${key}=${value}`]));
@@ -14,6 +25,7 @@ function pairs(values) {
 /** @implements {api.Cluster} */
 class Cluster {
   #program;
+  #hasFaults = false;
 
   /**
    * @param {Program} program
@@ -25,11 +37,17 @@ class Cluster {
     this.brokers = ready.bootstrap_servers.split(",");
     this.clusterId = ready.cluster_id;
     this.schemaRegistry = ready.schema_registry;
+    this.advertisedServers = ready.advertised_servers;
+    this.advertisedSchemaRegistry = ready.advertised_schema_registry;
     this.directory = ready.directory;
   }
 
-  close() {
-    return this.#program.close();
+  async close() {
+    // A command that is still running is interrupted, not waited for.
+    const asks = this.#hasFaults && this.#program.isIdle;
+    const answer = asks ? await this.command("fail", "unused").catch(() => undefined) : undefined;
+    await this.#program.close();
+    if (answer?.unused.length) throw new VltavaError(`no request has met these faults: ${answer.unused.join("; ")}`);
   }
 
   [Symbol.asyncDispose]() {
@@ -83,8 +101,9 @@ class Cluster {
   }
 
   /** @type {api.Cluster["createTopic"]} */
-  async createTopic(name, { settings, ...sizes } = {}) {
-    await this.command("topic", name, ...pairs({ ...sizes, ...settings }));
+  async createTopic(name, options = {}) {
+    const { settings, ...sizes } = object(options, "the options");
+    await this.command("topic", name, ...pairs({ ...sizes, ...object(settings ?? {}, "settings") }));
   }
 
   /** @type {api.Cluster["leader"]} */
@@ -119,16 +138,24 @@ class Cluster {
 
   /** @param {string[]} words */
   command(...words) {
+    this.#hasFaults ||= words[0] === "fail";
     return this.#program.ask(words);
   }
 }
 
 /** @type {typeof api.start} */
-async function start({ nodes, settings = {}, from, port, log } = {}) {
-  const given = Object.entries({ nodes, from, port }).filter(([, value]) => value !== undefined);
+async function start(options = {}) {
+  const { nodes, settings = {}, from, port, log, users = {}, advertise, ...rest } = object(options, "the options");
+  const [unknown] = Object.keys(rest);
+  if (unknown !== undefined) {
+    throw new VltavaError(`there is no option '${unknown}'; use nodes, settings, from, port, log, users or advertise`);
+  }
+  const given = Object.entries({ nodes, from, port, advertise }).filter(([, value]) => value !== undefined);
   const program = new Program([
+    "--refuse-unknown",
     ...given.flatMap(([name, value]) => [`--${name}`, `${value}`]),
-    ...pairs(settings).flatMap((pair) => ["--override", pair]),
+    ...pairs(object(settings, "settings")).flatMap((pair) => ["--override", pair]),
+    ...pairs(object(users, "users")).flatMap((pair) => ["--user", pair]),
     ...(log ? ["--log"] : []),
   ]);
   try {

@@ -56,6 +56,10 @@ class Program {
     this.ready = this.#nextAnswer();
   }
 
+  get isIdle() {
+    return this.#waiting.length === 0;
+  }
+
   /** @param {string[]} words */
   async ask(words) {
     if (this.#hasEnded || this.#isClosing) throw new VltavaError("the cluster has ended");

@@ -13,6 +13,10 @@ export interface Options {
   port?: number;
   /** Sends the nodes' logs to standard error. */
   log?: boolean;
+  /** SCRAM users with their passwords. Clients must then log in. */
+  users?: Record<string, string>;
+  /** The host by which applications in containers reach this machine. */
+  advertise?: string;
 }
 
 export interface Node {
@@ -30,8 +34,8 @@ export interface Node {
  */
 export type Action = { error: string } | { lose: true } | { drop: true } | { delayMs: number };
 
-/** An action, for all requests of an API or only for those of one topic, of one client id, or the next few. */
-export type Rule = Action & { topic?: string; client?: string; times?: number };
+/** An action, for all requests of an API or only those of one topic or partition, of one client id, or the next few. */
+export type Rule = Action & { topic?: string; partition?: number; client?: string; times?: number };
 
 /** A rule that `fail` has added, and the number of requests that it has hit. */
 export interface Fault {
@@ -55,9 +59,15 @@ export interface Cluster extends AsyncDisposable {
   readonly clusterId: string;
   /** The URL of the schema registry, unless it is turned off. */
   readonly schemaRegistry: string | null;
+  /** The brokers' addresses for containers, joined by commas; null without the option `advertise`. */
+  readonly advertisedServers: string | null;
+  readonly advertisedSchemaRegistry: string | null;
   readonly directory: string;
 
-  /** Ends the nodes and removes their files. The end of this process does so too. */
+  /**
+   * Ends the nodes and removes their files. The end of this process does so too.
+   * Rejects if a fault has met no request, unless `faults` has listed it.
+   */
   close(): Promise<void>;
   /** The nodes as they are now. Their ids begin at 1. */
   nodes(): Promise<Node[]>;
@@ -95,7 +105,7 @@ export interface Cluster extends AsyncDisposable {
   command(...words: string[]): Promise<Record<string, unknown>>;
 }
 
-/** The program did not start, refused a command, or has ended. */
+/** The program did not start, refused a command, or has ended; or a fault has met no request. */
 export class VltavaError extends Error {}
 
 /** Starts a cluster, and resolves when it serves. The variable VLTAVA names another program than the installed one. */

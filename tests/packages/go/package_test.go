@@ -5,11 +5,14 @@ package shop
 import (
 	"errors"
 	"fmt"
+	"net/http"
 	"os"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
 	"time"
+	"weak"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -108,4 +111,30 @@ func TestPackageFailedStartSaysWhy(t *testing.T) {
 		_, err = vltavatest.New()
 		mentions(t, err, text)
 	}
+}
+
+func TestPackageOutlivesGarbageCollection(t *testing.T) {
+	vltava, err := vltavatest.New()
+	check(t, err)
+	pointer := weak.Make(vltava)
+	runtime.GC()
+	if pointer.Value() == nil {
+		t.Fatal("the cluster was collected, with the program's input")
+	}
+	check(t, pointer.Value().Close())
+}
+
+func TestPackageOptionsAndUnusedFault(t *testing.T) {
+	_, err := vltavatest.New(vltavatest.Setting("num.partition", "3"))
+	mentions(t, err, "did you mean")
+	vltava, err := vltavatest.New(vltavatest.User("ann", "secret"), vltavatest.Advertise("127.0.0.1"))
+	check(t, err)
+	for login, status := range map[string]int{"//": 401, "//ann:secret@": 200} {
+		answer, err := http.Get(strings.Replace(vltava.AdvertisedSchemaRegistry, "//", login, 1) + "/subjects")
+		check(t, err)
+		check(t, answer.Body.Close())
+		equal(t, []int{answer.StatusCode}, status)
+	}
+	check(t, vltava.Fail("Produce", vltavatest.Rule{Lose: true, Topic: "odrers", Partition: vltavatest.Partition(0)}))
+	mentions(t, vltava.Close(), "no request has met these faults: Produce lose topic=odrers partition=0")
 }

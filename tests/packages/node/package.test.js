@@ -89,3 +89,25 @@ test("a failed start says why", async () => {
   const elsewhere = `Object.defineProperty(process, 'arch', { value: 's390x' }); ${script}`;
   assert.match(run(elsewhere).stderr, /no vltava program for linux-s390x.*VLTAVA/);
 });
+
+test("wrong options are refused", async () => {
+  // @ts-expect-error: the option is called nodes
+  await assert.rejects(start({ brokers: 3 }), /no option 'brokers'/);
+  // @ts-expect-error: options have names
+  await assert.rejects(start(3), /plain object/);
+  // @ts-expect-error: a Map has no properties
+  await assert.rejects(start({ settings: new Map([["num.partitions", 3]]) }), /plain object/);
+  await assert.rejects(start({ settings: { "num.partition": 3 } }), /did you mean/);
+});
+
+test("a user, an address for containers, and a fault that nothing meets", async () => {
+  const vltava = await start({ users: { ann: "secret" }, advertise: "127.0.0.1" });
+  assert.ok(vltava.advertisedServers);
+  const url = `${vltava.advertisedSchemaRegistry}/subjects`;
+  const headers = { authorization: `Basic ${globalThis.btoa("ann:secret")}` };
+  const answers = await Promise.all([globalThis.fetch(url), globalThis.fetch(url, { headers })]);
+  assert.deepEqual([answers[0].status, answers[1].status], [401, 200]);
+  await vltava.fail("Produce", { lose: true, topic: "odrers", partition: 0 });
+  await assert.rejects(vltava.close(), /no request has met.*partition=0/);
+  assert.ok(!existsSync(vltava.directory));
+});

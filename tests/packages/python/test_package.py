@@ -97,3 +97,22 @@ def test_the_wheel_for_other_platforms_needs_the_variable() -> None:
     without = subprocess.run(command, cwd="elsewhere", capture_output=True, text=True, check=False)
     assert "has no vltava program for Linux" in without.stderr and "set VLTAVA" in without.stderr
     subprocess.run(command, cwd="elsewhere", env={**os.environ, "VLTAVA": f"{sys.prefix}/bin/vltava"}, check=True)
+
+
+def test_a_mistyped_setting_and_an_unused_fault_raise() -> None:
+    with pytest.raises(VltavaError, match="did you mean num.partitions"):
+        Cluster(settings={"num.partition": 3})
+    with pytest.raises(VltavaError, match="no request has met.*partition=0"), Cluster() as cluster:
+        cluster.fail("Produce", lose=True, topic="odrers", partition=0)
+    assert not cluster.directory.exists()
+
+
+@pytest.mark.vltava(2, settings={"num.partitions": 3})
+class TestMarkers:
+    @pytest.mark.vltava(settings={"broker.rack": "a"}, users={"ann": "secret"}, advertise="127.0.0.1")
+    def test_they_add_up(self, vltava: Cluster) -> None:
+        vltava.create_topic("orders")
+        login = {"sasl.mechanism": "SCRAM-SHA-512", "sasl.username": "ann", "sasl.password": "secret"}
+        servers = {"bootstrap.servers": vltava.advertised_servers, "security.protocol": "SASL_PLAINTEXT"}
+        found = Producer({**servers, **login}).list_topics(timeout=60)
+        assert (len(found.brokers), len(found.topics["orders"].partitions)) == (2, 3)

@@ -18,9 +18,12 @@ from ._program import find_program
 
 Settings = Mapping[str, str | int | float | bool]
 
+# A test may keep only an address, and the garbage collector would close the program's input.
+_running: set[Cluster] = set()
+
 
 class VltavaError(Exception):
-    """The program did not start, refused a command, or has ended."""
+    """The program did not start, refused a command, or has ended; or a fault has met no request."""
 
 
 @dataclass(frozen=True)
@@ -58,17 +61,21 @@ class Cluster:
         from_dir: str | os.PathLike[str] | None = None,
         port: int | None = None,
         log: bool = False,
+        users: Mapping[str, str] | None = None,
+        advertise: str | None = None,
     ) -> None:
         """Starts one node or `nodes`, or a copy of the cluster that `save` has written to `from_dir`.
 
         `settings` are the nodes' properties, `port` is the first broker's, and `log` sends the logs to standard error.
+        `users` has the passwords of SCRAM users. `advertise` is the host by which containers reach this machine.
         """
         program = find_program()
         if program is None:
             machine = f"{platform.system()} {platform.machine()}"
             raise VltavaError(f"this package has no vltava program for {machine}: set VLTAVA to the path of one")
-        arguments = [program, "dev", "--test", *(["--log"] if log else [])]
+        arguments = [program, "dev", "--test", "--refuse-unknown", *(["--log"] if log else [])]
         options = [("--nodes", nodes), ("--from", from_dir and os.fspath(from_dir)), ("--port", port)]
+        options += [("--advertise", advertise), *(("--user", pair) for pair in _pairs(users or {}))]
         for name, value in [*options, *(("--override", pair) for pair in _pairs(settings or {}))]:
             if value is not None:
                 arguments += [name, str(value)]
@@ -80,6 +87,8 @@ class Cluster:
         self._input, self._output = self._process.stdin, self._process.stdout
         self._lock = threading.Lock()
         self._unanswered = 1
+        self._has_faults = False
+        _running.add(self)
         try:
             ready = self._answer(f"{program} ended before it served: see its standard error")
         except BaseException:
@@ -88,16 +97,33 @@ class Cluster:
         self.bootstrap_servers: str = ready["bootstrap_servers"]
         self.cluster_id: str = ready["cluster_id"]
         self.schema_registry: str | None = ready["schema_registry"]
+        self.advertised_servers: str | None = ready.get("advertised_servers")
+        self.advertised_schema_registry: str | None = ready.get("advertised_schema_registry")
         self.directory = Path(ready["directory"])
 
     def __enter__(self) -> Cluster:
         return self
 
-    def __exit__(self, *_: object) -> None:
+    def __exit__(self, error: object, *_: object) -> None:
+        # An unused fault must not hide the error that has ended the block.
+        self._has_faults &= error is None
         self.close()
 
     def close(self) -> None:
-        """Ends the nodes and removes their files."""
+        """Ends the nodes and removes their files. Raises if a fault has met no request, unless `faults` listed it."""
+        unused: list[str] = []
+        try:
+            # A command that is still running is interrupted, not waited for.
+            if self._has_faults and not self._unanswered:
+                with contextlib.suppress(VltavaError):
+                    unused = self.command("fail", "unused")["unused"]
+        finally:
+            self._end()
+        if unused:
+            raise VltavaError(f"no request has met these faults: {'; '.join(unused)}")
+
+    def _end(self) -> None:
+        _running.discard(self)
         # Closing the input would not do: a forked child of this process may hold the pipe too.
         self._process.terminate()
         self._process.wait()
@@ -141,17 +167,19 @@ class Cluster:
         drop: bool = False,
         delay: float | timedelta | None = None,
         topic: str | None = None,
+        partition: int | None = None,
         client: str | None = None,
         times: int | None = None,
     ) -> int:
         """Makes requests of `api`, such as "Produce", fail in one of four ways, and returns the id of the rule.
 
         `error` answers with that error and does no work. `lose` does the work and closes the connection. `drop` does no
-        work and never answers. `delay` waits first, in seconds. `topic`, `client` and `times` narrow the rule.
+        work and never answers. `delay` waits first, in seconds. The other arguments narrow the rule.
         """
         flags = [word for word, is_set in [("lose", lose), ("drop", drop)] if is_set]
         wait = None if delay is None else _duration(delay)
-        values = _pairs({"error": error, "delay": wait, "topic": topic, "client": client, "times": times})
+        scope = {"topic": topic, "partition": partition, "client": client, "times": times}
+        values = _pairs({"error": error, "delay": wait, **scope})
         return int(self.command("fail", api, *flags, *values)["id"])
 
     def faults(self) -> list[Fault]:
@@ -197,6 +225,7 @@ class Cluster:
         """Sends any command, and returns its answer."""
         ended = "the cluster has ended"
         with self._lock:
+            self._has_faults |= words[:1] == ("fail",)
             try:
                 self._input.write(json.dumps(words).encode() + b"\n")
                 self._unanswered += 1

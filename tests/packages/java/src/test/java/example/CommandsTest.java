@@ -22,7 +22,7 @@ import vltava.junit.VltavaException;
 import vltava.junit.WithVltava;
 
 /** The methods that the examples do not use. */
-@WithVltava
+@WithVltava(settings = "broker.rack=north")
 class CommandsTest {
     @Test
     @WithVltava(nodes = 3)
@@ -45,6 +45,7 @@ class CommandsTest {
         try (Admin admin = Admin.create(Map.of("bootstrap.servers", kafka.bootstrapServers()))) {
             var settings = admin.describeConfigs(List.of(node)).all().get().get(node);
             assertEquals("false", settings.get("auto.create.topics.enable").value());
+            assertEquals("north", settings.get("broker.rack").value());
             assertEquals(kafka.clusterId(), admin.describeCluster().clusterId().get());
         }
         assertTrue(kafka.schemaRegistry().orElseThrow().startsWith("http://127.0.0.1:"));
@@ -87,6 +88,24 @@ class CommandsTest {
         VltavaCluster.Builder builder = VltavaCluster.builder().setting("num.partitions", "many");
         String message = assertThrows(VltavaException.class, builder::start).getMessage();
         assertTrue(message.contains("num.partitions"), message);
+        assertThrows(VltavaException.class, VltavaCluster.builder().setting("num.partition", "3")::start);
+    }
+
+    @Test
+    void anUnusedFaultFailsItsOwnCluster(VltavaCluster kafka, VltavaCluster other) {
+        kafka.fail("Produce", Fault.lose().topic("odrers").partition(0));
+        other.close();
+        assertTrue(assertThrows(VltavaException.class, kafka::close).getMessage().contains("partition=0"));
+    }
+
+    @Test
+    @WithVltava(users = "ann=secret", advertise = "127.0.0.1")
+    void aUserLogsInAtTheAdvertisedAddress(VltavaCluster kafka) throws Exception {
+        String login = "org.apache.kafka.common.security.scram.ScramLoginModule required username=ann password=secret;";
+        try (Admin admin = Admin.create(Map.of("bootstrap.servers", kafka.advertisedServers().orElseThrow(),
+                "security.protocol", "SASL_PLAINTEXT", "sasl.mechanism", "SCRAM-SHA-256", "sasl.jaas.config", login))) {
+            assertEquals(kafka.clusterId(), admin.describeCluster().clusterId().get());
+        }
     }
 
     @Test

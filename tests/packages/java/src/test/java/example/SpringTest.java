@@ -25,10 +25,12 @@ import org.springframework.test.context.junit.jupiter.SpringJUnitConfig;
 import vltava.junit.Fault;
 import vltava.junit.VltavaCluster;
 
-/** Spring's own annotation starts Vltava. The fixed port, which many older tests have, is ignored. */
+/** Spring's own annotation starts Vltava. Settings that many tests have for Kafka's listeners do no harm. */
 @SpringJUnitConfig
 @DirtiesContext
-@EmbeddedKafka(topics = "orders", brokerProperties = {"listeners=PLAINTEXT://localhost:9092", "port=9092"})
+@EmbeddedKafka(topics = "orders", brokerProperties = {"listeners=PLAINTEXT://localhost:9092", "port=9092",
+    "controller.listener.names=CONTROLLER", "inter.broker.listener.name=EXTERNAL", "auto.create.topics.enabled=true",
+    "listener.security.protocol.map=EXTERNAL:PLAINTEXT,CONTROLLER:PLAINTEXT"})
 class SpringTest {
     @Autowired
     private EmbeddedKafkaBroker broker;

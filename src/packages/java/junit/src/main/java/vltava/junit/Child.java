@@ -78,6 +78,10 @@ final class Child {
         return new VltavaException(message, cause);
     }
 
+    boolean isOpen() {
+        return !closed.get() && process.isAlive();
+    }
+
     void close() {
         if (closed.getAndSet(true)) {
             return;

@@ -52,6 +52,15 @@ public final class Fault {
     }
 
     /**
+     * {@return this fault, only for one partition of its topic}
+     *
+     * @param partition the partition's number
+     */
+    public Fault partition(int partition) {
+        return with("partition=" + partition);
+    }
+
+    /**
      * {@return this fault, only for requests of one client}
      *
      * @param clientId its {@code client.id}

@@ -54,7 +54,10 @@ public final class VltavaCluster implements AutoCloseable {
     /** The options of a new cluster. */
     public static final class Builder {
         private final Map<String, String> settings = new LinkedHashMap<>();
-        private int nodes = 1;
+        private final Map<String, String> users = new LinkedHashMap<>();
+        private Integer nodes;
+        private String advertise;
+        private boolean allowsUnknown;
         private Path from;
         private boolean log;
 
@@ -102,10 +105,37 @@ public final class VltavaCluster implements AutoCloseable {
             return this;
         }
 
+        /**
+         * {@return this builder, with a SCRAM user} Clients must then log in.
+         *
+         * @param name its name
+         * @param password its password
+         */
+        public Builder user(String name, String password) {
+            users.put(name, password);
+            return this;
+        }
+
+        /**
+         * {@return this builder, for a cluster that also serves applications in containers}
+         *
+         * @param host the name or address by which they reach this machine
+         */
+        public Builder advertise(String host) {
+            advertise = host;
+            return this;
+        }
+
+        /** {@return this builder, for which an unknown setting is only worth a warning, as for Kafka} */
+        public Builder allowUnknownSettings() {
+            allowsUnknown = true;
+            return this;
+        }
+
         /** {@return a new cluster, as soon as all its nodes serve} */
         public VltavaCluster start() {
             List<String> command = new ArrayList<>(List.of(Binary.find(), "dev", "--test"));
-            if (nodes != 1) {
+            if (nodes != null) {
                 command.addAll(List.of("--nodes", Integer.toString(nodes)));
             }
             if (from != null) {
@@ -114,6 +144,13 @@ public final class VltavaCluster implements AutoCloseable {
             if (log) {
                 command.add("--log");
             }
+            if (advertise != null) {
+                command.addAll(List.of("--advertise", advertise));
+            }
+            if (!allowsUnknown) {
+                command.add("--refuse-unknown");
+            }
+            users.forEach((name, password) -> command.addAll(List.of("--user", name + "=" + password)));
             settings.forEach((name, value) -> command.addAll(List.of("--override", name + "=" + value)));
             return new VltavaCluster(command);
         }
@@ -137,6 +174,16 @@ public final class VltavaCluster implements AutoCloseable {
     /** {@return the URL of the schema registry, unless a setting has turned it off} */
     public Optional<String> schemaRegistry() {
         return Optional.ofNullable((String) greeting.get("schema_registry"));
+    }
+
+    /** {@return the {@code bootstrap.servers} for containers, after {@link Builder#advertise}} */
+    public Optional<String> advertisedServers() {
+        return Optional.ofNullable((String) greeting.get("advertised_servers"));
+    }
+
+    /** {@return the URL of the schema registry for containers, after {@link Builder#advertise}} */
+    public Optional<String> advertisedSchemaRegistry() {
+        return Optional.ofNullable((String) greeting.get("advertised_schema_registry"));
     }
 
     /** {@return the nodes as they are now} */
@@ -299,10 +346,21 @@ public final class VltavaCluster implements AutoCloseable {
         return child.ask(line);
     }
 
-    /** Ends the nodes and deletes their files. A second call does nothing. */
+    /**
+     * Ends the nodes and deletes their files. A second call does nothing.
+     *
+     * @throws VltavaException if a fault has met no request, unless {@link #faults} has listed it
+     */
     @Override
-    public void close() {
-        child.close();
+    public synchronized void close() {
+        try {
+            boolean asks = child.isOpen() && !Thread.currentThread().isInterrupted();
+            if (asks && ask("fail", "unused").get("unused") instanceof List<?> unused && !unused.isEmpty()) {
+                throw new VltavaException("no request has met these faults: " + unused);
+            }
+        } finally {
+            child.close();
+        }
     }
 
     private Map<String, Object> ask(Object... words) {

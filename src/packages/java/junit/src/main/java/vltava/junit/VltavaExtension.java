@@ -1,7 +1,11 @@
 package vltava.junit;
 
 import java.nio.file.Path;
+import java.util.ArrayList;
+import java.util.List;
 import java.util.Optional;
+import java.util.function.BiConsumer;
+import java.util.stream.Stream;
 import org.junit.jupiter.api.extension.ExtensionContext;
 import org.junit.jupiter.api.extension.ParameterContext;
 import org.junit.jupiter.api.extension.ParameterResolver;
@@ -31,10 +35,12 @@ final class VltavaExtension implements ParameterResolver {
         while (annotation(annotated).isEmpty()) {
             annotated = annotated.getParent().orElseThrow();
         }
-        WithVltava options = annotation(annotated).orElseThrow();
+        long position = Stream.of(parameter.getDeclaringExecutable().getParameterTypes())
+                .limit(parameter.getIndex()).filter(VltavaCluster.class::equals).count();
+        List<Object> id = List.of(annotated.getUniqueId(), position);
         // A store also finds the values of its parents, which is how a class shares its cluster.
         return context.getStore(NAMESPACE)
-                .getOrComputeIfAbsent(annotated.getUniqueId(), key -> new Stored(start(options)), Stored.class)
+                .getOrComputeIfAbsent(id, key -> new Stored(start(context)), Stored.class)
                 .cluster();
     }
 
@@ -42,18 +48,36 @@ final class VltavaExtension implements ParameterResolver {
         return AnnotationSupport.findAnnotation(context.getElement(), WithVltava.class);
     }
 
-    private static VltavaCluster start(WithVltava options) {
-        VltavaCluster.Builder builder = VltavaCluster.builder().nodes(options.nodes()).log(options.log());
-        for (String setting : options.settings()) {
-            String[] parts = setting.split("=", 2);
-            if (parts.length < 2) {
-                throw new VltavaException("a setting of @WithVltava is NAME=VALUE, such as num.partitions=3");
+    private static VltavaCluster start(ExtensionContext context) {
+        List<WithVltava> outermostFirst = new ArrayList<>();
+        for (ExtensionContext at = context; at != null; at = at.getParent().orElse(null)) {
+            annotation(at).ifPresent(options -> outermostFirst.add(0, options));
+        }
+        VltavaCluster.Builder builder = VltavaCluster.builder().log(outermostFirst.stream().anyMatch(WithVltava::log));
+        int nodes = -1;
+        for (WithVltava options : outermostFirst) {
+            pairs(options.settings(), (name, value) -> builder.setting(name, value.strip()));
+            pairs(options.users(), builder::user);
+            if (options.nodes() != -1 || !options.from().isEmpty()) {
+                nodes = options.nodes();
             }
-            builder.setting(parts[0].strip(), parts[1].strip());
+            if (!options.from().isEmpty()) {
+                builder.from(Path.of(options.from()));
+            }
+            if (!options.advertise().isEmpty()) {
+                builder.advertise(options.advertise());
+            }
         }
-        if (!options.from().isEmpty()) {
-            builder.from(Path.of(options.from()));
+        return (nodes == -1 ? builder : builder.nodes(nodes)).start();
+    }
+
+    private static void pairs(String[] pairs, BiConsumer<String, String> take) {
+        for (String pair : pairs) {
+            String[] parts = pair.split("=", 2);
+            if (parts.length < 2) {
+                throw new VltavaException("a setting or user of @WithVltava is NAME=VALUE, such as num.partitions=3");
+            }
+            take.accept(parts[0].strip(), parts[1]);
         }
-        return builder.start();
     }
 }

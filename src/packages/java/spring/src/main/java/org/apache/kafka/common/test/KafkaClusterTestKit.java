@@ -1,5 +1,8 @@
 package org.apache.kafka.common.test;
 
+import java.util.HashMap;
+import java.util.Locale;
+import java.util.Map;
 import java.util.Properties;
 import java.util.Set;
 import vltava.junit.VltavaCluster;
@@ -17,7 +20,10 @@ public final class KafkaClusterTestKit implements AutoCloseable {
     public static final class Builder {
         /** Many tests still have these settings from the days when Spring's brokers had fixed ports and folders. */
         private static final Set<String> IGNORED =
-                Set.of("listeners", "advertised.listeners", "port", "log.dir", "log.dirs", "broker.id", "node.id");
+                Set.of("listeners", "advertised.listeners", "port", "log.dir", "log.dirs", "broker.id", "node.id",
+                        "metadata.log.dir", "process.roles", "controller.listener.names", "inter.broker.listener.name",
+                        "security.inter.broker.protocol", "controller.quorum.voters",
+                        "controller.quorum.bootstrap.servers");
 
         private final VltavaCluster.Builder options;
 
@@ -27,7 +33,7 @@ public final class KafkaClusterTestKit implements AutoCloseable {
          * @param nodes the size of the cluster
          */
         public Builder(TestKitNodes nodes) {
-            options = VltavaCluster.builder().nodes(nodes.count())
+            options = VltavaCluster.builder().nodes(nodes.count()).allowUnknownSettings()
                     .setting("default.replication.factor", "1")
                     .setting("min.insync.replicas", "1")
                     .setting("schema.registry.listener", "");
@@ -42,11 +48,28 @@ public final class KafkaClusterTestKit implements AutoCloseable {
         public Builder setConfigProp(String name, Object value) {
             if (IGNORED.contains(name)) {
                 System.getLogger(KafkaClusterTestKit.class.getName()).log(System.Logger.Level.WARNING,
-                        "{0} is ignored: the cluster chooses its ports, folders and node ids", name);
+                        "{0} is ignored: the cluster chooses its listeners, folders, roles and node ids", name);
+            } else if (name.equals("listener.security.protocol.map")) {
+                options.setting(name, protocols(String.valueOf(value)));
             } else {
-                options.setting(name, value instanceof Class<?> type ? type.getName() : String.valueOf(value));
+                options.setting(name.replace("listener.name.external.", "listener.name.plaintext."),
+                        value instanceof Class<?> type ? type.getName() : String.valueOf(value));
             }
             return this;
+        }
+
+        /** Keeps the protocol of the clients' listener, which is EXTERNAL in Kafka's class and PLAINTEXT here. */
+        private static String protocols(String map) {
+            Map<String, String> given = new HashMap<>();
+            for (String entry : map.toUpperCase(Locale.ROOT).split(",")) {
+                String[] parts = entry.split(":", 2);
+                if (parts.length < 2) {
+                    throw new IllegalArgumentException("listener.security.protocol.map needs NAME:PROTOCOL: " + map);
+                }
+                given.put(parts[0].strip(), parts[1].strip());
+            }
+            String protocol = given.getOrDefault("EXTERNAL", given.getOrDefault("PLAINTEXT", "PLAINTEXT"));
+            return "PLAINTEXT:" + protocol + ",INTERNAL:PLAINTEXT,CONTROLLER:PLAINTEXT";
         }
 
         /** {@return a cluster that has not started yet} */
