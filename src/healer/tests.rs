@@ -494,10 +494,15 @@ fn a_broker_with_a_few_replicas_is_filled_unless_somebody_has_emptied_it() {
 fn a_replaced_broker_that_returns_waits_a_day_for_its_share() {
     let mut model = Model::new(&[""; 4], 3);
     model.set_serving(4, false);
-    model.run(30);
+    // It is back before the healer has seen its last replicas leave.
+    assert!((0..60).any(|_| {
+        model.step();
+        model.held(4) == 0
+    }));
     model.set_serving(4, true);
     model.run(30);
-    assert!(model.held(4) == 0 && model.says(Kind::Waits, "broker 4 gets its share"));
+    // It gets at once the six partitions that it never had.
+    assert!(model.held(4) == 6 && model.says(Kind::Waits, "broker 4 gets its share"));
     model.begun.clear();
     model.now += 24 * 60 * MINUTE;
     model.run(30);

@@ -9,6 +9,8 @@ use vltava_protocol::types::NodeId;
 #[derive(Debug, Default)]
 pub(super) struct Shares {
     held: BTreeMap<NodeId, usize>,
+    /// The brokers that were down at that run. The replicas that they have lost since were replaced, not given away.
+    down: BTreeSet<NodeId>,
     /// The brokers with too few replicas because these were deliberately moved away. The healer moves none to them
     /// until they restart.
     emptied: BTreeSet<NodeId>,
@@ -31,7 +33,8 @@ impl Shares {
         let mut low: Vec<_> = layout.brokers.keys().copied().filter(is_low).collect();
         let has_given = |id: &&NodeId| count(&before, id) > count(&self.held, id) + deleted;
         self.emptied.retain(|id| low.contains(id));
-        self.emptied.extend(low.iter().filter(has_given));
+        self.emptied.extend(low.iter().filter(has_given).filter(|id| !self.down.contains(id)));
+        self.down = self.held.keys().copied().filter(|id| !layout.serves(*id)).collect();
         // With very few replicas a broker is empty by chance.
         low.retain(|id| share >= 2 && !self.emptied.contains(id));
         low
