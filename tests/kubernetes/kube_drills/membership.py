@@ -49,26 +49,25 @@ def lose_volumes(release: Release, pods: list[str]) -> None:
     for pod in pods:
         with release.drill.step(f"{pod} loses its volume"):
             old = release.identity(pod)["directory.id"]
-            delete_volume(release.drill, pod)
+            delete_volumes(release.drill, [pod])
             release.settle()
             release.await_quorum(cluster_id, 3)
             assert release.identity(pod)["directory.id"] != old, "an empty disk has taken the old one's identity"
 
 
-def delete_volume(drill: Drill, pod: str) -> None:
-    claim = f"data-{pod}"
-    old = drill.objects("persistentvolumeclaims")[claim]["metadata"]["uid"]
-    drill.kubectl("delete", "persistentvolumeclaim", claim, "--wait=false")
-    drill.kubectl("delete", "pod", pod, f"--timeout={TIMEOUT_SECONDS}s")
+def delete_volumes(drill: Drill, pods: list[str], *options: str) -> None:
+    old = {claim["metadata"]["uid"] for claim in drill.objects("persistentvolumeclaims").values()}
+    drill.kubectl("delete", "persistentvolumeclaim", *(f"data-{pod}" for pod in pods), "--wait=false")
+    drill.kubectl("delete", "pod", *pods, f"--timeout={TIMEOUT_SECONDS}s", *options)
 
-    def has_new_claim() -> bool:
-        found = drill.objects("persistentvolumeclaims").get(claim)
+    def has_new_claim(pod: str) -> bool:
+        found = drill.objects("persistentvolumeclaims").get(f"data-{pod}")
         if found is None:
             # The next pod may have come before the claim went. A change makes its StatefulSet look at it again.
             drill.kubectl("annotate", "pod", pod, "--overwrite", f"looked-at={time.time()}")
-        return found is not None and found["metadata"]["uid"] != old
+        return found is not None and found["metadata"]["uid"] not in old
 
-    until(f"a new claim for {pod}", has_new_claim)
+    until(f"new claims for {pods}", lambda: all(map(has_new_claim, pods)))
 
 
 def broker_ids(release: Release) -> list[int]:
