@@ -1,6 +1,6 @@
 # docs/kubernetes.md explains the chart. With these values it runs three nodes without TLS or logins.
 
-# The beginning of the names of all objects. Empty: the name of the release.
+# The beginning of the names of all objects. Empty: the name of the release. It cannot change.
 name: ""
 
 # Build it with config/container/Containerfile, and push it to a registry that the cluster can reach.
@@ -28,7 +28,7 @@ volumeMounts: []
 storage:
   # A larger size enlarges the claims, if their class allows that. They never get smaller, and are never deleted.
   size: 10Gi
-  # Empty: the default class.
+  # Empty: the default class. It cannot change while a pool has pods.
   className: ""
 
 resources:
@@ -109,7 +109,7 @@ auth:
 #       - {resource: group, name: orders-, pattern: prefixed, operations: [Read]}
 users: {}
 
-# Topics are created and changed, but never deleted.
+# Topics are created and changed, but never deleted. Without replicas, a topic gets more as the cluster grows to three.
 #   orders: {partitions: 6, replicas: 3, config: {retention.ms: 86400000}}
 topics: {}
 

@@ -1,24 +1,19 @@
 """The Helm chart without a cluster: what it renders, and what it refuses. tests/kubernetes runs it."""
 
 import json
-import os
 import re
 import shutil
 import subprocess
-import tempfile
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 from support import TOP
+from support.chart import CHART, Objects, Values, helm, of_kind, parse, render, template
 from support.node import binary, free_ports
 
-CHART = TOP / "config/helm"
 pytestmark = pytest.mark.skipif(not shutil.which("helm"), reason="Helm is not installed")
-
-Values = dict[str, Any]
-Objects = dict[str, Any]
 
 SPLIT: Values = {"pools": {"node": {"replicas": 0}, "controller": {"replicas": 3}, "broker": {"replicas": 3}}}
 EVERYTHING: Values = SPLIT | {
@@ -56,40 +51,8 @@ CASES: dict[str, Values] = {
 }
 
 
-def helm(*arguments: str, values: Values | None = None) -> subprocess.CompletedProcess[str]:
-    command = ["helm", *arguments, *([] if values is None else ["--values", "-"])]
-    variables = os.environ | {"KUBECONFIG": os.devnull}
-    return subprocess.run(
-        command, input=json.dumps(values), env=variables, check=False, capture_output=True, text=True, timeout=120
-    )
-
-
-def template(values: Values, chart: Path = CHART) -> str:
-    done = helm("template", "t", str(chart), "--namespace", "ns", values=values)
-    assert done.returncode == 0, done.stderr
-    return done.stdout
-
-
-def parse(documents: list[str]) -> list[Any]:
-    """Reads YAML with Helm's own parser."""
-    with tempfile.TemporaryDirectory() as directory:
-        chart = Path(directory)
-        (chart / "Chart.yaml").write_text("{apiVersion: v2, name: parse, version: 1.0.0}")
-        (chart / "templates").mkdir()
-        (chart / "templates/all.yaml").write_text("{{ range .Values.all }}\n# ={{ fromYaml . | toJson }}{{ end }}")
-        return [json.loads(line) for line in re.findall("^# =(.*)", template({"all": documents}, chart), re.MULTILINE)]
-
-
-def render(values: Values) -> Objects:
-    """The objects by `Kind/name`."""
-    objects = [one for one in parse(re.split("^---$", template(values), flags=re.MULTILINE)) if one]
-    named = {f"{one['kind']}/{one['metadata']['name']}": one for one in objects}
-    assert len(named) == len(objects), "two objects have the same name"
-    return named
-
-
-def of_kind(objects: Objects, kind: str) -> list[Any]:
-    return [one for one in objects.values() if one["kind"] == kind]
+def settings(pool: Any) -> str:
+    return str(pool["spec"]["template"]["metadata"]["annotations"]["vltava/server.properties"])
 
 
 @pytest.fixture(scope="module")
@@ -133,6 +96,9 @@ def test_no_template_asks_the_cluster() -> None:
         ("pools.node.replicas=0,pools.broker.replicas=1", "role controller"),
         ("storage.size=10GB", "size"),
         ("name=1st", "name"),
+        ("enabled=false", "condition"),
+        ("volumes[0].name=tmp", "volumes"),
+        ("volumeMounts[0].name=keys,volumeMounts[0].mountPath=/keys", "volumeMounts"),
         (r"config.node\.id=1", "node.id"),
         (r"pools.node.config.config\.providers=file", "config.providers"),
         ("env[0].name=KAFKA_CONFIG_PROVIDERS", "KAFKA_CONFIG_PROVIDERS"),
@@ -159,12 +125,12 @@ def test_the_settings_of_each_pool_pass_config_check(case: str, secret: Path, tm
     for pool in of_kind(objects, "StatefulSet"):
         name, container = pool["metadata"]["name"], pool["spec"]["template"]["spec"]["containers"][0]
         advertised = next(one["value"] for one in container["env"] if one["name"] == "KAFKA_ADVERTISED_LISTENERS")
-        text = objects[f"ConfigMap/{name}"]["data"]["server.properties"]
+        text = settings(pool)
         text += f"\nnode.id=0\nadvertised.listeners={advertised}\n"
         # The same settings, with the folders, hosts and ports of this machine.
         text = re.sub("/etc/vltava|/var/lib/kafka/data", str(tmp_path), text).replace("{address}", "localhost:9094")
         text = re.sub(r"[-\w{}]+\.(ns\.svc|example\.com):", "localhost:", text)
-        text = re.sub(r"(servers=[^,\n]*).*", r"\1", text)
+        text = text.replace("${dir:/mnt/shared/config:controllers}", "localhost:9090")
         ports = [443, 8080, 8081, 9090, 9091, 9092, 9094, 9404]
         for port, free in zip(ports, free_ports(len(ports))):
             text = re.sub(rf":{port}\b", f":{free}", text)
@@ -186,6 +152,48 @@ def test_more_nodes_restart_nobody(values: Values, pool: str) -> None:
     assert all(old != new for old, new in zip(before, pods(values | {"config": {"num.partitions": 2}})))
 
 
+def test_new_settings_change_nothing_that_old_pods_mount() -> None:
+    old, new = render({}), render({"config": {"num.partitions": 2}})
+    changed = {name for name in old if old[name] != new[name]}
+    assert changed == {"StatefulSet/t-node", "ConfigMap/t-prepare", "ConfigMap/t-finish"}
+
+
+@pytest.mark.parametrize(("kind", "key"), [("LoadBalancer", "port"), ("NodePort", "firstNodePort")])
+def test_a_new_external_port_restarts_the_brokers(kind: str, key: str) -> None:
+    external = {"enabled": True, "allowAnonymous": True, "type": kind}
+    old, new = (render(SPLIT | {"external": external | {key: port}}) for port in (31000, 32000))
+    assert [old[f"StatefulSet/t-{pool}"] == new[f"StatefulSet/t-{pool}"] for pool in ("broker", "controller")] == [
+        False,
+        True,
+    ]
+
+
+def test_two_dependencies_select_their_own_pods_and_keep_the_selectors_that_cannot_change(tmp_path: Path) -> None:
+    shutil.copytree(CHART, tmp_path / "charts/vltava")
+    both = [
+        {"name": "vltava", "version": "*", "alias": name, "condition": f"{name}.enabled"} for name in ("east", "west")
+    ]
+    (tmp_path / "Chart.yaml").write_text(
+        json.dumps({"apiVersion": "v2", "name": "shop", "version": "1.0.0", "dependencies": both})
+    )
+    objects = render({"east": {"enabled": True}, "west": {"enabled": True, "name": "west"}}, tmp_path)
+    pools = {name: objects[f"StatefulSet/{name}-node"]["spec"] for name in ("t", "west")}
+    for name, pool in pools.items():
+        for selector in (
+            objects[f"Service/{name}"]["spec"]["selector"],
+            objects[f"PodDisruptionBudget/{name}-brokers"]["spec"]["selector"]["matchLabels"],
+            objects[f"NetworkPolicy/{name}"]["spec"]["podSelector"]["matchLabels"],
+        ):
+            assert [
+                one for one in pools if selector.items() <= pools[one]["template"]["metadata"]["labels"].items()
+            ] == [name]
+        first = {"name": "vltava", "instance": "t", "component": "node"}
+        assert pool["selector"]["matchLabels"] == {f"app.kubernetes.io/{key}": first[key] for key in first} | {
+            "vltava/pool": "node"
+        }
+    assert [pool["template"]["metadata"]["annotations"]["vltava/chart"] for pool in pools.values()] == ["east", "west"]
+
+
 def test_a_login_to_vault_mounts_the_token_of_the_service_account() -> None:
     def mounts(values: Values) -> set[bool]:
         pods = [one["spec"]["template"]["spec"] for one in of_kind(render(values), "StatefulSet")]
@@ -199,7 +207,7 @@ def test_the_plan_has_users_and_topics_and_no_exponents(everything: Objects) -> 
     assert plan["passwords"] == ["t-nodes", "t-user-admin"]
     assert [(user["secret"], len(user["acls"])) for user in plan["users"]] == [("t-user-admin", 0), ("own", 2)]
     assert [topic["config"] for topic in plan["topics"]] == [{"retention.ms": "86400000"}, {}]
-    assert "log.retention.ms=604800000\n" in everything["ConfigMap/t-broker"]["data"]["server.properties"]
+    assert "log.retention.ms=604800000\n" in settings(everything["StatefulSet/t-broker"])
     assert not of_kind(everything, "Secret")
 
 

@@ -17,12 +17,24 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- define "vltava.labels" -}}
 {{ include "vltava.instance" . }}
 app.kubernetes.io/managed-by: {{ .Release.Service }}
+vltava/cluster: {{ include "vltava.name" . | quote }}
 {{- end }}
 
-{{/* The labels that select the pods of all nodes. */}}
+{{/* The place of this chart among the dependencies of another. Empty: it is installed by itself. */}}
+{{- define "vltava.dependency" -}}
+{{ .Template.BasePath | trimSuffix "/templates" | splitList "/charts/" | rest | join "/" }}
+{{- end }}
+
+{{/*
+The labels that select the pods of all nodes. Clusters that share a release differ in their names. The first Job adds
+that label to the pods of an earlier chart.
+*/}}
 {{- define "vltava.nodes" -}}
 {{ include "vltava.instance" . }}
 app.kubernetes.io/component: node
+{{- if or .Values.name (include "vltava.dependency" .) }}
+vltava/cluster: {{ include "vltava.name" . | quote }}
+{{- end }}
 {{- end }}
 
 {{- define "vltava.brokers" -}}
@@ -37,6 +49,10 @@ name: {{ index . 1 | quote }}
 namespace: {{ $root.Release.Namespace | quote }}
 labels:
   {{- include "vltava.labels" $root | nindent 2 }}
+  {{- /* By this label a Job tells the chart's objects from copies of them. */}}
+  {{- if le (len (index . 1)) 63 }}
+  vltava/object: {{ index . 1 | quote }}
+  {{- end }}
 {{- end }}
 
 {{- define "vltava.image" -}}

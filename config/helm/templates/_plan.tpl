@@ -2,12 +2,45 @@
 {{- define "vltava.plan" -}}
 {{- $name := include "vltava.name" . }}
 
+{{- $variables := dict }}{{ $secrets := list }}
+{{- range .Values.env }}
+  {{- $isKnown := not (or .valueFrom (contains "$(" (.value | default ""))) }}
+  {{- $_ := set $variables .name (ternary (.value | default "") (printf "${env:%s}" .name) $isKnown) }}
+  {{- with (.valueFrom | default dict).secretKeyRef }}
+    {{- if not .optional }}{{ $secrets = append $secrets (list .name (toString .key)) }}{{ end }}
+  {{- end }}
+{{- end }}
+{{- with .Values.tls.secret }}{{ $secrets = concat $secrets (list (list . "tls.key") (list . "ca.crt")) }}{{ end }}
+{{- with and .Values.external.enabled .Values.external.tlsSecret }}{{ $secrets = append $secrets (list . "tls.key") }}{{ end }}
+
 {{- $pools := list }}{{ $settings := list }}
 {{- range include "vltava.pools" . | fromJsonArray }}
   {{- range $key, $value := .config }}
     {{- if not (kindIs "invalid" $value) }}{{ $settings = append $settings (list $key (include "vltava.text" $value)) }}{{ end }}
   {{- end }}
-  {{- $pools = append $pools (dict "name" .name "replicas" .replicas "size" .storage.size "identity" .identity) }}
+  {{- $advertised := include "vltava.advertised" (list $ .) | replace "{address}" "external:{port}" | replace "{port}" "9094"
+        | replace "{pod}" (print .name "-0") | replace "{id}" "0" }}
+  {{- $pools = append $pools (dict "name" .name "replicas" .replicas "size" .storage.size "identity" .identity
+        "class" (.storage.className | default "") "template" (include "vltava.checksum" (list $ .))
+        "properties" (include "vltava.serverProperties" (list $ .))
+        "variables" (set (deepCopy $variables) "KAFKA_ADVERTISED_LISTENERS" $advertised)) }}
+{{- end }}
+
+{{- $names := dict "Service" list "PodDisruptionBudget" list }}{{ $external := dict }}
+{{- range $file := list "services" "external" "budgets" }}
+  {{- range include (printf "%s/%s.yaml" $.Template.BasePath $file) $ | splitList "\n---\n" }}
+    {{- $object := fromYaml . }}
+    {{- with $object.Error }}{{ fail . }}{{ end }}
+    {{- if hasKey $names ($object.kind | default "") }}
+      {{- $_ := set $names $object.kind (append (get $names $object.kind) $object.metadata.name) }}
+      {{- range $object.spec.ports }}
+        {{- if or .nodePort $object.spec.loadBalancerClass }}
+          {{- $_ := set $external $object.metadata.name
+                (dict "nodePort" (int .nodePort) "class" ($object.spec.loadBalancerClass | default "")) }}
+        {{- end }}
+      {{- end }}
+    {{- end }}
+  {{- end }}
 {{- end }}
 
 {{- $passwords := list }}{{ $users := list }}
@@ -52,6 +85,12 @@
   "ignoreRacks" .Values.scaling.ignoreRacks
   "fillNewBrokers" .Values.scaling.fillNewBrokers
   "evicts" (eq .Values.updateStrategy "OnDelete")
+  "chart" (include "vltava.dependency" .)
+  "secrets" (ternary list $secrets (ne "" (include "vltava.dependency" .)))
+  "services" $names.Service
+  "budgets" $names.PodDisruptionBudget
+  "external" $external
+  "readsServices" (ne "" (include "vltava.readsService" .))
   "passwords" $passwords
   "topics" $topics }}
 {{- if .Values.auth.enabled }}{{ $_ := set $plan "users" $users }}{{ end }}

@@ -39,6 +39,7 @@ three, because a change restarts the pool. The pod adds its id, its rack and its
   "listeners" $listeners
   "listener.security.protocol.map" (printf "CLIENTS:%[1]s,NODES:%[1]s,EXTERNAL:%[1]s,CONTROLLER:%[1]s" $protocol)
   "controller.listener.names" "CONTROLLER"
+  "controller.quorum.bootstrap.servers" "${dir:/mnt/shared/config:controllers}"
   "controller.quorum.auto.format.enable" true
   "safe.shutdown.timeout.ms" (mul 1000 (sub (int $values.terminationGracePeriodSeconds) 45))
   "metrics.prometheus.listener" ":9404"
@@ -49,6 +50,8 @@ three, because a change restarts the pool. The pod adds its id, its rack and its
   "transaction.state.log.min.isr" $inSync
   "share.coordinator.state.topic.replication.factor" $replicas
   "share.coordinator.state.topic.min.isr" $inSync }}
+{{- /* Without a quorum the container must go on running, or nobody could order a recovery in it. */}}
+{{- $_ := set $all "initial.broker.registration.timeout.ms" "2147483647" }}
 {{- if $pool.identity.broker }}{{ $_ := set $all "inter.broker.listener.name" "NODES" }}{{ end }}
 {{- if $pool.identity.controller }}{{ $_ := set $all "controller.quorum.auto.join.enable" true }}{{ end }}
 
@@ -102,6 +105,11 @@ three, because a change restarts the pool. The pod adds its id, its rack and its
 {{- range $key, $value := $pool.config }}{{ $_ := set $all $key $value }}{{ end }}
 {{- toJson $all }}
 {{- end }}
+
+{{/* The same as a file. */}}
+{{- define "vltava.serverProperties" -}}
+{{ include "vltava.properties" (include "vltava.settings" . | fromJson) | trim }}
+{{ end }}
 
 {{/* The advertised listeners of a pool. `vltava kubernetes node` fills in the words in braces. */}}
 {{- define "vltava.advertised" -}}

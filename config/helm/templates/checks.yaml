@@ -4,6 +4,10 @@
   {{- fail (printf "name: %q cannot be the name of a Service: set name to one that begins with a letter and has no dot" $name) }}
 {{- end }}
 
+{{- if eq (toString .Values.enabled) "false" }}
+  {{- fail "enabled: false has an effect only as the condition of a dependency" }}
+{{- end }}
+
 {{- $ids := dict }}{{ $brokers := 0 }}{{ $controllers := 0 }}
 {{- range include "vltava.members" . | fromJsonArray }}
   {{- if hasKey $ids .id }}
@@ -16,6 +20,10 @@
   {{- if and .broker $.Values.external.firstNodePort (gt (add (int $.Values.external.firstNodePort) (atoi .id)) 65535) }}
     {{- fail (printf "external.firstNodePort: with the id %s it gives no port" .id) }}
   {{- end }}
+  {{- $first := and .broker $.Values.external.enabled (eq $.Values.external.type "NodePort") $.Values.external.firstNodePort }}
+  {{- if and $first (eq (add (int $first) (atoi .id)) (int64 $.Values.external.bootstrapNodePort)) }}
+    {{- fail (printf "external.bootstrapNodePort: the broker %s has this port too" .id) }}
+  {{- end }}
 {{- end }}
 {{- if eq (int $brokers) 0 }}{{ fail "pools: no pool with the role broker has replicas" }}{{ end }}
 {{- if eq (int $controllers) 0 }}{{ fail "pools: no pool with the role controller has replicas" }}{{ end }}
@@ -27,6 +35,16 @@
       "controller.quorum.auto.join.enable" "controller.quorum.auto.format.enable" "metrics.prometheus.listener"
       "super.users" "config.providers" }}
 {{- range $pool := include "vltava.pools" . | fromJsonArray }}
+  {{- $pod := (include "vltava.node" (list $ $pool "") | fromYaml).spec }}{{ $volumes := list "data" }}{{ $paths := list }}
+  {{- range $pod.volumes }}
+    {{- if has .name $volumes }}{{ fail (printf "volumes: the name %s is taken" .name) }}{{ end }}
+    {{- $volumes = append $volumes .name }}
+  {{- end }}
+  {{- range (first $pod.containers).volumeMounts }}
+    {{- if not (has .name $volumes) }}{{ fail (printf "volumeMounts: there is no volume %s" .name) }}{{ end }}
+    {{- if has .mountPath $paths }}{{ fail (printf "volumeMounts: the path %s is taken" .mountPath) }}{{ end }}
+    {{- $paths = append $paths .mountPath }}
+  {{- end }}
   {{- range $own }}
     {{- if hasKey $pool.config . }}{{ fail (printf "config: %s belongs to the chart, which derives it from other values" .) }}{{ end }}
   {{- end }}
@@ -49,6 +67,7 @@
 {{- end }}
 
 {{- range $topic, $given := .Values.topics }}
+  {{- if has $topic (list "." ".." "__cluster_metadata") }}{{ fail (printf "topics: no topic can be called %s" $topic) }}{{ end }}
   {{- if and $given (gt (int $given.replicas) (int $brokers)) }}
     {{- fail (printf "topics.%s.replicas: there are only %d brokers" $topic $brokers) }}
   {{- end }}

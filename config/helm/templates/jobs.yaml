@@ -1,6 +1,7 @@
 {{- /*
 The Jobs before and after an upgrade: `vltava kubernetes prepare` and `finish`. Each has its own account, which exists
-only while it runs. A rollback can remove nodes too, so it runs them as well. An installation runs only those it needs.
+only while it runs. A rollback can remove nodes too, so it runs them as well. An installation runs the second only for
+users and topics.
 */}}
 {{- $planText := include "vltava.plan" . }}
 {{- $plan := fromJson $planText }}
@@ -8,7 +9,9 @@ only while it runs. A rollback can remove nodes too, so it runs them as well. An
 {{- $name := printf "%s-%s" $plan.name $step }}
 {{- $when := ternary "pre" "post" (eq $step "prepare") }}
 {{- $events := printf "%[1]s-upgrade,%[1]s-rollback" $when }}
-{{- if or $.Values.auth.enabled (ternary $plan.settings $plan.topics (eq $step "prepare")) }}
+{{- /* A chart that depends on this one may make the pull secrets, which a Job before it would wait for. */}}
+{{- $checks := or $plan.settings (not (and $plan.chart $.Values.image.pullSecrets)) }}
+{{- if or $.Values.auth.enabled (ternary $checks $plan.topics (eq $step "prepare")) }}
   {{- $events = printf "%s-install,%s" $when $events }}
 {{- end }}
 {{- $hook := dict "helm.sh/hook" $events "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" }}
@@ -24,8 +27,10 @@ kind: Role
 metadata:
   {{- $metadata | nindent 2 }}
 rules:
-  - {apiGroups: [""], resources: [pods], verbs: [list]}
+  - {apiGroups: [""], resources: [pods, services], verbs: [list]}
   - {apiGroups: [apps], resources: [statefulsets], verbs: [list]}
+  - {apiGroups: [""], resources: [configmaps], verbs: [create]}
+  - {apiGroups: [""], resources: [configmaps], resourceNames: [{{ $plan.name }}-applied], verbs: [get, patch]}
   {{- $sets := list }}{{ $pods := list }}{{ $claims := list }}{{ $secrets := list }}
   {{- range $plan.pools }}{{ $sets = append $sets .name }}{{ end }}
   {{- range include "vltava.members" $ | fromJsonArray }}
@@ -36,22 +41,28 @@ rules:
   - {apiGroups: [apps], resources: [statefulsets], resourceNames: {{ toJson $sets }}, verbs: [get, delete]}
   - {apiGroups: [""], resources: [persistentvolumeclaims], verbs: [list]}
   - {apiGroups: [""], resources: [persistentvolumeclaims], resourceNames: {{ toJson $claims }}, verbs: [patch]}
+  - {apiGroups: [""], resources: [pods], resourceNames: {{ toJson $pods }}, verbs: [patch, delete]}
+  - {apiGroups: [batch], resources: [jobs], resourceNames: [{{ $plan.name }}-finish], verbs: [get, delete]}
   {{- with $plan.passwords }}
   - {apiGroups: [""], resources: [secrets], verbs: [create]}
-  - {apiGroups: [""], resources: [secrets], resourceNames: {{ toJson . }}, verbs: [get]}
+  - {apiGroups: [""], resources: [secrets], resourceNames: {{ toJson . }}, verbs: [get, patch]}
   {{- end }}
+  {{- range $plan.secrets }}{{ $secrets = append $secrets (first .) }}{{ end }}
   {{- else }}
-  {{- if $plan.evicts }}
-  - {apiGroups: [""], resources: [pods], resourceNames: {{ toJson $pods }}, verbs: [get, delete]}
+  {{- /* No template knows the names of the objects that a failed revision has left. */}}
+  - {apiGroups: [""], resources: [pods, services], verbs: [get, delete]}
+  - {apiGroups: [apps], resources: [statefulsets], verbs: [delete]}
+  - {apiGroups: [policy], resources: [poddisruptionbudgets], verbs: [list]}
+  - apiGroups: [policy]
+    resources: [poddisruptionbudgets]
+    resourceNames: [{{ $plan.name }}-brokers, {{ $plan.name }}-controllers]
+    verbs: [delete]
+  {{- if or $plan.evicts $plan.readsServices }}
   - {apiGroups: [""], resources: [pods/eviction], resourceNames: {{ toJson $pods }}, verbs: [create]}
   {{- end }}
-  {{- if $.Values.auth.enabled }}
-  - {apiGroups: [""], resources: [configmaps], verbs: [create]}
-  - {apiGroups: [""], resources: [configmaps], resourceNames: [{{ $plan.name }}-applied], verbs: [get, patch]}
   {{- end }}
   {{- with $secrets }}
   - {apiGroups: [""], resources: [secrets], resourceNames: {{ uniq . | toJson }}, verbs: [get]}
-  {{- end }}
   {{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1

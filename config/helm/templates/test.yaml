@@ -7,7 +7,6 @@ vltava e2e-latency --bootstrap-server $server --command-config $config --topic $
     --num-records 10 --producer-acks all --record-size 100
 ` }}
 {{- $server := printf "%s%s:%d" $name (include "vltava.domain" .) (ternary 9091 9092 .Values.auth.enabled) }}
-{{- with include "vltava.pools" . | fromJsonArray | first }}
 apiVersion: v1
 kind: Pod
 metadata:
@@ -18,5 +17,4 @@ metadata:
     helm.sh/hook-delete-policy: before-hook-creation
 spec:
   automountServiceAccountToken: false
-  {{- include "vltava.toolPod" (list $ .name (list "bash" "-ec" $script $server)) | nindent 2 }}
-{{- end }}
+  {{- include "vltava.toolPod" (list $ (print $name "-bootstrap") (list "bash" "-ec" $script $server)) | nindent 2 }}

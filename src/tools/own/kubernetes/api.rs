@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::{ensure, until};
 use crate::own::command::Failure;
@@ -11,14 +11,17 @@ use vltava_network::kubernetes::Api;
 /// A kind of object: the path of its API group, and its plural name.
 pub(super) type Kind = (&'static str, &'static str);
 
+pub(super) const BUDGETS: Kind = ("/apis/policy/v1", "poddisruptionbudgets");
 pub(super) const CLAIMS: Kind = ("/api/v1", "persistentvolumeclaims");
 pub(super) const CONFIG_MAPS: Kind = ("/api/v1", "configmaps");
+pub(super) const JOBS: Kind = ("/apis/batch/v1", "jobs");
 pub(super) const NODES: Kind = ("/api/v1", "nodes");
 pub(super) const PODS: Kind = ("/api/v1", "pods");
 pub(super) const SECRETS: Kind = ("/api/v1", "secrets");
 pub(super) const SERVICES: Kind = ("/api/v1", "services");
 pub(super) const SETS: Kind = ("/apis/apps/v1", "statefulsets");
 
+const FORBIDDEN: u16 = 403;
 const NOT_FOUND: u16 = 404;
 const CONFLICT: u16 = 409;
 /// How long a request is retried while the API server is away.
@@ -26,7 +29,7 @@ const AWAY_MAX: Duration = Duration::from_secs(120);
 
 pub(super) struct Kubernetes {
     api: Api,
-    namespace: String,
+    pub(super) namespace: String,
 }
 
 impl Kubernetes {
@@ -41,6 +44,22 @@ impl Kubernetes {
     /// The object of this name, if it exists.
     pub(super) async fn get(&self, kind: Kind, name: &str) -> Result<Option<Value>, Failure> {
         self.call("GET", kind, &format!("/{name}"), None, &[NOT_FOUND]).await
+    }
+
+    /// The object of this name, or null. None if the Job has no right to it, as under an earlier chart.
+    pub(super) async fn get_if_allowed(
+        &self,
+        kind: Kind,
+        name: &str,
+    ) -> Result<Option<Value>, Failure> {
+        Ok(
+            match self.send("GET", kind, &format!("/{name}"), None, &[FORBIDDEN, NOT_FOUND]).await?
+            {
+                (FORBIDDEN, _) => None,
+                (NOT_FOUND, _) => Some(Value::Null),
+                (_, found) => Some(found),
+            },
+        )
     }
 
     /// The objects with the labels of `selector`.
@@ -79,7 +98,7 @@ impl Kubernetes {
 
     /// As `delete`, for a pod, but only if its disruption budget allows that.
     pub(super) async fn evict(&self, pod: &str, options: &Value) -> Result<(), Failure> {
-        let eviction = serde_json::json!({
+        let eviction = json!({
             "apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": pod}, "deleteOptions": options,
         });
         let rest = format!("/{pod}/eviction");
@@ -95,6 +114,18 @@ impl Kubernetes {
         body: Option<&Value>,
         harmless: &[u16],
     ) -> Result<Option<Value>, Failure> {
+        let (status, answer) = self.send(method, kind, rest, body, harmless).await?;
+        Ok(Some(answer).filter(|_| !harmless.contains(&status)))
+    }
+
+    async fn send(
+        &self,
+        method: &'static str,
+        kind: Kind,
+        rest: &str,
+        body: Option<&Value>,
+        harmless: &[u16],
+    ) -> Result<(u16, Value), Failure> {
         let path = match kind {
             NODES => format!("{}/{}{rest}", kind.0, kind.1),
             (group, plural) => format!("{group}/namespaces/{}/{plural}{rest}", self.namespace),
@@ -109,12 +140,16 @@ impl Kubernetes {
             Ok((status, answer))
         })
         .await?;
-        match status {
-            200..300 => Ok(Some(answer)),
-            _ if harmless.contains(&status) => Ok(None),
-            _ => Err(Failure::new(refusal(status, &answer))),
-        }
+        ensure((200..300).contains(&status) || harmless.contains(&status), || {
+            refusal(status, &answer)
+        })?;
+        Ok((status, answer))
     }
+}
+
+/// The options that delete this object, and no later one of its name.
+pub(super) fn only(object: &Value) -> Value {
+    json!({"preconditions": {"uid": object["metadata"]["uid"]}})
 }
 
 /// The text of a field; empty if it is missing.

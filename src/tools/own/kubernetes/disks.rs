@@ -1,37 +1,104 @@
-//! Enlarges disks. The claim template of a StatefulSet cannot change, so the claims are patched one by one, and the
-//! StatefulSet is deleted without its pods. The upgrade then creates it again.
+//! Enlarges disks, and refuses a plan that does not fit those that exist.
+//!
+//! The claim template of a StatefulSet cannot change, so the claims are patched one by one, and the StatefulSet is
+//! deleted without its pods. The upgrade then creates it again.
 
 use serde_json::{Value, json};
 
 use super::api::{CLAIMS, SETS, name, text};
+use super::plan::{self, Member, Plan};
+use super::record::Record;
+use super::survey::Found;
 use super::{Job, ensure, until};
-use crate::own::command::Failure;
+use crate::own::command::{Failure, list};
 use crate::say;
 
-/// Asks for the planned size for each claim that is smaller. No claim gets smaller.
-pub(super) async fn enlarge_claims(job: &Job) -> Result<(), Failure> {
-    let claims = job.kubernetes.list(CLAIMS, &job.plan.selector).await?;
+/// Fails if the plan changes a storage class, gives a volume to another node, or leaves one of a stopped node behind.
+pub(super) fn check(plan: &Plan, found: &Found, record: &Record) -> Result<(), Failure> {
+    for pool in &plan.pools {
+        let Some(set) = found.sets.iter().find(|set| name(set) == pool.name) else { continue };
+        let class = text(&template(set)["spec"]["storageClassName"]);
+        ensure(pool.class.as_ref().is_none_or(|planned| planned == class), || {
+            format!(
+                "the storage.className of {} cannot change: add a new pool, and then set the replicas of the old one \
+                 to 0. {}",
+                pool.name,
+                plan.how_to_begin_again()
+            )
+        })?;
+    }
+    let members = plan.members();
+    let node = |member: &Member| (member.id, member.identity.broker, member.identity.controller);
+    for (pod, new) in
+        members.iter().filter(|(pod, _)| !found.members.contains_key(*pod) && found.has_volume(pod))
+    {
+        let Some(old) = record.volumes.get(pod) else { continue };
+        ensure(
+            node(old) == node(new) || old.id == new.id && record.departed.contains(pod),
+            || {
+                format!(
+                    "the claim data-{pod} belongs to node {}: its pool must keep its roles and its firstId",
+                    old.id
+                )
+            },
+        )?;
+    }
+    let is_left = |claim: &&Value| {
+        let pod = name(claim).strip_prefix("data-").unwrap_or_default();
+        let is_needed = match record.volumes.is_empty() {
+            true => plan.has_labelled(claim) && plan.owns(pod, claim),
+            false => record.volumes.contains_key(pod) && !record.departed.contains(pod),
+        };
+        found.members.is_empty() && is_needed && !members.contains_key(pod) && found.has_volume(pod)
+    };
+    let left: Vec<_> = found.claims.iter().filter(is_left).map(name).collect();
+    ensure(left.is_empty(), || {
+        format!(
+            "no pod would use the claims {}, and nothing can move off stopped nodes: start with the former pools, and \
+             shrink them afterwards. Delete the claims only if their nodes have left the cluster, or it has never run",
+            list(&left)
+        )
+    })
+}
+
+/// Asks for the planned size for each claim that is smaller. No claim gets smaller. In a `trial` Kubernetes only says
+/// whether it would accept that.
+pub(super) async fn enlarge_claims(job: &Job, found: &Found, trial: bool) -> Result<(), Failure> {
     for pool in &job.plan.pools {
-        let wanted = bytes(&pool.size)?;
-        for claim_name in pool.members().map(|(pod, _)| format!("data-{pod}")) {
-            let Some(claim) = claims.iter().find(|claim| name(claim) == claim_name) else {
+        let change = json!({"spec": {"resources": {"requests": {"storage": pool.size}}}});
+        for claim in pool.members().filter_map(|(pod, _)| found.claim(&pod)) {
+            if bytes(size(claim))? >= bytes(&pool.size)? {
                 continue;
-            };
-            if bytes(size(claim))? < wanted {
-                let change = json!({"spec": {"resources": {"requests": {"storage": pool.size}}}});
-                job.kubernetes.patch(CLAIMS, &claim_name, &change).await?;
-                say(&format!("claim {claim_name} grows from {} to {}\n", size(claim), pool.size));
+            }
+            if trial {
+                job.kubernetes
+                    .patch(CLAIMS, &format!("{}?dryRun=All", name(claim)), &change)
+                    .await?;
+            } else {
+                job.kubernetes.patch(CLAIMS, name(claim), &change).await?;
+                say(&format!(
+                    "claim {} grows from {} to {}\n",
+                    name(claim),
+                    size(claim),
+                    pool.size
+                ));
             }
         }
     }
     Ok(())
 }
 
-/// Deletes the StatefulSets whose claim template has another size than planned. Their pods keep running.
-pub(super) async fn release_sets(job: &Job, sets: &[Value]) -> Result<(), Failure> {
+/// Deletes the StatefulSets whose claim template has another size than planned, or that would make a `stuck` pod again
+/// as it was. Their pods keep running.
+pub(super) async fn release_sets(
+    job: &Job,
+    sets: &[Value],
+    stuck: &[Value],
+) -> Result<(), Failure> {
     for pool in &job.plan.pools {
         let Some(set) = sets.iter().find(|set| name(set) == pool.name) else { continue };
-        if bytes(size(&set["spec"]["volumeClaimTemplates"][0]))? == bytes(&pool.size)? {
+        let has_stuck = stuck.iter().any(|pod| plan::set_of(name(pod)) == pool.name);
+        if !has_stuck && bytes(size(template(set)))? == bytes(&pool.size)? {
             continue;
         }
         job.kubernetes.delete(SETS, &pool.name, &json!({"propagationPolicy": "Orphan"})).await?;
@@ -43,6 +110,10 @@ pub(super) async fn release_sets(job: &Job, sets: &[Value]) -> Result<(), Failur
         say(&format!("StatefulSet {} is replaced, and its pods keep running\n", pool.name));
     }
     Ok(())
+}
+
+fn template(set: &Value) -> &Value {
+    &set["spec"]["volumeClaimTemplates"][0]
 }
 
 fn size(claim: &Value) -> &str {

@@ -11,6 +11,8 @@ use super::api::{Kubernetes, NODES, SERVICES, items, text};
 use super::{plan, until};
 use crate::argparse::Parsed;
 use crate::own::command::{self, Failure};
+use vltava_config::container::Image;
+use vltava_config::parse_properties;
 use vltava_protocol::types::host_port;
 
 const ADVERTISED: &str = "KAFKA_ADVERTISED_LISTENERS";
@@ -29,23 +31,34 @@ pub(super) async fn start(parsed: &Parsed) -> Result<(), Failure> {
     if advertised.contains("{address}") || advertised.contains("{port}") {
         let (kubernetes, service) = (Kubernetes::of_pod()?, format!("{pod}-external"));
         let node_address = parsed.value("node-address").unwrap_or_default();
-        // A missing right fails here, without the long wait.
-        kubernetes.get(SERVICES, &service).await?;
-        advertised = until(ADDRESS_MAX, async || {
+        let read = async || {
             let found = kubernetes.get(SERVICES, &service).await?.unwrap_or_default();
-            with_service(&advertised, &found, node_address)
-                .ok_or_else(|| Failure::new(format!("Service {service} has no address")))
-        })
-        .await?;
+            Ok::<_, Failure>(with_service(&advertised, &found, node_address))
+        };
+        let missing = || Failure::new(format!("Service {service} has no address"));
+        advertised = match (read().await, former("advertised.listeners")) {
+            (Ok(Some(listeners)), _) | (_, Some(listeners)) => listeners,
+            // A missing right fails here, without the long wait.
+            (Err(failure), None) => return Err(failure),
+            (Ok(None), None) => {
+                until(ADDRESS_MAX, async || read().await?.ok_or_else(missing)).await?
+            }
+        };
     }
     let mut node = Command::new(std::env::current_exe().unwrap_or_else(|_| "vltava".into()));
     node.args(["container", "--like", "apache"]);
     node.env("KAFKA_NODE_ID", id.to_string()).env(ADVERTISED, advertised);
-    match rack(parsed).await? {
+    match rack(parsed).await.or_else(|failure| former("broker.rack").map(Some).ok_or(failure))? {
         Some(rack) => node.env(RACK, rack),
         None => node.env_remove(RACK),
     };
     Err(Failure::new(format!("the node cannot be started: {}", node.exec())))
+}
+
+/// A setting of this pod's former container. A later revision may have removed its source, or the right to read that.
+fn former(key: &str) -> Option<String> {
+    let settings = parse_properties(&std::fs::read(Image::Apache.written_file()).ok()?).ok()?;
+    settings.into_iter().find_map(|(name, value)| (name == key).then_some(value))
 }
 
 /// The rack: a label of the Node, or else the variable, which is empty if the pod lacks its label.
@@ -69,6 +82,10 @@ pub(super) fn with_service(pattern: &str, service: &Value, node_address: &str) -
     }
     let entries = items(&service["status"]["loadBalancer"]["ingress"]);
     let mut hosts = entries.flat_map(|entry| [text(&entry["hostname"]), text(&entry["ip"])]);
-    let host = if is_node_port { node_address } else { hosts.find(|host| !host.is_empty())? };
+    let host = if is_node_port {
+        Some(node_address).filter(|host| !host.is_empty())?
+    } else {
+        hosts.find(|host| !host.is_empty())?
+    };
     Some(filled.replace("{address}", &host_port(host, port)))
 }

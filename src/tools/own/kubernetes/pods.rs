@@ -1,9 +1,13 @@
 //! Compares the pods that exist with the plan, and refuses changes that would break the cluster. Pure.
 
+use std::collections::BTreeSet;
+
 use serde_json::Value;
 
-use super::api::{name, text};
+use super::api::{items, name, text};
+use super::ensure;
 use super::plan::{self, Identity, Members, Plan, Pool};
+use super::survey::State;
 use crate::own::command::Failure;
 
 /// The annotation of a pod that has the [`Identity`] of its pool.
@@ -23,8 +27,8 @@ pub(super) fn members(sets: &[Value], pods: &[Value]) -> Result<Members, Failure
         let pool = Pool {
             name: name(set).to_owned(),
             replicas: replicas.unwrap_or(1),
-            size: String::new(),
             identity: identity(set, &set["spec"]["template"])?,
+            ..Pool::default()
         };
         members.extend(pool.members());
     }
@@ -45,9 +49,8 @@ pub(super) fn leaving(plan: &Plan, existing: &Members) -> Result<Members, String
         if let Some(new) = protocols.find(|new| *new != old) {
             return Err(format!(
                 "tls.enabled or auth.enabled has changed: nodes with {new} could not reach those with {old}. If you \
-                 mean it, stop all nodes first, which keeps their data: kubectl delete statefulset \
-                 --cascade=foreground -l {}",
-                plan.selector
+                 mean it, {}",
+                how_to_stop(plan, existing)
             ));
         }
         let id = member.id;
@@ -74,4 +77,74 @@ pub(super) fn leaving(plan: &Plan, existing: &Members) -> Result<Members, String
             .to_owned());
     }
     Ok(leaving)
+}
+
+/// The advice for a change that running nodes cannot follow. A selector would reach other clusters of the release.
+pub(super) fn how_to_stop(plan: &Plan, existing: &Members) -> String {
+    let sets: BTreeSet<_> = existing.keys().map(|pod| plan::set_of(pod)).collect();
+    format!(
+        "stop all nodes first, which keeps their data: {} delete statefulset --cascade=foreground {}",
+        plan.kubectl(),
+        Vec::from_iter(sets).join(" ")
+    )
+}
+
+/// Fails if the nodes of this chart have another name than planned. Takes the objects of the whole release.
+pub(super) fn check_name(plan: &Plan, sets: &[Value], pods: &[Value]) -> Result<(), Failure> {
+    let templates = sets.iter().map(|set| (name(set), &set["spec"]["template"]));
+    let (own, others): (Vec<_>, Vec<_>) = templates
+        .chain(pods.iter().map(|pod| (name(pod), pod)))
+        .partition(|(name, pod)| plan.owns(name, pod));
+    others.into_iter().try_for_each(|(other, pod)| {
+        // The pods of an earlier chart do not say which dependency has made them.
+        let chart = pod["metadata"]["annotations"]["vltava/chart"].as_str();
+        ensure(!own.is_empty() || chart.is_some_and(|chart| chart != plan.chart), || {
+            format!(
+                "name cannot change: {other} would be removed, and {} would be an empty cluster",
+                plan.name
+            )
+        })
+    })
+}
+
+pub(super) fn is_ready(pod: &Value) -> bool {
+    items(&pod["status"]["conditions"])
+        .any(|condition| condition["type"] == "Ready" && condition["status"] == "True")
+}
+
+/// Whether the container runs, other than for a moment between two crashes.
+pub(super) fn runs(pod: &Value) -> bool {
+    items(&pod["status"]["containerStatuses"])
+        .filter(|container| container["name"] == "vltava")
+        .any(|container| {
+            container["state"]["running"].is_object()
+                && (container["started"] == true || container["restartCount"] == 0)
+        })
+}
+
+/// Whether a pod is of no use as it is, and the upgrade has something else for it. Nothing else would replace it: both
+/// a rolling update and Helm's `--wait` need the pods to get ready.
+pub(super) fn is_stuck(plan: &Plan, existing: &Members, state: &State, pod: &Value) -> bool {
+    let pool =
+        plan.pools.iter().find(|pool| pool.members().any(|(planned, _)| planned == name(pod)));
+    let Some((template, member)) =
+        pool.and_then(|pool| pool.template.as_ref()).zip(existing.get(name(pod)))
+    else {
+        return false;
+    };
+    let is_outdated = pod["metadata"]["annotations"]["vltava/template"] != *template;
+    let is_useless = match state {
+        // Such a node waits for the controllers that it has read at its start.
+        State::Unformed => {
+            return is_outdated
+                || plan::controllers(existing) != plan::controllers(&plan.members());
+        }
+        State::Running(layout) if member.identity.broker => !layout.serves(member.id),
+        State::Running(layout) => layout.voters.get(&member.id) != Some(&true),
+        State::Unknown => false,
+    };
+    is_outdated
+        && pod["metadata"]["deletionTimestamp"].is_null()
+        && !is_ready(pod)
+        && (is_useless || !runs(pod))
 }

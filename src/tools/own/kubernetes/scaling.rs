@@ -1,75 +1,104 @@
 //! Adds and removes nodes. A node's pod may go only when it has no replica and no vote; else the Job fails, and the
 //! upgrade with it.
 
-use std::collections::BTreeSet;
-
-use super::api::{PODS, name};
-use super::plan::Members;
-use super::{Job, ensure, until};
+use super::api::name;
+use super::factors::Factors;
+use super::moves::{self, idle_layout};
+use super::plan::{Ids, Members, brokers, controllers};
+use super::{Job, ensure, evicting, topics, until};
 use crate::own::brokers::{look, moving};
 use crate::own::command::{Failure, counted, list};
-use crate::{complain, say};
-use vltava_client::admin::{quorum, settings};
+use crate::say;
+use vltava_client::admin::{TIMEOUT_MS, quorum};
 use vltava_client::{ClientError, Cluster};
 use vltava_planner::layout::Layout;
 use vltava_planner::{Goal, Plan};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::NodeId;
+use vltava_protocol::wire::messages::add_raft_voter::{AddRaftVoterRequest, Listener};
 use vltava_protocol::wire::messages::remove_raft_voter::RemoveRaftVoterRequest;
 use vltava_protocol::wire::messages::unregister_broker::UnregisterBrokerRequest;
 use vltava_protocol::wire::messages::unregister_controller::UnregisterControllerRequest;
-
-type Ids = BTreeSet<NodeId>;
 
 /// The most partitions that a message names.
 const NAMED_MAX: usize = 5;
 /// How often brokers are emptied: a topic may be created while they are being cordoned.
 const ROUNDS_MAX: usize = 3;
+/// The time without a fetch after which an observer is taken to have stopped.
+const SILENT_MS: i64 = 2_000;
 
-fn brokers(members: &Members) -> Ids {
-    members.values().filter(|one| one.identity.broker).map(|one| one.id).collect()
+/// Fails if it is clear that these nodes cannot leave. Changes nothing.
+pub(super) async fn check_release(
+    job: &Job,
+    cluster: &mut Cluster,
+    leaving: &Members,
+) -> Result<(), Failure> {
+    let (record, staying) = (job.record(), controllers(&job.plan.members()));
+    let factors = Factors::new(&job.plan, &record);
+    let judge = async |cluster: &mut Cluster| {
+        let mut layout = moves::final_layout(cluster).await?;
+        layout.cordoned = &layout.cordoned - &record.cordoned;
+        // An earlier Job may have taken the votes of those that stay.
+        for observer in quorum::describe(cluster)
+            .await?
+            .observers
+            .iter()
+            .filter(|it| staying.contains(&it.replica_id))
+        {
+            layout.voters.entry(observer.replica_id).or_insert(true);
+        }
+        let is_whole =
+            layout.brokers.values().all(|it| it.serves) && layout.voters.values().all(|it| *it);
+        let lowered = factors.lowered(&layout);
+        let layout = moves::moved(layout, lowered);
+        let verdict = moves_off(job, &layout, &brokers(leaving))
+            .and(check_voters(&layout, &controllers(leaving)));
+        Ok::<_, Failure>((verdict, is_whole))
+    };
+    let (verdict, is_whole) = until(job.timeout(), async || {
+        judge(cluster).await.map_err(|Failure { why, .. }| {
+            Failure::new(format!(
+                "nodes can leave only a cluster that works: repair it with the present replicas first. {}. ({why})",
+                job.plan.how_to_begin_again()
+            ))
+        })
+    })
+    .await?;
+    if verdict.is_ok() || is_whole {
+        return verdict;
+    }
+    // The node that is missing may only be restarting.
+    until(job.patience(), async || judge(cluster).await?.0).await
 }
 
-fn controllers(members: &Members) -> Ids {
-    members.values().filter(|one| one.identity.controller).map(|one| one.id).collect()
-}
-
-/// Takes replicas and votes away from the nodes that leave. Changes nothing if it is clear that this cannot succeed.
+/// Takes replicas and votes away from the nodes that leave.
 pub(super) async fn release(
     job: &Job,
     cluster: &mut Cluster,
     leaving: &Members,
 ) -> Result<(), Failure> {
     let (brokers, voters) = (brokers(leaving), controllers(leaving));
+    moves::take_over(job, cluster, &brokers).await?;
+    evicting::await_steady(job, leaving).await;
     let layout = idle_layout(job, cluster).await?;
-    moves_off(job, &layout, &brokers)?;
-    check_voters(&layout, &voters)?;
     let is_open = |id: &NodeId| layout.serves(*id) && !layout.cordoned.contains(id);
     let open: Ids = brokers.iter().copied().filter(is_open).collect();
     let outcome = async {
-        for id in &open {
-            let is_cordoned = moving::cordon(cluster, *id, true).await?;
-            ensure(is_cordoned, || format!("broker {id} cannot be kept from getting new topics"))?;
-        }
+        moves::cordon(job, cluster, &open).await?;
+        topics::apply_default(job, cluster, false).await?;
+        let mut lowered = Factors::new(&job.plan, &job.record()).lowered(&layout);
+        lowered.retain(|_, _| !brokers.is_empty());
+        moves::carry_out(job, cluster, &layout, &lowered).await?;
         empty(job, cluster, &brokers).await?;
+        job.hope(async || return_votes(job, cluster).await).await;
         remove_voters(job, cluster, &voters).await
     }
     .await;
-    for id in open.iter().filter(|_| outcome.is_err()) {
-        if !moving::cordon(cluster, *id, false).await.unwrap_or(false) {
-            complain(&format!("broker {id} may still be cordoned: 'vltava drain --undo {id}'\n"));
-        }
+    if outcome.is_err() {
+        // If this fails too, the next Job finds them in the record.
+        drop(moves::uncordon(job, &open).await);
     }
     outcome
-}
-
-/// The layout, as soon as no partition moves.
-async fn idle_layout(job: &Job, cluster: &mut Cluster) -> Result<Layout, Failure> {
-    until(job.timeout(), async || {
-        moving::check_idle(cluster).await?;
-        Ok(look::layout_with_sizes(cluster).await?)
-    })
-    .await
 }
 
 /// The moves that empty brokers, if all of their replicas can leave.
@@ -102,14 +131,14 @@ async fn empty(job: &Job, cluster: &mut Cluster, brokers: &Ids) -> Result<(), Fa
         }
         let targets = moves_off(job, &layout, brokers)?.targets;
         say(&format!("moving {} off {}\n", counted(targets.len(), "partition"), list(brokers)));
-        moving::carry_out(cluster, &layout, &targets, job.plan.throttle).await?;
+        moves::carry_out(job, cluster, &layout, &targets).await?;
     }
     Err(Failure::new(format!("the brokers {} keep getting replicas", list(brokers))))
 }
 
 /// Fails unless the voters that stay can carry the quorum alone.
 pub(super) fn check_voters(layout: &Layout, leaving: &Ids) -> Result<(), Failure> {
-    if leaving.is_empty() {
+    if !layout.voters.is_empty() && leaving.iter().all(|id| !layout.voters.contains_key(id)) {
         return Ok(());
     }
     let staying = || layout.voters.iter().filter(|(id, _)| !leaving.contains(id));
@@ -146,6 +175,34 @@ async fn remove_voters(job: &Job, cluster: &mut Cluster, leaving: &Ids) -> Resul
     .await
 }
 
+/// Makes voters of the planned controllers that only observe. One that has lost its vote does not ask for it again.
+async fn return_votes(job: &Job, cluster: &mut Cluster) -> Result<(), Failure> {
+    let quorum = quorum::describe(cluster).await?;
+    let now_ms =
+        quorum.current_voters.iter().map(|voter| voter.last_fetch_timestamp).max().unwrap_or(0);
+    let voters: Ids = quorum.current_voters.iter().map(|voter| voter.replica_id).collect();
+    let missing = &controllers(&job.plan.members()) - &voters;
+    for observer in quorum.observers.iter().filter(|it| missing.contains(&it.replica_id)) {
+        let nodes = job.controllers()?.describe(true, false).await?.brokers;
+        let node = nodes.into_iter().find(|node| node.broker_id == observer.replica_id);
+        let Some(node) = node.filter(|_| now_ms - observer.last_fetch_timestamp < SILENT_MS) else {
+            continue;
+        };
+        let (name, port) = ("CONTROLLER".to_owned(), node.port.try_into().unwrap_or_default());
+        let request = AddRaftVoterRequest {
+            cluster_id: None,
+            timeout_ms: TIMEOUT_MS,
+            voter_id: observer.replica_id,
+            voter_directory_id: observer.replica_directory_id,
+            listeners: vec![Listener { name, host: node.host, port, ..Default::default() }],
+            ..Default::default()
+        };
+        cluster.call(&request).await?;
+        say(&format!("controller {} is a voter\n", observer.replica_id));
+    }
+    Ok(())
+}
+
 /// Waits until each planned broker is registered, and each planned controller votes. They need not run.
 pub(super) async fn await_members(job: &Job, cluster: &mut Cluster) -> Result<(), Failure> {
     let members = job.plan.members();
@@ -155,10 +212,10 @@ pub(super) async fn await_members(job: &Job, cluster: &mut Cluster) -> Result<()
         for (pod, member) in &members {
             let is_missing = member.identity.broker && !layout.brokers.contains_key(&member.id);
             ensure(!is_missing, || format!("{pod} is not registered as a broker"))?;
-            let is_missing = member.identity.controller && !layout.voters.contains_key(&member.id);
-            ensure(!is_missing, || {
-                format!("{pod} is no voter; a controller that was removed joins when it restarts")
-            })?;
+            if member.identity.controller && !layout.voters.contains_key(&member.id) {
+                return_votes(job, cluster).await?;
+                return Err(Failure::new(format!("{pod} is no voter")));
+            }
         }
         Ok(())
     })
@@ -168,32 +225,29 @@ pub(super) async fn await_members(job: &Job, cluster: &mut Cluster) -> Result<()
 /// Unregisters the nodes that the plan has dropped, once their pods are gone.
 pub(super) async fn unregister_departed(job: &Job, cluster: &mut Cluster) -> Result<(), Failure> {
     let members = job.plan.members();
-    let controllers = &mut job.client(&job.plan.controllers)?.of_controllers();
+    let controllers = &mut job.controllers()?;
     let (brokers, voters) = until(job.timeout(), async || {
-        for pod in job.kubernetes.list(PODS, &job.plan.selector).await? {
+        let pods = job.pods().await?;
+        // A node may have restarted after it was released. The quorum may then need it to give up its vote.
+        let voters = departed(job, controllers, true).await?;
+        remove_voters(job, cluster, &voters).await?;
+        for pod in pods {
             ensure(members.contains_key(name(&pod)), || format!("{} still exists", name(&pod)))?;
         }
-        let brokers = departed(job, cluster, false).await?;
-        Ok((brokers, departed(job, controllers, true).await?))
+        Ok((departed(job, cluster, false).await?, voters))
     })
     .await?;
-    // A node may have restarted after it was released, or was removed without the Job before the upgrade.
+    // A broker may have been removed without the Job before the upgrade.
     if !brokers.is_empty() {
+        moves::take_over(job, cluster, &brokers).await?;
         empty(job, cluster, &brokers).await?;
     }
-    if !voters.is_empty() {
-        remove_voters(job, cluster, &voters).await?;
-    }
     for broker_id in brokers {
-        until(job.timeout(), async || {
-            // The setting would outlive the registration, and keep replicas away from the next broker with this id.
-            let change =
-                settings::change(settings::BROKER, broker_id, [(look::CORDON, None::<String>)]);
-            let request = UnregisterBrokerRequest { broker_id, ..Default::default() };
-            unless_unknown(settings::alter(controllers, change).await)?;
-            unless_unknown(cluster.call(&request).await.map(drop))
-        })
-        .await?;
+        // The setting would outlive the registration, and keep replicas away from the next broker with this id.
+        moves::uncordon(job, &[broker_id].into()).await?;
+        let request = UnregisterBrokerRequest { broker_id, ..Default::default() };
+        until(job.timeout(), async || unless_unknown(cluster.call(&request).await.map(drop)))
+            .await?;
         say(&format!("broker {broker_id} is unregistered\n"));
     }
     for controller_id in voters {
@@ -202,7 +256,11 @@ pub(super) async fn unregister_departed(job: &Job, cluster: &mut Cluster) -> Res
             .await?;
         say(&format!("controller {controller_id} is unregistered\n"));
     }
-    Ok(())
+    job.note(|record| {
+        record.departed =
+            record.volumes.keys().filter(|pod| !members.contains_key(*pod)).cloned().collect()
+    })
+    .await
 }
 
 /// The registered brokers, or controllers, that the plan has dropped.
@@ -213,7 +271,7 @@ async fn departed(job: &Job, cluster: &mut Cluster, controllers: bool) -> Result
 }
 
 /// Accepts the answers that an attempt gets after an earlier one has succeeded, and that of an old `metadata.version`.
-fn unless_unknown(outcome: Result<(), ClientError>) -> Result<(), Failure> {
+pub(super) fn unless_unknown(outcome: Result<(), ClientError>) -> Result<(), Failure> {
     use ErrorCode::{BrokerIdNotRegistered, ControllerIdNotRegistered, UnsupportedVersion};
     match outcome.as_ref().err().and_then(ClientError::code) {
         Some(BrokerIdNotRegistered | ControllerIdNotRegistered | UnsupportedVersion) => Ok(()),
@@ -228,33 +286,41 @@ pub(super) fn nearly_empty(layout: &Layout, brokers: &Ids) -> Ids {
     brokers.iter().copied().filter(|id| count(id) * 4 * brokers.len() < total).collect()
 }
 
-/// Gives the brokers that are nearly empty their share, unless they are cordoned.
-pub(super) async fn fill_new_brokers(job: &Job, cluster: &mut Cluster) -> Result<(), Failure> {
-    if !job.plan.fill_new_brokers {
-        return Ok(());
-    }
-    let new = until(job.timeout(), async || {
-        let layout = look::layout(cluster).await?;
-        let new = nearly_empty(&layout, &brokers(&job.plan.members()));
-        match new.iter().find(|id| !layout.serves(**id)) {
-            Some(id) => Err(Failure::new(format!("broker {id} does not serve"))),
-            None => Ok(new),
-        }
+/// Records the brokers that are nearly empty. A Job that is interrupted may leave them half full.
+pub(super) async fn note_new_brokers(job: &Job, cluster: &mut Cluster) -> Result<(), Failure> {
+    let layout = until(job.timeout(), async || Ok(look::layout(cluster).await?)).await?;
+    let brokers = if job.plan.fill_new_brokers { job.plan.broker_ids() } else { Ids::new() };
+    job.note(|record| {
+        record.filling = &(&record.filling & &brokers) | &nearly_empty(&layout, &brokers)
     })
-    .await?;
+    .await
+}
+
+/// Gives the recorded brokers their share, unless a person has cordoned them.
+pub(super) async fn fill_new_brokers(job: &Job, cluster: &mut Cluster) -> Result<(), Failure> {
+    let new = job.record().filling;
     if new.is_empty() {
         return Ok(());
     }
-    let layout = idle_layout(job, cluster).await?;
-    let goal = Goal { onto: &new - &layout.cordoned, ..Goal::default() };
-    if goal.onto.is_empty() {
-        return Ok(());
+    let mut plan = async || {
+        let layout = idle_layout(job, cluster).await?;
+        new.iter().try_for_each(|id| {
+            ensure(layout.serves(*id), || format!("broker {id} does not serve"))
+        })?;
+        let goal = Goal { onto: &new - &layout.cordoned, ..Goal::default() };
+        let moves = if goal.onto.is_empty() {
+            Plan::default()
+        } else {
+            vltava_planner::plan(&layout, &goal)
+        };
+        Ok((layout, moves.targets))
+    };
+    if !until(job.timeout(), &mut plan).await?.1.is_empty() {
+        evicting::await_replaced(job).await?;
+        let (layout, targets) = until(job.timeout(), plan).await?;
+        say(&format!("moving {} to {}\n", counted(targets.len(), "partition"), list(&new)));
+        moves::carry_out(job, cluster, &layout, &targets).await?;
+        moving::elect(cluster, &targets.into_keys().collect()).await?;
     }
-    let targets = vltava_planner::plan(&layout, &goal).targets;
-    if targets.is_empty() {
-        return Ok(());
-    }
-    say(&format!("moving {} to {}\n", counted(targets.len(), "partition"), list(&goal.onto)));
-    moving::carry_out(cluster, &layout, &targets, job.plan.throttle).await?;
-    moving::elect(cluster, &targets.into_keys().collect()).await
+    job.note(|record| record.filling.clear()).await
 }

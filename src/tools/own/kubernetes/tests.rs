@@ -2,19 +2,29 @@
 
 use serde_json::{Value, json};
 
-use super::plan::{Identity, Plan, Pool};
-use super::{disks, node, pods, scaling};
+use super::factors::Factors;
+use super::overrides::Overrides;
+use super::plan::{Identity, Plan, Pool, Settings, Topic};
+use super::record::Record;
+use super::{configs, disks, node, pods, scaling};
+use vltava_config::Config;
 use vltava_planner::layout::Layout;
 
 fn pool(name: &str, first_id: i32, replicas: i32) -> Pool {
     let (broker, controller) = (name != "controller", name != "broker");
     let identity = Identity { first_id, broker, controller, protocol: "PLAINTEXT".to_owned() };
-    Pool { name: format!("t-{name}"), replicas, size: "1Gi".to_owned(), identity }
+    Pool {
+        name: format!("t-{name}"),
+        replicas,
+        size: "1Gi".to_owned(),
+        identity,
+        ..Pool::default()
+    }
 }
 
 fn plan(pools: impl Into<Vec<Pool>>) -> Plan {
     let (name, domain) = ("t".to_owned(), ".ns.svc".to_owned());
-    Plan { name, domain, pools: pools.into(), ..Plan::default() }
+    Plan { name, domain, controllers: "t:9090".to_owned(), pools: pools.into(), ..Plan::default() }
 }
 
 fn leaving(from: &Plan, to: &Plan) -> Result<Vec<i32>, String> {
@@ -46,14 +56,94 @@ fn changes_that_would_break_the_cluster_are_refused() {
     }
 }
 
+fn settings(text: &str) -> Settings {
+    text.split(' ')
+        .filter_map(|pair| pair.split_once('='))
+        .map(|(key, value)| (key.into(), value.into()))
+        .collect()
+}
+
 #[test]
 fn a_wrong_setting_is_named() {
     let check = |text: &str| {
-        let settings = vec![("num.partitions".to_owned(), text.to_owned())];
-        Plan { settings, ..Plan::default() }.check_settings()
+        configs::check(&Plan {
+            settings: Vec::from_iter(settings(text)),
+            ..plan([pool("node", 0, 3)])
+        })
     };
-    assert_eq!([check("3"), check("${env:COUNT}")], [Ok(()), Ok(())]);
-    assert!(check("many").is_err_and(|why| why.contains("num.partitions")));
+    assert_eq!([check("num.partitions=3"), check("num.partitions=${env:COUNT}")], [Ok(()), Ok(())]);
+    assert!(check("num.partitions=many").is_err_and(|why| why.contains("num.partitions")));
+    assert!(
+        check("replica.fetch.wait.max.ms=60000")
+            .is_err_and(|why| why.contains("replica.socket.timeout.ms"))
+    );
+    assert_eq!(
+        check("replica.fetch.wait.max.ms=60000 replica.socket.timeout.ms=${env:MS}"),
+        Ok(())
+    );
+}
+
+#[test]
+fn a_setting_is_taken_back_unless_records_depend_on_it() {
+    let config = Config::combined([]);
+    for (before, given, by_hand, left) in [
+        ("", "retention.ms=1000 min.cleanable.dirty.ratio=0.10", "", ""),
+        ("retention.ms=-1", "retention.ms=1000", "", "retention.ms=-1"),
+        ("", "segment.ms=1000", "segment.ms=2000", "segment.ms=2000"),
+        ("", "retention.ms=-1 retention.bytes=5", "", "retention.ms=-1"),
+        (
+            "",
+            "cleanup.policy=compact masked.tags=PII",
+            "",
+            "cleanup.policy=compact masked.tags=PII",
+        ),
+        ("", "cleanup.policy=compact,delete", "", ""),
+    ] {
+        let first =
+            Overrides::default().change(&settings(before), Some(&settings(given)), Some(&config));
+        let now = settings(&format!("{} {by_hand}", given.replace("0.10", "0.1")));
+        for record in [first.during, first.after] {
+            assert_eq!(
+                record.change(&now, Some(&settings("")), Some(&config)).applied_to(&now),
+                settings(left)
+            );
+            assert!(record.change(&now, None, Some(&config)).values.is_empty());
+        }
+    }
+}
+
+#[test]
+fn replicas_are_added_in_other_racks_and_removed_only_with_a_reason() {
+    let factors = |brokers, replicas, record: &Record| {
+        let topics = vec![Topic {
+            name: "t".to_owned(),
+            partitions: None,
+            replicas,
+            config: Settings::new(),
+        }];
+        Factors::new(&Plan { topics, ..plan([pool("node", 1, brokers)]) }, record)
+    };
+    let (none, mut layout) = (Record::default(), Layout::of(&["a", "a", "b"], &[&[1], &[2, 3, 1]]));
+    let raised = factors(3, Some(2), &none).raised(&layout).expect("there is room");
+    assert_eq!(Vec::from_iter(raised.into_values()), [[1, 3]]);
+    assert!(factors(1, None, &none).lowered(&layout).is_empty());
+    let own = factors(1, None, &Record { raised: [("t".to_owned(), (1, 3))].into(), ..none });
+    assert_eq!(Vec::from_iter(own.lowered(&layout).into_values()), [[1]]);
+    layout.partitions.values_mut().for_each(|partition| partition.in_sync = vec![2]);
+    assert_eq!(Vec::from_iter(own.lowered(&layout).into_values()), [[2]]);
+}
+
+#[test]
+fn another_cluster_of_the_release_is_no_new_name() {
+    let pod = |name: &str, chart: Option<&str>| {
+        let labels = json!({"vltava/pool": "node"});
+        json!({"metadata": {"name": name, "labels": labels, "annotations": {"vltava/chart": chart}}})
+    };
+    let plan = Plan { chart: "east".to_owned(), ..plan([]) };
+    let passes = |pods: &[Value]| pods::check_name(&plan, &[], pods).is_ok();
+    assert!(passes(&[pod("t-two-node-0", Some("west"))]));
+    assert!(passes(&[pod("t-two-node-0", None), pod("t-node-0", None)]));
+    assert!(!passes(&[pod("t-two-node-0", Some("east"))]) && !passes(&[pod("u-node-0", None)]));
 }
 
 #[test]

@@ -1,0 +1,144 @@
+//! Decides which settings of a topic the chart takes back when they leave the values. Pure.
+//!
+//! A missing line never deletes or uncovers records: such a setting stays until the values name another.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use super::plan::Settings;
+use vltava_config::{Config, LogConfig, keys, parse_value};
+
+/// The settings that protect records, or say where they are.
+const LASTING: [&str; 4] =
+    ["diskless.enable", "encryption.key", "masked.tags", "remote.storage.enable"];
+
+/// The settings that the chart has given to one topic.
+#[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Overrides {
+    /// Whether the topic was there with other settings before the values named it.
+    is_adopted: bool,
+    given: BTreeMap<String, Given>,
+}
+
+#[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
+struct Given {
+    /// The topic's own value from before.
+    before: Option<String>,
+    /// The values that may be the chart's. There are several after an interrupted Job.
+    values: BTreeSet<String>,
+}
+
+/// The way from a topic's present settings to the wanted ones.
+#[derive(Debug, Default)]
+pub(super) struct Change {
+    /// The settings to set, and without a value those to delete.
+    pub(super) values: BTreeMap<String, Option<String>>,
+    /// The settings that stay although they have left the values.
+    pub(super) kept: Vec<String>,
+    /// The record to write before the change, and the one for after it.
+    pub(super) during: Overrides,
+    pub(super) after: Overrides,
+}
+
+impl Change {
+    /// The topic's own settings after the change.
+    pub(super) fn applied_to(&self, now: &Settings) -> Settings {
+        let untouched = now.clone().into_iter().filter(|(key, _)| !self.values.contains_key(key));
+        untouched
+            .chain(self.values.clone().into_iter().filter_map(|(key, value)| Some((key, value?))))
+            .collect()
+    }
+}
+
+/// A value as brokers describe it.
+fn spelled(name: &str, text: &str) -> String {
+    let key = keys::find(keys::TOPIC, name);
+    let parsed = key.and_then(|key| parse_value(name, key.kind, key.validator, text).ok());
+    parsed.map_or_else(|| text.to_owned(), |value| value.to_string())
+}
+
+impl Overrides {
+    /// The record of a topic that exists, and is new in the values.
+    pub(super) fn of_existing(now: &Settings, wanted: &Settings) -> Self {
+        let is_adopted = wanted.iter().any(|(key, text)| now.get(key) != Some(&spelled(key, text)));
+        Self { is_adopted, ..Self::default() }
+    }
+
+    /// The change for a topic whose own settings are `now`. Without `wanted` it has left the values, and stays as it is
+    /// unless it was adopted. `defaults` is the brokers' configuration, if it is known.
+    pub(super) fn change(
+        &self,
+        now: &Settings,
+        wanted: Option<&Settings>,
+        defaults: Option<&Config>,
+    ) -> Change {
+        let mut change = Change { during: self.clone(), after: self.clone(), ..Change::default() };
+        if wanted.is_none() && !self.is_adopted {
+            return change;
+        }
+        for (key, text) in wanted.into_iter().flatten() {
+            let value = spelled(key, text);
+            let before = now.get(key).filter(|present| **present != value).cloned();
+            let given = change
+                .during
+                .given
+                .entry(key.clone())
+                .or_insert(Given { before, values: BTreeSet::new() });
+            given.values.insert(value.clone());
+            change
+                .after
+                .given
+                .insert(key.clone(), Given { values: [value].into(), ..given.clone() });
+            change.values.insert(key.clone(), Some(text.clone()));
+        }
+        for (key, given) in
+            self.given.iter().filter(|(key, _)| wanted.is_none_or(|all| !all.contains_key(*key)))
+        {
+            if now.get(key).is_some_and(|present| given.values.contains(present)) {
+                let with = change.applied_to(now);
+                change.values.insert(key.clone(), given.before.clone());
+                if !is_harmless(key, &with, &change.applied_to(now), defaults) {
+                    change.values.remove(key);
+                    change.kept.push(key.clone());
+                    continue;
+                }
+            }
+            change.after.given.remove(key);
+        }
+        change
+    }
+}
+
+/// Whether a topic keeps and protects its records `without` the chart's value for `key` as it does `with` it.
+fn is_harmless(key: &str, with: &Settings, without: &Settings, defaults: Option<&Config>) -> bool {
+    let holds = |rule: fn(&LogConfig, &LogConfig) -> bool| {
+        defaults.is_some_and(|config| {
+            rule(&LogConfig::lenient(config, with), &LogConfig::lenient(config, without))
+        })
+    };
+    match key {
+        // A negative limit is no limit, and so the largest.
+        "retention.ms" => {
+            holds(|old, new| new.retention_ms.cast_unsigned() >= old.retention_ms.cast_unsigned())
+        }
+        "retention.bytes" => holds(|old, new| {
+            new.retention_bytes.cast_unsigned() >= old.retention_bytes.cast_unsigned()
+        }),
+        "delete.retention.ms" => {
+            holds(|old, new| !new.compact || new.delete_retention_ms >= old.delete_retention_ms)
+        }
+        "min.compaction.lag.ms" => {
+            holds(|old, new| !new.compact || new.min_compaction_lag_ms >= old.min_compaction_lag_ms)
+        }
+        "cleanup.policy" => {
+            holds(|old, new| (old.delete || !new.delete) && (old.compact || !new.compact))
+        }
+        _ if key.ends_with(".subject.name.strategy") => !with.contains_key("masked.tags"),
+        _ if LASTING.contains(&key) => {
+            with.get(key).is_some_and(|value| matches!(&**value, "" | "false" | "none"))
+        }
+        _ => true,
+    }
+}
