@@ -5,7 +5,7 @@ import tempfile
 import traceback
 from pathlib import Path
 
-from kube_drills import certificates, disruptions, membership, recovery
+from kube_drills import certificates, disruptions, membership, recovery, revisions
 from kube_drills.drill import Drill
 from kube_drills.strimzi import takeover
 from rig import state
@@ -13,6 +13,9 @@ from rig import state
 LONG = {
     "upgrades": disruptions.upgrades,
     "volumes": membership.volumes,
+    **dict.fromkeys(("sequence-1", "sequence-2", "sequence-3"), revisions.sequence),
+    "mistakes": revisions.mistakes,
+    "released": revisions.released,
     "recovery": recovery.combined,
     "recovery-split": recovery.split,
     "strimzi": takeover.combined,

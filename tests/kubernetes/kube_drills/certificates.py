@@ -60,3 +60,10 @@ def certificate(drill: Drill) -> None:
         until("the new certificate on all ports", lambda: all(presented(*place) == new for place in places))
         release.settle()
         assert runs(release.pods()) == before, "a node has restarted"
+    with drill.step("a Secret of another authority is refused"):
+        text, key = issue(drill.folder, "other", "/CN=other")
+        other = secret("other", {"tls.crt": text, "tls.key": key, "ca.crt": text})
+        drill.kubectl("apply", "--filename=-", given=json.dumps(other))
+        assert "could not reach" in str(release.helm("upgrade", "--set=tls.secret=other").exception())
+        release.upgrade({"topics.later.partitions": 1})
+        assert runs(release.pods()) == before, "a node has restarted"

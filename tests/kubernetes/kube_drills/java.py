@@ -30,5 +30,5 @@ if __name__ == "__main__":
     # The compiler is also the linter. Kafka's jars name annotations and other jars that they do not bring.
     javac = ["javac", "-J-XX:TieredStopAtLevel=1", "-Xlint:all,-classfile,-path", "-Werror", "-proc:none"]
     subprocess.run([*javac, "-d", CLASSES, "-cp", apache_kafka.class_path(), *HERE.rglob("*.java")], check=True)
-    if sys.argv[1:] != ["short"]:
+    if not sys.argv[1:] or any(name.startswith("strimzi") for name in sys.argv[1:]):
         strimzi_jars()

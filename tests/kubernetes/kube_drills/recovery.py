@@ -3,7 +3,7 @@
 import re
 
 from kube_drills.commands import run, until
-from kube_drills.drill import Drill
+from kube_drills.drill import Drill, is_ready
 from kube_drills.membership import delete_volumes
 from kube_drills.release import SPLIT, Release
 from support.recipes import recipes
@@ -15,7 +15,8 @@ def combined(drill: Drill) -> None:
     with drill.step("two of three volumes are lost"):
         *lost, survivor = sorted(release.pods())
         delete_volumes(drill, lost, "--grace-period=1")
-        until("a hint in the log", lambda: all("docs/recovery.md" in drill.kubectl("logs", pod) for pod in lost))
+        until("the new containers", lambda: all(drill.kubectl("logs", pod) for pod in lost))
+        until("the end of the quorum", lambda: not any(map(is_ready, release.pods().values())))
         recover(release, "Most volumes are lost, or all are in another namespace", [survivor])
     with drill.step("an upgrade after the recovery"):
         release.upgrade({"topics.later.partitions": 1})

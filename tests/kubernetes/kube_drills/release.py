@@ -4,6 +4,7 @@ import json
 import re
 import time
 from concurrent.futures import Future, ThreadPoolExecutor
+from pathlib import Path
 
 from kube_drills.commands import TIMEOUT_SECONDS, run, until
 from kube_drills.drill import IMAGE, VLTAVA, Drill, is_ready, runs
@@ -15,9 +16,11 @@ SPLIT = {"pools.node.replicas": 0, "pools.controller.replicas": 3, "pools.broker
 
 
 class Release:
-    def __init__(self, drill: Drill, values: Object | None = None, client: dict[str, str] | None = None) -> None:
+    def __init__(
+        self, drill: Drill, values: Object | None = None, client: dict[str, str] | None = None, chart: Path = CHART
+    ) -> None:
         """Installs the chart under restricted Pod Security, and starts the load with the settings in `client`."""
-        self.drill, self.name = drill, drill.name
+        self.drill, self.name, self.chart = drill, drill.name, chart
         repository, tag = IMAGE.split(":")
         self.values: Object = {"image.repository": repository, "image.tag": tag} | (values or {})
         self.bootstrap = f"{self.name}.{self.name}.svc:9092"
@@ -29,8 +32,10 @@ class Release:
         installing = self.helm("install")
         # Java would remember for 10 s that the name does not exist.
         until("the bootstrap Service", lambda: self.name in drill.objects("services") or installing.done())
-        if installing.done():
+        # A login fails for good until the second Job has made the user.
+        if installing.done() or "auth.enabled" in self.values:
             installing.result()
+        until("its name", lambda: run("getent", "ahostsv4", self.bootstrap.partition(":")[0]))
         self.load.begin()
         self.first_record_seconds = time.monotonic() - began
         drill.say(f"the first record is acknowledged {self.first_record_seconds:.1f} s after `helm install`")
@@ -41,7 +46,7 @@ class Release:
     def helm(self, verb: str, *options: str) -> Future[str]:
         """Starts Helm with the present values."""
         values = [f"--set={key}={value}" for key, value in self.values.items()]
-        command = ["helm", verb, self.name, CHART, f"--namespace={self.name}", f"--timeout={TIMEOUT_SECONDS}s"]
+        command = ["helm", verb, self.name, self.chart, f"--namespace={self.name}", f"--timeout={TIMEOUT_SECONDS}s"]
         return ThreadPoolExecutor().submit(run, *command, *values, *options)
 
     def upgrade(self, values: Object) -> None:
