@@ -15,6 +15,7 @@ use crate::leading::{self, Halt, Led};
 use crate::source::{self, Missing};
 use crate::stale_epochs;
 use vltava_client::{Cluster, Security};
+use vltava_metadata::masks::MASKED_TAGS;
 use vltava_protocol::mirrors::link::{Link, REFRESH_MS, THROTTLE};
 use vltava_protocol::mirrors::state::Phase;
 use vltava_protocol::types::{TopicId, host_port};
@@ -186,6 +187,7 @@ async fn dispatch(context: Arc<Context>, link: &Link, settings: vltava_client::S
         doubt: Notify::new(),
         quota: ReplicationQuota::default(),
         rate: link.number(THROTTLE),
+        copies_tags: link.filter("topic.properties").matches(MASKED_TAGS),
     });
     let (mut fetchers, mut tasks) = (Fetchers::new(), JoinSet::new());
     loop {

@@ -17,6 +17,7 @@ use crate::checking::OFFSETS;
 use crate::comparing;
 use crate::copying::append;
 use crate::leading::{self, Halt, Led};
+use crate::masked;
 use crate::starts::{Policies, Start};
 use crate::tombstones::Guard;
 use vltava_client::{ClientError, Connection};
@@ -63,6 +64,8 @@ pub(super) struct Shared {
     pub(super) quota: ReplicationQuota,
     /// The link's throttle in bytes per second; `i64::MAX` for no limit.
     pub(super) rate: i64,
+    /// Whether topics get the source's masked tags. If not, any of them may have some there.
+    pub(super) copies_tags: bool,
 }
 
 /// A partition, with its state in the source's metadata.
@@ -380,6 +383,7 @@ impl Fetcher {
         }
         slot.records_at = Instant::now();
         slot.guard.check(context, connection, &slot.job.led, (end, &records)).await?;
+        masked::check(&self.shared, &slot.job.led, end, &records).await?;
         slot.job.led.replica.traffic().mirrored(records.len());
         Ok(Some(Received { led: slot.job.led.clone(), offsets: (end, source_end), records }))
     }
@@ -471,6 +475,9 @@ async fn offer_stop(
     connection: &Connection,
     slot: &Slot,
 ) -> Result<&'static str, Halt> {
+    if masked::needs_consent(context, &slot.job.led) {
+        return Ok(masked::NEEDS_CONSENT);
+    }
     let expired = slot.start.verify(context, connection, &slot.job).await?;
     let offering = slot.job.led.with_log(move |led, log| match (obstacle(log), led.stop(log)) {
         (Some(text), _) => Ok(text),

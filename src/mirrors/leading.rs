@@ -217,6 +217,7 @@ impl Led {
                 if self.replica.settings().log.compact {
                     stored.caught_up_at = stored.caught_up_at.max(progress.caught_up.report());
                 }
+                stored.masked_from = stored.masked_from.or(progress.masked_from);
                 stored.aside = progress.aside.clone().or(stored.aside.take());
                 let name = format!("{}:{}", self.replica.id.topic_id, self.replica.id.partition);
                 let entries = [

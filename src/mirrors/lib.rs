@@ -9,7 +9,7 @@
 //!    `fetching` task for each broker of the source. `copying` has the leader epoch raised above the source's, and
 //!    `leading` reports to the controller. `comparing`, `starts` and `tombstones` fail a log whose source lost records.
 //! 3. The partition's actor checks the CRC, and appends the batch with its offsets and epoch, under this cluster's key
-//!    if the topic is encrypted. From there it is replicated like any other.
+//!    if the topic is encrypted. From there it is replicated like any other. `masked` notes that it lacks fields.
 //! 4. For a graceful stop, each partition reports its end when it has caught up, has no open transaction and has
 //!    checked its start. `link_coordinator`, on one broker, has the source confirm all ends. A failover needs no
 //!    source. That broker also runs `link_sync`, for offsets, settings, ACLs, quotas and schemas.
@@ -39,6 +39,7 @@ mod leading;
 mod link_coordinator;
 mod link_sync;
 mod machine;
+mod masked;
 mod previewing;
 mod requests;
 mod retention;
@@ -84,6 +85,8 @@ struct Progress {
     /// The unfinished part of the log's last truncation, whose records are already backed up.
     begun: Option<cutting::Cut>,
     aside: Option<Aside>,
+    /// The first masked record that this leader has seen.
+    masked_from: Option<Offset>,
     /// See [`Status::cut`] and [`Status::missed`].
     cut: i64,
     missed: i64,
@@ -179,6 +182,7 @@ fn add_progress(status: &mut Status, progress: &Progress, epoch: LeaderEpoch, no
     status.problem.clone_from(&progress.problem);
     status.is_fencing = progress.source_epoch.is_some_and(|source| source >= epoch);
     (status.bytes, status.cut, status.missed) = (progress.bytes, progress.cut, progress.missed);
+    status.stored.masked_from = status.stored.masked_from.or(progress.masked_from);
     let aside = progress.aside.clone().filter(|aside| aside.until >= now);
     status.stored.aside = aside.or(status.stored.aside.take());
 }

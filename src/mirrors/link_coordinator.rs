@@ -91,7 +91,7 @@ pub(super) async fn run(context: Arc<Context>, link: Link) {
     tokio::join!(
         finish_stops(&context, &link, &link_sync),
         follow_source(&context, &link, &link_sync),
-        link_sync.run()
+        async { tokio::join!(link_sync.run(), link_sync.serve_readers()) }
     );
 }
 
@@ -163,7 +163,7 @@ async fn look(
     // The last sync runs before the stop markers, while a stop can still be cancelled or become a failover.
     let mirrored: Vec<_> = level.iter().map(|topic| topic.mirrored()).collect();
     if !level.is_empty() && !link_sync.before_seal(&mirrored).await {
-        return Err("The offsets of the topic's groups are not synced yet.".to_owned());
+        return Err("The last sync holds up the stop: see its status.".to_owned());
     }
     // Reads the source's end offsets again: they may have moved during the sync.
     let ends = source_ends(source, level.iter().copied()).await;

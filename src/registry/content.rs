@@ -83,6 +83,13 @@ impl Content {
         json::put(object, "schema", json!(self.text));
     }
 
+    /// Whether the schema may have tags of its own, as far as that shows without parsing.
+    pub(super) fn mentions_tags(&self) -> bool {
+        self.metadata.as_ref().is_some_and(|metadata| !metadata.tags.is_empty())
+            || self.text.contains("confluent:tags")
+            || self.kind == "PROTOBUF" && self.text.contains("_meta") && self.text.contains("tags")
+    }
+
     pub(super) fn property(&self, name: &str) -> Option<&str> {
         self.metadata.as_ref()?.properties.get(name).map(String::as_str)
     }

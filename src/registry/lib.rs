@@ -11,6 +11,9 @@
 //! `scope` (rights and budget) and `compatibility`. The broker's side, which reads and writes the topic, is
 //! `requests::registry`.
 //!
+//! For masks, `readings` finds the schemas that an id may mean, with `relatives` and `sources` (other registries).
+//! `masks` keeps their plans, and `masker` applies them.
+//!
 //! # Invariants
 //!
 //! - The registry's state changes only by records. A request's response is valid once its records are committed.
@@ -30,11 +33,14 @@ mod masker;
 mod masks;
 mod names;
 mod parsing;
+mod readings;
 mod records;
+mod relatives;
 mod request;
 mod routes;
 mod scope;
 mod settings;
+mod sources;
 mod state;
 #[cfg(test)]
 mod tests;
@@ -42,8 +48,10 @@ mod validator;
 
 pub use masker::{Masked, MaskedTopic, Masker};
 pub use masks::Masks;
+pub use readings::{Origin, Progress};
 pub use records::Record;
 pub use request::{Answer, Request};
 pub use routes::{Need, Outcome, Rights, Setup, answer};
+pub use sources::Fingerprints;
 pub use state::State;
 pub use validator::{Strategy, Unparsed, Validator};

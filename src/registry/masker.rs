@@ -1,23 +1,28 @@
 //! Masks the values of one topic for one reader, and finds the keys that this reader may not see.
 //!
-//! A value is shown only if its schema is registered under the subject that the topic's name strategy gives. Otherwise
-//! the id of any untagged schema would lift the mask.
+//! A value passes only if all schemas that it may name, and that it fits, agree on its masked form.
 
+use std::cell::OnceCell;
 use std::collections::BTreeSet;
+use std::rc::Rc;
 use std::sync::Arc;
 
-use crate::content::Version;
-use crate::masks::{Family, Masks};
+use crate::masks::{Masks, Unusable};
 use crate::names;
+use crate::readings::{Origin, Plans, Progress, Side};
 use crate::state::State;
-use crate::validator::{Strategy, Validator};
-use vltava_schemas::framing::{Frame, SchemaId};
+use crate::validator::Strategy;
+use vltava_schemas::Format;
+use vltava_schemas::framing::{Frame, SchemaId, write_prefix};
 use vltava_schemas::masking::{Plan, Scratch};
 
 /// How many schemas a masker remembers, of keys and of values.
 const KNOWN_MAX: usize = 64;
 /// How many schemas may have been registered since a state was read.
 const NEW_IDS_MAX: i32 = 1_000;
+/// The lengths of the times that Kafka Streams appends to the keys of windows; 0 for other keys.
+const WINDOW_BYTES: [usize; 4] = [0, 8, 12, 16];
+const AMBIGUOUS: &str = "it fits two schemas that hide different bytes";
 
 /// A topic as one reader sees it.
 #[derive(Clone, Copy)]
@@ -41,190 +46,319 @@ pub enum Masked {
     Changed,
     /// The value has no known schema, or does not fit it. Nothing was appended, and the reader gets an empty value.
     Emptied,
+    /// The value cannot be masked yet, and the reader must wait: see [`Masker::doubt`]. Nothing was appended.
+    Withheld,
 }
 
-/// The plans by the first bytes of the data or the header, with none for a schema that cannot be used.
-#[derive(Default)]
-struct Known(Vec<(Vec<u8>, Option<Arc<Plan>>)>);
+/// The meanings of the first bytes of some data, or of a header.
+struct Meaning {
+    prefix: Vec<u8>,
+    /// The plans under the topic's subjects.
+    own: Plans,
+    /// Whether a newer state might have such plans.
+    is_missed: bool,
+    /// For an id that only other subjects have, their plans. They can prove that data are secret, but not harmless.
+    foreign: Option<OnceCell<Vec<Arc<Plan>>>>,
+}
 
-impl Known {
+/// The meanings that were met among the keys, or among the values.
+struct Known<'a> {
+    side: Side<'a>,
+    all: Vec<Rc<Meaning>>,
+}
+
+impl Known<'_> {
     #[inline]
-    fn position(&self, bytes: &[u8]) -> Option<usize> {
-        self.0.iter().position(|(prefix, _)| bytes.starts_with(prefix))
+    fn position(&mut self, frame: &Frame<'_>, bytes: &[u8]) -> usize {
+        match self.all.iter().position(|it| bytes.starts_with(&it.prefix)) {
+            Some(at) => at,
+            None => self.learn(frame, bytes),
+        }
     }
 
-    fn add(&mut self, prefix: Vec<u8>, plan: Option<Arc<Plan>>) -> usize {
-        if self.0.len() == KNOWN_MAX {
-            self.0.clear();
+    fn learn(&mut self, frame: &Frame<'_>, bytes: &[u8]) -> usize {
+        let side = self.side;
+        let meaning = match side.version(frame) {
+            Ok((prefix, version)) => Meaning {
+                prefix,
+                own: side.plans(frame.id, version),
+                is_missed: false,
+                foreign: None,
+            },
+            Err((why, is_missed)) => {
+                let mut prefix = bytes[..id_length(frame)].to_vec();
+                // The same id may be right for other messages of Protobuf.
+                if side.strategy() != Strategy::Topic
+                    && side.holders(frame).iter().any(|it| it.content.kind == "PROTOBUF")
+                {
+                    let indexes = frame.payload(Format::Protobuf).map_or(vec![-1], |it| it.0);
+                    prefix.clear();
+                    write_prefix(frame.id, Format::Protobuf, &indexes, &mut prefix);
+                }
+                let unusable = if is_missed && side.awaits(frame) {
+                    Unusable::NotYet
+                } else {
+                    Unusable::Never
+                };
+                Meaning {
+                    prefix,
+                    own: Err(unusable(why)),
+                    is_missed,
+                    foreign: Some(OnceCell::new()),
+                }
+            }
+        };
+        if self.all.len() == KNOWN_MAX {
+            self.all.clear();
         }
-        self.0.push((prefix, plan));
-        self.0.len() - 1
+        self.all.push(Rc::new(meaning));
+        self.all.len() - 1
+    }
+
+    fn get(&mut self, frame: &Frame<'_>, bytes: &[u8]) -> Rc<Meaning> {
+        let at = self.position(frame, bytes);
+        self.all[at].clone()
+    }
+}
+
+impl Meaning {
+    /// The plans under any subject.
+    fn plans(&self, side: Side<'_>, frame: &Frame<'_>) -> &[Arc<Plan>] {
+        let Some(foreign) = &self.foreign else { return self.own.as_deref().unwrap_or_default() };
+        foreign.get_or_init(|| {
+            // Thousands of subjects may share a schema: the topic's own count, and one of each context.
+            let (mut contexts, side) = (BTreeSet::new(), Side { origin: None, ..side });
+            let values = Side { is_key: false, ..side }.own_subject();
+            let holders = side.holders(frame).iter().filter(|it| it.context() != names::TAGS);
+            let holders =
+                holders.filter(|it| contexts.insert(it.context()) || *it.subject == values);
+            holders.flat_map(|it| side.plans(frame.id, it).unwrap_or_default()).collect()
+        })
+    }
+}
+
+/// Runs plans whose results are only looked at.
+#[derive(Default)]
+struct Trial {
+    scratch: Scratch,
+    out: Vec<u8>,
+}
+
+impl Trial {
+    /// Whether the type of the data has a hidden field. None if they do not fit the plan.
+    fn has_hidden(&mut self, plan: &Plan, frame: &Frame<'_>, data: &[u8]) -> Option<bool> {
+        self.out.clear();
+        plan.mask(frame, data, &mut self.scratch, &mut self.out).ok().map(|it| it.has_hidden)
+    }
+
+    /// Whether a key fits a plan with a hidden field, with or without a window. None if it fits no plan. Unless it
+    /// `is_certain` to have a schema, 8 bytes are a number.
+    fn key(
+        &mut self,
+        plans: &[Arc<Plan>],
+        header: Option<&[u8]>,
+        data: &[u8],
+        is_certain: bool,
+    ) -> Option<bool> {
+        let keys =
+            WINDOW_BYTES.iter().filter_map(|bytes| data.get(..data.len().checked_sub(*bytes)?));
+        let keys = keys.filter(|key| is_certain || key.len() != 8);
+        let fits = |plan: &Arc<Plan>| {
+            keys.clone().find_map(|key| self.has_hidden(plan, &frame(header, key)?, key))
+        };
+        plans.iter().filter_map(fits).max()
+    }
+
+    /// Whether the data fit a plan that hides a field, and that would not serve them as `served`.
+    fn objects(&mut self, plan: &Plan, frame: &Frame<'_>, data: &[u8], served: &[u8]) -> bool {
+        self.has_hidden(plan, frame, data) == Some(true) && self.out != served
     }
 }
 
 /// Masks the records of one read. The first record with a schema may have to parse it, which can take long.
 pub struct Masker<'a> {
-    masks: &'a Masks,
-    state: &'a State,
-    topic: MaskedTopic<'a>,
-    values: Known,
-    keys: Known,
-    /// The keys that have the schema of another subject, or only look as if they had one.
-    foreign_keys: Known,
+    values: Known<'a>,
+    keys: Known<'a>,
     /// Whether the topic's own subject for keys has a hidden field, once that was needed.
     is_key_subject_tagged: Option<bool>,
-    scratch: Scratch,
-    masked_key: Vec<u8>,
+    trial: Trial,
     has_missed: bool,
     problem: Option<String>,
+    doubt: Option<String>,
 }
 
 impl Masks {
     /// A masker by the schemas in `state`, which must have the whole topic of the registry.
     pub fn masker<'a>(&'a self, state: &'a State, topic: MaskedTopic<'a>) -> Masker<'a> {
+        let known = |is_key| Known {
+            side: Side { masks: self, state, topic, is_key, origin: None },
+            all: Vec::new(),
+        };
         Masker {
-            masks: self,
-            state,
-            topic,
-            values: Known::default(),
-            keys: Known::default(),
-            foreign_keys: Known::default(),
+            values: known(false),
+            keys: known(true),
             is_key_subject_tagged: None,
-            scratch: Scratch::default(),
-            masked_key: Vec::new(),
+            trial: Trial::default(),
             has_missed: false,
             problem: None,
+            doubt: None,
         }
     }
 }
 
 impl<'a> Masker<'a> {
-    /// Masks a value that is not null. `header` is the value of the record's last header with its schema id.
-    pub fn value(&mut self, header: Option<&[u8]>, data: &[u8], out: &mut Vec<u8>) -> Masked {
-        let bytes = header.unwrap_or(data);
-        let Some(frame) = frame(header, data) else {
-            self.note("it names no schema");
-            return Masked::Emptied;
-        };
-        if header.is_some() && self.has_own_prefix(data) {
-            self.note("it has a schema id in a header, and one in front");
-            return Masked::Emptied;
-        }
-        let at = self.values.position(bytes).or_else(|| self.learn_value(&frame, bytes));
-        let Some(plan) = at.and_then(|at| self.values.0[at].1.as_ref()) else {
-            return Masked::Emptied;
-        };
-        match plan.mask(&frame, data, &mut self.scratch, out) {
-            Ok(outcome) if outcome.is_changed => Masked::Changed,
-            Ok(_) => Masked::Same,
-            Err(why) => {
-                self.note(why);
-                Masked::Emptied
+    /// Says where the next records come from; none if they were produced in this cluster.
+    pub fn set_origin(&mut self, origin: Option<Origin<'a>>) {
+        for known in [&mut self.keys, &mut self.values] {
+            if std::mem::replace(&mut known.side.origin, origin) != origin {
+                known.all.clear();
             }
         }
     }
 
-    /// Whether a value begins with an id of its subject. A header may have been copied from another record, and a
-    /// prefix that is read as fields would move hidden bytes into others.
-    fn has_own_prefix(&self, data: &[u8]) -> bool {
-        frame(None, data).is_some_and(|prefix| {
-            !self.holders(&prefix).is_empty() && self.version(&prefix, false).0.is_ok()
+    /// Masks a value that is not null. `header` is the value of the record's last header with its schema id.
+    pub fn value(&mut self, header: Option<&[u8]>, data: &[u8], out: &mut Vec<u8>) -> Masked {
+        let Some(frame) = frame(header, data) else { return self.empty("it names no schema") };
+        let at = self.values.position(&frame, header.unwrap_or(data));
+        let mut plans = match &self.values.all[at].own {
+            Ok(plans) => plans.as_slice(),
+            Err(unusable) => {
+                self.has_missed |= self.values.all[at].is_missed;
+                return match unusable.clone() {
+                    Unusable::Never(why) => self.empty(&why),
+                    Unusable::NotYet(why) => self.withhold(why),
+                };
+            }
+        };
+        let (start, mut result) = (out.len(), Err(AMBIGUOUS));
+        while let (Err(_), [plan, others @ ..]) = (result, plans) {
+            (result, plans) = (plan.mask(&frame, data, &mut self.trial.scratch, out), others);
+        }
+        let is_changed = match result {
+            Ok(outcome) => outcome.is_changed,
+            Err(why) => return self.empty(why),
+        };
+        if header.is_some() || !plans.is_empty() {
+            let served = if is_changed { &out[start..] } else { data };
+            if plans.iter().any(|plan| self.trial.objects(plan, &frame, data, served))
+                || header.is_some() && self.prefix_objects(data, served)
+            {
+                out.truncate(start);
+                return self.empty(AMBIGUOUS);
+            }
+        }
+        if is_changed { Masked::Changed } else { Masked::Same }
+    }
+
+    /// Whether a value with a header is also a whole record with an id in front. The header may have been copied from
+    /// another record, and a prefix that is read as fields would move hidden bytes into others.
+    fn prefix_objects(&mut self, data: &[u8], served: &[u8]) -> bool {
+        let side = self.values.side;
+        frame(None, data).filter(|it| !side.holders(it).is_empty()).is_some_and(|frame| {
+            let meaning = self.values.get(&frame, data);
+            meaning
+                .plans(side, &frame)
+                .iter()
+                .any(|plan| self.trial.objects(plan, &frame, data, served))
         })
     }
 
-    fn holders(&self, frame: &Frame<'_>) -> &'a [Arc<Version>] {
-        let state = self.state;
-        match frame.id {
-            SchemaId::Id(id) => state.with_id(id),
-            SchemaId::Guid(guid) => state.with_guid(&guid),
-        }
-    }
-
-    /// Whether the unknown id in front of a key is that of a new schema, rather than binary data such as a hash.
-    fn may_be_new(&self, id: SchemaId) -> bool {
-        let id_max = self.state.highest_id(names::DEFAULT).saturating_add(NEW_IDS_MAX);
-        let subject = self.state.unaliased(format!("{}-key", self.topic.name));
-        matches!(id, SchemaId::Id(id) if (1..=id_max).contains(&id))
-            || self.state.has_subject(&subject, true)
-    }
-
-    fn learn_value(&mut self, frame: &Frame<'_>, bytes: &[u8]) -> Option<usize> {
-        let (found, has_missed) = self.version(frame, false);
-        self.has_missed |= has_missed;
-        let (prefix, plan) = match found {
-            Ok((prefix, version)) => (prefix, self.plan(version, false)),
-            Err(why) if self.topic.value_strategy == Strategy::Topic => {
-                (bytes[..id_length(frame)].to_vec(), Err(why))
-            }
-            // The same id may be right for other messages of Protobuf, so the failure is not remembered.
-            Err(why) => {
-                self.note(&why);
-                return None;
-            }
+    /// Whether an `earlier` header with a schema id forbids to serve a value as the `last` one has masked it. An
+    /// application that forwards headers may add the old ones before or after its serializer's.
+    pub fn header_objects(
+        &mut self,
+        earlier: &[u8],
+        last: &[u8],
+        data: &[u8],
+        served: &[u8],
+    ) -> bool {
+        let Some(first) = frame(Some(earlier), data).filter(|_| earlier != last) else {
+            return false;
         };
-        if let Err(why) = &plan {
-            self.note(why);
+        let indexes = |it: Frame<'_>| it.payload(Format::Protobuf).ok().map(|it| it.0);
+        let may_differ = |plan: &&Arc<Plan>| {
+            plan.format() == Format::Avro
+                || indexes(first) != frame(Some(last), data).and_then(indexes)
+        };
+        let meaning = self.values.get(&first, earlier);
+        let mut plans = meaning.own.iter().flatten().filter(may_differ);
+        let objects = plans.any(|plan| self.trial.objects(plan, &first, data, served));
+        if objects {
+            self.empty(AMBIGUOUS);
         }
-        Some(self.values.add(prefix, plan.ok()))
+        objects
     }
 
-    fn note(&mut self, why: &str) {
+    fn empty(&mut self, why: &str) -> Masked {
         self.problem.get_or_insert_with(|| format!("a value cannot be masked: {why}"));
+        Masked::Emptied
     }
 
-    /// Whether the reader may not see a key that is not null. `header` is the value of the record's last header with
-    /// the schema id of its key.
+    fn withhold(&mut self, why: String) -> Masked {
+        self.doubt.get_or_insert(why);
+        Masked::Withheld
+    }
+
+    /// Whether the reader may not see a key that is not null; with a [doubt](Self::doubt), not yet. `header` is the
+    /// value of the last header with the schema id of the key.
     pub fn key_is_hidden(&mut self, header: Option<&[u8]>, data: &[u8]) -> bool {
-        let bytes = header.unwrap_or(data);
         let Some(frame) = frame(header, data) else { return self.is_key_subject_tagged() };
-        // Many keys are numbers of 8 bytes, and most of these begin like a schema id.
-        let may_be_number = header.is_none() && data.len() == 8;
-        let holders = self.holders(&frame);
-        if holders.is_empty() {
-            let is_missed = header.is_some() || !may_be_number && self.may_be_new(frame.id);
-            self.has_missed |= is_missed;
-            return self.is_key_subject_tagged();
+        let side = self.keys.side;
+        // Many keys are numbers or hashes, and some of these begin like a schema id.
+        let is_expected = || header.is_some() || side.has_own_subject();
+        if side.holders(&frame).is_empty() {
+            let id_max = side.state.highest_id(names::DEFAULT).saturating_add(NEW_IDS_MAX);
+            let is_near = matches!(frame.id, SchemaId::Id(id) if (1..=id_max).contains(&id));
+            if header.is_none() && (data.len() == 8 || !is_near && !is_expected()) {
+                return self.is_key_subject_tagged();
+            }
+            self.has_missed = true;
         }
-        if self.keys.position(bytes).or_else(|| self.foreign_keys.position(bytes)).is_none() {
-            self.learn_key(&frame, bytes, holders);
+        let meaning = self.keys.get(&frame, header.unwrap_or(data));
+        // A wait for the sync always ends, so a mere likeness is reason enough.
+        let is_syncing = side.origin.is_some_and(|it| it.progress == Progress::Syncing);
+        if let Err(Unusable::NotYet(why)) = &meaning.own
+            && (meaning.foreign.is_none()
+                || side.holders(&frame).is_empty() && (is_syncing || is_expected()))
+        {
+            self.withhold(why.clone());
+            return true;
         }
-        if let Some(at) = self.keys.position(bytes) {
-            let plan = self.keys.0[at].1.clone();
-            let has_hidden = plan.and_then(|plan| self.has_hidden(&plan, &frame, data));
-            return has_hidden.unwrap_or_else(|| self.may_hide(holders));
+        if meaning.foreign.is_some() && self.is_key_subject_tagged() {
+            return true;
         }
-        let foreign = self.foreign_keys.position(bytes).filter(|_| !may_be_number);
-        let plan = foreign.and_then(|at| self.foreign_keys.0[at].1.clone());
-        self.is_key_subject_tagged()
-            || plan.and_then(|plan| self.has_hidden(&plan, &frame, data)).unwrap_or(false)
+        let is_certain = meaning.foreign.is_none() || header.is_some();
+        let may_hide = || {
+            is_certain
+                && side.holders(&frame).iter().any(|it| side.family(&[it]).may_hide(side.state))
+        };
+        self.trial
+            .key(meaning.plans(side, &frame), header, data, is_certain)
+            .unwrap_or_else(may_hide)
+            || header.is_some() && self.key_prefix_hides(data)
     }
 
-    fn learn_key(&mut self, frame: &Frame<'_>, bytes: &[u8], holders: &[Arc<Version>]) {
-        if let Ok((prefix, version)) = self.version(frame, true).0 {
-            let plan = self.plan(version, true).ok();
-            self.keys.add(prefix, plan);
-            return;
-        }
-        let holder = holders.iter().find(|it| it.context() == names::DEFAULT).or(holders.first());
-        let plan = holder.and_then(|version| self.plan(version, true).ok());
-        self.foreign_keys.add(bytes[..id_length(frame)].to_vec(), plan);
+    /// Whether a key fits the schema of an earlier header, under the topic's subjects, and that has a hidden field.
+    pub fn earlier_key_is_hidden(&mut self, header: &[u8], data: &[u8]) -> bool {
+        frame(Some(header), data).is_some_and(|frame| {
+            let meaning = self.keys.get(&frame, header);
+            self.trial.key(meaning.own.as_deref().unwrap_or_default(), Some(header), data, true)
+                == Some(true)
+        })
     }
 
-    /// Whether the type of a key has a hidden field. None if the key does not fit the plan.
-    fn has_hidden(&mut self, plan: &Plan, frame: &Frame<'_>, data: &[u8]) -> Option<bool> {
-        self.masked_key.clear();
-        let outcome = plan.mask(frame, data, &mut self.scratch, &mut self.masked_key);
-        outcome.ok().map(|outcome| outcome.has_hidden)
-    }
-
-    fn may_hide(&self, holders: &[Arc<Version>]) -> bool {
-        holders.iter().any(|it| self.family(Some(it), true).may_hide(self.state))
+    /// Whether a key with a header is also a whole key with a hidden field and an id in front.
+    fn key_prefix_hides(&mut self, data: &[u8]) -> bool {
+        let side = self.keys.side;
+        frame(None, data).filter(|it| !side.holders(it).is_empty()).is_some_and(|frame| {
+            self.trial.key(self.keys.get(&frame, data).plans(side, &frame), None, data, false)
+                == Some(true)
+        })
     }
 
     fn is_key_subject_tagged(&mut self) -> bool {
-        let known = self.is_key_subject_tagged;
-        let is_tagged = known.unwrap_or_else(|| self.family(None, true).may_hide(self.state));
-        *self.is_key_subject_tagged.insert(is_tagged)
+        let side = &self.keys.side;
+        *self.is_key_subject_tagged.get_or_insert_with(|| side.family(&[]).may_hide(side.state))
     }
 
     /// Whether a record had a schema id that a newer state might know.
@@ -237,45 +371,10 @@ impl<'a> Masker<'a> {
         self.problem.as_deref()
     }
 
-    /// The version that a key or a value names under its subject, with the bytes that decide it. Also returns whether
-    /// a newer state might know it.
-    fn version(&self, frame: &Frame<'_>, is_key: bool) -> (Result<Named<'a>, String>, bool) {
-        let MaskedTopic { name, key_strategy, value_strategy, .. } = self.topic;
-        let strategy = if is_key { key_strategy } else { value_strategy };
-        let mut validator = Validator::new(self.state, name, is_key, strategy);
-        let mut found = validator.check_frame(frame, side(is_key));
-        if !validator.unparsed.is_empty() {
-            validator.unparsed.parse(self.state);
-            found = validator.check_frame(frame, side(is_key));
-        }
-        (found, validator.has_missed)
+    /// The reason why a key or a value must wait.
+    pub fn doubt(&self) -> Option<&str> {
+        self.doubt.as_deref()
     }
-
-    /// The family of a version. The topic's own subject always belongs to it, so that no alias and no other strategy
-    /// lifts its tags.
-    fn family(&self, version: Option<&Arc<Version>>, is_key: bool) -> Arc<Family> {
-        let own = format!("{}-{}", self.topic.name, side(is_key));
-        let mut subjects = BTreeSet::from([self.state.unaliased(own.clone()), own]);
-        subjects.extend(version.map(|version| version.subject.to_string()));
-        self.masks.family(self.state, subjects, self.topic.hidden)
-    }
-
-    fn plan(&self, version: &Arc<Version>, is_key: bool) -> Result<Arc<Plan>, String> {
-        let family = self.family(Some(version), is_key);
-        let bytes = family.bytes();
-        let plan = family.plan(self.state, version);
-        if family.bytes() > bytes {
-            self.masks.trim();
-        }
-        plan
-    }
-}
-
-/// The first bytes of the records that name a version, and that version.
-type Named<'a> = (Vec<u8>, &'a Arc<Version>);
-
-const fn side(is_key: bool) -> &'static str {
-    if is_key { "key" } else { "value" }
 }
 
 const fn id_length(frame: &Frame<'_>) -> usize {

@@ -9,10 +9,11 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use crate::content::Version;
 use crate::parsing::stored_references;
+use crate::relatives;
 use crate::scope::Scope;
 use crate::state::State;
 use vltava_schemas::Format;
-use vltava_schemas::masking::{Hidden, Plan, Source, Tagging};
+use vltava_schemas::masking::{Hidden, Listing, Plan, Source, Tagging};
 
 /// The limits of the cache. The entries that were not used for longest go first.
 const FAMILIES_MAX: usize = 4_096;
@@ -33,6 +34,9 @@ struct Cache {
     /// The families, each with the time of its last use, counted in `uses`.
     families: BTreeMap<Key, (u64, Arc<Family>)>,
     uses: u64,
+    /// The relatives by subject and prefix, in the state of this revision.
+    relatives: BTreeMap<[String; 2], Arc<BTreeSet<String>>>,
+    revision: Arc<()>,
 }
 
 /// The versions whose tags count for each other, with their plans for one set of hidden tags.
@@ -49,8 +53,17 @@ struct Found {
     versions: Vec<(Arc<Version>, LazyPlan)>,
 }
 
-/// A version's plan, compiled at its first use, or the reason why it has none.
-type LazyPlan = OnceLock<Result<Arc<Plan>, String>>;
+/// The reason why a schema cannot mask records.
+#[derive(Clone, Debug)]
+pub(super) enum Unusable {
+    /// No change of the registry is expected to help.
+    Never(String),
+    /// The registry lacks something that may still come.
+    NotYet(String),
+}
+
+/// A version's plan, compiled at its first use.
+type LazyPlan = OnceLock<Result<Arc<Plan>, Unusable>>;
 
 impl Masks {
     /// The family of `subjects`, as they are in `state`.
@@ -68,6 +81,31 @@ impl Masks {
             let family = Arc::new(Family::gather(state, key));
             lock().insert(family.clone());
             family
+        })
+    }
+
+    /// The result of [`relatives::of`], which searches the whole registry.
+    pub(super) fn relatives(
+        &self,
+        state: &State,
+        subject: &str,
+        prefix: &str,
+    ) -> Arc<BTreeSet<String>> {
+        let lock = || {
+            let mut cache = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+            if !Arc::ptr_eq(&cache.revision, &state.revision)
+                || cache.relatives.len() > FAMILIES_MAX
+            {
+                (cache.revision, cache.relatives) = (state.revision.clone(), BTreeMap::new());
+            }
+            cache
+        };
+        let key = [subject, prefix].map(str::to_owned);
+        let known = lock().relatives.get(&key).cloned();
+        known.unwrap_or_else(|| {
+            let found = Arc::new(relatives::of(state, subject, prefix));
+            lock().relatives.insert(key, found.clone());
+            found
         })
     }
 
@@ -103,17 +141,9 @@ impl Cache {
 
 impl Family {
     fn gather(state: &State, key: Key) -> Self {
-        let (mut left, mut subjects, mut bytes) = (key.0.clone(), BTreeMap::new(), 512);
-        while let Some(subject) = left.pop() {
-            if subjects.contains_key(&subject) {
-                continue;
-            }
-            for version in state.versions(&subject) {
-                let references = version.content.references.iter();
-                left.extend(references.map(|reference| reference.subject_from(&subject)));
-                bytes += 64;
-            }
-            bytes += 128 + subject.len();
+        let (mut subjects, mut bytes) = (BTreeMap::new(), 512);
+        for subject in state.with_references(key.0.clone()) {
+            bytes += 128 + subject.len() + 64 * state.versions(&subject).len();
             let versions = state.version_list(&subject).cloned();
             subjects.insert(subject, versions);
         }
@@ -129,6 +159,14 @@ impl Family {
     /// The approximate memory, which grows as plans are compiled.
     pub(super) fn bytes(&self) -> usize {
         self.bytes.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn has_subject(&self, subject: &str) -> bool {
+        self.subjects.contains_key(subject)
+    }
+
+    pub(super) fn versions(&self) -> impl Iterator<Item = &Arc<Version>> {
+        self.subjects.values().flatten().flat_map(|list| list.iter())
     }
 
     /// The name of a subject in a [`Source`].
@@ -148,7 +186,7 @@ impl Family {
 
     fn find(&self, state: &State) -> Result<Found, String> {
         let hidden = Hidden(&self.key.1);
-        let all: Vec<_> = self.subjects.values().flatten().flat_map(|list| list.iter()).collect();
+        let all: Vec<_> = self.versions().collect();
         if all.len() > VERSIONS_MAX {
             return Err(format!(
                 "its subject and references have more than {VERSIONS_MAX} versions"
@@ -193,20 +231,34 @@ impl Family {
         self.found(state).ok().is_none_or(|found| found.tagging.hides_any_field())
     }
 
+    fn locate(&self, state: &State, version: &Version) -> Result<(&Found, usize), Unusable> {
+        let (found, wanted) =
+            (self.found(state).map_err(Unusable::NotYet)?, (&version.subject, version.number));
+        match found.versions.binary_search_by(|(it, _)| (&it.subject, it.number).cmp(&wanted)) {
+            Ok(index) => Ok((found, index)),
+            Err(_) if version.content.references.is_empty() => {
+                Err(Unusable::Never("its schema type is not known".to_owned()))
+            }
+            Err(_) => Err(Unusable::NotYet("a reference of its schema is missing".to_owned())),
+        }
+    }
+
     /// The plan for one of the family's versions.
-    pub(super) fn plan(&self, state: &State, version: &Version) -> Result<Arc<Plan>, String> {
-        let Found { tagging, versions } = self.found(state)?;
-        let index = versions
-            .binary_search_by(|(it, _)| {
-                (&it.subject, it.number).cmp(&(&version.subject, version.number))
-            })
-            .map_err(|_| "its schema cannot be parsed")?;
+    pub(super) fn plan(&self, state: &State, version: &Version) -> Result<Arc<Plan>, Unusable> {
+        let (Found { tagging, versions }, index) = self.locate(state, version)?;
         let compile = || {
             let plan = tagging.plan(index, &self.source(state, version)?);
             let plan = plan.map_err(|error| format!("its schema cannot be masked: {error}"))?;
             self.bytes.fetch_add(plan.bytes(), Ordering::Relaxed);
             Ok(Arc::new(plan))
         };
-        versions[index].1.get_or_init(compile).clone()
+        versions[index].1.get_or_init(|| compile().map_err(Unusable::Never)).clone()
+    }
+
+    /// The fields that the plan of a version hides.
+    pub(super) fn list(&self, state: &State, version: &Version) -> Result<Listing, Unusable> {
+        let (found, index) = self.locate(state, version)?;
+        let listing = found.tagging.list(index, &*self.plan(state, version)?);
+        listing.map_err(|_| Unusable::Never("it has too many fields to list".to_owned()))
     }
 }

@@ -6,6 +6,8 @@ use crate::fault::Fault;
 
 /// The context of subject names that have no context prefix.
 pub(super) const DEFAULT: &str = ".";
+/// The context whose subjects only add tags to their namesakes. It has its own ids and its own mode.
+pub(super) const TAGS: &str = ".tags";
 /// Stands for all contexts in a prefix.
 pub(super) const ANY: &str = "*";
 /// The pseudo-subject that holds the global settings of all contexts.

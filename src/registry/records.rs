@@ -3,8 +3,8 @@
 //! Other registries and releases serialize the same key differently: with `"subject":null`, in another order, with more
 //! fields. A [`Key`] is the parsed form, equal for all of these.
 //!
-//! One record is this registry's own: the highest id of a context, after its schema was deleted for good. Its key has
-//! the type NOOP, so other registries skip it.
+//! Two records are this registry's own: the highest id of a context, after its schema was deleted for good, and the
+//! comparison with a mirror's source. Their keys have the type NOOP, so other registries skip them.
 
 use std::sync::Arc;
 
@@ -19,6 +19,8 @@ use crate::names;
 
 /// The field of a NOOP key that names the context whose highest schema id the record stores.
 const IDS_OF: &str = "highestIdOf";
+/// The field of a NOOP key that names the cluster with whose registry this one was compared.
+const COMPARED_WITH: &str = "comparedWith";
 
 /// A record to write.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,6 +50,7 @@ pub(super) enum Key {
     /// The softly deleted versions of a subject or a context are forgotten.
     ClearSubject(String),
     HighestId(String),
+    Comparison(String),
     /// A NOOP, or a key type that this registry ignores.
     Other,
 }
@@ -63,7 +66,10 @@ impl Key {
             Some("DELETE_SUBJECT") => Self::DeleteSubject(subject),
             Some("CLEAR_SUBJECT") => Self::ClearSubject(subject),
             Some("CONTEXT") => json::text(key, "context")?.map_or(Self::Other, Self::Context),
-            Some("NOOP") => json::text(key, IDS_OF)?.map_or(Self::Other, Self::HighestId),
+            Some("NOOP") => match json::text(key, COMPARED_WITH)? {
+                Some(cluster) => Self::Comparison(cluster),
+                None => json::text(key, IDS_OF)?.map_or(Self::Other, Self::HighestId),
+            },
             _ => Self::Other,
         })
     }
@@ -86,6 +92,9 @@ impl Key {
                 json!({"keytype": "CONTEXT", "tenant": "default", "context": context, "magic": 0})
             }
             Self::HighestId(context) => json!({"keytype": "NOOP", IDS_OF: context, "magic": 0}),
+            Self::Comparison(cluster) => {
+                json!({"keytype": "NOOP", COMPARED_WITH: cluster, "magic": 0})
+            }
             Self::Other => of("NOOP", ""),
         };
         key.to_string().into_bytes()

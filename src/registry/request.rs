@@ -37,8 +37,12 @@ impl Request {
     pub fn is_quick(&self) -> bool {
         self.method == "GET"
             && self.matches(|parts, target| {
-                let is_list =
-                    matches!(parts, ["schemas" | "subjects" | "contexts"] | [.., "referencedby"]);
+                let is_list = matches!(
+                    parts,
+                    ["schemas" | "subjects" | "contexts"]
+                        | [.., "referencedby"]
+                        | ["masks" | "copies", _]
+                );
                 !is_list && target.value("format").is_none()
             })
     }

@@ -12,6 +12,7 @@ use crate::json::{self, Object};
 use crate::names::{self, DEFAULT, GLOBAL};
 use crate::records::{self, Key, Record};
 use crate::settings::{Mode, Settings};
+use crate::sources::Comparison;
 use vltava_schemas::RecordNames;
 
 /// The most keys that one call of [`State::repairs`] removes.
@@ -30,7 +31,11 @@ pub struct State {
     settings: OrdMap<String, Arc<Settings>>,
     modes: OrdMap<String, Mode>,
     contexts: OrdSet<String>,
-    highest_ids: OrdMap<String, i32>,
+    pub(super) highest_ids: OrdMap<String, i32>,
+    /// The comparisons with the sources of mirrors, by cluster id.
+    pub(super) comparisons: OrdMap<String, Arc<Comparison>>,
+    /// Replaced by each record: two states that share it are equal.
+    pub(super) revision: Arc<()>,
     /// For each live key, its serialized forms in the topic whose last record is not a tombstone.
     spellings: OrdMap<Key, Vec<Arc<[u8]>>>,
     /// The keys that are deleted, but still have a live record in another spelling, which would come back after a
@@ -92,6 +97,7 @@ impl State {
         if key == Key::Other {
             return Ok(());
         }
+        self.revision = Arc::default();
         let Some(value) = value.filter(|value| !value.is_empty()) else {
             self.remove(&key, raw);
             return Ok(());
@@ -107,7 +113,10 @@ impl State {
         // The key counts four times, because a subject name is stored in several maps.
         let weight = json::weight(&value) + 4 * raw.len();
         self.set(&key, value, timestamp)?;
-        if matches!(key, Key::Schema(..) | Key::Config(_) | Key::Mode(_) | Key::Context(_)) {
+        if matches!(
+            key,
+            Key::Schema(..) | Key::Config(_) | Key::Mode(_) | Key::Context(_) | Key::Comparison(_)
+        ) {
             self.bytes += weight;
             self.bytes -= self.weights.insert(key.clone(), weight).unwrap_or(0);
         }
@@ -149,6 +158,9 @@ impl State {
                 }
             }
             Key::HighestId(context) => self.take_id(context, records::required(&value, "id")?),
+            Key::Comparison(cluster) => {
+                self.comparisons.insert(cluster.clone(), Arc::new(Comparison::read(&value)?));
+            }
             Key::Other => {}
         }
         Ok(())
@@ -163,6 +175,7 @@ impl State {
                 self.modes.remove(subject);
             }
             Key::Context(context) => drop(self.contexts.remove(context)),
+            Key::Comparison(cluster) => drop(self.comparisons.remove(cluster)),
             _ => return,
         }
         self.bytes -= self.weights.remove(key).unwrap_or(0);
@@ -179,7 +192,7 @@ impl State {
     fn note_spelling(&mut self, key: Key, raw: &[u8]) {
         let is_set = match &key {
             Key::Schema(subject, number) => self.version(subject, *number, true).is_some(),
-            Key::Config(_) | Key::Mode(_) | Key::Context(_) => true,
+            Key::Config(_) | Key::Mode(_) | Key::Context(_) | Key::Comparison(_) => true,
             _ => return,
         };
         if is_set {
@@ -352,6 +365,20 @@ impl State {
             let alike = version.content.references.iter().filter(|it| it.subject.ends_with(bare));
             let meant = alike.filter(|it| it.subject_from(&version.subject) == subject);
             found.extend(meant.map(|reference| (version, reference.version)));
+        }
+        found
+    }
+
+    /// The subjects in `left`, and all that any of their versions references, at any depth.
+    pub(super) fn with_references(&self, mut left: Vec<String>) -> BTreeSet<String> {
+        let mut found = BTreeSet::new();
+        while let Some(subject) = left.pop() {
+            if !found.contains(&subject) {
+                let references =
+                    self.versions(&subject).iter().flat_map(|it| &it.content.references);
+                left.extend(references.map(|reference| reference.subject_from(&subject)));
+                found.insert(subject);
+            }
         }
         found
     }

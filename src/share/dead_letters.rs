@@ -28,7 +28,8 @@ use vltava_metrics::Metrics;
 use vltava_protocol::backoff::Backoff;
 use vltava_protocol::clock::Clock;
 use vltava_protocol::error::ErrorCode;
-use vltava_protocol::types::{NodeId, Offset, TopicId, TopicIdPartition};
+use vltava_protocol::extensions::header::MASKED;
+use vltava_protocol::types::{NodeId, Offset, TopicIdPartition};
 use vltava_protocol::wire::messages::create_topics::CreatableTopicConfig;
 use vltava_protocol::wire::records::{BatchHeader, split};
 use vltava_replicas::coordinator_runtime::peers::{Peer, Peers};
@@ -37,6 +38,8 @@ use vltava_replicas::partition::table::PartitionTable;
 use vltava_replicas::remote_read::Remote;
 use vltava_runtime::logging::LogRateLimit;
 
+/// The headers of a record that its copy keeps: they say how its key and its value are to be read.
+const KEPT_HEADERS: [&str; 3] = ["__key_schema_id", "__value_schema_id", MASKED];
 /// The topic's setting that allows groups to use it as a queue.
 const ALLOWED: &str = "errors.deadletterqueue.group.enable";
 /// The group setting that copies the original keys and values into dead letters.
@@ -92,7 +95,7 @@ pub struct Context {
     /// Creates a topic with these settings, and waits until this node's metadata has it.
     pub create_topic: Box<dyn Fn(String, Vec<CreatableTopicConfig>) -> Creating + Send + Sync>,
     /// Masks all tags in the first of a topic's batches. A topic without tags gets all back as they are.
-    pub mask: Box<dyn Fn(TopicId, Bytes) -> Masking + Send + Sync>,
+    pub mask: Box<dyn Fn(TopicIdPartition, Bytes) -> Masking + Send + Sync>,
 }
 
 /// The function with which share partitions write dead letters.
@@ -236,6 +239,7 @@ async fn originals(
     let Some(replica) = context.partitions.get(&letters.id).filter(|_| copies) else {
         return none_up_to(letters.given_up.last().map(|some| some.last));
     };
+    let is_masked = masks::settings_of(&context.image.load(), &letters.name.topic).is_some();
     loop {
         let lacked_key = awaits_master_key(&replica);
         if let Some(originals) = read(context, &replica, letters, from).await {
@@ -247,7 +251,6 @@ async fn originals(
             continue;
         }
         let is_there = replica.open_view().is_some_and(|view| from >= view.log_start_offset());
-        let is_masked = masks::settings_of(&context.image.load(), &letters.name.topic).is_some();
         let may_pass = is_there && (replica.is_diskless() || replica.is_tiered() || is_masked);
         let Some(pause) = may_pass.then(|| pauses.next()).flatten() else { break };
         tokio::time::sleep(pause).await;
@@ -258,7 +261,17 @@ async fn originals(
             "dead letters are written without keys and values: the original records cannot be read"
         );
     }
-    none_up_to(letters.next(from).map(|some| some.last))
+    match letters.next(from) {
+        Some(some) if is_masked => unmaskable(some),
+        some => none_up_to(some.map(|some| some.last)),
+    }
+}
+
+/// Stands for records that cannot be masked, so that nobody takes their dead letters for tombstones.
+fn unmaskable(GivenUp { first, last, .. }: GivenUp) -> Originals {
+    let marked = Original { headers: vec![(MASKED, Bytes::from("value"))], ..Original::default() };
+    let records = (first..=last).map(|offset| (offset, marked.clone())).collect();
+    Originals { records, last, ..Default::default() }
 }
 
 /// Whether Vault has not given the topic's master key.
@@ -302,10 +315,10 @@ async fn read(
         Some((batches, are_encrypted))
     });
     let (batches, are_encrypted) = reading.await.ok()??;
-    let batches = match (context.mask)(letters.id.topic_id, batches).await {
+    let batches = match (context.mask)(letters.id, batches).await {
         // A key has a tag, and keys cannot be masked.
         Err(ErrorCode::TopicAuthorizationFailed) => {
-            return Some(Originals { last: letters.next(from)?.last, ..Default::default() });
+            return letters.next(from).map(unmaskable);
         }
         masked => masked.ok()?,
     };
@@ -335,7 +348,12 @@ fn collect(
                     let [key, value] =
                         [record.key, record.value].map(|bytes| bytes.map(Bytes::copy_from_slice));
                     size += record.size_in_bytes;
-                    originals.insert(record.offset, Original { key, value });
+                    let headers = KEPT_HEADERS.into_iter().filter_map(|name| {
+                        let last = record.headers.filter(|it| it.key == name.as_bytes()).last()?;
+                        Some((name, Bytes::copy_from_slice(last.value?)))
+                    });
+                    originals
+                        .insert(record.offset, Original { key, value, headers: headers.collect() });
                 }
                 Some(_) => {}
             }

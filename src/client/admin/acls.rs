@@ -2,11 +2,12 @@
 
 use super::settings::{self, BROKER};
 use crate::{ClientError, Cluster};
-use vltava_protocol::acl::Acl;
+use vltava_protocol::acl::{Acl, tag_resource};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::wire::messages::create_acls::{AclCreation, CreateAclsRequest};
 use vltava_protocol::wire::messages::delete_acls::{DeleteAclsFilter, DeleteAclsRequest};
 use vltava_protocol::wire::messages::describe_acls::DescribeAclsRequest;
+use vltava_protocol::wire::messages::metadata::{MetadataRequest, MetadataRequestTopic};
 
 /// The number that matches every resource type, pattern type, operation or permission.
 const ANY: i8 = 1;
@@ -71,6 +72,29 @@ pub async fn has_policy(cluster: &mut Cluster) -> Result<bool, ClientError> {
         .get(KEY)
         .and_then(Option::as_ref)
         .is_some_and(|class| class.ends_with(".OpaAuthorizer")))
+}
+
+/// Whether the cluster confirms that this user has the right to all these masked tags of a topic.
+pub async fn may_see_tags(
+    cluster: &mut Cluster,
+    topic: &str,
+    tags: impl Iterator<Item = &str>,
+) -> Result<bool, ClientError> {
+    /// The bit of the operation Read.
+    const READ: i32 = 1 << 3;
+    let named =
+        |tag| MetadataRequestTopic { name: Some(tag_resource(tag, topic)), ..Default::default() };
+    let tags: Vec<_> = tags.map(named).collect();
+    let count = tags.len();
+    let request = MetadataRequest {
+        topics: Some(tags),
+        allow_auto_topic_creation: false,
+        include_topic_authorized_operations: true,
+        ..Default::default()
+    };
+    let answer = cluster.ask(&request).await?;
+    Ok(answer.topics.iter().filter(|tag| tag.topic_authorized_operations & READ != 0).count()
+        == count)
 }
 
 /// All ACLs; none if the cluster has no authorizer, or one without ACLs.

@@ -1,7 +1,8 @@
 //! The sync of a mirror link: replicates everything except records. It runs on the live broker with the lowest id.
 //!
 //! A sync round has independent parts: `groups` (offsets, using `coordinators`), `schemas`, `topics` and `access`.
-//! `machine` computes the differences between the clusters, and `owner` is the identity that writes them.
+//! `machine` computes the differences between the clusters, and `owner` is the identity that writes them. `masks` runs
+//! on any broker whose readers wait for schemas.
 //!
 //! # Invariants
 //!
@@ -18,6 +19,7 @@ mod fence;
 mod groups;
 mod growth;
 mod machine;
+mod masks;
 pub(super) mod owner;
 pub(super) mod schemas;
 mod topics;
@@ -42,6 +44,7 @@ use vltava_protocol::mirrors::link_sync::{Outcome, Part};
 use vltava_protocol::mirrors::state::{Mirror, Phase, plain_reason};
 use vltava_protocol::types::Millis;
 use vltava_requests::api::context::Context;
+use vltava_requests::api::masks::Doubts;
 use vltava_requests::registry::Registry;
 
 /// The time limit for one part of a sync round, such as offsets or ACLs. The next round does the remaining work.
@@ -53,6 +56,8 @@ const SILENT_MS: Millis = 3_000;
 const GREETING_MAX: Duration = Duration::from_secs(1);
 /// The interval between checks whether a sync round is due.
 const TICK: Duration = Duration::from_secs(1);
+/// The pause after the schemas for waiting readers could not be brought. Regular rounds go on meanwhile.
+const READERS_PAUSE: Duration = Duration::from_secs(15);
 /// The most groups, topics, ACLs or quotas in one request.
 const BATCH: usize = 100;
 
@@ -80,6 +85,8 @@ struct Round<'a> {
     here: Cluster,
     fence: Fence,
     outcome: Outcome,
+    /// Whether a graceful stop would lose masked fields, and nobody has agreed.
+    lacks_consent: bool,
 }
 
 /// The result of one part of a sync round, such as offsets or ACLs. The error says why the part ended early.
@@ -231,6 +238,26 @@ impl<'a> LinkSync<'a> {
         }
     }
 
+    /// Asks the source for its schemas whenever readers of masked fields on this broker wait for them.
+    pub(super) async fn serve_readers(&self) {
+        while self.link.is_on(SCHEMAS) {
+            sleep(TICK).await;
+            let doubts = Doubts::of(self.context).take(self.context, &self.link.name);
+            if doubts.is_empty() {
+                continue;
+            }
+            let settling = Box::pin(async {
+                let source = self.source(RoundReason::Interval, &[]).await?;
+                let mut round = self.begin(RoundReason::Interval, source);
+                masks::settle(&mut round, &mut *self.schemas.lock().await, doubts).await
+            });
+            if let Err(why) = until(Instant::now() + PART_MAX, settling).await {
+                tracing::warn!(link = %self.link.name, why = %plain_reason(&why), "readers of masked fields wait for schemas");
+                sleep(READERS_PAUSE).await;
+            }
+        }
+    }
+
     /// The last sync round for topics that have all source records. Returns whether they may stop gracefully.
     pub(super) async fn before_seal(&self, topics: &[Mirrored]) -> bool {
         self.round(RoundReason::GracefulStop, topics).await
@@ -297,9 +324,23 @@ impl<'a> LinkSync<'a> {
         !fence.is_closed
     }
 
-    /// Runs one sync round. Returns whether the offsets of all groups are synced.
+    fn begin(&self, occasion: RoundReason, source: Cluster) -> Round<'a> {
+        let (context, link, (fence, outcome)) = (self.context, self.link, Default::default());
+        Round {
+            context,
+            link,
+            occasion,
+            source,
+            here: self.here(),
+            fence,
+            outcome,
+            lacks_consent: false,
+        }
+    }
+
+    /// Runs one sync round. Returns whether nothing holds up a graceful stop.
     async fn round(&self, occasion: RoundReason, topics: &[Mirrored]) -> bool {
-        let (context, link, began) = (self.context, self.link, Instant::now());
+        let (link, began) = (self.link, Instant::now());
         let is_wanted = |part: &Part| match occasion {
             RoundReason::Interval => is_on(link, *part),
             RoundReason::Alignment => *part == Part::Settings,
@@ -315,8 +356,7 @@ impl<'a> LinkSync<'a> {
                 return false;
             }
         };
-        let (here, fence, outcome) = (self.here(), Fence::default(), Outcome::default());
-        let mut round = Round { context, link, occasion, source, here, fence, outcome };
+        let mut round = self.begin(occasion, source);
         for part in parts {
             let end = match occasion {
                 RoundReason::FailOver => began + FAIL_OVER_MAX,
@@ -325,7 +365,7 @@ impl<'a> LinkSync<'a> {
             let ended = until(end, Box::pin(self.copy(part, &mut round, topics))).await;
             let mut outcome = std::mem::take(&mut round.outcome);
             outcome.problem = ended.err().or(outcome.problem);
-            let holds_up = part == Part::Groups && outcome.problem.is_some();
+            let holds_up = part == Part::Groups && outcome.problem.is_some() || round.lacks_consent;
             self.note(part, outcome);
             if holds_up && occasion == RoundReason::GracefulStop {
                 return false;
@@ -340,7 +380,7 @@ impl<'a> LinkSync<'a> {
                 let running: Vec<_> = topics.iter().filter(|it| is_running(it)).cloned().collect();
                 groups::copy(round, &running, &mut *self.written.lock().await).await
             }
-            Part::Schemas => schemas::copy(round, &mut *self.schemas.lock().await).await,
+            Part::Schemas => schemas::copy(round, &mut *self.schemas.lock().await).await.map(drop),
             Part::Settings => {
                 self.name_missing_partitions(round, topics);
                 topics::copy_settings(round, topics).await

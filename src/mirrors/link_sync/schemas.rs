@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::{Ended, Round, at_source, owner};
+use super::{Round, at_source, owner};
 use vltava_client::consumer::Chunk;
 use vltava_client::offsets::{EARLIEST, list_offset};
 use vltava_client::partition::{Target, no_leader};
@@ -32,7 +32,9 @@ const UNREADABLE: &str = "This broker cannot read its own schemas.";
 pub(super) struct Reading {
     topic: TopicId,
     next: Offset,
-    state: State,
+    pub(super) state: State,
+    /// The id of the source's cluster.
+    pub(super) cluster: String,
     unreadable: u64,
     /// The total size of all keys so far. The registry's state keeps some keys that its own size does not count.
     key_bytes: usize,
@@ -60,6 +62,7 @@ impl Reading {
                 *self = Self { topic: topic.topic_id, ..Self::default() };
             }
         }
+        self.cluster = metadata.cluster_id.unwrap_or_default();
         let (leader, place) =
             (source.connect_to_leader(name, 0).await?, TopicPartition::new(name, 0));
         loop {
@@ -110,7 +113,8 @@ fn topic_of(link: &Link) -> &str {
     link.get(SCHEMAS_TOPIC).unwrap_or("_schemas").trim()
 }
 
-pub(super) async fn copy(round: &mut Round<'_>, reading: &mut Reading) -> Ended {
+/// Returns this cluster's registry as it is afterwards.
+pub(super) async fn copy(round: &mut Round<'_>, reading: &mut Reading) -> Result<State, String> {
     let name = topic_of(round.link);
     let caught_up = reading.catch_up(&mut round.source, name).await;
     caught_up.map_err(|error| format!("'{name}': {}", at_source(error)))?;
@@ -136,7 +140,16 @@ pub(super) async fn copy(round: &mut Round<'_>, reading: &mut Reading) -> Ended 
             }
         }
     }
-    Ok(())
+    let ours = registry.state().await.ok_or(UNREADABLE)?;
+    let Some(request) = reading.state.comparison_for(&ours, &reading.cluster) else {
+        return Ok(ours);
+    };
+    let answer = registry.call(&owner, request).await;
+    // The registry of an earlier release stores no comparison. Readers then wait for the source's answer each time.
+    if !matches!(answer.status, 200 | 404) {
+        round.fail(name, format!("In this cluster: {}", String::from_utf8_lossy(&answer.body)));
+    }
+    Ok(ours)
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! Starts the mirrors of the source's new topics, and copies the settings of mirrored ones.
 
 use super::fence::is_current;
-use super::{BATCH, Ended, Mirrored, Round, RoundReason, at_source, in_this_cluster};
+use super::{BATCH, Ended, Mirrored, Round, RoundReason, at_source, in_this_cluster, masks};
 use crate::topic_settings::{self, Extent, Rules};
 use vltava_client::admin::settings::{TOPIC, alter_request, change};
 use vltava_client::mirrors::{Start, many};
@@ -70,6 +70,7 @@ pub(super) async fn copy_settings(round: &mut Round<'_>, topics: &[Mirrored]) ->
             if let Some(why) = rules.refused(&theirs) {
                 round.fail(name, format!("This cluster rejects a setting of the source: {why}"));
             }
+            Box::pin(masks::check_consent(round, name, &theirs)).await;
             let ours = image.configs.topic(name).map(|ours| &**ours);
             let extent = extent(&image, one, round.occasion);
             let mut changes = rules.changes(&theirs, ours, extent);

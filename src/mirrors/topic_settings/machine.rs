@@ -10,7 +10,7 @@ use vltava_config::describe::{ConfigSource, describe_topic};
 use vltava_config::keys::{self, Mark};
 use vltava_config::{Config, validate_topic_values};
 use vltava_metadata::configs::ConfigMap;
-use vltava_metadata::masks::MASKED_TAGS;
+use vltava_metadata::masks::{self, MASKED_TAGS};
 use vltava_protocol::mirrors::link::{Filter, Link};
 use vltava_protocol::types::list_items;
 
@@ -155,7 +155,24 @@ impl Rules {
                 changes.push((key.clone(), wanted));
             }
         }
+        // Under a mask this change needs the right to the tags, and its refusal would hold up all others.
+        if self.copies_masks(theirs) && ours.is_none_or(|it| masks::tags_in(it).next().is_none()) {
+            changes.extend(self.strategies(theirs, ours));
+        }
         changes
+    }
+
+    /// The source's strategies for subjects, where the topic has none of its own. A mask finds its schemas by them.
+    pub(crate) fn strategies(&self, theirs: &Theirs, ours: Option<&ConfigMap>) -> Changes {
+        let is_open =
+            |key: &str| self.filter.matches(key) && ours.is_none_or(|it| !it.contains_key(key));
+        let set = theirs.iter().filter(|(key, it)| {
+            key.ends_with(".subject.name.strategy")
+                && it.is_own()
+                && is_open(key)
+                && refusal(key, &it.value).is_none()
+        });
+        set.map(|(key, it)| (key.clone(), Some(it.value.clone()))).collect()
     }
 
     /// The settings of a new topic. Even those that the link does not sync start with values that retain all of the

@@ -79,9 +79,9 @@ pub(super) fn partitions(
             let context = context.upgrade().ok_or(ErrorCode::UnknownServerError);
             Box::pin(async move { node_topics::create(&*context?, name, configs).await })
         }),
-        mask: Box::new(move |topic, batches| {
+        mask: Box::new(move |id, batches| {
             let context = for_masks.upgrade().ok_or(ErrorCode::UnknownServerError);
-            Box::pin(async move { masks::with_all_masked(&*context?, topic, batches).await })
+            Box::pin(async move { masks::with_all_masked(&*context?, id, batches).await })
         }),
     };
     SharePartitions::new(Dependencies {

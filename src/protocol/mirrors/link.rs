@@ -24,6 +24,8 @@ pub const SCHEMAS: &str = "mirror.schemas.enable";
 pub const FOLLOW_LOSSES: &str = "mirror.follow.source.losses";
 /// Whether a partition with masked tags may be emptied and copied again, although the copies may lack fields.
 pub const REPLACE_MASKED: &str = "mirror.replace.masked.topics";
+/// Whether a graceful stop may finish although records have arrived without their masked fields.
+pub const ACCEPT_MASKED: &str = "mirror.accept.masked.records";
 /// The topic of the source's schema registry.
 pub const SCHEMAS_TOPIC: &str = "mirror.schemas.topic";
 /// The address and principal of the user whose rights the metadata sync uses. Brokers set it, and never list it.
@@ -252,7 +254,7 @@ impl Link {
                 .then_some(())
                 .ok_or(format!("{key} must be a number of at least {least}."));
         }
-        if [QUOTAS, SCHEMAS, FOLLOW_LOSSES, REPLACE_MASKED].contains(&key) {
+        if [QUOTAS, SCHEMAS, FOLLOW_LOSSES, REPLACE_MASKED, ACCEPT_MASKED].contains(&key) {
             let is_valid = value.trim().to_ascii_lowercase().parse::<bool>().is_ok();
             return is_valid.then_some(()).ok_or(format!("{key} must be true or false."));
         }

@@ -229,6 +229,8 @@ pub struct Stored {
     pub caught_up_at: Option<Millis>,
     /// Where the records of the partition's last truncation are set aside.
     pub aside: Option<Aside>,
+    /// The offset of the first record that is known to have arrived without its masked fields.
+    pub masked_from: Option<Offset>,
 }
 
 impl Stored {
@@ -253,6 +255,7 @@ impl Stored {
         put(&mut text, "expired", self.expired);
         put(&mut text, "caught.up.at", self.caught_up_at);
         put(&mut text, "aside", self.aside.as_ref().map(Aside::text));
+        put(&mut text, "masked.from", self.masked_from);
         put(&mut text, "failure", self.failure.as_deref().map(plain_reason));
         if let Some(stop) = &self.stop {
             let listed = stop.aborted.iter().take(ABORTED_LISTED_MAX);
@@ -294,6 +297,7 @@ impl Stored {
             expired: field(text, "expired"),
             caught_up_at: field(text, "caught.up.at"),
             aside: Aside::read(text),
+            masked_from: field(text, "masked.from"),
         }
     }
 }
@@ -454,6 +458,7 @@ mod tests {
             stop: Some(stop),
             expired: Some(2),
             caught_up_at: Some(99),
+            masked_from: Some(4),
             aside: Some(Aside { until: 5, broker: 1, path: "/a b/t-0/cut.1".to_owned() }),
         };
         let status = Status { partition: 2, stored, end: Some(7), ..Status::default() };

@@ -12,6 +12,7 @@ use crate::content::Version;
 use crate::fault::Fault;
 use crate::records::{self, Key, value_of, version_value};
 use crate::request::Request;
+use crate::sources::Comparison;
 use crate::state::State;
 use crate::{json, names};
 use vltava_schemas::TEXT_BYTES_MAX;
@@ -166,4 +167,26 @@ pub(super) fn store(call: &mut Call<'_>) -> Result<Value, Fault> {
         call.registered += 1;
     }
     Ok(json!({"id": version.id}))
+}
+
+/// Shows, stores or deletes the comparison with the registry of `cluster`.
+pub(super) fn comparison(call: &mut Call<'_>, cluster: &str) -> Result<Value, Fault> {
+    call.need(Need::Configure, "")?;
+    let (state, key) = (call.state, Key::Comparison(cluster.to_owned()));
+    if call.request.method == "PUT" {
+        let merged = Comparison::read(&call.body()?)?.merged(state, cluster);
+        call.write(&key, Some(merged.to_json()));
+        return Ok(json!({}));
+    }
+    let unknown = || Fault::new(404, "This registry was not compared with that of this cluster");
+    let known = state.comparisons.get(cluster).ok_or_else(unknown)?;
+    if call.request.method == "DELETE" {
+        if !state.subjects().all(|(name, _)| call.rights.may_unmask(names::split(name).1)) {
+            let why =
+                "This change could uncover masked fields, and needs the right to all their tags";
+            return Err(Fault::new(Fault::DENIED, why));
+        }
+        call.write(&key, None);
+    }
+    Ok(known.to_json())
 }

@@ -1,10 +1,11 @@
-//! The table of routes, and the parts that all of them use. `reading` and `listing` answer from the state;
+//! The table of routes, and the parts that all of them use. `reading`, `listing` and `masking` only read;
 //! `registering`, `copying`, `deleting` and `configuring` also make records.
 
 mod configuring;
 mod copying;
 mod deleting;
 mod listing;
+mod masking;
 mod reading;
 mod registering;
 
@@ -22,6 +23,7 @@ use crate::request::{Answer, Request, Target};
 use crate::scope::{Scope, Sender};
 use crate::settings::Settings;
 use crate::state::State;
+use crate::validator::Strategy;
 use vltava_schemas::framing::show_guid;
 
 /// The most values in a body. Each takes hundreds of bytes when it is parsed.
@@ -51,6 +53,11 @@ pub trait Rights {
     /// before a change that could remove tags from it.
     fn may_unmask(&self, _subject: &str) -> bool {
         true
+    }
+
+    /// A topic's masked tags, and its strategies for keys and values. None if there is no such topic.
+    fn masks_of(&self, _topic: &str) -> Option<(Vec<String>, [Strategy; 2])> {
+        None
     }
 
     /// The memory that one schema with its references may take when it is parsed.
@@ -153,6 +160,8 @@ fn route(call: &mut Call<'_>) -> Result<Answer, Fault> {
             configuring::route(call, kind, name.first().copied().unwrap_or_default())?
         }
         ("PUT", ["copies"]) => copying::store(call)?,
+        ("GET" | "PUT" | "DELETE", ["copies", cluster]) => copying::comparison(call, cluster)?,
+        ("GET", ["masks", topic]) => masking::list(call, topic)?,
         ("GET", ["contexts"]) => listing::contexts(call)?,
         ("DELETE", ["contexts", name]) => return deleting::context(call, name),
         ("GET", ["v1", "metadata", "id"]) => {

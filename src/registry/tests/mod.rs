@@ -2,6 +2,7 @@
 
 mod contexts;
 mod copies;
+mod histories;
 mod limits;
 mod masks;
 mod routes;

@@ -14,12 +14,13 @@ use super::effort::{CLIENT_ID, Effort, LIGHT_WEIGHT_MAX, WEIGHT_MAX};
 use super::{Asked, Caller};
 use crate::api::authorize::{AUDIT, host_of};
 use crate::api::context::Context;
+use crate::api::masks::strategies;
 use crate::audit::Event;
 use vltava_controller::names;
 use vltava_metadata::{Image, masks};
 use vltava_network::http::Job;
 use vltava_protocol::acl::tag_resource;
-use vltava_registry::{Need, Rights};
+use vltava_registry::{Need, Rights, Strategy};
 use vltava_security::authorizer::{Action, Authorizer, Rule, Subject};
 use vltava_security::groups::Membership;
 use vltava_security::vocabulary::{CLUSTER_NAME, OnOneLine, Operation, ResourceType};
@@ -218,6 +219,12 @@ impl Rights for Acls<'_> {
         masks::masked_topics(&self.image)
             .filter(|(topic, settings)| masks::depends_on(topic, settings, subject))
             .all(|(topic, settings)| masks::tags_in(settings).all(|tag| may_see(tag, topic)))
+    }
+
+    fn masks_of(&self, topic: &str) -> Option<(Vec<String>, [Strategy; 2])> {
+        self.image.topics.id(topic)?;
+        let settings = masks::settings_of(&self.image, topic).cloned().unwrap_or_default();
+        Some((masks::tags_in(&settings).map(str::to_owned).collect(), strategies(&settings)))
     }
 
     fn weight_max(&self) -> usize {

@@ -38,37 +38,37 @@ pub(crate) struct AvroPlan {
 }
 
 impl AvroSchema {
-    /// The outline, with a record for each type. A tag on a record type counts for all its fields.
+    /// The outline, with a record for each type.
     pub(crate) fn outline(&self, hidden: Hidden<'_>) -> Outline {
         let holding = |id, mut field: Field| {
             self.describe(id, hidden, &mut field);
             field
         };
         let records = self.types.iter().map(|this| {
-            let (Kind::Record(record), Some(name)) = (&this.kind, &this.name) else {
-                return Record::default();
-            };
-            let is_tagged = hidden.is_among(&this.properties);
+            let Some(name) = &this.name else { return Record::default() };
+            let names = [&name.full].into_iter().chain(&name.aliases).cloned().collect();
+            let named =
+                Record { names, is_tagged: hidden.is_among(&this.properties), ..Record::default() };
+            let Kind::Record(record) = &this.kind else { return Record { is_leaf: true, ..named } };
             let fields = record.fields.iter().map(|field| {
                 let names = [&field.name].into_iter().chain(&field.aliases).cloned().collect();
-                let is_tagged = is_tagged || hidden.is_among(&field.properties);
+                let is_tagged = hidden.is_among(&field.properties);
                 holding(field.id, Field { names, is_tagged, ..Field::default() })
             });
-            let names = [&name.full].into_iter().chain(&name.aliases).cloned().collect();
-            Record { names, fields: fields.collect() }
+            Record { fields: fields.collect(), ..named }
         });
         let whole =
-            Record { names: Vec::new(), fields: vec![holding(self.root, Field::default())] };
+            Record { fields: vec![holding(self.root, Field::default())], ..Record::default() };
         Outline(records.chain([whole]).collect())
     }
 
-    /// Notes in `field` the records that a type holds, and the tags of the other types in it.
+    /// Notes in `field` the named types that a type holds, and the tags of the other types in it.
     fn describe(&self, id: Id, hidden: Hidden<'_>, field: &mut Field) {
         match &self.types[id].kind {
-            Kind::Record(_) => return field.holds.push(id),
+            Kind::Record(_) | Kind::Enum(_) | Kind::Fixed(_) => return field.holds.push(id),
             Kind::Array(inner) | Kind::Map(inner) => self.describe(*inner, hidden, field),
             Kind::Union(all) => all.iter().for_each(|one| self.describe(*one, hidden, field)),
-            Kind::Primitive(_) | Kind::Enum(_) | Kind::Fixed(_) => {}
+            Kind::Primitive(_) => {}
         }
         field.is_tagged |= hidden.is_among(&self.types[id].properties);
     }
@@ -195,8 +195,12 @@ impl AvroPlan {
         let values_left = 16 * payload.len() + 1_024;
         let mut run = Run { steps: &self.steps, rest: payload, pending: payload, out, values_left };
         run.value::<true>(self.steps.len() - 1, 0)?;
+        // Avro has no names in its data. If another schema has written them, any field may have a hidden value.
+        if !run.rest.is_empty() {
+            return Err("it is longer than its schema says");
+        }
         run.flush();
-        Ok(Outcome { is_changed: has_hidden || !run.rest.is_empty(), has_hidden })
+        Ok(Outcome { is_changed: has_hidden, has_hidden })
     }
 }
 

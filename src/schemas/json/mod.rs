@@ -12,9 +12,11 @@
 mod compare;
 mod compare_contents;
 mod explain;
+mod listing;
 mod load;
 pub(crate) mod mask;
 mod model;
+mod origins;
 mod pattern;
 mod refs;
 pub(crate) mod tags;

@@ -9,6 +9,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use super::mask::{ARRAY, JsonPlan, Matchers, OBJECT, Property, SCALAR, State};
+use super::origins::{ITEMS, Origins, SAME_VALUE, Step};
 use super::pattern::{PatternId, Patterns};
 use super::refs::{Draft, Index, REF_KEYWORDS, address, meta_schema};
 use crate::SchemaError;
@@ -16,12 +17,12 @@ use crate::document::{Comments, Fractions, Json, read_schema};
 use crate::masking::paths::Paths;
 use crate::masking::{Hidden, Source, Work};
 
-/// The keywords whose schemas apply to the same value, and those whose schemas apply to the items of an array.
-const SAME_VALUE: [&str; 6] = ["allOf", "anyOf", "oneOf", "if", "then", "else"];
-const ITEMS: [&str; 5] =
-    ["items", "prefixItems", "additionalItems", "contains", "unevaluatedItems"];
+/// The keywords whose schemas describe no part that could be left out. A tag in them hides the whole value.
+const OPAQUE: [&str; 3] = ["contentSchema", "propertyNames", "not"];
 /// The depth to which an empty object gets its required properties.
 const BLANK_DEPTH_MAX: usize = 16;
+/// A dynamic reference with more possible targets is hidden.
+const DYNAMIC_MAX: usize = 64;
 
 type Id = usize;
 type Set = BTreeSet<Id>;
@@ -30,8 +31,11 @@ type Set = BTreeSet<Id>;
 #[derive(Default)]
 struct Node {
     is_tagged: bool,
-    /// The index of its namesakes, if it is a whole document or a definition.
-    name: Option<usize>,
+    version: usize,
+    /// Its keys in [`Graph::namesakes`].
+    names: Vec<u64>,
+    /// If a `$ref` points at this part of a schema: the same part in all versions.
+    kin: Set,
     same_value: Vec<Id>,
     properties: BTreeMap<String, Id>,
     patterns: Vec<(PatternId, Id)>,
@@ -51,9 +55,10 @@ pub(crate) struct Graph {
     nodes: Vec<Node>,
     /// The nodes of each version, its root first.
     versions: HashMap<usize, Range<Id>>,
-    names: HashMap<(String, Option<String>), usize>,
-    namesakes: Vec<Vec<Id>>,
-    /// The patterns, until `set_paths` moves them into `matchers`.
+    namesakes: HashMap<u64, Vec<Id>>,
+    /// The parts that a `$ref` points at, each with its definition and the way from there.
+    parts: BTreeMap<Id, (Id, Vec<Step>)>,
+    /// The patterns, until `finish` moves them into `matchers`.
     patterns: Patterns,
     matchers: Arc<Matchers>,
     bytes: usize,
@@ -68,8 +73,10 @@ fn listed<'a>(json: &'a Json, key: &str) -> &'a [Json] {
     json.get(key).map_or(&[], |value| value.as_array().unwrap_or(std::slice::from_ref(value)))
 }
 
-fn definitions(json: &Json) -> impl Iterator<Item = &(String, Json)> {
-    entries(json, "definitions").iter().chain(entries(json, "$defs"))
+fn has_tag_within(json: &Json, hidden: Hidden<'_>) -> bool {
+    let entries = json.as_object().unwrap_or_default();
+    let mut inner = entries.iter().map(|(_, it)| it).chain(json.as_array().unwrap_or_default());
+    hidden.is_among(entries) || inner.any(|it| has_tag_within(it, hidden))
 }
 
 /// The kinds of values that a schema object is about, and an empty one.
@@ -131,29 +138,32 @@ impl Graph {
         let mut index = Index::new((&root, Draft::of(&root, Draft::Seven)), &references);
         let documents = references.iter().map(|(_, json)| json);
         let documents = documents.zip(source.reference_subjects.iter().copied());
-        let mut names = HashMap::new();
-        for (json, subject) in documents.chain([(&root, source.subject)]) {
-            names.insert(address(json), (subject, None));
-            names.extend(definitions(json).map(|(name, it)| (address(it), (subject, Some(name)))));
-        }
+        let mut origins = Origins::default();
+        documents.for_each(|(json, subject)| origins.add(json, subject));
+        let referenced = origins.named.len();
+        origins.add(&root, source.subject);
         let base = self.nodes.len();
         let mut numbering = Numbering { base, ids: HashMap::new(), objects: Vec::new() };
-        for json in [&root].into_iter().chain(definitions(&root).map(|(_, json)| json)) {
+        // Another version may refer to a definition that this one does not use.
+        for json in [&root].into_iter().chain(origins.named[referenced..].iter().map(|it| it.0)) {
             numbering.id(json);
         }
         while let Some(&json) = numbering.objects.get(self.nodes.len() - base) {
-            let mut node = self.node(json, &mut numbering, &mut index);
-            node.is_tagged |= hidden.is_among(json.as_object().unwrap_or_default());
-            if let Some((subject, name)) = names.get(&address(json)) {
-                let next = self.names.len();
-                let name =
-                    *self.names.entry(((*subject).to_owned(), name.cloned())).or_insert(next);
-                self.namesakes.resize(self.names.len(), Vec::new());
-                self.namesakes[name].push(self.nodes.len());
-                node.name = Some(name);
-            }
+            let mut node =
+                Node { version, ..self.node(json, &mut numbering, &mut index, &origins) };
+            node.is_tagged |= hidden.is_among(json.as_object().unwrap_or_default())
+                || OPAQUE
+                    .iter()
+                    .filter_map(|key| json.get(key))
+                    .any(|it| has_tag_within(it, hidden));
             self.bytes += size_of::<Node>() + 96 * (node.properties.len() + node.required.len());
             self.nodes.push(node);
+        }
+        for (json, name) in origins.named {
+            if let Some(&id) = numbering.ids.get(&address(json)) {
+                self.namesakes.entry(name).or_default().push(id);
+                self.nodes[id].names.push(name);
+            }
         }
         self.versions.insert(version, base..self.nodes.len());
         Ok(())
@@ -164,15 +174,27 @@ impl Graph {
         json: &'a Json,
         numbering: &mut Numbering<'a>,
         index: &mut Index<'a>,
+        origins: &Origins<'a>,
     ) -> Node {
         let (kinds, empty) = kinds_and_empty(json);
         let mut node = Node { kinds, empty, ..Node::default() };
         for uri in REF_KEYWORDS.into_iter().filter_map(|key| json.get(key)?.as_str()) {
             match index.find(json, uri) {
-                Some((target, _)) => node.same_value.push(numbering.id(target)),
+                Some((target, _)) => {
+                    let (id, (definition, steps)) = (numbering.id(target), origins.way_to(target));
+                    node.same_value.push(id);
+                    if !steps.is_empty() {
+                        self.parts.insert(id, (numbering.id(definition), steps));
+                    }
+                }
                 // The tags of a document that another registry has fetched are unknown.
                 None => node.is_tagged |= meta_schema(uri).is_none(),
             }
+        }
+        if json.get("$dynamicRef").or(json.get("$recursiveRef")).is_some() {
+            node.is_tagged |= origins.dynamic.len() > DYNAMIC_MAX;
+            node.same_value
+                .extend(origins.dynamic.iter().take(DYNAMIC_MAX).map(|it| numbering.id(it)));
         }
         let dependent =
             entries(json, "dependentSchemas").iter().chain(entries(json, "dependencies"));
@@ -196,9 +218,71 @@ impl Graph {
         node
     }
 
-    /// Sets the paths with a hidden tag, after the last version.
-    pub(crate) fn set_paths(&mut self, paths: Paths) {
+    /// Sets the paths with a hidden tag, after the last version, and finds the parts in all versions.
+    pub(crate) fn finish(&mut self, paths: Paths, work: &mut Work) -> Result<(), SchemaError> {
         self.matchers = Arc::new(Matchers { paths, patterns: std::mem::take(&mut self.patterns) });
+        let (parts, mut has_grown) = (std::mem::take(&mut self.parts), true);
+        // The way to one part may lead through a `$ref` to another.
+        while std::mem::take(&mut has_grown) {
+            for (id, (definition, steps)) in &parts {
+                let (kin, is_tagged) = self.follow(*definition, steps, work)?;
+                let node = &mut self.nodes[*id];
+                let before = (node.kin.len(), node.is_tagged);
+                node.kin.extend(kin);
+                node.is_tagged |= is_tagged;
+                self.bytes += 16 * (node.kin.len() - before.0);
+                has_grown |= before != (node.kin.len(), node.is_tagged);
+            }
+        }
+        Ok(())
+    }
+
+    /// The schemas at the end of a way in all versions, and whether anything on the way is hidden.
+    fn follow(
+        &self,
+        from: Id,
+        steps: &[Step],
+        work: &mut Work,
+    ) -> Result<(Set, bool), SchemaError> {
+        let mut set = self.applying(vec![from], &(0..0), work)?;
+        let (mut is_tagged, paths) = (self.is_tagged(&set), &self.matchers.paths);
+        let mut path = paths.start().to_vec();
+        for step in steps {
+            let starts = match step {
+                Step::Same => continue,
+                Step::Items => set.iter().flat_map(|id| &self.nodes[*id].items).copied().collect(),
+                Step::Property(name) => {
+                    is_tagged |= paths.advance(&mut path, format!(".{name}").as_bytes());
+                    self.of_property(&set, name, work)?
+                }
+            };
+            set = self.applying(starts, &(0..0), work)?;
+            is_tagged |= self.is_tagged(&set);
+        }
+        Ok((set, is_tagged))
+    }
+
+    /// The schemas that `set` has for a property.
+    fn of_property(&self, set: &Set, name: &str, work: &mut Work) -> Result<Vec<Id>, SchemaError> {
+        let (mut found, nodes) = (Vec::<Id>::new(), set.iter().map(|id| &self.nodes[*id]));
+        for node in nodes.clone() {
+            work.spend(2)?;
+            let before = found.len();
+            found.extend(node.properties.get(name));
+            for (pattern, id) in &node.patterns {
+                let finds =
+                    self.matchers.patterns.finds(*pattern, name, |steps| work.spend(steps).is_ok());
+                found.extend(finds.map_err(SchemaError::invalid)?.then_some(*id));
+            }
+            if found.len() == before {
+                found.extend(node.additional);
+            }
+        }
+        let evaluating: Set = found.iter().map(|id| self.nodes[*id].version).collect();
+        found.extend(
+            nodes.filter_map(|it| it.unevaluated.filter(|_| !evaluating.contains(&it.version))),
+        );
+        Ok(found)
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -206,7 +290,7 @@ impl Graph {
     }
 
     pub(crate) fn has_tags(&self) -> bool {
-        self.nodes.iter().any(|node| node.is_tagged)
+        self.matchers.paths.words() > 0 || self.nodes.iter().any(|node| node.is_tagged)
     }
 
     pub(crate) fn bytes(&self) -> usize {
@@ -215,7 +299,9 @@ impl Graph {
 
     /// The names of the properties that have a hidden tag.
     pub(crate) fn tagged_names(&self, work: &mut Work) -> Result<Vec<&str>, SchemaError> {
-        let mut names = Vec::new();
+        let roots = self.versions.values().map(|nodes| &self.nodes[nodes.start]);
+        let whole = roots.filter(|root| root.is_tagged).flat_map(|root| root.properties.keys());
+        let mut names: Vec<_> = whole.map(String::as_str).collect();
         for (name, id) in self.nodes.iter().flat_map(|node| &node.properties) {
             let starts = [*id].into_iter().chain(self.nodes[*id].items.iter().copied());
             if self.is_tagged(&self.applying(starts.collect(), &(0..0), work)?) {
@@ -241,8 +327,9 @@ impl Graph {
             work.spend(8)?;
             if set.insert(id) {
                 left.extend(&self.nodes[id].same_value);
-                let name = self.nodes[id].name.filter(|name| names.insert(*name));
-                let namesakes = name.into_iter().flat_map(|name| &self.namesakes[name]);
+                let new = self.nodes[id].names.iter().filter(|name| names.insert(**name));
+                let namesakes =
+                    new.flat_map(|name| &self.namesakes[name]).chain(&self.nodes[id].kin);
                 left.extend(namesakes.filter(|id| !own.contains(*id)));
             }
         }
@@ -312,7 +399,8 @@ impl<'a> Compiler<'a> {
         let required: BTreeSet<_> = own.iter().flat_map(|node| &node.required).collect();
         let names = nodes().flat_map(|(_, node)| node.properties.keys());
         for name in names.chain(required.iter().copied()).collect::<BTreeSet<_>>() {
-            let (starts, is_required) = (self.of_property(set, name)?, required.contains(name));
+            let (starts, is_required) =
+                (graph.of_property(set, name, self.work)?, required.contains(name));
             let is_named = is_required || self.has_own(&starts);
             let state_id = if is_named { Some(self.state_of(starts)?) } else { None };
             let name = name.as_bytes().into();
@@ -339,28 +427,6 @@ impl<'a> Compiler<'a> {
         Ok(state)
     }
 
-    /// The schemas that `set` has for a property.
-    fn of_property(&mut self, set: &Set, name: &str) -> Result<Vec<Id>, SchemaError> {
-        let (graph, mut found) = (self.graph, Vec::new());
-        for node in set.iter().map(|id| &graph.nodes[*id]) {
-            self.work.spend(2)?;
-            let before = found.len();
-            found.extend(node.properties.get(name));
-            for (pattern, id) in &node.patterns {
-                let spend = |steps| self.work.spend(steps).is_ok();
-                let finds = graph.matchers.patterns.finds(*pattern, name, spend);
-                found.extend(finds.map_err(SchemaError::invalid)?.then_some(*id));
-            }
-            if found.len() == before {
-                found.extend(node.additional);
-            }
-        }
-        if !self.has_own(&found) {
-            found.extend(set.iter().filter_map(|id| graph.nodes[*id].unevaluated));
-        }
-        Ok(found)
-    }
-
     /// Appends an empty value: null if that is allowed, and for an object its required properties.
     fn put_empty(&mut self, set: &Set, depth: usize, out: &mut Vec<u8>) -> Result<(), SchemaError> {
         let own = self.own_nodes(set);
@@ -378,7 +444,7 @@ impl<'a> Compiler<'a> {
             out.extend((at > 0).then_some(b','));
             out.extend(Json::text(name).print(Fractions::Spelled).as_bytes());
             out.push(b':');
-            let starts = self.of_property(set, name)?;
+            let starts = self.graph.of_property(set, name, self.work)?;
             let inner = self.graph.applying(starts, &self.own, self.work)?;
             self.put_empty(&inner, depth + 1, out)?;
         }

@@ -1,6 +1,6 @@
-//! Follows the fields of Avro and Protobuf through the versions of a subject, so that a tag in one counts for all.
+//! Follows the types and fields of Avro and Protobuf through versions, so that a tag in one counts for all.
 //!
-//! Two record types are the same if they share a full name or an alias, or if one takes the other's place in a field.
+//! Two types are the same if they share a full name or an alias, or if one takes the other's place in a field.
 //! Two fields of the same type are the same if they share a name, an alias or a number.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
@@ -13,7 +13,7 @@ use crate::{Format, SchemaError};
 /// A field of an [`Outline`]: the index of its record, and its index there.
 pub(crate) type Place = (usize, usize);
 
-/// The record types of a schema. The last one has no name, and one field that holds the whole value.
+/// The named types of a schema. The last one has no name, and one field that holds the whole value.
 #[derive(Default)]
 pub(crate) struct Outline(pub(crate) Vec<Record>);
 
@@ -22,6 +22,12 @@ pub(crate) struct Record {
     /// The full name, then the aliases.
     pub(crate) names: Vec<String>,
     pub(crate) fields: Vec<Field>,
+    /// A tag on the type hides all its fields, or for a leaf the fields that hold it.
+    pub(crate) is_tagged: bool,
+    /// Whether it is an enum or a fixed.
+    pub(crate) is_leaf: bool,
+    /// Protobuf: how many nested messages only its descriptor declares, for maps and groups.
+    pub(crate) implied: usize,
 }
 
 #[derive(Default)]
@@ -30,15 +36,38 @@ pub(crate) struct Field {
     pub(crate) names: Vec<String>,
     pub(crate) number: Option<i32>,
     pub(crate) is_tagged: bool,
-    /// The record types that its values may have.
+    /// The named types that its values may have.
     pub(crate) holds: Vec<usize>,
 }
 
 impl Outline {
-    pub(super) fn tagged_names(&self) -> impl Iterator<Item = &str> {
-        let fields = self.0.iter().flat_map(|record| &record.fields);
-        fields.filter(|field| field.is_tagged).flat_map(|field| &field.names).map(String::as_str)
+    /// The fields that a value can have. A reference may define types that are not used.
+    pub(super) fn reachable(&self) -> Vec<(Place, &Record, &Field)> {
+        let mut left = Vec::from_iter(self.0.len().checked_sub(1));
+        let (mut seen, mut found) = (HashSet::new(), Vec::new());
+        while let Some(owner) = left.pop() {
+            for (index, field) in self.0[owner].fields.iter().enumerate() {
+                left.extend(field.holds.iter().filter(|held| seen.insert(**held)));
+                found.push(((owner, index), &self.0[owner], field));
+            }
+        }
+        found
     }
+
+    /// The approximate memory.
+    pub(super) fn bytes(&self) -> usize {
+        let of = |names: &[String]| 128 + names.iter().map(|name| 32 + name.len()).sum::<usize>();
+        let fields = self.0.iter().flat_map(|record| &record.fields).map(|field| of(&field.names));
+        fields.chain(self.0.iter().map(|record| of(&record.names))).sum()
+    }
+}
+
+/// The result of following all types and fields.
+pub(crate) struct Traced {
+    /// The hidden fields of each outline.
+    pub(crate) places: Vec<HashSet<Place>>,
+    /// For each type of each outline, a number that it shares with the same type in the others.
+    pub(crate) classes: Vec<Vec<usize>>,
 }
 
 fn simple_name(full: &str) -> &str {
@@ -75,7 +104,8 @@ impl Sets {
 struct Lineage<'a> {
     records: Sets,
     fields: Sets,
-    simple_names: Vec<&'a str>,
+    /// For each type, whether it is a leaf, and its name without the namespace.
+    simple_names: Vec<(bool, &'a str)>,
     /// For each set of records, its fields.
     members: Vec<BTreeMap<Key<'a>, usize>>,
     /// For each set of fields, the records that it holds.
@@ -98,7 +128,8 @@ impl<'a> Lineage<'a> {
             }
         }
         self.members.push(members);
-        self.simple_names.push(record.names.first().map_or("", |name| simple_name(name)));
+        let name = record.names.first().map_or("", |name| simple_name(name));
+        self.simple_names.push((record.is_leaf, name));
         self.records.add()
     }
 
@@ -141,18 +172,21 @@ impl<'a> Lineage<'a> {
         });
         self.holds[b] = first.union(&second).copied().collect();
         // The types that only one side has were renamed, or moved to another namespace.
-        let mut by_name: BTreeMap<&str, [Vec<usize>; 2]> = BTreeMap::new();
+        let mut by_name: BTreeMap<_, [Vec<usize>; 2]> = BTreeMap::new();
         for record in first.symmetric_difference(&second) {
             let sides = by_name.entry(self.simple_names[*record]).or_default();
             sides[usize::from(second.contains(record))].push(*record);
         }
-        let mut renamed = [Vec::new(), Vec::new()];
-        for sides in by_name.into_values() {
+        let mut renamed: [[Vec<usize>; 2]; 2] = Default::default();
+        for ((is_leaf, _), sides) in by_name {
             if !self.pair(&sides) {
-                renamed.iter_mut().zip(sides).for_each(|(all, side)| all.extend(side));
+                let alike = renamed[usize::from(is_leaf)].iter_mut();
+                alike.zip(sides).for_each(|(all, side)| all.extend(side));
             }
         }
-        self.pair(&renamed);
+        for sides in &renamed {
+            self.pair(sides);
+        }
         Ok(())
     }
 
@@ -165,7 +199,7 @@ impl<'a> Lineage<'a> {
 }
 
 /// Whether a path names the field: by its full name, or without the namespace, or alone.
-fn is_named(
+pub(super) fn is_named(
     paths: &Paths,
     record: &Record,
     field: &Field,
@@ -184,13 +218,13 @@ fn is_named(
     Ok(false)
 }
 
-/// The hidden fields of each outline. `subjects` has the format and the subject of each.
-pub(super) fn hidden_places(
+/// Finds the hidden fields. `subjects` has the format and the subject of each outline.
+pub(super) fn trace(
     outlines: &[Outline],
     subjects: &[(Format, &str)],
     paths: &Paths,
     work: &mut Work,
-) -> Result<Vec<HashSet<Place>>, SchemaError> {
+) -> Result<Traced, SchemaError> {
     let (mut lineage, mut by_name, mut by_subject) =
         (Lineage::default(), HashMap::new(), HashMap::new());
     for (outline, subject) in outlines.iter().zip(subjects) {
@@ -208,12 +242,24 @@ pub(super) fn hidden_places(
         // One version at a time, so that each is compared with all before it.
         lineage.settle(work)?;
     }
+    let (mut classes, mut tagged_types, mut ids) = (Vec::new(), HashSet::new(), 0..);
+    for outline in outlines {
+        let own = ids.by_ref().take(outline.0.len()).map(|id| lineage.records.find(id));
+        let own: Vec<_> = own.collect();
+        tagged_types.extend(outline.0.iter().zip(&own).filter(|it| it.0.is_tagged).map(|it| *it.1));
+        classes.push(own);
+    }
     let (mut tagged, mut places) = (HashSet::new(), Vec::new());
     for (version, outline) in outlines.iter().enumerate() {
+        let is_tagged = |at: usize| tagged_types.contains(&classes[version][at]);
         for (owner, record) in outline.0.iter().enumerate() {
             for (index, field) in record.fields.iter().enumerate() {
                 let set = lineage.fields.find(places.len());
-                if field.is_tagged || is_named(paths, record, field, work)? {
+                if field.is_tagged
+                    || is_tagged(owner) && !field.names.is_empty()
+                    || field.holds.iter().any(|held| outline.0[*held].is_leaf && is_tagged(*held))
+                    || is_named(paths, record, field, work)?
+                {
                     tagged.insert(set);
                 }
                 places.push((set, version, (owner, index)));
@@ -224,5 +270,5 @@ pub(super) fn hidden_places(
     for (_, version, place) in places.into_iter().filter(|(set, ..)| tagged.contains(set)) {
         hidden[version].insert(place);
     }
-    Ok(hidden)
+    Ok(Traced { places: hidden, classes })
 }

@@ -1,15 +1,18 @@
 //! Masked fields: finds the fields that have a hidden tag, and rewrites records without their values.
 //!
 //! A [`Tagging`] is made from all versions of a subject, and gives a [`Plan`] for each. `paths` matches the paths of
-//! `metadata.tags`. `lineage` follows a field of Avro or Protobuf through the versions. Each format's `mask` compiles
-//! and runs its plans.
+//! `metadata.tags`. `lineage` follows the types and fields of Avro and Protobuf through the versions. Each format's
+//! `mask` runs its plans, and `listing` explains them.
 //!
 //! Invariants:
-//! * In doubt a field is hidden, and a record that does not fit its schema is an error.
+//! * A plan copies a value only if no version reaches a tag when it reads these bytes: Avro by names and aliases,
+//!   Protobuf by message indexes and numbers, JSON by the place in the value.
+//! * A record that does not fit its schema is an error.
 //! * Whether a record counts as changed never depends on the value of a hidden field, nor on its absence.
 //! * No error has bytes of a record, and running a plan allocates nothing once its buffers have grown.
 
 pub(crate) mod lineage;
+mod listing;
 pub(crate) mod paths;
 
 use std::collections::{BTreeSet, HashSet};
@@ -21,8 +24,10 @@ use crate::json::mask::JsonPlan;
 pub use crate::json::mask::Scratch;
 use crate::json::tags::Graph;
 use crate::protobuf::mask::ProtobufPlan;
+use crate::protobuf::readings::{Catalog, Readings, declared};
 use crate::{Format, Parsed, Reference, Schema, SchemaError, Strictness};
-use lineage::{Outline, Place};
+use lineage::{Outline, Traced};
+pub use listing::Listing;
 use paths::Paths;
 
 /// The size limit of all versions of a subject together, each with its references.
@@ -97,8 +102,13 @@ fn too_large() -> SchemaError {
 
 /// The hidden fields in all versions of a subject.
 pub struct Tagging {
-    /// For each version of Avro or Protobuf, its hidden fields.
-    places: Vec<HashSet<Place>>,
+    /// The outline of each version; empty for JSON, which is in `graph`.
+    outlines: Vec<Outline>,
+    traced: Traced,
+    catalog: Catalog,
+    /// The versions of Protobuf, and whether each is of the records' own subjects.
+    files: Vec<(usize, bool)>,
+    paths: BTreeSet<(String, String)>,
     graph: Graph,
     has_hidden: bool,
     bytes: usize,
@@ -132,25 +142,55 @@ impl Tagging {
             });
         }
         let mut work = Work::new();
+        let subjects: Vec<_> = sources.iter().map(|it| (it.format, it.subject)).collect();
+        let mut typed =
+            paths.iter().map(|(_, path)| path.trim_start_matches('.').to_owned()).collect();
+        let mut traced = lineage::trace(&outlines, &subjects, &Paths::new(&typed)?, &mut work)?;
         let mut by_name = BTreeSet::new();
         // Between two formats only the name of a field tells that it is the same.
         if sources.iter().any(|source| source.format != sources[0].format) {
-            let names = outlines.iter().flat_map(Outline::tagged_names);
+            let names = outlines.iter().zip(&traced.places).flat_map(|(outline, places)| {
+                places.iter().flat_map(|(owner, at)| &outline.0[*owner].fields[*at].names)
+            });
             let last_parts = paths.iter().filter_map(|(_, path)| path.rsplit('.').next());
-            let names = names.chain(last_parts).chain(graph.tagged_names(&mut work)?);
+            let names =
+                names.map(String::as_str).chain(last_parts).chain(graph.tagged_names(&mut work)?);
             by_name.extend(names.map(|name| format!("**.{name}")));
+            typed.extend(by_name.iter().cloned());
+            traced = lineage::trace(&outlines, &subjects, &Paths::new(&typed)?, &mut work)?;
         }
-        let typed = paths.iter().map(|(_, path)| path.trim_start_matches('.').to_owned());
-        let typed = Paths::new(&typed.chain(by_name.iter().cloned()).collect())?;
         by_name.extend(paths.iter().map(|(subject, path)| json_path(subject, path)));
         if !graph.is_empty() {
-            graph.set_paths(Paths::new(&by_name)?);
+            graph.finish(Paths::new(&by_name)?, &mut work)?;
         }
-        let subjects: Vec<_> = sources.iter().map(|it| (it.format, it.subject)).collect();
-        let places = lineage::hidden_places(&outlines, &subjects, &typed, &mut work)?;
-        let has_hidden = graph.has_tags() || places.iter().any(|places| !places.is_empty());
-        let bytes = graph.bytes() + places.iter().map(|it| 64 + 32 * it.len()).sum::<usize>();
-        Ok(Self { places, graph, has_hidden, bytes })
+        let files = sources.iter().enumerate();
+        let files =
+            files.filter(|(at, it)| it.format == Format::Protobuf && !outlines[*at].0.is_empty());
+        Ok(Self {
+            catalog: Catalog::new(&outlines, &traced),
+            files: files.map(|(at, source)| (at, source.subject.is_empty())).collect(),
+            paths: paths.iter().map(|&(subject, path)| (subject.into(), path.into())).collect(),
+            has_hidden: graph.has_tags() || traced.places.iter().any(|places| !places.is_empty()),
+            bytes: graph.bytes() + outlines.iter().map(Outline::bytes).sum::<usize>(),
+            outlines,
+            traced,
+            graph,
+        })
+    }
+
+    fn readings(&self, version: usize) -> Readings<'_> {
+        let messages = |at: usize| {
+            let all = self.outlines[at].0.last().into_iter().flat_map(declared);
+            all.map(move |message| self.traced.classes[at][*message])
+        };
+        // The classes of a schema that only imports another one come from a version of that.
+        let own: HashSet<_> = messages(version).collect();
+        let peers = self
+            .files
+            .iter()
+            .filter(|(at, is_own)| *is_own || messages(*at).any(|it| own.contains(&it)));
+        let Self { catalog, outlines, traced, .. } = self;
+        Readings { catalog, outlines, traced, version, peers: peers.map(|(at, _)| *at).collect() }
     }
 
     /// Whether any version has a hidden field.
@@ -165,10 +205,12 @@ impl Tagging {
 
     /// Compiles the plan for `source`, which was at `index` among the sources.
     pub fn plan(&self, index: usize, source: &Source<'_>) -> Result<Plan, SchemaError> {
-        let (places, mut work) = (&self.places[index], Work::new());
+        let (places, mut work) = (&self.traced.places[index], Work::new());
         let compiled = match source.parse()? {
             Parsed::Avro(schema) => Compiled::Avro(schema.plan(places, &mut work)?),
-            Parsed::Protobuf(schema) => Compiled::Protobuf(schema.plan(places, &mut work)?),
+            Parsed::Protobuf(schema) => {
+                Compiled::Protobuf(schema.plan(&self.readings(index), &mut work)?)
+            }
             Parsed::Json(_) => Compiled::Json(self.graph.plan(index, &mut work)?),
         };
         Ok(Plan(compiled))
@@ -263,6 +305,15 @@ impl Plan {
             out.truncate(start);
         }
         result
+    }
+
+    /// The format of the plan's schema.
+    pub const fn format(&self) -> Format {
+        match self.0 {
+            Compiled::Avro(_) => Format::Avro,
+            Compiled::Protobuf(_) => Format::Protobuf,
+            Compiled::Json(_) => Format::Json,
+        }
     }
 
     /// The approximate memory.

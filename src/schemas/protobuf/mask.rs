@@ -1,10 +1,11 @@
 //! Masks Protobuf: copies the fields that the schema names and that are not hidden. `tags` compiles the plan.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 
 use super::wire::{Input, Raw};
 use crate::framing::{Frame, write_varint};
 use crate::limits::VALUE_DEPTH_MAX;
+use crate::masking::lineage::Place;
 use crate::masking::{CUT_OFF, Misfit, Outcome, Output, TOO_DEEP};
 
 /// The fields of `google.protobuf.Any`.
@@ -29,8 +30,6 @@ pub(super) struct Layout {
     pub(super) fields: Vec<(i32, Action)>,
     /// The hidden fields that are required, with empty values.
     pub(super) blank: Vec<u8>,
-    /// The layouts of the messages that are declared in this one.
-    pub(super) nested: Vec<usize>,
     pub(super) is_any: bool,
     pub(super) has_hidden: bool,
 }
@@ -49,8 +48,10 @@ impl Layout {
 
 pub(crate) struct ProtobufPlan {
     pub(super) layouts: Vec<Layout>,
-    /// The layouts of the file's own messages.
-    pub(super) outermost: Vec<usize>,
+    /// The tree of message indexes, from the file on: a layout, and the position for each next index.
+    pub(super) positions: Vec<(usize, Vec<usize>)>,
+    /// The fields that are hidden only because their bytes may be those of another message.
+    pub(crate) ambiguous: BTreeSet<Place>,
     pub(super) by_name: HashMap<Vec<u8>, usize>,
     pub(crate) bytes: usize,
 }
@@ -58,13 +59,12 @@ pub(crate) struct ProtobufPlan {
 impl ProtobufPlan {
     /// The layout that the message indexes of a record name, and the payload behind them.
     pub(crate) fn message_of<'a>(&self, frame: &Frame<'a>) -> Result<(usize, &'a [u8]), Misfit> {
-        let (mut layout, mut candidates) = (0, &self.outermost);
+        let mut position = &self.positions[0];
         let payload = frame.follow_indexes(|index| {
-            layout = *candidates.get(index)?;
-            candidates = &self.layouts[layout].nested;
+            position = &self.positions[*position.1.get(index)?];
             Some(())
         });
-        Ok((layout, payload.ok_or("its message indexes name no message of its schema")?))
+        Ok((position.0, payload.ok_or("its message indexes name no message of its schema")?))
     }
 
     pub(crate) fn run(

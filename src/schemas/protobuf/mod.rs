@@ -29,6 +29,7 @@ mod normalize;
 mod option_bytes;
 mod outline;
 mod print;
+pub(crate) mod readings;
 mod table;
 mod tags;
 #[cfg(test)]

@@ -1,17 +1,18 @@
 //! Reads Confluent's tags in the options of a schema, and compiles the plan that `mask` runs.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use super::ProtobufSchema;
 use super::mask::{Action, Layout, ProtobufPlan};
 use super::names::{Id, Kind, Scope};
+use super::readings::{ANY, Classes, Readings};
 use super::table::Column;
 use super::tree::{Literal, Message, Setting, Type};
 use super::wire::Raw;
 use crate::SchemaError;
 use crate::limits::DEPTH_MAX;
-use crate::masking::lineage::{Field, Outline, Place, Record};
+use crate::masking::lineage::{Field, Outline, Record};
 use crate::masking::{Hidden, Work};
 
 /// Whether options such as `(confluent.field_meta).tags` or `(confluent.message_meta) = { tags: … }` have a hidden tag.
@@ -32,8 +33,7 @@ type Node = (Id, Option<usize>);
 /// All messages of a schema and of its references, and the bundled ones that they use, in a fixed order.
 struct Messages<'a> {
     root: Scope<'a>,
-    nodes: Vec<Node>,
-    indexes: HashMap<Node, usize>,
+    nodes: Numbered<Node>,
 }
 
 /// A field of a [`Node`].
@@ -51,22 +51,18 @@ struct Slot<'a> {
 impl<'a> Messages<'a> {
     fn of(schema: &'a ProtobufSchema) -> Self {
         let root = schema.names.root();
-        let mut all = Self { root, nodes: Vec::new(), indexes: HashMap::new() };
+        let mut all = Self { root, nodes: Numbered::new(Vec::new()) };
         for file in schema.ordered.iter().chain([&schema.file]) {
             all.declared(root.child(&file.package), &file.messages);
         }
         all
     }
 
-    fn index(&mut self, node: Node) -> usize {
-        *self.indexes.entry(node).or_insert_with(|| {
-            self.nodes.push(node);
-            self.nodes.len() - 1
-        })
-    }
-
     fn declared(&mut self, scope: Scope<'_>, messages: &[Arc<Message>]) -> Vec<usize> {
-        messages.iter().map(|message| self.index((scope.child(&message.name).id, None))).collect()
+        messages
+            .iter()
+            .map(|message| self.nodes.number((scope.child(&message.name).id, None)))
+            .collect()
     }
 
     /// The messages that the first index of a record counts.
@@ -77,15 +73,15 @@ impl<'a> Messages<'a> {
 
     /// The full name, the fields and the nested messages of a node. Adds the nodes that these lead to.
     fn visit(&mut self, index: usize) -> (String, Vec<Slot<'a>>, Vec<usize>) {
-        let (id, map) = self.nodes[index];
+        let (id, map) = self.nodes.values[index];
         let scope = self.root.at(id);
         let Some(message) = scope.message() else { return Default::default() };
         let mut slots = Vec::new();
         let mut slot = |all: &mut Self, name, number, written: &Type, options, column| {
             let kind = scope.kind(written);
             let holds = match (written, kind) {
-                (Type::Map(..), _) => Some(all.index((id, Some(slots.len())))),
-                (_, Kind::Message(inner)) => Some(all.index((inner, None))),
+                (Type::Map(..), _) => Some(all.nodes.number((id, Some(slots.len())))),
+                (_, Kind::Message(inner)) => Some(all.nodes.number((inner, None))),
                 _ => None,
             };
             slots.push(Slot { name, number, kind, holds, options, column });
@@ -103,85 +99,159 @@ impl<'a> Messages<'a> {
         }
         (scope.full_name(), slots, self.declared(scope, &message.messages))
     }
+
+    /// Visits all nodes.
+    fn visit_all(&mut self) -> Vec<(String, Vec<Slot<'a>>, Vec<usize>)> {
+        let mut visited = Vec::new();
+        while visited.len() < self.nodes.values.len() {
+            visited.push(self.visit(visited.len()));
+        }
+        visited
+    }
+}
+
+/// Whether a message or an enum has a hidden tag: on itself, on its file, or on one of its constants.
+fn is_type_tagged(scope: Scope<'_>, hidden: Hidden<'_>) -> bool {
+    let constants = scope.enumeration().into_iter().flat_map(|it| &it.constants);
+    let own = scope.message().map(|it| &it.options).or(scope.enumeration().map(|it| &it.options));
+    let mut all =
+        constants.map(|it| &it.options).chain(own).chain(scope.file().map(|it| &it.options));
+    all.any(|options| is_tagged(options, hidden))
+}
+
+/// Numbers values as they are met.
+struct Numbered<T> {
+    values: Vec<T>,
+    numbers: HashMap<T, usize>,
+}
+
+impl<T: Clone + Eq + std::hash::Hash> Numbered<T> {
+    fn new(values: Vec<T>) -> Self {
+        Self { numbers: values.iter().cloned().zip(0..).collect(), values }
+    }
+
+    fn number(&mut self, value: T) -> usize {
+        *self.numbers.entry(value).or_insert_with_key(|value| {
+            self.values.push(value.clone());
+            self.values.len() - 1
+        })
+    }
 }
 
 impl ProtobufSchema {
-    /// The outline. A tag on a message counts for all its fields, and one on an enum for the fields of that type.
+    /// The outline: the messages, each with a last field that holds its nested ones, and then the enums.
     pub(crate) fn outline(&self, hidden: Hidden<'_>) -> Outline {
-        let (mut all, mut records) = (Messages::of(self), Vec::new());
+        let (mut all, mut records, mut enums) =
+            (Messages::of(self), Vec::new(), Numbered::new(Vec::new()));
         let outermost = Field { holds: all.outermost(self), ..Field::default() };
-        while let Some(&(id, map)) = all.nodes.get(records.len()) {
-            let (name, slots, nested) = all.visit(records.len());
+        for ((name, slots, nested), &(id, map)) in
+            all.visit_all().into_iter().zip(&all.nodes.values)
+        {
             let message = all.root.at(id).message().filter(|_| map.is_none());
-            let is_whole = message.is_some_and(|message| is_tagged(&message.options, hidden));
             let fields = slots.iter().map(|slot| {
-                let declared = match slot.kind {
-                    Kind::Enum(id) => all.root.at(id).enumeration(),
+                let leaf = match slot.kind {
+                    Kind::Enum(id) => Some(all.nodes.values.len() + enums.number(id)),
                     _ => None,
                 };
+                let oneof = slot.column.and_then(|column| message?.oneofs.get(column.oneof?));
                 Field {
                     names: vec![slot.name.to_owned()],
                     number: Some(slot.number),
-                    is_tagged: is_whole
-                        || is_tagged(slot.options, hidden)
-                        || declared.is_some_and(|declared| is_tagged(&declared.options, hidden)),
-                    holds: slot.holds.into_iter().collect(),
+                    is_tagged: is_tagged(slot.options, hidden)
+                        || oneof.is_some_and(|oneof| is_tagged(&oneof.options, hidden)),
+                    holds: slot.holds.into_iter().chain(leaf).collect(),
                 }
             });
-            let fields = fields.chain([Field { holds: nested, ..Field::default() }]).collect();
-            records.push(Record { names: vec![name], fields });
+            let written = message.into_iter().flat_map(|message| &message.fields);
+            records.push(Record {
+                names: vec![name],
+                fields: fields.chain([Field { holds: nested, ..Field::default() }]).collect(),
+                is_tagged: message.is_some() && is_type_tagged(all.root.at(id), hidden),
+                is_leaf: false,
+                implied: written
+                    .filter(|it| matches!(it.kind, Type::Map(..) | Type::Group(_)))
+                    .count(),
+            });
+            for declared in message.into_iter().flat_map(|message| &message.enums) {
+                enums.number(all.root.at(id).child(&declared.name).id);
+            }
         }
-        records.push(Record { names: Vec::new(), fields: vec![outermost] });
+        // Only other schemas may use these.
+        for declared in &self.file.enums {
+            enums.number(self.package().child(&declared.name).id);
+        }
+        records.extend(enums.values.into_iter().map(|id| all.root.at(id)).map(|scope| {
+            let (names, is_tagged) = (vec![scope.full_name()], is_type_tagged(scope, hidden));
+            Record { names, is_tagged, is_leaf: true, ..Record::default() }
+        }));
+        records.push(Record { fields: vec![outermost], ..Record::default() });
         Outline(records)
     }
 
+    /// Compiles a layout for each message, and one more for each set of other messages that its bytes may be.
     pub(crate) fn plan(
         &self,
-        hidden: &HashSet<Place>,
+        readings: &Readings<'_>,
         work: &mut Work,
     ) -> Result<ProtobufPlan, SchemaError> {
-        let (mut all, mut layouts, mut bytes) = (Messages::of(self), Vec::new(), 0);
-        let (outermost, mut by_name) = (all.outermost(self), HashMap::new());
-        while let Some(&(id, map)) = all.nodes.get(layouts.len()) {
-            let index = layouts.len();
-            let (name, slots, nested) = all.visit(index);
+        let mut all = Messages::of(self);
+        all.outermost(self);
+        let messages = all.visit_all();
+        let mut states =
+            Numbered::new((0..messages.len()).map(|at| (at, Classes::new())).collect());
+        let positions = readings.positions(work)?.into_iter().enumerate().map(|(at, it)| {
+            (if at == 0 { 0 } else { states.number((it.message, it.rivals)) }, it.nested)
+        });
+        let positions: Vec<_> = positions.collect();
+        let (mut layouts, mut ambiguous, mut bytes) =
+            (Vec::new(), BTreeSet::new(), 48 * positions.len());
+        while let Some((index, rivals)) = states.values.get(layouts.len()).cloned() {
+            let ((name, slots, _), scope) =
+                (&messages[index], all.root.at(all.nodes.values[index].0));
+            work.spend((128 + 16 * slots.len()) * (1 + rivals.len()))?;
+            // Fields that only a rival has are dropped as unknown. The mark must not tell whether they were set.
             let mut layout =
-                Layout { nested, is_any: name == "google.protobuf.Any", ..Layout::default() };
-            let (scope, mut blank) = (all.root.at(id), Vec::new());
-            let required = &scope.table().required;
+                Layout { is_any: name == ANY, has_hidden: !rivals.is_empty(), ..Layout::default() };
             for (at, slot) in slots.iter().enumerate() {
-                let is_hidden = hidden.contains(&(index, at));
-                layout.has_hidden |= is_hidden;
-                if let Some(column) = slot.column.filter(|_| is_hidden)
-                    && map.is_none()
-                    && required.binary_search(&at).is_ok()
+                let shown =
+                    readings.held(index, &rivals, slot.number).and_then(|held| match slot.holds {
+                        Some(inner) => Some(Action::Enter(
+                            states.number((inner, readings.rivals(inner, held))),
+                        )),
+                        None => copy(slot, !held.is_empty()),
+                    });
+                layout.has_hidden |= shown.is_none();
+                if shown.is_none()
+                    && !readings.traced.places[readings.version].contains(&(index, at))
                 {
-                    put_empty(scope, column, 0, &mut blank, work)?;
+                    ambiguous.insert((index, at));
                 }
-                layout.fields.push((slot.number, action(slot, is_hidden)));
+                if let Some(column) = slot.column.filter(|_| shown.is_none())
+                    && scope.table().required.binary_search(&at).is_ok()
+                {
+                    put_empty(scope, column, 0, &mut layout.blank, work)?;
+                }
+                layout.fields.push((slot.number, shown.unwrap_or(Action::Drop)));
             }
-            // A number that a stored schema uses twice is hidden if one of its fields is.
+            // A number that a stored schema uses twice is dropped if one of its fields is.
             layout.fields.sort_by_key(|(number, action)| (*number, *action != Action::Drop));
             layout.fields.dedup_by_key(|(number, _)| *number);
-            bytes += 256 + name.len() + blank.len() + 32 * slots.len();
-            layout.blank = blank;
-            by_name.insert(name.into_bytes(), index);
+            bytes += 256 + name.len() + layout.blank.len() + 32 * slots.len();
             layouts.push(layout);
         }
         spread_hidden(&mut layouts);
-        Ok(ProtobufPlan { layouts, outermost, by_name, bytes })
+        let by_name = messages.into_iter().map(|(name, ..)| name.into_bytes()).zip(0..).collect();
+        Ok(ProtobufPlan { layouts, positions, ambiguous, by_name, bytes })
     }
 }
 
-fn action(slot: &Slot<'_>, is_hidden: bool) -> Action {
-    match slot.holds {
-        _ if is_hidden => Action::Drop,
-        Some(layout) => Action::Enter(layout),
-        None if slot.kind == Kind::Unknown => Action::Drop,
-        None => Action::Copy {
-            wire_type: slot.kind.zero().wire_type(),
-            may_be_packed: slot.column.is_some_and(|column| column.is_repeated),
-        },
+/// The action for a field that holds no message. None if its bytes may be a message with hidden fields all the same.
+fn copy(slot: &Slot<'_>, may_be_message: bool) -> Option<Action> {
+    let may_be_packed = slot.column.is_some_and(|column| column.is_repeated);
+    match slot.kind {
+        Kind::Unknown => Some(Action::Drop),
+        kind if may_be_message && (may_be_packed || !kind.can_be_packed()) => None,
+        kind => Some(Action::Copy { wire_type: kind.zero().wire_type(), may_be_packed }),
     }
 }
 

@@ -18,11 +18,15 @@ pub struct Original {
     pub key: Option<Bytes>,
     /// The value.
     pub value: Option<Bytes>,
+    /// The headers without which the key or the value would be misread.
+    pub headers: Vec<(&'static str, Bytes)>,
 }
 
 impl Original {
     fn len(&self) -> usize {
-        [&self.key, &self.value].into_iter().flatten().map(Bytes::len).sum()
+        // Each header also has two lengths, of six bytes at most.
+        let headers = self.headers.iter().map(|(name, value)| 6 + name.len() + value.len());
+        [&self.key, &self.value].into_iter().flatten().map(Bytes::len).chain(headers).sum()
     }
 }
 
@@ -69,7 +73,15 @@ impl DeadLetters {
                 key: name.as_bytes(),
                 value: Some(text.as_bytes()),
             });
-            batch.append_with_headers(now, key, value, headers);
+            let kept = original.into_iter().flat_map(|original| &original.headers);
+            let kept =
+                kept.map(|(name, it)| RecordHeader { key: name.as_bytes(), value: Some(it) });
+            batch.append_with_headers(
+                now,
+                key,
+                value,
+                headers.chain(kept).collect::<Vec<_>>().into_iter(),
+            );
             next = records.first + 1;
         }
         (batch.build(), last + 1)
@@ -92,8 +104,13 @@ mod tests {
             id: TopicIdPartition { topic_id: Uuid::ONE, partition: 3 },
             given_up: vec![some(7, 8, 5), some(12, 12, 1)],
         };
-        let original = Original { key: Some(Bytes::from("k")), value: Some(Bytes::from("v")) };
-        let large = Original { key: None, value: Some(Bytes::from(vec![b'v'; 700])) };
+        let original = Original {
+            key: Some(Bytes::from("k")),
+            value: Some(Bytes::from("v")),
+            headers: Vec::new(),
+        };
+        let large =
+            Original { key: None, value: Some(Bytes::from(vec![b'v'; 700])), headers: Vec::new() };
         let originals = BTreeMap::from([(8, original), (12, large)]);
         let mut found = Vec::new();
         let mut next = 0;

@@ -11,7 +11,7 @@
 //! 2. A client over its quota gets a response without partitions, and `throttle_time_ms`.
 //! 3. [`fetch_rounds::gather`] reads until there are `min_bytes`, or an error, or a reader whose log has diverged:
 //!    those are reported at once.
-//! 4. [`fetch_masked`] masks the fields that a consumer may not see. The bytes are charged to the client's quota.
+//! 4. [`clearance`] masks the fields that a consumer may not see. The bytes are charged to the client's quota.
 //! 5. `FetchSessions::finish` selects the partitions of the response: with a session only those that have changed.
 //! 6. [`fetch_answer::build`] encodes the response.
 //!
@@ -34,7 +34,7 @@ use bytes::Bytes;
 
 use super::fetch_follower::Follower;
 use super::fetch_read::{Limits, Read};
-use super::{fetch_answer, fetch_masked, fetch_nearby, fetch_rounds};
+use super::{clearance, fetch_answer, fetch_nearby, fetch_rounds};
 use crate::api::answer::{Answer, Pending};
 use crate::api::context::Call;
 use crate::api::fetch_session::{Plan, SessionRequest, TopicRef, Wanted};
@@ -97,14 +97,10 @@ async fn serve(
     {
         return throttled_response(call, &plan, throttle_ms);
     }
-    let mut reads = fetch_rounds::gather(call, &mut plan, &limits).await;
-    if limits.follower.is_none() && fetch_masked::is_needed(call, &reads) {
-        Box::pin(fetch_masked::mask_all(call, &limits, &plan.wanted, &mut reads)).await;
-    }
-    for (read, wanted) in reads.iter_mut().zip(plan.wanted.iter()).filter(|_| explains_gaps) {
-        if read.slices.is_empty() && read.error().is_none() {
-            gap::attach(&mut read.data, read.gap_end.max(wanted.fetch_offset));
-        }
+    let reads = fetch_rounds::gather(call, &mut plan, &limits).await;
+    let mut reads = clearance::clear_all(call, &limits, &plan.wanted, reads).await;
+    if explains_gaps {
+        reads.explain_gaps(&plan.wanted);
     }
     if limits.follower.is_none() {
         charge(call, reads.iter().map(Read::bytes).sum());

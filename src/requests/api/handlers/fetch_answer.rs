@@ -15,6 +15,7 @@
 
 use bytes::Bytes;
 
+use super::clearance::Cleared;
 use super::fetch_read::Read;
 use crate::api::answer::{Answer, Outgoing};
 use crate::api::context::{Call, Head};
@@ -32,12 +33,12 @@ pub(in crate::api) fn build(
     call: &Call,
     session_id: i32,
     wanted: &[Wanted],
-    reads: Vec<Read>,
+    reads: Cleared<Vec<Read>>,
     included: &[bool],
 ) -> Answer {
     let mut shown: Vec<(&Wanted, Read)> = wanted
         .iter()
-        .zip(reads)
+        .zip(reads.into_inner())
         .zip(included)
         .filter(|(_, included)| **included)
         .map(|(shown, _)| shown)

@@ -86,7 +86,7 @@ pub(in crate::api) fn build(
         topics
             .entry(taken.id.topic_id)
             .or_default()
-            .insert(taken.id.partition, (data, taken.slices));
+            .insert(taken.id.partition, (data, taken.slices.into_inner()));
     }
     for applied in applied {
         let partition = applied.id.partition;

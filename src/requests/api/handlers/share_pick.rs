@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
+use super::clearance::Cleared;
 use super::fetch_read::Read;
 use crate::api::share_session::Member;
 use vltava_log::view::{BatchWalk, PlacedBatch, RecordsSlice, slices_of};
@@ -24,13 +25,13 @@ const UNAVAILABLE_BATCHES_MAX: usize = 64;
 const BATCHES_MAX: usize = 10_000;
 
 /// The records that a member has acquired, and their batches.
-type Picked = (Vec<AcquiredRecords>, Vec<RecordsSlice>);
+type Picked = (Vec<AcquiredRecords>, Cleared<Vec<RecordsSlice>>);
 
 /// Offers the batches to the share partition, no more of them at a time than the member may need.
 pub(in crate::api) fn pick(
     share: &Arc<SharePartition>,
     member: &Member,
-    read: &Read,
+    read: &Cleared<&Read>,
     mut order: AcquireOrder,
 ) -> Result<Picked, Error> {
     let mut withheld = Withheld::new(read.aborted_transactions());
@@ -71,15 +72,15 @@ pub(in crate::api) fn pick(
 
 /// Selects the batches that contain acquired records.
 fn needed(
-    read: &Read,
+    read: &Cleared<&Read>,
     mut all: Vec<PlacedBatch>,
     acquired: &[AcquiredRecords],
-) -> Vec<RecordsSlice> {
+) -> Cleared<Vec<RecordsSlice>> {
     all.retain(|batch| {
         let at = acquired.partition_point(|range| range.last_offset < batch.header.base_offset);
         acquired.get(at).is_some_and(|range| range.first_offset <= batch.header.last_offset())
     });
-    slices_of(read.slices(), &all)
+    read.part(&all)
 }
 
 /// Like [`pick`], for a group that selects records individually. The share partition is offered as many records as may
@@ -87,7 +88,7 @@ fn needed(
 pub(in crate::api) async fn select(
     share: &Arc<SharePartition>,
     member: &Member,
-    read: &Read,
+    read: &Cleared<&Read>,
     order: AcquireOrder,
     selection: Arc<Selection>,
 ) -> Result<Picked, Error> {

@@ -8,7 +8,6 @@
 //! A member waits for new records, and for those that others give back. An event wakes one member, which wakes the next
 //! if it leaves records behind. So the cost of a record does not grow with the number of members that wait.
 
-use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -18,10 +17,10 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::fetch_masked::MaskOf;
+use super::clearance::{Clearance, Cleared};
 use super::fetch_read::{self, Limits, Read, Room};
 use super::fetch_remote::{RemoteReads, Source};
-use super::{fetch_masked, share_pick};
+use super::share_pick;
 use crate::api::context::Call;
 use crate::api::fetch_session::{TopicRef, Wanted};
 use crate::api::share_access::Topics;
@@ -31,7 +30,7 @@ use vltava_log::news::News;
 use vltava_log::view::RecordsSlice;
 use vltava_log::waiters::Watch;
 use vltava_protocol::error::ErrorCode;
-use vltava_protocol::types::{NONE, Offset, TopicId, TopicIdPartition};
+use vltava_protocol::types::{NONE, Offset, TopicIdPartition};
 use vltava_protocol::wire::messages::share_fetch::AcquiredRecords;
 use vltava_runtime::together::together;
 use vltava_share::partition::handle::{AcquireOrder, SharePartition};
@@ -79,7 +78,7 @@ pub(in crate::api) struct Taken {
     pub(in crate::api) id: TopicIdPartition,
     pub(in crate::api) error: Option<ErrorCode>,
     /// The batches, as byte ranges in files.
-    pub(in crate::api) slices: Vec<RecordsSlice>,
+    pub(in crate::api) slices: Cleared<Vec<RecordsSlice>>,
     /// The records that the member has got.
     pub(in crate::api) acquired: Vec<AcquiredRecords>,
 }
@@ -98,7 +97,7 @@ impl Order {
 
 impl Taken {
     const fn nothing(id: TopicIdPartition) -> Self {
-        Self { id, error: None, slices: Vec::new(), acquired: Vec::new() }
+        Self { id, error: None, slices: Cleared::NONE, acquired: Vec::new() }
     }
 
     fn failed(id: TopicIdPartition, code: ErrorCode) -> Self {
@@ -318,21 +317,6 @@ async fn read_all(
     is_urgent || found >= order.min_bytes
 }
 
-/// The member's masks for the masked topics of which records were read.
-async fn masks_of(call: &Call, places: &[Place]) -> BTreeMap<TopicId, MaskOf> {
-    let mut known = BTreeMap::new();
-    for place in places {
-        let id = place.id.topic_id;
-        let is_needed = place.read.as_ref().is_some_and(|read| read.bytes() > 0)
-            && !known.contains_key(&id)
-            && !masks::is_open(&call.context.image.load(), id);
-        if is_needed {
-            known.insert(id, Box::pin(call.mask_of(&permissions::SHARE_FETCH_TAG, id)).await);
-        }
-    }
-    known
-}
-
 /// Acquires the records that were read, up to the record limit.
 async fn acquire_all(
     call: &Call,
@@ -341,9 +325,11 @@ async fn acquire_all(
     order: &Order,
 ) -> Vec<Taken> {
     // Asked first: a check that gets no answer ends the request, which must not have used up deliveries by then.
-    let known = masks_of(call, places).await;
+    let filled = places.iter().filter(|it| it.read.as_ref().is_some_and(|read| read.bytes() > 0));
+    let topics = filled.map(|place| place.id.topic_id);
+    let mut clearance = Clearance::new(call, &permissions::SHARE_FETCH_TAG, topics).await;
     let mut left = order.records_max;
-    let (mut all, mut unpacked_max) = (Vec::with_capacity(places.len()), masks::UNPACKED_BYTES_MAX);
+    let mut all = Vec::with_capacity(places.len());
     for place in places {
         let taken = match (&place.share, place.read.take()) {
             (Some(Err(code)), _) => unopened(place.id, *code),
@@ -354,9 +340,8 @@ async fn acquire_all(
                     batch_size: order.batch_size,
                     is_strict: order.is_strict,
                 };
-                let masking = (known.get(&place.id.topic_id).cloned(), &mut unpacked_max);
                 let (read, taken) =
-                    acquire(call, (share, member), place.id, (read, order), masking).await;
+                    acquire(&mut clearance, (share, member), place.id, (read, order)).await;
                 place.read = Some(read);
                 taken
             }
@@ -390,11 +375,10 @@ fn unopened(id: TopicIdPartition, code: ErrorCode) -> Taken {
 
 /// Acquires records of one partition.
 async fn acquire(
-    call: &Call,
+    clearance: &mut Clearance<'_>,
     (share, member): (&Arc<SharePartition>, &Member),
     id: TopicIdPartition,
     (read, order): (Read, AcquireOrder),
-    (mask, unpacked_max): (Option<MaskOf>, &mut usize),
 ) -> (Read, Taken) {
     if read.error() == Some(ErrorCode::OffsetOutOfRange) {
         return (read, Taken::nothing(id));
@@ -403,24 +387,22 @@ async fn acquire(
     if let Some(code) = read.error() {
         return (read, Taken::failed(id, code));
     }
+    // Twice the stored size leaves room for the header of each masked record. Only acquired batches are sent.
+    let most =
+        (2 * read.bytes(), share.selection().map_or(order.records_max, |_| share.in_flight_max()));
     // Masks before acquiring, or records that cannot be served would use up their deliveries.
-    if read.bytes() > 0 && !masks::is_open(&call.context.image.load(), id.topic_id) {
-        let offsets_max = share.selection().map_or(order.records_max, |_| share.in_flight_max());
-        match Box::pin(fetch_masked::mask_shared(call, mask, &mut read, offsets_max, unpacked_max))
-            .await
-        {
-            Ok(()) => {}
-            // Share consumers fail on errors that they do not know. The member waits, as for new records.
-            Err(masks::WITHHELD) => {
-                read.withheld = Some(Instant::now() + MASKING_PAUSE);
-                return (read, Taken::nothing(id));
-            }
-            Err(code) => return (read, Taken::failed(id, code)),
+    let cleared = match clearance.clear(id, &mut read, most).await {
+        Ok(cleared) => cleared,
+        // Share consumers fail on errors that they do not know. The member waits, as for new records.
+        Err(masks::WITHHELD) => {
+            read.withheld = Some(Instant::now() + MASKING_PAUSE);
+            return (read, Taken::nothing(id));
         }
-    }
+        Err(code) => return (read, Taken::failed(id, code)),
+    };
     let picked = match share.selection() {
-        Some(selection) => share_pick::select(share, member, &read, order, selection).await,
-        None => share_pick::pick(share, member, &read, order),
+        Some(selection) => share_pick::select(share, member, &cleared, order, selection).await,
+        None => share_pick::pick(share, member, &cleared, order),
     };
     let taken = match picked {
         Ok((acquired, slices)) => Taken { id, error: None, slices, acquired },

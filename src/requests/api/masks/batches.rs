@@ -3,23 +3,23 @@
 //! A batch keeps its offsets and their gaps, its timestamps, producer, sequences, leader epoch and codec. Markers,
 //! empty batches and batches with nothing to hide keep their bytes.
 
-use std::ops::Range;
-
 use bytes::Bytes;
 use smallvec::SmallVec;
 
 use super::{UNPACKED_BYTES_MAX, WITHHELD};
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::extensions::header::MASKED;
-use vltava_protocol::types::Millis;
+use vltava_protocol::types::Offset;
 use vltava_protocol::wire::records::{
     Batch, BatchBuilder, BatchHeader, Record, RecordHeader, RecordsError, split,
 };
-use vltava_registry::{Masked, Masker};
+use vltava_registry::{Masked, Masker, Origin};
 use vltava_schemas::framing::{KEY_HEADER, VALUE_HEADER};
 
 /// A larger value is emptied: masking may enlarge it several times.
 const VALUE_BYTES_MAX: usize = 64 << 20;
+/// The most headers with a schema id of one key or value.
+const IDS_MAX: usize = 32;
 /// The largest batch that is built.
 const BATCH_BYTES_MAX: usize = 512 << 20;
 
@@ -58,19 +58,22 @@ pub(super) fn offsets_in(header: &BatchHeader) -> usize {
     usize::try_from(header.last_offset_delta).unwrap_or(0) + 1
 }
 
-/// Masks `stored` up to the first batch that does not fit or cannot be served. A batch with an unknown schema is not
-/// served if its timestamp is `awaited`.
-pub(super) fn rewrite(
-    masker: &mut Masker<'_>,
+/// Masks `stored` up to the first batch that does not fit or cannot be served. `origin_of` says where the batch at an
+/// offset has come from.
+pub(super) fn rewrite<'m>(
+    masker: &mut Masker<'m>,
     stored: &[u8],
     bounds: Bounds,
-    awaited: &Range<Millis>,
+    origin_of: impl Fn(Offset) -> Option<Origin<'m>>,
 ) -> Rewritten {
     let mut done = Rewritten { bytes: Vec::with_capacity(stored.len()), ..Rewritten::default() };
     let mut work = Work { masker, value: Vec::new(), unpacked: 0, is_changed: false };
     let mut offsets = 0;
     for batch in split(stored) {
-        let masked = batch.map_err(corrupt).and_then(|batch| Ok((batch, work.batch(&batch)?)));
+        let masked = batch.map_err(corrupt).and_then(|batch| {
+            work.masker.set_origin(origin_of(batch.header().base_offset));
+            Ok((batch, work.batch(&batch)?))
+        });
         let (batch, changed) = match masked {
             Ok(masked) => masked,
             Err(error) => {
@@ -78,11 +81,6 @@ pub(super) fn rewrite(
                 break;
             }
         };
-        if work.masker.has_missed() && awaited.contains(&batch.header().max_timestamp) {
-            let why = "the sync of the mirror has not brought a record's schema yet";
-            done.stop = Some(ApiError::new(WITHHELD, why));
-            break;
-        }
         let bytes = changed.as_deref().unwrap_or(batch.bytes());
         if !done.bytes.is_empty() && done.bytes.len() + bytes.len() > bounds.bytes_max {
             break;
@@ -99,6 +97,12 @@ pub(super) fn rewrite(
 
 fn corrupt(error: RecordsError) -> ApiError {
     ApiError::new(ErrorCode::CorruptMessage, error.to_string())
+}
+
+/// Whether `objects` holds for any header with this name, or they are too many to try.
+fn any_id(record: &Record<'_>, name: &str, mut objects: impl FnMut(&[u8]) -> bool) -> bool {
+    let ids = record.headers.filter(|it| it.key == name.as_bytes()).filter_map(|it| it.value);
+    ids.enumerate().any(|(at, id)| at == IDS_MAX || objects(id))
 }
 
 struct Work<'a, 'm> {
@@ -142,25 +146,52 @@ impl Work<'_, '_> {
         Ok(self.is_changed.then(|| builder.build()))
     }
 
+    /// The error at a record that the masker does not serve.
+    fn refusal(&self) -> ApiError {
+        let why = "a key has a field with a hidden tag, and keys cannot be masked";
+        match self.masker.doubt() {
+            Some(doubt) => ApiError::new(WITHHELD, format!("the reader is held back: {doubt}")),
+            None => ApiError::new(ErrorCode::TopicAuthorizationFailed, why),
+        }
+    }
+
     fn record(&mut self, record: &Record<'_>, builder: &mut BatchBuilder) -> Result<(), ApiError> {
         self.unpacked += record.size_in_bytes;
         if builder.size_so_far() > BATCH_BYTES_MAX {
             let why = format!("a masked batch would have more than {BATCH_BYTES_MAX} bytes");
             return Err(ApiError::new(ErrorCode::MessageTooLarge, why));
         }
-        let id_in = |name: &str| {
-            record.headers.filter(|header| header.key == name.as_bytes()).last()?.value
-        };
-        if record.key.is_some_and(|key| self.masker.key_is_hidden(id_in(KEY_HEADER), key)) {
-            let why = "a key has a field with a hidden tag, and keys cannot be masked";
-            return Err(ApiError::new(ErrorCode::TopicAuthorizationFailed, why));
+        let (mut key_id, mut value_id, mut has_earlier_ids) = (None, None, false);
+        for header in record.headers {
+            if header.key == KEY_HEADER.as_bytes() {
+                has_earlier_ids |= std::mem::replace(&mut key_id, header.value).is_some();
+            } else if header.key == VALUE_HEADER.as_bytes() {
+                has_earlier_ids |= std::mem::replace(&mut value_id, header.value).is_some();
+            }
+        }
+        if let Some(key) = record.key
+            && (self.masker.key_is_hidden(key_id, key)
+                || has_earlier_ids
+                    && any_id(record, KEY_HEADER, |id| self.masker.earlier_key_is_hidden(id, key)))
+        {
+            return Err(self.refusal());
         }
         self.value.clear();
-        let masked = match record.value {
+        let mut masked = match record.value {
             None => Masked::Same,
             Some(value) if value.len() > VALUE_BYTES_MAX => Masked::Emptied,
-            Some(value) => self.masker.value(id_in(VALUE_HEADER), value, &mut self.value),
+            Some(value) => self.masker.value(value_id, value, &mut self.value),
         };
+        if has_earlier_ids
+            && let (Masked::Same | Masked::Changed, Some(last), Some(data)) =
+                (masked, value_id, record.value)
+        {
+            let served = if masked == Masked::Same { data } else { &self.value };
+            if any_id(record, VALUE_HEADER, |id| self.masker.header_objects(id, last, data, served))
+            {
+                masked = Masked::Emptied;
+            }
+        }
         let (value, extent): (&[u8], &[u8]) = match masked {
             Masked::Same => {
                 builder.append_record(record);
@@ -168,6 +199,7 @@ impl Work<'_, '_> {
             }
             Masked::Changed => (&self.value, b"fields"),
             Masked::Emptied => (&[], b"value"),
+            Masked::Withheld => return Err(self.refusal()),
         };
         let mark = RecordHeader { key: MASKED.as_bytes(), value: Some(extent) };
         let others = record.headers.filter(|header| header.key != mark.key);

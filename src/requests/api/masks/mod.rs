@@ -5,18 +5,20 @@
 //! dead letters      ─► with_all_masked ────────────┘
 //! ```
 //!
-//! `vltava_registry` masks one value. `guards` has the checks of requests that could uncover fields.
+//! `vltava_registry` masks one value. `origins` says which records have the schema ids of a mirror's source. `guards`
+//! has the checks of requests that could uncover fields.
 //!
 //! # Invariants
 //!
 //! * Stored batches of a masked topic leave only for followers, and for readers with the right to all of its tags.
 //! * Nothing is masked by a registry state that was last confirmed more than a few seconds ago.
-//! * A value is emptied for an unknown schema only by a state that was confirmed after the record was read.
+//! * A value is emptied for an unknown schema only by a state that was confirmed after the record was read, and at
+//!   a running mirror only after its source was asked too.
 
 mod batches;
 pub(super) mod guards;
+mod origins;
 
-use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,6 +27,8 @@ use tokio::time::Instant;
 
 pub(super) use self::batches::Bounds;
 use self::batches::Rewritten;
+pub use self::origins::{Doubt, Doubts};
+use self::origins::{Ends, Source};
 use super::context::{Call, Context};
 use super::decision::Decision;
 use super::permissions::Permission;
@@ -33,10 +37,10 @@ use super::throttle::Meter;
 use vltava_config::NameStrategy;
 use vltava_log::view::{BatchWalk, RecordsSlice, slices_of};
 use vltava_metadata::configs::ConfigMap;
-use vltava_metadata::{Image, masks, mirrors};
+use vltava_metadata::{Image, masks};
 use vltava_protocol::acl::tag_resource;
 use vltava_protocol::error::{Error, ErrorCode};
-use vltava_protocol::types::{Millis, TopicId};
+use vltava_protocol::types::{TopicId, TopicIdPartition};
 use vltava_registry::{MaskedTopic, Masks, Strategy};
 use vltava_runtime::blocking::spawn_blocking;
 use vltava_runtime::logging::LogRateLimit;
@@ -47,8 +51,6 @@ pub(super) const WITHHELD: ErrorCode = ErrorCode::ReplicaNotAvailable;
 pub(super) const UNPACKED_BYTES_MAX: usize = 16 << 20;
 /// Of a larger read, only the batches within the bounds are loaded.
 const LOADED_WHOLE_MAX: usize = 2 << 20;
-/// How long a record of a mirrored topic waits for the sync to bring its schema.
-const SCHEMA_SYNC_MS: Millis = 120_000;
 
 static BEHIND: LogRateLimit = LogRateLimit::new();
 static EMPTIED: LogRateLimit = LogRateLimit::new();
@@ -60,8 +62,7 @@ pub(super) struct Mask {
     hidden: Vec<String>,
     /// For keys and for values.
     strategies: [Strategy; 2],
-    /// The timestamps of the batches whose schemas may still be on their way.
-    awaited: Range<Millis>,
+    source: Option<Source>,
 }
 
 /// Masked batches.
@@ -105,44 +106,43 @@ impl Call {
                 hidden.push(tag.to_owned());
             }
         }
-        Ok((!hidden.is_empty())
-            .then(|| Mask::new(&self.context, &image, (topic, settings), hidden)))
+        Ok((!hidden.is_empty()).then(|| Mask::new(&image, id, (topic, settings), hidden)))
     }
 }
 
-/// The first of a topic's `batches`, with all of its tags masked: for a copy whose readers are unknown.
+/// The first of a partition's `batches`, with all of its tags masked: for a copy whose readers are unknown.
 pub async fn with_all_masked(
     context: &Context,
-    id: TopicId,
+    id: TopicIdPartition,
     batches: Bytes,
 ) -> Result<Bytes, ErrorCode> {
     let image = context.image();
-    let topic = image.topics.name(id).ok_or(ErrorCode::UnknownTopicOrPartition)?;
+    let topic = image.topics.name(id.topic_id).ok_or(ErrorCode::UnknownTopicOrPartition)?;
     let Some(settings) = masks::settings_of(&image, topic) else { return Ok(batches) };
     let hidden = masks::tags_in(settings).map(str::to_owned).collect();
-    let mask = Mask::new(context, &image, (topic, settings), hidden);
+    let mask = Mask::new(&image, id.topic_id, (topic, settings), hidden);
     let slices = vec![RecordsSlice::in_memory(batches)];
-    Ok(mask.apply(context, None, slices, Bounds::default()).await?.batches)
+    Ok(mask.apply(context, None, (id, slices), Bounds::default()).await?.batches)
+}
+
+/// A topic's strategies for the subjects of keys and of values.
+pub(crate) fn strategies(settings: &ConfigMap) -> [Strategy; 2] {
+    masks::strategies(settings).map(|strategy| match strategy {
+        NameStrategy::Topic => Strategy::Topic,
+        NameStrategy::Record => Strategy::Record,
+        NameStrategy::TopicRecord => Strategy::TopicRecord,
+    })
 }
 
 impl Mask {
     fn new(
-        context: &Context,
         image: &Image,
+        id: TopicId,
         (topic, settings): (&str, &ConfigMap),
         hidden: Vec<String>,
     ) -> Arc<Self> {
-        let strategies = masks::strategies(settings).map(|strategy| match strategy {
-            NameStrategy::Topic => Strategy::Topic,
-            NameStrategy::Record => Strategy::Record,
-            NameStrategy::TopicRecord => Strategy::TopicRecord,
-        });
-        let now = context.clock.now();
-        let awaited = match mirrors::is_mirrored(image, topic) {
-            true => now - SCHEMA_SYNC_MS..now + SCHEMA_SYNC_MS,
-            false => 0..0,
-        };
-        Arc::new(Self { topic: topic.to_owned(), hidden, strategies, awaited })
+        let (strategies, source) = (strategies(settings), Source::of(image, id));
+        Arc::new(Self { topic: topic.to_owned(), hidden, strategies, source })
     }
 
     /// Masks the first batches of `slices`, which must be decrypted: at least one, and more within `bounds`.
@@ -153,16 +153,18 @@ impl Mask {
         self: &Arc<Self>,
         context: &Context,
         meter: Option<&Meter>,
-        slices: Vec<RecordsSlice>,
+        (id, slices): (TopicIdPartition, Vec<RecordsSlice>),
         bounds: Bounds,
     ) -> Result<Served, ErrorCode> {
         let (store, slices) = (&context.schemas, Arc::new(slices));
+        // Before the state is taken, so that it has the schemas which have settled these offsets.
+        let ends = self.source.as_ref().map(|source| source.ends(context, id)).unwrap_or_default();
         let attempt = async |loaded: Arc<Loaded>| {
             let slot = store.mask_slots.clone().acquire_owned().await;
             let (mask, plans, slices) = (self.clone(), store.masks.clone(), slices.clone());
             let working = spawn_blocking(move || {
                 let (_slot, began) = (slot, Instant::now());
-                (mask.rewrite(&plans, &loaded, &slices, bounds), began.elapsed())
+                (mask.rewrite(&plans, &loaded, &slices, bounds, ends), began.elapsed())
             });
             let (done, spent): (_, Duration) =
                 working.await.map_err(|_| ErrorCode::UnknownServerError)?;
@@ -183,6 +185,11 @@ impl Mask {
                 done = attempt(latest).await?;
             }
         }
+        if let Some((source, stop)) = self.source.as_ref().zip(done.stop.as_ref())
+            && stop.code == WITHHELD
+        {
+            source.ask(context, id);
+        }
         self.finish(done)
     }
 
@@ -193,17 +200,15 @@ impl Mask {
         loaded: &Loaded,
         slices: &[RecordsSlice],
         bounds: Bounds,
+        ends: Ends,
     ) -> Result<Rewritten, Error> {
         let [key_strategy, value_strategy] = self.strategies;
         let topic =
             MaskedTopic { name: &self.topic, hidden: &self.hidden, key_strategy, value_strategy };
         let stored = load(slices, bounds)?;
-        Ok(batches::rewrite(
-            &mut plans.masker(&loaded.state, topic),
-            &stored,
-            bounds,
-            &self.awaited,
-        ))
+        Ok(batches::rewrite(&mut plans.masker(&loaded.state, topic), &stored, bounds, |offset| {
+            self.source.as_ref()?.origin(ends, offset)
+        }))
     }
 
     fn finish(&self, done: Rewritten) -> Result<Served, ErrorCode> {

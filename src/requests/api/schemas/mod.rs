@@ -16,6 +16,7 @@ use std::time::Duration;
 use tokio::sync::{Mutex, Notify, Semaphore, mpsc, oneshot, watch};
 use tokio::time::{Instant, timeout};
 
+use super::masks::Doubts;
 use change::{Asked, Job, Written};
 use vltava_client::Route;
 use vltava_network::http::{Budget, Pool, Workers};
@@ -91,6 +92,7 @@ pub struct Store {
     is_stalled: AtomicBool,
     /// The plans that mask values.
     pub(super) masks: Arc<Masks>,
+    pub(super) doubts: Doubts,
     /// Limits the threads that mask batches, and so their memory.
     pub(super) mask_slots: Arc<Semaphore>,
 }
@@ -114,6 +116,7 @@ impl Store {
             confirmed_at: parking_lot::Mutex::default(),
             is_stalled: AtomicBool::new(false),
             masks: Arc::default(),
+            doubts: Doubts::default(),
             mask_slots: Arc::new(Semaphore::new(available_parallelism().map_or(1, usize::from))),
         }
     }

@@ -12,7 +12,7 @@ use crate::own::takeover::check::report::Level::{Difference, Obstacle, Unchecked
 use crate::own::takeover::check::report::{Findings, Level, some};
 use crate::own::units;
 use vltava_config::master_key;
-use vltava_metadata::masks::tags_in;
+use vltava_metadata::masks::{strategies, tags_in};
 use vltava_protocol::mirrors::link::{Filter, remote_kind};
 use vltava_protocol::mirrors::state::{Described, Phase, State};
 use vltava_protocol::types::Millis;
@@ -33,6 +33,8 @@ pub(super) struct Accepted {
     pub(super) remote_topics: Filter,
     /// The names of the users that only the source cluster needs, such as the user that the link logs in as.
     pub(super) source_users: Names,
+    /// Whether records may lack the fields that the source has masked.
+    pub(super) masked_records: bool,
 }
 
 impl Accepted {
@@ -94,6 +96,18 @@ pub(super) fn judge(
     for one in running {
         progress(&mut notes, one);
         let name = &one.topic;
+        if one.partitions.iter().any(|status| status.stored.masked_from.is_some()) {
+            let cause =
+                "records have arrived without their masked fields, and a failover loses them";
+            let next = "give the link's user Read on /tags/TAG/TOPIC and mirror the topic again, or set \
+                        mirror.accept.masked.records=true";
+            notes.add(
+                (if accepted.masked_records { Difference } else { Obstacle }, "masks"),
+                name,
+                cause,
+                next,
+            );
+        }
         match source.topics.get(name).zip(destination.topics.get(name)) {
             Some((theirs, ours)) if !theirs.settings.is_empty() && !ours.settings.is_empty() => {
                 replicas(&mut notes, name, theirs, ours);
@@ -282,6 +296,12 @@ fn masks(notes: &mut Notes, name: &str, theirs: &Topic, ours: &Topic) {
                  failover loses them";
     let next = "ask the source: vltava why acl User:LINK Read tag:TAG/TOPIC";
     notes.add((Difference, "masks"), name, cause, next);
+    if strategies(&theirs.settings) != strategies(&ours.settings)
+        && tags_in(&ours.settings).next().is_some()
+    {
+        let cause = "the strategies for subjects differ: readers without the right to the tags get no values";
+        notes.add((Obstacle, "masks"), name, cause, CONFIGURE);
+    }
     if tags_in(&theirs.settings).any(|tag| tags_in(&ours.settings).all(|it| it != tag)) {
         let cause =
             "masked.tags lacks tags of the source: every reader sees those fields if they arrive";

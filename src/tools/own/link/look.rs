@@ -14,8 +14,10 @@ use vltava_protocol::types::{Millis, Offset, TopicPartition};
 use vltava_security::vocabulary::{Operation, ResourceType, spelled};
 
 /// The settings of topics that are compared.
-const SETTINGS: [&str; 13] = [
+const SETTINGS: [&str; 17] = [
     "cleanup.policy",
+    "confluent.key.subject.name.strategy",
+    "confluent.value.subject.name.strategy",
     "delete.retention.ms",
     "encryption.key",
     "masked.tags",
@@ -26,6 +28,8 @@ const SETTINGS: [&str; 13] = [
     "message.timestamp.type",
     "min.compaction.lag.ms",
     "min.insync.replicas",
+    "redpanda.key.subject.name.strategy",
+    "redpanda.value.subject.name.strategy",
     "retention.bytes",
     "retention.ms",
 ];

@@ -17,7 +17,7 @@ use crate::help::commands::copies::LINK as TOOL;
 use judge::Accepted;
 use look::{Asked, Schemas};
 use vltava_client::Cluster;
-use vltava_protocol::mirrors::link::BOOTSTRAP;
+use vltava_protocol::mirrors::link::{ACCEPT_MASKED, BOOTSTRAP};
 
 /// Runs the command and returns the exit code.
 pub(crate) fn run(args: &[String]) -> i32 {
@@ -45,7 +45,11 @@ async fn check(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
     let ignored = parsed.values("ignore-user");
     let ignored = ignored.iter().map(|name| name.strip_prefix("User:").unwrap_or(name).to_owned());
     let source_users = ignored.chain(own_user).collect();
-    let accepted = Accepted { remote_topics: link.filter("remote.topics"), source_users };
+    let accepted = Accepted {
+        remote_topics: link.filter("remote.topics"),
+        source_users,
+        masked_records: link.is_on(ACCEPT_MASKED),
+    };
     let from = link.get(BOOTSTRAP).unwrap_or_default();
     let report = Report {
         subject: format!("a fail-over of cluster mirror {}, from {from}", link.name),

@@ -55,7 +55,7 @@ fn set(side: &mut Side, key: &str, value: &str) {
 fn accepted(remote: &str) -> Accepted {
     let settings = [(REMOTE_TOPICS.to_owned(), remote.to_owned())].into();
     let remote_topics = Link { settings, ..Link::default() }.filter("remote.topics");
-    Accepted { remote_topics, source_users: ["link".to_owned()].into() }
+    Accepted { remote_topics, source_users: ["link".to_owned()].into(), masked_records: false }
 }
 
 fn found(source: &Side, destination: &Side, mirror: Described) -> Vec<(Level, &'static str)> {

@@ -6,6 +6,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::report::{cell, columns, problem};
+use crate::own::command::counted;
 use vltava_protocol::mirrors::state::{Described, Loss, Phase, Status, Stop};
 use vltava_protocol::types::PartitionId;
 
@@ -180,7 +181,11 @@ pub(super) fn text(topics: &[Described]) -> String {
             total(topics)
         ),
     };
-    let expired: String = topics.iter().flat_map(expired_lines).collect();
+    let expired: String = topics
+        .iter()
+        .flat_map(expired_lines)
+        .chain(topics.iter().filter_map(masked_line))
+        .collect();
     format!("{}\n{verdict}{expired}These topics accept writes now.\n", columns(&heads, &rows))
 }
 
@@ -195,6 +200,17 @@ fn expired_lines(topic: &Described) -> impl Iterator<Item = String> {
         let (name, count) = (&topic.topic, expired(topic, partition).filter(|count| *count > 0)?);
         Some(format!("Retention has deleted the first {count} of the source's records in {name}-{partition}.\n"))
     })
+}
+
+/// The line for a topic with records that the source has masked.
+pub(super) fn masked_line(Described { topic, partitions, .. }: &Described) -> Option<String> {
+    let mut all = partitions.iter().filter_map(|it| Some((it.partition, it.stored.masked_from?)));
+    let ((partition, offset), count) = (all.next()?, 1 + all.count());
+    Some(format!(
+        "In {} of {topic}, records lack the fields that the source has masked: in {topic}-{partition} from offset \
+             {offset} on.\n",
+        counted(count, "partition")
+    ))
 }
 
 /// Formats the outcome of stopping mirrored topics as JSON.
@@ -215,7 +231,8 @@ pub(super) fn json(topics: &[Described]) -> Value {
             })
         });
         let partitions: Vec<_> = partitions.collect();
-        json!({"topic": topic.topic, "in_order": topic.mirror.is_in_order, "partitions": partitions})
+        let is_masked = topic.partitions.iter().any(|it| it.stored.masked_from.is_some());
+        json!({"topic": topic.topic, "in_order": topic.mirror.is_in_order, "masked": is_masked, "partitions": partitions})
     };
     json!({
         "topics": topics.iter().map(topic).collect::<Vec<_>>(),

@@ -8,6 +8,7 @@ use crate::argparse::Parsed;
 use crate::own::command::{self, FAILED, Failure};
 use vltava_client::Cluster;
 use vltava_client::mirrors::{self, Action};
+use vltava_protocol::mirrors::link::ACCEPT_MASKED;
 use vltava_protocol::mirrors::state::{Described, Phase, State};
 
 const TIMEOUT_SECONDS: u64 = 120;
@@ -20,12 +21,21 @@ pub(super) async fn stop(
     name: &str,
 ) -> Result<i32, Failure> {
     let seconds = command::number(parsed, "timeout")?.map_or(TIMEOUT_SECONDS, i64::unsigned_abs);
-    super::link(cluster, name).await?;
+    let link = super::link(cluster, name).await?;
     let topics = chosen(parsed, mirrors::stored(cluster, None).await?)?;
     if topics.is_empty() {
         return Err(Failure::new(format!("cluster mirror '{name}' has no such topic")));
     }
     let action = if parsed.has("now") { Action::StopNow } else { Action::Stop };
+    let running =
+        topics.iter().filter(|it| !matches!(it.mirror.phase, Phase::Sealing | Phase::Stopped));
+    let masked: String = running.filter_map(loss::masked_line).collect();
+    if action == Action::Stop && !masked.is_empty() && !link.is_on(ACCEPT_MASKED) {
+        return Err(Failure::new(format!(
+            "nothing is stopped, because a switch would lose fields:\n{masked}give the link's user Read on \
+             /tags/TAG/TOPIC at the source and mirror these topics again, or set {ACCEPT_MASKED}=true with --alter"
+        )));
+    }
     let asked = change_each(cluster, &topics, action).await;
     let seen = follow(cluster, &asked.into_iter().collect(), Duration::from_secs(seconds)).await?;
     let (stopped, waiting): (Vec<_>, Vec<_>) = seen.into_iter().partition(loss::is_writable);

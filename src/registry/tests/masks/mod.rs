@@ -1,5 +1,7 @@
 //! Masked fields: the tags that count, and the bytes that remain.
 
+mod readings;
+
 use serde_json::{Value, json};
 
 use super::{Registry, and};
@@ -130,7 +132,8 @@ fn avro_gets_null_or_an_empty_value_that_its_readers_accept() {
         let id = rig
             .add("t-value", &avro(record("R", &[text("a"), tagged(field("s", kind)), text("z")])));
         let around = |middle: &[u8]| [b"\x02a", middle, b"\x02z"].concat();
-        rig.gives(id, &[&around(value)[..], b"trailing"].concat(), &around(blank));
+        rig.gives(id, &around(value), &around(blank));
+        assert_eq!(rig.mask(id, &[&around(value)[..], b"trailing"].concat()), None);
     }
 }
 
@@ -217,7 +220,7 @@ fn a_value_needs_a_schema_of_its_own_subject() {
     let other = rig.add("Q", &avro(record("Q", &[text("s")])));
     for (data, is_missed) in [
         (framed(other, b"\x02x"), true),
-        (framed(99, b""), true),
+        (framed(199, b""), true),
         (b"x".to_vec(), false),
         (framed(own, b"\x08x"), false),
     ] {
@@ -351,6 +354,10 @@ impl Rights for WithoutTags {
 
     fn sees(&self, _: &str) -> bool {
         true
+    }
+
+    fn masks_of(&self, _: &str) -> Option<(Vec<String>, [Strategy; 2])> {
+        Some((vec!["PII".to_owned(), "PCI".to_owned()], [Strategy::Topic; 2]))
     }
 
     fn may_unmask(&self, subject: &str) -> bool {

@@ -1,0 +1,84 @@
+//! The sync's work for masked topics: schemas for readers that wait, and the consent to a stop that loses fields.
+
+use std::collections::BTreeSet;
+
+use super::schemas::{self, Reading};
+use super::{Ended, Round, RoundReason, at_source, in_this_cluster};
+use crate::masked::NEEDS_CONSENT;
+use crate::topic_settings::{self, Rules, Theirs};
+use vltava_client::admin::acls::may_see_tags;
+use vltava_client::admin::settings::{self, TOPIC};
+use vltava_config::NameStrategy;
+use vltava_metadata::masks::{self, MASKED_TAGS};
+use vltava_metadata::mirrors;
+use vltava_protocol::mirrors::link::ACCEPT_MASKED;
+use vltava_protocol::types::list_items;
+use vltava_requests::api::masks::{Doubt, Doubts};
+
+/// Holds up a graceful stop if the link's user lacks the right to a topic's tags. This covers the records at which no
+/// fetcher has looked: those from before the tags were known here.
+pub(super) async fn check_consent(round: &mut Round<'_>, name: &str, theirs: &Theirs) {
+    let tags = list_items(theirs.get(MASKED_TAGS).map_or("", |it| &it.value));
+    if round.occasion != RoundReason::GracefulStop
+        || tags.clone().next().is_none()
+        || round.link.is_on(ACCEPT_MASKED)
+    {
+        return;
+    }
+    match may_see_tags(&mut round.source, name, tags).await {
+        Ok(true) => return,
+        Ok(false) => round.fail(name, NEEDS_CONSENT),
+        Err(error) => round.fail(name, at_source(error)),
+    }
+    round.lacks_consent = true;
+}
+
+/// Copies the source's schemas now, and settles the doubts about each topic that then has all of its own.
+pub(super) async fn settle(
+    round: &mut Round<'_>,
+    reading: &mut Reading,
+    doubts: Vec<Doubt>,
+) -> Ended {
+    let (context, image) = (round.context, round.context.image());
+    let ours = schemas::copy(round, reading).await?;
+    let ids: BTreeSet<_> = doubts.iter().map(|(id, _)| id.topic_id).collect();
+    let is_of_source = |id: &_| {
+        mirrors::mirror_of(&image, *id).is_some_and(|it| it.source_cluster == reading.cluster)
+    };
+    let names = ids.iter().filter(|id| is_of_source(id)).filter_map(|id| image.topics.name(*id));
+    let names: Vec<_> = names.map(ToString::to_string).collect();
+    let answer = topic_settings::ask(&mut round.source, &names).await.map_err(at_source)?;
+    let (rules, mut complete, mut ended) =
+        (Rules::new(&context.config.load(), round.link), BTreeSet::new(), Ok(()));
+    for (name, theirs) in answer.topics {
+        let Some(own) = masks::settings_of(&image, &name) else { continue };
+        let checking = async {
+            let theirs = theirs.map_err(at_source)?;
+            let there = masks::strategies(
+                &theirs.iter().map(|(key, it)| (key.clone(), it.value.clone())).collect(),
+            );
+            // Without masks or validation, a source has no reason to state its strategy.
+            let is_stated = rules.copies_masks(&theirs) || there != [NameStrategy::Topic; 2];
+            if is_stated && there != masks::strategies(own) {
+                let changes = rules.strategies(&theirs, Some(own));
+                if changes.is_empty() || !mirrors::is_mirrored(&context.image(), &name) {
+                    return Err(
+                        "It has another strategy for subjects than at the source.".to_owned()
+                    );
+                }
+                let change = settings::change(TOPIC, &name, changes);
+                return settings::alter(&mut round.here, change).await.map_err(in_this_cluster);
+            }
+            let needed = reading.state.fingerprints(&|it| masks::depends_on(&name, own, it));
+            if let Some(line) = ours.lacking(needed).into_values().flatten().next() {
+                return Err(format!("This cluster lacks {line}."));
+            }
+            complete.extend(image.topics.id(&name));
+            Ok(())
+        };
+        ended = ended.and(checking.await.map_err(|why| format!("'{name}': {why}")));
+    }
+    Doubts::of(context)
+        .settle(context, doubts.into_iter().filter(|(id, _)| complete.contains(&id.topic_id)));
+    ended
+}

@@ -1,0 +1,56 @@
+//! Notices records that the source has masked for the link's user. A switch would lose their fields for everybody.
+
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
+
+use crate::fetching::Shared;
+use crate::leading::{Halt, Led};
+use vltava_client::internal_topic::each_record;
+use vltava_metadata::masks;
+use vltava_protocol::extensions::header::is_masked;
+use vltava_protocol::mirrors::link::ACCEPT_MASKED;
+use vltava_protocol::types::Offset;
+use vltava_requests::api::context::Context;
+use vltava_runtime::blocking::spawn_blocking;
+
+/// The most that one batch is unpacked to. A source builds no larger masked one.
+const UNPACKED_MAX: usize = 512 << 20;
+
+pub(super) const NEEDS_CONSENT: &str = "The source masks fields for the link's user, or has done so, and a switch would \
+    lose them. To stop all the same, set mirror.accept.masked.records=true on the cluster mirror.";
+
+fn is_noted(led: &Led) -> bool {
+    led.stored.masked_from.or(led.progress.lock().masked_from).is_some()
+}
+
+/// Has the controller store the offset of the partition's first masked record, before that is appended.
+pub(super) async fn check(
+    shared: &Shared,
+    led: &Led,
+    mut next: Offset,
+    records: &Bytes,
+) -> Result<(), Halt> {
+    // Other mirrors never unpack their batches.
+    let has_tags = masks::settings_of(&shared.context.image(), &led.replica.name.topic).is_some();
+    if !has_tags && shared.copies_tags || is_noted(led) {
+        return Ok(());
+    }
+    let records = records.clone();
+    let searching = spawn_blocking(move || {
+        each_record(&records, &mut next, UNPACKED_MAX, |record| match is_masked(record) {
+            true => ControlFlow::Break(record.offset),
+            false => ControlFlow::Continue(()),
+        })
+    });
+    // The append deals with batches that are cut off or damaged.
+    let Ok(Ok(Some(offset))) = searching.await else { return Ok(()) };
+    tracing::warn!(partition = %led.replica.name, offset, "mirrored records lack the fields that the source has masked");
+    led.progress.lock().masked_from = Some(offset);
+    Err(led.raise(0))
+}
+
+/// Whether a graceful stop must wait for the operator's consent.
+pub(super) fn needs_consent(context: &Context, led: &Led) -> bool {
+    is_noted(led) && !led.link(context).is_on(ACCEPT_MASKED)
+}

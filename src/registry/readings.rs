@@ -1,0 +1,236 @@
+//! The schemas with which a key or a value may have been written, given its id.
+//!
+//! A value is shown only if its schema is registered under the subject that the topic's name strategy gives. Otherwise
+//! the id of any untagged schema would lift the mask. Even then the id may have other meanings: each context counts its
+//! own ids, and so does the source of a mirror.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use crate::content::{AVRO, Version};
+use crate::masker::MaskedTopic;
+use crate::masks::{Family, Masks, Unusable};
+use crate::names;
+use crate::relatives::names_record;
+use crate::sources::Comparison;
+use crate::state::State;
+use crate::validator::{Strategy, Validator};
+use vltava_schemas::framing::{Frame, SchemaId};
+use vltava_schemas::masking::Plan;
+
+/// An unknown id that is no further above the highest one is taken for a schema that is still to be imported.
+const NEXT_IDS_MAX: i32 = 100;
+
+/// The cluster from which a mirror has brought a record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Origin<'a> {
+    /// The cluster's id.
+    pub cluster: &'a str,
+    /// How far its schemas have followed.
+    pub progress: Progress,
+}
+
+/// How far a source's schemas have followed a record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Progress {
+    /// All schemas that the source had when the record arrived are here.
+    Complete,
+    /// The mirror's sync brings them.
+    Syncing,
+    /// The mirror has no sync of schemas, so somebody else brings them.
+    Unsynced,
+    /// The mirror has stopped. The last comparison may be older than the record.
+    Stopped,
+}
+
+/// The plans for all meanings of an id. The first is that of the topic's own subject.
+pub(super) type Plans = Result<Vec<Arc<Plan>>, Unusable>;
+
+/// The keys or the values of a topic.
+#[derive(Clone, Copy)]
+pub(super) struct Side<'a> {
+    pub(super) masks: &'a Masks,
+    pub(super) state: &'a State,
+    pub(super) topic: MaskedTopic<'a>,
+    pub(super) is_key: bool,
+    pub(super) origin: Option<Origin<'a>>,
+}
+
+/// The reason why an id names no version of the topic, and whether a newer state might know one.
+pub(super) type Unknown = (String, bool);
+
+impl<'a> Side<'a> {
+    pub(super) const fn name(&self) -> &'static str {
+        if self.is_key { "key" } else { "value" }
+    }
+
+    pub(super) const fn strategy(&self) -> Strategy {
+        if self.is_key { self.topic.key_strategy } else { self.topic.value_strategy }
+    }
+
+    pub(super) fn own_subject(&self) -> String {
+        format!("{}-{}", self.topic.name, self.name())
+    }
+
+    pub(super) fn has_own_subject(&self) -> bool {
+        self.state.has_subject(&self.state.unaliased(self.own_subject()), true)
+    }
+
+    /// The text before a record's name in its subject; none if the strategy names no records.
+    pub(super) fn prefix(&self) -> Option<String> {
+        match self.strategy() {
+            Strategy::Topic => None,
+            Strategy::Record => Some(String::new()),
+            Strategy::TopicRecord => Some(format!("{}-", self.topic.name)),
+        }
+    }
+
+    pub(super) fn holders(&self, frame: &Frame<'_>) -> &'a [Arc<Version>] {
+        match frame.id {
+            SchemaId::Id(id) => self.state.with_id(id),
+            SchemaId::Guid(guid) => self.state.with_guid(&guid),
+        }
+    }
+
+    /// The version that a frame names under its subject, with the first bytes, which decide that.
+    pub(super) fn version(
+        &self,
+        frame: &Frame<'_>,
+    ) -> Result<(Vec<u8>, &'a Arc<Version>), Unknown> {
+        let mut validator =
+            Validator::new(self.state, self.topic.name, self.is_key, self.strategy());
+        let mut found = validator.check_frame(frame, self.name());
+        if !validator.unparsed.is_empty() {
+            validator.unparsed.parse(self.state);
+            found = validator.check_frame(frame, self.name());
+        }
+        found.map_err(|why| (why, validator.has_missed))
+    }
+
+    /// `version`, and those that its id means to a producer of this topic who uses another context.
+    pub(super) fn meanings(&self, version: &'a Version) -> Vec<&'a Version> {
+        let (own, prefix) = (self.own_subject(), self.prefix());
+        let is_rival = |other: &&Version| {
+            let (context, bare) = names::split(&other.subject);
+            let is_of_topic = || match &prefix {
+                Some(prefix) => {
+                    names_record(bare, prefix) && self.family(&[other]).may_hide(self.state)
+                }
+                None => {
+                    bare == own
+                        || *other.subject == self.state.unaliased(names::join(context, &own))
+                }
+            };
+            ![version.context(), names::TAGS].contains(&context)
+                && (bare == names::split(&version.subject).1 || is_of_topic())
+        };
+        let others = self.state.with_id(version.id).iter().map(|other| &**other);
+        [version].into_iter().chain(others.filter(is_rival)).collect()
+    }
+
+    /// The family of some versions. The topic's own subject always belongs to it, so that no alias and no other
+    /// strategy lifts its tags.
+    pub(super) fn family(&self, versions: &[&Version]) -> Arc<Family> {
+        let own = self.own_subject();
+        let mut subjects = BTreeSet::from([self.state.unaliased(own.clone()), own]);
+        for version in versions {
+            subjects.insert(version.subject.to_string());
+            if let Some(prefix) = self.prefix() {
+                subjects.extend(
+                    self.masks.relatives(self.state, &version.subject, &prefix).iter().cloned(),
+                );
+            }
+        }
+        let added = subjects.iter().map(|it| names::join(names::TAGS, names::split(it).1));
+        let added: Vec<_> = added.filter(|it| self.state.has_subject(it, true)).collect();
+        subjects.extend(added);
+        self.masks.family(self.state, subjects, self.topic.hidden)
+    }
+
+    /// The plans for data that name `version` by `id`.
+    pub(super) fn plans(&self, id: SchemaId, version: &'a Version) -> Plans {
+        let meanings = self.meanings(version);
+        let family = self.family(&meanings);
+        let is_number = matches!(id, SchemaId::Id(_));
+        self.check_origin(is_number.then_some(version), &family).map_err(Unusable::NotYet)?;
+        let (bytes, content) = (family.bytes(), &version.content);
+        // A plan of Protobuf or JSON covers all versions of its family that have its format.
+        let differs = |other: &&&Version| match content.kind == AVRO {
+            true => other.content != *content || !content.references.is_empty(),
+            false => other.content.kind != content.kind,
+        };
+        let others = meanings[1..].iter().filter(|_| is_number).filter(differs);
+        let plans =
+            [&version].into_iter().chain(others).map(|it| family.plan(self.state, it)).collect();
+        if family.bytes() > bytes {
+            self.masks.trim();
+        }
+        plans
+    }
+
+    fn comparison(&self) -> Option<&'a Comparison> {
+        self.state.comparisons.get(self.origin?.cluster).map(|it| &**it)
+    }
+
+    /// Whether the source may have given out this id after the last comparison.
+    fn is_uncompared(&self, context: &str, id: i32) -> bool {
+        let is_higher = |it: &Comparison| id > it.highest_ids.get(context).copied().unwrap_or(0);
+        match self.origin.map(|origin| origin.progress) {
+            Some(Progress::Syncing) => self.comparison().is_none_or(is_higher),
+            Some(Progress::Stopped) => self.comparison().is_some_and(is_higher),
+            _ => false,
+        }
+    }
+
+    /// Fails unless the source of the record means `version` by its id, and has no tags that are missing here.
+    pub(super) fn check_origin(
+        &self,
+        version: Option<&Version>,
+        family: &Family,
+    ) -> Result<(), String> {
+        let Some(Origin { cluster, .. }) = self.origin else { return Ok(()) };
+        if let Some(version) = version.filter(|it| self.is_uncompared(it.context(), it.id)) {
+            return Err(format!(
+                "the id {} has not been compared with the cluster {cluster}",
+                version.id
+            ));
+        }
+        let Some(comparison) = self.comparison() else { return Ok(()) };
+        if comparison.is_cut_off {
+            return Err(format!("thousands of schemas of the cluster {cluster} are missing"));
+        }
+        for missing in &comparison.missing {
+            let (id, subject) = (missing.id, &missing.subject);
+            let is_rival = |it: &Version| {
+                it.id == id && it.context() == names::context_of(subject) && !missing.is(it)
+            };
+            let counts = version.is_some_and(is_rival)
+                || missing.affects_others && family.has_subject(subject);
+            if counts && !missing.has_arrived(self.state) {
+                return Err(format!(
+                    "the schema {id} of '{subject}' in the cluster {cluster} is missing, or is another one here"
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether there is a sign that the schema of an unknown id is on its way. Without one, waiting would stop the
+    /// reader for good at a record that has no schema anywhere.
+    pub(super) fn awaits(&self, frame: &Frame<'_>) -> bool {
+        let (state, subject) = (self.state, self.state.unaliased(self.own_subject()));
+        let context = names::context_of(&subject);
+        match (self.origin.map(|origin| origin.progress), frame.id) {
+            (Some(Progress::Complete), _) => false,
+            (Some(Progress::Syncing | Progress::Unsynced), _) => true,
+            _ if state.mode_in_effect(&subject).imports() || state.subject_count() == 0 => true,
+            _ if self.strategy() == Strategy::Topic && !self.has_own_subject() => true,
+            (_, SchemaId::Guid(_)) => false,
+            (_, SchemaId::Id(id)) => {
+                (1..=NEXT_IDS_MAX).contains(&id.saturating_sub(state.highest_id(context)))
+                    || self.comparison().is_some_and(|it| it.missing.iter().any(|it| it.id == id))
+                    || self.is_uncompared(context, id) && !self.holders(frame).is_empty()
+            }
+        }
+    }
+}

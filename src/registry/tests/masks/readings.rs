@@ -1,0 +1,177 @@
+//! Bytes with more than one reading, doubts that pass, and the list of masked fields.
+
+use super::*;
+use crate::{Origin, Progress};
+
+fn person(fields: &[&str]) -> Value {
+    let field = |name: &&str| name.strip_suffix('!').map_or(text(name), |it| tagged(text(it)));
+    avro(record("P", &fields.iter().map(field).collect::<Vec<_>>()))
+}
+
+#[test]
+fn an_id_may_be_that_of_another_context() {
+    let mut rig = Rig::new();
+    rig.add("t-value", &person(&["a", "s!"]));
+    rig.add("t-value", &person(&["a", "s", "b"]));
+    rig.add(":.b:t-value", &person(&["s", "a"]));
+    rig.add(":.b:t-value", &person(&["s"]));
+    assert_eq!(rig.mask(1, b"\x02x\x02y"), None);
+    rig.gives(2, b"\x02a\x02x\x02b", b"\x02a\x00\x02b");
+    rig.gives(2, b"\x02x", b"\x00");
+
+    let mut rig = Rig::new();
+    rig.add("t-value", &proto("syntax = \"proto3\"; message A { string a = 1; string b = 2; }"));
+    rig.add(":.b:t-value", &proto("syntax = \"proto3\"; message B { string s = 1 PII; }"));
+    rig.gives(1, b"\x00\x0a\x01x\x12\x01b", b"\x00\x12\x01b");
+}
+
+#[test]
+fn a_read_only_registry_takes_tags_in_their_own_context() {
+    let mut rig = Rig::new();
+    rig.add("t-value", &person(&["a", "s"]));
+    rig.registry.with("PUT /mode", &json!({"mode": "READONLY"}));
+    rig.gives(1, b"\x02a\x02x", b"\x02a\x02x");
+    rig.add(":.tags:t-value", &person(&["s!", "a"]));
+    rig.gives(1, b"\x02a\x02x", b"\x02a\x00");
+}
+
+#[test]
+fn protobuf_hides_bytes_that_are_a_message_in_another_reading() {
+    let mut rig = Rig::new();
+    let file = |kind| {
+        proto(&format!(
+            "syntax = \"proto3\"; message M {{ {kind} p = 1; }} message P {{ string s = 1 PII; }}"
+        ))
+    };
+    rig.add("t-value", &file("bytes"));
+    rig.add("t-value", &file("P"));
+    rig.gives(1, b"\x00\x0a\x03\x0a\x01x", b"\x00");
+
+    let mut rig = Rig { strategy: Strategy::Record, ..Rig::new() };
+    rig.add("P", &proto("syntax = \"proto3\"; message P { string s = 1 PII; }"));
+    assert_eq!([rig.add("P", &file("string")), rig.add("M", &file("string"))], [2, 2]);
+    rig.gives(2, b"\x00\x0a\x01x", b"\x00");
+}
+
+#[test]
+fn json_follows_references_into_parts_of_other_versions() {
+    let (plain, secret) =
+        (json!({"properties": {"s": {}}}), json!({"properties": {"s": tagged(json!({}))}}));
+    for later in [
+        json_schema(json!({"allOf": [secret]})),
+        json_schema(json!({"$ref": "#/$defs/P", "$defs": {"P": secret}})),
+        json_schema(tagged(plain.clone())),
+        json_schema(json!({"unevaluatedProperties": tagged(json!({}))})),
+        json_schema(json!({"properties": {"s": {"contentSchema": secret}}})),
+        with_path(json_schema(plain.clone()), "$.s"),
+    ] {
+        let mut rig = Rig::new();
+        rig.add("shared", &json_schema(plain.clone()));
+        let body = json_schema(json!({"properties": {"a": {}, "b": {"$ref": "c#/properties/s"}}}));
+        let id = rig.add("t-value", &referring(body, "c", "shared"));
+        rig.add("shared", &later);
+        rig.gives(id, br#"{"a":1,"b":2}"#, br#"{"a":1}"#);
+    }
+}
+
+#[test]
+fn every_header_with_an_id_counts() {
+    let mut rig = Rig::new();
+    let [first, last] =
+        [["s!", "a"], ["a", "s"]].map(|it| framed(rig.add("t-value", &person(&it)), b""));
+    let objects =
+        |earlier| rig.with(|it| it.header_objects(earlier, &last, b"\x02x\x02a", b"\x02x\x00"));
+    assert!(objects(&first) && !objects(&last));
+}
+
+#[test]
+fn a_key_of_another_subject_is_hidden_only_if_it_fits() {
+    let mut rig = Rig::new();
+    let id =
+        rig.add("t-value", &avro(record("R", &[tagged(text("s")), field("n", json!("long"))])));
+    let windowed = |key: &[u8]| [key, &1_798_000_000_000_u64.to_be_bytes()].concat();
+    for number in [16_778_000_u64, 0x0102_0304] {
+        assert!(!rig.hides_key(&windowed(&number.to_be_bytes())));
+    }
+    let key = framed(id, b"\x06abc\x02");
+    assert!(rig.hides_key(&key) && rig.hides_key(&windowed(&key)));
+}
+
+fn outcome(rig: &Rig, id: u8, progress: Option<Progress>) -> Masked {
+    rig.with(|masker| {
+        masker.set_origin(progress.map(|progress| Origin { cluster: "east", progress }));
+        masker.value(None, &framed(id, b"\x02a\x02x"), &mut Vec::new())
+    })
+}
+
+#[test]
+fn a_schema_that_may_still_come_holds_the_reader_back() {
+    let mut rig = Rig::new();
+    assert_eq!(outcome(&rig, 200, None), Masked::Withheld);
+    rig.add("t-value", &person(&["a", "s!"]));
+    assert_eq!([2, 200].map(|id| outcome(&rig, id, None)), [Masked::Withheld, Masked::Emptied]);
+    let mirrored = [Progress::Syncing, Progress::Complete].map(|it| outcome(&rig, 200, Some(it)));
+    assert_eq!(mirrored, [Masked::Withheld, Masked::Emptied]);
+    rig.registry.with("PUT /mode/t-value?force=true", &json!({"mode": "IMPORT"}));
+    assert_eq!(outcome(&rig, 200, None), Masked::Withheld);
+}
+
+#[test]
+fn a_mirrored_id_counts_only_if_the_source_means_the_same() {
+    use Masked::{Changed, Withheld};
+    let (mut source, mut rig) = (Rig::new(), Rig::new());
+    let compare = |source: &Rig, rig: &mut Rig| {
+        let request = |rig: &Rig| source.registry.state.comparison_for(&rig.registry.state, "east");
+        rig.registry.send(&request(rig).unwrap());
+        rig.registry.compact_and_restart();
+        assert!(request(rig).is_none());
+    };
+    let both = |rig: &Rig, progress| [1, 2].map(|id| outcome(rig, id, progress));
+    source.add("t-value", &person(&["a", "s"]));
+    rig.add("t-value", &person(&["a", "s"]));
+    rig.add("t-value", &person(&["a", "s!"]));
+    assert_eq!(both(&rig, Some(Progress::Syncing)), [Withheld; 2]);
+    compare(&source, &mut rig);
+    assert_eq!(both(&rig, Some(Progress::Syncing)), [Changed, Withheld]);
+    assert_eq!(both(&rig, Some(Progress::Stopped)), [Changed, Withheld]);
+    source.add("t-value", &person(&["s", "a"]));
+    compare(&source, &mut rig);
+    assert_eq!(both(&rig, Some(Progress::Complete)), [Changed, Withheld]);
+    // A version with tags that has not arrived holds all others back.
+    source.add("t-value", &person(&["s", "a!"]));
+    compare(&source, &mut rig);
+    assert_eq!(both(&rig, Some(Progress::Stopped)), [Withheld; 2]);
+    assert_eq!(both(&rig, None), [Changed; 2]);
+    assert_eq!(ask_without_tags(&rig, "DELETE", "/copies/east")["error_code"], 40301);
+    rig.registry.ask("DELETE /copies/east");
+    assert_eq!(both(&rig, Some(Progress::Stopped)), [Changed; 2]);
+}
+
+fn ask_without_tags(rig: &Rig, method: &str, target: &str) -> Value {
+    let setup = Setup { cluster_id: "c", level: "NONE", bytes_max: usize::MAX };
+    let outcome =
+        answer(&rig.registry.state, setup, &WithoutTags, &Request::new(method, target, Vec::new()));
+    serde_json::from_slice(&outcome.answer.body).unwrap()
+}
+
+#[test]
+fn the_list_has_the_fields_of_each_version_and_the_idle_paths() {
+    let object = json_schema(json!({"properties": {"l": {"items": {"properties": {"s": {}}}}}}));
+    let file =
+        |text: &str| proto(&format!("syntax = \"proto3\"; {text} message P {{ string s = 1; }}"));
+    for (first, second, [used, idle], field, ambiguous) in [
+        (person(&["s"]), person(&["s", "a"]), ["s", "home.s"], "P.s", json!([])),
+        (object.clone(), object.clone(), ["**.s", "$..s"], "$.l[].s", json!([])),
+        (object.clone(), object, ["$.l.s", "s"], "$.l[].s", json!([])),
+        (file(""), file("message A { string a = 1; }"), ["P.s", "x"], "P.s", json!(["A.a"])),
+    ] {
+        let mut rig = Rig::new();
+        rig.add("t-value", &with_path(first, idle));
+        rig.add("t-value", &with_path(second, used));
+        let list = ask_without_tags(&rig, "GET", "/masks/t");
+        assert!((0..2).all(|at| list["versions"][at]["fields"] == json!([field])), "{list}");
+        assert_eq!(list["versions"][1]["ambiguous"], ambiguous);
+        let idle = format!("The path '{idle}' of the tag PII masks nothing.");
+        assert_eq!(list["problems"], json!([idle, "The tag PCI masks nothing."]));
+    }
+}

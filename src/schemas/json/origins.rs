@@ -1,0 +1,89 @@
+//! Where each schema object lies in its document, in terms that hold in the document's other versions.
+//!
+//! A `$ref` may point anywhere. A definition is known by its pointer and its anchors. A part of a schema is known by
+//! the way to it from its definition: another version may have moved it into an `allOf`, or behind a `$ref`.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use super::refs::{address, hash};
+use crate::document::Json;
+
+/// The keywords whose schemas apply to the same value, and those whose schemas apply to the items of an array.
+pub(super) const SAME_VALUE: [&str; 6] = ["allOf", "anyOf", "oneOf", "if", "then", "else"];
+pub(super) const ITEMS: [&str; 5] =
+    ["items", "prefixItems", "additionalItems", "contains", "unevaluatedItems"];
+
+/// The way from a schema to one of its parts.
+#[derive(Clone)]
+pub(super) enum Step {
+    Same,
+    Items,
+    Property(Arc<str>),
+}
+
+#[derive(Default)]
+pub(super) struct Origins<'a> {
+    /// The documents and the definitions, each with a hash of one of its names.
+    pub(super) named: Vec<(&'a Json, u64)>,
+    /// The objects to which a dynamic reference may lead.
+    pub(super) dynamic: Vec<&'a Json>,
+    parts: HashMap<usize, (&'a Json, Step)>,
+}
+
+impl<'a> Origins<'a> {
+    pub(super) fn add(&mut self, document: &'a Json, subject: &str) {
+        self.definition(document, subject, hash(subject));
+    }
+
+    fn definition(&mut self, json: &'a Json, subject: &str, name: u64) {
+        if matches!(json, Json::Object(_) | Json::Bool(true)) {
+            self.named.push((json, name));
+        }
+        for (at, item) in json.as_array().unwrap_or_default().iter().enumerate() {
+            self.definition(item, subject, hash((name, at)));
+        }
+        self.schema(json, subject, name);
+    }
+
+    fn schema(&mut self, json: &'a Json, subject: &str, name: u64) {
+        for (key, value) in json.as_object().unwrap_or_default() {
+            let key = if key == "$defs" { "definitions" } else { key };
+            let (name, entries) = (hash((name, key)), value.as_object().unwrap_or_default());
+            match key {
+                "default" | "examples" | "const" | "enum" => {}
+                "$dynamicAnchor" | "$recursiveAnchor" => self.dynamic.push(json),
+                "$anchor" | "$id" => self.named.push((json, hash((subject, key, value)))),
+                "definitions" => entries
+                    .iter()
+                    .for_each(|(key, it)| self.definition(it, subject, hash((name, key)))),
+                "properties" => {
+                    for (key, part) in entries {
+                        self.parts
+                            .insert(address(part), (json, Step::Property(key.as_str().into())));
+                        self.schema(part, subject, hash((name, key)));
+                    }
+                }
+                _ if SAME_VALUE.contains(&key) || ITEMS.contains(&key) => {
+                    let step = if ITEMS.contains(&key) { Step::Items } else { Step::Same };
+                    for part in value.as_array().unwrap_or(std::slice::from_ref(value)) {
+                        self.parts.insert(address(part), (json, step.clone()));
+                        self.schema(part, subject, name);
+                    }
+                }
+                _ => self.definition(value, subject, name),
+            }
+        }
+    }
+
+    /// The definition of which `json` is a part, and the way from there.
+    pub(super) fn way_to(&self, mut json: &'a Json) -> (&'a Json, Vec<Step>) {
+        let mut steps = Vec::new();
+        while let Some((outer, step)) = self.parts.get(&address(json)) {
+            steps.push(step.clone());
+            json = outer;
+        }
+        steps.reverse();
+        (json, steps)
+    }
+}

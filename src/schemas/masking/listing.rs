@@ -1,0 +1,55 @@
+//! Says which fields a plan hides, for people.
+
+use std::collections::BTreeSet;
+
+use super::lineage::{Place, is_named};
+use super::paths::Paths;
+use super::{Compiled, Plan, Tagging, Work, json_path};
+use crate::SchemaError;
+
+/// The hidden fields of one version.
+#[derive(Default)]
+pub struct Listing {
+    /// The fields that have a tag in some version.
+    pub tagged: BTreeSet<String>,
+    /// The fields whose bytes may be those of a tagged field of another message.
+    pub ambiguous: BTreeSet<String>,
+    /// The paths that match a field.
+    pub used_paths: BTreeSet<String>,
+}
+
+impl Tagging {
+    /// Lists the hidden fields of the source at `index`, which has this plan.
+    pub fn list(&self, index: usize, plan: &Plan) -> Result<Listing, SchemaError> {
+        let (outline, mut listing, mut work) =
+            (&self.outlines[index], Listing::default(), Work::new());
+        let name = |&(owner, at): &Place| {
+            let record = &outline.0[owner];
+            let names = record.names.first().zip(record.fields[at].names.first());
+            names.map_or("(the whole value)".to_owned(), |(owner, name)| format!("{owner}.{name}"))
+        };
+        let mut fields = outline.reachable();
+        fields.retain(|(place, ..)| self.traced.places[index].contains(place));
+        listing.tagged.extend(fields.iter().map(|(place, ..)| name(place)));
+        let parts = self.paths.iter().flat_map(|(_, path)| path.split('.'));
+        let guesses = parts.filter(|part| !part.is_empty() && !part.contains(['$', '*'])).collect();
+        match &plan.0 {
+            Compiled::Avro(_) => {}
+            Compiled::Protobuf(plan) => listing.ambiguous.extend(plan.ambiguous.iter().map(name)),
+            Compiled::Json(plan) => listing.tagged = plan.hidden(None, &guesses, &mut work)?,
+        }
+        for (subject, path) in &self.paths {
+            let (mut is_used, typed) =
+                (false, Paths::new(&[path.trim_start_matches('.').to_owned()].into())?);
+            if let Compiled::Json(plan) = &plan.0 {
+                let only = Paths::new(&[json_path(subject, path)].into())?;
+                is_used = !plan.hidden(Some(&only), &guesses, &mut work)?.is_empty();
+            }
+            for (_, record, field) in &fields {
+                is_used = is_used || is_named(&typed, record, field, &mut work)?;
+            }
+            listing.used_paths.extend(is_used.then(|| path.clone()));
+        }
+        Ok(listing)
+    }
+}

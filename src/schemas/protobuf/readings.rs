@@ -1,0 +1,145 @@
+//! The messages that the bytes of a record may be.
+//!
+//! A serializer takes the schema id from the registry, but the message indexes and the bytes from the class that it
+//! was compiled with. So the indexes may count in any version, with or without the entries of maps. A field passes
+//! only if its number is harmless in each message that they can name.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+use crate::SchemaError;
+use crate::masking::Work;
+use crate::masking::lineage::{Outline, Record, Traced};
+
+pub(super) const ANY: &str = "google.protobuf.Any";
+
+/// Some of [`Traced::classes`].
+pub(super) type Classes = BTreeSet<usize>;
+
+/// One message in all its versions.
+#[derive(Default)]
+struct Class {
+    /// Whether every number is hidden.
+    is_opaque: bool,
+    /// For each number, whether it is hidden, and the messages that it holds.
+    numbers: BTreeMap<i32, (bool, Classes)>,
+    holders: Vec<usize>,
+    /// Whether it has a hidden field at any depth.
+    may_hide: bool,
+}
+
+/// The messages of all versions.
+pub(crate) struct Catalog(HashMap<usize, Class>);
+
+impl Catalog {
+    pub(crate) fn new(outlines: &[Outline], traced: &Traced) -> Self {
+        let (mut all, mut left) = (HashMap::<usize, Class>::new(), Vec::new());
+        let has_hidden = traced.places.iter().any(|places| !places.is_empty());
+        for ((outline, classes), places) in outlines.iter().zip(&traced.classes).zip(&traced.places)
+        {
+            for (owner, record) in outline.0.iter().enumerate().filter(|it| !it.1.is_leaf) {
+                let class = classes[owner];
+                if record.is_tagged || has_hidden && record.names.iter().any(|name| name == ANY) {
+                    all.entry(class).or_default().is_opaque = true;
+                    left.push(class);
+                }
+                for (index, field) in record.fields.iter().enumerate() {
+                    let Some(number) = field.number else { continue };
+                    let known = all.entry(class).or_default().numbers.entry(number).or_default();
+                    known.0 |= places.contains(&(owner, index));
+                    left.extend(known.0.then_some(class));
+                    let held = field.holds.first().map(|held| classes[*held]);
+                    if let Some(held) = held.filter(|held| known.1.insert(*held)) {
+                        all.entry(held).or_default().holders.push(class);
+                    }
+                }
+            }
+        }
+        while let Some(class) = left.pop() {
+            let class = all.entry(class).or_default();
+            class.may_hide = true;
+            left.append(&mut class.holders);
+        }
+        all.retain(|_, class| class.may_hide);
+        Self(all)
+    }
+}
+
+/// The other readings of the records of one version.
+pub(crate) struct Readings<'a> {
+    pub(crate) catalog: &'a Catalog,
+    pub(crate) outlines: &'a [Outline],
+    pub(crate) traced: &'a Traced,
+    pub(crate) version: usize,
+    /// The versions from which a producer's classes may come, with this one.
+    pub(crate) peers: Vec<usize>,
+}
+
+/// The meaning of some message indexes.
+pub(super) struct Position {
+    /// The message of the version itself.
+    pub(super) message: usize,
+    pub(super) rivals: Classes,
+    /// The position for each next index.
+    pub(super) nested: Vec<usize>,
+}
+
+/// The messages that a message or a file declares.
+pub(crate) fn declared(record: &Record) -> &[usize] {
+    record.fields.last().map_or(&[], |field| &field.holds)
+}
+
+impl Readings<'_> {
+    /// Those of `classes` that may hide more than `message` does.
+    pub(super) fn rivals(&self, message: usize, mut classes: Classes) -> Classes {
+        let own = self.traced.classes[self.version][message];
+        classes.retain(|class| *class != own && self.catalog.0.contains_key(class));
+        classes
+    }
+
+    /// The messages with hidden fields that a number may hold. None if a reading hides the number itself.
+    pub(super) fn held(&self, message: usize, rivals: &Classes, number: i32) -> Option<Classes> {
+        let (own, mut found) = (self.traced.classes[self.version][message], Classes::new());
+        for id in rivals.iter().chain([&own]) {
+            let Some(class) = self.catalog.0.get(id) else { continue };
+            match class.numbers.get(&number) {
+                _ if class.is_opaque && *id != own => return None,
+                Some((true, _)) => return None,
+                Some((_, held)) => {
+                    found.extend(held.iter().filter(|it| self.catalog.0.contains_key(it)))
+                }
+                None => {}
+            }
+        }
+        Some(found)
+    }
+
+    /// The tree of all message indexes. Its first position is the file.
+    pub(super) fn positions(&self, work: &mut Work) -> Result<Vec<Position>, SchemaError> {
+        let file = |version: usize| (version, self.outlines[version].0.len() - 1);
+        let files: BTreeSet<_> = self.peers.iter().map(|peer| file(*peer)).collect();
+        let (mut open, mut positions) = (vec![(file(self.version).1, files)], Vec::new());
+        while let Some((message, meant)) = open.get_mut(positions.len()).map(std::mem::take) {
+            let (record, first) = (&self.outlines[self.version].0[message], open.len());
+            let own = declared(record);
+            for index in (0..own.len() + record.implied).filter(|_| !own.is_empty()) {
+                let mut inner = BTreeSet::new();
+                for &(version, outer) in &meant {
+                    let outer = &self.outlines[version].0[outer];
+                    work.spend(8 + 8 * outer.implied)?;
+                    let indexes = index.saturating_sub(outer.implied)..=index;
+                    inner.extend(
+                        indexes.filter_map(|at| Some((version, *declared(outer).get(at)?))),
+                    );
+                }
+                work.spend(128)?;
+                let at =
+                    if index < own.len() { index } else { index.saturating_sub(record.implied) };
+                open.push((own[at], inner));
+            }
+            let classes = meant.iter().map(|(version, at)| self.traced.classes[*version][*at]);
+            let rivals = self.rivals(message, classes.collect());
+            positions.push(Position { message, rivals, nested: (first..open.len()).collect() });
+        }
+        Ok(positions)
+    }
+}
