@@ -41,6 +41,7 @@ pub async fn restore(
             topics: Some(IncludeList::new(topics)?),
             replication_factor,
             keeps_retention: false,
+            trusts_schemas: false,
             keys: None,
             now,
         };

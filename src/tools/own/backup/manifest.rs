@@ -24,6 +24,9 @@ pub(super) struct Manifest {
     pub(super) groups: BTreeMap<String, Vec<Position>>,
     pub(super) acls: Vec<Acl>,
     pub(super) quotas: Vec<Quota>,
+    /// The schemas by which topics were masked; none if no topic was, or if they are unknown.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) schemas: Option<vltava_registry::Fingerprints>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

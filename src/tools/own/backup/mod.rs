@@ -4,6 +4,8 @@
 //! A backup is `save`, `copying` and `reading`; a restore is `restore`, `limits` and `writing`. `place` and `manifest`
 //! have the stored form. Neither reports success before it has read back all that it has written.
 //!
+//! `masks` checks that masked topics stay so.
+//!
 //! `tiered` is a separate restore, from the remote segments of tiered storage.
 
 mod bucket;
@@ -13,6 +15,7 @@ pub mod in_store;
 mod leaders;
 mod limits;
 mod manifest;
+mod masks;
 mod place;
 mod progress;
 mod reading;
@@ -110,6 +113,7 @@ async fn restore(parsed: &Parsed) -> Result<(), Exception> {
     let wanted = Wanted {
         topics: parsed.value("topics").map(IncludeList::new).transpose()?,
         replication_factor: factor.transpose()?,
+        trusts_schemas: parsed.has("trust-schemas"),
         keeps_retention: parsed.has("keep-retention"),
         keys: encrypted::master_keys(parsed)?,
         now: Clock::System.now(),

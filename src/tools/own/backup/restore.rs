@@ -9,7 +9,7 @@ use super::limits::{self, Changes, Limits, is_guard};
 use super::manifest::{self, Manifest, Position, Topic};
 use super::place::Place;
 use super::writing::{Moved, TIMEOUT_MS, Writer};
-use super::{encrypted, schemas};
+use super::{encrypted, masks, schemas};
 use crate::options::Exception;
 use crate::tool::{IncludeList, terse};
 use vltava_client::admin::quotas::{self, Quota};
@@ -44,6 +44,8 @@ pub(super) struct Wanted {
     pub(super) replication_factor: Option<i16>,
     /// Whether retention stays as it was, even if it deletes restored records at once.
     pub(super) keeps_retention: bool,
+    /// Whether masked topics are restored without a proof that the registry has their schemas.
+    pub(super) trusts_schemas: bool,
     /// The master keys for encrypted files.
     pub(super) keys: Option<MasterKeys>,
     /// The time at which the restore begins.
@@ -59,6 +61,7 @@ pub(super) async fn restore(
     mut tell: impl FnMut(String),
 ) -> Result<(), Exception> {
     let (topics, is_whole) = (choose(manifest, wanted)?, wanted.topics.is_none());
+    Box::pin(masks::check(cluster, (place, manifest), &topics, wanted)).await?;
     create_missing(cluster, &topics, wanted.replication_factor).await?;
     // Create the ACLs before the records that they protect.
     let protected = if is_whole { create_acls(cluster, manifest).await } else { Ok(()) };
@@ -109,7 +112,7 @@ fn choose<'a>(manifest: &'a Manifest, wanted: &Wanted) -> Result<Vec<&'a Topic>,
         }
     }
     // The schemas say which fields are masked, so they must be complete before the first record can be read.
-    topics.sort_by_key(|topic| !schemas::is_theirs(topic));
+    topics.sort_by_key(|topic| (!schemas::is_theirs(topic), masks::is_masked(topic)));
     match topics.is_empty() && wanted.topics.is_some() {
         true => Err(terse("--topics names no topic of the backup")),
         false => Ok(topics),

@@ -9,6 +9,7 @@ use super::copying::{PartitionBackup, masked_refusal};
 use super::leaders::is_led;
 use super::limits;
 use super::manifest::{Acl, FORMAT, File, Manifest, Position, Quota, Topic};
+use super::masks;
 use super::place::Place;
 use super::progress::Progress;
 use crate::options::Exception;
@@ -25,13 +26,9 @@ use vltava_config::master_key;
 use vltava_log::encryption::MasterKeys;
 use vltava_metadata::masks::tags_in;
 use vltava_metadata::own_settings::ENCRYPTION_KEY;
-use vltava_protocol::acl::tag_resource;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{Millis, OFFSETS_TOPIC, TopicPartition, is_internal_topic};
-use vltava_protocol::wire::messages::metadata::{
-    MetadataRequest, MetadataRequestTopic, MetadataResponseTopic,
-};
-use vltava_security::vocabulary::{Operation, bits};
+use vltava_protocol::wire::messages::metadata::MetadataResponseTopic;
 
 /// A topic that is not backed up: its records refer to topic ids that no other cluster has.
 const REMOTE_LOG_TOPIC: &str = "__remote_log_metadata";
@@ -128,21 +125,7 @@ fn is_unreadable(thrown: &Exception) -> bool {
 
 /// Whether the cluster confirms that this user has the right to all masked tags of a topic.
 async fn may_see_all(cluster: &mut Cluster, topic: &Topic) -> bool {
-    let named = |tag: &str| MetadataRequestTopic {
-        name: Some(tag_resource(tag, &topic.name)),
-        ..Default::default()
-    };
-    let tags: Vec<_> = tags_in(&topic.configs).map(named).collect();
-    let count = tags.len();
-    let request = MetadataRequest {
-        topics: Some(tags),
-        allow_auto_topic_creation: false,
-        include_topic_authorized_operations: true,
-        ..Default::default()
-    };
-    let Ok(answer) = cluster.ask(&request).await else { return false };
-    let read = bits([Operation::Read]);
-    answer.topics.iter().filter(|tag| tag.topic_authorized_operations & read != 0).count() == count
+    admin::acls::may_see_tags(cluster, &topic.name, tags_in(&topic.configs)).await.unwrap_or(false)
 }
 
 /// The committed offsets of each group.
@@ -228,7 +211,10 @@ impl Saver<'_> {
             keep_unlisted(&mut groups, &self.previous.groups);
         }
         let (answer, mut topics) = (cluster.metadata(None, false).await?, Vec::new());
-        for topic in &answer.topics {
+        // The schemas come last, so that the backup has those of all its records.
+        let mut listed: Vec<_> = answer.topics.iter().collect();
+        listed.sort_by_key(|topic| topic.name.as_deref() == Some(super::schemas::TOPIC));
+        for topic in listed {
             let name = topic.name.as_deref().unwrap_or_default();
             if !is_internal_topic(name)
                 && name != REMOTE_LOG_TOPIC
@@ -241,12 +227,18 @@ impl Saver<'_> {
             return Err(terse("--topics names no topic that this user may describe"));
         }
         let is_encrypted = topics.iter().flat_map(Topic::files).any(|file| file.key.is_some());
+        // After the records, so that all their schemas are there.
+        let schemas = Box::pin(masks::fingerprints(self.cluster, &topics)).await.unwrap_or_else(|error| {
+            (self.tell)(format!("the schemas of masked topics cannot be read, so a restore needs --trust-schemas: {error}"));
+            None
+        });
         let manifest = Manifest {
             format: if is_encrypted { FORMAT } else { 1 },
             taken_at_ms: order.now,
             cluster_id: answer.cluster_id,
             topics,
             groups,
+            schemas,
             acls: acls(self.cluster).await?,
             quotas: quotas(self.cluster).await?,
         };

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::encrypted;
 use super::leaders::at_leader;
 use super::limits::{self, Limits};
-use super::manifest::{Partition, Topic};
+use super::manifest::{File, Partition, Topic};
 use super::place::Place;
 use super::reading::{FETCH_BYTES, Reader, fingerprint, is_out_of_range, offset};
 use super::restore::Wanted;
@@ -52,13 +52,8 @@ impl Writer<'_> {
         let producer = produce::new_producer_id(self.cluster).await?;
         let batch_bytes = self.limits.message_bytes().map_or(BATCH_BYTES, |limit| limit / 2);
         for file in &saved.files {
-            let bytes = self.place.get(&file.name).await?;
-            let bytes = bytes.ok_or_else(|| terse(format!("{} is missing", file.name)))?;
-            if bytes.len() as u64 != file.bytes || checksum(&bytes) != file.crc {
-                return Err(terse(format!("{} is damaged: its checksum is wrong", file.name)));
-            }
-            let bytes = encrypted::decrypt(file, bytes, self.wanted.keys.as_ref())?;
-            let (chunk, from) = (Chunk::new(at.clone(), saved.start, bytes.into()), moved.next);
+            let bytes = load(self.place, file, self.wanted).await?;
+            let (chunk, from) = (Chunk::new(at.clone(), saved.start, bytes), moved.next);
             let prepared = prepare(&chunk, producer, batch_bytes.min(BATCH_BYTES), &mut moved)?;
             if let Some(times) = &prepared.times {
                 self.limits.admit(times, self.wanted.now);
@@ -142,6 +137,16 @@ impl Writer<'_> {
             && (may_begin_later || offset(self.cluster, at, EARLIEST).await? == 0);
         if is_whole { Ok(()) } else { Err(has_lost(at)) }
     }
+}
+
+/// The batches in a file of the backup.
+pub(super) async fn load(place: &Place, file: &File, wanted: &Wanted) -> Result<Bytes, Exception> {
+    let bytes = place.get(&file.name).await?;
+    let bytes = bytes.ok_or_else(|| terse(format!("{} is missing", file.name)))?;
+    if bytes.len() as u64 != file.bytes || checksum(&bytes) != file.crc {
+        return Err(terse(format!("{} is damaged: its checksum is wrong", file.name)));
+    }
+    Ok(encrypted::decrypt(file, bytes, wanted.keys.as_ref())?.into())
 }
 
 fn has_lost(at: &TopicPartition) -> Exception {

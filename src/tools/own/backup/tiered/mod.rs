@@ -23,6 +23,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::manifest::{Partition, Topic};
+use super::masks;
 use super::restore::create;
 use crate::argparse::Parsed;
 use crate::help::commands::copies::RESTORE_TIERED as PROGRAM;
@@ -40,6 +41,7 @@ use vltava_log::encryption::MasterKeys;
 use vltava_log::files::disk::Disk;
 use vltava_log::manager::LogManager;
 use vltava_log::names::Directory;
+use vltava_metadata::masks::MASKED_TAGS;
 use vltava_objects::archive::{self, Archive, Dependencies, Settings};
 use vltava_protocol::clock::Clock;
 use vltava_protocol::error::Error;
@@ -91,7 +93,8 @@ pub(super) fn run(args: &[String]) -> i32 {
         let key = key_for_records(named, &settings, archive.is_encrypted())?;
         if parsed.has("bootstrap-server") {
             let mut cluster = tool::cluster_of(parsed, parsed.value("command-config"))?;
-            make(&mut cluster, &chosen, named).await?;
+            let tags = masked_tags(&mut cluster, &chosen, parsed.value("masked-tags")).await?;
+            make(&mut cluster, &chosen, named, tags).await?;
         } else {
             is_whole &= fill_node(&archive, &chosen, &settings, key, newest_bytes).await?;
         }
@@ -230,11 +233,49 @@ async fn list(
     Ok(())
 }
 
-/// Creates the topics with `key` as their `encryption.key`, and has the brokers create their directories.
-async fn make(cluster: &mut Cluster, chosen: &Chosen, key: Option<&str>) -> Result<(), Failure> {
+/// The masked tags for the restored topics. The bucket does not record them, so the operator must name them if the
+/// topics' schemas have tags.
+async fn masked_tags<'a>(
+    cluster: &mut Cluster,
+    chosen: &Chosen,
+    named: Option<&'a str>,
+) -> Result<Option<&'a str>, Failure> {
+    if named.is_some() {
+        return Ok(named.filter(|tags| *tags != "none"));
+    }
+    let may_count = |subject: &&str| {
+        let topic = subject.rsplit_once('-').map(|(topic, _)| topic);
+        // A subject that is named after its record may be any topic's.
+        topic.is_none_or(|topic| chosen.contains_key(topic))
+    };
+    let why = match masks::registry(cluster).await {
+        Ok(state) => state
+            .tagged_subjects()
+            .into_iter()
+            .find(may_count)
+            .map(|it| format!("the subject '{it}' has tags")),
+        Err(error) => Some(format!("the schemas cannot be read ({error})")),
+    };
+    if let Some(why) = why {
+        return Err(Failure::misread(format!(
+            "the topics may have had masked fields, as {why}: name their tags by --masked-tags, or none"
+        )));
+    }
+    tell("The bucket has no settings. If these topics had masked.tags, set that before the next step.".to_owned());
+    Ok(None)
+}
+
+/// Creates the topics with their master `key` and masked `tags`, and has the brokers create their directories.
+async fn make(
+    cluster: &mut Cluster,
+    chosen: &Chosen,
+    key: Option<&str>,
+    tags: Option<&str>,
+) -> Result<(), Failure> {
     // Turn retention off: the old settings are not in the bucket, and the defaults might delete the records.
     let configs = [("cleanup.policy", "delete"), ("retention.bytes", "-1"), ("retention.ms", "-1")];
     let configs = configs.into_iter().chain(key.map(|name| ("encryption.key", name)));
+    let configs = configs.chain(tags.map(|tags| (MASKED_TAGS, tags)));
     let topic = |(name, (_, partitions)): (&String, &(TopicId, BTreeSet<PartitionId>))| Topic {
         name: name.clone(),
         // A second replica would be empty, and if it became leader the filled one would be truncated.

@@ -1,0 +1,91 @@
+"""A masked topic in another cluster: its copy neither shows a tagged field nor loses another."""
+
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from support.masked_site import PERSON, SECRET, TAGGED, MaskedSite, person
+from support.node import until
+from support.tiered_cluster import EARLIEST_LOCAL, LATEST, TIERED
+from support.topic_kinds import Refused
+
+REPLICA_NOT_AVAILABLE = 9
+Sites = tuple[MaskedSite, MaskedSite]
+
+
+@pytest.fixture
+def sites(tmp_path: Path) -> Iterator[Sites]:
+    with MaskedSite(tmp_path / "east") as east, MaskedSite(tmp_path / "west") as west:
+        east.grant()
+        west.grant()
+        yield east, west
+
+
+def test_readers_of_a_mirror_wait_until_an_id_is_proved(sites: Sites) -> None:
+    east, west = sites
+    strategy = "--config=confluent.value.subject.name.strategy=TopicRecordNameStrategy"
+    east.run("topics", "--create", "--topic=events", "--config=masked.tags=PII", strategy)
+    east.add_schema("events-Person", TAGGED)
+    first = east.masked("people")
+    # No round but the first: only waiting readers make the broker ask again.
+    west.link("east", east, "mirror.schemas.enable=true", "mirror.sync.interval.ms=600000")
+    until("the schemas have arrived", lambda: "people-value" in west.web_as("admin").call("GET", "/subjects").body)
+    west.mirror("east", "--start", "--topics", "events,people")
+    east.put("events", [person(first, 0)])
+    assert person(first, 0, "") in west.batches_as("bob", "events", 1)
+
+    second = east.add_schema("people-value", TAGGED | {"doc": "second"})
+    east.put("people", [person(second, 0), person(9999, 1)])
+    received = west.batches_as("bob", "people", 2)
+    assert person(second, 0, "") in received and SECRET.encode() not in received
+
+    # Both clusters give the next id to another schema.
+    third = west.add_schema("people-value", PERSON | {"fields": PERSON["fields"][::-1]})
+    assert east.add_schema("people-value", PERSON) == third
+    east.put("people", [person(third, 2)])
+    west.topic("people").until_offset(LATEST, 3)
+    assert west.fetch_as("bob", "people", 2)["error_code"] == REPLICA_NOT_AVAILABLE
+    until("the conflict is listed", lambda: west.web_as("bob").ok("GET", "/masks/people")["problems"])
+    west.mirror("east", "--stop", "--now")
+    west.mirror("east", "--delete")
+    assert west.fetch_as("bob", "people", 2)["error_code"] == REPLICA_NOT_AVAILABLE
+    west.put("people", [person(third, 3, "its own")])
+    assert b"its own" in west.fetch_as("bob", "people", 3)["records"]
+
+
+def test_a_stop_waits_for_consent_although_no_fetcher_has_seen_a_masked_record(sites: Sites) -> None:
+    east, west = sites
+    east.masked("people")
+    login = [f"{key}={value}" for key, value in east.properties("bob").items()]
+    west.add_schema("people-value", TAGGED)
+    west.link("east", east, f"bootstrap.servers={east.user_address}", "mirror.sync.interval.ms=600000", *login)
+    west.mirror("east", "--start", "--topics", "people")
+    with pytest.raises(Refused, match="not all topics are writable"):
+        west.mirror("east", "--stop", "--timeout", "1")
+    until("the reason is shown", lambda: "set mirror.accept.masked.records=true" in west.mirror("east", "--describe"))
+    (more := west.directory / "more").write_text("mirror.accept.masked.records=true")
+    west.mirror("east", "--alter", "--mirror-config", str(more))
+    west.mirror("east", "--stop")
+
+
+def test_a_restore_needs_the_tags(sites: Sites, tmp_path: Path) -> None:
+    east, west = sites
+    first = east.add_schema("people-value", PERSON)
+    west.add_schema("people-value", PERSON)
+    east.masked("people", settings=TIERED)
+    east.put("people", [person(first, number) for number in range(6)])
+    east.topic("people").until_offset(EARLIEST_LOCAL, 4)
+    east.run("backup", "--to", place := str(tmp_path / "backup"), "--topics", "people")
+    with pytest.raises(Refused, match="would lack version 2 of 'people-value'"):
+        west.run("restore", "--from", place)
+    west.add_schema("people-value", TAGGED)
+    west.run("restore", "--from", place, "--topics", "people")
+    west.check_masked("people", 6)
+
+    west.run("topics", "--delete", "--topic", "people")
+    tiered = ("restore", "--from-tiered", str(east.nodes[1].file), "--encryption-key", "none")
+    with pytest.raises(Refused, match="name their tags by --masked-tags"):
+        west.run(*tiered)
+    west.run(*tiered, "--masked-tags", "PII")
+    assert "masked.tags=PII" in west.run("configs", "--describe", "--topic", "people")
