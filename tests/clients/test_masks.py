@@ -19,6 +19,7 @@ from support.messages import Connection
 from support.node import stored_records, until
 from support.tiered_cluster import EARLIEST, EARLIEST_LOCAL, LATEST, TIERED, TOPIC
 from support.topic_kinds import Refused, Site
+from support.web import tool
 
 CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
 DENIED, REPLICA_NOT_AVAILABLE, UNSUPPORTED_VERSION = KafkaError.TOPIC_AUTHORIZATION_FAILED, 9, 35
@@ -161,6 +162,7 @@ def test_share_groups_and_their_dead_letters_are_masked(site: MaskedSite) -> Non
         queue = site.topic(f"dlq.{group}")
         until("the dead letters arrive", lambda queue=queue: queue.state() and queue.offset(LATEST) >= 5)  # type: ignore[misc]
         assert sorted(queue.read()) == people(schema_id, 5, "")
+        assert site.batches_as("ann", queue.name, 5).count(b"vltava.masked") == 5
 
 
 def test_rest_and_the_console_show_and_find_only_with_the_right(site: MaskedSite) -> None:
@@ -180,6 +182,17 @@ def test_rest_and_the_console_show_and_find_only_with_the_right(site: MaskedSite
             assert len(records) == int(bool(ssn) or not search)
             assert all(base64.b64decode(one["value"]["data"]) == person(schema_id, 0, ssn) for one in records)
             assert ssn or SECRET not in json.dumps(records)
+
+
+def test_the_command_and_the_console_list_the_masked_fields(site: MaskedSite, tmp_path: Path) -> None:
+    site.add_schema("listed-value", PERSON)
+    site.masked("listed", settings={"masked.tags": "PII,PCI"})
+    (login := tmp_path / "login").write_text("basic.auth.credentials.source=USER_INFO\nbasic.auth.user.info=bob:bob")
+    listed = tool("schemas", "masks", "listed", "-r", f"http://127.0.0.1:{site.web.port}", "-c", login)
+    assert re.findall(r"listed-value\s+(\d)\s+\d+\s+PII\s+Person.ssn", listed.stdout) == ["1", "2"], listed
+    assert listed.returncode == 1 and "The tag PCI masks nothing." in listed.stdout
+    page = Console(site.console.port).log_in(user="bob", password="bob").ask("masks", topic="listed").body
+    assert [one["fields"] for one in page["versions"]] == [["Person.ssn"], ["Person.ssn"], [], []]
 
 
 def test_only_an_acl_of_tags_gives_the_right(site: MaskedSite) -> None:
@@ -324,13 +337,18 @@ def test_a_mirror_gets_only_what_its_user_may_see_and_never_replaces_the_origina
             assert far.topic(name).read() == people(schema_id, 20, "")
             assert SECRET not in far.dumped(stored_records(far.nodes[1].data / f"{name}-0"))
         assert not [file for file in far.nodes[1].data.rglob("*.log") if SECRET.encode() in file.read_bytes()]
-        assert "a failover loses them" in checked(far, site)
+        assert "have arrived without their masked fields" in checked(far, site)
         until("the schemas have arrived", lambda: starts("ann", "whole"))
         far.topic("whole").until_offset(LATEST, 20)
         assert far.topic("whole").read() == people(schema_id, 20)
         # Here ann has no right: the ACLs of tags are not copied.
         assert read_as(far, "ann", "whole") == people(schema_id, 20, "")
-        far.mirror("bob", "--stop", "--topics", "leaves,stays")
+        with pytest.raises(Refused, match="a switch would lose fields"):
+            far.mirror("bob", "--stop", "--topics", "leaves,stays")
+        more.write_text("mirror.accept.masked.records=true")
+        far.mirror("bob", "--alter", "--mirror-config", str(more))
+        assert "in stays-0 from offset 0 on" in far.mirror("bob", "--stop", "--topics", "leaves,stays")
+        assert "masked" not in far.mirror("ann", "--stop")
         far.put("stays", [person(schema_id, 20)])
         site.put("leaves", people(schema_id, 4), keys="wxyz")
         site.link("far", far)

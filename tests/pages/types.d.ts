@@ -86,6 +86,7 @@ interface SchemaSettings { level?: string; mode?: string }
 interface SchemaVersion { version: number; id: number; type: string; time: Long | null; deleted: boolean }
 interface Subject { subject: string; version: number; id: number; type: string }
 interface SchemaOwner { subject: string; version: number }
+interface MaskedVersion extends SchemaOwner { id: number; part: string; tag: string; fields: string[]; ambiguous: string[] }
 interface SchemaReference extends SchemaOwner { name: string }
 interface SchemaDraft { subject: string; type?: string; schema: string; references: SchemaReference[] }
 
@@ -150,6 +151,7 @@ interface Answers {
   "schema": {
     text: string; references: SchemaReference[]; metadata: object | null; rules: object | null; lines: string[];
   };
+  masks: { tags: string[] | null; versions: MaskedVersion[]; problems: string[] };
   "schema-owners": { versions: SchemaOwner[] };
   "schema-check": { compatible: boolean; reasons: string[]; lines: string[] | null };
   "schema-register": { id: number; version: number | null };

@@ -41,6 +41,7 @@
 //! | `schemas` | | `subjects` with their latest versions, null without a registry; its `level` and `mode` |
 //! | `subject` | `subject` | its `versions`, the latest first, its `level` and its `mode` |
 //! | `schema` | `subject`, `version`, \[`against`\] | `text`, `references`, `metadata`, `rules`; `lines` of a diff |
+//! | `masks` | `topic` | its `tags`, the masked fields of its `versions`, and `problems` |
 //! | `schema-owners` | `id` | the `versions` that have it |
 //! | `schema-check` | `subject`, `type`, `schema`, \[`references`\] | `compatible`, `reasons`, `lines` |
 //! | `schema-register` | as `schema-check` | `id`, `version` |

@@ -42,6 +42,7 @@ pub(super) async fn answer(
         "subject" => schemas::subject(registry()?, read(body)?).await,
         "schema" => schemas::version(registry()?, read(body)?).await,
         "schema-owners" => schemas::owners(registry()?, read(body)?).await,
+        "masks" => schemas::masks(known, read(body)?).await,
         "schema-check" => schemas::check(registry()?, read(body)?).await,
         "schema-register" => schema_changes::register(registry()?, read(body)?).await,
         "schema-delete" => schema_changes::delete(registry()?, read(body)?).await,
@@ -80,7 +81,8 @@ pub(super) fn bytes_max(name: &str) -> usize {
 /// The memory that a call may need besides that for its body.
 pub(super) fn memory(name: &str) -> usize {
     match name {
-        "messages" | "message" | "schemas" | "schema" | "schema-check" | "permissions" => 24 << 20,
+        "messages" | "message" | "schemas" | "schema" | "schema-check" | "permissions"
+        | "masks" => 24 << 20,
         _ => 2 << 20,
     }
 }

@@ -138,6 +138,19 @@ fn lines(old: &Value, new: &Value) -> Value {
 }
 
 #[derive(Deserialize)]
+pub(super) struct Topic {
+    topic: String,
+}
+
+/// The masked fields of a topic. The tags are null without a registry.
+pub(super) async fn masks(schemas: Option<&Schemas>, asked: Topic) -> Result<Value, Fault> {
+    let Some(schemas) = schemas else {
+        return Ok(json!({"tags": null, "versions": [], "problems": []}));
+    };
+    Ok(get(schemas, &format!("/masks/{}", escaped(&asked.topic))).await?)
+}
+
+#[derive(Deserialize)]
 pub(super) struct Id {
     id: String,
     /// The subject, which selects the schema context in which the id is looked up.

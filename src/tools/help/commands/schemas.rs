@@ -9,7 +9,7 @@ pub(crate) const SCHEMAS: Program = Program::new("vltava schemas",
         ("Whether a new version is compatible", "vltava schemas check orders-value order.avsc"),
         ("Add it", "vltava schemas register orders-value order.avsc"),
     ])
-    .arguments("{list,show,history,diff,check,register,delete,level,mode,export,import} ...", &[
+    .arguments("{list,show,history,diff,check,register,delete,level,mode,export,import,masks} ...", &[
         ("list [PREFIX]", "The subjects, each with its latest version."),
         ("show SUBJECT [VERSION]", "The text of a version, by default the latest. With --id: the text of that schema."),
         ("history SUBJECT", "All versions, also deleted ones, with the size of each change."),
@@ -24,6 +24,9 @@ pub(crate) const SCHEMAS: Program = Program::new("vltava schemas",
         ("mode [SUBJECT]", "The mode of a subject, or of the registry."),
         ("export [FILE]", "Writes all versions and settings to a file, by default to the standard output."),
         ("import FILE", "Loads an export into a registry, with the same ids and versions."),
+        ("masks TOPIC",
+            "The fields that a topic masks in each version. Fails if a tag or a path masks nothing. Only for \
+             Vltava's registry."),
     ])
     .options(&[
         ("Connection", &[

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::{Outcome, Run, kind, optional, plain, version};
-use crate::own::command::Failure;
+use crate::own::command::{FAILED, Failure};
 use crate::tool::table;
 use vltava_schemas::catalog::diff::{self, Change};
 use vltava_schemas::catalog::escaped;
@@ -48,6 +48,28 @@ impl Run<'_> {
         let id =
             id.ok_or_else(|| Failure::misread(format!("'{text}' is not the id of a schema")))?;
         Ok(shown(self.catalog.described(id, "").await?))
+    }
+
+    pub(super) async fn masks(&self, topic: &str) -> Result<Outcome, Failure> {
+        let json = self.get(&format!("/masks/{}", escaped(topic))).await?;
+        let texts = |list: &Value| Vec::from_iter(list.as_array().into_iter().flatten().map(plain));
+        let row = |one: &Value| {
+            let mut fields = texts(&one["fields"]);
+            fields
+                .extend(texts(&one["ambiguous"]).iter().map(|name| format!("{name} (ambiguous)")));
+            let fields = if fields.is_empty() { "-".to_owned() } else { fields.join(", ") };
+            let cells = ["part", "subject", "version", "id", "tag"].map(|name| plain(&one[name]));
+            cells.into_iter().chain([fields]).collect()
+        };
+        let rows: Vec<Vec<_>> =
+            json["versions"].as_array().into_iter().flatten().map(row).collect();
+        let mut text = match texts(&json["tags"]).is_empty() {
+            true => format!("{topic} has no masked.tags: every reader sees all its fields.\n"),
+            false => table(&["PART", "SUBJECT", "VERSION", "ID", "TAG", "MASKED"], &rows),
+        };
+        let problems = texts(&json["problems"]);
+        text.extend(problems.iter().map(|problem| format!("{problem}\n")));
+        Ok(Outcome { json, text, code: if problems.is_empty() { 0 } else { FAILED } })
     }
 
     /// The numbers of a subject's versions, the oldest first.

@@ -157,6 +157,7 @@ impl Run<'_> {
             ["show", subject] | ["show", subject, _] if !self.parsed.has("id") => {
                 self.show(subject, word(2)).await
             }
+            ["masks", topic] => self.masks(topic).await,
             ["history", subject] => self.history(subject).await,
             ["diff", subject, ..] if words.len() <= 4 => self.diff(subject, word(2), word(3)).await,
             ["check", subject, file] => self.check(subject, file).await,

@@ -1,4 +1,4 @@
-// One topic: its records, partitions, consumers and settings.
+// One topic: its records, partitions, consumers, settings and masked fields.
 
 import { call } from "./api.js";
 import { chart } from "./chart.js";
@@ -10,7 +10,7 @@ import * as samples from "./samples.js";
 import { settings } from "./settings.js";
 import { table } from "./table.js";
 
-const TABS = [["messages", "Messages"], ["partitions", "Partitions"], ["consumers", "Consumers"], ["settings", "Settings"]];
+const TABS = [["messages", "Messages"], ["partitions", "Partitions"], ["consumers", "Consumers"], ["settings", "Settings"], ["masks", "Masks"]];
 
 /** @param {string} name */
 async function partitions(name) {
@@ -47,6 +47,24 @@ async function consumers(name) {
 }
 
 /** @param {string} name */
+async function masks(name) {
+  const { tags, versions, problems } = await call("masks", { topic: name });
+  if (!tags) return h("p", { class: "faint" }, "This cluster has no schema registry.");
+  if (!tags.length) return h("p", { class: "faint" }, "This topic has no masked.tags: every reader sees all its fields.");
+  /** @type {Column<MaskedVersion>[]} */
+  const columns = [
+    { title: "Subject", value: (one) => one.subject, show: (one) => link(one.subject, "schemas", one.subject) },
+    { title: "Version", value: (one) => one.version, number: true },
+    { title: "Id", value: (one) => one.id, number: true },
+    { title: "Part", value: (one) => one.part },
+    { title: "Tag", value: (one) => one.tag },
+    { title: "Masked", value: (one) => [...one.fields, ...one.ambiguous.map((field) => `${field} (ambiguous)`)].join(", ") || "nothing" },
+  ];
+  const list = table({ label: `masked fields of ${name}`, columns, rows: versions, empty: "The topic has no schema." });
+  return [...problems.map((problem) => h("p", { class: "bad" }, problem)), list];
+}
+
+/** @param {string} name */
 async function extend(name) {
   const known = (await call("topic", { topic: name })).partitions.length;
   const fields = [{ name: "partitions", label: "New number of partitions", type: "number", min: known + 1, value: known + 1, required: true }];
@@ -76,9 +94,9 @@ export async function show(main, [name, tab = "messages"], signal) {
     h("button", { class: "danger", onclick: () => remove(name) }, "Delete"));
   main.append(h("h1", {}, name), buttons, tabs(TABS, tab, "topics", name));
   /** @type {Record<string, (name: string) => Promise<Child>>} */
-  const parts = { messages: () => messages(name, signal), settings: () => settings("topic", name), partitions, consumers };
+  const parts = { messages: () => messages(name, signal), settings: () => settings("topic", name), partitions, consumers, masks };
   const place = later(() => parts[tab](name));
-  if (tab === "messages" || tab === "settings") {
+  if (tab === "messages" || tab === "settings" || tab === "masks") {
     main.append(panel("", place));
     return place.ready;
   }
