@@ -169,7 +169,8 @@ fn the_way_back_loses_the_registry_and_the_validation() {
     facts.files.insert(2, settings(&[("schema.registry.listener", ":8081")]));
     let found = found(&facts, Way::Back(None), Level::Obstacle);
     assert_eq!(found.len(), 2, "{found:?}");
-    assert!(found[0].starts_with("validation: topic a: "), "{found:?}");
+    let validation = "validation: topic a (redpanda.key.schema.id.validation): ";
+    assert!(found[0].starts_with(validation), "{found:?}");
     assert!(found[1].starts_with("own-setting: schema.registry.listener of broker 2"), "{found:?}");
 }
 
