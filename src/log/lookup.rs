@@ -123,9 +123,7 @@ fn find(
             continue;
         }
         let batch = scanner.batch(&found).map_err(|bad| corrupt(found.position, &bad))?;
-        if segment.verified().is_cold() {
-            batch.check_crc().map_err(|bad| corrupt(found.position, &bad.into()))?;
-        }
+        batch.check_crc().map_err(|bad| corrupt(found.position, &bad.into()))?;
         let batch = segment.place().plain(batch, &mut buffer)?;
         let leader_epoch = found.header.partition_leader_epoch;
         if is_reference(batch.header()) {

@@ -382,9 +382,9 @@ impl Log {
 }
 
 impl Segment {
-    /// Whether a batch is damaged. Reads the batches that nobody has read since the segment was found on the disk.
+    /// Whether a batch is damaged. Reads the whole segment.
     pub fn is_damaged(self: &Arc<Self>) -> bool {
-        let is_sound = match self.verify(0, self.size()) {
+        let is_sound = match self.verify(0, self.size(), &(0..Offset::MAX)) {
             Ok(bad) => bad.is_none(),
             Err(error) => !matches!(error, Error::Corrupt(_)),
         };

@@ -65,6 +65,8 @@ pub struct Scanner<'a> {
     /// The lowest offset that the next batch may have.
     expected: Offset,
     window: usize,
+    /// Bytes from this position on are read only when they are asked for.
+    ahead_end: u64,
     buffer: Vec<u8>,
     /// The position of the buffer in the file.
     buffer_at: u64,
@@ -74,12 +76,34 @@ impl<'a> Scanner<'a> {
     /// Reads headers only, from `position` to `end`; offsets must not be below `first_offset`.
     pub fn headers(file: &'a dyn File, position: u64, end: u64, first_offset: Offset) -> Self {
         let (window, buffer) = (HEADER_WINDOW, Vec::new());
-        Self { file, position, end, expected: first_offset, window, buffer, buffer_at: position }
+        Self {
+            file,
+            position,
+            end,
+            expected: first_offset,
+            window,
+            ahead_end: end,
+            buffer,
+            buffer_at: position,
+        }
     }
 
     /// Reads whole batches, in large pieces.
     pub fn batches(file: &'a dyn File, position: u64, end: u64, first_offset: Offset) -> Self {
         Self { window: BATCH_WINDOW, ..Self::headers(file, position, end, first_offset) }
+    }
+
+    /// For a walk that ends with the header at `position`: reads no further ahead.
+    pub(crate) fn stopping_at(self, position: u64) -> Self {
+        Self { ahead_end: self.end.min(position + BatchHeader::SIZE as u64), ..self }
+    }
+
+    /// Checks the crc of all remaining batches.
+    pub fn check_all(mut self) -> Result<(), Bad> {
+        while let Some(found) = self.next_header()? {
+            self.batch(&found)?.check_crc()?;
+        }
+        Ok(())
     }
 
     /// The position after the last valid batch.
@@ -127,7 +151,8 @@ impl<'a> Scanner<'a> {
             return Ok(&self.buffer[from..from + len]);
         }
         let left = usize::try_from(self.end - at).unwrap_or(usize::MAX);
-        let wanted = self.window.max(len).min(left);
+        let ahead = usize::try_from(self.ahead_end.saturating_sub(at)).unwrap_or(usize::MAX);
+        let wanted = self.window.min(ahead).max(len).min(left);
         self.buffer.resize(wanted, 0);
         self.buffer_at = at;
         let read = self.file.read_at(&mut self.buffer, at)?;

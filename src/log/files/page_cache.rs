@@ -78,12 +78,9 @@ pub fn is_cached(file: &dyn File, position: u64, len: usize) -> bool {
     samples.all(|at| file.read_cached_at(&mut [0], at).is_ok())
 }
 
-/// Loads these bytes into the page cache, and starts read-ahead. True if the following bytes were not cached either:
-/// then the reader is in old records, and the pages that it has passed are evicted before they push out the newest
-/// records.
-///
-/// # Errors I/O errors of the disk.
-pub fn load(file: &dyn File, position: u64, len: usize) -> io::Result<bool> {
+/// Starts the read-ahead for a reader of these bytes. True if the following bytes were not cached: then the reader is
+/// in old records, and the pages that it has passed are evicted before they push out the newest records.
+pub(crate) fn read_ahead(file: &dyn File, position: u64, len: usize) -> bool {
     let end = position + len as u64;
     let ahead = end + (len as u64 * 4).min(AHEAD_BYTES_MAX);
     let is_old = file
@@ -99,6 +96,14 @@ pub fn load(file: &dyn File, position: u64, len: usize) -> io::Result<bool> {
             system().advise(file, from, Some(len), Advice::DontNeed);
         }
     }
+    is_old
+}
+
+/// Loads these bytes into the page cache, and starts read-ahead. True if the following bytes were not cached either.
+///
+/// # Errors I/O errors of the disk.
+pub fn load(file: &dyn File, position: u64, len: usize) -> io::Result<bool> {
+    let (end, is_old) = (position + len as u64, read_ahead(file, position, len));
     let mut buffer = vec![0; len.min(STEP_BYTES as usize)];
     for from in (position..end).step_by(STEP_BYTES as usize) {
         read_exact_at(file, &mut buffer[..(end - from).min(STEP_BYTES) as usize], from)?;

@@ -26,8 +26,8 @@ use crate::flush::SyncFailures;
 use crate::index::{self, Index, OffsetEntry, TimeEntry};
 use crate::reserve::Reserve;
 use crate::scan::{Bad, Found, Scanner};
+use crate::trust::Verified;
 use crate::txn_index::{AbortedTxn, TxnIndex};
-use crate::verify::Verified;
 use crate::{names, old_format};
 use vltava_protocol::error::Error;
 use vltava_protocol::types::{Millis, Offset};
@@ -140,7 +140,7 @@ impl Segment {
 
     /// An existing segment whose file has `size` bytes. No file is opened.
     pub(crate) fn existing(place: &Arc<Place>, base_offset: Offset, size: u64) -> Arc<Self> {
-        let verified = Verified::cold(size);
+        let verified = Verified::new(size, place.cache.budget.period());
         Arc::new(Self { verified, ..Self::resting(place, base_offset, size) })
     }
 
@@ -171,7 +171,7 @@ impl Segment {
             comparing: Mutex::default(),
             first_open: AtomicI64::new(Offset::MAX),
             newest: Mutex::new(None),
-            verified: Verified::cold(0),
+            verified: Verified::new(0, place.cache.budget.period()),
             referred: Mutex::default(),
             unsynced: AtomicBool::new(false),
             renaming: Mutex::default(),
@@ -193,6 +193,8 @@ impl Segment {
     }
 
     pub(crate) fn set_size(&self, size: u64) {
+        // Before the size changes, so that appended bytes belong to this period.
+        self.age();
         let is_cut = size < self.size();
         self.size.store(size, Ordering::Release);
         if is_cut {
@@ -200,8 +202,13 @@ impl Segment {
         }
     }
 
-    /// The parts of the segment that were verified as intact.
-    pub(crate) const fn verified(&self) -> &Verified {
+    fn age(&self) {
+        self.verified.age(self.place.cache.budget.period(), self.size());
+    }
+
+    /// The parts of the segment that are trusted now.
+    pub(crate) fn verified(&self) -> &Verified {
+        self.age();
         &self.verified
     }
 

@@ -1,5 +1,7 @@
 //! Records that the disk has changed are not served. These tests flip every bit of a log's files of records.
 
+use std::time::{Duration, Instant};
+
 use super::*;
 use crate::names;
 
@@ -47,7 +49,7 @@ fn served(log: &Log) -> Result<Batches, (Batches, Error)> {
 }
 
 #[test]
-fn batches_found_on_disk_are_checked_once_and_appended_ones_never() {
+fn a_busy_node_trusts_only_batches_that_it_has_just_checked_or_appended() {
     let (files, batches) = closed();
     let mut log = reopened(&files);
     assert!(needs_disk(&log, 0) && needs_disk(&log, BATCHES * 2 - 1));
@@ -56,9 +58,45 @@ fn batches_found_on_disk_are_checked_once_and_appended_ones_never() {
     assert!(!needs_disk(&log, 0) && !needs_disk(&log, BATCHES * 2 - 1));
     let at = append(&mut log, batch(2, 20, NOW)).unwrap().base_offset;
     assert!(!needs_disk(&log, at));
-    // Records are checked only once: later damage would come from memory, not from the disk.
-    files.flip_bit(&dir().join(names::file(0, names::LOG)), 8 * 70).unwrap();
-    assert_eq!(served(&log).expect("not checked again").len(), batches.len() + 1);
+    let later = Instant::now() + Duration::from_secs(60);
+    assert!(read_when_busy(&log, 0, later).is_none() && read_when_busy(&log, at, later).is_none());
+    let at = append(&mut log, batch(2, 20, NOW)).unwrap().base_offset;
+    let fresh = read_when_busy(&log, at, later).unwrap().unwrap();
+    assert!(fresh.slices[0].file().is_some(), "it can go by sendfile");
+}
+
+#[test]
+fn every_reader_finds_damage_to_an_open_log() {
+    type Reader = fn(&Log) -> Result<(), Error>;
+    let readers: [Reader; 3] = [
+        |log| log.view().read(0, 500, true, Offset::MAX).map(drop),
+        |log| log.view().load(one_batch(0), 0).map(drop),
+        |log| log.view().read_cached(one_batch(0), 0, Instant::now()).unwrap().map(drop),
+    ];
+    // The base offset, the length, and a record.
+    for byte in [7, 11, 70] {
+        for read in readers {
+            let (files, mut log) = new_log(small());
+            append(&mut log, batch(2, 20, NOW)).unwrap();
+            read(&log).unwrap();
+            files.flip_bit(&dir().join(names::file(0, names::LOG)), 8 * byte).unwrap();
+            assert_eq!(code(read(&log)), ErrorCode::CorruptMessage, "byte {byte}");
+            assert!(!matches!(read_when_busy(&log, 0, Instant::now()), Some(Ok(_))));
+            if byte != 7 {
+                assert!(log.view().segments()[0].is_damaged());
+                assert!(log.view().offset_for_timestamp(NOW).is_err());
+            }
+        }
+    }
+}
+
+#[test]
+fn fresh_batches_are_cold_once_one_had_to_be_loaded() {
+    let (_, mut log) = new_log(small());
+    append_many(&mut log, 2, &batch(1, 20, NOW));
+    assert!(!needs_disk(&log, 1));
+    log.view().load(one_batch(0), 0).unwrap();
+    assert!(!needs_disk(&log, 0) && needs_disk(&log, 1));
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! The two ways in which a request reads: at once from the page cache, or on a thread that may wait for the disk.
 
+use std::time::Instant;
+
 use super::reading::Form;
 use super::{FetchData, PartitionView, RecordsSlice};
 use crate::files::page_cache::{self, cached_only};
@@ -20,15 +22,20 @@ pub struct ReadRange {
 }
 
 impl PartitionView {
-    /// Reads without waiting; none if the records, or the index entries that lead to them, are not in memory. Plain
-    /// slices of up to `copy_max` bytes are copied, which costs no more than checking whether they are cached.
+    /// Reads without waiting; none if the records, or their index entries, are not in memory, or if their
+    /// check is left to another thread. Plain slices of up to `copy_max` bytes are copied, which costs no more than
+    /// asking whether they are cached.
     pub fn read_cached(
         &self,
         range: ReadRange,
         copy_max: usize,
+        now: Instant,
     ) -> Option<Result<FetchData, Error>> {
+        if let Some(segment) = self.segments.load().last() {
+            segment.place().cache.budget.advance(now);
+        }
         let read = || {
-            let mut found = self.read(range.from, range.max_bytes, range.min_one, range.up_to)?;
+            let mut found = self.read_range(range, false)?;
             for slice in &mut found.slices {
                 if !slice.copy_if_small(copy_max)? && !slice.is_cached() {
                     page_cache::may_wait()?;
@@ -45,11 +52,12 @@ impl PartitionView {
     /// # Errors
     /// As for [`PartitionView::read`].
     pub fn load(&self, range: ReadRange, copy_max: usize) -> Result<(FetchData, bool), Error> {
-        let mut found = self.read(range.from, range.max_bytes, range.min_one, range.up_to)?;
+        let mut found = self.read_range(range, true)?;
         let mut is_old = false;
         for slice in &mut found.slices {
             if let Some(file) = slice.file() {
-                is_old = page_cache::load(&**file, slice.position, slice.len)?;
+                // The check has loaded the records themselves.
+                is_old = page_cache::read_ahead(&**file, slice.position, slice.len);
             }
             slice.copy_if_small(copy_max)?;
         }

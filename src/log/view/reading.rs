@@ -1,12 +1,12 @@
 //! Reading a partition: finds the whole batches from an offset on, as ranges of files. It waits for no other thread,
-//! and checks records that come from the disk for the first time.
+//! and has `verify` check the records.
 
 use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::{End, PartitionView};
+use super::{End, PartitionView, ReadRange};
 use crate::files::{File, read_exact_at};
 use crate::scan::Found;
 use crate::segment::{Place, Segment};
@@ -139,6 +139,8 @@ pub struct FetchData {
     pub next_offset: Offset,
     /// The segments at the time of the read. The cleaner may have replaced them since, with fewer aborted transactions.
     segments: Arc<Vec<Arc<Segment>>>,
+    /// Whether the page cache alone could not serve this read.
+    has_missed: bool,
 }
 
 impl FetchData {
@@ -174,7 +176,11 @@ impl FetchData {
         mut len: usize,
         mut next_offset: Offset,
     ) -> Result<bool, Error> {
-        let checked = segment.verify(position, position + len as u64)?;
+        if self.has_missed && self.slices.is_empty() {
+            segment.verified().missed(position, segment.size());
+        }
+        let offsets = self.next_offset..next_offset;
+        let checked = segment.verify(position, position + len as u64, &offsets)?;
         if let Some(sound) = checked {
             len = usize::try_from(sound.end - position).unwrap_or(usize::MAX);
             next_offset = sound.next_offset;
@@ -208,9 +214,27 @@ impl PartitionView {
         min_one_message: bool,
         up_to_offset: Offset,
     ) -> Result<FetchData, Error> {
+        let (from, up_to, min_one) = (start_offset, up_to_offset, min_one_message);
+        self.read_range(ReadRange { from, up_to, max_bytes, min_one }, false)
+    }
+
+    /// Damage must show twice, because a truncation during a read looks the same.
+    pub(super) fn read_range(
+        &self,
+        range: ReadRange,
+        has_missed: bool,
+    ) -> Result<FetchData, Error> {
+        match self.read_once(range, has_missed) {
+            Err(Error::Corrupt(_)) => self.read_once(range, has_missed),
+            read => read,
+        }
+    }
+
+    fn read_once(&self, range: ReadRange, has_missed: bool) -> Result<FetchData, Error> {
+        let ReadRange { from: start_offset, max_bytes, .. } = range;
         let ends = self.ends.lock();
         let end = ends.now;
-        let up_to = up_to_offset.min(end.offset);
+        let up_to = range.up_to.min(end.offset);
         let (begin, stop) = (ends.find(start_offset), ends.find(up_to));
         // Load the segments under the `ends` lock: the cleaner and a log reopening change both together.
         let segments = self.segments.load();
@@ -228,6 +252,7 @@ impl PartitionView {
             slices: Vec::new(),
             next_offset: start_offset,
             segments: Arc::clone(&segments),
+            has_missed,
         };
         let first = segments
             .partition_point(|segment| segment.base_offset() <= start_offset)
@@ -241,7 +266,7 @@ impl PartitionView {
             }
             let next = segments.get(at + 1).map(|segment| segment.base_offset());
             let next = next.filter(|base| *base <= up_to);
-            let one = min_one_message && data.slices.is_empty();
+            let one = range.min_one && data.slices.is_empty();
             let read = match next {
                 Some(next) => Ok(Limit { position: segment.size(), offset: next }),
                 None => limit_of(segment, data.next_offset, up_to, end, stop),

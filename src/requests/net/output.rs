@@ -22,7 +22,13 @@ use vltava_network::transport::Stream;
 enum Chunk {
     Bytes(BytesMut),
     Shared(bytes::Bytes),
-    File { file: Arc<dyn File>, position: u64, left: usize },
+    /// Whole batches, which begin at `unchecked`. That is none once they were checked again.
+    File {
+        file: Arc<dyn File>,
+        position: u64,
+        left: usize,
+        unchecked: Option<u64>,
+    },
 }
 
 /// A queue of bytes and file pieces, sent in order.
@@ -57,7 +63,10 @@ impl Output {
                 Part::Shared(bytes) => self.push_chunk(bytes.len(), Chunk::Shared(bytes)),
                 Part::File(FilePiece { file, position, len }) => {
                     self.residence.queued();
-                    self.push_chunk(len, Chunk::File { file, position, left: len });
+                    self.push_chunk(
+                        len,
+                        Chunk::File { file, position, left: len, unchecked: Some(position) },
+                    );
                 }
             }
         }
@@ -104,8 +113,8 @@ impl Output {
                 Chunk::Shared(bytes) => {
                     ready!(std::pin::Pin::new(&mut *stream).poll_write(cx, bytes))?
                 }
-                Chunk::File { file, position, left } => {
-                    ready!(self.residence.poll_cached(file, *position, *left, cx))?;
+                Chunk::File { file, position, left, unchecked } => {
+                    ready!(self.residence.poll_cached(file, *position, *left, unchecked, cx))?;
                     let step = match stream.as_tcp() {
                         Some(socket) => ready!(sendfile::poll_send(
                             socket, &**file, *position, *left, cx, sendfile

@@ -23,6 +23,7 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use vltava_log::files::{self, page_cache};
+use vltava_log::scan::Scanner;
 
 /// The most that one `sendfile` is asked to move, so that one connection does not hold the thread.
 const SENDFILE_BYTES_MAX: usize = 1 << 20;
@@ -64,12 +65,14 @@ impl Residence {
         self.since.get_or_insert_with(Instant::now);
     }
 
-    /// Ready when the next step of [`poll_send`] or [`read`] finds its bytes in the page cache.
+    /// Ready when the next step of [`poll_send`] or [`read`] finds its bytes in the page cache. The fetch has not
+    /// checked the copy on the disk, so the first load checks the batches from `unchecked` on; damage is an error.
     pub(super) fn poll_cached(
         &mut self,
         file: &Arc<dyn files::File>,
         position: u64,
         left: usize,
+        unchecked: &mut Option<u64>,
         cx: &mut Context<'_>,
     ) -> Poll<io::Result<()>> {
         let len = left.min(SENDFILE_BYTES_MAX);
@@ -78,15 +81,28 @@ impl Residence {
             return Poll::Ready(Ok(()));
         }
         let loading = self.loading.get_or_insert_with(|| {
-            let file = file.clone();
+            let (file, unchecked) = (file.clone(), unchecked.take());
             vltava_runtime::blocking::spawn_blocking(move || {
-                page_cache::load(&*file, position, len)
+                reload(&*file, position, left, unchecked)
             })
         });
         let loaded = ready!(Pin::new(loading).poll(cx));
         self.loading = None;
         Poll::Ready(loaded?.map(drop))
     }
+}
+
+fn reload(
+    file: &dyn files::File,
+    position: u64,
+    left: usize,
+    unchecked: Option<u64>,
+) -> io::Result<bool> {
+    if let Some(from) = unchecked {
+        let batches = Scanner::batches(file, from, position + left as u64, 0);
+        batches.check_all().map_err(io::Error::other)?;
+    }
+    page_cache::load(file, position, left.min(SENDFILE_BYTES_MAX))
 }
 
 /// Sends up to `left` bytes of `file` from `position`, or reads them if `sendfile` cannot be used.
@@ -160,4 +176,24 @@ pub(super) fn read(file: &dyn files::File, position: u64, left: usize) -> io::Re
     }
     bytes.truncate(read);
     Ok(Sent::Read(bytes))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use vltava_log::files::Files;
+    use vltava_log::files::disk::Disk;
+    use vltava_protocol::wire::records::BatchBuilder;
+
+    #[test]
+    fn records_that_are_loaded_again_for_a_slow_client_are_checked() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let mut batch = BatchBuilder::new();
+        batch.append(0, None, Some(b"value"));
+        let (batch, file) = (batch.build(), Disk.create(&dir.path().join("log")).expect("a file"));
+        file.write_at(&batch, 0).expect("written");
+        assert!(reload(&*file, 10, batch.len() - 10, Some(0)).is_ok());
+        file.write_at(b"?", batch.len() as u64 - 2).expect("written");
+        assert!(reload(&*file, 10, batch.len() - 10, Some(0)).is_err());
+    }
 }

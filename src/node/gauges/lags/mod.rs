@@ -204,13 +204,14 @@ fn copy_here(
 
 /// The timestamp of the batch with the record at `offset`, or of the first batch if retention has deleted the record.
 fn written_at(view: &PartitionView, offset: Offset) -> Option<Millis> {
-    // A follower learns of commits late, so the read is not limited by its high watermark. Damaged data is left to the
-    // consumer to notice.
-    let read =
-        view.read(offset.max(view.log_start_offset()), 1, true, view.log_end_offset()).ok()?;
-    let (slice, mut header) = (read.slices.first()?, [0; BatchHeader::SIZE]);
-    slice.file()?.read_at(&mut header, slice.position).ok()?;
-    timestamp_of(&header)
+    // A follower learns of commits late, so the search is not limited by its high watermark. Only the header is read:
+    // damaged records are left to the consumer to notice.
+    let (offset, segments) = (offset.max(view.log_start_offset()), view.segments());
+    let first =
+        segments.partition_point(|segment| segment.base_offset() <= offset).saturating_sub(1);
+    let found =
+        segments.iter().skip(first).find_map(|one| one.locate(offset, one.size()).transpose());
+    Some(found?.ok()?.header.max_timestamp).filter(|timestamp| *timestamp >= 0)
 }
 
 /// The timestamp of the batch that `bytes` begin with, if it has one.

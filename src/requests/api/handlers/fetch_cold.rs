@@ -99,7 +99,8 @@ pub(super) async fn read(
     }
     // Even probing for uncached pages makes the kernel start to read them, on this thread.
     if state != Some(State::Needed)
-        && let Some(found) = view.read_cached(range, copy_max)
+        && let Some(found) =
+            view.read_cached(range, copy_max, tokio::time::Instant::now().into_std())
     {
         return found.map(Some);
     }
