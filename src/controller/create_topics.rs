@@ -13,8 +13,9 @@ use crate::elections::NO_LEADER;
 use crate::lookups::has_uncordoned;
 use crate::machine::Machine;
 use crate::requests::{Decision, code_and_message};
-use crate::{names, placement, topic_rules};
+use crate::{names, topic_rules};
 use vltava_config::topic_rules::Topic;
+use vltava_metadata::placement;
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::types::{METADATA_TOPIC, NodeId, PartitionId, TopicId};
 use vltava_protocol::wire::messages::create_topics::{

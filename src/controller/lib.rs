@@ -13,7 +13,7 @@
 //!    `reassign` and `directories` request such changes. `eligible` keeps a partition without a leader electable when
 //!    settings change. `best_copy` compares the logs when no replica is known to have all records.
 //! 4. `registration`, `brokers` and `heartbeats`: a broker's lifecycle. `support` keeps out nodes that lack an ability.
-//! 5. `create_topics` (with `placement`, `names`, `topic_configs`, `internal_topics`), `topics`, `configs`, `features`,
+//! 5. `create_topics` (with `names`, `topic_configs`, `internal_topics`), `topics`, `configs`, `features`,
 //!    `acls`, `quotas`, `scram`, `delegation_tokens`, `producer_ids`: one kind of request each. `topic_rules` judges
 //!    the topics that would result.
 //! 6. `actor`, with `activation`, `timers` and `batches`: runs the machine over a `proposer`, the quorum.
@@ -67,7 +67,6 @@ pub mod handle;
 pub mod internal_topics;
 pub mod machine;
 pub mod names;
-mod placement;
 mod proposer;
 pub mod requests;
 pub mod topic_rules;

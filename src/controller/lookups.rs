@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use crate::machine::Machine;
 use crate::names;
-use crate::placement::UsableBroker;
 use vltava_metadata::cluster::BrokerRegistration;
+use vltava_metadata::placement::UsableBroker;
 use vltava_metadata::topics::{
     DIRECTORY_MIGRATING, DIRECTORY_UNASSIGNED, PartitionRegistration, TopicImage,
 };

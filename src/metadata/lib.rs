@@ -42,6 +42,7 @@ pub mod loader;
 pub mod masks;
 pub mod mirrors;
 pub mod own_settings;
+pub mod placement;
 pub mod quotas;
 pub mod records;
 pub mod snapshot;

@@ -1,11 +1,12 @@
-//! `--generate`: proposes an assignment that spreads topics evenly over brokers.
+//! `--generate`: proposes an assignment that spreads topics over racks and brokers, as the controller would.
 
 use super::{Assignment, LogDirs, failed, files, joined, state};
 use crate::options::{Exception, Given};
 use crate::{say, tool, user_file};
 use vltava_client::Cluster;
-use vltava_protocol::error::ErrorCode;
+use vltava_metadata::placement::{UsableBroker, place};
 use vltava_protocol::java;
+use vltava_protocol::random::Random;
 use vltava_protocol::types::{NodeId, TopicPartition, by_topic};
 
 pub(super) async fn generate(cluster: &mut Cluster, given: &Given) -> Result<(), Exception> {
@@ -13,8 +14,16 @@ pub(super) async fn generate(cluster: &mut Cluster, given: &Given) -> Result<(),
     let brokers = brokers(given.value("broker-list")?.unwrap_or_default())?;
     let topics = files::topics(&text)?;
     let current = state::assignment_of(cluster, &topics).await?;
-    let usable: Vec<NodeId> =
-        cluster.nodes().map(|node| node.id).filter(|id| brokers.contains(id)).collect();
+    let heeds_racks = !given.has("disable-rack-aware");
+    let running = cluster.metadata(Some(&[]), false).await?.brokers.into_iter();
+    let usable: Vec<_> = running
+        .filter(|broker| brokers.contains(&broker.node_id))
+        .map(|broker| UsableBroker {
+            id: broker.node_id,
+            rack: broker.rack.filter(|_| heeds_racks),
+            fenced: false,
+        })
+        .collect();
     let proposed = spread(&current, &usable)?;
     let dirs = state::log_dirs(cluster, &current).await?.current;
     say(&format!("Current partition replica assignment\n{}\n\n", files::write(&current, &dirs)));
@@ -34,44 +43,29 @@ fn brokers(list: &str) -> Result<Vec<NodeId>, Exception> {
     }
 }
 
-/// Assigns the replicas of each partition to `brokers` in turn. Each topic starts at another broker, and keeps its
-/// replication factor.
-///
-/// Caveat: racks are ignored.
-fn spread(current: &Assignment, brokers: &[NodeId]) -> Result<Assignment, Exception> {
-    let refuse = |why: String| {
-        Err(Exception::new(&tool::exception_class(ErrorCode::InvalidReplicationFactor), why))
-    };
-    if brokers.is_empty() {
-        return refuse(
-            "All brokers are currently fenced, or have all their log directories cordoned."
-                .to_owned(),
+/// Places each topic anew. A partition keeps its number of replicas, and the same input gives the same plan.
+fn spread(current: &Assignment, brokers: &[UsableBroker]) -> Result<Assignment, Exception> {
+    let rackless: Vec<_> =
+        brokers.iter().filter(|one| one.rack.is_none()).map(|one| one.id).collect();
+    if !rackless.is_empty() && rackless.len() < brokers.len() {
+        let why = format!(
+            "These brokers have no rack, and others have one: {}. Set their broker.rack, or add --disable-rack-aware.",
+            joined(rackless)
         );
+        return Err(failed(why));
     }
-    let each = current.iter();
-    let topics = by_topic(each.map(|(topic_partition, nodes)| {
-        (topic_partition, (topic_partition.partition, nodes.len()))
-    }));
-    let mut proposed = Assignment::new();
-    for (start, (topic, partitions)) in topics.into_iter().enumerate() {
-        let factor = partitions.first().map_or(0, |(_, factor)| *factor);
-        if factor > brokers.len() {
-            return refuse(format!(
-                "{factor} replicas need as many brokers, and there are {}.",
-                brokers.len()
-            ));
-        }
-        for (row, (partition, _)) in partitions.into_iter().enumerate() {
-            // Shift followers by one after each pass over the brokers, so that no two share all partitions.
-            let (first, shift) = (start + row, row / brokers.len());
-            let nth = |replica: usize| {
-                let offset = match replica {
-                    0 => 0,
-                    replica => 1 + (replica - 1 + shift) % (brokers.len() - 1),
-                };
-                brokers.get((first + offset) % brokers.len()).copied()
-            };
-            let replicas = (0..factor).filter_map(nth).collect();
+    let topics =
+        by_topic(current.iter().map(|(name, nodes)| (name, (name.partition, nodes.len()))));
+    let (mut proposed, mut random) = (Assignment::new(), Random::new(0));
+    for (topic, partitions) in topics {
+        let most = partitions.iter().map(|(_, factor)| *factor).max().unwrap_or(0);
+        let placed =
+            place(brokers, partitions.len(), i16::try_from(most).unwrap_or(i16::MAX), &mut random)
+                .map_err(|error| {
+                    Exception::new(&tool::exception_class(error.code), error.text())
+                })?;
+        for ((partition, factor), mut replicas) in partitions.into_iter().zip(placed) {
+            replicas.truncate(factor);
             proposed.insert(TopicPartition::new(topic, partition), replicas);
         }
     }
@@ -83,12 +77,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn replicas_are_striped_over_the_brokers() {
-        let topic_partition = |partition| TopicPartition::new("t", partition);
-        let current: Assignment = (0..4).map(|p| (topic_partition(p), vec![1, 2])).collect();
-        let proposed = spread(&current, &[1, 2, 3]).expect("there are enough");
-        let replicas: Vec<_> = proposed.into_values().collect();
-        assert_eq!(replicas, [vec![1, 2], vec![2, 3], vec![3, 1], vec![1, 3]]);
-        assert!(spread(&current, &[1]).is_err() && spread(&current, &[]).is_err());
+    fn partitions_keep_their_size_and_need_enough_brokers() {
+        let current: Assignment =
+            (0..3).map(|at| (TopicPartition::new("t", at), (0..=at).collect())).collect();
+        let brokers = [1, 2, 3].map(|id| UsableBroker { id, rack: None, fenced: false });
+        let proposed = spread(&current, &brokers).expect("there are enough");
+        assert_eq!(proposed.values().map(Vec::len).collect::<Vec<_>>(), [1, 2, 3]);
+        assert!(spread(&current, &brokers[..2]).is_err() && spread(&current, &[]).is_err());
     }
 }

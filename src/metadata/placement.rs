@@ -14,7 +14,7 @@ use vltava_protocol::types::NodeId;
 
 /// A broker that may get replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct UsableBroker {
+pub struct UsableBroker {
     /// The broker's node id.
     pub id: NodeId,
     /// `broker.rack`.
@@ -27,7 +27,7 @@ pub(crate) struct UsableBroker {
 ///
 /// Errors with `INVALID_REPLICATION_FACTOR` when `replication_factor` is below 1 or above the number of brokers, or
 /// when all brokers are fenced.
-pub(crate) fn place(
+pub fn place(
     brokers: &[UsableBroker],
     partitions: usize,
     replication_factor: i16,
