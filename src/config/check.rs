@@ -5,8 +5,6 @@
 //!
 //! The order matters: only the first broken rule is reported.
 
-use std::path::Path;
-
 use crate::server::Config;
 pub use secured::OPA_AUTHORIZER;
 pub(super) use unknown::{nearest, unknown_keys};
@@ -134,8 +132,8 @@ fn check_logs(config: &Config) -> Checked {
         !has_all || cordoned.len() == 1,
         "cordoned.log.dirs is either * alone or a list of directories",
     )?;
-    // The path may be copied from DescribeLogDirs, which leaves out a slash that `log.dirs` has at its end.
-    let is_known = |path: &String| directories.iter().any(|own| Path::new(own) == Path::new(path));
+    // The path may be copied from DescribeLogDirs, which spells it in its own way.
+    let is_known = |path: &String| directories.iter().any(|own| crate::paths::is_same(own, path));
     let strays: Vec<&str> = cordoned
         .iter()
         .filter(|directory| !has_all && !is_known(directory))

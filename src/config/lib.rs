@@ -41,6 +41,7 @@ mod java_switches;
 pub mod keys;
 mod listener;
 mod log_config;
+pub mod paths;
 mod properties;
 mod providers;
 mod record_filter;

@@ -412,7 +412,9 @@ impl Config {
 
     /// Whether a log directory takes no new partitions (KIP-1066): `cordoned.log.dirs`, where `*` means all.
     pub fn is_cordoned(&self, log_dir: &Path) -> bool {
-        self.cordoned_log_dirs().iter().any(|entry| entry == "*" || Path::new(entry) == log_dir)
+        self.cordoned_log_dirs()
+            .iter()
+            .any(|entry| entry == "*" || crate::paths::is_same(entry, log_dir))
     }
 
     /// The directory of the metadata log: `metadata.log.dir`, or the first of [`log_dirs`](Self::log_dirs).

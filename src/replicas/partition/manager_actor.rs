@@ -396,7 +396,11 @@ impl PartitionManager {
         // The metadata log may have a directory of its own, which takes no partitions.
         let own = config.log_dirs();
         let is_closed = |dir: &Path| config.is_cordoned(dir) || own.iter().all(|one| one != dir);
-        let pick = |counts: &[usize]| logs.pick_dir(counts, is_closed);
+        let preferred = self.spec.table.preferred_dirs.lock().take(name).filter(|at| {
+            let dir = logs.dirs().get(*at).filter(|dir| !dir.is_offline());
+            dir.is_some_and(|dir| !is_closed(dir.path()) && !dir.device().is_stuck())
+        });
+        let pick = |counts: &[usize]| preferred.or_else(|| logs.pick_dir(counts, is_closed));
         self.places.place(name, wanted, pick)
     }
 

@@ -28,7 +28,7 @@ use super::replica::Replica;
 use super::reports::{Announce, Placed, directory_to_report};
 use super::table::PartitionTable;
 use super::throttle::Throttle;
-use vltava_config::Config;
+use vltava_config::{Config, paths};
 use vltava_log::manager::LogManager;
 use vltava_log::names;
 use vltava_log::view::PartitionView;
@@ -113,18 +113,21 @@ impl Mover {
             return Err(ErrorCode::InvalidTopicException);
         }
         let logs = &self.spec.logs;
-        let to = logs.find_dir(&wanted.path).ok_or(ErrorCode::LogDirNotFound)?;
         let own = self.spec.config.load().log_dirs();
-        if !own.contains(&wanted.path) {
-            return Err(ErrorCode::LogDirNotFound);
-        }
+        let path = own.iter().find(|own| paths::is_same(own, &wanted.path));
+        let to = path.and_then(|path| logs.find_dir(path)).ok_or(ErrorCode::LogDirNotFound)?;
         if logs.dirs().get(to).is_none_or(|dir| dir.is_offline()) {
             return Err(ErrorCode::KafkaStorageError);
         }
         if self.spec.config.load().is_cordoned(&wanted.path) {
             return Err(ErrorCode::InvalidReplicaAssignment);
         }
-        let replica = self.spec.table.find(&wanted.name).ok_or(ErrorCode::ReplicaNotAvailable)?;
+        let Some(replica) = self.spec.table.find(&wanted.name) else {
+            self.spec.table.preferred_dirs.lock().insert(wanted.name.clone(), to);
+            return Err(ErrorCode::ReplicaNotAvailable);
+        };
+        // A preference may have come too late for this replica. It must not apply to a later one.
+        self.spec.table.preferred_dirs.lock().take(&wanted.name);
         if replica.is_offline() {
             return Err(ErrorCode::KafkaStorageError);
         }

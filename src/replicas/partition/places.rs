@@ -1,5 +1,5 @@
 //! Chooses the log directories of replicas: the one where the replica was found, else the one in the metadata, else the
-//! one with the fewest replicas. Pure.
+//! preferred one, else the one with the fewest replicas. Pure.
 //!
 //! A partition may be in two log directories, if the node stopped while a copy replaced its log. The metadata decides
 //! which one counts; the other is set aside.
@@ -10,6 +10,31 @@ use std::path::{Path, PathBuf};
 use vltava_log::manager::Discovered;
 use vltava_log::names::Directory;
 use vltava_protocol::types::TopicPartition;
+
+/// The size of one generation of [`PreferredDirs`].
+const PREFERRED_MAX: usize = 10_000;
+
+/// The log directories that AlterReplicaLogDirs has named for replicas before they exist. Some never will, so the older
+/// generation is dropped when the newer is full.
+#[derive(Debug, Default)]
+pub(super) struct PreferredDirs {
+    newer: HashMap<TopicPartition, usize>,
+    older: HashMap<TopicPartition, usize>,
+}
+
+impl PreferredDirs {
+    pub(super) fn insert(&mut self, name: TopicPartition, log_dir: usize) {
+        if self.newer.len() >= PREFERRED_MAX {
+            self.older = std::mem::take(&mut self.newer);
+        }
+        self.newer.insert(name, log_dir);
+    }
+
+    pub(super) fn take(&mut self, name: &TopicPartition) -> Option<usize> {
+        let older = self.older.remove(name);
+        self.newer.remove(name).or(older)
+    }
+}
 
 /// The log directories of the node's replicas.
 pub(super) struct Places {
@@ -152,6 +177,15 @@ mod tests {
 
     fn fewest(counts: &[usize]) -> Option<usize> {
         (0..counts.len()).min_by_key(|at| counts[*at])
+    }
+
+    #[test]
+    fn the_newest_preferred_directories_are_kept_and_used_once() {
+        let (mut preferred, name) = (PreferredDirs::default(), |at| TopicPartition::new("t", at));
+        (0..25_000).for_each(|at| preferred.insert(name(at), 1));
+        preferred.insert(name(15_000), 2);
+        let taken = [0, 14_999, 15_000, 15_000].map(|at| preferred.take(&name(at)));
+        assert_eq!(taken, [None, Some(1), Some(2), None]);
     }
 
     #[test]

@@ -15,6 +15,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::future_log::Move;
+use super::places::PreferredDirs;
 use super::replica::Replica;
 use crate::deletions::Deletions;
 use crate::diskless::Diskless;
@@ -82,6 +83,8 @@ pub struct PartitionTable {
     replicas: ArcSwap<Replicas>,
     /// The replicas that are moving to another log directory.
     moves: Mutex<BTreeMap<TopicIdPartition, Arc<Move>>>,
+    /// The log directories for replicas that do not exist yet.
+    pub(super) preferred_dirs: Mutex<PreferredDirs>,
     /// The offset of the newest metadata image that all replicas have applied.
     applied_offset: watch::Sender<Offset>,
     /// The offset of the newest metadata that this node has loaded from a snapshot instead of replaying it. Why a

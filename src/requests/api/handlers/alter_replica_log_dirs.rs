@@ -3,11 +3,12 @@
 //! The response is sent when copying has begun. A move to the replica's current directory cancels a move.
 //!
 //! The partition is served from its old directory until the copy has caught up and replaces it. REPLICA_NOT_AVAILABLE:
-//! the replica is not on this broker (Kafka also remembers the directory for later). UNKNOWN_TOPIC_OR_PARTITION: there
-//! is no such partition. LOG_DIR_NOT_FOUND: the path is not in `log.dirs`. KAFKA_STORAGE_ERROR: the directory is
-//! offline. INVALID_REPLICA_ASSIGNMENT: it is cordoned (KIP-1066). INVALID_TOPIC_EXCEPTION: the topic's name is too
-//! long for the directory of the copy.
+//! the replica is not on this broker. UNKNOWN_TOPIC_OR_PARTITION: there is no such partition. After both, the replica
+//! is created in that directory if it comes before a restart. LOG_DIR_NOT_FOUND: the path is not in `log.dirs`.
+//! KAFKA_STORAGE_ERROR: the directory is offline. INVALID_REPLICA_ASSIGNMENT: it is cordoned (KIP-1066).
+//! INVALID_TOPIC_EXCEPTION: the topic's name is too long for the directory of the copy.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use crate::api::context::Call;
@@ -26,26 +27,32 @@ pub(crate) async fn handle(
 ) -> AlterReplicaLogDirsResponse {
     let mut response = AlterReplicaLogDirsResponse::default();
     let refused = call.check_whole(&permissions::ALTER_REPLICA_LOG_DIRS).await.err();
+    // If a partition is named twice, the last directory counts.
+    let mut topics: BTreeMap<&str, BTreeMap<i32, &AlterReplicaLogDir>> = BTreeMap::new();
     for dir in &request.dirs {
         for topic in &dir.topics {
-            let mut partitions = Vec::new();
-            for &partition_index in &topic.partitions {
-                let code = match &refused {
-                    Some(error) => error.code,
-                    None => alter(&call, dir, &topic.name, partition_index).await,
-                };
-                partitions.push(AlterReplicaLogDirPartitionResult {
-                    partition_index,
-                    error_code: code.code(),
-                    ..Default::default()
-                });
-            }
-            response.results.push(AlterReplicaLogDirTopicResult {
-                topic_name: topic.name.clone(),
-                partitions,
+            let moves = topic.partitions.iter().map(|partition| (*partition, dir));
+            topics.entry(&topic.name).or_default().extend(moves);
+        }
+    }
+    for (topic, moves) in topics {
+        let mut partitions = Vec::new();
+        for (partition_index, dir) in moves {
+            let code = match &refused {
+                Some(error) => error.code,
+                None => alter(&call, dir, topic, partition_index).await,
+            };
+            partitions.push(AlterReplicaLogDirPartitionResult {
+                partition_index,
+                error_code: code.code(),
                 ..Default::default()
             });
         }
+        response.results.push(AlterReplicaLogDirTopicResult {
+            topic_name: topic.to_owned(),
+            partitions,
+            ..Default::default()
+        });
     }
     response
 }

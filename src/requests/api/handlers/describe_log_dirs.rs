@@ -6,7 +6,7 @@
 //! usable bytes, whatever is left of its reserve.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
 use crate::api::context::Call;
@@ -172,9 +172,9 @@ fn volume(dir: &Path) -> (i64, i64) {
     }
 }
 
-/// The path without needless slashes, as Java gives it. Tools compare it with the paths that they are told.
+/// The absolute path without needless slashes, as Java gives it. Tools compare it with the paths that they are told.
 fn plain(path: &Path) -> String {
-    path.components().collect::<PathBuf>().display().to_string()
+    vltava_config::paths::absolute(path).display().to_string()
 }
 
 #[cfg(test)]
