@@ -335,26 +335,27 @@ pub fn validate_group(config: &Config, settings: &Settings) -> Result<(), ApiErr
     }
     let bound = |name: &str, which: &str| {
         let (kind, rest) = name.split_once('.')?;
-        let bound = format!("group.{kind}.{which}.{rest}");
-        let number = config.value(&bound)?.as_i64()?;
-        Some((bound, number))
+        config.value(&format!("group.{kind}.{which}.{rest}"))?.as_i64()
     };
     for (name, text) in settings {
         // Only numbers have bounds.
         let Ok(number) = text.trim().parse::<i64>() else { continue };
         let name = name.as_str();
-        if let Some((min, _)) = bound(name, "min").filter(|(_, min)| number < *min) {
-            return Err(invalid_config(format!("{name} must be greater than or equal to {min}")));
-        }
         // Two keys have upper bounds whose names do not follow the usual pattern.
         let max = match name {
             "streams.num.standby.replicas" => bound("streams.standby.replicas", "max"),
             "streams.num.warmup.replicas" => bound("streams.warmup.replicas", "max"),
             name => bound(name, "max"),
         };
-        if let Some((max, _)) = max.filter(|(_, max)| number > *max) {
-            return Err(invalid_config(format!("{name} must be less than or equal to {max}")));
-        }
+        let allowed = match (bound(name, "min"), max) {
+            (Some(min), Some(max)) if !(min..=max).contains(&number) => {
+                format!("in the range {min} to {max} inclusive.")
+            }
+            (Some(min), None) if number < min => format!("greater than or equal to {min}"),
+            (None, Some(max)) if number > max => format!("less than or equal to {max}"),
+            _ => continue,
+        };
+        return Err(invalid_config(format!("{name} must be {allowed}")));
     }
     check_assignor(config, settings)?;
     check_group_heartbeats(config, settings)?;

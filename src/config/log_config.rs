@@ -173,7 +173,10 @@ impl LogConfig {
         let read = Reader(values);
         let cleanup = read.list("cleanup.policy");
         Ok(Self {
-            segment_bytes: read.int("segment.bytes")?,
+            segment_bytes: match read.int("internal.segment.bytes") {
+                Ok(bytes) if bytes > 0 => bytes,
+                _ => read.int("segment.bytes")?,
+            },
             segment_ms: read.long("segment.ms")?,
             segment_jitter_ms: read.long("segment.jitter.ms")?,
             segment_index_bytes: read.int("segment.index.bytes")?,

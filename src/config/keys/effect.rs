@@ -177,7 +177,7 @@ const IDLE: Reasons = &[
             "sasl.oauthbearer.jwks.endpoint.retry.backoff.ms",
         ],
     ),
-    ("it is for Kafka's own tests", &["internal."]),
+    ("it is for Kafka's own tests", &["internal.metadata."]),
     (
         "there are no unstable versions",
         &["unstable.api.versions.enable", "unstable.feature.versions.enable"],
