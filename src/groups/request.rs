@@ -276,7 +276,6 @@ fn offset_bytes(group_id: &str, request: &impl CommitRequest) -> usize {
 fn heartbeat_refused(code: ErrorCode) -> GroupReply {
     GroupReply::ConsumerHeartbeat(ConsumerGroupHeartbeatResponse {
         error_code: code.code(),
-        error_message: Some(code.message().into()),
         ..ConsumerGroupHeartbeatResponse::default()
     })
 }

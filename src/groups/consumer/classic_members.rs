@@ -262,13 +262,13 @@ impl ConsumerGroup {
     ) -> Result<JoinGroupResponse, (ErrorCode, String)> {
         let is_unnamed = request.member_id.is_empty();
         let member_id: Arc<str> = if is_unnamed { random_id } else { &request.member_id }.into();
-        let refuse = |code| (code, request.member_id.clone());
+        let refuse = |code| (code, String::new());
         if inputs.settings.migration.is_disabled() {
             return Err(refuse(ErrorCode::InconsistentGroupProtocol));
         }
         let instance_id = request.group_instance_id.as_deref();
         self.check_room(&member_id, instance_id, inputs.settings.common.size_max)
-            .map_err(|error| (error.code, String::new()))?;
+            .map_err(|error| refuse(error.code))?;
         if !self.supports(request) {
             return Err(refuse(ErrorCode::InconsistentGroupProtocol));
         }

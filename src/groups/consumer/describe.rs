@@ -38,11 +38,13 @@ fn described(group: &ConsumerGroup, image: &Image, default: &str) -> DescribedGr
 
 fn member_of(group: &ConsumerGroup, member: &Member, image: &Image) -> DescribedMember {
     let subscription = &member.profile;
-    let assigned = member
-        .current
-        .assigned
-        .iter()
-        .map(|(topic, partitions)| (*topic, partitions.keys().copied().collect()));
+    // A partition is the member's until it confirms the revocation.
+    let mut owned = member.current.assigned.clone();
+    for (topic, partitions) in &member.current.revoking {
+        owned.entry(*topic).or_default().extend(partitions);
+    }
+    let assigned =
+        owned.into_iter().map(|(topic, partitions)| (topic, partitions.into_keys().collect()));
     let target = group.target(&member.id).into_iter().flatten();
     let target = target.map(|(topic, partitions)| (*topic, partitions.iter().copied().collect()));
     DescribedMember {
@@ -53,7 +55,7 @@ fn member_of(group: &ConsumerGroup, member: &Member, image: &Image) -> Described
         client_id: subscription.client_id.clone(),
         client_host: subscription.client_host.clone(),
         subscribed_topic_names: subscription.topics.iter().cloned().collect(),
-        subscribed_topic_regex: Some(subscription.regex.clone()).filter(|regex| !regex.is_empty()),
+        subscribed_topic_regex: Some(subscription.regex.clone()),
         assignment: assignment(assigned, image),
         target_assignment: assignment(target, image),
         member_type: i8::from(!member.is_classic()),

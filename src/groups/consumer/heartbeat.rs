@@ -55,7 +55,7 @@ impl GroupMachine {
         };
         response.unwrap_or_else(|error| ConsumerGroupHeartbeatResponse {
             error_code: error.code.code(),
-            error_message: Some(error.text().into()),
+            error_message: error.message.clone(),
             ..ConsumerGroupHeartbeatResponse::default()
         })
     }

@@ -71,7 +71,7 @@ impl GroupMachine {
         let (response, initialize) = answer.unwrap_or_else(|error| {
             let response = ShareGroupHeartbeatResponse {
                 error_code: error.code.code(),
-                error_message: Some(error.text().into()),
+                error_message: error.message.clone(),
                 ..ShareGroupHeartbeatResponse::default()
             };
             (response, None)

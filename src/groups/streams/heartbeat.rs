@@ -86,7 +86,7 @@ impl StreamsAnswer {
     pub fn refused(error: &ApiError) -> Self {
         let response = StreamsGroupHeartbeatResponse {
             error_code: error.code.code(),
-            error_message: Some(error.text().into()),
+            error_message: error.message.clone(),
             status: Some(Vec::new()),
             ..StreamsGroupHeartbeatResponse::default()
         };

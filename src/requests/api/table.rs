@@ -134,7 +134,7 @@ static TABLE: &[Row] = &[
     or_code!(AllocateProducerIds, forwarded::allocate_producer_ids),
     or_message!(ControllerRegistration, forwarded::controller_registration),
     or_code!(AssignReplicasToDirs, forwarded::assign_replicas_to_dirs),
-    or_message!(ConsumerGroupHeartbeat, consumer_group_heartbeat::handle),
+    or_code!(ConsumerGroupHeartbeat, consumer_group_heartbeat::handle),
     simple!(ConsumerGroupDescribe, consumer_group_describe::handle),
     simple!(StreamsGroupHeartbeat, streams_group_heartbeat::handle),
     simple!(StreamsGroupDescribe, streams_group_describe::handle),

@@ -203,7 +203,7 @@ pub(in crate::tests) fn show_described(group: &DescribedGroup) -> String {
             option("instance", member.instance_id.as_deref()),
             member.member_epoch,
             member.subscribed_topic_names.join(","),
-            option("regex", member.subscribed_topic_regex.as_deref()),
+            option("regex", member.subscribed_topic_regex.as_deref().filter(|it| !it.is_empty())),
             if member.member_type == 0 { " classic" } else { "" },
             partitions(&member.assignment),
             partitions(&member.target_assignment),

@@ -15,7 +15,7 @@ use crate::api::context::Call;
 use crate::api::permissions;
 use vltava_groups::consumer::heartbeat::ConsumerHeartbeat;
 use vltava_groups::request::{GroupReply, GroupRequest};
-use vltava_protocol::error::{ApiError, ErrorCode};
+use vltava_protocol::error::ErrorCode;
 use vltava_protocol::wire::messages::consumer_group_heartbeat::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse,
 };
@@ -30,9 +30,9 @@ const RESPONSE_DELAY: Duration = Duration::from_millis(10);
 pub(crate) async fn handle(
     call: Call,
     request: ConsumerGroupHeartbeatRequest,
-) -> Result<ConsumerGroupHeartbeatResponse, ApiError> {
+) -> Result<ConsumerGroupHeartbeatResponse, ErrorCode> {
     if !call.serves_consumer_groups() {
-        return Err(ErrorCode::UnsupportedVersion.into());
+        return Err(ErrorCode::UnsupportedVersion);
     }
     call.check(&permissions::CONSUMER_HEARTBEAT, &request.group_id).await?;
     for name in request.subscribed_topic_names.iter().flatten() {
@@ -44,7 +44,7 @@ pub(crate) async fn handle(
     let asked = GroupRequest::ConsumerHeartbeat(Box::new(asked));
     let GroupReply::ConsumerHeartbeat(response) = call.context.groups.ask(&group_id, asked).await?
     else {
-        return Err(ErrorCode::UnknownServerError.into());
+        return Err(ErrorCode::UnknownServerError);
     };
     let is_moved = member_epoch > 0 && response.assignment.is_some();
     if member_epoch < 0 || is_moved {

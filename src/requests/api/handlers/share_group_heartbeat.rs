@@ -154,7 +154,6 @@ async fn fenced_by(
 fn refused(code: ErrorCode) -> ShareGroupHeartbeatResponse {
     ShareGroupHeartbeatResponse {
         error_code: code.code(),
-        error_message: Some(code.message().into()),
         ..ShareGroupHeartbeatResponse::default()
     }
 }
