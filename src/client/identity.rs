@@ -10,7 +10,7 @@ use vltava_protocol::wire::codec::UnknownTags;
 use vltava_protocol::wire::messages::api_versions::ApiVersionsRequest;
 
 /// The name of this software in ApiVersions (KIP-511).
-pub(super) const SOFTWARE: &str = "vltava";
+pub const SOFTWARE: &str = "vltava";
 /// The ApiVersions version to use. Every KRaft node knows it, and it has tagged fields.
 const VERSION: i16 = 3;
 

@@ -153,7 +153,8 @@ impl Machine {
     fn reason_not_supported(&self, name: &str, level: i16) -> Option<String> {
         let none = VersionRange { min: 0, max: 0 };
         let reason = |who: String, range: VersionRange| match range {
-            range if range.contains(level) => None,
+            // Level 0 switches a feature off, and the metadata version cannot be off.
+            range if range.contains(level) && (name, level) != (METADATA_VERSION, 0) => None,
             VersionRange { max: 0, .. } => Some(format!("{who} does not support this feature.")),
             VersionRange { min, max } => Some(format!("{who} only supports versions {min}-{max}")),
         };
@@ -197,8 +198,7 @@ impl Machine {
         let current = self.image().features.metadata_version();
         let refuse = |text: String| Err(ApiError::new(ErrorCode::InvalidUpdateVersion, text));
         let Some(wanted) = MetadataVersion::from_level(level) else {
-            let (min, max) =
-                (MetadataVersion::MINIMUM.level(), MetadataVersion::LATEST_TESTING.level());
+            let (min, max) = (MetadataVersion::MINIMUM.level(), MetadataVersion::LATEST.level());
             return refuse(format!(
                 "Invalid metadata.version {level}. Valid versions are from {min} to {max}."
             ));

@@ -197,8 +197,8 @@ impl Authentication {
         }
         let is_open = self.is_open(now);
         match api {
-            // During a SASL exchange, only its own messages are accepted.
-            ApiKey::ApiVersions => is_open || open_ms == 0 && !self.is_running(),
+            // During a SASL exchange, its handler refuses it and closes the connection.
+            ApiKey::ApiVersions => is_open || open_ms == 0 || self.is_running(),
             ApiKey::SaslHandshake => true,
             ApiKey::SaslAuthenticate => is_open || self.is_running(),
             _ => is_open && !self.is_running(),
@@ -217,7 +217,8 @@ impl Authentication {
         self.logins(|logins| logins.failure_delay)
     }
 
-    fn is_running(&self) -> bool {
+    /// Whether a SASL exchange has begun, and has not succeeded.
+    pub(super) fn is_running(&self) -> bool {
         let stage = self.login.as_ref().map(|login| login.stage.lock());
         stage.is_some_and(|stage| matches!(*stage, Stage::Running { .. } | Stage::Failed))
     }

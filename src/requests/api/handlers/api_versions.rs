@@ -7,6 +7,7 @@
 //! needs no permission, because clients send it before they authenticate. INVALID_REQUEST: the software name is not
 //! valid as a metric label. REBOOTSTRAP_REQUIRED: the client names another node, or one of another cluster (v5,
 //! KIP-1242). A stale address or a proxy has misrouted the client, and it starts again from its bootstrap servers.
+//! ILLEGAL_SASL_STATE: a login is under way, and the connection ends.
 //!
 //! The versions of an API do not depend on `metadata.version`, as on a broker's listener in Kafka.
 
@@ -35,7 +36,16 @@ pub(crate) fn handle(call: Call, reader: Reader) -> Result<Pending, Refusal> {
     let answered = |head: Head, response: &ApiVersionsResponse| -> Pending {
         Box::pin(std::future::ready(frame::<ApiVersionsRequest>(head, response)))
     };
-    if !ApiKey::ApiVersions.versions().contains(&call.version) {
+    let is_known = ApiKey::ApiVersions.versions().contains(&call.version);
+    let authentication = &call.session.authentication;
+    if authentication.is_running() && !authentication.is_open(tokio::time::Instant::now()) {
+        let error_code = ErrorCode::IllegalSaslState.code();
+        let response = ApiVersionsResponse { error_code, ..Default::default() };
+        let head = Head { version: if is_known { call.version } else { 0 }, ..call.head() };
+        let answer = super::sasl::last(frame::<ApiVersionsRequest>(head, &response));
+        return Ok(Box::pin(std::future::ready(answer)));
+    }
+    if !is_known {
         let response = ApiVersionsResponse {
             error_code: ErrorCode::UnsupportedVersion.code(),
             api_keys: vec![api_version(ApiKey::ApiVersions)],

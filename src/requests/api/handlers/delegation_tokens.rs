@@ -137,12 +137,13 @@ pub(crate) async fn describe(
     });
     let caller = call.session.principal().as_str();
     let may_see = async |token: &DelegationToken| {
-        let is_asked =
-            |owners: &Vec<Principal>| owners.iter().any(|owner| owner.as_str() == token.owner);
-        owners.as_ref().is_none_or(is_asked)
-            && (token.owner == caller
-                || token.requester == caller
-                || token.renewers.iter().any(|renewer| renewer == caller)
+        let names = |user: &str| {
+            token.owner == user
+                || token.requester == user
+                || token.renewers.iter().any(|renewer| renewer == user)
+        };
+        owners.as_ref().is_none_or(|owners| owners.iter().any(|owner| names(owner.as_str())))
+            && (names(caller)
                 || call.may(&permissions::DESCRIBE_TOKEN, &token.token_id).await
                 || call.may(&permissions::DESCRIBE_TOKENS, &token.owner).await)
     };

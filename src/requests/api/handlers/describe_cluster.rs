@@ -4,11 +4,14 @@
 //!
 //! MISMATCHED_ENDPOINT_TYPE: only brokers list brokers, and only controllers list controllers, so that a client with
 //! the wrong addresses learns it. UNSUPPORTED_ENDPOINT_TYPE: any other type. Version 0 has INVALID_REQUEST for both.
+//! UNSUPPORTED_VERSION: before metadata version 3.7 controllers do not register, so there are none to list.
 
 use crate::api::context::Call;
 use crate::api::permissions;
+use vltava_client::identity;
 use vltava_client::membership::Report;
 use vltava_metadata::Image;
+use vltava_metadata::features::METADATA_VERSION;
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::extensions::tag;
 use vltava_protocol::types::{NONE, host_port};
@@ -51,6 +54,11 @@ pub(crate) async fn handle(
         return Err(ApiError::new(code, why));
     }
     let image = call.context.image();
+    if served == CONTROLLERS && lacks_controllers(&image) && !is_ours(&call, &request) {
+        let why =
+            "bootstrap.controllers needs metadata.version 3.7-IV0 or later. Ask a broker instead.";
+        return Err(ApiError::new(ErrorCode::UnsupportedVersion, why));
+    }
     let (brokers, controller_id) = match call.session.kind {
         ListenerKind::Broker => (
             brokers(&image, &call.session.listener, request.include_fenced_brokers),
@@ -80,6 +88,18 @@ pub(crate) async fn handle(
         membership(&call).attach(&mut response.unknown_tags);
     }
     Ok(response)
+}
+
+/// Whether the metadata version is known, and too old for registrations of controllers.
+fn lacks_controllers(image: &Image) -> bool {
+    image.features.level(METADATA_VERSION) > 0
+        && !image.features.metadata_version().is_controller_registration_supported()
+}
+
+/// Whether a node or a tool of Vltava asks. These do without the list, and stay with the controller that they know.
+fn is_ours(call: &Call, request: &DescribeClusterRequest) -> bool {
+    request.unknown_tags.get(tag::MEMBERSHIP).is_some()
+        || call.session.software.get().is_some_and(|(name, _)| name == identity::SOFTWARE)
 }
 
 /// The report for another node, which is about to format its disk or to stop.

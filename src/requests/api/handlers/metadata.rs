@@ -6,7 +6,8 @@
 //! Errors of a topic: UNKNOWN_TOPIC_OR_PARTITION and UNKNOWN_TOPIC_ID, after which clients retry because the metadata
 //! may be late; INVALID_TOPIC_EXCEPTION, TOPIC_AUTHORIZATION_FAILED. Errors of a partition: LEADER_NOT_AVAILABLE, and
 //! LISTENER_NOT_FOUND if its leader does not have the listener that the client uses. All hosts and ports belong to that
-//! listener, so that a client is never sent to another network.
+//! listener, so that a client is never sent to another network. Version 0 leaves out the replicas on brokers that it
+//! does not list, and says REPLICA_NOT_AVAILABLE.
 //!
 //! `controller_id` is this broker, because any broker forwards requests to the controller (KIP-590). Kafka picks a
 //! random broker.
@@ -234,13 +235,20 @@ fn describe(call: &Call, image: &Image, topic: &TopicImage) -> MetadataResponseT
     let listener = &*call.session.listener;
     let partition = |(index, partition): (i32, &PartitionRegistration)| {
         let code = leader_code(&image.cluster, partition.leader(), listener, call.version);
+        let listed = |nodes: &[NodeId]| {
+            let mut nodes = nodes.to_vec();
+            nodes.retain(|node| call.version > 0 || is_reachable(&image.cluster, *node, listener));
+            nodes
+        };
+        let replica_nodes = listed(&partition.replicas);
+        let lacks_one = code == ErrorCode::None && replica_nodes.len() < partition.replicas.len();
         MetadataResponsePartition {
-            error_code: code.code(),
+            error_code: if lacks_one { ErrorCode::ReplicaNotAvailable } else { code }.code(),
             partition_index: index,
             leader_id: if code == ErrorCode::None { partition.leader } else { -1 },
             leader_epoch: partition.leader_epoch,
-            replica_nodes: partition.replicas.clone(),
-            isr_nodes: partition.isr.clone(),
+            replica_nodes,
+            isr_nodes: listed(&partition.isr),
             offline_replicas: offline_replicas(&image.cluster, partition, listener),
             ..Default::default()
         }

@@ -135,7 +135,8 @@ fn failure_delay(session: &Session) -> Duration {
     session.authentication.failure_delay().unwrap_or(FAILURE_DELAY_DEFAULT)
 }
 
-fn last(answer: Answer) -> Answer {
+/// Makes the connection close after this answer.
+pub(super) fn last(answer: Answer) -> Answer {
     match answer {
         Answer::Frame(outgoing) => Answer::Last(outgoing),
         other => other,
