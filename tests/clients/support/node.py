@@ -118,14 +118,14 @@ class Server(Process):
 
     CLUSTER_ID = "4L6g3nShT-eMCtK--X86sw"
 
-    def __init__(self, directory: str, **settings: Any) -> None:
+    def __init__(self, directory: str, *format_options: str, **settings: Any) -> None:
         os.makedirs(directory)
         self.file = os.path.join(directory, "server.properties")
         settings.setdefault("log.dirs", os.path.join(directory, "data"))
         settings.setdefault("serving.threads", serving_threads())
         with open(self.file, "w") as file:
             file.writelines(f"{key}={value}\n" for key, value in settings.items())
-        format_ = [binary(), "storage", "format", "-t", self.CLUSTER_ID, "-c", self.file]
+        format_ = [binary(), "storage", "format", "-t", self.CLUSTER_ID, "-c", self.file, *format_options]
         subprocess.run(format_, check=True, stdout=subprocess.DEVNULL)
 
     def start(self, *ports: int) -> Self:
