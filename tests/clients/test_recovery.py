@@ -97,6 +97,16 @@ def test_a_broker_that_has_seen_more_than_the_controller_says_so(tmp_path: Path)
         assert len(read_all(site.address, "orders", 1)[0]) == 100
 
 
+def test_a_broker_that_registered_after_the_recovered_copy_registers_again(tmp_path: Path) -> None:
+    with Site(tmp_path, "cb") as site:
+        fill(site)
+        site.kill(0, 1)
+        shutil.copytree(site.data(0), tmp_path / "backup")
+        site.start().ready().erase(0)
+        site.shell(0, f"{RECOVER} --from ../backup --execute")
+        assert_recovered(site.start(0))
+
+
 def test_a_copy_keeps_away_from_its_original_until_it_is_recovered(tmp_path: Path) -> None:
     with Site(tmp_path / "original", "nncb", True) as original, Site(tmp_path / "copy", "nncb", True) as copy:
         fill(original)

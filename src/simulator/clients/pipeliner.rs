@@ -62,13 +62,14 @@ async fn deliver(
     receipts: &RefCell<Receipts>,
 ) -> Result<(), ErrorCode> {
     loop {
-        let answers = send(client, place, &batches).await;
+        let mut losses = 0;
+        let answers = send(client, place, &batches, || losses = receipts.borrow().losses()).await;
         if batches[0].sequence == 0 && answers.len() > 1 && answers[0].is_err() {
             client.shared.event_log.count(Event::RefusedFirstBatch, 1);
         }
         let delivered = answers.iter().rposition(Result::is_ok).map_or(0, |last| last + 1);
         for (batch, answer) in batches.drain(..delivered).zip(&answers) {
-            receipts.borrow_mut().add(place, batch.value, answer.ok());
+            receipts.borrow_mut().add(place, batch.value, answer.ok(), losses);
             client.succeeded();
         }
         match answers.get(delivered) {
@@ -85,10 +86,12 @@ async fn send(
     client: &mut Client,
     place: &TopicPartition,
     batches: &VecDeque<Batch>,
+    on_connected: impl FnOnce(),
 ) -> Vec<Result<Offset, ErrorCode>> {
     let (mut in_flight, mut answers) = (Vec::new(), Vec::new());
     let Ok(leader) = client.cluster.find_leader(place).await else { return answers };
     let Ok(connection) = client.cluster.node(leader).await else { return answers };
+    on_connected();
     for batch in batches {
         if !in_flight.is_empty() {
             client.pause(GAP_MS).await;

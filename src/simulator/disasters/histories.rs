@@ -183,6 +183,8 @@ impl Disaster {
             self.world.event_log.find(format!("storage recover fails: {error}"));
             return None;
         }
+        // Without the recovered controller, the other voters of a dynamic quorum would go on as the old one.
+        self.world.start(controllers[0]);
         self.resume_history().await?;
         self.operate("the end of the pause", async |client| {
             topics::set(client, ResourceType::BROKER, "", &[("deletions.paused", "false")]).await;

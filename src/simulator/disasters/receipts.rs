@@ -32,16 +32,31 @@ struct Receipt {
 pub(crate) struct Receipts {
     event_log: EventLog,
     all: Vec<Receipt>,
+    /// The records that each event has taken from the disks, and the duty that remains.
+    losses: Vec<(Values, Duty)>,
 }
 
 impl Receipts {
     pub(super) const fn new(event_log: EventLog) -> Self {
-        Self { event_log, all: Vec::new() }
+        Self { event_log, all: Vec::new(), losses: Vec::new() }
     }
 
-    /// Notes a delivered record.
-    pub(crate) fn add(&mut self, place: &TopicPartition, value: String, offset: Option<Offset>) {
-        self.all.push(Receipt { place: place.clone(), value, offset, duty: Duty::Serve });
+    /// The number of events so far in which disks may have lost records.
+    pub(crate) const fn losses(&self) -> usize {
+        self.losses.len()
+    }
+
+    /// Notes a delivered record that was sent after `losses` events. A producer may report it only after the next.
+    pub(crate) fn add(
+        &mut self,
+        place: &TopicPartition,
+        value: String,
+        offset: Option<Offset>,
+        losses: usize,
+    ) {
+        let later = self.losses[losses..].iter().filter(|(lost, _)| lost.contains(&value));
+        let duty = later.map(|(_, duty)| *duty).fold(Duty::Serve, Duty::min);
+        self.all.push(Receipt { place: place.clone(), value, offset, duty });
     }
 
     /// Notes a producer that cannot go on. Only the loss of its earlier records explains that.
@@ -58,6 +73,7 @@ impl Receipts {
     pub(super) fn lower(&mut self, before: &Values, left: &Values, duty: Duty) {
         let is_hit = |one: &&mut Receipt| before.contains(&one.value) && !left.contains(&one.value);
         self.all.iter_mut().filter(is_hit).for_each(|one| one.duty = duty.min(one.duty));
+        self.losses.push((before - left, duty));
     }
 
     /// Compares a partition's receipts with the records that it serves, and with those that are set aside. Of these,

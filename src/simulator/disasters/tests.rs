@@ -18,18 +18,13 @@ fn clusters_survive_each_disaster() {
 }
 
 #[test]
-fn brokers_that_registered_after_the_recovered_copy_register_again() {
-    run_disaster(Plan { seed: 60, ..PLAN }).unwrap_or_else(|finding| panic!("{}", text(&finding)));
-}
-
-#[test]
 fn a_record_that_a_disk_had_is_served_or_reported() {
     let (place, none, one) =
         (TopicPartition::new("t", 0), Values::new(), Values::from(["7/0".to_owned()]));
     let is_wrong = |before: &Values, duty, at: Option<i64>, aside: &Values, reported: &Values| {
         let event_log = EventLog::new(false);
         let mut receipts = Receipts::new(event_log.clone());
-        receipts.add(&place, "7/0".to_owned(), Some(3));
+        receipts.add(&place, "7/0".to_owned(), Some(3), 0);
         receipts.lower(before, &none, duty);
         let served = at.into_iter().zip(one.clone()).collect();
         receipts.compare(&place, &served, aside, reported);
