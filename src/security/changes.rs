@@ -1,6 +1,10 @@
 //! Checks dynamic settings of listeners that are open already, before they are accepted.
 
-use vltava_config::Config;
+use std::sync::Arc;
+
+use crate::listener::{ListenerSecurity, server_of};
+use crate::outbound::{Rehearsal, to_controllers};
+use vltava_config::{Config, keys};
 use vltava_network::sasl::{self, Mechanism};
 use vltava_protocol::types::list_items;
 
@@ -28,4 +32,44 @@ pub fn check_users(before: &Config, after: &Config) -> Result<(), String> {
         }
     }
     Ok(())
+}
+
+/// Refuses TLS settings that this broker would not put in force: stores that cannot be read, certificates for other
+/// names, and those with which nodes could not connect to each other. `open` has the security that each open listener
+/// uses now; its files may have changed since they were read. Blocks on disk I/O.
+///
+/// Errors: a message that says what is wrong, without any secret.
+pub fn check_certificates(
+    before: &Config,
+    after: &Config,
+    open: &[(String, Arc<ListenerSecurity>)],
+) -> Result<(), String> {
+    let refused =
+        |name: &str, why| format!("cannot change the TLS settings of listener {name}: {why}");
+    let stays = |name: &str| after.listeners().iter().any(|listener| listener.name == name);
+    for (name, security) in open {
+        let Some(old) = &security.tls else { continue };
+        if stays(name) && has_other_tls(before, after, name) {
+            let checked = server_of(after, name)
+                .and_then(|new| new.map_or(Ok(()), |new| old.check_change(&new)));
+            checked.map_err(|why| refused(name, why))?;
+        }
+    }
+    let controllers = after.controller_listener_name();
+    if has_other_tls(before, after, &controllers) {
+        let checked =
+            Rehearsal::new(before).renew(after).and_then(|()| to_controllers(after).map(drop));
+        checked.map_err(|why| refused(&controllers, why))?;
+    }
+    Ok(())
+}
+
+fn has_other_tls(before: &Config, after: &Config, listener: &str) -> bool {
+    let mut names =
+        [before, after].into_iter().flat_map(|one| one.dynamic_protection().into_keys());
+    names.any(|name| {
+        let key = keys::listener_key(&name).unwrap_or(&name);
+        key.starts_with("ssl.")
+            && before.of_listener(listener, None, key) != after.of_listener(listener, None, key)
+    })
 }

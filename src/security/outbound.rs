@@ -32,10 +32,12 @@ impl Outbound {
         } else {
             Security::default()
         };
-        let mechanism = config.sasl_mechanism_controller_protocol();
-        let controllers = to(config, &config.controller_listener_name(), mechanism)?;
-        Ok(Self { brokers, controllers })
+        Ok(Self { brokers, controllers: to_controllers(config)? })
     }
+}
+
+pub(super) fn to_controllers(config: &Config) -> Result<Security, String> {
+    to(config, &config.controller_listener_name(), config.sasl_mechanism_controller_protocol())
 }
 
 fn to(config: &Config, listener: &str, mechanism: &str) -> Result<Security, String> {

@@ -1,4 +1,4 @@
-"""Revocation lists and signing keys that change while a node runs."""
+"""Certificates, revocation lists and signing keys that change while a node runs."""
 
 import json
 import socket
@@ -125,3 +125,46 @@ def test_a_new_signing_key_works_at_once_and_an_absent_provider_refuses_nobody(t
             assert log_in(port, key, "newer") is None
             assert log_in(port, key, "new") == accepted
         provider.shutdown()
+
+
+def test_stores_that_would_cut_a_broker_off_are_refused_and_not_stored(tmp_path: Path) -> None:
+    def pem(name: str, *parts: str) -> Path:
+        (tmp_path / name).write_text("".join((STORES / part).read_text() for part in parts))
+        return tmp_path / name
+
+    own = pem("own.pem", "node.pem")
+    settings = {
+        "inter.broker.listener.name": "GUARDED",
+        "ssl.keystore.type": "PEM",
+        "ssl.keystore.location": own,
+        "ssl.truststore.type": "PEM",
+        "ssl.truststore.location": STORES / "house.pem",
+        "ssl.client.auth": "required",
+        "ssl.allow.dn.changes": "true",
+        "ssl.allow.san.changes": "true",
+    }
+    key, trust = (f"listener.name.guarded.ssl.{store}store.location" for store in ("key", "trust"))
+    foreign_key, foreign_trust = f"{key}={STORES}/stranger.pem", f"{trust}={STORES}/elsewhere.pem"
+    with node(tmp_path, "SSL", settings) as (plain, _):
+        broker = ["configs", f"--bootstrap-server=127.0.0.1:{plain}", "--broker=1"]
+
+        def refusal(change: str) -> str:
+            outcome = tool(*broker, "--alter", f"--add-config={change}")
+            assert outcome.returncode != 0, change
+            return outcome.stderr
+
+        def accept(change: str) -> None:
+            until(change, lambda: tool(*broker, "--alter", f"--add-config={change}").returncode == 0, 30)
+
+        assert "cannot connect" in refusal(foreign_key)
+        assert "cannot connect" in refusal(foreign_trust)
+        assert "missing.pem" in refusal(f"{key}={tmp_path}/missing.pem")
+        # The certificate in use counts, also when its file is gone.
+        own.unlink()
+        assert "add the new authority" in refusal(f"{foreign_key},{foreign_trust}")
+        assert "store.location" not in tool(*broker, "--describe").stdout
+
+        both = f"{key}={STORES}/node.pem,{trust}={pem('both.pem', 'house.pem', 'elsewhere.pem')}"
+        accept(both)
+        accept(foreign_key)
+        accept(foreign_trust)

@@ -81,6 +81,7 @@ pub(crate) fn build(
             refused_batches: Default::default(),
             notices: Mutex::default(),
             metrics,
+            listeners: Mutex::default(),
             authorizer: Authorizer::of(config),
             policy,
             audit: Audit::of(config).map(Arc::new),

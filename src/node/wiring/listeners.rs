@@ -49,6 +49,8 @@ pub(crate) fn listener(parts: &Arc<NodeParts>, name: &str) -> Child {
 pub(crate) fn child_of(parts: &NodeParts, bound: &Bound) -> Child {
     let idle_max_ms =
         u64::try_from(parts.config.connections_max_idle_ms()).unwrap_or(u64::MAX >> 20);
+    let security = Arc::downgrade(&bound.security);
+    parts.context.listeners.lock().insert(bound.listener.name.clone(), security);
     let spec = ListenerSpec {
         name: bound.listener.name.as_str().into(),
         kind: bound.kind,

@@ -24,6 +24,7 @@ use vltava_metadata::configs::ResourceType;
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::types::NodeId;
 use vltava_protocol::wire::api_key::ListenerKind;
+use vltava_runtime::blocking::spawn_blocking;
 use vltava_runtime::logging;
 use vltava_security::changes;
 
@@ -53,14 +54,15 @@ pub(super) fn meant((kind, name): Id<'_>) -> NormalizedId<'_> {
 
 /// Validates each resource. It must be named once, and the caller needs the permission. `rows` are the permissions for
 /// the cluster, topics and groups, in this order. `loggers` is the one for log levels, if the request has them, and is
-/// checked first.
+/// checked first. For settings of this broker, `judge` returns the configuration that would replace `config`.
 pub(super) async fn validate_all<'a, R>(
     call: &Call,
+    config: &Arc<Config>,
     rows: [&Permission; 3],
     resources: &'a [R],
     id: impl Fn(&'a R) -> Id<'a>,
     loggers: Option<&Permission>,
-    judge: impl Fn(&R) -> Result<(), ApiError>,
+    judge: impl Fn(&R) -> Result<Option<Config>, ApiError>,
 ) -> Vec<Result<(), ApiError>> {
     let mut named: HashMap<NormalizedId<'_>, usize> = HashMap::new();
     for resource in resources {
@@ -73,13 +75,15 @@ pub(super) async fn validate_all<'a, R>(
             return check_granted(call, [ask; 3], own)
                 .await
                 .and(once)
-                .and_then(|()| judge(resource));
+                .and_then(|()| judge(resource).map(drop));
         }
         if kind == ResourceType::BROKER {
             // Check the permission first: validation compares new passwords with those in use, so its error would tell
             // an unauthorized caller which guess is right.
             once?;
-            return check_granted(call, rows, own).await.and_then(|()| judge(resource));
+            check_granted(call, rows, own).await?;
+            let Some(after) = judge(resource)? else { return Ok(()) };
+            return check_certificates(&call.context, config, after).await;
         }
         once.and_then(|()| judge(resource))?;
         check_granted(call, rows, own).await
@@ -89,6 +93,23 @@ pub(super) async fn validate_all<'a, R>(
         judged.push(judge(resource).await);
     }
     judged
+}
+
+/// Refuses TLS settings that the listeners would not take: stored, they would take effect at the next start.
+async fn check_certificates(
+    context: &Context,
+    before: &Arc<Config>,
+    after: Config,
+) -> Result<(), ApiError> {
+    if before.dynamic_protection() == after.dynamic_protection() {
+        return Ok(());
+    }
+    let listeners = context.listeners.lock().clone().into_iter();
+    let open = listeners.filter_map(|(name, one)| Some((name, one.upgrade()?.load_full())));
+    let (before, open) = (before.clone(), open.collect::<Vec<_>>());
+    let checked = spawn_blocking(move || changes::check_certificates(&before, &after, &open));
+    let checked = checked.await.map_err(|_| ApiError::from(ErrorCode::UnknownServerError))?;
+    checked.map_err(|why| dynamic::refused_by_component(&why))
 }
 
 /// Forwards the resources that have no error and no result yet. Returns the results of all, in the request's order.
@@ -207,7 +228,7 @@ pub(super) fn validate_broker_changes(
     image: &Image,
     name: &str,
     changes: &[Change<'_>],
-) -> Result<(), ApiError> {
+) -> Result<Config, ApiError> {
     if !name.is_empty() {
         check_node(config, name)?;
     }
@@ -229,14 +250,16 @@ pub(super) fn validate_broker_changes(
     validate_dynamic_settings(config, &after, !name.is_empty())
 }
 
-/// Validates the dynamic settings that this broker (`per_broker`), or all brokers, would have.
+/// Validates the dynamic settings that this broker (`per_broker`), or all brokers, would have. Returns the
+/// configuration with them.
 pub(super) fn validate_dynamic_settings(
     config: &Config,
     settings: &Settings,
     per_broker: bool,
-) -> Result<(), ApiError> {
+) -> Result<Config, ApiError> {
     let after = dynamic::validate_broker(config, settings, per_broker)?;
-    changes::check_users(config, &after).map_err(|why| dynamic::refused_by_component(&why))
+    changes::check_users(config, &after).map_err(|why| dynamic::refused_by_component(&why))?;
+    Ok(after)
 }
 
 fn check_list(key: &str, operation: Operation) -> Result<(), ApiError> {

@@ -6,10 +6,11 @@
 //! needs them, and uses one load for everything that must be consistent.
 
 use std::any::Any;
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -63,6 +64,7 @@ use vltava_replicas::remote_read::readers::Readers;
 use vltava_replicas::replication::quota::ReplicationQuota;
 use vltava_runtime::supervision::Handle;
 use vltava_security::authorizer::Authorizer;
+use vltava_security::listener::ListenerSecurity;
 use vltava_share::coordinator::persister::Persister;
 use vltava_share::coordinator::service::ShareCoordinator;
 use vltava_share::partition::registry::SharePartitions;
@@ -109,7 +111,7 @@ pub struct Session {
     /// Whether this is such a successor.
     pub is_on_behalf: bool,
     /// The socket, only on a node of `vltava dev --test`: its faults are for clients that are still connected.
-    pub watched: std::sync::Weak<tokio::net::TcpStream>,
+    pub watched: Weak<tokio::net::TcpStream>,
 }
 
 /// Longer client ids are not kept between requests, in bytes.
@@ -365,6 +367,8 @@ pub struct Context {
     pub share_partitions: SharePartitions,
     /// Metrics.
     pub metrics: Arc<Metrics>,
+    /// The security in force for each listener that is open, by its name.
+    pub listeners: Mutex<BTreeMap<String, Weak<ArcSwap<ListenerSecurity>>>>,
     /// Decides about permissions; none if everything is allowed.
     pub authorizer: Option<Authorizer>,
     /// Open Policy Agent, if it decides in the place of ACLs. Then `authorizer` knows only the super users.

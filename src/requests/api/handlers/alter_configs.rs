@@ -28,10 +28,11 @@ pub(crate) async fn handle(call: Call, request: AlterConfigsRequest) -> AlterCon
     let config = config_changes::current_config(&call.context, &call.context.image());
     let resources = &request.resources;
     let validates_broker_settings = config_changes::validates_broker_settings(&call);
-    let judged = config_changes::validate_all(&call, ROWS, resources, id, None, |resource| {
-        judge(&config, resource, validates_broker_settings)
-    })
-    .await;
+    let judged =
+        config_changes::validate_all(&call, &config, ROWS, resources, id, None, |resource| {
+            judge(&config, resource, validates_broker_settings)
+        })
+        .await;
     let judged =
         topic_rules::refuse_settings(&call.context, resources, judged, check_replacement_rules)
             .await;
@@ -67,7 +68,7 @@ fn judge(
     config: &Config,
     resource: &AlterConfigsResource,
     validates_broker_settings: bool,
-) -> Result<(), ApiError> {
+) -> Result<Option<Config>, ApiError> {
     let change = |(name, value): (&'_ str, Option<&'_ str>)| {
         (name.to_owned(), value.unwrap_or_default().to_owned())
     };
@@ -82,9 +83,9 @@ fn judge(
                 config_changes::check_node(config, name)?;
             }
             let settings: Settings = pairs().map(change).collect();
-            config_changes::validate_dynamic_settings(config, &settings, !name.is_empty())
+            config_changes::validate_dynamic_settings(config, &settings, !name.is_empty()).map(Some)
         }
-        other => config_changes::check_type(other),
+        other => config_changes::check_type(other).map(|()| None),
     }
 }
 

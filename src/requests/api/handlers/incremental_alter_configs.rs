@@ -48,7 +48,8 @@ pub(crate) async fn handle(
     };
     let judge = |resource: &_| judge(&config, &image, resource, validates_broker_settings);
     let judged =
-        config_changes::validate_all(&call, ROWS, resources, id, Some(loggers), judge).await;
+        config_changes::validate_all(&call, &config, ROWS, resources, id, Some(loggers), judge)
+            .await;
     let judged =
         topic_rules::refuse_settings(&call.context, resources, judged, check_incremental_rules)
             .await;
@@ -121,7 +122,7 @@ fn judge(
     image: &Image,
     resource: &AlterConfigsResource,
     validates_broker_settings: bool,
-) -> Result<(), ApiError> {
+) -> Result<Option<Config>, ApiError> {
     let named: Vec<_> = resource
         .configs
         .iter()
@@ -141,11 +142,13 @@ fn judge(
     }
     let name = resource.resource_name.as_str();
     match ResourceType(resource.resource_type) {
-        ResourceType::BROKER_LOGGER => config_changes::validate_loggers(config, name, &changes),
-        ResourceType::BROKER if validates_broker_settings => {
-            config_changes::validate_broker_changes(config, image, name, &changes)
+        ResourceType::BROKER_LOGGER => {
+            config_changes::validate_loggers(config, name, &changes).map(|()| None)
         }
-        other => config_changes::check_type(other),
+        ResourceType::BROKER if validates_broker_settings => {
+            config_changes::validate_broker_changes(config, image, name, &changes).map(Some)
+        }
+        other => config_changes::check_type(other).map(|()| None),
     }
 }
 
