@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use crate::help::{Help, Opt, Program, Takes};
+use crate::profiles;
 use vltava_protocol::java;
 
 /// A valid command line.
@@ -31,6 +32,16 @@ impl Parsed {
     /// Every value of an option, in order.
     pub fn values(&self, name: &str) -> &[String] {
         self.options.get(name).map(Vec::as_slice).unwrap_or_default()
+    }
+}
+
+impl profiles::Line for Parsed {
+    fn get(&self, name: &str) -> Option<Vec<&str>> {
+        Some(self.options.get(name)?.iter().map(String::as_str).collect())
+    }
+
+    fn add(&mut self, name: &'static str, value: String) {
+        self.options.entry(name).or_default().push(value);
     }
 }
 
@@ -100,20 +111,27 @@ impl Program {
             };
             reading.parsed.command = help.program.name;
             reading.program = help.program;
-            reading.run().and_then(|_| reading.check()).map_err(|why| help.stop(why))?;
+            reading.run().map_err(|why| help.stop(why))?;
+            self.complete(help.program, &mut reading.parsed)?;
+            reading.check().map_err(|why| help.stop(why))?;
             reading.program = self;
         }
+        self.complete(self, &mut reading.parsed)?;
         reading.check().map_err(|why| self.help().stop(why))?;
         Ok(reading.parsed)
     }
 
-    fn command(&self, name: &str) -> Option<Help<'_>> {
-        self.helps().find(|help| help.parent.is_some() && help.program.name == name)
+    /// Adds a profile's cluster, if `part`, this command or its sub-command, has an address.
+    fn complete(&self, part: &Self, parsed: &mut Parsed) -> Result<(), Stop> {
+        let argument = parsed.arguments.first().cloned();
+        let verb = argument.as_deref().unwrap_or(parsed.command);
+        profiles::complete(part, verb, parsed).map(drop).map_err(|message| {
+            Stop::Wrong(Complaint { program: self.name, usage: String::new(), message })
+        })
     }
 
-    /// Looks up an option by one of its names, with dashes.
-    fn flag(&self, flag: &str) -> Option<&'static Opt> {
-        self.all_options().find(|option| option.flags().any(|known| known == flag))
+    fn command(&self, name: &str) -> Option<Help<'_>> {
+        self.helps().find(|help| help.parent.is_some() && help.program.name == name)
     }
 
     /// The option whose long name begins with `start`; none if that could be several.

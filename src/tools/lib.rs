@@ -14,6 +14,7 @@ mod kafka;
 mod options;
 mod own;
 mod pace;
+mod profiles;
 pub mod releases;
 mod separator;
 #[cfg(test)]

@@ -3,6 +3,8 @@
 //! Options may begin with one dash or two, cannot be abbreviated, and take `=value` as well as `value`.
 
 use crate::help::{Program, Takes};
+use crate::profiles;
+use crate::tool::Properties;
 use vltava_protocol::java;
 
 /// An exception as Kafka's tools report it: its class and its message.
@@ -80,6 +82,8 @@ impl Exception {
 pub(crate) enum Stop {
     /// Print this message and the table of options on stderr, and fail.
     Usage(String),
+    /// Print this error in a profile on stderr, and fail.
+    Profile(String),
     /// Print the help on stderr, and fail as Kafka's tools do.
     Help,
     /// Print the version.
@@ -129,13 +133,14 @@ impl Usage {
 
     /// Parses a command line. `--help` and `--version` are errors that say what to print.
     pub(crate) fn parse(&self, args: &[String]) -> Result<Given, Stop> {
-        let given = self.read(args)?;
+        let mut given = self.read(args)?;
         if given.has("help") {
             return Err(Stop::Help);
         }
         if given.has("version") {
             return Err(Stop::Version);
         }
+        given.registry = profiles::complete(self.program, "", &mut given).map_err(Stop::Profile)?;
         Ok(given)
     }
 
@@ -153,7 +158,8 @@ impl Usage {
                 Some((name, value)) => (name, Some(value.to_owned())),
                 None => (option, None),
             };
-            let Some(option) = self.program.option(name) else {
+            let short = || self.program.flag(&format!("-{name}"));
+            let Some(option) = self.program.option(name).or_else(short) else {
                 let class = "joptsimple.UnrecognizedOptionException";
                 let what = format!("{name} is not a recognized option");
                 return Err(Exception::new(class, what).into());
@@ -183,6 +189,18 @@ impl Usage {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Given {
     options: Vec<(&'static str, Option<String>)>,
+    /// The profile's properties for the registry; none without a profile.
+    pub(crate) registry: Option<Properties>,
+}
+
+impl profiles::Line for Given {
+    fn get(&self, name: &str) -> Option<Vec<&str>> {
+        self.has(name).then(|| self.values(name))
+    }
+
+    fn add(&mut self, name: &'static str, value: String) {
+        self.options.push((name, Some(value)));
+    }
 }
 
 impl Given {

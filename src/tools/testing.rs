@@ -13,6 +13,7 @@ pub(crate) fn refusal<T>(outcome: Result<T, Stop>) -> String {
         Ok(_) => String::new(),
         Err(Stop::Usage(text)) => text,
         Err(Stop::Throw(thrown)) => thrown.line(),
+        Err(Stop::Profile(why)) => why,
         Err(Stop::Help | Stop::Version) => panic!("neither was asked for"),
     }
 }

@@ -24,6 +24,26 @@ pub(super) fn parse_datetime(text: &str) -> Option<Millis> {
     calendar::captured(&PATTERN.captures(&java::with_ascii_digits(text))?)
 }
 
+/// A time as people type it: an age such as `15m`, a day or a time with any precision, or milliseconds since 1970.
+/// Smaller numbers than those of 1973 are refused: they are seconds, or ages without a unit.
+pub(super) fn parse_moment(text: &str, now: Millis) -> Option<Millis> {
+    const UNITS: [(char, Millis); 4] = [('s', 1), ('m', 60), ('h', 3_600), ('d', 86_400)];
+    static PATTERN: LazyLock<Regex> = LazyLock::new(|| {
+        let pattern = r"^(\d{4})-(\d\d)-(\d\d)(?:[T ](\d\d?):(\d\d)(?::(\d\d)(?:[.,](\d+))?)? ?(?:Z|([+-])([01]\d|2[0-3])(?::?([0-5]\d))?)?)?$";
+        Regex::new(pattern).expect("the pattern is a constant")
+    });
+    let text = text.trim();
+    let age = |(unit, seconds): (char, Millis)| {
+        let count: u32 = text.strip_suffix(unit)?.parse().ok()?;
+        Some(now - Millis::from(count) * seconds * 1000)
+    };
+    let time = match text.parse::<Millis>() {
+        Ok(number) => Some(number).filter(|number| matches!(number, 0 | 100_000_000_000..)),
+        Err(_) => UNITS.into_iter().find_map(age),
+    };
+    Some(time.or_else(|| calendar::captured(&PATTERN.captures(text)?))?.max(0))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -35,6 +55,25 @@ mod tests {
         assert_eq!(parse_datetime("2001-09-09T03:46:45.5+02:00"), Some(1_000_000_005_500));
         assert_eq!(parse_datetime("2024-02-29T00:00:00.000Z"), Some(1_709_164_800_000));
         assert_eq!(parse_datetime("yesterday"), None);
+    }
+
+    #[test]
+    fn moments_are_ages_times_or_milliseconds() {
+        let now = 1_000_000_003_000;
+        for (text, before_ms) in [
+            ("90s", 90_000),
+            ("2d", 172_800_000),
+            ("2001-09-09", 6_403_000),
+            ("2001-09-09 1:46", 43_000),
+            ("2001-09-09T03:46:42.5+02:00", 500),
+            ("1000000002999", 1),
+            ("99999d", now),
+        ] {
+            assert_eq!(parse_moment(text, now), Some(now - before_ms), "{text}");
+        }
+        for text in ["15", "1000000003", "-1h", "1.5h", "2001-02-30", "09/09/2001", ""] {
+            assert_eq!(parse_moment(text, now), None, "{text}");
+        }
     }
 
     #[test]

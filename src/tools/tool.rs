@@ -85,6 +85,10 @@ pub(super) fn stopped(stop: Stop, usage: &Usage, throw: impl FnOnce(Exception) -
             complain(&format!("{message}\n{}", usage.table()));
             1
         }
+        Stop::Profile(why) => {
+            complain(&format!("{}: error: {why}\n", usage.program.name));
+            1
+        }
         Stop::Help => {
             complain(&usage.program.help().to_string());
             1
@@ -153,6 +157,11 @@ pub(super) fn table(headers: &[&str], rows: &[Vec<String>]) -> String {
     let mut text = line(&mut headers.iter().copied());
     text.extend(rows.iter().map(|row| line(&mut row.iter().map(String::as_str))));
     text
+}
+
+/// Prints the result of `--json`.
+pub(super) fn say_json(items: impl IntoIterator<Item = serde_json::Value>) {
+    say(&format!("{}\n", serde_json::Value::from_iter(items)));
 }
 
 /// The elements that occur more than once.

@@ -7,7 +7,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
 
-use super::client_config::config_exception;
+use super::client_config::{config_exception, is_known, with_references_resolved};
 use crate::options::Exception;
 use crate::tool::{Properties, property};
 use vltava_network::http::{Endpoint, Message, TIMEOUT, Url, unescaped};
@@ -35,8 +35,58 @@ pub(crate) struct Registry {
 
 /// A catalog of the schemas in the registry that these properties name.
 pub(crate) fn catalog(properties: &Properties) -> Result<Catalog<Registry>, Exception> {
-    let registry = Registry::new(properties).map_err(config_exception)?;
+    let properties = with_references_resolved(properties)?.into_iter().collect();
+    let registry = Registry::new(&properties).map_err(config_exception)?;
     Ok(Catalog::new(registry, Cache::default()))
+}
+
+/// Whether the client of a registry has this setting.
+pub(crate) fn has(name: &str) -> bool {
+    const LOGIN: [&str; 4] = [
+        "basic.auth.credentials.source",
+        "basic.auth.user.info",
+        "bearer.auth.credentials.source",
+        "bearer.auth.token",
+    ];
+    match name.strip_prefix(PREFIX) {
+        Some(rest) => {
+            rest == "url" || LOGIN.contains(&rest) || rest.starts_with("ssl.") && is_known(rest)
+        }
+        None => LOGIN.contains(&name),
+    }
+}
+
+/// Checks the value of one such setting. Those of TLS are checked when they are used.
+pub(crate) fn check(name: &str, value: &str) -> Result<(), String> {
+    let properties = vec![(name.to_owned(), value.to_owned())];
+    let is_address = |text: &str| Url::parse(&without_user(text).0).is_some();
+    if name == URL && (value.is_empty() || !list_items(value).all(is_address)) {
+        return Err(no_addresses());
+    }
+    authorization(&properties).map(drop)
+}
+
+fn no_addresses() -> String {
+    format!("{URL} needs addresses such as {DEFAULT_URL}, with commas in between")
+}
+
+/// Whether these properties name a registry.
+pub(crate) fn is_named(properties: &Properties) -> bool {
+    properties.iter().any(|(name, value)| name.ends_with(URL) && !value.is_empty())
+}
+
+/// Puts a profile's registry before the properties of a formatter or a reader. If these name a registry themselves, it
+/// does not get the profile's login.
+pub(crate) fn with_profile(profile: Option<&Properties>, own: Properties) -> Properties {
+    let Some(profile) = profile.filter(|_| !is_named(&own)) else { return own };
+    // The registry on this machine is no default for the cluster of a profile.
+    let none = (URL.to_owned(), String::new());
+    [none].into_iter().chain(profile.iter().cloned()).chain(own).collect()
+}
+
+/// A list of addresses without their users and passwords.
+pub(crate) fn without_users(addresses: &str) -> String {
+    list_items(addresses).map(|one| without_user(one).0).collect::<Vec<_>>().join(",")
 }
 
 /// The prefix of Confluent's class names for a format.
@@ -70,15 +120,13 @@ impl Registry {
             })
             .collect();
         let given = authorization(properties)?;
-        let wrong =
-            || format!("{URL} needs addresses such as {DEFAULT_URL}, with commas in between");
         let mut servers = Vec::new();
         for text in list_items(property(properties, URL).unwrap_or(DEFAULT_URL)) {
             let (text, user) = without_user(text);
-            let endpoint = Endpoint::new(Url::parse(&text).ok_or_else(wrong)?, &tls)?;
+            let endpoint = Endpoint::new(Url::parse(&text).ok_or_else(no_addresses)?, &tls)?;
             servers.push((endpoint.for_logins(), given.clone().or(user.as_deref().map(basic))));
         }
-        if servers.is_empty() { Err(wrong()) } else { Ok(Self { servers }) }
+        if servers.is_empty() { Err(no_addresses()) } else { Ok(Self { servers }) }
     }
 
     /// Tries each server in turn until one answers without a server error.

@@ -9,6 +9,7 @@ mod text;
 
 use std::collections::BTreeSet;
 
+use crate::profiles::BROKERS;
 pub use commands::ALL;
 pub(crate) use option::Takes;
 pub use option::{Opt, opt};
@@ -26,6 +27,17 @@ const GENERAL_JOPTSIMPLE: Section = (
         opt("--help", "Print this help."),
         opt("--version", "Print the release of Kafka that this tool follows."),
     ],
+);
+
+/// The option of every command that has an address.
+const PROFILE: Section = (
+    "Profile",
+    &[opt(
+        "--profile NAME",
+        "Take address, login and registry from ~/.config/vltava/profiles/NAME.properties. Options in the line win. \
+         A line that names no cluster uses VLTAVA_PROFILE or VLTAVA_BOOTSTRAP_SERVER, if it needs one.",
+    )
+    .newer()],
 );
 
 /// A command or a sub-command.
@@ -139,7 +151,20 @@ impl Program {
 
     fn all_sections(&self) -> impl Iterator<Item = Section> {
         let general = if self.is_joptsimple { GENERAL_JOPTSIMPLE } else { GENERAL };
-        self.sections.iter().copied().chain([general])
+        self.sections.iter().copied().chain(self.address().map(|_| PROFILE)).chain([general])
+    }
+
+    /// The option with the address that the command connects to, and the property of a profile that stands for it.
+    pub(crate) fn address(&self) -> Option<(&'static Opt, &'static str)> {
+        self.sections.iter().flat_map(|(_, options)| *options).find_map(|option| {
+            let brokers = option.flags().any(|flag| flag == "-b").then_some(BROKERS);
+            Some((option, option.in_profile.or(brokers)?))
+        })
+    }
+
+    /// Looks up an option by one of its names, with dashes.
+    pub(crate) fn flag(&self, flag: &str) -> Option<&'static Opt> {
+        self.all_options().find(|option| option.flags().any(|known| known == flag))
     }
 
     pub(crate) fn all_options(&self) -> impl Iterator<Item = &'static Opt> {

@@ -21,12 +21,23 @@ pub struct Opt {
     /// A name that it shares with the options that it excludes.
     pub(crate) group: Option<&'static str>,
     pub(crate) is_newer: bool,
+    /// The property of a profile that stands for this option, if the option has no `-b`.
+    pub(super) in_profile: Option<&'static str>,
+    pub(crate) ignores_variables: bool,
 }
 
 /// Declares an option. `form` has its names and then its value: `--json`, `--config -c FILE`, `--state [STATES]` if
 /// the value may be left out, `--set K=V...` for several.
 pub const fn opt(form: &'static str, text: &'static str) -> Opt {
-    Opt { form, text, is_required: false, group: None, is_newer: false }
+    Opt {
+        form,
+        text,
+        is_required: false,
+        group: None,
+        is_newer: false,
+        in_profile: None,
+        ignores_variables: false,
+    }
 }
 
 impl Opt {
@@ -50,6 +61,16 @@ impl Opt {
         Self { is_newer: true, ..self }
     }
 
+    /// A profile gives this address as its property `key`.
+    pub(crate) const fn in_profile(self, key: &'static str) -> Self {
+        Self { in_profile: Some(key), ..self }
+    }
+
+    /// The command does something else without this address, so only the command line may name a cluster.
+    pub const fn ignores_variables(self) -> Self {
+        Self { ignores_variables: true, ..self }
+    }
+
     /// The same option in another form.
     pub(crate) const fn written(self, form: &'static str) -> Self {
         Self { form, ..self }
@@ -70,7 +91,7 @@ impl Opt {
         self.flags().collect::<Vec<_>>().join("/")
     }
 
-    fn value(&self) -> Option<&'static str> {
+    pub(crate) fn value(&self) -> Option<&'static str> {
         self.form.split(' ').find(|word| !word.starts_with('-'))
     }
 

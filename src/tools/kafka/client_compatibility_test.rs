@@ -68,6 +68,8 @@ enum Outcome {
 /// The features that the cluster should have.
 struct Expected {
     bootstrap: String,
+    /// The properties of the clients, with the address.
+    properties: tool::Properties,
     topic: String,
     nodes: usize,
     offsets_for_times: bool,
@@ -85,8 +87,12 @@ impl Expected {
         let is = |name| parsed.value(name).is_some_and(|text| text.eq_ignore_ascii_case("true"));
         let nodes = TOOL.number::<i32>(parsed, "num-cluster-nodes", "Integer")?.unwrap_or(0);
         let text = |name| parsed.value(name).unwrap_or_default().to_owned();
+        let file = parsed.value("command-config").map(tool::properties_of).transpose();
+        let mut properties = file.map_err(|thrown| TOOL.wrong(thrown.line()))?.unwrap_or_default();
+        properties.push(("bootstrap.servers".to_owned(), text("bootstrap-server")));
         Ok(Self {
             bootstrap: text("bootstrap-server"),
+            properties,
             topic: text("topic"),
             nodes: usize::try_from(nodes).unwrap_or(0),
             offsets_for_times: is("offsets-for-times-supported"),
@@ -139,7 +145,7 @@ async fn feature(
 }
 
 async fn administer(expected: &Expected) -> Result<(), Exception> {
-    let mut cluster = tool::cluster(&expected.bootstrap, &Vec::new(), "adminclient-1")?;
+    let mut cluster = tool::cluster(&expected.bootstrap, &expected.properties, "adminclient-1")?;
     let node = loop {
         let nodes = cluster.node_ids().await?;
         if nodes.len() > expected.nodes {
@@ -196,7 +202,7 @@ async fn describe_acls(cluster: &mut Cluster) -> Result<(), Exception> {
 }
 
 async fn produce(expected: &Expected, records: &[Vec<u8>]) -> Result<(), Exception> {
-    let mut properties = vec![("bootstrap.servers".to_owned(), expected.bootstrap.clone())];
+    let mut properties = expected.properties.clone();
     if !expected.idempotence {
         properties.push(("enable.idempotence".to_owned(), "false".to_owned()));
     }
@@ -218,7 +224,7 @@ async fn consume(
     start: (Instant, Millis),
     records: &[Vec<u8>],
 ) -> Result<Outcome, Exception> {
-    let mut cluster = tool::cluster(&expected.bootstrap, &Vec::new(), "consumer-1")?;
+    let mut cluster = tool::cluster(&expected.bootstrap, &expected.properties, "consumer-1")?;
     let topics = [expected.topic.clone()];
     let metadata = cluster.metadata(Some(&topics), true).await?;
     check_cluster_id(expected, &metadata)?;
@@ -280,8 +286,7 @@ async fn offsets(
 /// The values of the topic's first two records, or fewer at the time limit.
 async fn read(expected: &Expected, end: Instant) -> Result<Vec<Vec<u8>>, Exception> {
     let subject = Subject::Whole(expected.topic.clone(), Start::Time(EARLIEST));
-    let bootstrap = ("bootstrap.servers".to_owned(), expected.bootstrap.clone());
-    let mut settings = Consuming::new(subject, &vec![bootstrap])?;
+    let mut settings = Consuming::new(subject, &expected.properties)?;
     settings.partition_bytes = FETCH_BYTES;
     let mut consumer = Consumer::new(settings);
     let mut seen = Vec::new();

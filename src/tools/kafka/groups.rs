@@ -1,5 +1,7 @@
 //! `kafka-groups`: lists groups of every type, with Kafka's options, output and exit codes.
 
+use serde_json::json;
+
 use crate::help::commands::groups::GROUPS;
 use crate::options::{Exception, Given, Stop, Usage};
 use crate::{say, tool};
@@ -63,17 +65,31 @@ async fn list(cluster: &mut Cluster, given: &Given) -> Result<(), Exception> {
     };
     let mut groups = every_group(cluster).await?;
     groups.retain(is_wanted);
-    show(&groups);
+    if given.has("json") {
+        tool::say_json(groups.iter().map(|group| {
+            json!({
+                "name": group.group_id,
+                "type": type_of(group),
+                "state": group.group_state,
+                "protocol": group.protocol_type,
+            })
+        }));
+    } else {
+        show(&groups);
+    }
     Ok(())
+}
+
+fn type_of(group: &ListedGroup) -> &'static str {
+    let known = TYPES.iter().find(|(name, _)| group.group_type.eq_ignore_ascii_case(name));
+    known.map_or("Unknown", |(_, shown)| shown)
 }
 
 /// Prints the table of groups. Every column is as wide as the longest cell of the whole table.
 fn show(groups: &[ListedGroup]) {
-    let rows = groups.iter().map(|group| {
-        let known = TYPES.iter().find(|(name, _)| group.group_type.eq_ignore_ascii_case(name));
-        let kind = known.map_or("Unknown", |(_, shown)| shown);
-        [group.group_id.as_str(), kind, group.protocol_type.as_str()]
-    });
+    let rows = groups
+        .iter()
+        .map(|group| [group.group_id.as_str(), type_of(group), group.protocol_type.as_str()]);
     let rows: Vec<_> = rows.collect();
     let width = rows.iter().flatten().map(|text| text.chars().count()).max().unwrap_or(0).max(20);
     let [name, kind, protocol] = ["GROUP", "TYPE", "PROTOCOL"];

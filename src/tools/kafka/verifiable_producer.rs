@@ -83,6 +83,10 @@ fn properties(parsed: &Parsed, acks: i32) -> Result<Properties, Exception> {
             properties.extend(tool::properties_of(path)?);
         }
     }
+    // As in Kafka a file's address wins, but that of a profile does not.
+    if parsed.has("profile") {
+        properties.push(properties[0].clone());
+    }
     Ok(properties)
 }
 

@@ -34,6 +34,8 @@ use vltava_network::transport::Buffers;
 use vltava_protocol::types::NodeId;
 
 const LOGGER: &str = "org.apache.kafka.common.config.AbstractConfig";
+/// The settings that need no further warning.
+static TOLD: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
 
 /// The kinds of clients. The numbers are bits of [`Key::clients`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -183,11 +185,6 @@ impl ClientConfig {
             bootstrap::look_up,
         )
         .map_err(|message| client.not_constructed(&config_exception(message)))?;
-        let is_known = |name: &str| {
-            name.starts_with("config.providers.")
-                || security::OWN.contains(&name)
-                || KEYS.iter().any(|key| key.name == name)
-        };
         let unknown: Vec<_> =
             given.keys().map(String::as_str).filter(|name| !is_known(name)).collect();
         warn_once(&unknown, "were supplied but are not used yet.");
@@ -296,9 +293,49 @@ impl ClientConfig {
     }
 }
 
+/// Whether any kind of client has this setting.
+pub(crate) fn is_known(name: &str) -> bool {
+    name.starts_with("config.providers.")
+        || security::OWN.contains(&name)
+        || KEYS.iter().any(|key| key.name == name)
+}
+
+/// Checks the value of one setting, for any kind of client.
+pub(crate) fn check_value(name: &str, text: &str) -> Result<(), String> {
+    let Some(key) = KEYS.iter().find(|key| key.name == name) else { return Ok(()) };
+    if name != "bootstrap.servers" {
+        return parse_value(name, key.kind, key.validator, text).map(drop);
+    }
+    // The value is not repeated: a wrong address may have a password.
+    let entries: Vec<_> = text.split(',').map(|entry| entry.trim().to_owned()).collect();
+    let found = bootstrap::addresses(&entries, Choice::Given(SecurityProtocol::Plaintext));
+    found
+        .map(drop)
+        .map_err(|_| format!("{name} takes HOST:PORT, or several with commas between them"))
+}
+
+/// Checks that TLS and the login can be set up.
+pub(crate) fn check_security(properties: &Properties) -> Result<(), String> {
+    let given: BTreeMap<_, _> = properties.iter().cloned().collect();
+    let protocol = security::check(&given).map_err(|thrown| thrown.message)?;
+    let setting = |name: &str| {
+        let Some(key) = KEYS.iter().find(|key| key.name == name) else {
+            return given.get(name).cloned();
+        };
+        let parse = |text: &String| parse_value(name, key.kind, key.validator, text).ok();
+        given.get(name).and_then(parse).or_else(|| key.default_value()).map(|it| it.to_string())
+    };
+    security::load(protocol, &setting).map(drop)
+}
+
+/// Keeps the clients from warning about these settings, which serve other tools too.
+pub(crate) fn accept<'a>(names: impl Iterator<Item = &'a String>) {
+    TOLD.lock().extend(names.cloned());
+}
+
 /// The last value of each property, with references such as `${file:PATH:KEY}` replaced where `config.providers` is
 /// set.
-fn with_references_resolved(
+pub(super) fn with_references_resolved(
     properties: &Properties,
 ) -> Result<BTreeMap<String, String>, Exception> {
     let mut given: BTreeMap<_, _> = properties.iter().cloned().collect();
@@ -316,7 +353,6 @@ fn with_references_resolved(
 
 /// Warns about each setting once per process: some tools have several clients.
 fn warn_once(names: &[&str], what: &str) {
-    static TOLD: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
     let mut told = TOLD.lock();
     let new: Vec<_> =
         names.iter().copied().filter(|name| told.insert((*name).to_owned())).collect();

@@ -50,6 +50,11 @@ impl Consumer {
         self.inner.poll(end.map(Into::into)).await.map_err(|error| self.thrown(error))
     }
 
+    /// Does all that a poll does, except fetching.
+    pub(crate) async fn maintain(&mut self) -> Result<(), Exception> {
+        self.inner.maintain().await.map(drop).map_err(|error| self.thrown(error))
+    }
+
     /// Whether the partition `place` is still assigned, so that its remaining fetched records may be consumed.
     pub(crate) async fn is_assigned(&mut self, place: &TopicPartition) -> Result<bool, Exception> {
         self.inner.is_assigned(place).await.map_err(|error| self.thrown(error))

@@ -35,6 +35,11 @@ impl DerefMut for Settings {
 }
 
 impl Settings {
+    /// A client for single requests with the consumer's login.
+    pub(crate) fn cluster(&self) -> vltava_client::Cluster {
+        self.config.cluster(self.config.connection("consumer-1"), self.config.default_api_timeout())
+    }
+
     /// The settings in `properties`, and the consumer's defaults for all others. A pattern is an include list.
     pub(crate) fn new(subject: Subject, properties: &Properties) -> Result<Self, Exception> {
         let config = ClientConfig::new(Client::Consumer, properties)?;

@@ -1,10 +1,10 @@
 //! The tools that show a cluster and its nodes.
 
-use super::shared::{CLIENT_FILE_C, CONNECTION, CONTROLLER, OWN_CONNECTION, SERVER_B};
+use super::shared::{CLIENT_FILE_C, CONNECTION, CONTROLLER, OWN_CONNECTION, SERVER};
 use crate::help::{Program, Section, opt};
 
 const NODES: Section = ("Connection", &[
-    SERVER_B.one_of("address"),
+    SERVER.one_of("address"),
     CONTROLLER.written("--bootstrap-controller -C HOST:PORT").one_of("address"),
     CLIENT_FILE_C,
     opt("--config FILE", "The older name of --command-config."),

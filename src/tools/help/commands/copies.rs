@@ -1,6 +1,6 @@
 //! The tools for backups and mirrors.
 
-use super::shared::{CLIENT_FILE_C, SERVER_B};
+use super::shared::{CLIENT_FILE_C, SERVER};
 use crate::help::{Program, opt};
 
 pub(crate) const BACKUP: Program = Program::new("vltava backup",
@@ -10,7 +10,7 @@ pub(crate) const BACKUP: Program = Program::new("vltava backup",
         ("The backups in a bucket", "vltava backup --to s3://backups/shop --list"),
     ])
     .options(&[
-        ("Connection", &[SERVER_B, CLIENT_FILE_C]),
+        ("Connection", &[SERVER, CLIENT_FILE_C]),
         ("Backup", &[
             opt("--to PLACE",
                 "A directory, s3://BUCKET/PREFIX, az://CONTAINER/PREFIX or gs://BUCKET/PREFIX. Credentials come \
@@ -85,7 +85,7 @@ pub(crate) const RESTORE_TIERED: Program = Program::new("vltava restore",
         ]),
         ("Connection", &[
             opt("--bootstrap-server -b HOST:PORT",
-                "Brokers of the cluster in which the topics are created, separated by commas."),
+                "Brokers of the cluster in which the topics are created, separated by commas.").ignores_variables(),
             CLIENT_FILE_C,
         ]),
         ("Topics", &[

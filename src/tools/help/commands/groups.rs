@@ -1,6 +1,6 @@
 //! The tools for groups of all types.
 
-use super::shared::{CLIENT_FILE, CONNECTION, SERVER};
+use super::shared::{CLIENT_FILE, CONNECTION, JSON, SERVER};
 use crate::help::{Opt, Program, Section, opt};
 
 const GROUP_CONNECTION: Section = ("Connection", &[
@@ -63,7 +63,7 @@ pub(crate) const GROUPS: Program = Program::new("vltava groups",
     ])
     .options(&[
         CONNECTION,
-        ("Action", &[opt("--list", "Print name, type and protocol of each group.").required()]),
+        ("Action", &[opt("--list", "Print name, type and protocol of each group.").required(), JSON]),
         ("Filters", &[
             opt("--consumer", "Groups of consumers, whichever rebalance protocol they use."),
             opt("--share", "Share groups."),
@@ -96,6 +96,7 @@ pub(crate) const CONSUMER_GROUPS: Program = Program::new("vltava consumer-groups
             STATE,
             opt("--type [TYPES]", "With --list: add a column of types, and keep only TYPES: classic, consumer."),
             VERBOSE,
+            JSON,
         ]),
         ("Choosing topics", &[
             opt("--topic TOPIC",

@@ -1,6 +1,6 @@
 //! The tools that restart, replace and deploy nodes.
 
-use super::shared::{CLIENT_FILE_C, OWN_CONNECTION, SERVER_B};
+use super::shared::{CLIENT_FILE_C, OWN_CONNECTION, SERVER};
 use crate::help::{Program, opt};
 
 pub(crate) const ROLL: Program = Program::new("vltava roll", "Restarts the nodes of a cluster one after the other.")
@@ -38,7 +38,7 @@ pub(crate) const TAKEOVER: Program = Program::new("vltava takeover",
     ])
     .options(&[
         ("Connection", &[
-            SERVER_B.required(),
+            SERVER.required(),
             CLIENT_FILE_C,
             opt("--controller-config FILE",
                 "Properties of the client for nodes that are controllers alone, if they need others."),
@@ -91,7 +91,8 @@ pub(crate) const TAKEOVER_CHECK: Program = Program::new("vltava takeover check",
     .options(&[
         ("Connection", &[
             opt("--bootstrap-server -b HOST:PORT",
-                "Brokers to ask, separated by commas. (default: connect as the node itself does)").at_most_one("cluster"),
+                "Brokers to ask, separated by commas. (default: connect as the node itself does)")
+                .at_most_one("cluster").ignores_variables(),
             opt("--offline", "Do not connect to the cluster.").at_most_one("cluster"),
             opt("--command-config -c FILE", "Properties of the client for --bootstrap-server."),
         ]),

@@ -4,6 +4,9 @@ use super::shared::CLIENT_CONNECTION;
 use crate::help::{Program, Section, opt};
 
 const FORMAT: Section = ("Output", &[
+    opt("--json",
+        "Print each record as a line of JSON, which 'console-producer --json' reads. Schemas are decoded if a profile \
+         or the formatter property schema.registry.url names a registry."),
     opt("--formatter-property K=V", "A choice of what is printed: see below. May be repeated."),
     opt("--formatter-config FILE", "The same choices in a properties file."),
     opt("--key-deserializer CLASS",
@@ -35,6 +38,12 @@ pub(crate) const CONSOLE_PRODUCER: Program = Program::new("vltava console-produc
         CLIENT_CONNECTION,
         ("Input", &[
             opt("--topic NAME", "Where the records go.").required(),
+            opt("--json",
+                "Each line is a record as 'console-consumer --json' prints it, such as \
+                 {\"key\":\"17\",\"value\":\"paid\",\"headers\":[{\"key\":\"by\",\"value\":\"card\"}]}."),
+            opt("--keep-timestamps",
+                "With --json: send each line's timestamp, not the present time. Retention counts from it."),
+            opt("--allow-masked", "With --json: also send records that were masked for their reader."),
             opt("--reader-property K=V", "A choice of how lines are split: see below. May be repeated."),
             opt("--reader-config FILE", "The same choices in a properties file."),
             opt("--line-reader CLASS",
@@ -82,9 +91,7 @@ pub(crate) const CONSOLE_CONSUMER: Program = Program::new("vltava console-consum
         ("All records, with their keys",
             "vltava console-consumer --bootstrap-server localhost:9092 --topic orders --from-beginning \
              --formatter-property print.key=true"),
-        ("One record by its offset",
-            "vltava console-consumer --bootstrap-server localhost:9092 --topic orders --partition 0 --offset 42 \
-             --max-messages 1"),
+        ("The last ten records, as JSON", "vltava console-consumer -b localhost:9092 --topic orders --last 10 --json"),
         ("Continue where the last run ended",
             "vltava console-consumer --bootstrap-server localhost:9092 --topic orders --group audit"),
     ])
@@ -101,6 +108,18 @@ pub(crate) const CONSOLE_CONSUMER: Program = Program::new("vltava console-consum
             opt("--offset OFFSET", "Where --partition starts: a number, earliest or latest. (default: latest)"),
             opt("--isolation-level LEVEL",
                 "read_committed hides aborted transactions and waits for open ones. (default: read_uncommitted)"),
+        ]),
+        ("A range", &[
+            opt("--last N", "Print the newest N records of all partitions together, and end."),
+            opt("--follow", "With --last: go on with new records."),
+            opt("--since TIME",
+                "Start at an age (90s, 15m, 2h, 7d), a time (2026-03-01, 2026-03-01T08:00, UTC without a zone), or \
+                 milliseconds since 1970."),
+            opt("--until TIME",
+                "End each partition at its first record from this time on, or at its present end. With \
+                 --exit-at-end: read on to the end, for records that came late."),
+            opt("--exit-at-end",
+                "End after the records that exist now. Without another start it begins at the oldest."),
         ]),
         FORMAT,
         ENDING,

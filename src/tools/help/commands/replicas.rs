@@ -50,7 +50,7 @@ pub(crate) const REASSIGN_PARTITIONS: Program = Program::new("vltava reassign-pa
     ])
     .options(&[
         ("Connection", &[
-            SERVER.written("--bootstrap-server [HOST:PORT]").one_of("address"),
+            SERVER.written("--bootstrap-server -b [HOST:PORT]").one_of("address"),
             opt("--bootstrap-controller [HOST:PORT]",
                 "For --list and --cancel: controllers to ask instead.").one_of("address"),
             CLIENT_FILE,
@@ -96,7 +96,7 @@ pub(crate) const REPLICA_VERIFICATION: Program = Program::new("vltava replica-ve
             "vltava replica-verification --broker-list localhost:9092 --topics-include orders --time -2"),
     ])
     .options(&[
-        ("Connection", &[SERVER.written("--broker-list HOST:PORT").required()]),
+        ("Connection", &[SERVER.written("--broker-list -b HOST:PORT").required(), CLIENT_FILE]),
         ("Choosing records", &[
             opt("--topics-include REGEX", "Topics whose whole name matches. (default: .*)"),
             opt("--time MS",

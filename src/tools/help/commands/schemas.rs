@@ -1,5 +1,6 @@
 //! The tool for schema registries.
 
+use crate::clients::registry::URL;
 use crate::help::{Program, opt};
 
 pub(crate) const SCHEMAS: Program = Program::new("vltava schemas",
@@ -32,7 +33,7 @@ pub(crate) const SCHEMAS: Program = Program::new("vltava schemas",
         ("Connection", &[
             opt("--registry -r URL",
                 "The registry. Separate several addresses by commas. (default: schema.registry.url in the \
-                 properties, else http://localhost:8081)"),
+                 properties, else http://localhost:8081)").in_profile(URL),
             opt("--command-config -c FILE",
                 "Properties of the client: basic.auth.user.info, bearer.auth.token, schema.registry.ssl.*."),
         ]),

@@ -1,6 +1,6 @@
 //! The tools for permissions, tokens and keys.
 
-use super::shared::{CLIENT_FILE, CONTROLLER, SERVER};
+use super::shared::{CLIENT_FILE, CONTROLLER, JSON, SERVER};
 use crate::help::{Program, opt};
 
 pub(crate) const ACLS: Program = Program::new("vltava acls", "Grants, denies and lists permissions.")
@@ -27,6 +27,7 @@ pub(crate) const ACLS: Program = Program::new("vltava acls", "Grants, denies and
             opt("--remove",
                 "Delete ACLs, after a question. Without a principal: all ACLs of the resources.").one_of("action"),
             opt("--force", "Do not ask before --remove."),
+            JSON,
         ]),
         ("Principals and hosts, each repeatable", &[
             opt("--allow-principal PRINCIPAL",

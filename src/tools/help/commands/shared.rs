@@ -2,16 +2,16 @@
 
 use crate::help::{Opt, Section, opt};
 
-pub(super) const SERVER: Opt = opt("--bootstrap-server HOST:PORT", "Brokers to ask, separated by commas.");
-pub(super) const SERVER_B: Opt = SERVER.written("--bootstrap-server -b HOST:PORT");
+pub(super) const SERVER: Opt = opt("--bootstrap-server -b HOST:PORT", "Brokers to ask, separated by commas.");
 pub(super) const CONTROLLER: Opt = opt("--bootstrap-controller HOST:PORT", "Controllers to ask instead of brokers.");
 pub(super) const CLIENT_FILE: Opt = opt("--command-config FILE", "Properties of the client, such as TLS and a login.");
 pub(super) const CLIENT_FILE_C: Opt = CLIENT_FILE.written("--command-config -c FILE");
+pub(super) const JSON: Opt = opt("--json", "Print the list or the description as one JSON array, for programs.");
 
 pub(super) const CONNECTION: Section = ("Connection", &[SERVER.required(), CLIENT_FILE]);
 
 /// For the tools that Kafka does not have.
-pub(super) const OWN_CONNECTION: Section = ("Connection", &[SERVER_B.required(), CLIENT_FILE_C]);
+pub(super) const OWN_CONNECTION: Section = ("Connection", &[SERVER.required(), CLIENT_FILE_C]);
 
 /// For the tools that controllers answer too.
 pub(super) const ANY_CONNECTION: Section =

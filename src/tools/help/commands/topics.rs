@@ -1,6 +1,6 @@
 //! The tools for topics, their settings and their offsets.
 
-use super::shared::{ANY_CONNECTION, CONNECTION};
+use super::shared::{ANY_CONNECTION, CONNECTION, JSON};
 use crate::help::{Program, opt};
 
 pub(crate) const TOPICS: Program = Program::new("vltava topics",
@@ -25,6 +25,7 @@ pub(crate) const TOPICS: Program = Program::new("vltava topics",
             opt("--alter",
                 "Add partitions until there are --partitions. Keys then map to other partitions than before.").one_of("action"),
             opt("--delete", "Remove the matching topics with all their records. Nothing asks first.").one_of("action"),
+            JSON,
         ]),
         ("Choosing topics", &[
             opt("--topic NAME",
@@ -79,6 +80,7 @@ pub(crate) const CONFIGS: Program = Program::new("vltava configs",
                 "Print the values that were set on an entity, or on each entity of a type.").one_of("action"),
             opt("--alter", "Set or remove single values. The others stay.").one_of("action"),
             opt("--all", "With --describe: print inherited values and defaults too."),
+            JSON,
         ]),
         ("Changes", &[
             opt("--add-config K=V,K=V",

@@ -1,6 +1,6 @@
 //! The clients that system tests drive.
 
-use super::shared::{CONNECTION, SERVER};
+use super::shared::{CLIENT_FILE, CONNECTION, SERVER};
 use crate::help::{Opt, Program, opt};
 
 const LIMIT: Opt = opt("--max-messages N", "End after N records. (default: -1, never)");
@@ -109,7 +109,11 @@ pub(crate) const CLIENT_COMPATIBILITY_TEST: Program = Program::new("vltava clien
              --idempotent-producer-supported true"),
     ])
     .options(&[
-        ("Cluster", &[opt("--topic NAME", "The topic for the trial records.").required(), SERVER.required()]),
+        ("Cluster", &[
+            opt("--topic NAME", "The topic for the trial records.").required(),
+            SERVER.required(),
+            CLIENT_FILE.newer(),
+        ]),
         ("Expectations; BOOL is true or false", &[
             opt("--offsets-for-times-supported BOOL", "Offsets can be looked up by time.").required(),
             opt("--cluster-id-supported BOOL", "The metadata has a cluster id.").required(),

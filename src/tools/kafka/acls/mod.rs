@@ -6,6 +6,8 @@ mod plan;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::IsTerminal;
 
+use serde_json::json;
+
 use crate::help::commands::security::ACLS;
 use crate::options::{Exception, Stop, Usage};
 use crate::{complain, say, tool};
@@ -30,6 +32,7 @@ pub(crate) fn run(args: &[String]) -> i32 {
     };
     match act(&options) {
         Ok(()) => 0,
+        Err(stop) if options.given.has("json") => tool::outcome(Err(stop), &USAGE),
         Err(stop) => tool::stopped(stop, &USAGE, |thrown| {
             let (message, trace) = (&thrown.message, thrown.trace());
             say(&format!("Error while executing ACL command: {message}\n{trace}\n"));
@@ -136,6 +139,23 @@ async fn list(cluster: &mut Cluster, options: &Options) -> Result<(), Stop> {
     let principals = plan::principals(&options.given, "principal")?;
     let all = filters.is_empty().then(acls::any);
     let found = describe(cluster, filters.iter().map(Resource::filter).chain(all)).await?;
+    if options.given.has("json") {
+        let all = found.iter().flat_map(|(of, all)| all.iter().map(move |entry| (of, entry)));
+        let wanted =
+            all.filter(|(_, it)| principals.is_empty() || principals.contains(&it.principal));
+        tool::say_json(wanted.map(|(resource, entry)| {
+            json!({
+                "resource_type": resource.resource_type.name(),
+                "resource_name": resource.name,
+                "pattern_type": resource.pattern_type.name(),
+                "principal": entry.principal,
+                "host": entry.host,
+                "operation": entry.operation.name(),
+                "permission": entry.permission_type.name(),
+            })
+        }));
+        return Ok(());
+    }
     if principals.is_empty() {
         print(&found, |_| true);
     }

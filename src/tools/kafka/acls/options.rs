@@ -51,6 +51,7 @@ fn check_combinations(given: &Given) -> Result<(), Stop> {
         "list",
         &["producer", "consumer", "allow-host", "allow-principal", "deny-host", "deny-principal"],
     )?;
+    given.exclude("json", &["add", "remove"])?;
     for role in ["producer", "consumer"] {
         given.exclude(role, &["operation", "deny-principal", "deny-host"])?;
     }

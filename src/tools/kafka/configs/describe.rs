@@ -1,5 +1,7 @@
 //! `--describe`: prints the settings of one entity, or of all entities of a type, with their sources.
 
+use serde_json::{Value, json};
+
 use super::options::{Kind, Options};
 use super::users;
 use crate::options::Exception;
@@ -11,7 +13,7 @@ use vltava_protocol::error::ErrorCode;
 use vltava_protocol::wire::messages::list_groups::ListGroupsRequest;
 
 pub(super) async fn describe(cluster: &mut Cluster, options: &Options) -> Result<(), Exception> {
-    let kind = options.kind;
+    let (kind, is_json) = (options.kind, options.given.has("json"));
     if kind.resource_type().is_none() {
         return users::describe(cluster, options).await;
     }
@@ -19,10 +21,14 @@ pub(super) async fn describe(cluster: &mut Cluster, options: &Options) -> Result
         if options.by_controller() { None } else { Some(entities(cluster, kind).await?) };
     let entities = match (&options.entity, existing) {
         (Some(name), Some(existing)) if !name.is_empty() && !existing.contains(name) => {
-            say(&format!(
-                "The {} '{name}' doesn't exist and doesn't have dynamic config.\n",
+            let why = format!(
+                "The {} '{name}' doesn't exist and doesn't have dynamic config.",
                 kind.one()
-            ));
+            );
+            if is_json {
+                return Err(Exception::illegal_argument(why));
+            }
+            say(&format!("{why}\n"));
             return Ok(());
         }
         (Some(name), _) => vec![name.clone()],
@@ -35,21 +41,38 @@ pub(super) async fn describe(cluster: &mut Cluster, options: &Options) -> Result
         (None, None) => vec![String::new()],
     };
     let all = options.given.has("all");
+    let mut described = Vec::new();
     for entity in entities {
+        let source = kind.source(entity.is_empty()).filter(|_| !all);
+        let mut configs = settings_of(cluster, options, &entity).await?;
+        configs.retain(|config| source.is_none_or(|source| source == config.config_source));
+        if is_json {
+            let name = Some(entity).filter(|name| !name.is_empty());
+            let configs = Value::from_iter(configs.iter().map(setting_json));
+            described.push(json!({"entity": {kind.one(): name}, "configs": configs}));
+            continue;
+        }
         let which = if all { "All" } else { "Dynamic" };
         let mut text = match entity.is_empty() {
             true => format!("Default configs for {} in the cluster are:\n", kind.name()),
             false => format!("{which} configs for {} {entity} are:\n", kind.one()),
         };
-        let source = kind.source(entity.is_empty()).filter(|_| !all);
-        for config in settings_of(cluster, options, &entity).await? {
-            if source.is_none_or(|source| source == config.config_source) {
-                text.push_str(&line(&config));
-            }
-        }
+        text.extend(configs.iter().map(line));
         say(&text);
     }
+    if is_json {
+        tool::say_json(described);
+    }
     Ok(())
+}
+
+fn setting_json(config: &Setting) -> Value {
+    json!({
+        "name": config.name,
+        "value": config.value,
+        "source": ConfigSource::name_of(config.config_source),
+        "sensitive": config.is_sensitive,
+    })
 }
 
 /// The settings of an entity, by name.

@@ -38,7 +38,11 @@ fn stopped(stop: Stop, args: &[String]) -> i32 {
         if understood.iter().any(|class| thrown.class.starts_with(class)) {
             complain(&format!("{}\n", thrown.message));
         } else {
-            let args = args.join(" ");
+            // The values of --add-config may be passwords.
+            let is_change = |arg: &String| arg.trim_start_matches('-').starts_with("add-config");
+            let shown = args.iter().take_while(|arg| !is_change(arg)).map(String::as_str);
+            let hidden = args.iter().any(is_change).then_some("--add-config ...");
+            let args = shown.chain(hidden).collect::<Vec<_>>().join(" ");
             complain(&format!("Error while executing config command with args '{args}'\n"));
             complain(&thrown.trace());
         }

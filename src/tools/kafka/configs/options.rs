@@ -113,6 +113,7 @@ impl Options {
 pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<Options, Stop> {
     let given = usage.parse(args)?;
     given.action(&["describe", "alter"], "--describe, --alter")?;
+    given.exclude("json", &["alter"])?;
     given.exclude("describe", &["add-config", "delete-config"])?;
     let wrong = |message: String| Stop::Throw(Exception::illegal_argument(message));
     let kinds = kinds(&given).map_err(wrong)?;

@@ -1,5 +1,7 @@
 //! Quotas of users, clients and addresses (KIP-546), and SCRAM credentials of users (KIP-554).
 
+use serde_json::{Map, Value, json};
+
 use super::options::{Kind, Options};
 use crate::options::Exception;
 use crate::tool::{self, Properties};
@@ -160,7 +162,10 @@ fn credential(mechanism: Mechanism, text: &str) -> Result<(Mechanism, &str, i32)
     let Some((iterations, password)) = parsed.filter(|(iterations, _)| is_number(iterations))
     else {
         let name = name.replace('-', "_");
-        return Err(wrong(format!("Invalid credential property {name}={text}")));
+        // The text is not repeated: it is most likely a password.
+        return Err(wrong(format!(
+            "Invalid credential property {name}: it takes [iterations=N,password=P]"
+        )));
     };
     let iterations = match iterations {
         // Kafka's tool also treats an explicit -1 as the default.
@@ -197,14 +202,32 @@ async fn quotas_of(cluster: &mut Cluster, options: &Options) -> Result<Vec<Quota
 }
 
 pub(super) async fn describe(cluster: &mut Cluster, options: &Options) -> Result<(), Exception> {
+    let mut described = options.given.has("json").then(Vec::new);
     for entry in quotas_of(cluster, options).await? {
-        say(&line(entry));
+        match &mut described {
+            Some(all) => all.push(entity_json(entry.entity, entry.values)),
+            None => say(&line(entry)),
+        }
     }
     let with_users = options.kind == Kind::Users && options.entities.len() == 1;
     if with_users && options.entity.as_deref() != Some("") {
-        describe_credentials(cluster, options.entity.as_deref()).await?;
+        describe_credentials(cluster, options.entity.as_deref(), described.as_mut()).await?;
+    }
+    if let Some(all) = described {
+        tool::say_json(all);
     }
     Ok(())
+}
+
+/// Quotas or credentials, in the form that settings have.
+fn entity_json(
+    entity: impl IntoIterator<Item = (String, Option<String>)>,
+    values: impl IntoIterator<Item = (String, impl ToString)>,
+) -> Value {
+    let entity: Map<_, _> = entity.into_iter().map(|(kind, name)| (kind, json!(name))).collect();
+    let configs = values.into_iter();
+    let configs = configs.map(|(name, value)| json!({"name": name, "value": value.to_string()}));
+    json!({"entity": entity, "configs": Value::from_iter(configs)})
 }
 
 fn line(entry: Quota) -> String {
@@ -224,7 +247,12 @@ fn line(entry: Quota) -> String {
     format!("Quota configs for {entity} are {}\n", values.collect::<Vec<_>>().join(", "))
 }
 
-async fn describe_credentials(cluster: &mut Cluster, user: Option<&str>) -> Result<(), Exception> {
+/// Prints the credentials, or adds them to `described`.
+async fn describe_credentials(
+    cluster: &mut Cluster,
+    user: Option<&str>,
+    mut described: Option<&mut Vec<Value>>,
+) -> Result<(), Exception> {
     let named = |name: &str| UserName { name: name.to_owned(), ..Default::default() };
     let users = user.into_iter().map(named).collect();
     let request = DescribeUserScramCredentialsRequest { users: Some(users), ..Default::default() };
@@ -234,6 +262,7 @@ async fn describe_credentials(cluster: &mut Cluster, user: Option<&str>) -> Resu
             Ok(()) => {}
             // A user without credentials may still have quotas.
             Err(error) if error.code() == Some(ErrorCode::ResourceNotFound) => continue,
+            Err(error) if described.is_some() => return Err(error.into()),
             Err(error) => {
                 let thrown = Exception::from(error).in_execution();
                 say(&format!(
@@ -245,9 +274,14 @@ async fn describe_credentials(cluster: &mut Cluster, user: Option<&str>) -> Resu
         }
         let shown = result.credential_infos.iter().map(|info| {
             let name = Mechanism::from_id(info.mechanism).map_or("UNKNOWN", Mechanism::name);
-            format!("{name}=iterations={}", info.iterations)
+            (name.to_owned(), format!("iterations={}", info.iterations))
         });
-        let shown = shown.collect::<Vec<_>>().join(", ");
+        if let Some(all) = &mut described {
+            all.push(entity_json([(keys::USER.to_owned(), Some(user.clone()))], shown));
+            continue;
+        }
+        let shown =
+            shown.map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join(", ");
         say(&format!("SCRAM credential configs for user-principal '{user}' are {shown}\n"));
     }
     Ok(())
@@ -268,7 +302,7 @@ mod tests {
         assert_eq!(read("iterations=8192,password=x,y"), "8192");
         assert_eq!(
             read("iterations=8192"),
-            "Invalid credential property SCRAM_SHA_256=iterations=8192"
+            "Invalid credential property SCRAM_SHA_256: it takes [iterations=N,password=P]"
         );
         assert_eq!(
             read("iterations=5,password=x"),

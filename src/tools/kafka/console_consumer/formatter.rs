@@ -2,11 +2,11 @@
 
 use std::io::Write;
 
-use super::coordinator;
 use super::deserializer::Deserializer;
 use super::pieces::Source;
 use super::schemas::Decoding;
-use crate::clients::registry::format_of;
+use super::{coordinator, json};
+use crate::clients::registry::{self, format_of};
 use crate::options::Exception;
 use crate::tool::{Properties, property};
 use vltava_config::is_true;
@@ -40,6 +40,7 @@ const CLASSES: [&str; 8] = [
 /// Formats records as the chosen formatter class does.
 pub(super) struct Formatter {
     class: String,
+    is_json: bool,
     timestamp: bool,
     key: bool,
     value: bool,
@@ -66,6 +67,7 @@ impl Formatter {
             |name, default: &str| property(properties, name).unwrap_or(default).as_bytes().to_vec();
         Self {
             class: class.to_owned(),
+            is_json: false,
             timestamp: flag("print.timestamp", false),
             key: flag("print.key", false),
             value: flag("print.value", true),
@@ -85,13 +87,20 @@ impl Formatter {
         }
     }
 
-    /// A formatter that also decodes by schemas if the class or a deserializer asks for that.
-    pub(super) fn with_schemas(class: &str, properties: &Properties) -> Result<Self, Exception> {
+    /// A formatter that also decodes by schemas if the class or a deserializer asks for that. JSON is decoded
+    /// whenever a registry is known.
+    pub(super) fn with_schemas(
+        class: &str,
+        properties: &Properties,
+        is_json: bool,
+    ) -> Result<Self, Exception> {
         let has_schemas = format_of(class, "MessageFormatter").is_some();
         let plain =
             Self::new(if has_schemas { "DefaultMessageFormatter" } else { class }, properties);
-        let decoding = Decoding::new(has_schemas, [plain.key, plain.value], properties)?;
-        Ok(Self { decoding, ..plain })
+        let has_schemas = has_schemas || is_json && registry::is_named(properties);
+        let printed = [plain.key || is_json, plain.value || is_json];
+        let decoding = Decoding::new(has_schemas, printed, properties)?;
+        Ok(Self { is_json, decoding, ..plain })
     }
 
     /// Fetches the schemas that the first `max` of these records need, up to the first missing one unless such records
@@ -103,7 +112,7 @@ impl Formatter {
         skips: bool,
     ) -> Result<(), Exception> {
         match &self.decoding {
-            Some(decoding) => decoding.prepare(records, max, skips).await,
+            Some(decoding) => decoding.prepare(records, max, skips, self.is_json).await,
             None => Ok(()),
         }
     }
@@ -116,6 +125,10 @@ impl Formatter {
     /// Appends the text of `message` to `out`. Appends nothing if the message cannot be deserialised.
     pub(super) fn format(&self, message: &Message<'_>, out: &mut Vec<u8>) -> Result<(), Exception> {
         match self.class.as_str() {
+            _ if self.is_json => {
+                out.extend(json::line(message, self.decoding.as_ref()).into_bytes());
+                return Ok(());
+            }
             "NoOpMessageFormatter" => return Ok(()),
             "LoggingMessageFormatter" => self.log(message),
             "DefaultMessageFormatter" => {}

@@ -3,10 +3,13 @@
 mod coordinator;
 mod deserializer;
 mod formatter;
+mod json;
 mod options;
 mod pieces;
+mod range;
 mod schemas;
 mod share;
+mod window;
 
 use std::io::Write;
 use std::time::{Duration, Instant};
@@ -23,6 +26,7 @@ pub(crate) use share::run as run_share;
 use vltava_client::consumer::Chunk;
 use vltava_protocol::error::ErrorCode;
 use vltava_schemas::Format;
+use window::Window;
 
 const USAGE: Usage = Usage::new(&CONSOLE_CONSUMER);
 const LOGGER: &str = "org.apache.kafka.tools.consumer.ConsoleConsumer";
@@ -36,10 +40,11 @@ pub(crate) fn run(args: &[String]) -> i32 {
         Ok(options) => options,
         Err(stop) => return not_started(stop, &USAGE, LOGGER),
     };
-    let formatter = match Formatter::with_schemas(&options.formatter, &options.formatting) {
-        Ok(formatter) => formatter,
-        Err(thrown) => return not_started(thrown.into(), &USAGE, LOGGER),
-    };
+    let formatter =
+        match Formatter::with_schemas(&options.formatter, &options.formatting, options.is_json) {
+            Ok(formatter) => formatter,
+            Err(thrown) => return not_started(thrown.into(), &USAGE, LOGGER),
+        };
     let (count, code) = tool::run(consume(options, &formatter));
     complain(&format!("Processed a total of {count} messages\n"));
     code
@@ -69,26 +74,40 @@ fn not_started(stop: Stop, usage: &Usage, logger: &str) -> i32 {
 async fn consume(options: Options, formatter: &Formatter) -> (u64, i32) {
     let max = options.max_messages.unwrap_or(u64::MAX);
     let timeout = options.timeout_ms.map(Duration::from_millis);
-    let mut consumer = Consumer::new(options.consumer);
+    let opened = match options.range {
+        Some(range) => range.open(options.consumer).await,
+        None => Ok((Consumer::new(options.consumer), Window::default())),
+    };
+    let (mut consumer, window) = match opened {
+        Ok(opened) => opened,
+        Err(thrown) => return (0, tool::failed(&thrown)),
+    };
     let poll = async |consumer: &mut Consumer, end| {
-        let polled = consumer.poll(end).await;
+        let polled = window.poll(consumer, end).await;
         // Discard the rebalance events, which this tool does not show, so that their queue does not grow.
         while consumer.event().is_some() {}
         polled
     };
     let print = async |consumer: &mut Consumer, chunk: &Chunk, count: &mut u64| {
-        print(consumer, chunk, formatter, (max - *count, options.skips_errors), count).await
+        print(consumer, (chunk, &window), formatter, (max - *count, options.skips_errors), count)
+            .await
     };
-    let (count, mut code) = print_all(&mut consumer, (max, timeout), LOGGER, poll, print).await;
+    let is_done = |consumer: &mut Consumer| window.is_done(consumer);
+    let (count, mut code) =
+        print_all(&mut consumer, (max, timeout, is_done), LOGGER, poll, print).await;
+    // Kafka's tool ends with 0 after most errors. A script that asks for a range must learn that it lacks a part.
+    if code == 0 && count < max && window.ends.is_some() && !window.is_done(&mut consumer) {
+        code = 1;
+    }
     tool::unless_interrupted(consumer.close(), &mut code).await;
     (count, code)
 }
 
-/// Prints records until there are `max`, none comes in time, or the user interrupts the tool. Returns their number and
-/// the exit code.
+/// Prints records until there are `max`, none comes in time, all are done, or the user interrupts the tool. Returns
+/// their number and the exit code.
 async fn print_all<C, R>(
     consumer: &mut C,
-    (max, timeout): (u64, Option<Duration>),
+    (max, timeout, is_done): (u64, Option<Duration>, impl Fn(&mut C) -> bool),
     logger: &str,
     poll: impl AsyncFn(&mut C, Option<Instant>) -> Result<Option<R>, Exception>,
     print: impl AsyncFn(&mut C, &R, &mut u64) -> Result<(), End>,
@@ -96,7 +115,7 @@ async fn print_all<C, R>(
     let (mut count, mut code) = (0, 0);
     let mut interrupt = std::pin::pin!(tool::told_to_end());
     let mut end = timeout.map(|timeout| Instant::now() + timeout);
-    while count < max {
+    while count < max && !is_done(consumer) {
         let polled = tokio::select! {
             polled = poll(consumer, end) => polled,
             () = over(end) => Ok(None),
@@ -185,15 +204,16 @@ fn go_on_after(thrown: &Exception, doing: &str, logger: &str) -> bool {
 /// Prints at most `max` records of a chunk while its partition stays assigned, and marks them as consumed.
 async fn print(
     consumer: &mut Consumer,
-    chunk: &Chunk,
+    (chunk, window): (&Chunk, &Window),
     formatter: &Formatter,
     (max, skips): (u64, bool),
     count: &mut u64,
 ) -> Result<(), End> {
-    let prepared = consumer.run_while_heartbeating(formatter.prepare(chunk, max, skips));
+    let part = window.part_of(chunk);
+    let prepared = consumer.run_while_heartbeating(formatter.prepare(&part, max, skips));
     prepared.await.map_err(End::Record)?;
     let skip = |thrown: &Exception| skips && go_on_after(thrown, "skipping", LOGGER);
-    let (pieces, outcome) = pieces::cut(chunk, formatter, max, skip);
+    let (pieces, outcome) = pieces::cut(&part, formatter, max, skip);
     for Piece { text, records, next, .. } in pieces {
         *count += records.len() as u64;
         if !text.is_empty() {

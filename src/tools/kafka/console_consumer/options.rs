@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 
 use super::formatter::Formatter;
+use super::range::Range;
 use crate::clients::consumer::settings::Settings;
+use crate::clients::registry;
 use crate::options::{Exception, Given, Stop, Usage};
 use crate::tool::{self, Properties, property};
 use vltava_client::consumer::{Start, Subject};
@@ -19,6 +21,8 @@ pub(super) struct Options {
     /// Whether a record that cannot be deserialised is skipped.
     pub(super) skips_errors: bool,
     pub(super) formatting: Properties,
+    pub(super) is_json: bool,
+    pub(super) range: Option<Range>,
 }
 
 /// Reads a command line.
@@ -41,6 +45,10 @@ pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<Options, Stop> {
         (None, _) => Subject::Include(given.value("include")?.unwrap_or_default().to_owned()),
     };
     let named = group(&given, &consumer, "consumer.config")?;
+    let range = Range::of(&given, named.is_some())?;
+    let from_beginning =
+        from_beginning || range.is_some() && property(&consumer, "auto.offset.reset").is_none();
+    let has_no_group = named.is_none() && range.is_some();
     let missing = |name: &str| property(&consumer, name).is_none();
     let (has_no_id, commits_by_default) = (missing("client.id"), missing("enable.auto.commit"));
     let mut set = |name: &str, value: &str| consumer.push((name.to_owned(), value.to_owned()));
@@ -65,7 +73,7 @@ pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<Options, Stop> {
         }
     }
     let mut settings = Settings::new(subject, &consumer)?;
-    if matches!(settings.subject, Subject::Partition(..)) {
+    if has_no_group || matches!(settings.subject, Subject::Partition(..)) {
         settings.group = None;
     }
     let not_negative = |number: Option<i64>| number.and_then(|number| u64::try_from(number).ok());
@@ -76,6 +84,8 @@ pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<Options, Stop> {
         formatter: formatter(&given)?,
         skips_errors: given.has("skip-message-on-error"),
         formatting: formatting(&given)?,
+        is_json: given.has("json"),
+        range,
     })
 }
 
@@ -109,7 +119,8 @@ fn check(given: &Given) -> Result<(), Stop> {
 
 fn start(given: &Given) -> Result<Start, Stop> {
     let Some(text) = given.value("offset")? else {
-        let time = if given.has("from-beginning") { EARLIEST } else { LATEST };
+        let is_whole = ["from-beginning", "until", "exit-at-end"].iter().any(|one| given.has(one));
+        let time = if is_whole { EARLIEST } else { LATEST };
         return Ok(Start::Time(time));
     };
     match text.to_ascii_lowercase().as_str() {
@@ -156,6 +167,10 @@ pub(super) fn group(
 pub(super) fn formatter(given: &Given) -> Result<String, Stop> {
     let class = given.value("formatter")?.unwrap_or("DefaultMessageFormatter");
     let name = class.rsplit('.').next().unwrap_or(class);
+    given.exclude("json", &["key-deserializer", "value-deserializer"])?;
+    if registry::format_of(name, "MessageFormatter").is_none() {
+        given.exclude("json", &["formatter"])?;
+    }
     if Formatter::is_known(name) { Ok(name.to_owned()) } else { Err(Stop::Usage(class.to_owned())) }
 }
 
@@ -168,7 +183,7 @@ pub(super) fn formatting(given: &Given) -> Result<Properties, Exception> {
             properties.push((format!("{part}.deserializer"), class.to_owned()));
         }
     }
-    Ok(properties)
+    Ok(registry::with_profile(given.registry.as_ref(), properties))
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use crate::options::Exception;
 use crate::tool::{Properties, property};
 use vltava_config::is_true;
 use vltava_protocol::wire::records::Record;
-use vltava_schemas::catalog::{Catalog, Part, Readers, Refusal, Style, id_text};
+use vltava_schemas::catalog::{Catalog, Decoded, Part, Readers, Refusal, Style, id_text};
 use vltava_schemas::framing::Frame;
 
 /// Decodes keys and values by their schemas in the registry.
@@ -74,12 +74,13 @@ impl Decoding {
     }
 
     /// Fetches the schemas that the records need. A registry that fails or refuses the user is an error: the records
-    /// are valid, and must not be skipped.
+    /// are valid, and must not be skipped. `is_guess` means that any bytes may only look like an id.
     pub(super) async fn prepare(
         &self,
         records: &impl Source,
         mut max: u64,
         skips: bool,
+        is_guess: bool,
     ) -> Result<(), Exception> {
         let (mut ids, mut seen) = (Vec::new(), HashSet::new());
         // A damaged chunk is reported later, when it is printed.
@@ -97,6 +98,7 @@ impl Decoding {
         for (part, id) in ids {
             match readers.learn(&self.catalog, (&records.place().topic, part), id).await {
                 Ok(()) => {}
+                Err(Refusal { status: 403 | 404 | 422, .. }) if is_guess => {}
                 Err(Refusal { status: 404 | 422, .. }) if skips => {}
                 Err(Refusal { status: 404 | 422, .. }) => break,
                 Err(refusal) => return Err(serialization(format!("Error retrieving {refusal}"))),
@@ -104,6 +106,16 @@ impl Decoding {
         }
         self.readers.replace(readers);
         Ok(())
+    }
+
+    /// A record's key or value, if it has a known schema, and whether it is the first message of that schema.
+    pub(super) fn read(&self, message: &Message<'_>, part: Part) -> Option<(Decoded, bool)> {
+        let (header, data) = framed(&message.record, part).filter(|_| self.decodes(part))?;
+        let decoded =
+            self.readers.borrow().decode((message.topic, part), header, data, Style::Exact);
+        let decoded = decoded.ok()?;
+        let (indexes, _) = Frame::read(header, data).ok()?.payload(decoded.format).ok()?;
+        Some((decoded, matches!(indexes[..], [] | [0])))
     }
 
     /// Appends a record's key or value as JSON.

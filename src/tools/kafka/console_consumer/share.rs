@@ -89,7 +89,8 @@ fn parse(args: &[String]) -> Result<(Settings, Options), Stop> {
         (_, true) => AcknowledgeType::Release,
         _ => AcknowledgeType::Accept,
     };
-    let formatter = Formatter::with_schemas(&formatter(&given)?, &formatting(&given)?)?;
+    let formatter =
+        Formatter::with_schemas(&formatter(&given)?, &formatting(&given)?, given.has("json"))?;
     let not_negative = |number: Option<i32>| number.and_then(|number| u64::try_from(number).ok());
     let options = Options {
         max_messages: not_negative(given.number("max-messages")?).unwrap_or(u64::MAX),
@@ -114,7 +115,7 @@ async fn consume(settings: Settings, options: &Options) -> (u64, i32) {
     let print = async |consumer: &mut ShareConsumer, all: &Vec<Acquired>, count: &mut u64| {
         print(consumer, all, options, count).await
     };
-    let limits = (options.max_messages, options.timeout);
+    let limits = (options.max_messages, options.timeout, |_: &mut ShareConsumer| false);
     let (count, mut code) = print_all(&mut consumer, limits, LOGGER, poll, print).await;
     tool::unless_interrupted(consumer.close(), &mut code).await;
     (count, code)

@@ -2,6 +2,7 @@
 //! output.
 
 mod input;
+mod json;
 mod line;
 mod options;
 mod schemas;
@@ -16,6 +17,7 @@ use tokio::time::Instant;
 use crate::help::commands::records::CONSOLE_PRODUCER;
 use crate::options::{Exception, Usage};
 use crate::{complain, tool};
+use json::JsonReader;
 use line::LineReader;
 use options::Options;
 use schemas::Encoding;
@@ -55,7 +57,7 @@ fn start(format: Option<Format>, args: &[String]) -> i32 {
 }
 
 fn failed(thrown: &Exception) -> i32 {
-    if thrown.class.starts_with("joptsimple.") {
+    if thrown.class.starts_with("joptsimple.") || tool::is_terse(thrown) {
         complain(&format!("{}\n", thrown.message));
     } else {
         complain(&thrown.trace());
@@ -66,7 +68,8 @@ fn failed(thrown: &Exception) -> i32 {
 /// Sends the input until it ends or the user interrupts the tool. Returns the exit code.
 async fn produce(options: Options) -> Result<i32, Exception> {
     let reader = LineReader::new(&options.reader)?;
-    let encoding = match options.format {
+    let json = options.is_json.then(|| JsonReader::new(&options)).transpose()?;
+    let encoding = match options.format.filter(|_| json.is_none()) {
         Some(format) => Some(Encoding::new(format, &options.topic, &options.reader).await?),
         None => None,
     };
@@ -79,10 +82,12 @@ async fn produce(options: Options) -> Result<i32, Exception> {
     let mut sending = Sending {
         reader,
         encoding,
+        json,
         producer: options.producer.producer(&options.topic),
         topic: options.topic,
         sync: options.sync,
         number: 0,
+        failures: 0,
     };
     let mut outcome = tokio::select! {
         outcome = sending.run(read) => outcome.map(|()| 0),
@@ -94,16 +99,31 @@ async fn produce(options: Options) -> Result<i32, Exception> {
         signal = tool::interrupted() => outcome = Ok(signal),
     }
     sending.report();
-    outcome
+    match outcome {
+        // Kafka's tool ends with 0 although records were refused.
+        Ok(0) if options.is_json && sending.failures > 0 => {
+            Err(tool::terse(format!("{} of the records were not stored.", sending.failures)))
+        }
+        outcome => outcome,
+    }
+}
+
+/// The name of the file behind standard input, for messages.
+fn input_name() -> String {
+    let file = std::fs::canonicalize("/dev/stdin").ok().filter(|path| path.is_file());
+    file.map_or_else(|| "standard input".to_owned(), |path| path.display().to_string())
 }
 
 struct Sending {
     reader: LineReader,
     encoding: Option<Encoding>,
+    json: Option<JsonReader>,
     producer: Producer<Lengths>,
     topic: String,
     sync: bool,
     number: usize,
+    /// The number of records that could not be sent.
+    failures: usize,
 }
 
 impl Sending {
@@ -130,6 +150,10 @@ impl Sending {
     async fn send(&mut self, block: &[u8]) -> Result<(), Exception> {
         for text in input::lines(block) {
             self.number += 1;
+            if self.json.is_some() {
+                self.send_json(text).await?;
+                continue;
+            }
             if self.number == 1 && self.encoding.is_some() {
                 schemas::check_start(text)?;
             }
@@ -144,20 +168,44 @@ impl Sending {
             if let Some([key, value]) = &encoded {
                 (line.key, line.value) = (key.as_deref(), value.as_deref());
             }
-            let lengths = (line.key.map(<[u8]>::len), line.value.map(<[u8]>::len));
             let record = Record {
                 timestamp: Clock::System.now(),
                 key: line.key,
                 value: line.value,
                 headers: &line.headers,
             };
-            match self.producer.send(record, lengths).await {
-                Err(error @ ProducerError::Uninitialised(_)) => return Err(error.into()),
-                Err(error) if self.sync => return Err(Exception::from(error).in_execution()),
-                Err(error) => self.complain(lengths, &error.into()),
-                Ok(()) if self.sync => self.wait().await.map_err(Exception::in_execution)?,
-                Ok(()) => {}
-            }
+            self.send_record(record).await?;
+        }
+        Ok(())
+    }
+
+    async fn send_json(&mut self, text: &[u8]) -> Result<(), Exception> {
+        let text = text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text);
+        let Some(json) = self.json.as_mut().filter(|_| !text.trim_ascii().is_empty()) else {
+            return Ok(());
+        };
+        let read = json.read(text).await.map_err(|why| {
+            let (name, number) = (input_name(), self.number);
+            tool::terse(format!("{name}, line {number}: {why}\nOnly the lines before it are sent."))
+        })?;
+        let headers = read.headers.iter().map(|(key, value)| (key.as_slice(), value.as_deref()));
+        let record = Record {
+            timestamp: read.timestamp.unwrap_or_else(|| Clock::System.now()),
+            key: read.key.as_deref(),
+            value: read.value.as_deref(),
+            headers: &headers.collect::<Vec<_>>(),
+        };
+        self.send_record(record).await
+    }
+
+    async fn send_record(&mut self, record: Record<'_>) -> Result<(), Exception> {
+        let lengths = (record.key.map(<[u8]>::len), record.value.map(<[u8]>::len));
+        match self.producer.send(record, lengths).await {
+            Err(error @ ProducerError::Uninitialised(_)) => return Err(error.into()),
+            Err(error) if self.sync => return Err(Exception::from(error).in_execution()),
+            Err(error) => self.complain(lengths, &error.into()),
+            Ok(()) if self.sync => self.wait().await.map_err(Exception::in_execution)?,
+            Ok(()) => {}
         }
         Ok(())
     }
@@ -177,7 +225,8 @@ impl Sending {
         }
     }
 
-    fn complain(&self, (key, value): Lengths, thrown: &Exception) {
+    fn complain(&mut self, (key, value): Lengths, thrown: &Exception) {
+        self.failures += 1;
         let length = |length: Option<usize>| {
             length.map_or("null".to_owned(), |length| format!("{length} bytes"))
         };

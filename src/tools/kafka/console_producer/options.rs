@@ -1,7 +1,7 @@
 //! The options of `kafka-console-producer`, and the producer's settings that they stand for.
 
 use crate::clients::producer::Settings;
-use crate::clients::registry::format_of;
+use crate::clients::registry::{self, format_of};
 use crate::options::{Exception, Given, Stop, Usage};
 use crate::tool::{self, Properties, property};
 use vltava_schemas::Format;
@@ -34,6 +34,9 @@ pub(super) struct Options {
     pub(super) reader: Properties,
     /// The format that `--line-reader` names, if records have a schema.
     pub(super) format: Option<Format>,
+    pub(super) is_json: bool,
+    pub(super) keeps_timestamps: bool,
+    pub(super) allows_masked: bool,
     pub(super) sync: bool,
     pub(super) producer: Settings,
 }
@@ -47,6 +50,9 @@ pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<Options, Stop> {
         ("producer-property", "command-property"),
         ("producer.config", "command-config"),
     ])?;
+    if ["keep-timestamps", "allow-masked"].iter().any(|name| given.has(name)) {
+        given.require(&["json"])?;
+    }
     Ok(checked(&given)?)
 }
 
@@ -82,7 +88,10 @@ fn checked(given: &Given) -> Result<Options, Exception> {
     settings.writing.send_now = sync;
     Ok(Options {
         topic: given.value("topic")?.unwrap_or_default().to_owned(),
-        reader,
+        reader: registry::with_profile(given.registry.as_ref(), reader),
+        is_json: given.has("json"),
+        keeps_timestamps: given.has("keep-timestamps"),
+        allows_masked: given.has("allow-masked"),
         format: given.value("line-reader")?.and_then(|class| format_of(class, "MessageReader")),
         sync,
         producer: settings,

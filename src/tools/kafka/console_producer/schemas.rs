@@ -102,16 +102,16 @@ fn is_true(properties: &Properties, name: &str) -> bool {
 }
 
 /// The properties of the schema of keys or values.
-struct SchemaProperties<'a> {
-    format: Format,
-    topic: &'a str,
-    part: Part,
-    properties: &'a Properties,
+pub(super) struct SchemaProperties<'a> {
+    pub(super) format: Format,
+    pub(super) topic: &'a str,
+    pub(super) part: Part,
+    pub(super) properties: &'a Properties,
 }
 
 impl SchemaProperties<'_> {
     /// The property `key.NAME` or `value.NAME`.
-    fn get(&self, name: &str) -> Option<&str> {
+    pub(super) fn get(&self, name: &str) -> Option<&str> {
         property(self.properties, &format!("{}.{name}", self.part.name())).map(str::trim)
     }
 
@@ -127,7 +127,7 @@ impl SchemaProperties<'_> {
         config_exception(format!("{}.{name} {why}", self.part.name()))
     }
 
-    fn naming(&self) -> Result<Naming, Exception> {
+    pub(super) fn naming(&self) -> Result<Naming, Exception> {
         const NAME: &str = "subject.name.strategy";
         match self.get(NAME).and_then(|class| class.rsplit('.').next()) {
             None | Some("TopicNameStrategy" | "AssociatedNameStrategy") => Ok(Naming::Topic),
@@ -156,7 +156,7 @@ impl SchemaProperties<'_> {
         Ok(Some(described))
     }
 
-    async fn writer(&self, catalog: &Catalog<Registry>) -> Result<Writer, Exception> {
+    pub(super) async fn writer(&self, catalog: &Catalog<Registry>) -> Result<Writer, Exception> {
         if self
             .get("schema.id.serializer")
             .is_some_and(|class| !class.ends_with("PrefixSchemaIdSerializer"))

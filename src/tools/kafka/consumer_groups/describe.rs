@@ -2,12 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use serde_json::{Value, json};
+
 use super::Failure;
 use super::groups::{describe_group, selected_groups};
 use super::scope::known_ends;
 use crate::columns::{Table, or_dash};
 use crate::options::{Exception, Given};
-use crate::tool::joined;
+use crate::tool::{joined, say_json};
 use crate::{complain, say};
 use vltava_client::Cluster;
 use vltava_client::admin::groups::{Assignment, Group, Member};
@@ -21,6 +23,14 @@ pub(super) async fn describe(cluster: &mut Cluster, given: &Given) -> Result<(),
     for name in selected_groups(cluster, given).await? {
         let found = describe_group(cluster, &name).await;
         groups.push(found.map_err(|error| Exception::from(error).in_execution())?);
+    }
+    if given.has("json") {
+        let mut all = Vec::new();
+        for group in &groups {
+            all.push(whole(cluster, group).await?);
+        }
+        say_json(all);
+        return Ok(());
     }
     for group in &groups {
         let text = if given.has("members") {
@@ -40,6 +50,42 @@ pub(super) async fn describe(cluster: &mut Cluster, given: &Given) -> Result<(),
         say(&text);
     }
     Ok(())
+}
+
+/// All three views of a group, as JSON.
+async fn whole(cluster: &mut Cluster, group: &Group) -> Result<Value, Failure> {
+    let committed = committed(cluster, &group.name, None).await?;
+    let rows = rows(group, &committed);
+    let places: Vec<_> = rows.iter().map(|row| row.place.clone()).collect();
+    let ends = known_ends(cluster, &places).await?;
+    let offsets = rows.iter().map(|row| {
+        let (current, end) = (row.committed.map(|it| it.offset), ends.get(&row.place));
+        json!({
+            "topic": row.place.topic,
+            "partition": row.place.partition,
+            "current_offset": current,
+            "log_end_offset": end,
+            "lag": end.zip(current).map(|(end, at)| end - at),
+            "member": row.member.map(|it| &it.id),
+        })
+    });
+    let members = group.members.iter().map(|it| {
+        json!({
+            "id": it.id,
+            "instance_id": it.instance_id,
+            "client_id": it.client_id,
+            "host": it.host,
+            "assignment": it.assignment,
+        })
+    });
+    Ok(json!({
+        "name": group.name,
+        "state": group.state,
+        "coordinator": group.coordinator.id,
+        "assignor": group.assignor,
+        "members": Value::from_iter(members),
+        "offsets": Value::from_iter(offsets),
+    }))
 }
 
 /// Prints a note about a group that is not stable.

@@ -1,10 +1,12 @@
 //! `--list`: prints the groups, with `--type` and `--state` also their types and states.
 
+use serde_json::json;
+
 use super::Failure;
 use super::groups::list_groups;
 use crate::columns::Table;
 use crate::options::Given;
-use crate::say;
+use crate::{say, tool};
 use vltava_client::Cluster;
 use vltava_protocol::java;
 
@@ -28,6 +30,11 @@ pub(super) async fn list(cluster: &mut Cluster, given: &Given) -> Result<(), Fai
         states.as_ref().is_none_or(|states| states.contains(&group.state))
             && types.as_ref().is_none_or(|types| types.contains(&group.kind))
     });
+    if given.has("json") {
+        let all = groups.iter();
+        tool::say_json(all.map(|it| json!({"name": it.name, "type": it.kind, "state": it.state})));
+        return Ok(());
+    }
     let (with_state, with_type) = (given.has("state"), given.has("type"));
     if !with_state && !with_type {
         let names: Vec<_> = groups.into_iter().map(|group| group.name + "\n").collect();

@@ -21,7 +21,8 @@ const USAGE: Usage = Usage::new(&CONSUMER_GROUPS);
 /// The time limit for retries, unless `--timeout` sets another.
 const TIMEOUT_MS: i64 = 30_000;
 
-/// Runs the tool and returns the exit code. As in Kafka, only an invalid command line is a failure.
+/// Runs the tool and returns the exit code. As in Kafka, only an invalid command line is a failure, except with
+/// `--json`.
 pub(crate) fn run(args: &[String]) -> i32 {
     let (action, given) = match options::parse(&USAGE, args) {
         Ok(parsed) => parsed,
@@ -37,7 +38,11 @@ pub(crate) fn run(args: &[String]) -> i32 {
         "reset-offsets" => reset::reset(cluster, &given).await,
         _ => delete::delete_offsets(cluster, &given).await,
     });
-    done.map_or_else(|failure| failure.report("consumer", &USAGE, 0), |()| 0)
+    match done {
+        Ok(()) => 0,
+        Err(Failure::Thrown(thrown)) if given.has("json") => tool::failed(&thrown),
+        Err(failure) => failure.report("consumer", &USAGE, 0),
+    }
 }
 
 /// Runs `work` on the cluster that the command line of a tool for groups names, with its time limit for retries.

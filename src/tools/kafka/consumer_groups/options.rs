@@ -60,6 +60,7 @@ pub(crate) fn check_available(given: &Given) -> Result<(), Stop> {
     let describe = given.has("describe");
     let list = given.has("list");
     let unavailable: Vec<_> = [
+        ("json", describe || list),
         ("members", describe),
         ("offsets", describe),
         ("state", describe || list),

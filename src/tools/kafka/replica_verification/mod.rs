@@ -47,6 +47,7 @@ fn failed(thrown: &Exception) -> i32 {
 
 struct Options {
     brokers: String,
+    properties: tool::Properties,
     topics: IncludeList,
     fetch_bytes: i32,
     max_wait_ms: i32,
@@ -60,6 +61,7 @@ fn options(args: &[String]) -> Result<Options, Stop> {
     let interval: i64 = given.number("report-interval-ms")?.unwrap_or(30_000);
     Ok(Options {
         brokers: given.value("broker-list")?.unwrap_or_default().to_owned(),
+        properties: tool::properties_given(&given, &["command-config"], &[])?,
         topics: IncludeList::new(given.value("topics-include")?.unwrap_or(".*"))?,
         fetch_bytes: given.number("fetch-size")?.unwrap_or(1_048_576),
         max_wait_ms: given.number("max-wait-ms")?.unwrap_or(1_000),
@@ -78,7 +80,7 @@ type Replicas = BTreeMap<NodeId, Vec<TopicPartition>>;
 
 /// Verifies until an error occurs. An error that was already printed is returned as a terse exception.
 async fn verify(options: &Options) -> Result<(), Exception> {
-    let mut cluster = tool::cluster(&options.brokers, &Vec::new(), "replica-verification")?;
+    let mut cluster = tool::cluster(&options.brokers, &options.properties, "replica-verification")?;
     let replicas = replicas(&mut cluster, options).await?;
     let partitions = replicas.values().flatten();
     let times = partitions.map(|partition| (partition.clone(), options.time)).collect();

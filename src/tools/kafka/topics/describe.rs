@@ -2,10 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use serde_json::{Map, Value, json};
+
 use super::options::{Options, REPORTS};
 use super::{ensure_exists, topics};
 use crate::options::Exception;
-use crate::tool::joined;
+use crate::tool::{joined, say_json};
 use crate::{hash_order, say};
 use vltava_client::admin::settings::{self, Scope, TOPIC};
 use vltava_client::admin::{TIMEOUT_MS, partitions};
@@ -59,13 +61,17 @@ pub(super) async fn describe(cluster: &mut Cluster, options: &Options) -> Result
             by_name(cluster, &names, limit.unwrap_or(PARTITIONS_MAX)).await?
         }
     };
-    if found.is_empty() {
-        return Ok(());
+    if !found.is_empty() {
+        add_configs(cluster, &mut found).await?;
+        add_reassignments(cluster, &mut found).await;
     }
-    add_configs(cluster, &mut found).await?;
-    add_reassignments(cluster, &mut found).await;
     let alive: BTreeSet<NodeId> = cluster.nodes().map(|node| node.id).collect();
-    say(&text(&found, options, &alive));
+    if given.has("json") {
+        found.sort_by(|one, other| one.name.cmp(&other.name));
+        say_json(found.iter().filter_map(|topic| topic.json(options, &alive)));
+    } else {
+        say(&text(&found, options, &alive));
+    }
     Ok(())
 }
 
@@ -270,6 +276,31 @@ fn text(topics: &[Topic], options: &Options, alive: &BTreeSet<NodeId>) -> String
 }
 
 impl Topic {
+    /// The topic with the partitions that the filters select; none if they leave nothing.
+    fn json(&self, options: &Options, alive: &BTreeSet<NodeId>) -> Option<Value> {
+        let reports: Vec<_> = REPORTS.into_iter().filter(|one| options.given.has(one)).collect();
+        let is_wanted = |partition: &&Partition| {
+            reports.is_empty() || reports.iter().any(|one| self.reports(partition, one, alive))
+        };
+        let partitions: Vec<_> =
+            self.partitions.iter().filter(is_wanted).map(Partition::json).collect();
+        let overrides = self.configs.iter().filter(|(_, _, is_default)| !is_default);
+        let mut configs: Map<_, _> =
+            overrides.map(|(name, value, _)| (name.clone(), json!(value))).collect();
+        configs.sort_keys();
+        let lacks_overrides = configs.is_empty() && options.given.has("topics-with-overrides");
+        (!partitions.is_empty() && !lacks_overrides).then(|| {
+            json!({
+                "name": self.name,
+                "id": self.id.to_string(),
+                "partition_count": self.partitions.len(),
+                "replication_factor": self.partitions.first().map(Partition::replicas_now),
+                "configs": configs,
+                "partitions": partitions,
+            })
+        })
+    }
+
     fn reports(&self, partition: &Partition, report: &str, alive: &BTreeSet<NodeId>) -> bool {
         let min_isr = self
             .configs
@@ -287,6 +318,20 @@ impl Topic {
 }
 
 impl Partition {
+    fn json(&self) -> Value {
+        let (adding, removing) = self.reassignment.clone().unwrap_or_default();
+        json!({
+            "partition": self.index,
+            "leader": (self.leader >= 0).then_some(self.leader),
+            "replicas": self.replicas,
+            "isr": self.isr,
+            "adding_replicas": adding,
+            "removing_replicas": removing,
+            "elr": self.elr,
+            "last_known_elr": self.last_known_elr,
+        })
+    }
+
     /// The number of replicas without those that a reassignment is adding.
     fn replicas_now(&self) -> usize {
         let adding = self.reassignment.as_ref().map_or(0, |(adding, _)| adding.len());

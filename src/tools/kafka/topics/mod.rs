@@ -4,6 +4,8 @@ mod change;
 mod describe;
 mod options;
 
+use serde_json::json;
+
 use crate::help::commands::topics::TOPICS;
 use crate::options::{Exception, Usage};
 use crate::say;
@@ -11,6 +13,7 @@ use crate::tool::{self, IncludeList};
 use options::{Action, Options};
 use vltava_client::{ClientError, Cluster};
 use vltava_protocol::types::is_internal_topic;
+use vltava_protocol::wire::messages::metadata::MetadataResponseTopic;
 
 const USAGE: Usage = Usage::new(&TOPICS);
 const LOGGER: &str = "org.apache.kafka.tools.TopicCommand";
@@ -27,6 +30,7 @@ pub(crate) fn run(args: &[String]) -> i32 {
     };
     match tool::run(act(&mut cluster, &options)) {
         Ok(()) => 0,
+        Err(thrown) if options.given.has("json") => tool::failed(&thrown),
         Err(thrown) => {
             say(&format!("Error while executing topic command : {}\n", thrown.message));
             tool::log_error(&thrown.trace(), LOGGER);
@@ -46,6 +50,16 @@ async fn act(cluster: &mut Cluster, options: &Options) -> Result<(), Exception> 
 }
 
 async fn list(cluster: &mut Cluster, options: &Options) -> Result<(), Exception> {
+    if options.given.has("json") {
+        tool::say_json(matching(cluster, options).await?.iter().map(|topic| {
+            json!({
+                "name": topic.name,
+                "internal": topic.is_internal,
+                "partition_count": topic.partitions.len(),
+            })
+        }));
+        return Ok(());
+    }
     let mut names = topics(cluster, options).await?;
     names.iter_mut().for_each(|name| name.push('\n'));
     say(&names.concat());
@@ -54,19 +68,27 @@ async fn list(cluster: &mut Cluster, options: &Options) -> Result<(), Exception>
 
 /// The names of the topics that match the options, sorted.
 async fn topics(cluster: &mut Cluster, options: &Options) -> Result<Vec<String>, Exception> {
+    Ok(matching(cluster, options).await?.into_iter().filter_map(|topic| topic.name).collect())
+}
+
+async fn matching(
+    cluster: &mut Cluster,
+    options: &Options,
+) -> Result<Vec<MetadataResponseTopic>, Exception> {
     let exclude_internal = options.given.has("exclude-internal");
     let list = options.topic()?.map(IncludeList::new).transpose()?;
     let answer = cluster.metadata(None, true).await?;
     ClientError::check(answer.error_code, None)?;
-    let mut names = Vec::new();
-    for name in answer.topics.into_iter().filter_map(|topic| topic.name) {
-        let is_listed = list.as_ref().map_or(Ok(true), |list| list.includes(&name))?;
-        if is_listed && !(exclude_internal && is_internal_topic(&name)) {
-            names.push(name);
+    let mut found = Vec::new();
+    for topic in answer.topics {
+        let Some(name) = &topic.name else { continue };
+        let is_listed = list.as_ref().map_or(Ok(true), |list| list.includes(name))?;
+        if is_listed && !(exclude_internal && is_internal_topic(name)) {
+            found.push(topic);
         }
     }
-    names.sort();
-    Ok(names)
+    found.sort_by(|one, other| one.name.cmp(&other.name));
+    Ok(found)
 }
 
 /// Fails if a topic was required and none matches.

@@ -70,7 +70,7 @@ fn check_required(options: &Options) -> Result<(), Stop> {
                 "--describe --if-exists needs --topic or --topic-id".to_owned(),
             ));
         }
-        if by_name && by_id {
+        if by_name && by_id && !given.has("json") {
             super::say("--topic is ignored, unless --topic-id is all zeros\n");
         }
     }
@@ -109,6 +109,7 @@ fn check_combinations(given: &Given) -> Result<(), Stop> {
     given.exclude("topics-with-overrides", &not(&["describe"]))?;
     given.exclude("if-exists", &not(&["alter", "delete", "describe"]))?;
     given.exclude("if-not-exists", &not(&["create"]))?;
+    given.exclude("json", &not(&["list", "describe"]))?;
     given.exclude("exclude-internal", &not(&["list", "describe"]))
 }
 

@@ -1,0 +1,157 @@
+//! Finds, reads and checks the file of a profile. An error names file, line and cause, and never a secret.
+
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+
+use super::{BROKERS, variable};
+use crate::clients::{client_config, registry};
+use crate::tool::{Properties, property};
+use crate::user_file;
+use vltava_config::parse_properties;
+use vltava_protocol::encoding;
+
+const ENDING: &str = ".properties";
+/// The settings that belong to one run. In a profile, every consumer would move the offsets of that group.
+const OF_ONE_RUN: [&str; 4] =
+    ["group.id", "group.instance.id", "transactional.id", "auto.offset.reset"];
+
+/// A checked profile.
+pub(super) struct Profile {
+    pub(super) path: String,
+    pub(super) properties: Properties,
+}
+
+impl Profile {
+    pub(super) fn load(name: &str) -> Result<Self, String> {
+        let home = || Some(Path::new(&variable("HOME")?).join(".config"));
+        let folder = variable("XDG_CONFIG_HOME").map(PathBuf::from).or_else(home);
+        let folder = folder.ok_or("profiles need HOME or XDG_CONFIG_HOME")?.join("vltava/profiles");
+        let file = folder.join(format!("{name}{ENDING}"));
+        let path = file.display().to_string();
+        let mode = match std::fs::metadata(&file) {
+            Ok(found) if !name.contains('/') => found.permissions().mode(),
+            Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
+                return Err(format!("{path}: {error}"));
+            }
+            _ => return Err(missing(name, &folder)),
+        };
+        let bytes = user_file::read(&file).map_err(|thrown| thrown.message)?;
+        let properties = parse_properties(&bytes).map_err(|why| format!("{path}, {why}"))?;
+        let profile = Self { path, properties };
+        let Err((at, why)) = profile.check(mode & 0o077 == 0) else {
+            client_config::accept(profile.properties.iter().map(|(name, _)| name));
+            return Ok(profile);
+        };
+        Err(match at.and_then(|at| first_lines(&bytes).get(at).copied()) {
+            Some(line) => format!("{}, line {line}: {why}", profile.path),
+            None => format!("{}: {why}", profile.path),
+        })
+    }
+
+    /// The properties for a client of the registry.
+    pub(super) fn of_registry(&self) -> Properties {
+        let is_wanted = |name: &str| registry::has(name) || name.starts_with("config.providers");
+        self.properties.iter().filter(|(name, _)| is_wanted(name)).cloned().collect()
+    }
+
+    /// The error has the index of the wrong property, if one is to blame.
+    fn check(&self, is_private: bool) -> Result<(), (Option<usize>, String)> {
+        let all = &self.properties;
+        let has_references = property(all, "config.providers").is_some();
+        for (at, (name, value)) in all.iter().enumerate() {
+            let value = value.trim();
+            let is_open = has_references && value.contains("${");
+            let is_reference = is_open && value.starts_with("${") && value.ends_with('}');
+            let why = if let Err(why) = check_setting(name, value, is_open) {
+                why
+            } else if all[..at].iter().any(|(other, old)| other == name && old.trim() != value) {
+                format!("{name} has another value in an earlier line")
+            } else if !is_private && !is_reference && is_secret(name, value) {
+                format!("{name} is a secret, and others may read the file: chmod 600 {}", self.path)
+            } else {
+                continue;
+            };
+            return Err((Some(at), why));
+        }
+        if has_references {
+            return Ok(());
+        }
+        client_config::check_security(all).map_err(|why| {
+            // The message begins with the setting to blame, or speaks of JAAS.
+            let text =
+                format!("{why} {}", if why.contains("JAAS") { "sasl.jaas.config" } else { "" });
+            let named = all.iter().enumerate();
+            let named = named.filter_map(|(at, (name, _))| Some((text.find(name.as_str())?, at)));
+            (named.min().map(|(_, at)| at), why)
+        })
+    }
+}
+
+fn missing(name: &str, folder: &Path) -> String {
+    let files = std::fs::read_dir(folder).into_iter().flatten().flatten();
+    let names =
+        files.filter_map(|file| Some(file.file_name().to_str()?.strip_suffix(ENDING)?.to_owned()));
+    let mut names: Vec<_> = names.collect();
+    names.sort();
+    let found = match names.is_empty() {
+        true => format!("no file NAME{ENDING}"),
+        false => names.join(", "),
+    };
+    format!("there is no profile '{name}': {} has {found}", folder.display())
+}
+
+/// Checks one setting. A value that `is_open` has a reference, and is checked when it is used.
+fn check_setting(name: &str, value: &str, is_open: bool) -> Result<(), String> {
+    let is_known = registry::has(name) || client_config::is_known(name);
+    // Any other text may be a piece of a password that has lost its line.
+    let is_name = name.contains('.')
+        && name.chars().all(|letter| letter.is_ascii_alphabetic() || "._".contains(letter))
+        && !value.is_empty();
+    match name {
+        "sasl.username" | "sasl.password" | "sasl.mechanisms" => {
+            Err(format!("{name} is librdkafka's: use sasl.mechanism and sasl.jaas.config"))
+        }
+        _ if OF_ONE_RUN.contains(&name) => {
+            Err(format!("{name} would apply to every command: give it in the command line"))
+        }
+        _ if !is_known && is_name => Err(format!("no client has the setting {name}")),
+        _ if !is_known => Err(format!(
+            "this is not a setting such as {BROKERS}=HOST:PORT. If it continues the line before, end that with \\"
+        )),
+        _ if is_open => Ok(()),
+        _ if registry::has(name) => registry::check(name, value),
+        _ => client_config::check_value(name, value),
+    }
+}
+
+fn is_secret(name: &str, value: &str) -> bool {
+    const ENDINGS: [&str; 8] = [
+        ".jaas.config",
+        ".password",
+        ".passphrase",
+        ".secret",
+        ".secret.id",
+        ".token",
+        ".keystore.key",
+        ".user.info",
+    ];
+    !value.is_empty() && ENDINGS.iter().any(|ending| name.ends_with(ending))
+        || name == registry::URL && value.contains('@')
+}
+
+/// The number of the line in which each property begins.
+fn first_lines(bytes: &[u8]) -> Vec<usize> {
+    let text = encoding::decode_lossy(bytes).replace("\r\n", "\n");
+    let (mut numbers, mut continues) = (Vec::new(), false);
+    for (at, line) in text.split(['\n', '\r']).enumerate() {
+        let line = line.trim_start_matches([' ', '\t', '\u{c}']);
+        if !continues {
+            if line.is_empty() || line.starts_with(['#', '!']) {
+                continue;
+            }
+            numbers.push(at + 1);
+        }
+        continues = (line.len() - line.trim_end_matches('\\').len()) % 2 == 1;
+    }
+    numbers
+}
