@@ -107,7 +107,7 @@ const CONFIG_DOCS: Program = Program::new("docs", "Prints the reference of all s
     ]);
 
 pub(super) const STATUS: Program = Program::new("vltava status",
-    "Shows each actor of a running node: its state, its age, its restarts, and what it is doing.")
+    "Says whether a node is healthy, and shows each actor: its state, its restarts, and its work.")
     .examples(&[
         ("The node of a configuration", "vltava status --config config/server.properties"),
         ("For a program", "vltava status --address localhost:9404 --json"),
@@ -117,7 +117,11 @@ pub(super) const STATUS: Program = Program::new("vltava status",
             opt("--address HOST:PORT", "Its metrics.prometheus.listener. (default: 127.0.0.1:9404)"),
             opt("--config -c FILE", "Its server.properties, which has that address."),
         ]),
-        ("Output", &[opt("--json", "Print the same as JSON.")]),
+        ("Cluster", &[
+            opt("--bootstrap-server -b HOST:PORT",
+                "Run 'vltava cluster status' instead, with its options. So does --profile.").ignores_variables(),
+        ]),
+        ("Output", &[opt("--json", "Print the actors as JSON.")]),
     ]);
 
 const NODE_FILE: Opt = opt("--config -c FILE", "The node's server.properties, which names its directories.").required();

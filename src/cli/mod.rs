@@ -41,7 +41,7 @@ the server
   container                        run a node from a container's variables, as Kafka's images do
   kubernetes STEP                  run a node or a Job of the Helm chart
   config check FILE                find what will go wrong before a node starts; config docs explains all settings
-  status                           show the actors of a running node, and whether they are healthy
+  status                           say whether a running node is healthy, and show its actors
   cluster status                   show whether a cluster is healthy, and which partitions have problems
   drain NODE                       move leaderships, and perhaps replicas, away from a broker before it is stopped
   rebalance                        plan and carry out moves for brokers added, removed or loaded unevenly
@@ -68,6 +68,8 @@ Kafka's tools, with their options and output
 Console producers and consumers with a schema
   avro-console-producer  protobuf-console-producer  json-schema-console-producer
   avro-console-consumer  protobuf-console-consumer  json-schema-console-consumer
+
+A tool finds its cluster by -b HOST:PORT, --profile NAME, VLTAVA_PROFILE or VLTAVA_BOOTSTRAP_SERVER.
 
   completions bash|zsh|fish        print a script by which a shell completes all of these
   man DIR                          write the manual pages into DIR

@@ -1,8 +1,10 @@
-//! `vltava status`: the actors of a running node and their states, as its endpoint for monitoring shows them.
+//! `vltava status`: whether a running node is healthy, and the states of its actors, from its endpoint for monitoring.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
+
+use serde_json::Value;
 
 use super::help::STATUS;
 use super::{complain, say, tool};
@@ -32,6 +34,13 @@ pub(super) fn run(arguments: &[String]) -> i32 {
         say(&STATUS.help().to_string());
         return 0;
     }
+    let names_cluster = |argument: &String| {
+        let name = argument.split('=').next().unwrap_or_default();
+        ["-b", "--bootstrap-server", "--profile"].contains(&name)
+    };
+    if arguments.iter().any(names_cluster) {
+        return super::dispatch("cluster", &[&["status".to_owned()], arguments].concat());
+    }
     let options = match parse(arguments) {
         Ok(options) => options,
         Err(why) => {
@@ -39,7 +48,7 @@ pub(super) fn run(arguments: &[String]) -> i32 {
             return 2;
         }
     };
-    match address(&options).and_then(|address| fetch(&address, options.json)) {
+    match address(&options).and_then(|address| report(&address, options.json)) {
         Ok(status) => {
             say(&status);
             0
@@ -107,28 +116,70 @@ fn reachable(listener: &str) -> Result<String, String> {
     }
 }
 
-fn fetch(address: &str, json: bool) -> Result<String, String> {
-    let answer = exchange(address, json).map_err(|error| {
+fn report(address: &str, json: bool) -> Result<String, String> {
+    let actors = fetch(address, "/status", true)?;
+    if json {
+        return Ok(actors);
+    }
+    let mut causes = Vec::new();
+    for path in ["/healthz", "/readyz"] {
+        let answer =
+            serde_json::from_str::<Value>(&fetch(address, path, true)?).unwrap_or_default();
+        let found =
+            answer["causes"].as_array().ok_or(format!("{address} has no verdict at {path}"))?;
+        for cause in found.iter().filter_map(Value::as_str).map(str::to_owned) {
+            if !causes.contains(&cause) {
+                causes.push(cause);
+            }
+        }
+    }
+    let actors = serde_json::from_str(&actors).unwrap_or_default();
+    Ok(format!("{}\n{}", verdict(address, causes, &actors), fetch(address, "/status", false)?))
+}
+
+/// The first lines: whether the node is healthy, and the `causes` and the offline actors if it is not.
+fn verdict(address: &str, mut causes: Vec<String>, actors: &Value) -> String {
+    let (mut open, mut restarts) = (vec![actors], 0);
+    while let Some(actor) = open.pop() {
+        if actor["state"] == "offline" {
+            causes.push(format!("the actor {} is offline", actor["name"].as_str().unwrap_or("?")));
+        }
+        restarts += actor["restarts"].as_u64().unwrap_or(0);
+        open.extend(actor["children"].as_array().into_iter().flatten());
+    }
+    let state = if causes.is_empty() { "healthy" } else { "not healthy" };
+    let restarts = match restarts {
+        0 => String::new(),
+        count => format!(" Restarts of actors: {count}."),
+    };
+    let causes: String = causes.iter().flat_map(|cause| ["  ", cause, "\n"]).collect();
+    format!("The node at {address} is {state}.{restarts}\n{causes}")
+}
+
+fn fetch(address: &str, path: &str, json: bool) -> Result<String, String> {
+    let answer = exchange(address, path, json).map_err(|error| {
         format!(
             "no node answers at {address} ({error}). A node has this endpoint if its configuration sets {KEY}; \
              --address or --config tells this command where it is"
         )
     })?;
-    match answer.status {
-        200 => Ok(String::from_utf8_lossy(&answer.body).into_owned()),
-        status => Err(format!(
+    match (answer.status, path) {
+        (200, _) | (503, "/healthz" | "/readyz") => {
+            Ok(String::from_utf8_lossy(&answer.body).into_owned())
+        }
+        (status, _) => Err(format!(
             "{address} is not the endpoint of a node with a status: it answers {status}"
         )),
     }
 }
 
-fn exchange(address: &str, json: bool) -> Result<Response, String> {
+fn exchange(address: &str, path: &str, json: bool) -> Result<Response, String> {
     let url = Url::parse(&format!("http://{address}")).ok_or("this is not an address")?;
     // Like the other tools, connect to the node without a proxy.
     let endpoint = Endpoint::new(url, &BTreeMap::new())?.direct();
     let message = Message {
         method: "GET",
-        path: "/status",
+        path,
         headers: &[("Accept", if json { "application/json" } else { "text/plain" })],
         body: None,
         answer_max: ANSWER_BYTES_MAX,
@@ -144,6 +195,16 @@ mod tests {
     fn a_value_behind_an_equals_sign_leaves_the_next_option_alone() {
         let options = parse(&["--address=a:1".to_owned(), "--json".to_owned()]).expect("valid");
         assert_eq!((options.address.as_deref(), options.json), (Some("a:1"), true));
+    }
+
+    #[test]
+    fn the_verdict_names_causes_and_offline_actors() {
+        let child = serde_json::json!({"name": "cleaner", "state": "offline", "restarts": 5});
+        let tree = serde_json::json!({"name": "node", "state": "running", "children": [child]});
+        assert_eq!(
+            verdict("a:1", vec!["a disk is full".to_owned()], &tree),
+            "The node at a:1 is not healthy. Restarts of actors: 5.\n  a disk is full\n  the actor cleaner is offline\n"
+        );
     }
 
     #[test]

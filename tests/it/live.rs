@@ -446,6 +446,7 @@ fn dashboards_find_their_series() {
         String::from_utf8_lossy(&output.expect("a tool").stdout).into_owned()
     };
     let people = status(&[]);
+    assert!(people.starts_with(&format!("The node at {address} is ")), "{people}");
     for part in ["node ", "─ t-0 ", "├─ publisher ", "running, for "] {
         assert!(people.contains(part), "{part} in {people}");
     }

@@ -59,6 +59,8 @@ fn program() -> Page {
     page.entry("SIGQUIT", "A node writes the state of all its actors to its log.");
     page.section("ENVIRONMENT");
     page.entry("RUST_LOG", "The levels of a node's log, such as info,vltava::group=debug.");
+    page.entry("VLTAVA_PROFILE", "The profile of tools whose command line names no cluster.");
+    page.entry("VLTAVA_BOOTSTRAP_SERVER", "The brokers of such tools, without a profile.");
     page.entry(
         "VLTAVA_NUM_PARTITIONS",
         "Sets num.partitions. Every other setting has such a variable too.",
