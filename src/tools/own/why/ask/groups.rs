@@ -45,8 +45,13 @@ pub(in crate::own::why) async fn lag(
     let found = describe_group(cluster, name).await?;
     let owners = owners(&found);
     let before = committed(cluster, name, None).await?;
-    let places: BTreeSet<_> = owners.keys().chain(before.keys()).cloned().collect();
-    topics::refresh(cluster, &places).await?;
+    // All partitions of these topics count: a member may have ended before its first commit in one.
+    let mut places = BTreeSet::new();
+    for topic in topics::refresh(cluster, owners.keys().chain(before.keys())).await? {
+        let name = topic.name.unwrap_or_default();
+        let all = topic.partitions.iter().map(|one| one.partition_index);
+        places.extend(all.map(|partition| TopicPartition::new(&name, partition)));
+    }
     let end_before = known_offsets(cluster, places.clone(), LATEST, 0).await?;
     let began = Instant::now();
     if !places.is_empty() {
@@ -66,10 +71,12 @@ pub(in crate::own::why) async fn lag(
         };
         Some((place.clone(), reading))
     };
+    let partitions: BTreeMap<_, _> = places.iter().filter_map(reading).collect();
     Ok(lag::explain(&Facts {
         group: name.to_owned(),
         members: found.members.len(),
-        partitions: places.iter().filter_map(reading).collect(),
+        silent: places.into_iter().filter(|place| !partitions.contains_key(place)).collect(),
+        partitions,
         over_ms: Millis::try_from(began.elapsed().as_millis()).unwrap_or(Millis::MAX),
     }))
 }
