@@ -7,13 +7,14 @@ from typing import Any
 from urllib.parse import quote
 
 import pytest
-from confluent_kafka import Consumer, Producer
+from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 from selenium.webdriver.common.by import By
 from selenium.webdriver.common.keys import Keys
 
-from support.access import AccessNode
+from support.access import AccessNode, Console
 from support.browser import Browser, needs_chromium
+from support.masked_site import SECRET, TAGGED
 from support.node import Node, Server, free_ports, until
 from support.web import RegistryNode, tool
 
@@ -26,6 +27,7 @@ MARKUP = "<img src=x onerror=\"document.title='caught'\"><script>document.title=
 # JSON that changes when it is parsed and printed, and a timestamp that a JavaScript number cannot hold.
 EXACT = r'{"id":9007199254740993,"price":1.10,"a":1,"a":[],"2":"\u00e9,  {"}'
 NANOSECONDS = 1_700_000_000_123_456_789
+ROWS = "return [...document.querySelectorAll('.records tr:has(.piece)')].map((row) => row.innerText)"
 
 
 @pytest.fixture(scope="module")
@@ -254,6 +256,7 @@ def test_a_search_is_kept_in_the_address(page: Browser) -> None:
 def test_a_dialog_ends_with_its_page(page: Browser) -> None:
     page.open("topics/orders-0000")
     page.button("Send a record").click()
+    page.shows("Headers", "dialog")
     page.fill(headers="no sign")
     page.button("Send", "dialog").click()
     page.shows('has no "="', "dialog")
@@ -265,6 +268,7 @@ def test_new_records_appear_by_themselves(page: Browser) -> None:
     page.open("topics/orders-0002")
     page.find("input[type=checkbox]").click()
     page.button("Send a record").click()
+    page.shows("Headers", "dialog")
     page.fill(key="k", value="sent by hand", headers="trace=42")
     page.button("Send", "dialog").click()
     page.shows("sent by hand")
@@ -306,6 +310,159 @@ def test_a_group_is_moved_after_a_look_at_the_new_offsets(page: Browser) -> None
     until("the dialog is closed", lambda: page.text("dialog") == "")
     page.open(path)
     page.shows("103")
+
+
+def rows_of(browser: Browser) -> list[str]:
+    """The key and the value of each listed record, with their formats and marks."""
+    return [" ".join(row.split("\t", 3)[3].split()) for row in browser.driver.execute_script(ROWS)]
+
+
+def test_records_are_sent_by_schema_marked_copied_and_deleted(tmp_path: Path, browser: Browser) -> None:
+    node = RegistryNode(str(tmp_path / "data")).start()
+
+    def submit(button: str, **fields: str) -> None:
+        browser.button(button).click()
+        until("the dialog is open", lambda: browser.text("dialog"))
+        browser.fill(**fields)
+        browser.screenshot(button.lower().replace(" ", "-"))
+        browser.button(button.split()[0], "dialog").click()
+
+    def newest_is(row: str) -> None:
+        until(f"the newest record is {row}", lambda: rows_of(browser)[:1] == [row] and not browser.text("dialog"))
+
+    try:
+        assert node.process.stdout
+        browser.url = str(node.process.stdout.readline()).split(": ")[1].strip()
+        schema = json.dumps({"type": "record", "name": "Order", "fields": [{"name": "item", "type": "string"}]})
+        node.web.ok("POST", "/topics/orders", {"value_schema": schema, "records": [{"value": {"item": "tea"}}]}, "avro")
+        browser.open("topics/orders")
+        submit("Send a record", key="a", value='{"item": 1}')
+        browser.shows("does not fit orders-value", "dialog")
+        browser.screenshot("send-refused")
+        browser.fill(value='{"item":"coffee"}')
+        browser.button("Send", "dialog").click()
+        newest_is('text a Avro {"item":"coffee"}')
+        submit("Send a record", key="b", valueAs="Null: a tombstone")
+        newest_is("text b tombstone null")
+        submit("Send a record", valueAs="Text, without a schema", value='{"item":"milk"}')
+        newest_is('null JSON {"item":"milk"}')
+
+        producer = Producer({"bootstrap.servers": node.address, "transactional.id": "shop"})
+        producer.init_transactions(60)
+        producer.begin_transaction()
+        browser.find("input[type=checkbox]").click()
+        producer.list_topics("orders")
+        producer.produce("orders", "cocoa", b"\xff")
+        assert producer.flush(60) == 0
+        newest_is("binary ff text undecided cocoa")
+        producer.abort_transaction(60)
+        newest_is("binary ff text aborted cocoa")
+        browser.find("input[type=checkbox]").click()
+        browser.button("4").click()
+        browser.screenshot("records")
+        submit("Send again")
+        newest_is("binary ff text cocoa")
+        browser.button("1").click()
+        submit("Send a tombstone")
+        newest_is("text a tombstone null")
+
+        submit("Empty", topic="order")
+        browser.shows("This is not orders", "dialog")
+        browser.fill(topic="orders")
+        browser.button("Empty", "dialog").click()
+        browser.shows("No records here")
+
+        # The producers of this topic use a subject that is not named after it.
+        node.web.create("archive")
+        plain = Producer({"bootstrap.servers": node.address})
+        plain.produce("archive", b"\0\0\0\0\1\6tea")
+        assert plain.flush(60) == 0
+        browser.open("topics/archive")
+        submit("Send a record", value='{"item":"water"}')
+        newest_is('null Avro {"item":"water"}')
+    finally:
+        browser.driver.get("about:blank")
+        node.end()
+
+
+def test_lag_names_missing_commits_and_deleted_records_and_is_plotted_at_once(tmp_path: Path, browser: Browser) -> None:
+    node = RegistryNode(str(tmp_path / "data")).start()
+    try:
+        assert node.process.stdout
+        browser.url = str(node.process.stdout.readline()).split(": ")[1].strip()
+        node.web.create("orders", 3)
+        client = {"bootstrap.servers": node.address}
+        producer, consumer, admin = Producer(client), Consumer(client | {"group.id": "shop"}), AdminClient(client)
+        for number in range(300):
+            producer.produce("orders", "tea", partition=number % 3)
+        assert producer.flush(60) == 0
+        offsets = [TopicPartition("orders", 0, 100), TopicPartition("orders", 2, 10)]
+        consumer.commit(offsets=offsets, asynchronous=False)
+        consumer.close()
+        for future in admin.delete_records([TopicPartition("orders", 2, 70)]).values():
+            future.result()
+        why = tool("why", "-b", node.address, "lag", "shop", "--seconds", "1")
+        assert why.returncode == 1 and "130 records to read, in 2 of 3 partitions; 60 unread" in why.stdout
+        assert "orders-1: nothing committed" in why.stdout and "orders-2: 60 are gone" in why.stdout
+
+        console = Console(int(browser.url.rstrip("/").rsplit(":", 1)[1]))
+        console.login = {"X-Console-Token": console.ask("session").body["token"]}
+
+        def is_sampled() -> bool:
+            points = console.ask("history", series="lag:shop").body["points"]
+            return len(points) > 1 and points[-1][1] == 130
+
+        until("the node has two samples", is_sampled)
+        browser.complaints()
+        # The page's own second sample would come after ten seconds.
+        browser.open("groups/shop")
+        until("the plot has a line", lambda: browser.driver.find_elements(By.CSS_SELECTOR, ".chart .line"), 8)
+        for text in ("Lag 130 records", "130\nlag", "no commit in orders-1.", "deleted 60 records of orders-2 "):
+            browser.shows(text)
+        browser.screenshot("group")
+        for path in ("groups", "topics/orders/consumers"):
+            browser.open(path)
+            browser.shows("130\t1 partition without a commit 60 deleted unread")
+            browser.screenshot(path.replace("/", "-"))
+        browser.open("")
+        until("both plots have lines", lambda: len(browser.driver.find_elements(By.CSS_SELECTOR, ".line")) == 2, 8)
+        assert "1\ntopics\n3\npartitions" in browser.text()
+        browser.screenshot("overview")
+        assert browser.complaints() == []
+    finally:
+        browser.driver.get("about:blank")
+        node.end()
+
+
+def test_masked_fields_are_listed_and_a_masked_record_is_not_copied(tmp_path: Path, browser: Browser) -> None:
+    with AccessNode(tmp_path) as node:
+        admin = node.web("admin")
+        admin.create("plain")
+        admin.create("people", 1, {"masked.tags": "PII,PCI"})
+        records = [{"key": None, "value": {"name": "person 0", "ssn": SECRET}}]
+        admin.ok("POST", "/topics/people", {"value_schema": json.dumps(TAGGED), "records": records}, "avro")
+        for topic in ("plain", "people"):
+            node.acl("bob", "ALL", topic)
+        browser.url = f"http://127.0.0.1:{node.console_port}"
+        browser.open("topics/plain/masks")
+        browser.find("[name=user]").send_keys("bob")
+        browser.find("[name=password]").send_keys("bob", Keys.ENTER)
+        browser.shows("has no masked.tags")
+        browser.complaints()
+        browser.open("topics/people")
+        browser.shows("masked")
+        assert rows_of(browser) == ['null Avro masked {"name":"person 0","ssn":""}']
+        browser.button("0").click()
+        assert not browser.button("Send again").is_enabled()
+        browser.screenshot("masked-record")
+        browser.find("Masks", By.LINK_TEXT).click()
+        browser.shows("value\tPII\tPerson.ssn")
+        assert "The tag PCI masks nothing." in browser.text(".panel .bad")
+        browser.screenshot("masks")
+        browser.find("people-value", By.LINK_TEXT).click()
+        browser.shows("confluent:tags")
+        assert browser.complaints() == []
+        browser.driver.get("about:blank")
 
 
 def test_the_keyboard_is_enough(page: Browser) -> None:

@@ -17,7 +17,7 @@ from support.access import Console
 from support.masked_site import PERSON, SECRET, TAGGED, MaskedSite, person
 from support.messages import Connection
 from support.node import stored_records, until
-from support.tiered_cluster import EARLIEST, EARLIEST_LOCAL, LATEST, TIERED, TOPIC
+from support.tiered_cluster import BEGIN, EARLIEST, EARLIEST_LOCAL, LATEST, TIERED, TOPIC
 from support.topic_kinds import Refused, Site
 from support.web import tool
 
@@ -182,6 +182,8 @@ def test_rest_and_the_console_show_and_find_only_with_the_right(site: MaskedSite
             assert len(records) == int(bool(ssn) or not search)
             assert all(base64.b64decode(one["value"]["data"]) == person(schema_id, 0, ssn) for one in records)
             assert ssn or SECRET not in json.dumps(records)
+        copy = console.ask("message-send-again", topic="pages", partition=0, offset=0, timestamp=BEGIN)
+        assert copy.status == 200 if ssn else "is masked" in copy.body["message"], copy
 
 
 def test_the_command_and_the_console_list_the_masked_fields(site: MaskedSite, tmp_path: Path) -> None:

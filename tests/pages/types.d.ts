@@ -61,8 +61,10 @@ interface Config {
   name: string; value: string | null; documentation: string | null;
   configType: number; configSource: number; isSensitive: boolean; readOnly: boolean;
 }
+interface Gap { deleted: Long; uncommitted: number }
 interface Counters {
   age: number; topics: Record<string, Long | null>; groups: Record<string, Record<string, Long | null>>;
+  gaps: Record<string, Record<string, Gap>>;
 }
 
 interface Topic {
@@ -72,20 +74,24 @@ interface Partition {
   partition: number; leader: number; replicas: number[]; inSync: number[]; begin: Long | null; end: Long | null;
 }
 /** A key, a value or a header's value: its first bytes in Base64, and the number of all. */
-interface Piece { data: string; size: number; schema?: Piece & { id: number; subject?: string; error?: string } }
+interface Piece { data: string; size: number; schema?: Piece & { id: number; type?: string; subject?: string; error?: string } }
 type PieceName = "key" | "value";
 /** With an `error` it has only the partition and the offset. */
 interface Message {
   error?: string; partition: number; offset: Long; timestamp: Long;
   key: Piece | null; value: Piece | null; headers: [string, Piece | null][]; headerCount: number;
+  formats: Record<PieceName, string | null>; masked: boolean; transaction: string | null;
   decoded?: Record<PieceName, { data: unknown } | null>;
 }
+/** The list that has a record. `sent` takes a dialog that may add one. */
+interface RecordList { topic: string; as: string; sent(sending: Promise<boolean>): void }
 interface Edges { before?: Record<string, Long>; after?: Record<string, Long> }
 
 interface SchemaSettings { level?: string; mode?: string }
 interface SchemaVersion { version: number; id: number; type: string; time: Long | null; deleted: boolean }
 interface Subject { subject: string; version: number; id: number; type: string }
 interface SchemaOwner { subject: string; version: number }
+interface OfferedSchema extends SchemaOwner { id?: number; type?: string; error?: string }
 interface MaskedVersion extends SchemaOwner { id: number; part: string; tag: string; fields: string[]; ambiguous: string[] }
 interface SchemaReference extends SchemaOwner { name: string }
 interface SchemaDraft { subject: string; type?: string; schema: string; references: SchemaReference[] }
@@ -93,7 +99,8 @@ interface SchemaDraft { subject: string; type?: string; schema: string; referenc
 interface Group { group: string; state: string; type: string; coordinator: number }
 interface Member { id: string; client: string; host: string; partitions: Record<string, number[]> }
 interface GroupOffset {
-  topic: string; partition: number; committed: Long | null; end: Long | null; lag: Long | null; member: string | null;
+  topic: string; partition: number; committed: Long | null; end: Long | null; lag: Long | null; deleted: Long | null;
+  member: string | null;
 }
 interface ResetPlan { offsets: { topic: string; partition: number; old: Long | null; new: Long }[] }
 
@@ -141,11 +148,14 @@ interface Answers {
   "topic-create": unknown;
   "topic-delete": unknown;
   "topic-extend": unknown;
+  "topic-empty": unknown;
   "configs": { configs: Config[] };
   "configs-alter": unknown;
   "messages": Edges & { records: Message[]; over: boolean; skipped?: string | null };
   "message": Message;
   "message-send": { partition: number; offset: Long };
+  "message-send-again": Answers["message-send"];
+  "message-schemas": Record<PieceName, OfferedSchema[]>;
   "schemas": SchemaSettings & { subjects: Subject[] | null };
   "subject": SchemaSettings & { versions: SchemaVersion[] };
   "schema": {
@@ -162,6 +172,7 @@ interface Answers {
   "group-reset": ResetPlan;
   "group-delete": unknown;
   "counters": Counters;
+  "history": { points: [age: number, value: Long | null][] };
   "acls": { acls: Acl[] | null; policy?: boolean; hasGroups: boolean; presets: Preset[] };
   "acl-create": unknown;
   "acl-delete": unknown;

@@ -61,9 +61,10 @@ pub(crate) fn listener(parts: &Arc<NodeParts>, name: &str) -> Child {
     let users_of = gate.needs_login().then_some(&*gate.listener);
     let spec = endpoint.spec(parts, users_of, named.chain(own_host).collect());
     let (gate, status) = (gate.clone(), parts.status.clone());
+    let route = parts.routes.brokers.clone();
     Child::new(name, 16, &Handle::default(), move |watch| {
-        let (gate, status) = (gate.clone(), status.clone());
-        HttpListenerActor::new(spec.clone(), |spec| serve_console(spec, gate, status), watch)
+        let (gate, status, route) = (gate.clone(), status.clone(), route.clone());
+        HttpListenerActor::new(spec.clone(), |spec| serve_console(spec, gate, status, route), watch)
     })
 }
 

@@ -1,16 +1,17 @@
 //! Counters that pages sample for their plots: the records of each topic, and the lag of each group.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 
 use super::fault::Fault;
 use super::groups::named;
+use super::lag::{Lag, is_behind};
 use super::topics::offsets;
 use vltava_client::Cluster;
 use vltava_client::admin::groups::listed;
-use vltava_client::offsets::{LATEST, in_group};
-use vltava_protocol::types::{Offset, TopicPartition};
+use vltava_client::offsets::{EARLIEST, LATEST, in_group};
+use vltava_protocol::types::{Offset, PartitionId, TopicPartition};
 use vltava_protocol::wire::messages::offset_fetch::{OffsetFetchRequest, OffsetFetchRequestGroup};
 
 /// The first version of OffsetFetch with several groups in a request, and the last that names topics.
@@ -18,11 +19,22 @@ const VERSIONS: (i16, i16) = (8, 9);
 /// How many groups are asked for in one request.
 const GROUPS_AT_ONCE: usize = 200;
 
-/// The offsets of the next records that a group reads.
-type Committed = BTreeMap<TopicPartition, Offset>;
+pub(super) type Offsets = BTreeMap<TopicPartition, Offset>;
+/// All partitions, with their ends if these are known.
+type Ends = BTreeMap<TopicPartition, Option<Offset>>;
+/// The offsets of the next records that each group reads.
+type Committed = BTreeMap<String, Offsets>;
+
+/// Sums over partitions. A sum is unknown if a part is: otherwise a plot would fall while a partition is offline.
+pub(super) struct Counters {
+    /// The records that were ever written to each topic.
+    pub(super) topics: BTreeMap<String, Option<Offset>>,
+    /// The lag of each group, in each topic where it has committed.
+    pub(super) groups: BTreeMap<String, BTreeMap<String, Option<Lag>>>,
+}
 
 /// The committed offsets of all groups that the user may see.
-async fn committed(cluster: &mut Cluster) -> Result<BTreeMap<String, Committed>, Fault> {
+pub(super) async fn committed(cluster: &mut Cluster) -> Result<Committed, Fault> {
     let mut found = BTreeMap::new();
     for (coordinator, groups) in listed(cluster).await? {
         let node = cluster.node(coordinator).await?;
@@ -56,45 +68,81 @@ pub(super) async fn count(cluster: &mut Cluster) -> Result<Value, Fault> {
         let name = named(topic);
         topic.partitions.iter().map(move |one| TopicPartition::new(name, one.partition_index))
     });
-    let mut ends: BTreeMap<_, Option<Offset>> = places.map(|place| (place, None)).collect();
+    let mut ends: Ends = places.map(|place| (place, None)).collect();
     let known = offsets(cluster, ends.keys().cloned(), LATEST).await?;
     ends.extend(known.into_iter().map(|(place, end)| (place, Some(end))));
-    Ok(summed(&ends, &committed))
+    let behind = behind(&ends, &committed).into_iter().cloned();
+    let starts = offsets(cluster, behind, EARLIEST).await?;
+    Ok(Counters::new(&ends, &starts, &committed).to_json())
 }
 
-/// Adds to a sum, which becomes unknown if `part` is: otherwise a plot would fall while a partition is offline.
-fn add(sum: &mut Option<Offset>, part: Option<Offset>) {
-    *sum = sum.zip(part).map(|(sum, part)| sum.saturating_add(part));
+/// Each partition of the topics in which a group has committed, with its end and the group's offset.
+fn positions<'a>(
+    ends: &'a Ends,
+    committed: &'a Offsets,
+) -> impl Iterator<Item = (&'a TopicPartition, Option<Offset>, Option<Offset>)> {
+    let topics: BTreeSet<&str> = committed.keys().map(|place| &*place.topic).collect();
+    let all = topics.into_iter().flat_map(|topic| {
+        ends.range(TopicPartition::new(topic, 0)..=TopicPartition::new(topic, PartitionId::MAX))
+    });
+    all.map(|(place, end)| (place, *end, committed.get(place).copied()))
 }
 
-fn summed(
-    ends: &BTreeMap<TopicPartition, Option<Offset>>,
-    committed: &BTreeMap<String, Committed>,
-) -> Value {
-    let mut topics: BTreeMap<&str, Option<Offset>> = BTreeMap::new();
-    for (place, end) in ends {
-        add(topics.entry(&place.topic).or_insert(Some(0)), *end);
+/// The partitions whose starts the lags depend on. Only these are asked for, since that opens a log.
+pub(super) fn behind<'a>(ends: &'a Ends, committed: &'a Committed) -> BTreeSet<&'a TopicPartition> {
+    let all = committed.values().flat_map(|committed| positions(ends, committed));
+    let behind = all.filter(|(_, end, offset)| end.is_some_and(|end| is_behind(*offset, end)));
+    behind.map(|(place, ..)| place).collect()
+}
+
+impl Counters {
+    pub(super) fn new(ends: &Ends, starts: &Offsets, committed: &Committed) -> Self {
+        let mut topics = BTreeMap::new();
+        for (place, end) in ends {
+            let sum: &mut Option<Offset> = topics.entry(place.topic.clone()).or_insert(Some(0));
+            *sum = sum.zip(*end).map(|(sum, end)| sum.saturating_add(end));
+        }
+        let groups = committed.iter().map(|(group, committed)| {
+            let mut lags = BTreeMap::new();
+            for (place, end, offset) in positions(ends, committed) {
+                let lag = Lag::of(offset, starts.get(place).copied(), end);
+                let sum = lags.entry(place.topic.clone()).or_insert(Some(Lag::default()));
+                *sum = sum.zip(lag).map(|(sum, lag)| sum.plus(lag));
+            }
+            (group.clone(), lags)
+        });
+        Self { topics, groups: groups.collect() }
     }
-    let lags = committed.iter().map(|(group, committed)| {
-        let mut lags: BTreeMap<&str, Option<Offset>> = BTreeMap::new();
-        for (place, offset) in committed {
-            if let Some(end) = ends.get(place) {
-                let lag = end.map(|end| (end - offset).max(0));
-                add(lags.entry(&place.topic).or_insert(Some(0)), lag);
+
+    pub(super) fn to_json(&self) -> Value {
+        let (mut groups, mut gaps) = (json!({}), json!({}));
+        for (group, lags) in &self.groups {
+            groups[group] = json!({});
+            for (topic, lag) in lags {
+                groups[group][topic] = json!(lag.map(|lag| lag.records));
+                if let Some(lag) = lag.filter(|lag| lag.deleted > 0 || lag.uncommitted > 0) {
+                    gaps[group][topic] =
+                        json!({"deleted": lag.deleted, "uncommitted": lag.uncommitted});
+                }
             }
         }
-        (group, lags)
-    });
-    json!({"topics": topics, "groups": lags.collect::<BTreeMap<_, _>>()})
+        json!({"topics": self.topics, "groups": groups, "gaps": gaps})
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    /// The counters of partitions that start at 0.
+    fn summed(ends: &Ends, committed: &Committed) -> Value {
+        let starts = behind(ends, committed).into_iter().map(|place| (place.clone(), 0)).collect();
+        Counters::new(ends, &starts, committed).to_json()
+    }
+
     #[test]
     fn lags_are_summed_by_topic() {
-        let offsets = |all: &[(&str, i32, Offset)]| -> Committed {
+        let offsets = |all: &[(&str, i32, Offset)]| -> Offsets {
             all.iter()
                 .map(|(topic, n, offset)| (TopicPartition::new(*topic, *n), *offset))
                 .collect()
@@ -105,7 +153,8 @@ mod tests {
         // A committed offset may be newer than the end that was read before it, and its topic may be gone.
         let group = offsets(&[("a", 0, 4), ("a", 1, 5), ("b", 0, 9), ("gone", 0, 1)]);
         let summed = summed(&ends, &BTreeMap::from([("g".to_owned(), group)]));
-        let expected = json!({"topics": {"a": 15, "b": 7}, "groups": {"g": {"a": 6, "b": 0}}});
+        let expected =
+            json!({"topics": {"a": 15, "b": 7}, "groups": {"g": {"a": 6, "b": 0}}, "gaps": {}});
         assert_eq!(summed, expected);
     }
 
@@ -114,10 +163,11 @@ mod tests {
         let place = |partition| TopicPartition::new("a", partition);
         let ends = BTreeMap::from([(place(0), None), (place(1), Some(5))]);
         let committed = BTreeMap::from([
-            ("both".to_owned(), Committed::from([(place(0), 1), (place(1), 1)])),
-            ("one".to_owned(), Committed::from([(place(1), 1)])),
+            ("both".to_owned(), Offsets::from([(place(0), 1), (place(1), 1)])),
+            ("one".to_owned(), Offsets::from([(place(1), 1)])),
         ]);
-        let groups = json!({"both": {"a": null}, "one": {"a": 4}});
-        assert_eq!(summed(&ends, &committed), json!({"topics": {"a": null}, "groups": groups}));
+        let groups = json!({"both": {"a": null}, "one": {"a": null}});
+        let expected = json!({"topics": {"a": null}, "groups": groups, "gaps": {}});
+        assert_eq!(summed(&ends, &committed), expected);
     }
 }

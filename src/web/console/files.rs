@@ -49,6 +49,8 @@ static FILES: &[File] = files! {
     "/topics.js", SCRIPT, "topics.js";
     "/topic.js", SCRIPT, "topic.js";
     "/messages.js", SCRIPT, "messages.js";
+    "/send.js", SCRIPT, "send.js";
+    "/lag.js", SCRIPT, "lag.js";
     "/record.js", SCRIPT, "record.js";
     "/schemas.js", SCRIPT, "schemas.js";
     "/schema-changes.js", SCRIPT, "schema-changes.js";

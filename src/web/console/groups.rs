@@ -6,12 +6,14 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::fault::Fault;
+use super::lag::Lag;
 use super::topics::offsets;
 use crate::members;
 use vltava_client::Cluster;
 use vltava_client::admin::groups::{self, Group, Member, listed};
 use vltava_client::admin::topics;
-use vltava_client::offsets::{LATEST, committed};
+use vltava_client::offsets::{EARLIEST, LATEST, committed};
+use vltava_protocol::types::TopicPartition;
 use vltava_protocol::wire::messages::metadata::MetadataResponseTopic;
 
 #[derive(Deserialize)]
@@ -46,18 +48,25 @@ pub(super) async fn describe(cluster: &mut Cluster, asked: &Named) -> Result<Val
     let Group { state, assignor, members, .. } = members::describe(cluster, &found, true).await?;
     let committed = committed(cluster, group, None).await?;
     let assigned = members.iter().flat_map(Member::partitions);
-    let places: BTreeSet<_> = committed.keys().cloned().chain(assigned).collect();
-    topics::refresh(cluster, &places).await?;
+    let mut places: BTreeSet<_> = committed.keys().cloned().chain(assigned).collect();
+    // The other partitions of these topics count too: a member may have ended before its first commit there.
+    for topic in topics::refresh(cluster, &places).await? {
+        let all = topic.partitions.iter().map(|one| one.partition_index);
+        places.extend(all.map(|partition| TopicPartition::new(named(&topic), partition)));
+    }
+    let starts = offsets(cluster, places.iter().cloned(), EARLIEST).await?;
     let ends = offsets(cluster, places.iter().cloned(), LATEST).await?;
     let rows = places.iter().map(|place| {
         let (offset, end) = (committed.get(place).map(|one| one.offset), ends.get(place).copied());
+        let lag = Lag::of(offset, starts.get(place).copied(), end);
         let owner = members.iter().find(|member| member.owns(place));
         json!({
             "topic": place.topic,
             "partition": place.partition,
             "committed": offset,
             "end": end,
-            "lag": offset.zip(end).map(|(offset, end)| (end - offset).max(0)),
+            "lag": lag.map(|lag| lag.records),
+            "deleted": lag.map(|lag| lag.deleted),
             "member": owner.map(|member| &member.id),
         })
     });

@@ -1,4 +1,4 @@
-//! Records of a topic: a search in either direction, one record as a whole, and a new one.
+//! Records of a topic: a search in either direction, and one record as a whole.
 //!
 //! A search reads offset ranges of all chosen partitions until it has enough records, and returns the boundaries of
 //! what it has read, from which the page can continue. It reads at most `BYTES_MAX`, so that a search for a rare text
@@ -14,15 +14,13 @@ use super::field::Field;
 use super::field_search::FieldSearch;
 use super::records::{Filter, Within, shown, shown_framed};
 use super::schemas::decode;
-use super::stretch::{Direction, Stretch, read};
+use super::stretch::{Direction, Show, Stretch, read};
 use super::topics::{found, offsets};
 use crate::local_registry::Schemas;
+use vltava_client::Cluster;
 use vltava_client::offsets::{EARLIEST, LATEST};
-use vltava_client::partition::Target;
-use vltava_client::partitioner::partition_of;
-use vltava_client::{Cluster, produce};
-use vltava_protocol::types::{Millis, Offset, PartitionId, TopicPartition};
-use vltava_protocol::wire::records::{BatchBuilder, Record, RecordHeader};
+use vltava_protocol::types::{Offset, PartitionId, TopicPartition};
+use vltava_protocol::wire::records::Record;
 use vltava_schemas::catalog::Part;
 
 const RECORDS_MAX: usize = 50;
@@ -30,13 +28,11 @@ const RECORDS_MAX: usize = 50;
 const BYTES_MAX: usize = 64 << 20;
 /// How many bytes of a key or a value are shown in a list, and in the view of one record.
 const LISTED_BYTES: usize = 2 << 10;
-const WHOLE_BYTES: usize = 16 << 20;
+pub(super) const WHOLE_BYTES: usize = 16 << 20;
 /// How many records a text search reads before it counts its matches.
 const SEARCHED_AT_ONCE: i64 = 2_000;
 /// How many partitions are read together.
 const PARTITIONS_MAX: usize = 250;
-/// The timeout for producing a record, in ms.
-const SEND_MS: i32 = 10_000;
 
 #[derive(Clone, Copy, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -213,9 +209,24 @@ pub(super) async fn search(
 
 #[derive(Deserialize)]
 pub(super) struct Place {
-    topic: String,
-    partition: PartitionId,
+    pub(super) topic: String,
+    pub(super) partition: PartitionId,
     offset: Offset,
+}
+
+/// The record at a place as `show` has it, or the `error` of its batch.
+pub(super) async fn read_one(
+    cluster: &mut Cluster,
+    place: &Place,
+    show: &Show<'_>,
+) -> Result<Value, Fault> {
+    found(cluster, &place.topic).await?;
+    let range = place.offset..place.offset.saturating_add(1);
+    let mut stretches = vec![Stretch::new(place.partition, range, Direction::Forth, 1)];
+    let mut budget = BYTES_MAX;
+    read(cluster, &place.topic, &mut stretches, show, &mut budget).await?;
+    let record = stretches.into_iter().flat_map(Stretch::into_records).next();
+    record.ok_or_else(|| Fault::unknown("There is no record at this offset."))
 }
 
 pub(super) async fn whole(
@@ -224,49 +235,9 @@ pub(super) async fn whole(
     schemas: Option<&Schemas>,
 ) -> Result<Value, Fault> {
     let shown = if schemas.is_some() { shown_framed } else { shown };
-    found(cluster, &asked.topic).await?;
-    let range = asked.offset..asked.offset.saturating_add(1);
-    let mut stretches = vec![Stretch::new(asked.partition, range, Direction::Forth, 1)];
     let show =
         |partition, record: &Record<'_>| Some(shown(&asked.topic, partition, record, WHOLE_BYTES));
-    let mut budget = BYTES_MAX;
-    read(cluster, &asked.topic, &mut stretches, &show, &mut budget).await?;
-    let mut records: Vec<_> = stretches.into_iter().flat_map(Stretch::into_records).collect();
-    if let Some(schemas) = schemas {
-        records = decode(schemas, &asked.topic, records, WHOLE_BYTES).await?;
-    }
-    records.pop().ok_or_else(|| Fault::unknown("There is no record at this offset."))
-}
-
-#[derive(Deserialize)]
-pub(super) struct Sent {
-    topic: String,
-    partition: Option<PartitionId>,
-    key: Option<String>,
-    value: Option<String>,
-    #[serde(default)]
-    headers: Vec<(String, String)>,
-}
-
-/// Sends a record to the partition that Kafka's producers would take.
-pub(super) async fn send(cluster: &mut Cluster, asked: Sent, now: Millis) -> Result<Value, Fault> {
-    let count = found(cluster, &asked.topic).await?.partitions.len();
-    let partition = asked.partition.unwrap_or_else(|| {
-        let count = u32::try_from(count).unwrap_or(1).max(1);
-        let any = vltava_protocol::random::entropy();
-        let key = asked.key.as_deref().map_or(&any[..], str::as_bytes);
-        partition_of(key, count).cast_signed()
-    });
-    let headers = asked
-        .headers
-        .iter()
-        .map(|(name, value)| RecordHeader { key: name.as_bytes(), value: Some(value.as_bytes()) });
-    let mut batch = BatchBuilder::new();
-    let (key, value) = (asked.key.as_deref(), asked.value.as_deref());
-    batch.append_with_headers(now, key.map(str::as_bytes), value.map(str::as_bytes), headers);
-    let leader = cluster.leader(&asked.topic, partition);
-    let node = cluster.node(leader.ok_or_else(|| Fault::unknown("The partition has no leader."))?);
-    let at = Target::new(&asked.topic, partition);
-    let offset = produce::send(&*node.await?, at, batch.build(), SEND_MS).await?;
-    Ok(json!({"partition": partition, "offset": offset}))
+    let record = read_one(cluster, asked, &show).await?;
+    let Some(schemas) = schemas else { return Ok(record) };
+    Ok(decode(schemas, &asked.topic, vec![record], WHOLE_BYTES).await?.pop().unwrap_or_default())
 }

@@ -2,7 +2,8 @@
 //!
 //! A page has no private access to data. Each of its calls becomes requests of Kafka's protocol with the user and the
 //! address of the browser. So the handlers, the authorizer, the quotas and the audit log see them like those of any
-//! other client. The pages are part of the program and load nothing from elsewhere.
+//! other client. Only the past of the plots is sampled by the node (`sampler`), and filtered for each user (`history`).
+//! The pages are part of the program and load nothing from elsewhere.
 //!
 //! ```text
 //! browser ─► access: the listener ─► service ────► guard: is it a page of ours that asks?
@@ -33,11 +34,14 @@
 //! | `topic-create` | `topic`, `partitions`, `replicas`, [`configs`] | |
 //! | `topic-delete` | `topic` | |
 //! | `topic-extend` | `topic`, `partitions` | |
+//! | `topic-empty` | `topic`, its `id`, the `ends` of its partitions | |
 //! | `configs` | `type` (topic, broker, loggers), `name` | `configs`, as Kafka's |
 //! | `configs-alter` | `type`, `name`, `configs`: null removes a setting | |
 //! | `messages` | `topic`, `from`, [`partition`, `at`, `edges`, `limit`, `find`, `within`, `field`] | `records` |
 //! | `message` | `topic`, `partition`, `offset` | the whole record |
-//! | `message-send` | `topic`, [`partition`, `key`, `value`, `headers`] | `partition`, `offset` |
+//! | `message-send` | `topic`, [`partition`, `key`, `value`, `keyAs`, `valueAs`, `headers`] | `partition`, `offset` |
+//! | `message-send-again` | as `message`, `timestamp`, \[`tombstone`\] | `partition`, `offset` |
+//! | `message-schemas` | `topic` | the versions of subjects that may encode a `key` and a `value` |
 //! | `schemas` | | `subjects` with their latest versions, null without a registry; its `level` and `mode` |
 //! | `subject` | `subject` | its `versions`, the latest first, its `level` and its `mode` |
 //! | `schema` | `subject`, `version`, \[`against`\] | `text`, `references`, `metadata`, `rules`; `lines` of a diff |
@@ -52,6 +56,8 @@
 //! | `group-reset` | `group`, [`topic`, `partition`], `to`, \[`at`\], `apply` | `offsets`: the old and the new ones |
 //! | `group-delete` | `group` | |
 //! | `counters` | | `topics`: the records of each; `groups`: the lag of each, by topic; null if unknown; `age` in ms |
+//! | | | `gaps`: by group and topic, the unread records that are `deleted`, and partitions that are `uncommitted` |
+//! | `history` | `series` | the `points` of the last hour: age in ms, and value |
 //! | `acls` | | `acls`, null unless they decide; `policy`: OPA does; `hasGroups`: groups count; `presets` |
 //! | `acl-create`, `acl-delete` | an ACL | |
 //! | `acl-preset` | `principal`, `preset`, [`patternType`, `names` by kind of resource] | |
@@ -74,6 +80,8 @@ mod beside_kafka;
 mod cluster;
 mod configs;
 mod counters;
+mod emptying;
+mod encoding;
 mod fault;
 mod field;
 mod field_search;
@@ -81,6 +89,8 @@ mod files;
 pub mod gate;
 mod groups;
 mod guard;
+mod history;
+mod lag;
 mod messages;
 mod mirrors;
 mod permissions;
@@ -89,8 +99,10 @@ mod reply;
 mod reset;
 mod rights;
 mod routes;
+mod sampler;
 mod schema_changes;
 mod schemas;
+mod sending;
 mod service;
 mod sessions;
 mod sign_on;

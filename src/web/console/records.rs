@@ -7,10 +7,12 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use regex::bytes::{Regex, RegexBuilder};
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 
 use super::fault::Fault;
 use crate::local_registry::framed;
+use vltava_protocol::extensions::header::is_masked;
 use vltava_protocol::types::{OFFSETS_TOPIC, PartitionId, SHARE_TOPIC, TRANSACTION_TOPIC};
 use vltava_protocol::wire::records::Record;
 use vltava_protocol::wire::stored::readable;
@@ -81,6 +83,22 @@ pub(super) fn piece(bytes: &[u8], bytes_max: usize) -> Value {
     json!({"size": bytes.len(), "data": STANDARD.encode(&bytes[..bytes.len().min(bytes_max)])})
 }
 
+/// The format of a key or a value, apart from schemas. A page cannot tell it from the first bytes.
+fn format_of(bytes: &[u8]) -> &'static str {
+    let is_control = |byte: &u8| byte.is_ascii_control() && !b"\t\n\r".contains(byte);
+    match str::from_utf8(bytes).ok().filter(|_| !bytes.iter().any(is_control)) {
+        None => "binary",
+        Some("") => "empty",
+        Some(text)
+            if text.trim_start().starts_with(['{', '['])
+                && serde_json::from_str::<IgnoredAny>(text).is_ok() =>
+        {
+            "JSON"
+        }
+        Some(_) => "text",
+    }
+}
+
 /// As [`shown`]. A key or a value that may have a schema also gets all of its bytes, for `schemas::decode`.
 pub(super) fn shown_framed(
     topic: &str,
@@ -92,9 +110,12 @@ pub(super) fn shown_framed(
     // Skip internal topics: the coordinators' keys also begin with a 0, and would look like the framing of a schema.
     for part in [Part::Key, Part::Value].into_iter().filter(|_| !topic.starts_with("__")) {
         if let Some((header, data)) = framed(record, part)
-            && data.len() + header.map_or(0, <[u8]>::len) <= bytes_max.max(DECODED_BYTES_MAX)
             && Frame::read(header, data).is_ok()
         {
+            if data.len() + header.map_or(0, <[u8]>::len) > bytes_max.max(DECODED_BYTES_MAX) {
+                shown["formats"][part.name()] = "not decoded".into();
+                continue;
+            }
             shown[part.name()]["framed"] =
                 json!([header.map(|it| STANDARD.encode(it)), STANDARD.encode(data)]);
         }
@@ -124,6 +145,8 @@ pub(super) fn shown(
         "value": piece(record.value),
         "headers": headers.map(|one| json!([header_name(one.key), piece(one.value)])).collect::<Vec<_>>(),
         "headerCount": record.headers.len(),
+        "formats": {"key": record.key.map(format_of), "value": record.value.map(format_of)},
+        "masked": is_masked(record),
         "decoded": decoded(topic, record),
     })
 }
@@ -197,6 +220,15 @@ mod tests {
             assert_eq!(value["headers"], json!([["trace", {"size": 3, "data": "VC0x"}]]));
             assert_eq!((&value["partition"], &value["decoded"]), (&json!(3), &Value::Null));
         });
+    }
+
+    #[test]
+    fn a_format_is_judged_by_all_bytes() {
+        let all: [&[u8]; 7] = [b"", b" [1]\n", b"{\"a\":", b"12", b"a\tb", b"a\0", b"\xff"];
+        assert_eq!(
+            all.map(format_of),
+            ["empty", "JSON", "text", "text", "text", "binary", "binary"]
+        );
     }
 
     #[test]

@@ -6,8 +6,8 @@ use serde_json::Value;
 use super::fault::Fault;
 use super::service::Node;
 use super::{
-    cluster as brokers, configs, counters, groups, messages, mirrors, permissions, reset, rights,
-    schema_changes, schemas, topics, transactions,
+    cluster as brokers, configs, counters, emptying, encoding, groups, messages, mirrors,
+    permissions, reset, rights, schema_changes, schemas, sending, topics, transactions,
 };
 use crate::local_registry::Schemas;
 use vltava_client::Cluster;
@@ -33,11 +33,14 @@ pub(super) async fn answer(
         "topic-create" => topics::create(cluster, read(body)?).await,
         "topic-delete" => topics::delete(cluster, read(body)?).await,
         "topic-extend" => topics::extend(cluster, read(body)?).await,
+        "topic-empty" => emptying::empty(cluster, &read(body)?).await,
         "configs" => configs::describe(cluster, &read(body)?).await,
         "configs-alter" => configs::alter(cluster, read(body)?).await,
         "messages" => messages::search(cluster, read(body)?, known).await,
         "message" => messages::whole(cluster, &read(body)?, known).await,
-        "message-send" => messages::send(cluster, read(body)?, node.clock.now()).await,
+        "message-send" => sending::send(cluster, read(body)?, known, node.clock.now()).await,
+        "message-send-again" => sending::send_again(cluster, &read(body)?, node.clock.now()).await,
+        "message-schemas" => encoding::offered(cluster, read(body)?, known).await,
         "schemas" => schemas::list(known).await,
         "subject" => schemas::subject(registry()?, read(body)?).await,
         "schema" => schemas::version(registry()?, read(body)?).await,
@@ -51,7 +54,8 @@ pub(super) async fn answer(
         "group" => groups::describe(cluster, &read(body)?).await,
         "group-reset" => reset::reset(cluster, &read(body)?).await,
         "group-delete" => groups::delete(cluster, &read(body)?).await,
-        "counters" => counters::count(cluster).await,
+        // The user's counters decide which part of the history the user gets.
+        "counters" | "history" => counters::count(cluster).await,
         "acls" => rights::acls(cluster, node).await,
         "acl-create" => rights::create_acl(cluster, &read(body)?).await,
         "acl-delete" => rights::delete_acl(cluster, &read(body)?).await,
@@ -74,6 +78,7 @@ pub(super) fn bytes_max(name: &str) -> usize {
         "message-send" | "schema-check" | "schema-register" | "topic-create" | "configs-alter" => {
             8 << 20
         }
+        "topic-empty" => 512 << 10,
         _ => 64 << 10,
     }
 }
@@ -82,11 +87,11 @@ pub(super) fn bytes_max(name: &str) -> usize {
 pub(super) fn memory(name: &str) -> usize {
     match name {
         "messages" | "message" | "schemas" | "schema" | "schema-check" | "permissions"
-        | "masks" => 24 << 20,
+        | "masks" | "message-send" | "message-send-again" | "message-schemas" => 24 << 20,
         _ => 2 << 20,
     }
 }
 
-fn read<T: DeserializeOwned>(body: &[u8]) -> Result<T, Fault> {
+pub(super) fn read<T: DeserializeOwned>(body: &[u8]) -> Result<T, Fault> {
     serde_json::from_slice(body).map_err(|error| Fault::wrong(error.to_string()))
 }

@@ -53,7 +53,7 @@ async fn all<T: DeserializeOwned + Send + 'static>(
 
 /// The fields of a schema version that the console's lists show.
 #[derive(Deserialize, Serialize)]
-struct Summary {
+pub(super) struct Summary {
     subject: String,
     version: i64,
     id: i64,
@@ -68,9 +68,16 @@ struct Summary {
 /// The latest version of each subject; null without a registry.
 pub(super) async fn list(schemas: Option<&Schemas>) -> Result<Value, Fault> {
     let Some(schemas) = schemas else { return Ok(json!({"subjects": null})) };
-    let target = "/schemas?subjectPrefix=%3A%2A%3A&latestOnly=true";
     let (level, mode) = settings(schemas, "").await;
-    Ok(json!({"subjects": all::<Summary>(schemas, target).await?, "level": level, "mode": mode}))
+    Ok(json!({"subjects": latest_versions(schemas, ":*:").await?, "level": level, "mode": mode}))
+}
+
+/// The latest version of each subject that begins with `prefix`.
+pub(super) async fn latest_versions(
+    schemas: &Schemas,
+    prefix: &str,
+) -> Result<Vec<Summary>, Refusal> {
+    all(schemas, &format!("/schemas?subjectPrefix={}&latestOnly=true", escaped(prefix))).await
 }
 
 /// The compatibility level and the mode below a path. Errors give null: not every user may read them.

@@ -1,5 +1,6 @@
 //! Answers the requests of browsers: pages to everybody, calls to those who have logged in.
 
+use std::cell::RefCell;
 use std::io;
 use std::net::IpAddr;
 use std::pin::Pin;
@@ -13,14 +14,16 @@ use tokio::time::{Instant, sleep, timeout};
 use super::beside_kafka::{self, Programs};
 use super::fault::Fault;
 use super::gate::Gate;
+use super::history::History;
 use super::reply::Reply;
 use super::sessions::{Session, Sessions, check_node};
 use super::sign_on::{Renewal, Returned, SignOn};
-use super::{files, guard, routes};
+use super::{files, guard, routes, sampler};
 use crate::access::logins::{Login, Refusal, Users, credentials_in, is_secured};
 use crate::access::ticket::{Ticket, cost};
 use crate::access::{Access, HttpListenerSpec};
 use crate::local_registry;
+use vltava_client::Route;
 use vltava_network::http::{self, AcceptedConnection, Body, Head, Unread, Upload, Url};
 use vltava_protocol::clock::Clock;
 use vltava_protocol::types::NodeId;
@@ -55,11 +58,12 @@ pub(super) struct Node {
     pub(super) users: Option<Users>,
 }
 
-/// Serves until the socket fails.
+/// Serves until the socket fails. `route` is the node's own way to the brokers.
 pub async fn serve_console(
     spec: HttpListenerSpec,
     gate: Gate,
     status: StatusTree,
+    route: Route,
 ) -> io::Result<()> {
     let (registry, port) = (spec.registry.clone(), spec.socket.local_addr()?.port());
     let (id, clock) = (registry.context().node_id, registry.context().clock.clone());
@@ -69,6 +73,7 @@ pub async fn serve_console(
         sign_on: gate.provider.clone().map(|provider| SignOn::new(provider, access.clone())),
         access,
         sessions: Sessions::new(id, gate.needs_login(), clock.monotonic()),
+        history: RefCell::default(),
         cookie: format!("vltava-console-{port}"),
         node: Node { id, status, clock, registry, gate, programs: Programs::default(), users },
     });
@@ -81,6 +86,7 @@ pub async fn serve_console(
     tokio::select! {
         ended = service.access.listener(CONNECTIONS_MAX).run(service.clone()) => ended,
         ended = forgetting => ended,
+        ended = sampler::run(&service.access, route, &service.history) => ended,
     }
 }
 
@@ -88,6 +94,7 @@ struct Service {
     access: Rc<Access>,
     node: Node,
     sessions: Sessions,
+    history: RefCell<History>,
     sign_on: Option<Rc<SignOn>>,
     /// The name of the session's cookie. Consoles of several nodes on one machine must not share one.
     cookie: String,
@@ -258,11 +265,16 @@ impl Service {
             Box::pin(routes::answer(name, cluster, body, &self.node, schemas.as_ref())).await
         });
         let answer = async {
-            if name != "counters" {
+            if !matches!(name, "counters" | "history") {
                 return answer.await;
             }
             let rights = (caller.address, registry.context().image().acls.clone());
-            session.counters(&self.node.clock, rights, answer).await
+            let counters = session.counters(&self.node.clock, rights, answer).await?;
+            if name == "counters" {
+                return Ok(counters);
+            }
+            let now_ms = self.node.clock.monotonic();
+            Ok(self.history.borrow().points(&routes::read(body)?, &counters, now_ms))
         };
         let answer = ticket.while_wanted(timeout(CALL_MAX, answer)).await;
         answer.and_then(Result::ok).unwrap_or_else(|| Err(Fault::busy()))

@@ -1,6 +1,9 @@
 //! Reads ranges of offsets (stretches) from partitions, and keeps the records that the search will show.
+//!
+//! Only a fetch for `read_committed` lists aborted transactions, and it ends at the first open one. So a stretch is
+//! fetched that way as far as possible, and the rest of it for `read_uncommitted`.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 use std::time::Duration;
 
@@ -13,7 +16,7 @@ use vltava_client::fetch::{self, Wanted};
 use vltava_client::partition::{NAMED_VERSION_MAX, Target};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{NodeId, Offset, PartitionId, TopicPartition};
-use vltava_protocol::wire::messages::fetch::FetchRequest;
+use vltava_protocol::wire::messages::fetch::{FetchRequest, PartitionData};
 use vltava_protocol::wire::records::{Batch, Record, split};
 
 /// The size of a response, and of one partition in it. A larger batch comes alone.
@@ -63,6 +66,8 @@ pub(super) struct Stretch {
     most: usize,
     kept: VecDeque<(Offset, Value)>,
     has_dropped: bool,
+    /// Whether `at` is below the last stable offset, as far as is known.
+    is_stable: bool,
     /// The bytes decompressed since the task last yielded.
     unyielded: usize,
 }
@@ -75,7 +80,8 @@ impl Stretch {
         most: usize,
     ) -> Self {
         let (at, kept) = (range.start, VecDeque::new());
-        Self { partition, range, at, direction, most, kept, has_dropped: false, unyielded: 0 }
+        let (has_dropped, is_stable) = (false, true);
+        Self { partition, range, at, direction, most, kept, has_dropped, is_stable, unyielded: 0 }
     }
 
     fn is_full(&self) -> bool {
@@ -118,6 +124,36 @@ impl Stretch {
         self.kept.into_iter().filter(move |_| counts).map(|(_, record)| record)
     }
 
+    /// Takes the records of a response that `show` wants, with the state of their transactions.
+    async fn take_all(&mut self, response: &PartitionData, show: &Show<'_>) {
+        let mut aborted: Vec<_> = response.aborted_transactions.iter().flatten().collect();
+        aborted.sort_by_key(|one| one.first_offset);
+        let (mut aborted, mut aborting) = (aborted.into_iter().peekable(), BTreeSet::new());
+        for batch in split(response.records.as_deref().unwrap_or_default()).map_while(Result::ok) {
+            if self.is_done() {
+                break;
+            }
+            let header = batch.header();
+            while let Some(one) = aborted.next_if(|one| one.first_offset <= header.last_offset()) {
+                aborting.insert(one.producer_id);
+            }
+            if header.is_control() {
+                aborting.remove(&header.producer_id);
+            }
+            let state = match (self.is_stable, aborting.contains(&header.producer_id)) {
+                (false, _) => "undecided",
+                (true, true) => "aborted",
+                (true, false) => "committed",
+            };
+            let marked = |partition, record: &Record<'_>| {
+                let mut shown = show(partition, record)?;
+                shown["transaction"] = header.is_transactional().then_some(state).into();
+                Some(shown)
+            };
+            self.take(&batch, &marked).await;
+        }
+    }
+
     /// Takes the records of a batch that `show` wants.
     async fn take(&mut self, batch: &Batch<'_>, show: &Show<'_>) {
         let next = batch.header().next_offset().min(self.range.end);
@@ -135,6 +171,8 @@ impl Stretch {
     }
 
     async fn take_records(&mut self, batch: &Batch<'_>, show: &Show<'_>) -> Result<(), String> {
+        // A copy of a damaged record would get a valid checksum.
+        batch.check_crc().map_err(|error| error.to_string())?;
         let mut records = batch.stream(UNPACKED_BYTES).map_err(|error| error.to_string())?;
         while !self.is_full()
             && let Some(record) = records.next_record().map_err(|error| error.to_string())?
@@ -172,18 +210,20 @@ pub(super) async fn read(
 ) -> Result<(), Fault> {
     let mut tries = 0;
     while *budget > 0 {
-        let mut leaders: BTreeMap<NodeId, Vec<Wanted<'_>>> = BTreeMap::new();
+        let mut leaders: BTreeMap<(NodeId, bool), Vec<Wanted<'_>>> = BTreeMap::new();
         for stretch in stretches.iter().filter(|stretch| !stretch.is_done()) {
             let leader = cluster.leader(topic, stretch.partition);
             let leader = leader.ok_or_else(|| Fault::unknown("A partition has no leader."))?;
             let at = Target::new(topic, stretch.partition);
-            leaders.entry(leader).or_default().push(at.read_from(stretch.at, PARTITION_BYTES));
+            let wanted = at.read_from(stretch.at, PARTITION_BYTES);
+            leaders.entry((leader, stretch.is_stable)).or_default().push(wanted);
         }
         let mut round = Round::default();
-        for (leader, partitions) in leaders {
-            fetch(cluster, (leader, topic), partitions, stretches, show, &mut round).await?;
+        for ((leader, is_stable), partitions) in leaders {
+            fetch(cluster, (leader, topic, is_stable), partitions, stretches, show, &mut round)
+                .await?;
         }
-        if round.bytes == 0 && !round.has_passed_gap {
+        if round.bytes == 0 && !round.has_advanced {
             if !round.is_held_back {
                 // The remaining offset ranges lie beyond the ends of their partitions.
                 break;
@@ -205,7 +245,8 @@ pub(super) async fn read(
 #[derive(Default)]
 struct Round {
     bytes: usize,
-    has_passed_gap: bool,
+    /// Whether a stretch has passed a gap, or reached the last stable offset.
+    has_advanced: bool,
     /// Whether a leader withheld records, because of a quota or remote storage, so that the fetch must be retried.
     is_held_back: bool,
 }
@@ -213,13 +254,14 @@ struct Round {
 /// Fetches the next records from one leader.
 async fn fetch(
     cluster: &mut Cluster,
-    (leader, name): (NodeId, &str),
+    (leader, name, is_stable): (NodeId, &str, bool),
     partitions: Vec<Wanted<'_>>,
     stretches: &mut [Stretch],
     show: &Show<'_>,
     round: &mut Round,
 ) -> Result<(), Fault> {
     let mut request = FetchRequest { max_bytes: RESPONSE_BYTES, ..fetch::request(partitions) };
+    request.isolation_level = is_stable.into();
     let node = cluster.node(leader).await?;
     let version = node.version_up_to::<FetchRequest>(NAMED_VERSION_MAX)?;
     gap::ask(&mut request, version);
@@ -239,20 +281,18 @@ async fn fetch(
         let Some(stretch) = known.find(|one| one.partition == partition.partition_index) else {
             continue;
         };
+        let end = if is_stable { partition.last_stable_offset } else { partition.high_watermark };
         // Look for a gap only if the whole response is empty: otherwise this partition may just not have fitted.
-        if bytes == 0 && stretch.at < partition.high_watermark {
+        if bytes == 0 && stretch.at < end {
             let at = TopicPartition::new(name, stretch.partition);
-            let wanted = stretch.at..partition.high_watermark;
-            let next = gap::next_offset(&node, &at, wanted, partition).await?;
-            round.has_passed_gap |= next > stretch.at;
+            let next = gap::next_offset(&node, &at, stretch.at..end, partition).await?;
+            round.has_advanced |= next > stretch.at;
             round.is_held_back |= next == stretch.at;
             stretch.at = next.min(stretch.range.end);
         }
-        for batch in split(partition.records.as_deref().unwrap_or_default()).map_while(Result::ok) {
-            if stretch.is_done() {
-                break;
-            }
-            stretch.take(&batch, show).await;
+        stretch.take_all(partition, show).await;
+        if (end..partition.high_watermark).contains(&stretch.at) {
+            (stretch.is_stable, round.has_advanced) = (false, true);
         }
     }
     Ok(())

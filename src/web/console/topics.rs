@@ -14,13 +14,13 @@ use vltava_protocol::types::{Millis, Offset, TopicPartition};
 use vltava_protocol::wire::messages::metadata::{MetadataResponsePartition, MetadataResponseTopic};
 
 /// How long a change may take, in ms.
-const CHANGE_MS: i32 = 10_000;
+pub(super) const CHANGE_MS: i32 = 10_000;
 /// The isolation level read_uncommitted: records of open transactions count too.
 pub(super) const UNCOMMITTED: i8 = 0;
 
 #[derive(Deserialize)]
 pub(super) struct Named {
-    topic: String,
+    pub(super) topic: String,
 }
 
 #[derive(Deserialize)]

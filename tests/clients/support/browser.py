@@ -105,6 +105,11 @@ class Browser:
         for key in keys:
             Element(lambda: self.driver.switch_to.active_element).send_keys(key)
 
+    def screenshot(self, name: str) -> None:
+        """Saves a picture of the page, if SCREENSHOTS names a folder."""
+        if folder := os.environ.get("SCREENSHOTS"):
+            self.driver.save_screenshot(os.path.join(folder, f"{name}.png"))
+
     def complaints(self) -> list[str]:
         """Errors of scripts, and what the page's own policy has stopped."""
         return [line["message"] for line in self.driver.get_log("browser") if line["level"] == "SEVERE"]

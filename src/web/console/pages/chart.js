@@ -21,13 +21,14 @@ function ceiling(value) {
  * A chart of `points`, pairs of a time and a value, with the latest value in words. `room` is its width in pixels.
  * @param {Chart} options
  */
-export function chart({ title, unit = "", points: all, second = false, room = 600 }) {
+export function chart({ title, unit = "", points: given, second = false, room = 600 }) {
   const width = Math.max(room, 300);
+  const end = given.at(-1)?.[0] ?? Date.now();
+  const all = given.filter(([at]) => end - at <= 60 * MINUTE);
   const points = /** @type {KnownPoint[]} */ (all.filter(([, value]) => value !== null));
   const latest = all.at(-1)?.[1];
   const missing = latest === null ? "unknown while a partition does not answer" : "no values yet";
   const caption = typeof latest === "number" ? `${short(latest)}${unit}` : missing;
-  const end = all.at(-1)?.[0] ?? Date.now();
   const top = ceiling(Math.max(1, ...points.map(([, value]) => value)));
   const known = (end - (points[0]?.[0] ?? end)) / MINUTE;
   const minutes = SPANS.find((span) => span >= known) ?? /** @type {number} */ (SPANS.at(-1));

@@ -56,6 +56,14 @@ export function bytes(value) {
   return `${grouped.format(size)} ${["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"][unit]}`;
 }
 
+/**
+ * The usual name of a registry's type of schema.
+ * @param {string} [type]
+ */
+export function schemaType(type = "") {
+  return { AVRO: "Avro", PROTOBUF: "Protobuf", JSON: "JSON Schema" }[type] ?? type;
+}
+
 /** @param {number} ms */
 export function duration(ms) {
   const seconds = Math.floor(ms / 1000);

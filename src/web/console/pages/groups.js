@@ -6,6 +6,7 @@ import { ask } from "./dialog.js";
 import { every, h, later, link, note, panel, to } from "./dom.js";
 import { number } from "./format.js";
 import { stringify } from "./json.js";
+import { gapsColumn, gapsNotes } from "./lag.js";
 import * as samples from "./samples.js";
 import { table } from "./table.js";
 import { integer, moment } from "./typed.js";
@@ -35,6 +36,7 @@ async function list(signal) {
     { title: "Protocol", value: (group) => group.type },
     { title: "Coordinator", value: (group) => group.coordinator, number: true },
     { title: "Lag", value: lag, show: (group) => number(lag(group)), number: true },
+    gapsColumn((group) => samples.gapsOf(group.group)),
   ];
   const shown = table({ label: "groups", columns, rows: groups, empty: "There are no groups that you may see." });
   samples.watch(signal, () => shown.update(groups));
@@ -91,7 +93,7 @@ async function remove(group) {
 async function describe(name) {
   const group = await call("group", { group: name });
   const lag = group.offsets.reduce((sum, row) => sum + BigInt(row.lag ?? 0), 0n);
-  const isPartial = group.offsets.some((row) => row.committed !== null && row.end === null);
+  const isPartial = group.offsets.some((row) => row.lag === null);
   const topics = [...new Set(group.offsets.map((row) => row.topic))];
   const clients = new Map(group.members.map((member) => [member.id, member.client]));
   /** @param {Member} member */
@@ -107,9 +109,11 @@ async function describe(name) {
   const offsets = [
     { title: "Topic", value: (row) => row.topic, show: (row) => link(row.topic, "topics", row.topic) },
     { title: "Partition", value: (row) => row.partition, number: true },
-    { title: "Committed", value: (row) => row.committed, number: true, show: (row) => number(row.committed) },
+    { title: "Committed", value: (row) => row.committed, number: true, show: (row) => (row.committed === null ? "none" : number(row.committed)) },
     { title: "Next offset", value: (row) => row.end, number: true, show: (row) => number(row.end) },
     { title: "Lag", value: (row) => row.lag, number: true, show: (row) => number(row.lag) },
+    { title: "Deleted unread", value: (row) => row.deleted, number: true,
+      show: (row) => h("span", { class: (row.deleted ?? 0) > 0 && "bad" }, number(row.deleted)) },
     { title: "Client", value: (row) => clients.get(/** @type {string} */ (row.member)) ?? "" },
   ];
   /**
@@ -122,7 +126,8 @@ async function describe(name) {
       h("button", { class: "danger", onclick: () => remove(name) }, "Delete")),
     h("div", { class: "cards" }, card(state(group.state, lag), "state"), card(number(lag), isPartial ? "lag at least" : "lag"),
       card(number(group.members.length), "members"), card(group.coordinator, "coordinator"), card(group.assignor || "–", "assignor")),
-    panel("Offsets", table({ label: `offsets of ${name}`, columns: offsets, rows: group.offsets, empty: "The group has no offsets." })),
+    panel("Offsets", gapsNotes(group.offsets),
+      table({ label: `offsets of ${name}`, columns: offsets, rows: group.offsets, empty: "The group has no offsets." })),
     panel("Members", table({ label: `members of ${name}`, columns: members, rows: group.members, empty: "The group has no members." })),
   ];
 }
@@ -141,7 +146,7 @@ export async function show(main, [name], signal) {
   const [place, plot] = [later(() => describe(name)), h("div")];
   main.append(h("h1", {}, name), place, plot);
   samples.watch(signal, () => plot.replaceChildren(
-    chart({ title: "Lag", unit: " records", points: samples.levels(`lag:${name}`), second: true, room: plot.clientWidth })));
+    chart({ title: "Lag", unit: " records", points: samples.levels(`lag:${name}`), second: true, room: plot.clientWidth })), `lag:${name}`);
   every(10_000, signal, place.refresh);
   return place.ready;
 }

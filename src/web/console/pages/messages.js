@@ -1,17 +1,19 @@
 // The records of a topic: search, read on in both directions, watch new ones, send one.
 
 import { call } from "./api.js";
-import { ask } from "./dialog.js";
 import { every, fault, h, note } from "./dom.js";
 import { ascending, count } from "./format.js";
 import { rows } from "./record.js";
-import { integer, moment, pairs } from "./typed.js";
+import { send } from "./send.js";
+import { integer, moment } from "./typed.js";
 
 const FROM = [["newest", "Newest"], ["oldest", "Oldest"], ["offset", "Offset"], ["time", "Time"]];
 const WITHIN = [["any", "anywhere"], ["key", "in the key"], ["value", "in the value"], ["headers", "in headers"]];
 const AS = [["auto", "Automatic"], ["text", "Text"], ["json", "JSON"], ["hex", "Hexadecimal"]];
 /** So many records stay on a page that shows new ones. */
 const LIVE_MAX = 500;
+/** So many partitions are read again each second for their undecided records. */
+const DECIDED_AT_ONCE = 4;
 
 /**
  * @param {string} label
@@ -53,23 +55,18 @@ function keptInAddress(controls, signal) {
 }
 
 /**
+ * Reads the oldest records again whose transactions were undecided. Returns whether one of them is decided now.
  * @param {string} topic
- * @param {number[]} partitions
+ * @param {Message[]} records
  */
-async function send(topic, partitions) {
-  const fields = [
-    { name: "partition", label: "Partition", options: ["by the key", ...partitions.map(String)] },
-    { name: "key", label: "Key", hint: "Empty: no key" },
-    { name: "value", label: "Value", type: "long", rows: 6 },
-    { name: "headers", label: "Headers", type: "long", rows: 2, hint: "One a line, such as trace=42" },
-  ];
-  /** @param {Texts} values */
-  const run = async ({ partition, key, value, headers }) => {
-    const chosen = partition === "by the key" ? null : Number(partition);
-    const sent = await call("message-send", { topic, partition: chosen, key: key || null, value, headers: pairs(headers) });
-    note(`The record has offset ${sent.offset} in partition ${sent.partition}.`);
-  };
-  return ask({ title: "Send a record", fields, submit: "Send", run });
+async function decide(topic, records) {
+  const undecided = records.filter((record) => record.transaction === "undecided").sort((a, b) => ascending(b.offset, a.offset));
+  const edges = new Map(undecided.map((record) => [record.partition, record.offset]));
+  const reading = [...edges].slice(-DECIDED_AT_ONCE).map(([partition, at]) => call("messages", { topic, partition, from: "offset", at }));
+  const decided = (await Promise.all(reading)).flatMap((answer) => answer.records).filter((one) => one.transaction !== "undecided");
+  const states = new Map(decided.map((one) => [`${one.partition}:${one.offset}`, one.transaction]));
+  for (const record of undecided) record.transaction = states.get(`${record.partition}:${record.offset}`) ?? "undecided";
+  return undecided.some((record) => record.transaction !== "undecided");
 }
 
 /**
@@ -115,7 +112,7 @@ export async function messages(topic, signal) {
   function show(found) {
     const sign = from.value === "newest" ? -1 : 1;
     records = found.sort((a, b) => sign * byTime(a, b));
-    body.replaceChildren(...records.flatMap((record) => rows(topic, record, as.value)));
+    body.replaceChildren(...records.flatMap((record) => rows({ topic, as: as.value, sent }, record)));
     if (records.length === 0) body.append(h("tr", {}, h("td", { colspan: 5, class: "faint" }, "No records here.")));
   }
 
@@ -134,7 +131,8 @@ export async function messages(topic, signal) {
       const known = start === "before" ? edges.before : edges.after;
       const answer = await call("messages", { topic, partition: only, from: start, at, edges: known ?? {}, find: find.value, field: field.value, within: within.value });
       edges = answer;
-      if (isLive && answer.records.length > 0) show([...records, ...answer.records].sort(byTime).slice(-LIVE_MAX));
+      const hasChanged = isLive && await decide(topic, records);
+      if (isLive && (hasChanged || answer.records.length > 0)) show([...records, ...answer.records].sort(byTime).slice(-LIVE_MAX));
       if (!isLive) show(answer.records);
       const rest = answer.over ? "" : find.value || field.value ? ", and more to search" : ", and more";
       state.textContent = isLive ? "Shows new records as they come." : count(records.length, "record") + rest;
@@ -156,9 +154,14 @@ export async function messages(topic, signal) {
     return read(from.value);
   }
 
+  /** @param {Promise<boolean>} sending */
+  async function sent(sending) {
+    if (await sending.catch((error) => note(error.message)) && !live.checked) await begin();
+  }
+
   const form = h("form", { class: "bar", onsubmit: begin }, partition, from, offset, time, find, field, within,
     h("button", { class: "main" }, "Search"), h("label", {}, live, "Live"), h("label", {}, "Show as", as),
-    h("button", { type: "button", class: "right", onclick: async () => await send(topic, numbers) && !live.checked && begin() }, "Send a record"));
+    h("button", { type: "button", class: "right", onclick: () => sent(send(topic, numbers, records)) }, "Send a record"));
   every(1000, signal, () => live.checked && read("after", true));
   showStart();
   await begin();

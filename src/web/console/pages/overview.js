@@ -72,7 +72,7 @@ async function summary() {
     call("cluster"), call("topics"), call("groups").catch(() => null), call("troubles").catch(() => []),
     call("mirrors").catch(() => ({ mirrors: [] }))]);
   const visible = topics.filter((topic) => !topic.internal);
-  const partitions = topics.reduce((sum, topic) => sum + topic.partitions, 0);
+  const partitions = visible.reduce((sum, topic) => sum + topic.partitions, 0);
   /**
    * @param {string | number | undefined} value
    * @param {string} title
@@ -100,7 +100,7 @@ export async function show(main, _, signal) {
   samples.watch(signal, () => charts.replaceChildren(
     chart({ title: "Records written", unit: " a second", points: samples.rates("records") }),
     chart({ title: "Lag of all groups", unit: " records", points: samples.levels("lag"), second: true }),
-  ));
+  ), "records", "lag");
   every(10_000, signal, facts.refresh);
   await facts.ready;
 }

@@ -3,8 +3,34 @@
 import { call } from "./api.js";
 import { coloured } from "./coloured.js";
 import { fault, h, link, note } from "./dom.js";
-import { bytes, count, decode, isCut, preview, read, time } from "./format.js";
+import { bytes, count, decode, isCut, preview, read, schemaType, time } from "./format.js";
 import { stringify } from "./json.js";
+import { sendAgain } from "./send.js";
+
+/** @type {Record<string, [kind: string, meaning: string]>} */
+const MARKS = {
+  aborted: ["bad", "Its transaction was aborted: consumers with read_committed never get it."],
+  undecided: ["warn", "Its transaction or an earlier one was open when it was read: consumers with read_committed wait for it."],
+  masked: ["warn", "Fields of it are hidden, so it cannot be sent again."],
+};
+
+/**
+ * The keys of `MARKS` that apply.
+ * @param {Message} record
+ */
+function marks(record) {
+  return [record.transaction ?? "", record.masked ? "masked" : ""].filter((mark) => mark in MARKS);
+}
+
+/**
+ * The stored format of a key or a value, however it is shown.
+ * @param {Message} record
+ * @param {PieceName} name
+ */
+function format(record, name) {
+  if (!record[name]) return name === "value" && record.key ? "tombstone" : "";
+  return schemaType(record[name].schema?.type) || record.formats[name];
+}
 
 /**
  * A piece as `show` has it. A missing one looks other than the text "null".
@@ -58,16 +84,16 @@ async function download(topic, record, name) {
 
 /**
  * Everything of a record, as the console gives it for a list or alone.
- * @param {string} topic
+ * @param {RecordList} list
  * @param {Message} record
- * @param {string} as
  */
-function details(topic, record, as) {
+function details(list, record) {
+  const { topic, as, sent } = list;
   const place = h("div");
   const pieces = [meant(record.key, as), meant(record.value, as), ...record.headers.map(([, value]) => value)];
   const showAll = async () => {
     try {
-      place.replaceWith(details(topic, await whole(topic, record), as));
+      place.replaceWith(details(list, await whole(topic, record)));
     } catch (/** @type {any} */ error) {
       place.append(fault(error));
     }
@@ -82,11 +108,12 @@ function details(topic, record, as) {
    */
   const part = (title, name) => {
     const onclick = () => download(topic, record, name).catch((error) => note(error.message));
-    const about = record[name] && [bytes(record[name].size), " ", h("button", { class: "link", onclick }, "save"), origin(record[name])];
+    const about = record[name] && [format(record, name), ", ", bytes(record[name].size), " ", h("button", { class: "link", onclick }, "save"), origin(record[name])];
     return [h("h3", {}, title, " ", h("span", { class: "faint" }, about)), content(meant(record[name], as))];
   };
   const hidden = record.headerCount - record.headers.length;
   place.append(.../** @type {Node[]} */ ([
+    marks(record).map((mark) => h("p", { class: MARKS[mark][0] }, MARKS[mark][1])),
     pieces.some(isCut) && h("p", {}, "Long values are truncated. ", h("button", { onclick: showAll }, "Show all")),
     record.decoded && [h("h3", {}, "Record of the coordinator"), h("pre", {}, coloured(stringify(record.decoded, 2)))],
     part("Key", "key"),
@@ -95,6 +122,9 @@ function details(topic, record, as) {
       h("table", {}, h("tbody", {}, record.headers.map(([name, value]) =>
         h("tr", {}, h("th", { scope: "row" }, name), h("td", {}, content(value))))))],
     hidden > 0 && h("p", { class: "faint" }, `Not shown: ${count(hidden, "more header")}.`),
+    !record.decoded && h("div", { class: "bar" },
+      h("button", { disabled: record.masked, onclick: () => sent(sendAgain(topic, record, false)) }, "Send again"),
+      record.key && h("button", { onclick: () => sent(sendAgain(topic, record, true)) }, "Send a tombstone")),
   ].flat(Infinity).filter(Boolean)));
   return place;
 }
@@ -112,11 +142,10 @@ function summary(record, as) {
 
 /**
  * The rows of a record: one that is always there, and one that opens.
- * @param {string} topic
+ * @param {RecordList} list
  * @param {Message} record
- * @param {string} as
  */
-export function rows(topic, record, as) {
+export function rows(list, record) {
   if (record.error) {
     const text = `This batch cannot be read: ${record.error}`;
     return [h("tr", {}, h("td", { class: "number" }, record.partition), h("td", { class: "number" }, record.offset),
@@ -124,20 +153,24 @@ export function rows(topic, record, as) {
   }
   const more = h("tr", { class: "record", hidden: true });
   const open = () => {
-    if (more.hidden) more.replaceChildren(h("td", { colspan: 5 }, details(topic, record, as)));
+    if (more.hidden) more.replaceChildren(h("td", { colspan: 5 }, details(list, record)));
     more.hidden = !more.hidden;
     button.setAttribute("aria-expanded", /** @type {any} */ (!more.hidden));
   };
   const button = h("button", { class: "link", "aria-expanded": "false", onclick: open, title: "Show the record" }, record.offset);
-  const [key, value] = summary(record, as);
+  const [key, value] = summary(record, list.as);
   /**
    * @param {Child} text
-   * @param {string} kind
+   * @param {PieceName} name
    */
-  const line = (text, kind) => h("td", { class: "text" }, h("span", { class: `preview mono ${kind}` }, text));
+  const line = (text, name) => h("td", { class: "text" }, h("div", { class: "piece" },
+    h("span", { class: "format faint" }, format(record, name)),
+    name === "value" && marks(record).map((mark) => h("span", { class: `tag ${MARKS[mark][0]}`, title: MARKS[mark][1] }, mark)),
+    h("span", { class: `preview mono ${name}` }, text)));
   return [
-    h("tr", {}, h("td", { class: "number" }, record.partition), h("td", { class: "number" }, button),
-      h("td", { class: "number" }, time(record.timestamp)), line(key, ""), line(value, "wide")),
+    h("tr", { class: record.transaction === "aborted" && "aborted" },
+      h("td", { class: "number" }, record.partition), h("td", { class: "number" }, button),
+      h("td", { class: "number" }, time(record.timestamp)), line(key, "key"), line(value, "value")),
     more,
   ];
 }

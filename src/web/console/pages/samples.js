@@ -1,4 +1,4 @@
-// Counters of the last hour, which this page samples itself as long as it is open.
+// Counters of the last hour: the node's history up to the opening of this page, and from then on the page's samples.
 
 import { call } from "./api.js";
 
@@ -8,7 +8,8 @@ const PAUSE = 20;
 const MOST = 360;
 /** So many series are kept for single topics and groups; the sums always are. */
 const SERIES_MAX = 5000;
-const KEY = "vltava-samples";
+/** A rate between two closer samples would be mostly noise. */
+const APART = 2000;
 
 /** @type {number[]} */
 let times = [];
@@ -17,6 +18,13 @@ let times = [];
  * @type {Map<string, (number | null)[]>}
  */
 let series = new Map();
+/**
+ * The node's history of the series that the page plots.
+ * @type {Map<string, Point[]>}
+ */
+const past = new Map();
+/** @type {Counters["gaps"]} */
+let latestGaps = {};
 /** @type {Set<Action>} */
 const watchers = new Set();
 /**
@@ -41,9 +49,11 @@ function sum(values) {
  * @param {number} at
  * @param {Counters} counters
  */
-function add(at, { topics, groups }) {
+function add(at, { topics, groups, gaps }) {
+  latestGaps = gaps;
   /** @type {[string, number | null][]} */
-  const lags = Object.entries(groups).map(([group, lags]) => [`lag:${group}`, sum(lags)]);
+  const lags = Object.entries(groups).filter(([, lags]) => Object.keys(lags).length > 0)
+    .map(([group, lags]) => [`lag:${group}`, sum(lags)]);
   const now = new Map(/** @type {[string, number | null][]} */ ([
     ["records", sum(topics)],
     ["lag", sum(lags.map(([, lag]) => lag))],
@@ -62,15 +72,6 @@ function add(at, { topics, groups }) {
   if (times.length > MOST) times.shift();
 }
 
-function save() {
-  try {
-    const sums = ["records", "lag"].map((name) => [name, series.get(name)]);
-    sessionStorage.setItem(KEY, JSON.stringify({ times, sums }));
-  } catch {
-    // If the storage is full, a reload starts over.
-  }
-}
-
 /** @param {object} own */
 async function sample(own) {
   const began = performance.now();
@@ -79,7 +80,6 @@ async function sample(own) {
     if (own !== current) return;
     // Another page may have had them counted a moment ago.
     add(Date.now() - counters.age, counters);
-    save();
     watchers.forEach((show) => show());
   } catch {
     // The next one may succeed, and the page tells its own problems.
@@ -92,56 +92,46 @@ async function sample(own) {
 export function start() {
   if (current) return;
   current = {};
-  try {
-    const known = JSON.parse(/** @type {string} */ (sessionStorage.getItem(KEY)));
-    if (known && Date.now() - known.times.at(-1) < 60 * 60 * 1000) {
-      [times, series] = [known.times, new Map(known.sums)];
-    }
-  } catch {
-    // What is stored there is of no use.
-  }
   setTimeout(sample, 500, current);
 }
 
 /** Forgets everything: another user may see other things. */
 export function stop() {
-  [current, times, series] = [null, [], new Map()];
-  sessionStorage.removeItem(KEY);
+  [current, times, series, latestGaps] = [null, [], new Map(), {}];
+  past.clear();
 }
 
 /**
- * Calls `show` now and with each sample, until the reader leaves the page.
+ * Calls `show` now and with each sample, until the reader leaves the page. The series in `plotted` get their history.
  * @param {AbortSignal} signal
  * @param {Action} show
+ * @param {...string} plotted
  */
-export function watch(signal, show) {
+export function watch(signal, show, ...plotted) {
   watchers.add(show);
   signal.addEventListener("abort", () => watchers.delete(show));
+  past.clear();
+  for (const name of plotted) {
+    call("history", { series: name }).then(({ points }) => {
+      if (signal.aborted) return;
+      past.set(name, points.map(([age, value]) => [Date.now() - age, value === null ? null : Number(value)]));
+      show();
+    }, () => {
+      // The plot still gets the page's own samples.
+    });
+  }
   show();
 }
 
-/** @param {string} name */
-function knownLevels(name) {
-  const values = series.get(name) ?? [];
-  return /** @type {KnownPoint[]} */ (
-    values.map((value, at) => [times[at], value]).filter(([, value]) => value !== null));
-}
-
 /**
- * A last point without a value, if the counter is unknown now.
- * @param {string} name
- * @returns {Point[]}
- */
-function gap(name) {
-  return series.get(name)?.at(-1) === null ? [[/** @type {number} */ (times.at(-1)), null]] : [];
-}
-
-/**
- * The values of a counter as they were.
+ * The values of a counter as they were. Only the last one may be null: the counter is unknown now.
  * @param {string} name
  */
 export function levels(name) {
-  return [...knownLevels(name), ...gap(name)];
+  const own = (series.get(name) ?? []).map((value, at) => /** @type {Point} */ ([times[at], value]));
+  const since = own.find(([, value]) => value !== null)?.[0] ?? Infinity;
+  const all = [...(past.get(name) ?? []).filter(([at]) => at < since - APART), ...own];
+  return all.filter(([, value], at) => value !== null || at === all.length - 1);
 }
 
 /**
@@ -150,11 +140,20 @@ export function levels(name) {
  * @returns {Point[]}
  */
 export function rates(name) {
-  const known = knownLevels(name);
+  const all = levels(name);
+  const known = /** @type {KnownPoint[]} */ (all.filter(([, value]) => value !== null));
   return known.slice(1).map(([at, value], before) => {
     const [earlier, old] = known[before];
     return /** @type {Point} */ ([at, Math.max(0, ((value - old) * 1000) / Math.max(1, at - earlier))]);
-  }).concat(gap(name));
+  }).concat(all.slice(known.length));
+}
+
+/**
+ * A group's gaps in the latest sample, one for each topic that has any.
+ * @param {string} group
+ */
+export function gapsOf(group) {
+  return Object.hasOwn(latestGaps, group) ? Object.values(latestGaps[group]) : [];
 }
 
 /**

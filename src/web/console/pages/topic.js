@@ -4,7 +4,8 @@ import { call } from "./api.js";
 import { chart } from "./chart.js";
 import { ask } from "./dialog.js";
 import { every, h, later, link, note, panel, tabs, to } from "./dom.js";
-import { difference, number } from "./format.js";
+import { count, difference, number } from "./format.js";
+import { gapsColumn } from "./lag.js";
 import { messages } from "./messages.js";
 import * as samples from "./samples.js";
 import { settings } from "./settings.js";
@@ -36,12 +37,13 @@ async function partitions(name) {
 
 /** @param {string} name */
 async function consumers(name) {
-  const { groups } = await call("counters");
+  const { groups, gaps } = await call("counters");
   const rows = Object.entries(groups).filter(([, lags]) => Object.hasOwn(lags, name)).map(([group, lags]) => ({ group, lag: lags[name] }));
   /** @type {Column<{ group: string, lag: Long | null }>[]} */
   const columns = [
     { title: "Group", value: (row) => row.group, show: (row) => link(row.group, "groups", row.group) },
     { title: "Lag", value: (row) => row.lag, show: (row) => number(row.lag), number: true },
+    gapsColumn(({ group }) => Object.entries(gaps[group] ?? {}).filter(([topic]) => topic === name).map(([, gap]) => gap)),
   ];
   return table({ label: `consumers of ${name}`, columns, rows, empty: "No group has committed an offset of this topic." });
 }
@@ -75,6 +77,27 @@ async function extend(name) {
 }
 
 /** @param {string} name */
+async function empty(name) {
+  const { id, partitions } = await call("topic", { topic: name });
+  const silent = partitions.find((one) => one.end === null || one.begin === null);
+  if (silent) throw new Error(`Partition ${silent.partition} does not answer, so the topic cannot be emptied now.`);
+  const records = partitions.reduce((sum, one) => sum + Number(difference(one.end, one.begin)), 0);
+  const ends = partitions.sort((a, b) => a.partition - b.partition).map((one) => one.end);
+  const text = `All that ${name} has now is deleted: up to ${count(records, "record")} in ${count(ends.length, "partition")}, `
+    + "also those that groups have not read. Its settings and later records stay. This cannot be undone.";
+  const fields = [{ name: "topic", label: "Type the name of the topic", required: true }];
+  /** @param {Texts} values */
+  const run = ({ topic }) => {
+    if (topic.trim() !== name) throw new Error(`This is not ${name}.`);
+    return call("topic-empty", { topic: name, id, ends });
+  };
+  if (!await ask({ title: "Empty the topic", text, fields, submit: "Empty", danger: true, run })) return;
+  note(`${name} is emptied.`);
+  // Shows the page again.
+  window.dispatchEvent(new Event("hashchange"));
+}
+
+/** @param {string} name */
 async function remove(name) {
   const text = `${name} and all of its records are deleted. This cannot be undone.`;
   const run = () => call("topic-delete", { topic: name });
@@ -91,6 +114,7 @@ async function remove(name) {
 export async function show(main, [name, tab = "messages"], signal) {
   const buttons = h("div", { class: "bar" },
     h("button", { onclick: () => extend(name) }, "Add partitions"),
+    h("button", { class: "danger", onclick: () => empty(name).catch((error) => note(error.message)) }, "Empty"),
     h("button", { class: "danger", onclick: () => remove(name) }, "Delete"));
   main.append(h("h1", {}, name), buttons, tabs(TABS, tab, "topics", name));
   /** @type {Record<string, (name: string) => Promise<Child>>} */
@@ -103,7 +127,7 @@ export async function show(main, [name, tab = "messages"], signal) {
   const plot = h("div");
   main.append(panel("", place), plot);
   samples.watch(signal, () => plot.replaceChildren(
-    chart({ title: "Records written", unit: " a second", points: samples.rates(`topic:${name}`), room: plot.clientWidth })));
+    chart({ title: "Records written", unit: " a second", points: samples.rates(`topic:${name}`), room: plot.clientWidth })), `topic:${name}`);
   every(10_000, signal, place.refresh);
   return place.ready;
 }

@@ -1,0 +1,120 @@
+//! Turns a typed key or value into bytes: by the topic's schema, unless the user chooses another one or plain text.
+
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::fault::Fault;
+use super::schemas::latest_versions;
+use super::topics::{Named, found};
+use crate::local_registry::Schemas;
+use vltava_client::Cluster;
+use vltava_config::NameStrategy;
+use vltava_metadata::masks::strategies;
+use vltava_schemas::catalog::{Choice, Naming, Part};
+use vltava_schemas::values_in;
+
+/// The most values in typed JSON. Each takes about a hundred bytes while it is encoded.
+const VALUES_MAX: usize = 100_000;
+/// The most subjects that a page offers.
+const OFFERED_MAX: usize = 200;
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Encoding {
+    /// The latest schema of the topic's subject; text if there is no such subject.
+    #[default]
+    Topic,
+    Text,
+    /// `message` is the full name of a Protobuf message, if it is not the first.
+    Schema {
+        subject: String,
+        version: i64,
+        message: Option<String>,
+    },
+}
+
+fn strategy(schemas: &Schemas, (topic, part): (&str, Part)) -> NameStrategy {
+    let image = schemas.source.registry.context().image();
+    let [key, value] =
+        image.configs.topic(topic).map_or([NameStrategy::Topic; 2], |it| strategies(it));
+    if part == Part::Key { key } else { value }
+}
+
+/// The schemas among which a page lets its user choose, for keys and for values.
+pub(super) async fn offered(
+    cluster: &mut Cluster,
+    Named { topic }: Named,
+    schemas: Option<&Schemas>,
+) -> Result<Value, Fault> {
+    found(cluster, &topic).await?;
+    let mut offered = json!({"key": [], "value": []});
+    let Some(schemas) = schemas else { return Ok(offered) };
+    for part in [Part::Key, Part::Value] {
+        let prefix = match strategy(schemas, (&topic, part)) {
+            NameStrategy::Record => String::new(),
+            NameStrategy::TopicRecord => format!("{topic}-"),
+            NameStrategy::Topic => {
+                offered[part.name()] = own(schemas, &part.subject(&topic)).await;
+                continue;
+            }
+        };
+        let all = latest_versions(schemas, &prefix).await?;
+        offered[part.name()] = json!(all[..all.len().min(OFFERED_MAX)]);
+    }
+    Ok(offered)
+}
+
+/// The latest version of a subject as a list. If the registry does not tell, the entry has its `error`.
+async fn own(schemas: &Schemas, subject: &str) -> Value {
+    match schemas.version(subject, -1).await {
+        Ok(latest) => {
+            let kind = latest["schemaType"].as_str().unwrap_or("AVRO");
+            json!([{"subject": subject, "version": latest["version"], "id": latest["id"], "type": kind}])
+        }
+        Err(refusal) if refusal.is_missing() => json!([]),
+        Err(refusal) => json!([{"subject": subject, "version": -1, "error": refusal.message}]),
+    }
+}
+
+/// The bytes of a key or a value. It becomes text only by choice, or if the topic certainly has no subject.
+pub(super) async fn encode(
+    schemas: Option<&Schemas>,
+    (topic, part): (&str, Part),
+    encoding: Encoding,
+    text: Option<String>,
+) -> Result<Option<Vec<u8>>, Fault> {
+    let (Some(text), name) = (text, part.name()) else { return Ok(None) };
+    let (schemas, subject, version, message) = match (encoding, schemas) {
+        (Encoding::Text, _) | (Encoding::Topic, None) => return Ok(Some(text.into_bytes())),
+        (Encoding::Schema { .. }, None) => {
+            return Err(Fault::unknown("This cluster has no schema registry."));
+        }
+        (Encoding::Schema { subject, version, message }, Some(schemas)) => {
+            (schemas, subject, version, message)
+        }
+        (Encoding::Topic, Some(schemas)) => {
+            if strategy(schemas, (topic, part)) != NameStrategy::Topic {
+                let why = format!("This topic has a subject for each type of {name}: choose one.");
+                return Err(Fault::wrong(why));
+            }
+            let subject = part.subject(topic);
+            match schemas.version(&subject, -1).await {
+                Err(refusal) if refusal.is_missing() => return Ok(Some(text.into_bytes())),
+                _ => (schemas, subject, -1, None),
+            }
+        }
+    };
+    let (naming, choice) = (Naming::Subject(subject.clone()), Choice::Version(version));
+    let writer = schemas.writer((topic, part), &naming, &choice, message.as_deref()).await;
+    let writer = writer.map_err(|refusal| {
+        let message = format!("The {name} cannot be encoded by {subject}: {refusal}");
+        Fault { message, ..refusal.into() }
+    })?;
+    if values_in(text.as_bytes()) > VALUES_MAX {
+        return Err(Fault::too_large(format!("The {name} has more than {VALUES_MAX} values.")));
+    }
+    let encoded = schemas.source.work(move |_| writer.encode(text.as_bytes())).await?;
+    encoded
+        .map(Some)
+        .map_err(|why| Fault::wrong(format!("The {name} does not fit {subject}: {why}")))
+}

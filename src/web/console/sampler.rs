@@ -1,0 +1,105 @@
+//! Samples the counters for the [`History`], also while no page is open, with the node's own login.
+//!
+//! The offsets of this node's in-sync replicas are read from memory, so a single node without groups sends no request.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::io;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep, timeout};
+
+use super::counters::{Counters, Offsets, behind, committed};
+use super::history::History;
+use super::topics::offsets;
+use crate::access::Access;
+use vltava_client::admin::topics::refresh;
+use vltava_client::offsets::{EARLIEST, LATEST};
+use vltava_client::{Cluster, Route, Settings};
+use vltava_protocol::types::{Millis, OFFSETS_TOPIC, Offset, TopicPartition, host_port};
+use vltava_requests::api::context::Context;
+
+/// The pause between two samples grows with the node's age, so that a new node has a plot soon.
+const PAUSE: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(60));
+/// The time limit of each question to the brokers.
+const ASKING_MAX: Duration = Duration::from_secs(10);
+
+/// Samples until the console ends. `route` leads to the listener between brokers.
+pub(super) async fn run(
+    access: &Access,
+    route: Route,
+    history: &RefCell<History>,
+) -> io::Result<()> {
+    let (context, began) = (access.spec.registry.context(), Instant::now());
+    let mut cluster = None;
+    loop {
+        // Before the broker serves, its metadata may lack topics, whose records would then look newly written.
+        if access.is_served().await {
+            cluster = cluster.or_else(|| own_client(context, &route));
+            if let Some(cluster) = &mut cluster {
+                let (counters, has_lags) = Box::pin(sample(context, cluster)).await;
+                history.borrow_mut().add(context.clock.monotonic(), counters, has_lags);
+            }
+        }
+        sleep((began.elapsed() / 4).clamp(PAUSE.0, PAUSE.1)).await;
+    }
+}
+
+fn own_client(context: &Context, route: &Route) -> Option<Cluster> {
+    let (image, listener) = (context.image(), context.config.load().inter_broker_listener_name());
+    let endpoint = image.cluster.endpoint(context.node_id, &listener)?;
+    let client_id = format!("console-history-{}", context.node_id);
+    let settings = Settings { client_id, route: route.clone(), ..Settings::default() };
+    Some(Cluster::new(&host_port(&endpoint.host, endpoint.port), settings, ASKING_MAX))
+}
+
+/// The counters, and whether they have the groups.
+async fn sample(context: &Context, cluster: &mut Cluster) -> (Counters, bool) {
+    let committed = match context.image().topics.id(OFFSETS_TOPIC) {
+        Some(_) => timeout(ASKING_MAX, committed(cluster)).await.ok().and_then(Result::ok),
+        None => Some(BTreeMap::new()),
+    };
+    let (has_lags, committed) = (committed.is_some(), committed.unwrap_or_default());
+    let (mut ends, mut starts) = in_memory(context);
+    let elsewhere = ends.iter().filter(|(_, end)| end.is_none()).map(|(place, _)| place.clone());
+    let found = ask(cluster, elsewhere.collect(), LATEST).await;
+    ends.extend(found.into_iter().map(|(place, end)| (place, Some(end))));
+    let missing = behind(&ends, &committed).into_iter().filter(|it| !starts.contains_key(*it));
+    let found = ask(cluster, missing.cloned().collect(), EARLIEST).await;
+    starts.extend(found);
+    (Counters::new(&ends, &starts, &committed), has_lags)
+}
+
+/// All partitions with the ends that this node knows, and the starts of its open logs.
+fn in_memory(context: &Context) -> (BTreeMap<TopicPartition, Option<Offset>>, Offsets) {
+    let (image, mut ends, mut starts) = (context.image(), BTreeMap::new(), Offsets::new());
+    for topic in image.topics.iter() {
+        for (id, state) in topic.registrations() {
+            let place = TopicPartition::new(&*topic.name, id.partition);
+            let is_here = state.leader().is_some() && state.is_in_sync(context.node_id);
+            let replica = context.partitions.get(&id).filter(|it| is_here && !it.is_offline());
+            let end = replica.zip(context.logs.as_ref()).map(|(replica, logs)| {
+                let Some(view) = replica.open_view() else {
+                    // A log without a checkpoint was never written to. A request for its end would open it.
+                    return logs.high_watermark_at_rest(replica.log_dir(), &place).unwrap_or(0);
+                };
+                starts.insert(place.clone(), view.log_start_offset());
+                view.high_watermark()
+            });
+            ends.insert(place, end);
+        }
+    }
+    (ends, starts)
+}
+
+/// Offsets from the partitions' leaders; none if one of these does not answer.
+async fn ask(cluster: &mut Cluster, places: Vec<TopicPartition>, time: Millis) -> Offsets {
+    if places.is_empty() {
+        return Offsets::new();
+    }
+    let asking = async {
+        refresh(cluster, &places).await.ok()?;
+        offsets(cluster, places.iter().cloned(), time).await.ok()
+    };
+    timeout(ASKING_MAX, asking).await.ok().flatten().unwrap_or_default()
+}
