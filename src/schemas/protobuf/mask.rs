@@ -28,6 +28,10 @@ pub(super) enum Action {
 pub(super) struct Layout {
     /// The fields, in the order of their numbers.
     pub(super) fields: Vec<(i32, Action)>,
+    /// The numbers that any version of the message has, in order.
+    pub(super) numbers: Vec<i32>,
+    /// The numbers that are dropped from a whole record if it has a number that no version has.
+    pub(super) suspects: BTreeSet<i32>,
     /// The hidden fields that are required, with empty values.
     pub(super) blank: Vec<u8>,
     pub(super) is_any: bool,
@@ -53,6 +57,8 @@ pub(crate) struct ProtobufPlan {
     /// The fields that are hidden only because their bytes may be those of another message.
     pub(crate) ambiguous: BTreeSet<Place>,
     pub(super) by_name: HashMap<Vec<u8>, usize>,
+    /// Whether any message of any version has a hidden field.
+    pub(super) hides_any: bool,
     pub(crate) bytes: usize,
 }
 
@@ -73,9 +79,16 @@ impl ProtobufPlan {
         payload: &[u8],
         out: Output<'_>,
     ) -> Result<Outcome, Misfit> {
-        let mut run = Run { plan: self, out, has_dropped: false };
+        let (start, own) = (out.bytes.len(), &self.layouts[layout]);
+        let mut run =
+            Run { plan: self, out, has_dropped: false, is_foreign: false, is_wary: false };
         run.message(layout, payload, 0)?;
-        let has_hidden = self.layouts[layout].has_hidden;
+        if run.is_foreign && !own.suspects.is_empty() {
+            run.out.bytes.truncate(start);
+            run.is_wary = true;
+            run.message(layout, payload, 0)?;
+        }
+        let has_hidden = own.has_hidden || run.is_wary;
         Ok(Outcome { is_changed: has_hidden || run.has_dropped, has_hidden })
     }
 
@@ -96,6 +109,10 @@ struct Run<'a, 'o> {
     plan: &'a ProtobufPlan,
     out: Output<'o>,
     has_dropped: bool,
+    /// Whether a number was met that no version has.
+    is_foreign: bool,
+    /// Whether the suspects of the outermost message are dropped.
+    is_wary: bool,
 }
 
 impl Run<'_, '_> {
@@ -107,11 +124,12 @@ impl Run<'_, '_> {
         let layout = &plan.layouts[layout];
         let packed = if layout.is_any { Some(plan.packed(bytes)?) } else { None };
         // `pending` begins at the first byte that is neither copied nor dropped.
-        let (mut input, mut pending) = (Input(bytes), bytes);
+        let (mut input, mut pending, is_wary) = (Input(bytes), bytes, self.is_wary && depth == 0);
         loop {
             let before = input.0.len();
             let Some((number, raw)) = input.field().map_err(|_| CUT_OFF)? else { break };
             let action = match (layout.action(number), packed) {
+                _ if is_wary && layout.suspects.contains(&number) => Action::Drop,
                 (Action::Copy { .. }, Some(packed)) if number == ANY_VALUE => packed,
                 (action, _) => action,
             };
@@ -133,8 +151,14 @@ impl Run<'_, '_> {
                     self.message(inner, bytes, depth + 1)?;
                     write_varint(tag + 1, self.out.bytes);
                 }
-                // A value of another wire type counts as an unknown field.
-                _ => self.has_dropped = true,
+                // No compatible change leads to this, so the other numbers may mean anything too.
+                (Action::Copy { .. } | Action::Enter(_), _) if plan.hides_any => {
+                    return Err("a field has another wire type than its schema");
+                }
+                _ => {
+                    self.has_dropped = true;
+                    self.is_foreign |= layout.numbers.binary_search(&number).is_err();
+                }
             }
         }
         self.out.bytes.extend_from_slice(pending);

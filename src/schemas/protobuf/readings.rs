@@ -3,6 +3,9 @@
 //! A serializer takes the schema id from the registry, but the message indexes and the bytes from the class that it
 //! was compiled with. So the indexes may count in any version, with or without the entries of maps. A field passes
 //! only if its number is harmless in each message that they can name.
+//!
+//! A number that no version has shows a class that is not registered, whose indexes may count in any way. Then the
+//! record may be any message beside the named one.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -27,8 +30,8 @@ struct Class {
     may_hide: bool,
 }
 
-/// The messages of all versions.
-pub(crate) struct Catalog(HashMap<usize, Class>);
+/// The messages of all versions: those that may hide a field, and the others.
+pub(crate) struct Catalog(HashMap<usize, Class>, HashMap<usize, Class>);
 
 impl Catalog {
     pub(crate) fn new(outlines: &[Outline], traced: &Traced) -> Self {
@@ -59,8 +62,8 @@ impl Catalog {
             class.may_hide = true;
             left.append(&mut class.holders);
         }
-        all.retain(|_, class| class.may_hide);
-        Self(all)
+        let (hiding, others) = all.into_iter().partition(|(_, class)| class.may_hide);
+        Self(hiding, others)
     }
 }
 
@@ -79,6 +82,8 @@ pub(super) struct Position {
     /// The message of the version itself.
     pub(super) message: usize,
     pub(super) rivals: Classes,
+    /// Its numbers under which a message beside it, in any version, may hide something.
+    pub(super) suspects: Vec<i32>,
     /// The position for each next index.
     pub(super) nested: Vec<usize>,
 }
@@ -113,14 +118,48 @@ impl Readings<'_> {
         Some(found)
     }
 
+    /// The numbers that any version of a message has.
+    pub(super) fn numbers(&self, message: usize) -> impl Iterator<Item = i32> {
+        let (own, Catalog(hiding, others)) =
+            (self.traced.classes[self.version][message], self.catalog);
+        hiding.get(&own).or(others.get(&own)).into_iter().flat_map(|it| it.numbers.keys().copied())
+    }
+
+    /// For each number, the messages declared in `outers` that may hide something under it. 0 stands for all numbers.
+    fn hiders(
+        &self,
+        outers: &BTreeSet<(usize, usize)>,
+        work: &mut Work,
+    ) -> Result<BTreeMap<i32, Classes>, SchemaError> {
+        let beside = outers.iter().flat_map(|&(version, outer)| {
+            let all = declared(&self.outlines[version].0[outer]).iter();
+            all.map(move |at| self.traced.classes[version][*at])
+        });
+        let mut found = BTreeMap::<i32, Classes>::new();
+        for id in beside.collect::<Classes>() {
+            let Some(class) = self.catalog.0.get(&id) else { continue };
+            work.spend(8 * class.numbers.len())?;
+            let hides = |held: &Classes| held.iter().any(|it| self.catalog.0.contains_key(it));
+            let numbers =
+                class.numbers.iter().filter(|(_, (is_hidden, held))| *is_hidden || hides(held));
+            for number in numbers.map(|(number, _)| *number).chain(class.is_opaque.then_some(0)) {
+                found.entry(number).or_default().insert(id);
+            }
+        }
+        Ok(found)
+    }
+
     /// The tree of all message indexes. Its first position is the file.
     pub(super) fn positions(&self, work: &mut Work) -> Result<Vec<Position>, SchemaError> {
         let file = |version: usize| (version, self.outlines[version].0.len() - 1);
         let files: BTreeSet<_> = self.peers.iter().map(|peer| file(*peer)).collect();
-        let (mut open, mut positions) = (vec![(file(self.version).1, files)], Vec::new());
-        while let Some((message, meant)) = open.get_mut(positions.len()).map(std::mem::take) {
+        let (mut open, mut positions) =
+            (vec![(file(self.version).1, files, Vec::new())], Vec::new());
+        while let Some((message, meant, suspects)) =
+            open.get_mut(positions.len()).map(std::mem::take)
+        {
             let (record, first) = (&self.outlines[self.version].0[message], open.len());
-            let own = declared(record);
+            let (own, hiders) = (declared(record), self.hiders(&meant, work)?);
             for index in (0..own.len() + record.implied).filter(|_| !own.is_empty()) {
                 let mut inner = BTreeSet::new();
                 for &(version, outer) in &meant {
@@ -134,11 +173,22 @@ impl Readings<'_> {
                 work.spend(128)?;
                 let at =
                     if index < own.len() { index } else { index.saturating_sub(record.implied) };
-                open.push((own[at], inner));
+                let class = self.traced.classes[self.version][own[at]];
+                let has_other = |number| {
+                    hiders.get(&number).is_some_and(|all| all.iter().any(|it| *it != class))
+                };
+                let suspects =
+                    self.numbers(own[at]).filter(|number| has_other(*number) || has_other(0));
+                open.push((own[at], inner, suspects.collect()));
             }
             let classes = meant.iter().map(|(version, at)| self.traced.classes[*version][*at]);
             let rivals = self.rivals(message, classes.collect());
-            positions.push(Position { message, rivals, nested: (first..open.len()).collect() });
+            positions.push(Position {
+                message,
+                rivals,
+                suspects,
+                nested: (first..open.len()).collect(),
+            });
         }
         Ok(positions)
     }

@@ -199,8 +199,11 @@ impl ProtobufSchema {
         let messages = all.visit_all();
         let mut states =
             Numbered::new((0..messages.len()).map(|at| (at, Classes::new())).collect());
+        let mut suspects = HashMap::<usize, BTreeSet<i32>>::new();
         let positions = readings.positions(work)?.into_iter().enumerate().map(|(at, it)| {
-            (if at == 0 { 0 } else { states.number((it.message, it.rivals)) }, it.nested)
+            let layout = if at == 0 { 0 } else { states.number((it.message, it.rivals)) };
+            suspects.entry(layout).or_default().extend(it.suspects);
+            (layout, it.nested)
         });
         let positions: Vec<_> = positions.collect();
         let (mut layouts, mut ambiguous, mut bytes) =
@@ -233,15 +236,18 @@ impl ProtobufSchema {
                 }
                 layout.fields.push((slot.number, shown.unwrap_or(Action::Drop)));
             }
+            layout.suspects = suspects.remove(&layouts.len()).unwrap_or_default();
+            layout.numbers = readings.numbers(index).collect();
             // A number that a stored schema uses twice is dropped if one of its fields is.
             layout.fields.sort_by_key(|(number, action)| (*number, *action != Action::Drop));
             layout.fields.dedup_by_key(|(number, _)| *number);
-            bytes += 256 + name.len() + layout.blank.len() + 32 * slots.len();
+            bytes += 256 + name.len() + layout.blank.len() + 32 * layout.numbers.len();
             layouts.push(layout);
         }
         spread_hidden(&mut layouts);
+        let hides_any = readings.traced.places.iter().any(|places| !places.is_empty());
         let by_name = messages.into_iter().map(|(name, ..)| name.into_bytes()).zip(0..).collect();
-        Ok(ProtobufPlan { layouts, positions, ambiguous, by_name, bytes })
+        Ok(ProtobufPlan { layouts, positions, ambiguous, by_name, hides_any, bytes })
     }
 }
 

@@ -252,7 +252,7 @@ fn protobuf_loses_hidden_and_unknown_fields_at_any_depth() {
     let id = rig.add("t-value", &proto(text));
     rig.gives(
         id,
-        b"\x02\x02\x0a\x01a\x12\x01x\x22\x02\x01\x02\x4a\x01x\x08\x07",
+        b"\x02\x02\x0a\x01a\x12\x01x\x22\x02\x01\x02\x4a\x01x",
         b"\x02\x02\x0a\x01a\x22\x02\x01\x02",
     );
     rig.gives(

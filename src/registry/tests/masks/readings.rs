@@ -54,6 +54,20 @@ fn protobuf_hides_bytes_that_are_a_message_in_another_reading() {
 }
 
 #[test]
+fn protobuf_from_an_unregistered_class_may_be_any_message_of_the_file() {
+    let mut rig = Rig::new();
+    let first = "syntax = \"proto3\"; message P { string s = 1 PII; string b = 2; }";
+    let order = "message O { string a = 1; string b = 2;";
+    rig.add("t-value", &proto(&format!("{first} {order} string gone = 3; }}")));
+    let id = rig.add("t-value", &proto(&format!("{first} {order} }}")));
+    rig.gives(id, b"\x02\x02\x0a\x01a\x12\x01b\x1a\x01c", b"\x02\x02\x0a\x01a\x12\x01b");
+    // The class has a new message in front, so P has the index of O, and it has a new field.
+    rig.gives(id, b"\x02\x02\x0a\x01x\x12\x01b\x22\x01d", b"\x02\x02\x12\x01b");
+    rig.gives(id, b"\x00\x0a\x01x\x12\x01b\x22\x01d", b"\x00\x12\x01b");
+    assert_eq!(rig.mask(id, b"\x02\x02\x0a\x01x\x10\x07"), None);
+}
+
+#[test]
 fn json_follows_references_into_parts_of_other_versions() {
     let (plain, secret) =
         (json!({"properties": {"s": {}}}), json!({"properties": {"s": tagged(json!({}))}}));
