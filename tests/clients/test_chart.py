@@ -219,6 +219,15 @@ def test_each_broker_has_a_route_and_its_name_in_the_certificate(everything: Obj
     assert list(everything[f"Service/{service}"]["spec"]["selector"].values()) == ["t-broker-1"]
 
 
+@pytest.mark.parametrize("values", [{}, EVERYTHING])
+def test_no_role_changes_objects_of_others(values: Values) -> None:
+    rules = [rule for role in of_kind(render(values), "Role") for rule in role["rules"]]
+    changing = [rule for rule in rules if {"delete", "patch", "update"} & set(rule["verbs"])]
+    assert changing
+    for rule in changing:
+        assert rule.get("resourceNames") and all(name.startswith(("t-", "data-t-")) for name in rule["resourceNames"])
+
+
 def test_each_pod_is_in_exactly_one_disruption_budget() -> None:
     objects = render({"pools": {"controller": {"replicas": 2}, "broker": {"replicas": 2}}})
     budgets = [one["spec"]["selector"]["matchLabels"] for one in of_kind(objects, "PodDisruptionBudget")]

@@ -74,6 +74,11 @@ def test_a_rollback_takes_back_settings_replicas_and_the_objects_of_a_failed_rev
     assert release.deploy(second, Interruption("finish", 300))
     assert state(release, second)["__consumer_offsets"][0] == (1, {2})
     assert claim["spec"]["resources"]["requests"]["storage"] == "2Gi"
+    far = copy.deepcopy(release.objects("services")["t-broker-0"])
+    far["metadata"]["name"] = far["metadata"]["labels"]["vltava/object"] = "t-far-0"
+    release.namespace.apply("services", far)
+    assert "upgrade again: kubectl --namespace ns delete services/t-far-0\n" in release.deploy(first)
+    release.namespace.delete("services", "t-far-0")
     release.reach(first)
     assert_same(state(release, first), fresh)
 

@@ -49,9 +49,19 @@ rules:
   {{- end }}
   {{- range $plan.secrets }}{{ $secrets = append $secrets (first .) }}{{ end }}
   {{- else }}
-  {{- /* No template knows the names of the objects that a failed revision has left. */}}
-  - {apiGroups: [""], resources: [pods, services], verbs: [get, delete]}
-  - {apiGroups: [apps], resources: [statefulsets], verbs: [delete]}
+  {{- /* No template knows the objects that a failed revision has left, and a Role takes no prefixes: name likely ones. */}}
+  {{- $allSets := list }}{{ $allPods := list }}{{ $services := list }}
+  {{- range list "console" "schemas" "external" }}{{ $services = append $services (print $plan.name "-" .) }}{{ end }}
+  {{- range $key, $pool := $.Values.pools }}
+    {{- $set := print $plan.name "-" $key }}{{ $allSets = append $allSets $set }}
+    {{- range until (add 16 ($pool | default dict).replicas | int) }}
+      {{- $pod := printf "%s-%d" $set . }}
+      {{- $allPods = append $allPods $pod }}{{ $services = concat $services (list $pod (print $pod "-external")) }}
+    {{- end }}
+  {{- end }}
+  - {apiGroups: [""], resources: [pods], resourceNames: {{ toJson $allPods }}, verbs: [get, delete]}
+  - {apiGroups: [""], resources: [services], resourceNames: {{ toJson $services }}, verbs: [get, delete]}
+  - {apiGroups: [apps], resources: [statefulsets], resourceNames: {{ toJson $allSets }}, verbs: [delete]}
   - {apiGroups: [policy], resources: [poddisruptionbudgets], verbs: [list]}
   - apiGroups: [policy]
     resources: [poddisruptionbudgets]

@@ -96,6 +96,16 @@ impl Kubernetes {
         self.call("DELETE", kind, &rest, Some(options), &[NOT_FOUND, CONFLICT]).await.map(drop)
     }
 
+    /// As `delete`. Returns false if the Job has no right to the object.
+    pub(super) async fn delete_if_allowed(
+        &self,
+        kind: Kind,
+        object: &Value,
+    ) -> Result<bool, Failure> {
+        let (rest, harmless) = (format!("/{}", name(object)), [NOT_FOUND, CONFLICT, FORBIDDEN]);
+        Ok(self.send("DELETE", kind, &rest, Some(&only(object)), &harmless).await?.0 != FORBIDDEN)
+    }
+
     /// As `delete`, for a pod, but only if its disruption budget allows that.
     pub(super) async fn evict(&self, pod: &str, options: &Value) -> Result<(), Failure> {
         let eviction = json!({

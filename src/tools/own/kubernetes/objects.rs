@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::api::{BUDGETS, JOBS, PODS, SERVICES, SETS, items, name, only, text};
+use super::api::{BUDGETS, JOBS, PODS, SERVICES, SETS, items, name, text};
 use super::plan::Members;
 use super::{Job, ensure, pods, scaling, until};
 use crate::own::command::Failure;
@@ -90,17 +90,24 @@ pub(super) async fn remove_leftovers(job: &Job, cluster: &mut Cluster) -> Result
         found.retain(|object| is_from_template(object) && !wanted.contains(name(object)));
         all.push((kind, found));
     }
+    let mut left = Vec::new();
     for (kind, objects) in all {
         for object in objects {
-            job.kubernetes.delete(kind, name(&object), &only(&object)).await?;
-            say(&format!(
-                "{}/{} is left from an earlier revision, and is deleted\n",
-                kind.1,
-                name(&object)
-            ));
+            let named = format!("{}/{}", kind.1, name(&object));
+            match job.kubernetes.delete_if_allowed(kind, &object).await? {
+                true => say(&format!("{named} is left from an earlier revision, and is deleted\n")),
+                false => left.push(named),
+            }
         }
     }
-    Ok(())
+    ensure(left.is_empty(), || {
+        format!(
+            "a failed revision has left objects whose names the Job's Role lacks. Their nodes have handed everything \
+             over. Run this, and upgrade again: {} delete {}",
+            job.plan.kubectl(),
+            left.join(" ")
+        )
+    })
 }
 
 /// Whether a template has made this object. A person's copy of one has its labels too, but another name.
