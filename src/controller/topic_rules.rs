@@ -162,6 +162,15 @@ fn check_brokers(
     changes: &[(String, Option<String>)],
 ) -> Checked {
     for (setting, text) in changes.iter().filter_map(|(key, text)| Some((key, text.as_ref()?))) {
+        let lower = setting.to_ascii_lowercase();
+        if !topic_rules::is_rule(setting) && topic_rules::is_rule(&lower.replace("rules.", "rule."))
+        {
+            let why = format!(
+                "{setting} would have no effect: a rule begins with {}",
+                topic_rules::PREFIX
+            );
+            return Err(ApiError::new(ErrorCode::InvalidRequest, why));
+        }
         topic_rules::validate(setting, text, !name.is_empty())
             .map_err(|why| ApiError::new(ErrorCode::InvalidRequest, why))?;
     }

@@ -163,6 +163,12 @@ def test_an_invalid_rule_is_refused(cluster: Cluster) -> None:
     assert done.returncode == 1 and "use --entity-default" in done.stderr, done
 
 
+def test_a_misspelled_rule_is_refused(cluster: Cluster) -> None:
+    for key in "Topic.Rule.few", "topic.rules.few":
+        done = cluster.for_all("--alter", "--add-config", f"{key}=[partitions < 9]")
+        assert done.returncode == 1 and "would have no effect" in done.stderr, done
+
+
 def test_the_way_back_names_the_rules(cluster: Cluster) -> None:
     checked = tool("takeover", "check", cluster.broker_file, "--back")
     assert checked.returncode == 1 and "topic.rule.safe" in checked.stdout, checked
