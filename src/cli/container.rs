@@ -11,8 +11,8 @@ use super::argparse::{Parsed, Stop};
 use super::dev_secure::write_private;
 use super::{complain, say, server};
 use crate::cli::help::CONTAINER;
+use vltava_config::Config;
 use vltava_config::container::{self, Image, Map, Start};
-use vltava_config::{Config, resolve_references};
 use vltava_log::files::disk::Disk;
 use vltava_node::format::{Request, format_with_users, parse_voters, stored_cluster};
 use vltava_node::joining::FirstStart;
@@ -103,7 +103,7 @@ fn prepare(
     }
     // Only tools in the container read the generated properties files, so a failed write is only a warning.
     start.warnings.extend(written.err().map(|error| error.to_string()));
-    let remarks = resolve_references(&mut start.settings, &variables).map_err(Error::Config)?;
+    let remarks = server::resolve(&mut start.settings, &variables)?;
     for warning in start.warnings.iter().chain(&remarks) {
         complain(&format!("vltava container: {warning}\n"));
     }

@@ -8,7 +8,8 @@ use super::argparse::{Parsed, Stop};
 use super::log_writer::start_logging;
 use super::{complain, say};
 use crate::cli::help::SERVER;
-use vltava_config::{Config, Sources};
+use vltava_config::{Config, Sources, resolve_references};
+use vltava_network::dependency::remember_refusals;
 use vltava_node::joining::FirstStart;
 use vltava_protocol::error::Error;
 
@@ -108,10 +109,35 @@ fn parse(arguments: &[String]) -> Result<Parsed, Stop> {
 fn load(parsed: &Parsed) -> Result<Config, Error> {
     let file = parsed.arguments.first().map(Path::new);
     let overrides = parsed.values("override").to_vec();
-    let (sources, mut told) = (Sources { file, variables: variables()?, overrides }, String::new());
+    let sources = Sources { file, variables: variables()?, overrides };
+    remember_refusals(&sources.settings_without_vault().unwrap_or_default());
+    let config = with_accepted_secret_id(|| sources.load())?;
+    sources.keep_for(config.originals(), None);
+    Ok(config)
+}
+
+/// Resolves the references in the settings of a node that is about to start, as `server` does for its file. Returns
+/// the warnings.
+pub(super) fn resolve(
+    settings: &mut BTreeMap<String, String>,
+    variables: &BTreeMap<String, String>,
+) -> Result<Vec<String>, Error> {
+    let written = settings.clone();
+    remember_refusals(&written);
+    let warnings = with_accepted_secret_id(|| {
+        settings.clone_from(&written);
+        resolve_references(settings, variables).map_err(Error::Config)
+    })?;
+    Sources { variables: variables.clone(), ..Sources::default() }
+        .keep_for(settings, Some(written));
+    Ok(warnings)
+}
+
+/// Repeats `load` while Vault refuses the secret id. If the process ended, its supervisor would only restart it.
+fn with_accepted_secret_id<T>(mut load: impl FnMut() -> Result<T, Error>) -> Result<T, Error> {
+    let mut told = String::new();
     loop {
-        match sources.load() {
-            // If the process ended, its supervisor would restart it until Vault locks the role for all nodes.
+        match load() {
             Err(error) if vltava_network::vault::refuses_secret_id() => {
                 let line = format!("{error}; waiting for another secret id\n");
                 if std::mem::replace(&mut told, line) != told {
@@ -119,7 +145,7 @@ fn load(parsed: &Parsed) -> Result<Config, Error> {
                 }
                 std::thread::sleep(std::time::Duration::from_secs(1));
             }
-            loaded => return loaded.inspect(|config| sources.keep_for(config)),
+            loaded => return loaded,
         }
     }
 }

@@ -42,3 +42,14 @@ pub async fn ask(connection: &Connection) -> Result<Option<Answer>, ClientError>
     let tags = identity::exchange_tags(connection, question).await?;
     Ok(tags.get(tag::SURVEY).and_then(Answer::decode))
 }
+
+/// Brings a question about refused credentials to a controller; none if it does not know such questions.
+pub async fn ask_about_refusals(
+    connection: &Connection,
+    question: &str,
+) -> Result<Option<String>, ClientError> {
+    let mut tags = UnknownTags::default();
+    tags.push(tag::REFUSALS, question.as_bytes());
+    let tags = identity::exchange_tags(connection, tags).await?;
+    Ok(tags.get(tag::REFUSALS).map(|text| String::from_utf8_lossy(text).into_owned()))
+}

@@ -54,6 +54,8 @@ pub struct Sources<'a> {
 struct Running {
     file: Option<PathBuf>,
     others: Sources<'static>,
+    /// The settings with their references, if the command has put them together itself.
+    written: Option<BTreeMap<String, String>>,
     /// The settings that references need, as they were at the start.
     of_providers: BTreeMap<String, String>,
 }
@@ -63,9 +65,10 @@ static RUNNING: OnceLock<Running> = OnceLock::new();
 /// The value that a setting of the running node would have after a restart; none if it has none, or cannot be read.
 /// Blocks.
 pub fn read_again(name: &str) -> Option<String> {
-    let Running { file, others, of_providers } = RUNNING.get()?;
+    let Running { file, others, written, of_providers } = RUNNING.get()?;
     let sources = Sources { file: file.as_deref(), ..others.clone() };
-    let (mut written, _) = sources.unresolved(is_container(&others.variables)).ok()?;
+    let layered = || Some(sources.unresolved(is_container(&others.variables)).ok()?.0);
+    let mut written = written.clone().or_else(layered)?;
     let mut settings = of_providers.clone();
     settings.extend([written.remove_entry(name)?]);
     providers::resolve(&mut settings, &others.variables).ok()?;
@@ -73,15 +76,25 @@ pub fn read_again(name: &str) -> Option<String> {
 }
 
 impl Sources<'_> {
-    /// Keeps these sources, from which `config` was loaded, for [`read_again`].
-    pub fn keep_for(self, config: &Config) {
-        let mut of_providers = config.originals().clone();
+    /// Keeps these sources, which have given `resolved`, for [`read_again`]. `written` takes their place for a
+    /// command that puts the settings together itself.
+    pub fn keep_for(
+        self,
+        resolved: &BTreeMap<String, String>,
+        written: Option<BTreeMap<String, String>>,
+    ) {
+        let mut of_providers = resolved.clone();
         of_providers.retain(|name, _| {
             name.starts_with("config.providers") || name.starts_with(crate::vault::PREFIX)
         });
         let Self { file, variables, overrides } = self;
         let others = Sources { file: None, variables, overrides };
-        RUNNING.get_or_init(|| Running { file: file.map(Path::to_owned), others, of_providers });
+        RUNNING.get_or_init(|| Running {
+            file: file.map(Path::to_owned),
+            others,
+            written,
+            of_providers,
+        });
     }
 
     /// Reads and checks everything. The error names the file and the problem.

@@ -42,6 +42,7 @@ mod opening;
 mod parts;
 pub mod recover;
 mod redirection;
+mod refusals;
 mod rehearsal;
 mod signals;
 mod stopping;
@@ -165,6 +166,7 @@ async fn live(
 ) -> Result<(), Error> {
     survive_large_files();
     let quit = quit_signal();
+    vltava_network::dependency::remember_refusals(config.originals());
     wiring::listeners::look_up_host_name(&config);
     let (environment, mut signals) = (Environment::default(), StopSignals::default());
     recover::order::carry_out(&config, &environment).await?;
@@ -184,6 +186,7 @@ async fn live(
     let (ended, mut end) = oneshot::channel();
     let root = tree::build(&parts).on_end(move |end| drop(ended.send(end)));
     let root = root.start();
+    actix_rt::spawn(refusals::attend(parts.clone()));
     actix_rt::spawn(report_on_quit(quit, parts.status.clone()));
     actix_rt::spawn(notify::attend(notifier.clone(), parts.clone(), root.clone()));
     let running = Running::of(&parts);

@@ -23,6 +23,8 @@ pub mod tag {
     pub const POSSIBLE_GROUPS: u32 = 30_371;
     /// In responses to DescribeLogDirs and DescribeQuorum: the state of other services (`client::problems`).
     pub const SERVICES: u32 = 30_370;
+    /// In ApiVersions, between a node and the active controller: refused credentials (`network::dependency`).
+    pub const REFUSALS: u32 = 30_372;
     /// In the quorum's fetches, their responses, and requests of elections: the sender's history (`raft::lineage`).
     pub const LINEAGE: u32 = 30_340;
     /// Empty, in the quorum's fetches: the sender does not follow its controllers.

@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use super::log_writer::start_logging;
 use super::{complain, server};
 use vltava_config::container::Map;
-use vltava_config::{Config, parse_properties, resolve_references, strimzi};
+use vltava_config::{Config, parse_properties, strimzi};
 use vltava_network::kubernetes::{Api, Object};
 use vltava_node::joining::FirstStart;
 use vltava_protocol::error::Error;
@@ -58,7 +58,7 @@ fn prepare() -> Result<Config, Error> {
         settings.get("logging.format").is_some_and(|it| it.trim() == "json"),
     );
     log_levels::follow(given.join("log4j2.properties"));
-    warnings.extend(resolve_references(&mut settings, &variables).map_err(Error::Config)?);
+    warnings.extend(server::resolve(&mut settings, &variables)?);
     for warning in warnings {
         tracing::warn!("{warning}");
     }

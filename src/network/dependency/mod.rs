@@ -10,9 +10,12 @@
 //! [`reports`] has the states for `cluster status` and the metrics. `machine` decides.
 //!
 //! Refusals belong to the process, so that a client that is built anew, as after a change of settings, does not send
-//! the credential again. Only keyed hashes of credentials are kept.
+//! the credential again. Only keyed hashes of credentials are kept. Where failures lock an account, `shared` also tells
+//! the other nodes, and the node's next run.
 
+mod ledger;
 mod machine;
+mod shared;
 
 use std::sync::{Arc, LazyLock, Weak};
 use std::time::Duration;
@@ -24,13 +27,17 @@ use ring::rand::SystemRandom;
 pub(crate) use machine::Refusals;
 use machine::{Events, WARNING_MS};
 pub use machine::{Fingerprint, State};
+pub(crate) use shared::Attempt;
+pub use shared::{
+    Question, answer_node, exchange_refusals, questions_for_controller, remember_refusals,
+};
 use vltava_protocol::backoff::Backoff;
 use vltava_protocol::clock::Clock;
 use vltava_protocol::types::Millis;
 use vltava_runtime::blocking::spawn_blocking;
 
-/// The pause where failures lock an account. It outlasts the 15 or 30 minutes for which they usually count.
-pub(crate) const LOCKING_PAUSE: Backoff = Backoff::new(35 * 60_000, 35 * 60_000);
+/// The pause where failures lock an account.
+pub(crate) const LOCKING_PAUSE: Backoff = Backoff::new(ledger::PAUSE_MS, ledger::PAUSE_MS);
 /// The pauses where nothing is locked. There the remedy is often at the service, and the credential stays the same.
 pub const PAUSE: Backoff = Backoff::new(30_000, 300_000);
 /// The shortest time between two readings of a refused secret's setting.
@@ -81,8 +88,15 @@ impl Dependency {
         let Some(why) = REFUSALS.lock().find(credential, now()).map(str::to_owned) else {
             return Ok(());
         };
-        self.events.lock().refused = Some((why.clone(), now()));
-        Err(why)
+        Err(self.holds_back(why))
+    }
+
+    /// Notes that the node's credential is not sent, because of an earlier refusal. Returns the reason.
+    pub(crate) fn holds_back(&self, why: String) -> String {
+        if self.events.lock().refused.replace((why.clone(), now())).is_none() {
+            tracing::warn!(service = self.service, why, "refused credentials are held back");
+        }
+        why
     }
 
     /// Notes that the service has refused the credential. The reasons here and below must have no secret.
@@ -131,7 +145,9 @@ impl Dependency {
     pub fn expires(&self, end: Option<(&str, Duration)>) {
         let millis = |left: Duration| Millis::try_from(left.as_millis()).unwrap_or(Millis::MAX);
         let expiry = end.map(|(name, left)| (name.to_owned(), now().saturating_add(millis(left))));
-        let is_new = std::mem::replace(&mut self.events.lock().expiry, expiry).is_none();
+        let mut events = self.events.lock();
+        let is_new = events.near_end(now()).is_none();
+        events.expiry = expiry;
         if let Some((name, left)) = end.filter(|(_, left)| is_new && millis(*left) < WARNING_MS) {
             tracing::warn!(service = self.service, "{name} expires in {} s", left.as_secs());
         }
@@ -157,7 +173,12 @@ impl Secret {
 
     /// The value to send to the service of `dependency`.
     pub(crate) async fn value(&self, dependency: &Dependency) -> String {
-        if dependency.is_refusing() && self.latest.lock().1 <= now() {
+        self.get(dependency.is_refusing()).await
+    }
+
+    /// The value, from the setting if `is_suspect` and it was not read a moment ago.
+    pub(crate) async fn get(&self, is_suspect: bool) -> String {
+        if is_suspect && self.latest.lock().1 <= now() {
             self.latest.lock().1 = now() + REREAD_MS;
             let setting = self.setting;
             if let Ok(Some(value)) = spawn_blocking(|| vltava_config::read_again(setting)).await {
@@ -194,8 +215,10 @@ pub fn reports() -> Vec<Report> {
     let mut all: Vec<_> = ALL.lock().iter().filter_map(Weak::upgrade).map(report).collect();
     all.sort_by_key(|one| (one.service, std::cmp::Reverse(one.state)));
     all.dedup_by(|next, worst| {
-        worst.failures += if next.service == worst.service { next.failures } else { 0 };
-        next.service == worst.service
+        let is_same = next.service == worst.service;
+        worst.failures += if is_same { next.failures } else { 0 };
+        worst.is_expiring |= is_same && next.is_expiring;
+        is_same
     });
     all
 }

@@ -19,7 +19,7 @@ use super::keytab::Keytab;
 use super::krb5_conf::Krb5Conf;
 use super::principal::Principal;
 use super::{Lookup, Options, is_on, kdc, keytab_path, service_name};
-use crate::dependency::{Dependency, Fingerprint, LOCKING_PAUSE};
+use crate::dependency::{Attempt, Dependency, Fingerprint, LOCKING_PAUSE};
 use vltava_protocol::types::Millis;
 use vltava_runtime::logging::LogRateLimit;
 use vltava_runtime::{blocking, host_name};
@@ -261,9 +261,20 @@ impl Login {
         static PROVING: Mutex<()> = Mutex::const_new(());
         let _turn = PROVING.lock().await;
         self.dependency.admit(credential).map_err(failed)?;
+        // Without a turn: the way to the controller may need this very login.
+        let secret = keys.iter().flat_map(Key::bytes).copied().collect::<Vec<_>>();
+        let mut attempt = Attempt::new(&format!("kerberos {user}"), "", &secret);
+        if attempt.is_held_back() {
+            return Err(failed(
+                self.dependency.holds_back("the KDC has refused these keys".to_owned()),
+            ));
+        }
         let reply = self.ask(&user.realm, &proven, &keys).await.map_err(failed)?;
         if let Some(refusal) = reply.as_ref().err().filter(|it| it.code == Refusal::WRONG_KEY) {
+            attempt.is_refused = true;
             self.dependency.refused(credential, LOCKING_PAUSE, &refusal.to_string());
+        } else if reply.is_ok() {
+            attempt.accepted();
         }
         reply.map_err(|refusal| failed(refusal.to_string()))
     }

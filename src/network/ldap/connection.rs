@@ -13,8 +13,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 use tokio_util::codec::{Decoder, Encoder};
 
-use super::Trouble;
 use super::settings::{Address, Search, Settings};
+use super::{Trouble, expiry};
 use crate::transport::{Buffers, Stream, Transport};
 use vltava_protocol::principal::GROUPS_MAX;
 
@@ -44,8 +44,12 @@ pub(super) struct Connection {
     received: BytesMut,
     codec: LdapCodec,
     message_id: i32,
+    /// Whether the last request is a bind.
+    is_binding: bool,
     /// Set when a search refers to another server.
     pub(super) was_referred: bool,
+    /// The remaining time of the last bind's password, if the server has warned of its end.
+    pub(super) password_lasts: Option<Duration>,
 }
 
 fn outage(error: impl std::fmt::Display) -> Trouble {
@@ -68,8 +72,9 @@ impl Connection {
         let connected = Transport::Tcp.connect(&address, Buffers::default()).await;
         let (stream, attempt) = connected.map_err(outage)?;
         let codec = LdapCodec::new(Some(MESSAGE_BYTES_MAX), None);
+        let (received, message_id, is_binding, was_referred, password_lasts) = Default::default();
         let mut this =
-            Self { stream, received: BytesMut::new(), codec, message_id: 0, was_referred: false };
+            Self { stream, received, codec, message_id, is_binding, was_referred, password_lasts };
         if settings.start_tls && !server.has_tls {
             let request = LdapExtendedRequest { name: START_TLS.to_owned(), value: None };
             this.send(LdapOp::ExtendedRequest(request), Vec::new()).await?;
@@ -95,6 +100,7 @@ impl Connection {
 
     async fn send(&mut self, op: LdapOp, ctrl: Vec<LdapControl>) -> Result<(), Trouble> {
         self.message_id = self.message_id % i32::MAX + 1;
+        self.is_binding = matches!(op, LdapOp::BindRequest(_));
         let mut bytes = BytesMut::new();
         self.codec
             .encode(LdapMsg { msgid: self.message_id, op, ctrl }, &mut bytes)
@@ -110,6 +116,9 @@ impl Connection {
 
     async fn read_message(&mut self) -> Result<LdapMsg, Trouble> {
         loop {
+            if self.is_binding {
+                self.password_lasts = expiry::in_response(&self.received);
+            }
             if !self.received.is_empty()
                 && let Some(message) = self.codec.decode(&mut self.received).map_err(outage)?
             {
@@ -130,7 +139,9 @@ impl Connection {
     async fn send_bind(&mut self, name: &str, password: &str) -> Result<LdapResultCode, Trouble> {
         let cred = LdapBindCred::Simple(password.to_owned());
         let request = LdapBindRequest { version: 3, dn: name.to_owned(), cred };
-        self.send(LdapOp::BindRequest(request), Vec::new()).await?;
+        let policy = LdapControl::PasswordPolicyRequest { criticality: false };
+        let controls = Vec::from_iter((!name.is_empty()).then_some(policy));
+        self.send(LdapOp::BindRequest(request), controls).await?;
         match self.receive().await?.op {
             LdapOp::BindResponse(response) => Ok(response.res.code),
             _ => Err(unexpected()),

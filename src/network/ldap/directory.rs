@@ -17,7 +17,7 @@ use super::connection::{Bind, Connection};
 use super::lookup::{self, Entry, Password};
 use super::servers::Servers;
 use super::settings::Settings;
-use crate::dependency::{self, Fingerprint, LOCKING_PAUSE, Refusals};
+use crate::dependency::{self, Attempt, Fingerprint, LOCKING_PAUSE, Refusals};
 use crate::sasl::{Failure, Identity};
 use vltava_protocol::backoff::Backoff;
 use vltava_protocol::principal::{Groups, Principal};
@@ -76,11 +76,14 @@ struct Passwords {
     right: tokio::sync::Mutex<Option<(Fingerprint, Instant)>>,
     /// The wrong ones, and the version of the password at that time.
     wrong: Mutex<(Refusals, Option<String>)>,
+    /// The version in the latest answer, which other nodes see too.
+    version: Mutex<String>,
 }
 
 impl Passwords {
     /// Forgets the wrong passwords when the user gets a new one: a client may have had it first.
     fn follow(&self, password: &Password) {
+        *self.version.lock() = password.version.clone().unwrap_or_default();
         let mut wrong = self.wrong.lock();
         if password.version.is_some() && password.version != wrong.1 {
             *wrong = (Refusals::default(), password.version.clone());
@@ -297,6 +300,16 @@ impl Directory {
         if passwords.wrong.lock().0.find(credential, dependency::now()).is_some() {
             return Ok(false);
         }
+        let account_name = format!("ldap {}", entry.to_lowercase());
+        let mut attempt =
+            Attempt::new(&account_name, &passwords.version.lock(), password.as_bytes());
+        if self.servers.check().is_ok() {
+            attempt.wait_for_turn().await;
+        }
+        if attempt.is_held_back() {
+            right.take_if(|_| age.is_some());
+            return Ok(false);
+        }
         let bound = match in_time(self.bind(entry, password)).await {
             Err(_) if age.is_some_and(|age| age < retry_timeout) => return Ok(true),
             bound => bound.map_err(|trouble| unknown(name, &trouble))?,
@@ -310,13 +323,15 @@ impl Directory {
             |pause| passwords.wrong.lock().0.add(credential, "", pause, dependency::now());
         // The client may leave during the search.
         hold_back(LOCKING_PAUSE);
-        let mut is_judged = bound == Bind::Wrong;
+        attempt.is_refused = bound == Bind::Wrong;
         if let Ok(answer) = self.ask(&known.entry.name).await {
-            is_judged &= !answer.1.is_locked && account(&answer.0, name) == Ok(entry);
+            attempt.is_refused &= !answer.1.is_locked && account(&answer.0, name) == Ok(entry);
+            attempt.meets(answer.1.version.as_deref().unwrap_or_default());
             self.keep(&known.entry.name, answer)?;
         }
         let refresh_ms = refresh.as_millis() as i64;
-        hold_back(if is_judged { LOCKING_PAUSE } else { Backoff::new(refresh_ms, refresh_ms) });
+        let short = Backoff::new(refresh_ms, refresh_ms);
+        hold_back(if attempt.is_refused { LOCKING_PAUSE } else { short });
         Ok(false)
     }
 

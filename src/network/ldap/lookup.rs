@@ -65,20 +65,27 @@ impl Password {
 }
 
 /// The values of an attribute; an error if one is no text.
-fn values<'a>(entry: &'a LdapSearchResultEntry, name: &str) -> Result<Vec<&'a str>, Trouble> {
+pub(super) fn values<'a>(
+    entry: &'a LdapSearchResultEntry,
+    name: &str,
+) -> Result<Vec<&'a str>, Trouble> {
     let found = entry.attributes.iter().filter(|one| one.atype.eq_ignore_ascii_case(name));
     let texts: Result<_, _> =
         found.flat_map(|one| &one.vals).map(|it| str::from_utf8(it)).collect();
     texts.map_err(|_| Trouble::Unusable(format!("{name} of {:?} is not a text", entry.dn)))
 }
 
+/// A time of Active Directory; none for its two ways to say never.
+pub(super) fn millis_of(text: &str) -> Option<i64> {
+    let steps = text.parse().ok().filter(|steps| (1..i64::MAX).contains(steps));
+    steps.map(|steps| steps / STEPS_PER_MS - MS_BEFORE_1970)
+}
+
 fn is_disabled(entry: &LdapSearchResultEntry) -> Result<bool, Trouble> {
     let [flags, expires, lock, locked] = STATES.map(|name| values(entry, name));
-    // 0 stands for never.
-    let is_past = |at: i64| at > 0 && at / STEPS_PER_MS - MS_BEFORE_1970 < Clock::System.now();
     // Any other time is a lock after wrong passwords, by which a stranger could end a user's connections.
     Ok(flags?.iter().any(|flags| flags.parse::<i64>().is_ok_and(|flags| flags & 2 != 0))
-        || expires?.iter().any(|at| at.parse().is_ok_and(is_past))
+        || expires?.iter().any(|at| millis_of(at).is_some_and(|at| at < Clock::System.now()))
         || lock?.iter().any(|lock| lock.eq_ignore_ascii_case("true"))
         || locked?.contains(&"000001010000Z"))
 }

@@ -2,13 +2,18 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
-use super::Trouble;
 use super::connection::{Bind, Connection};
 use super::settings::{Address, PASSWORD, Settings};
-use crate::dependency::{Dependency, Fingerprint, LOCKING_PAUSE};
+use super::{Trouble, expiry};
+use crate::dependency::{Attempt, Dependency, Fingerprint, LOCKING_PAUSE};
+
+/// How often the end of the password for searches is looked up.
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(600);
 
 /// The state of the directory's servers.
 pub(super) struct Servers {
@@ -17,8 +22,9 @@ pub(super) struct Servers {
     preferred: AtomicUsize,
     /// The errors of the last attempt, if it reached no server.
     outage: Mutex<Option<String>>,
-    /// Locked during a bind for searches: logins that arrive together must not each try a wrong password.
-    binding: tokio::sync::Mutex<()>,
+    /// Locked during a bind for searches: logins that arrive together must not each try a wrong password. It has
+    /// the password whose end was last looked up, and the time of that.
+    binding: tokio::sync::Mutex<Option<(Fingerprint, Instant)>>,
 }
 
 /// The attempts for one question: each server gets one.
@@ -64,7 +70,25 @@ impl Servers {
 /// The name, the password and the fingerprint of the account for searches.
 type Account<'a> = (&'a str, &'a str, Fingerprint);
 
+fn refusal(name: &str) -> String {
+    format!("the directory refuses {PASSWORD} for {name}")
+}
+
+fn attempt((name, password, _): Account<'_>) -> Attempt {
+    Attempt::new(&format!("ldap {}", name.to_lowercase()), "", password.as_bytes())
+}
+
 impl Attempts<'_> {
+    /// Fails if this node or another has had the password refused.
+    fn admit(&self, account: Account<'_>) -> Result<(), Trouble> {
+        let dependency = &self.servers.dependency;
+        dependency.admit(account.2).map_err(Trouble::Refused)?;
+        match attempt(account).is_held_back() {
+            true => Err(Trouble::Refused(dependency.holds_back(refusal(account.0)))),
+            false => Ok(()),
+        }
+    }
+
     /// Connects to the next server that answers, and binds for searches.
     pub(super) async fn for_searches(&mut self) -> Result<Connection, Trouble> {
         let Some((name, secret)) = &self.settings.account else { return self.connect(None).await };
@@ -72,9 +96,12 @@ impl Attempts<'_> {
         let (start, mut is_first) = (self.tried, true);
         loop {
             let password = secret.value(dependency).await;
-            let credential = Fingerprint::of(&[PASSWORD, name, &password]);
-            dependency.admit(credential).map_err(Trouble::Refused)?;
-            match self.connect(Some((name, &password, credential))).await {
+            let account = (&**name, &*password, Fingerprint::of(&[PASSWORD, name, &password]));
+            let outcome = match self.admit(account) {
+                Ok(()) => self.connect(Some(account)).await,
+                Err(refused) => Err(refused),
+            };
+            match outcome {
                 // The setting may have the next password already.
                 Err(Trouble::Refused(_)) if std::mem::take(&mut is_first) => self.tried = start,
                 outcome => return outcome,
@@ -122,16 +149,31 @@ impl Attempts<'_> {
         account: Option<Account<'_>>,
     ) -> Result<Connection, Trouble> {
         let mut connection = Connection::open(self.settings, server).await?;
-        let Some((name, password, credential)) = account else { return Ok(connection) };
-        let (_turn, dependency) = (self.servers.binding.lock().await, &self.servers.dependency);
-        dependency.admit(credential).map_err(Trouble::Refused)?;
+        let Some(account @ (name, password, credential)) = account else { return Ok(connection) };
+        let (mut looked, dependency) =
+            (self.servers.binding.lock().await, &self.servers.dependency);
+        let mut attempt = attempt(account);
+        attempt.wait_for_turn().await;
+        self.admit(account)?;
         match connection.bind(name, password).await? {
             Bind::Right => {
                 dependency.accepted();
+                attempt.accepted();
+                let is_fresh =
+                    |(same, at): (_, Instant)| same == credential && at.elapsed() < EXPIRY_INTERVAL;
+                if !looked.is_some_and(is_fresh) {
+                    *looked = Some((credential, Instant::now()));
+                    let left = match connection.password_lasts {
+                        None => expiry::in_entry(&mut connection, self.settings, name).await,
+                        told => told,
+                    };
+                    dependency.expires(left.map(|left| (PASSWORD, left)));
+                }
                 Ok(connection)
             }
             Bind::Wrong => {
-                let why = format!("the directory refuses {PASSWORD} for {name}");
+                let why = refusal(name);
+                attempt.is_refused = true;
                 dependency.refused(credential, LOCKING_PAUSE, &why);
                 Err(Trouble::Refused(why))
             }

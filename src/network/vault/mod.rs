@@ -1,8 +1,9 @@
 //! A client of HashiCorp Vault: secrets of KV version 2 for settings, and the transit engine for master keys.
 //!
-//! `session` logs in and sends requests. The address is only ever that of the settings or of `VAULT_ADDR`, and no
-//! redirection is followed. No error has a token, a secret or a key.
+//! `session` logs in and sends requests; `secret_id` warns of an id's end. The address is only ever that of the
+//! settings or of `VAULT_ADDR`, and no redirection is followed. No error has a token, a secret or a key.
 
+mod secret_id;
 mod session;
 
 use std::collections::BTreeMap;
@@ -30,6 +31,14 @@ static LAST: Mutex<Option<Arc<Vault>>> = Mutex::new(None);
 /// Whether Vault has refused this process's last login by AppRole.
 pub fn refuses_secret_id() -> bool {
     LAST.lock().as_ref().is_some_and(|vault| vault.session.is_role_refused())
+}
+
+/// Warns if this process's secret id will expire soon, and its file or setting has no other.
+pub async fn watch_secret_id() {
+    let last = LAST.lock().clone();
+    if let Some(vault) = last {
+        vault.session.watch_secret_id().await;
+    }
 }
 
 /// One Vault, with the token of this process.

@@ -14,7 +14,8 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use crate::dependency::{Dependency, Fingerprint, LOCKING_PAUSE, PAUSE, Secret};
+use super::secret_id::Watch;
+use crate::dependency::{Attempt, Dependency, Fingerprint, LOCKING_PAUSE, PAUSE, Secret};
 use crate::http::{Endpoint, Message, Url};
 use vltava_config::vault::{Credential, Failure, Login, Settings};
 use vltava_protocol::encoding;
@@ -32,6 +33,8 @@ const ERROR_MAX: usize = 200;
 const RENEWAL_PAUSE: Duration = Duration::from_secs(5);
 /// A token with a longer life is renewed as if it had this one, in seconds.
 const LIFE_MAX_S: u64 = 86_400;
+/// After so many refused secret ids of a role, those that were used before are taken for dead too. Vault locks at 5.
+const DEAD_IDS_MAX: usize = 3;
 const IN_PATHS: &AsciiSet =
     &NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 
@@ -107,6 +110,7 @@ pub(super) struct Session {
     dependency: Arc<Dependency>,
     /// The secret id, if a setting has it.
     secret_id: Option<Secret>,
+    watch: Watch,
     /// Locked during a login.
     logging_in: tokio::sync::Mutex<()>,
 }
@@ -128,6 +132,7 @@ impl Session {
             state,
             dependency: Dependency::on("vault"),
             secret_id,
+            watch: Watch::new(),
             logging_in,
         })
     }
@@ -230,13 +235,56 @@ impl Session {
         Ok(answer.renew_at())
     }
 
+    /// The secret for a login. A setting is read again once its value is refused, or near its end.
+    async fn secret(&self) -> Result<String, Failure> {
+        let is_suspect = self.dependency.is_refusing() || self.watch.last_stretch().is_some();
+        match (&self.secret_id, self.settings.credential.clone()) {
+            (Some(id), _) => Ok(id.get(is_suspect).await),
+            (None, Credential::Text(text)) => Ok(text),
+            (None, Credential::File(path)) => aside(move || read_credential(&path)).await,
+        }
+    }
+
+    pub(super) async fn watch_secret_id(&self) {
+        let left = self.watch.last_stretch();
+        let is_replaced =
+            left.is_some() && self.secret().await.is_ok_and(|id| !self.watch.has_used(&id));
+        self.watch.warn(left.filter(|_| !is_replaced));
+    }
+
+    /// Waits for the role's turn among the nodes. Fails if the secret id would only add to the failures of the role.
+    async fn attempt(&self, role: &str, id: &str) -> Result<Attempt, Failure> {
+        let mut attempt = Attempt::new(&format!("vault {role}"), "", id.as_bytes());
+        attempt.wait_for_turn().await;
+        let why = match attempt.is_held_back() {
+            true => "Vault has refused this secret id",
+            false if attempt.failures() < DEAD_IDS_MAX || !self.watch.has_used(id) => {
+                return Ok(attempt);
+            }
+            false => {
+                "Vault has refused the secret ids of other nodes, so this one waits for a new id too"
+            }
+        };
+        Err(Failure::Refused(self.dependency.holds_back(why.to_owned())))
+    }
+
+    /// Asks for the end of a secret id that has just given the token in `login`.
+    async fn look_up_secret_id(&self, id: &str, login: &Answer) {
+        let (role, token) =
+            (login.text("/auth/metadata/role_name"), login.text("/auth/client_token"));
+        let mut told = Value::Null;
+        // A token with counted uses has none to spare.
+        if let (Ok(role), Ok(token), None) = (role, token, login.time("/auth/num_uses")) {
+            let path = format!("auth/{}/role/{role}/secret-id/lookup", self.settings.login_path);
+            let answer = self.send(&path, Some(token), Some(&json!({"secret_id": id}))).await;
+            told = answer.map(|answer| answer.json).unwrap_or_default();
+        }
+        self.watch.follow(id, &told);
+    }
+
     async fn log_in(&self) -> Result<String, Failure> {
         let _turn = self.logging_in.lock().await;
-        let secret = match (&self.secret_id, self.settings.credential.clone()) {
-            (Some(id), _) => id.value(&self.dependency).await,
-            (None, Credential::Text(text)) => text,
-            (None, Credential::File(path)) => aside(move || read_credential(&path)).await?,
-        };
+        let secret = self.secret().await?;
         let (body, pause) = match &self.settings.login {
             Login::Token => return Ok(self.keep(secret, Some(Instant::now()), None)),
             Login::AppRole(role) => (json!({"role_id": role, "secret_id": secret}), LOCKING_PAUSE),
@@ -245,7 +293,15 @@ impl Session {
         let path = format!("auth/{}/login", self.settings.login_path);
         let credential = Fingerprint::of(&[&self.settings.address, &path, &body.to_string()]);
         self.dependency.admit(credential).map_err(Failure::Refused)?;
+        let mut attempt = match &self.settings.login {
+            Login::AppRole(role) => Some(self.attempt(role, &secret).await?),
+            _ => None,
+        };
         let answer = self.send(&path, None, Some(&body)).await?;
+        if let Some(attempt) = &mut attempt {
+            attempt.is_refused =
+                answer.status == 400 && matches!(answer.failure, Failure::Refused(_));
+        }
         let token = answer.text("/auth/client_token").inspect_err(|failure| {
             if let Failure::Refused(why) = failure {
                 // Vault says 403 if it cannot reach Kubernetes, or has locked the role already. Both may pass.
@@ -257,6 +313,12 @@ impl Session {
             }
         })?;
         self.dependency.accepted();
+        if let Some(attempt) = attempt {
+            attempt.accepted();
+            if !self.watch.has_used(&secret) {
+                self.look_up_secret_id(&secret, &answer).await;
+            }
+        }
         Ok(self.keep(token.to_owned(), answer.renew_at(), answer.time("/auth/lease_duration")))
     }
 

@@ -1,4 +1,4 @@
-"""Three brokers have a wrong password for the directory and a dead secret id for Vault. See scripts/lockout-drill."""
+"""Six brokers have a wrong password for the directory and a dead secret id for Vault. See scripts/lockout-drill."""
 
 import argparse
 import os
@@ -17,6 +17,9 @@ from support.node import binary, free_ports, until
 from support.tiered_cluster import Cluster, values
 from support.vault import SECRET_ID, Vault, approle, start, variables
 from support.web import tool
+
+# More than the failures that lock an account.
+BROKERS = 6
 
 
 def start_brokers(folder: Path, directory: Directory, vault: Vault, stack: ExitStack) -> tuple[Cluster, list[int]]:
@@ -38,7 +41,7 @@ def start_brokers(folder: Path, directory: Directory, vault: Vault, stack: ExitS
         "listener.name.users.plain.sasl.jaas.config": f"{PLAIN};",
         "listener.name.users.plain.sasl.server.callback.handler.class": HANDLER,
     }
-    nodes, ports = Cluster(folder, 3, directory.settings() | approle(vault) | own), free_ports(3)
+    nodes, ports = Cluster(folder, BROKERS, directory.settings() | approle(vault) | own), free_ports(BROKERS)
     stack.callback(nodes.end)
     for server, port in zip(nodes.servers.values(), ports, strict=True):
         file = Path(server.file)
@@ -57,7 +60,7 @@ def lockout(folder: Path, seconds: float) -> str:
         topic, rounds = nodes.create([1, 2, 3], settings={"encryption.key": "orders"}), 0
 
         def logins(name: str, password: str) -> set[str]:
-            return set(pool.map(lambda port: log_in(port, name, password), ports * 4))
+            return set(pool.map(lambda port: log_in(port, name, password), ports * 2))
 
         def status() -> str:
             return tool("cluster", "status", "-b", nodes.address).stdout
@@ -74,20 +77,28 @@ def lockout(folder: Path, seconds: float) -> str:
             topic.produce(rounds, rounds + 1)
             rounds += 1
             time.sleep(0.5)
-        until("each broker reports both", lambda: status().count("it refuses this node") == 6)
-        assert directory.failed_binds() == 6, "each broker tries each of the two passwords once"
+        until("each broker reports both", lambda: status().count("it refuses this node") == 2 * BROKERS)
+        # The first broker is the controller too, so nobody can remind it.
+        for broker in 1, BROKERS, BROKERS:
+            nodes.servers[broker].stop()
+            nodes.servers[broker].start(ports[broker - 1])
+            nodes.until_up(broker)
+            assert log_in(ports[broker - 1], "bob", "bob-secret") == "closed"
+        assert directory.failed_binds() == 2, "the whole cluster tries each of the two passwords once"
         assert not vault.has_locked()
 
         (folder / "secrets").write_text("ldap=next\nvault=next-id\n")
         began = time.monotonic()
-        until("both work", lambda: len(re.findall(r"(ldap|vault): working, for nodes ., ., .", status())) == 2)
+        all_work = rf"(ldap|vault): working, for nodes .(, .){{{BROKERS - 1}}}"
+        until("both work", lambda: len(re.findall(all_work, status())) == 2)
+        assert logins("dora", "old") == {"refused"} and directory.failed_binds() == 2
         assert logins("bob", "bob-secret") == logins("dora", "dora-secret") == {"in"}
         taken = time.monotonic() - began
         directory.set_password(user("dora"), "old")
         until("a refused password counts when it becomes right", lambda: logins("dora", "old") == {"in"})
         assert topic.read() == values(0, rounds)
-        assert not any("is missing" in nodes.log(node) for node in nodes.servers)
-        return f"{36 * rounds} logins, 3 failed binds for each account, no lock; new secrets work after {taken:.0f} s"
+        assert not any("is missing" in nodes.log(node) for node in range(2, BROKERS))
+        return f"{36 * rounds} logins, one failed bind for each account, no lock; new secrets work after {taken:.0f} s"
 
 
 def main() -> None:

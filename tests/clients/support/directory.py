@@ -94,6 +94,12 @@ class Directory(Process):
         policy = ["objectClass: device", "objectClass: pwdPolicy", "pwdAttribute: userPassword", "pwdLockout: TRUE"]
         self.change(f"cn=policy,{BASE}", "changetype: add", *policy, f"pwdMaxFailure: {failures}")
 
+    def expire_after(self, seconds: int) -> None:
+        """Passwords that are set from now on have this life, and a warning all through it."""
+        policy = ["objectClass: device", "objectClass: pwdPolicy", "pwdAttribute: userPassword"]
+        ages = [f"pwdMaxAge: {seconds}", f"pwdExpireWarning: {seconds}"]
+        self.change(f"cn=policy,{BASE}", "changetype: add", *policy, *ages)
+
     def failed_binds(self) -> int:
         return self.log.read_text().count("tag=97 err=49")
 

@@ -15,6 +15,7 @@ import subprocess
 import threading
 import time
 import urllib.request
+from datetime import UTC, datetime
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import Any, Self
@@ -81,7 +82,9 @@ class StandIn(JsonServer):
         self.secrets: dict[str, dict[str, Any]] = {}
         self.plaintexts: dict[str, str] = {}
         self.version, self.version_min, self.is_sealed, self.may_decrypt = 1, 1, False, True
-        self.secret_id, self.failed_logins, self.life_seconds = SECRET_ID, 0, LIFE_SECONDS
+        self.failed_logins, self.life_seconds = 0, LIFE_SECONDS
+        # Each secret id with the times of its creation and of its end.
+        self.secret_ids: dict[str, list[float]] = {SECRET_ID: []}
         super().__init__(directory / "localhost.pem")
         self.address = f"https://127.0.0.1:{self.server_port}"
 
@@ -100,7 +103,13 @@ class StandIn(JsonServer):
         self.tokens = {ROOT: float("inf")}
 
     def replace_secret_id(self, secret_id: str) -> None:
-        self.secret_id = secret_id
+        self.secret_ids = {secret_id: []}
+
+    def add_secret_id(self, secret_id: str, seconds: int = 0) -> None:
+        self.secret_ids[secret_id] = [time.time(), time.time() + seconds] if seconds else []
+
+    def destroy_secret_id(self, secret_id: str) -> None:
+        del self.secret_ids[secret_id]
 
     def has_locked(self) -> bool:
         return self.failed_logins >= 5
@@ -123,12 +132,12 @@ class StandIn(JsonServer):
 
     def answer(self, path: str, headers: Any, body: dict[str, Any]) -> Answer:
         path, token = path.removeprefix("/v1/"), headers.get("X-Vault-Token")
-        login = {"lease_duration": self.life_seconds, "renewable": True}
+        login = {"lease_duration": self.life_seconds, "renewable": True, "metadata": {"role_name": "vltava"}}
         if self.is_sealed:
             return 503, {"errors": ["Vault is sealed"]}
         if headers.get("X-Vault-Namespace") != NAMESPACE:
             return DENIED
-        if path == "auth/approle/login" and body != {"role_id": ROLE_ID, "secret_id": self.secret_id}:
+        if path == "auth/approle/login" and (body["role_id"] != ROLE_ID or body["secret_id"] not in self.secret_ids):
             self.failed_logins += 1
             return 400, {"errors": ["invalid role or secret ID"]}
         if path == "auth/kubernetes/login" and body != {"role": "vltava", "jwt": POD_TOKEN}:
@@ -142,6 +151,9 @@ class StandIn(JsonServer):
             return 200, {"auth": login}
         if path == "auth/token/lookup-self":
             return 200, {"data": {"ttl": 0 if token == ROOT else int(self.tokens[token] - time.monotonic())}}
+        if path == "auth/approle/role/vltava/secret-id/lookup":
+            times = [datetime.fromtimestamp(at, UTC).isoformat() for at in self.secret_ids.get(body["secret_id"], [])]
+            return 200, {"data": dict(zip(("creation_time", "expiration_time"), times or ["0001-01-01T00:00:00Z"] * 2))}
         if path == "auth/token/revoke-self":
             self.revoke(token)
             return 200, {}
@@ -233,8 +245,14 @@ class Real(Process):
         self.call("sys/leases/revoke-prefix/auth/approle")
 
     def replace_secret_id(self, secret_id: str) -> None:
-        self.call("auth/approle/role/vltava/secret-id/destroy", secret_id=SECRET_ID)
-        self.call("auth/approle/role/vltava/custom-secret-id", secret_id=secret_id)
+        self.destroy_secret_id(SECRET_ID)
+        self.add_secret_id(secret_id)
+
+    def add_secret_id(self, secret_id: str, seconds: int = 0) -> None:
+        self.call("auth/approle/role/vltava/custom-secret-id", secret_id=secret_id, ttl=seconds)
+
+    def destroy_secret_id(self, secret_id: str) -> None:
+        self.call("auth/approle/role/vltava/secret-id/destroy", secret_id=secret_id)
 
     def has_locked(self) -> bool:
         return bool(self.call("sys/locked-users", "GET")["data"]["total"])
@@ -247,6 +265,7 @@ class Real(Process):
 
     def allow_decrypting(self, is_allowed: bool) -> None:
         rules = {"team/kv/data/vltava*": "read", "transit/decrypt/vltava": "update" if is_allowed else "deny"}
+        rules["auth/approle/role/vltava/secret-id/lookup"] = "update"
         policy = "\n".join(f'path "{path}" {{ capabilities = ["{right}"] }}' for path, right in rules.items())
         self.call("sys/policy/vltava", policy=policy)
 

@@ -11,14 +11,15 @@
 //!
 //! The versions of an API do not depend on `metadata.version`, as on a broker's listener in Kafka.
 
-use crate::api::answer::Pending;
+use crate::api::answer::{Answer, Pending};
 use crate::api::context::{Call, Head};
 use crate::api::quorum::has_dynamic_voters;
 use crate::api::table::{decode, served};
-use crate::api::{Refusal, frame, outdated};
+use crate::api::{Refusal, frame, outdated, permissions};
 use vltava_client::{identity, survey};
 use vltava_config::safety;
 use vltava_metadata::features;
+use vltava_network::dependency;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::extensions::tag;
 use vltava_protocol::types::NONE;
@@ -76,7 +77,22 @@ pub(crate) fn handle(call: Call, reader: Reader) -> Result<Pending, Refusal> {
     if software.0.len() + software.1.len() <= SOFTWARE_BYTES_MAX {
         note_software(&call, software);
     }
-    Ok(answered(call.head(), &response))
+    Ok(match request.unknown_tags.get(tag::REFUSALS).map(String::from_utf8_lossy) {
+        Some(question) if call.session.is_controllers() => {
+            Box::pin(with_refusals(call, question.into_owned(), response))
+        }
+        _ => answered(call.head(), &response),
+    })
+}
+
+/// Answers a question about refused credentials, if its sender may act as a broker.
+async fn with_refusals(call: Call, question: String, mut response: ApiVersionsResponse) -> Answer {
+    if call.session.authentication.is_open(tokio::time::Instant::now())
+        && call.check_cluster(&permissions::BROKER_HEARTBEAT).await.is_ok()
+    {
+        response.unknown_tags.push(tag::REFUSALS, dependency::answer_node(&question).as_bytes());
+    }
+    frame::<ApiVersionsRequest>(call.head(), &response)
 }
 
 /// Validates the client's software name and version, and checks that it has reached the node that it wants.

@@ -1,0 +1,238 @@
+//! Lets a whole cluster send a wrong secret once, where failures lock an account.
+//!
+//! A node that wants to send such a secret makes an [`Attempt`], and asks the active controller for the account's turn.
+//! Every question and answer carries the sender's whole `ledger`, so the next node knows of a refusal before its turn.
+//! Each node keeps its ledger in a file, which covers restarts. If no controller answers, it goes by that alone.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{LazyLock, Once, OnceLock};
+use std::time::Duration;
+
+use parking_lot::{Condvar, Mutex};
+use ring::digest;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::ledger::{ALL, Ledger, MARK, TURN_MS, Turns};
+use super::{Fingerprint, REFUSALS, Refusals, now};
+use vltava_protocol::backoff::Backoff;
+use vltava_protocol::clock::Clock;
+
+/// The ledger's file, beside the metadata log. An operator who deletes it ends all pauses.
+const FILE: &str = "refused-credentials";
+/// The time for the controller's answer.
+const ANSWER_MAX: Duration = Duration::from_secs(2);
+/// The interval between two looks at the file, and between two exchanges of ledgers.
+const INTERVAL: Duration = Duration::from_secs(2);
+/// The pauses between two questions for a turn.
+const WAITING: Backoff = Backoff::new(5, 100);
+/// The most questions that wait to be sent.
+const QUESTIONS_MAX: usize = 256;
+const GRANTED: &str = "granted";
+
+/// A text for the active controller's [`answer_node`], and the way back for its result.
+pub type Question = (String, oneshot::Sender<String>);
+
+static LEDGER: LazyLock<Mutex<Ledger>> = LazyLock::new(Mutex::default);
+static CHANGED: Condvar = Condvar::new();
+static TURNS: LazyLock<Mutex<Turns>> = LazyLock::new(Mutex::default);
+static QUESTIONS: OnceLock<mpsc::Sender<Question>> = OnceLock::new();
+/// Set while the controller does not answer, so that logins do not wait for it.
+static IS_SILENT: AtomicBool = AtomicBool::new(false);
+static PATH: OnceLock<PathBuf> = OnceLock::new();
+
+fn hash(parts: &[&[u8]]) -> u64 {
+    let mut hash = digest::Context::new(&digest::SHA256);
+    for part in parts {
+        hash.update(&(part.len() as u64).to_be_bytes());
+        hash.update(part);
+    }
+    u64::from_be_bytes(*hash.finish().as_ref().first_chunk().expect("SHA-256 has 32 bytes"))
+}
+
+/// Changes the ledger, and returns its text.
+fn update(change: impl FnOnce(&mut Ledger)) -> String {
+    static KEEPER: Once = Once::new();
+    let mut ledger = LEDGER.lock();
+    let end = ledger.end_of(ALL);
+    change(&mut ledger);
+    if ledger.end_of(ALL) > end {
+        *REFUSALS.lock() = Refusals::default();
+    }
+    let text = ledger.text();
+    if let Some(path) = PATH.get().filter(|_| !text.is_empty()) {
+        let keeper = || std::thread::Builder::new().name("refusals".to_owned());
+        KEEPER.call_once(|| drop(keeper().spawn(|| keep_file(path))));
+        CHANGED.notify_one();
+    }
+    text
+}
+
+fn merge(text: &str) -> String {
+    update(|ledger| ledger.merge(text, Clock::System.now()))
+}
+
+/// Keeps the file equal to the ledger. It is not synced: a lost entry costs one more failure.
+fn keep_file(path: &Path) {
+    let (mut written, mut exists) = (String::new(), false);
+    loop {
+        if exists && matches!(path.try_exists(), Ok(false)) {
+            tracing::info!("{FILE} was deleted, so refused credentials may be sent again");
+            update(|ledger| ledger.end(ALL, Clock::System.now()));
+            (written, exists) = (String::new(), false);
+        }
+        let text = merge("");
+        if text.is_empty() && exists {
+            exists = std::fs::remove_file(path).is_err();
+        } else if text != written {
+            let new = path.with_extension("tmp");
+            exists |=
+                std::fs::write(&new, &text).and_then(|()| std::fs::rename(&new, path)).is_ok();
+        }
+        written = text;
+        let mut ledger = LEDGER.lock();
+        if ledger.text() == written {
+            CHANGED.wait_for(&mut ledger, INTERVAL);
+        }
+    }
+}
+
+/// Reads the refusals of the node's earlier runs, and keeps later ones there. Only the first call counts. It takes
+/// settings that are not checked yet, because their references may need a login to Vault. Blocks.
+pub fn remember_refusals(settings: &BTreeMap<String, String>) {
+    let given = ["metadata.log.dir", "log.dirs", "log.dir"].map(|name| settings.get(name));
+    let folder = given.into_iter().flatten().find_map(|list| list.split(',').next());
+    let Some(folder) = folder.filter(|folder| !folder.contains("${")) else { return };
+    let path = Path::new(folder.trim()).join(FILE);
+    if PATH.set(path.clone()).is_ok() {
+        merge(&std::fs::read_to_string(path).unwrap_or_default());
+    }
+}
+
+/// The questions that the node must bring to the active controller; none after the first call.
+pub fn questions_for_controller() -> Option<mpsc::Receiver<Question>> {
+    let (sender, receiver) = mpsc::channel(QUESTIONS_MAX);
+    QUESTIONS.set(sender).ok().map(|()| receiver)
+}
+
+/// The active controller's answer to a node's question.
+pub fn answer_node(question: &str) -> String {
+    let (wish, theirs) = question.split_once('\n').unwrap_or((question, ""));
+    let mut words = wish.split(' ');
+    let verb = words.next();
+    let mut number = || u64::from_str_radix(words.next()?, 16).ok();
+    // Held during the merge: a turn must not pass on before its refusal is known.
+    let mut turns = TURNS.lock();
+    let is_granted = match (verb, number().zip(number())) {
+        (Some("take"), Some((account, holder))) => turns.take(account, holder, now()),
+        (Some("give"), Some((account, holder))) => {
+            turns.give_back(account, holder);
+            false
+        }
+        _ => false,
+    };
+    format!("{}\n{}", if is_granted { GRANTED } else { "" }, merge(theirs))
+}
+
+fn send(wish: &str) -> Option<oneshot::Receiver<String>> {
+    let (reply, answer) = oneshot::channel();
+    QUESTIONS.get()?.try_send((format!("{wish}\n{}", merge("")), reply)).ok()?;
+    Some(answer)
+}
+
+/// Whether the controller grants a wish; none without an answer.
+async fn ask(wish: &str) -> Option<bool> {
+    let answer = timeout(ANSWER_MAX, send(wish)?).await;
+    IS_SILENT.store(answer.is_err(), Ordering::Relaxed);
+    let answer = answer.ok()?.ok()?;
+    merge(&answer);
+    Some(answer.starts_with(GRANTED))
+}
+
+/// Exchanges ledgers with the active controller for ever, if the node has a service that locks accounts. So a new
+/// controller learns the refusals, and a node has them in its file before it restarts.
+pub async fn exchange_refusals() {
+    loop {
+        if super::reports().iter().any(|one| ["ldap", "vault"].contains(&one.service)) {
+            ask("").await;
+        }
+        sleep(INTERVAL).await;
+    }
+}
+
+/// The intention to send a secret for an account. Its outcome becomes known when it is dropped.
+pub(crate) struct Attempt {
+    account: u64,
+    mark: u16,
+    /// The account with each version of its secret that the attempt has met.
+    versions: Vec<u64>,
+    /// Set once the turn was asked for.
+    holder: Option<u64>,
+    /// Whether the service has counted the attempt as a failure.
+    pub(crate) is_refused: bool,
+}
+
+impl Attempt {
+    /// `account` must be the same on all nodes. `version` changes with the account's true secret, if the service tells.
+    pub(crate) fn new(account: &str, version: &str, secret: &[u8]) -> Self {
+        let mark = hash(&[account.as_bytes(), secret]) as u16 & MARK;
+        let account = hash(&[account.as_bytes()]);
+        let mut new = Self { account, mark, versions: Vec::new(), holder: None, is_refused: false };
+        new.meets(version);
+        new
+    }
+
+    /// Notes a later version of the account's secret, for which the outcome holds too.
+    pub(crate) fn meets(&mut self, version: &str) {
+        self.versions.push(hash(&[&self.account.to_be_bytes(), version.as_bytes()]));
+    }
+
+    fn marks(&self) -> Vec<u16> {
+        LEDGER.lock().marks(self.versions[0], Clock::System.now()).collect()
+    }
+
+    /// Whether any node has had this secret refused lately.
+    pub(crate) fn is_held_back(&self) -> bool {
+        self.marks().contains(&self.mark)
+    }
+
+    /// How many different secrets of the account were refused lately.
+    pub(crate) fn failures(&self) -> usize {
+        self.marks().len()
+    }
+
+    /// Waits until no other node tries the account, or the secret is known to be wrong.
+    pub(crate) async fn wait_for_turn(&mut self) {
+        static COUNT: AtomicU64 = AtomicU64::new(0);
+        let end = Instant::now() + Duration::from_millis(TURN_MS.unsigned_abs());
+        let own = Fingerprint::of(&[COUNT.fetch_add(1, Ordering::Relaxed).to_be_bytes()]);
+        let (holder, mut pauses) = (hash(&[&own.0]), WAITING);
+        while !self.is_held_back() && !IS_SILENT.load(Ordering::Relaxed) && Instant::now() < end {
+            self.holder = Some(holder);
+            if ask(&format!("take {:x} {holder:x}", self.account)).await != Some(false) {
+                return;
+            }
+            sleep(pauses.next_delay()).await;
+        }
+    }
+
+    /// Ends the refusals of the account: a success resets the service's count of failures.
+    pub(crate) fn accepted(self) {
+        if self.failures() > 0 {
+            update(|ledger| ledger.end(self.versions[0], Clock::System.now()));
+        }
+    }
+}
+
+impl Drop for Attempt {
+    fn drop(&mut self) {
+        for version in self.versions.iter().filter(|_| self.is_refused) {
+            update(|ledger| ledger.refuse(*version, self.mark, Clock::System.now()));
+        }
+        if let Some(holder) = self.holder {
+            drop(send(&format!("give {:x} {holder:x}", self.account)));
+        }
+    }
+}

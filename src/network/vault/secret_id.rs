@@ -1,0 +1,67 @@
+//! Warns before the secret id of an AppRole expires. Vault tells that only if the node's policy allows the look-up.
+
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use regex::Regex;
+use serde_json::Value;
+
+use crate::dependency::{Dependency, Fingerprint};
+use vltava_protocol::calendar;
+use vltava_protocol::clock::Clock;
+use vltava_protocol::types::Millis;
+
+/// The last secret id that Vault has accepted.
+struct Used {
+    id: Fingerprint,
+    /// Its creation and its end, if it has one.
+    life: Option<[Millis; 2]>,
+}
+
+/// The watch over a node's secret id.
+pub(super) struct Watch {
+    /// Apart from the session's, which has the end of the token.
+    dependency: Arc<Dependency>,
+    used: Mutex<Option<Used>>,
+}
+
+fn time(value: &Value) -> Option<Millis> {
+    static PATTERN: LazyLock<Regex> = LazyLock::new(|| {
+        let pattern = r"(?-u)^(\d{4})-(\d\d)-(\d\d)T(\d\d):(\d\d):(\d\d)(?:\.(\d+))?(?:Z|([+-])(\d\d):(\d\d))$";
+        Regex::new(pattern).expect("the pattern is a constant")
+    });
+    // The year 1 stands for never.
+    calendar::captured(&PATTERN.captures(value.as_str()?)?).filter(|at| *at > 0)
+}
+
+impl Watch {
+    pub(super) fn new() -> Self {
+        Self { dependency: Dependency::on("vault"), used: Mutex::default() }
+    }
+
+    /// Whether the last login that has succeeded was with this id.
+    pub(super) fn has_used(&self, id: &str) -> bool {
+        self.used.lock().as_ref().is_some_and(|used| used.id == Fingerprint::of(&[id]))
+    }
+
+    /// Notes an accepted id, with the answer to its look-up.
+    pub(super) fn follow(&self, id: &str, answer: &Value) {
+        let [made, end] =
+            ["creation_time", "expiration_time"].map(|name| time(&answer["data"][name]));
+        let life = made.zip(end).map(<[Millis; 2]>::from);
+        *self.used.lock() = Some(Used { id: Fingerprint::of(&[id]), life });
+    }
+
+    /// The id's remaining time, in the last third of its life: short ones are replaced by another program.
+    pub(super) fn last_stretch(&self) -> Option<Duration> {
+        let [made, end] = self.used.lock().as_ref()?.life?;
+        let left_ms = end - Clock::System.now();
+        (left_ms < (end - made) / 3).then(|| Duration::from_millis(left_ms.max(0).unsigned_abs()))
+    }
+
+    /// Sets or withdraws the warning.
+    pub(super) fn warn(&self, left: Option<Duration>) {
+        self.dependency.expires(left.map(|left| ("the secret id for Vault", left)));
+    }
+}

@@ -1,0 +1,48 @@
+//! Brings the questions of `network::dependency` about refused credentials to the active controller.
+//!
+//! Those refusals belong to the process, so this is no actor of the tree, and simulated nodes do without it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{sleep, timeout};
+
+use crate::connections::pool;
+use crate::parts::NodeParts;
+use vltava_client::{Pool, survey};
+use vltava_network::dependency;
+use vltava_protocol::types::host_port;
+
+/// The interval between two looks for a secret id that will expire.
+const WATCH_EVERY: Duration = Duration::from_secs(2);
+/// The time after which a question is dropped.
+const QUESTION_MAX: Duration = Duration::from_secs(5);
+
+pub(crate) async fn attend(parts: Arc<NodeParts>) {
+    let Some(mut questions) = dependency::questions_for_controller() else { return };
+    let connections = pool(&parts.config, &parts.routes.controllers);
+    actix_rt::spawn(dependency::exchange_refusals());
+    actix_rt::spawn(async {
+        loop {
+            vltava_network::vault::watch_secret_id().await;
+            sleep(WATCH_EVERY).await;
+        }
+    });
+    while let Some((question, reply)) = questions.recv().await {
+        let (parts, connections) = (parts.clone(), connections.clone());
+        actix_rt::spawn(timeout(QUESTION_MAX, async move {
+            if let Some(answer) = ask(&parts, &connections, &question).await {
+                drop(reply.send(answer));
+            }
+        }));
+    }
+}
+
+async fn ask(parts: &NodeParts, connections: &Pool, question: &str) -> Option<String> {
+    if parts.quorum.leader_and_epoch().leader_id? == parts.config.node_id() {
+        return Some(dependency::answer_node(question));
+    }
+    let (host, port) = parts.quorum.leader_address()?;
+    let connection = connections.connection(&host_port(&host, port)).await.ok()?;
+    survey::ask_about_refusals(&connection, question).await.ok()?
+}
