@@ -17,6 +17,8 @@ pub(crate) struct History {
     clean_since: LeaderEpoch,
     /// Whether the replica has been in sync since that election.
     has_matched: bool,
+    /// Whether the replica has all committed records, by the metadata.
+    pub(crate) is_complete: bool,
     /// Whether the log came without a high watermark, as a stray does, and has not been in sync since.
     pub(super) is_adopted: bool,
     /// Whether the records are a mirror's. Their epochs are the source's, and the leader keeps those that it cuts.
@@ -39,6 +41,7 @@ impl History {
         let is_same = self.clean_since == partition.clean_since.0;
         self.has_matched = is_in_sync || self.has_matched && is_same;
         self.is_adopted &= !is_in_sync;
+        self.is_complete = partition.is_complete(me);
         self.clean_since = partition.clean_since.0;
     }
 

@@ -87,6 +87,10 @@ pub(crate) fn carry_out(
             if is_expected && before.is_doubtful {
                 cut_doubtful(log, &before, history, now)?;
             }
+            if is_expected && !history.is_complete && cannot_be_compared(log, leader, leader_epoch)
+            {
+                log.truncate_fully_and_start_at(leader.start, now)?;
+            }
             if is_expected && has_unproven_tail(log, &records, leader, leader_epoch) {
                 return cut_unproven_tail(log, history, now);
             }
@@ -148,6 +152,14 @@ fn sync_if_due(log: &mut Log, now: Millis) -> Result<(), Error> {
         true => log.flush(log.log_end_offset(), now),
         false => Ok(()),
     }
+}
+
+/// Whether this log has uncommitted records of an earlier leader, and ends just where the leader's begins. The leader
+/// has deleted the epochs that would show a difference. To adopt its log start is not enough: that is not durable, so
+/// after a crash the records would be back, below the high watermark.
+fn cannot_be_compared(log: &Log, leader: LeaderOffsets, leader_epoch: LeaderEpoch) -> bool {
+    let end = log.log_end_offset();
+    end == leader.start && log.view().high_watermark() < end && last_epoch(log, end) != leader_epoch
 }
 
 /// Whether the uncommitted records of this log may differ from the leader's, though the leader has found no difference.

@@ -128,6 +128,26 @@ fn a_log_that_retention_has_emptied_keeps_its_end() {
 }
 
 #[test]
+fn records_that_the_leader_cannot_compare_do_not_return_after_a_crash() {
+    for (leader_epoch, isr, start) in [(5, vec![], 4), (5, vec![1], 0), (4, vec![], 0)] {
+        let files = MemoryFiles::new();
+        let mut log = open(&files);
+        for offset in [0, 2] {
+            log.append_as_follower(&pair(offset), 4, 0).unwrap();
+        }
+        log.set_high_watermark(2);
+        let mut history = History::default();
+        history.update(1, &PartitionRegistration { isr, ..Default::default() });
+        let leader = LeaderOffsets { start: 4, high_watermark: 4 };
+        let answer = Task::Append { after: position(&log), records: Bytes::new(), leader };
+        let done = super::carry_out(&mut log, answer, leader_epoch, history, 0).unwrap();
+        assert_eq!((done.start, done.end, done.high_watermark), (4, 4, 4));
+        drop(log);
+        assert_eq!(open(&files).log_start_offset(), start, "leader epoch {leader_epoch}");
+    }
+}
+
+#[test]
 fn a_log_whose_gap_is_below_its_start_continues() {
     let mut log = doubtful(&MemoryFiles::new());
     log.set_high_watermark(3);
