@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn a_ledger_is_bounded_and_skips_what_it_cannot_use() {
+    fn a_ledger_is_bounded_and_skips_invalid_lines() {
         let mut ledger = Ledger::default();
         let far = NOW + PAUSE_MS;
         ledger.merge(&format!("7 1 {far}\n7 1000 {NOW}\n7 1 {}\n7 1\n\0", Millis::MIN), NOW);

@@ -184,7 +184,7 @@ mod tests {
             ..Default::default()
         };
         judge(&config, &Image::default(), &resource, true)
-            .map_or_else(|error| error.to_string(), |()| "ok".to_owned())
+            .map_or_else(|error| error.to_string(), |_| "ok".to_owned())
     }
 
     #[test]
