@@ -176,6 +176,12 @@ impl Secret {
         self.get(dependency.is_refusing()).await
     }
 
+    /// Whether the setting has another value than `known` by now.
+    pub(crate) async fn has_replaced(&self, known: &str) -> bool {
+        self.latest.lock().1 = Millis::MIN;
+        self.get(true).await != known
+    }
+
     /// The value, from the setting if `is_suspect` and it was not read a moment ago.
     pub(crate) async fn get(&self, is_suspect: bool) -> String {
         if is_suspect && self.latest.lock().1 <= now() {

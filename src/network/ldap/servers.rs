@@ -98,6 +98,10 @@ impl Attempts<'_> {
             let password = secret.value(dependency).await;
             let account = (&**name, &*password, Fingerprint::of(&[PASSWORD, name, &password]));
             let outcome = match self.admit(account) {
+                // Another node's success with the next password ends the refusal of this one.
+                Ok(()) if dependency.is_refusing() && secret.has_replaced(&password).await => {
+                    continue;
+                }
                 Ok(()) => self.connect(Some(account)).await,
                 Err(refused) => Err(refused),
             };

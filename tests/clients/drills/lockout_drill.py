@@ -91,7 +91,8 @@ def lockout(folder: Path, seconds: float) -> str:
         began = time.monotonic()
         all_work = rf"(ldap|vault): working, for nodes .(, .){{{BROKERS - 1}}}"
         until("both work", lambda: len(re.findall(all_work, status())) == 2)
-        assert logins("dora", "old") == {"refused"} and directory.failed_binds() == 2
+        assert directory.failed_binds() == 2, "no node tries the old password after another has used the new one"
+        assert (logins("dora", "old"), directory.failed_binds()) == ({"refused"}, 2)
         assert logins("bob", "bob-secret") == logins("dora", "dora-secret") == {"in"}
         taken = time.monotonic() - began
         directory.set_password(user("dora"), "old")
