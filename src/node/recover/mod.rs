@@ -129,7 +129,10 @@ impl Plan {
         let stored = self.voters.iter().flatten().map(|one| name(one.id, &one.host, one.port));
         let voters: Vec<_> = fixed.chain(stored).collect();
         let others = match voters.len() {
-            1 => "Recover no other controller: further ones join this one.",
+            1 => {
+                "Recover no other controller: further ones join this one.\n\
+                 Start it before any old controller: a majority of those would form their own quorum."
+            }
             _ => "Recover each of them from the same copy, before any is started.",
         };
         format!(
