@@ -39,6 +39,7 @@ impl Log {
             self.drop_unwritten_epochs();
         }
         let Some(base_offset) = first? else { return Ok(None) };
+        self.followed_epoch = leader_epoch_max;
         if self.is_flush_due(now) {
             self.flush(self.log_end_offset(), now)?;
         }
@@ -50,6 +51,11 @@ impl Log {
             log_start_offset,
             duplicate: false,
         }))
+    }
+
+    /// The epoch of the leader that has sent the last batches since the log was opened; −1 if none has.
+    pub const fn followed_epoch(&self) -> LeaderEpoch {
+        self.followed_epoch
     }
 
     /// Adopts the leader epochs of the log that this one is a complete copy of. The batches of a compacted log do not

@@ -67,6 +67,8 @@ pub struct Log {
     pub(super) gap: Option<Offset>,
     /// The newest epoch with records, or the one of a leader before its first record. Saves a lookup for each append.
     pub(super) latest_epoch: LeaderEpoch,
+    /// See [`Log::followed_epoch`].
+    pub(super) followed_epoch: LeaderEpoch,
     /// Files that are renamed to `.deleted`, and not removed yet. If the process dies, the next one removes them when
     /// it opens the log.
     pub(super) deletions: Vec<Deletion>,
@@ -146,6 +148,7 @@ impl Log {
             truncations: 0,
             gap: loaded.gap,
             latest_epoch,
+            followed_epoch: NONE,
             deletions: Vec::new(),
             buffer: WriteBuffer::default(),
             unflushed: 0,

@@ -22,7 +22,7 @@ pub(crate) struct History {
     /// Whether the log came without a high watermark, as a stray does, and has not been in sync since.
     pub(super) is_adopted: bool,
     /// Whether the records are a mirror's. Their epochs are the source's, and the leader keeps those that it cuts.
-    pub(super) is_mirrored: bool,
+    pub(crate) is_mirrored: bool,
 }
 
 /// The reason for a cut.
@@ -32,6 +32,8 @@ pub(crate) enum Cut {
     Diverged,
     /// The leader is expected to send the records again.
     Refetch,
+    /// The leader's log starts after the records. It has deleted them, unless it never had them.
+    Passed,
 }
 
 impl History {
@@ -57,6 +59,9 @@ impl History {
         let (is_clean, committed) =
             (last >= self.clean_since && !self.is_adopted, log.view().high_watermark());
         match why {
+            Cut::Passed if is_clean || self.has_matched || self.is_mirrored => {
+                (Kind::Tail, log.log_end_offset())
+            }
             Cut::Refetch if is_clean || self.has_matched => (Kind::Tail, offset.max(committed)),
             Cut::Diverged if is_clean && offset >= committed => (Kind::Tail, offset),
             _ if self.is_mirrored => (Kind::Tail, offset),

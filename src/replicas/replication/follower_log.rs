@@ -3,8 +3,7 @@
 //! Each function reports the position afterwards. A task that has no effect, though the leader has asked for one, is an
 //! error: the same fetch would lead to the same answer at once.
 //!
-//! Every cut goes through [`History::keeping`]. Records go without a copy only below the leader's log start, or if
-//! remote storage has them.
+//! Every cut goes through [`History::keeping`]. Records go without a copy only if remote storage has them.
 
 use bytes::Bytes;
 
@@ -89,9 +88,9 @@ pub(crate) fn carry_out(
             }
             if is_expected && !history.is_complete && cannot_be_compared(log, leader, leader_epoch)
             {
-                log.truncate_fully_and_start_at(leader.start, now)?;
+                restart_at(log, leader.start, history, now)?;
             }
-            if is_expected && has_unproven_tail(log, &records, leader, leader_epoch) {
+            if is_expected && has_unproven_tail(log, &records, leader, leader_epoch, history) {
                 return cut_unproven_tail(log, history, now);
             }
             if is_expected && !records.is_empty() {
@@ -173,10 +172,10 @@ fn has_unproven_tail(
     records: &Bytes,
     leader: LeaderOffsets,
     leader_epoch: LeaderEpoch,
+    history: History,
 ) -> bool {
     let end = log.log_end_offset();
-    let is_behind = log.view().high_watermark() < end && end < leader.high_watermark;
-    if !is_behind {
+    if log.view().high_watermark() >= end {
         return false;
     }
     let first = split(records).next().and_then(Result::ok);
@@ -184,9 +183,14 @@ fn has_unproven_tail(
     if !log.settings().compact && !skips_offsets {
         return false;
     }
-    // If the leader's next batch has the follower's last epoch, the leader has had all the follower's records.
     let next_epoch = first.map_or(leader_epoch, |batch| batch.header().partition_leader_epoch);
-    next_epoch != last_epoch(log, end)
+    // A leader that has just started has an old high watermark. But a follower cannot get in sync before it has reached
+    // the leader's epoch. Only the first answer counts: later ones would cut the same records for ever.
+    let is_before_leader = next_epoch < leader_epoch && !history.is_mirrored;
+    let stays_out =
+        !history.is_complete && is_before_leader && log.followed_epoch() != leader_epoch;
+    // If the leader's next batch has the follower's last epoch, the leader has had all the follower's records.
+    (end < leader.high_watermark || stays_out) && next_epoch != last_epoch(log, end)
 }
 
 /// Cuts the log at its high watermark. The leader sends the rest again.
@@ -344,7 +348,13 @@ fn realign(
     }
     tracing::info!(partition = %log.topic_partition(), end, start = leader.start,
         "the leader has deleted the next records: restarting the log at the leader's log start offset");
-    log.truncate_fully_and_start_at(leader.start, now)
+    restart_at(log, leader.start, history, now)
+}
+
+/// Empties a log whose records are all before the leader's log start.
+fn restart_at(log: &mut Log, start: Offset, history: History, now: Millis) -> Result<(), Error> {
+    let all = (log.log_start_offset(), Cut::Passed);
+    history.keeping(log, all, now, |log| log.truncate_fully_and_start_at(start, now))
 }
 
 #[cfg(test)]

@@ -190,6 +190,28 @@ fn a_compacted_log_keeps_its_end_if_it_may_be_elected_or_its_epoch_goes_on() {
 }
 
 #[test]
+fn a_compacted_log_drops_its_tail_once_though_the_leader_has_an_old_high_watermark() {
+    for (isr, ends) in [(vec![], [0, 2, 4]), (vec![1], [4, 4, 4])] {
+        let mut log = open(&MemoryFiles::new());
+        log.update_config(Arc::new(LogSettings { compact: true, ..LogSettings::default() }));
+        log.append_as_follower(&pair(0), 4, 0).unwrap();
+        let mut history = History::default();
+        history.update(1, &PartitionRegistration { isr, ..Default::default() });
+        let mut later = BatchBuilder::new().base_offset(2).partition_leader_epoch(5);
+        (0..2).for_each(|_| later.append(0, None, None));
+        let (batches, leader) =
+            ([pair(0), later.build()], LeaderOffsets { start: 0, high_watermark: 0 });
+        let found = ends.map(|_| {
+            let after = position(&log);
+            let records = batches.get(after.end as usize / 2).cloned().unwrap_or_default();
+            let answer = Task::Append { after, records, leader };
+            super::carry_out(&mut log, answer, 6, history, 0).unwrap().end
+        });
+        assert_eq!(found, ends);
+    }
+}
+
+#[test]
 fn a_log_with_compaction_switched_off_drops_its_tail_before_a_gap() {
     for (next, end) in [(2, 4), (3, 0)] {
         let mut log = open(&MemoryFiles::new());
@@ -297,6 +319,22 @@ fn records_after_a_gap_are_kept_if_the_leader_may_lack_them() {
     let answer = Task::Append { after: position(&log), records: Bytes::new(), leader };
     super::carry_out(&mut log, answer, 5, after_unclean_election(5), 0).unwrap();
     assert_eq!((log.log_end_offset(), kept(&files)), (1, (vec!["aside.0".to_owned()], last)));
+}
+
+#[test]
+fn records_before_the_leaders_start_are_kept_if_it_may_never_have_had_them() {
+    let aside = (vec!["aside.0".to_owned()], pair(0).to_vec());
+    for (unclean_epoch, expected) in [(4, (vec![], vec![])), (5, aside)] {
+        let files = MemoryFiles::new();
+        let mut log = open(&files);
+        log.append_as_follower(&pair(0), 4, 0).unwrap();
+        let (task, history) = (
+            Task::Realign(LeaderRange { start: 8, end: 9 }),
+            after_unclean_election(unclean_epoch),
+        );
+        assert_eq!(super::carry_out(&mut log, task, 6, history, 0).unwrap().start, 8);
+        assert_eq!(kept(&files), expected);
+    }
 }
 
 #[test]
