@@ -58,6 +58,17 @@ impl Encryption {
         }
     }
 
+    /// Whether a lower-case word of `krb5.conf` means this type, alone or with others.
+    pub(super) fn is_named(self, word: &str) -> bool {
+        let short: &[&str] = match self {
+            Self::Aes128Sha1 => &["aes128-cts", "aes128-sha1"],
+            Self::Aes256Sha1 => &["aes256-cts", "aes256-sha1"],
+            Self::Aes128Sha256 => &["aes128-sha2"],
+            Self::Aes256Sha384 => &["aes256-sha2"],
+        };
+        [self.name(), "aes", "default"].contains(&word) || short.contains(&word)
+    }
+
     /// The number of the checksum that belongs to the type.
     pub(super) const fn checksum_number(self) -> i64 {
         match self {

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::{env, fs};
 
 use super::Lookup;
+use super::crypto::Encryption;
 use vltava_config::java_switch;
 use vltava_protocol::encoding;
 use vltava_protocol::types::Millis;
@@ -165,6 +166,24 @@ impl Krb5Conf {
         let seconds =
             self.first(&["libdefaults", "clockskew"]).and_then(|seconds| seconds.parse().ok());
         seconds.filter(|seconds| (1..=86_400).contains(seconds)).unwrap_or(DEFAULT) * 1000
+    }
+
+    /// The encryption types that a request for a service's ticket names; all if the file names no supported one.
+    pub(super) fn session_encryptions(&self) -> Vec<Encryption> {
+        let lists = ["default_tgs_enctypes", "permitted_enctypes"];
+        let words = lists.map(|list| self.words(&["libdefaults", list]));
+        let mut chosen = Vec::new();
+        for word in words.into_iter().find(|words| !words.is_empty()).unwrap_or_default() {
+            let name = word.trim_start_matches(['+', '-']).to_ascii_lowercase();
+            for encryption in Encryption::ALL.into_iter().filter(|one| one.is_named(&name)) {
+                if word.starts_with('-') {
+                    chosen.retain(|one| *one != encryption);
+                } else if !chosen.contains(&encryption) {
+                    chosen.push(encryption);
+                }
+            }
+        }
+        if chosen.is_empty() { Encryption::ALL.into() } else { chosen }
     }
 
     /// The addresses of a realm's KDCs.

@@ -12,7 +12,7 @@ use tokio::task::JoinHandle;
 use tracing::warn;
 
 use super::credential::{self, Credential};
-use super::crypto::{Encryption, Key};
+use super::crypto::Key;
 use super::initiator::InitiatorExchange;
 use super::kdc_messages::{Refusal, Request, TicketRequest};
 use super::keytab::Keytab;
@@ -404,7 +404,7 @@ impl Login {
         let wanted = TicketRequest {
             client: &granting.client,
             server,
-            encryptions: &Encryption::ALL,
+            encryptions: &self.conf.session_encryptions(),
             ends_at_ms: granting.ends_at_ms,
             is_renewal,
         };

@@ -63,10 +63,18 @@ fn answer(request: &[u8], known: &[&str]) -> Result<Vec<u8>> {
         return Ok(refusal(7));
     }
     body.field(5)?;
+    let nonce = body.field(7)?.integer()?;
+    let mut types = body.field(8)?.sequence()?;
+    // Apache Directory Server checks the checksum of the body as it would write it, without the types that it lacks.
+    while server.realm == "OLD" && !types.is_empty() {
+        if types.integer()? > 18 {
+            return Ok(refusal(41));
+        }
+    }
     let content = [
         (0, write_key(&key())),
         (1, der::sequence(&[])),
-        (2, der::integer(body.field(7)?.integer()?)),
+        (2, der::integer(nonce)),
         (4, der::flags(0)),
         (5, der::time(NOW)),
         (7, der::time(NOW + 60_000)),
@@ -92,7 +100,7 @@ async fn gets_ticket(host: &str, lines: &str, known: &[&str]) -> bool {
     let folder = tempfile::tempdir().expect("there is room");
     let path = |name: &str| folder.path().join(name).display().to_string();
     let realms =
-        ["A", "B", "C"].map(|realm| format!("{realm} = {{\nkdc = {address}\n}}\n")).concat();
+        ["A", "B", "C", "OLD"].map(|realm| format!("{realm} = {{\nkdc = {address}\n}}\n")).concat();
     let conf = format!("[realms]\n{realms}[libdefaults]\n{lines}");
     for (name, bytes) in [("conf", conf.into_bytes()), ("keytab", keytab()), ("cache", Vec::new())]
     {
@@ -142,5 +150,22 @@ async fn a_service_is_found_by_the_names_that_java_gives_it() {
     ];
     for (host, lines, known, expected) in cases {
         assert_eq!(gets_ticket(host, lines, known).await, expected, "{host} {lines} {known:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_request_names_only_the_encryption_types_of_the_configuration() {
+    for (lines, expected) in [
+        ("", false),
+        ("default_tgs_enctypes=aes128-cts-hmac-sha1-96", true),
+        ("default_tgs_enctypes = rc4-hmac, AES256-CTS aes128-sha1\npermitted_enctypes = aes", true),
+        ("permitted_enctypes = DEFAULT -aes128-sha2 -aes256-cts-hmac-sha384-192", true),
+        ("permitted_enctypes = aes128-cts +aes256-sha2", false),
+        // With no type that is supported, all are asked for.
+        ("default_tgs_enctypes = rc4-hmac", false),
+    ] {
+        let lines = format!("default_realm = OLD\n{lines}");
+        let known = ["krbtgt/OLD@A", "kafka/two@OLD"];
+        assert_eq!(gets_ticket("two", &lines, &known).await, expected, "{lines}");
     }
 }
