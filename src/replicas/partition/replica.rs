@@ -377,10 +377,12 @@ impl Replica {
         if !self.inbox.push(append).map_err(|_| ErrorCode::RequestTimedOut)? {
             return Ok(());
         }
-        self.actor.try_send(Notice::new(self.clone())).map_err(|refused| match refused {
-            Refused::Full(_) => ErrorCode::RequestTimedOut,
-            Refused::Down(_) => ErrorCode::NotLeaderOrFollower,
-        })
+        let (notice, code) = match self.actor.try_send(Notice::new(self.clone())) {
+            Ok(()) => return Ok(()),
+            Err(Refused::Full(notice)) => (notice, ErrorCode::RequestTimedOut),
+            Err(Refused::Down(notice)) => (notice, ErrorCode::NotLeaderOrFollower),
+        };
+        if notice.give_up() { Err(code) } else { Ok(()) }
     }
 
     /// The view of the open log. Opens the log if necessary.

@@ -5,7 +5,7 @@
 //!
 //! **Invariant:** while the queue is not empty, a notice is on its way to the actor. If the actor dies, its mailbox
 //! drops the notice, and the notice drops the queued appends. Their callers notice the closed channels, and no append
-//! is left in a queue that is never read.
+//! is left in a queue that is never read. During a [`Hold`] the queue is kept instead, and a notice follows at its end.
 
 use std::sync::Arc;
 
@@ -20,12 +20,18 @@ const APPENDS_MAX: usize = 8192;
 
 /// The appends in front of one partition.
 #[derive(Debug, Default)]
-pub(in crate::partition) struct Inbox(Mutex<Vec<Append>>);
+pub(in crate::partition) struct Inbox(Mutex<Queue>);
+
+#[derive(Debug, Default)]
+struct Queue {
+    appends: Vec<Append>,
+    holds: usize,
+}
 
 impl Inbox {
     /// Adds an append. True if the actor needs a notice. If the queue is full, the append is returned.
     pub(in crate::partition) fn push(&self, append: Append) -> Result<bool, Append> {
-        let mut appends = self.0.lock();
+        let appends = &mut self.0.lock().appends;
         if appends.len() >= APPENDS_MAX {
             return Err(append);
         }
@@ -35,12 +41,35 @@ impl Inbox {
 
     /// Removes the appends of clients.
     pub(in crate::partition) fn take_of_clients(&self) -> Vec<Append> {
-        self.0.lock().extract_if(.., |append| append.origin == Origin::Client).collect()
+        self.0.lock().appends.extract_if(.., |append| append.origin == Origin::Client).collect()
     }
 
     /// Removes all appends, in order.
     pub(in crate::partition) fn take(&self) -> Vec<Append> {
-        std::mem::take(&mut *self.0.lock())
+        std::mem::take(&mut self.0.lock().appends)
+    }
+
+    /// Removes all appends, unless they are held for the next actor.
+    fn abandon(&self) -> Option<Vec<Append>> {
+        let mut queue = self.0.lock();
+        (queue.holds == 0).then(|| std::mem::take(&mut queue.appends))
+    }
+}
+
+/// Keeps the appends in the inbox while one actor hands over to the next. Dropping it sends a notice.
+pub(in crate::partition) struct Hold(Arc<Replica>);
+
+impl Hold {
+    pub(in crate::partition) fn new(replica: Arc<Replica>) -> Self {
+        replica.inbox().0.lock().holds += 1;
+        Self(replica)
+    }
+}
+
+impl Drop for Hold {
+    fn drop(&mut self) {
+        self.0.inbox().0.lock().holds -= 1;
+        drop(self.0.actor().try_send(Notice::new(self.0.clone())));
     }
 }
 
@@ -56,12 +85,17 @@ impl Notice {
     pub(in crate::partition) fn arrived(mut self) {
         self.0 = None;
     }
+
+    /// Ends a notice that cannot be delivered. True if its appends are dropped, false if they wait for the next actor.
+    pub(in crate::partition) fn give_up(mut self) -> bool {
+        self.0.take().and_then(|replica| replica.inbox().abandon()).is_some()
+    }
 }
 
 impl Drop for Notice {
     fn drop(&mut self) {
         if let Some(replica) = &self.0 {
-            drop(replica.inbox().take());
+            drop(replica.inbox().abandon());
         }
     }
 }

@@ -305,8 +305,9 @@ impl Actor for PartitionActor {
     }
 
     fn stopped(&mut self, _: &mut Self::Context) {
-        if self.home.is_some() {
-            self.spec.replica.set_open(false);
+        match self.home {
+            Some(_) => self.spec.replica.set_open(false),
+            None => self.hold_appends(),
         }
     }
 }

@@ -1,16 +1,19 @@
 //! Takes a partition's actor to the threads of another log directory after its log has moved there. Otherwise it would
 //! still wait for the old disk, and the partitions of the old disk for the new one.
 //!
-//! The log stays open, and written appends keep waiting for their followers. Messages that arrive in the moment between
-//! the two actors are refused before they have any effect, and their senders try again.
+//! The log stays open, and written appends keep waiting for their followers. New appends wait in the inbox for the next
+//! actor, since a producer may not retry. Other messages that arrive in the moment between the two actors are refused
+//! before they have any effect, and their senders try again.
 
 use std::fmt;
 
-use actix::{ActorContext, Context};
+use actix::{ActorContext, AsyncContext, Context};
 
 use super::committing::Uncommitted;
+use super::inbox::{Hold, Notice};
 use super::{PartitionActor, State};
 use vltava_log::Log;
+use vltava_runtime::supervision::Settle;
 
 /// The state that the next actor continues with.
 pub(in crate::partition) struct Handover {
@@ -56,6 +59,18 @@ impl PartitionActor {
         }
     }
 
+    /// Keeps the appends of an actor that has handed over, until the supervisor has started the next one or given up.
+    /// Called as the actor's last step.
+    pub(super) fn hold_appends(&self) {
+        let Some(supervisor) = self.watch.supervisor() else { return };
+        let hold = Hold::new(self.spec.replica.clone());
+        // The task runs on this thread, and so only after the actor is dropped, which tells the supervisor.
+        actix_rt::spawn(async move {
+            let _ = supervisor.send(Settle).await;
+            drop(hold);
+        });
+    }
+
     /// Continues with the state of the previous actor, if that has left any.
     pub(super) fn take_over(&mut self, ctx: &mut Context<Self>) {
         let Some(handover) = self.spec.replica.handover.lock().take() else { return };
@@ -63,6 +78,8 @@ impl PartitionActor {
         // Reapply the settings: an update may have been refused during the handover.
         log.update_config(self.spec.replica.settings().log.clone());
         (self.state, self.uncommitted) = (State::Open(log), uncommitted);
+        // The end of the hold may come late: it needs the thread of the old disk.
+        ctx.notify(Notice::new(self.spec.replica.clone()));
         self.commit(ctx);
         self.check_log(ctx);
     }

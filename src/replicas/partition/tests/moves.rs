@@ -47,6 +47,39 @@ fn a_move_that_fails_releases_its_permit() {
 }
 
 #[test]
+fn an_append_that_arrives_during_the_swap_is_written_by_the_next_actor() {
+    System::new().block_on(async {
+        let (replica, _top) = running().await;
+        let append = || {
+            let (reply, answer) = oneshot::channel();
+            let mut batch = BatchBuilder::new();
+            batch.append(NOW, None, Some(b"value"));
+            replica.append(Append::from_client(batch.build(), reply)).map(|()| answer)
+        };
+        let (moved, (finish, finished)) = (replica.clone(), std::sync::mpsc::channel());
+        let swap = move |log| {
+            moved.set_log_dir(1);
+            finished.recv().map(|()| log).map_err(|_| ErrorCode::KafkaStorageError.into())
+        };
+        replica.exchange_log(Box::new(swap)).await.unwrap();
+        until(|| replica.log_dir() == 1).await;
+        let (first, mut answers) = (replica.actor().get(), vec![append().unwrap()]);
+        finish.send(()).unwrap();
+        // More arrive while no actor is up.
+        while replica.actor().get() == first {
+            if !replica.actor().is_up() {
+                answers.push(append().unwrap());
+            }
+            tokio::task::yield_now().await;
+        }
+        answers.push(append().unwrap());
+        for (offset, answer) in (0..).zip(answers) {
+            assert_eq!(answer.await.unwrap().unwrap().last_offset, offset);
+        }
+    });
+}
+
+#[test]
 fn a_power_loss_does_not_leave_the_copy_of_a_new_log_without_the_log() {
     let files = MemoryFiles::new();
     let fixture = Fixture::new(files.clone());
