@@ -54,6 +54,22 @@ def test_a_deleted_file_ends_a_pause_and_a_password_warns_of_its_end(tmp_path: P
         assert "ldap.java.naming.security.credentials expires in 99 hours" in status
 
 
+@needs_directory
+@pytest.mark.parametrize(
+    ("code", "text", "is_refusal"),
+    [(19, "too many tries", True), (53, "inactive", True), (53, "operation restricted", False)],
+)
+def test_an_account_that_may_not_bind_is_held_back(tmp_path: Path, code: int, text: str, is_refusal: bool) -> None:
+    directory = Directory(tmp_path / "ldap")
+    settings = {"ldap.java.naming.security.principal": directory.answer_binds(code, text)}
+    with directory, node_of(tmp_path, directory.settings() | settings) as node:
+        assert [log_in(node.port, "bob", "bob-secret") for _ in range(3)] == ["closed"] * 3
+        status = tool("cluster", "status", "-b", f"127.0.0.1:{node.ports[3]}").stdout
+        assert ("ldap: it refuses this node" in status) == is_refusal, status
+        binds = directory.log.read_text().count(f"tag=97 err={code}")
+        assert binds == 1 if is_refusal else binds > 0
+
+
 def by_own_id(vault: Any, file: Path) -> dict[str, Any]:
     return place(vault) | {"vault.approle.role.id": ROLE_ID, "vault.approle.secret.id.file": file}
 

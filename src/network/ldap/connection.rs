@@ -7,7 +7,7 @@ use ldap3_proto::LdapCodec;
 use ldap3_proto::control::LdapControl;
 use ldap3_proto::proto::{
     LdapBindCred, LdapBindRequest, LdapDerefAliases, LdapExtendedRequest, LdapFilter, LdapMsg,
-    LdapOp, LdapResultCode, LdapSearchRequest, LdapSearchResultEntry,
+    LdapOp, LdapResult, LdapResultCode, LdapSearchRequest, LdapSearchResultEntry,
 };
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
@@ -25,6 +25,8 @@ const MESSAGE_MAX: Duration = Duration::from_secs(5);
 /// The longest message. Searches ask only for a few short attributes.
 const MESSAGE_BYTES_MAX: usize = 16 * 1024;
 const START_TLS: &str = "1.3.6.1.4.1.1466.20037";
+/// The answer of an OpenLDAP server that is out of service. It says nothing about the account.
+const RESTRICTED: &str = "operation restricted";
 /// Active Directory refers to these from the root of every domain. They have no groups.
 const SYSTEM_PARTS: [&str; 3] =
     ["/dc=domaindnszones,", "/dc=forestdnszones,", "/cn=configuration,"];
@@ -136,20 +138,29 @@ impl Connection {
         }
     }
 
-    async fn send_bind(&mut self, name: &str, password: &str) -> Result<LdapResultCode, Trouble> {
+    async fn send_bind(&mut self, name: &str, password: &str) -> Result<LdapResult, Trouble> {
         let cred = LdapBindCred::Simple(password.to_owned());
         let request = LdapBindRequest { version: 3, dn: name.to_owned(), cred };
         let policy = LdapControl::PasswordPolicyRequest { criticality: false };
         let controls = Vec::from_iter((!name.is_empty()).then_some(policy));
         self.send(LdapOp::BindRequest(request), controls).await?;
         match self.receive().await?.op {
-            LdapOp::BindResponse(response) => Ok(response.res.code),
+            LdapOp::BindResponse(response) => Ok(response.res),
             _ => Err(unexpected()),
         }
     }
 
-    /// Whether `password` is that of the entry `name`.
+    /// Binds as the account for searches. A locked or disabled account is refused as a wrong password is: further
+    /// attempts may prolong the lock.
     pub(super) async fn bind(&mut self, name: &str, password: &str) -> Result<Bind, Trouble> {
+        Ok(match self.check(name, password).await? {
+            Bind::Barred if !name.is_empty() && !password.is_empty() => Bind::Wrong,
+            answer => answer,
+        })
+    }
+
+    /// Whether `password` is that of the entry `name`.
+    pub(super) async fn check(&mut self, name: &str, password: &str) -> Result<Bind, Trouble> {
         use LdapResultCode::{
             ConstraintViolation, InappropriateAuthentication, InvalidCredentials, Success,
             UnwillingToPerform,
@@ -158,9 +169,13 @@ impl Connection {
         if name.is_empty() || password.is_empty() {
             return Ok(Bind::Barred);
         }
-        match self.send_bind(name, password).await? {
+        let answer = self.send_bind(name, password).await?;
+        match answer.code {
             Success => Ok(Bind::Right),
             InvalidCredentials => Ok(Bind::Wrong),
+            UnwillingToPerform if answer.message == RESTRICTED => {
+                Err(outage("the server takes no binds now"))
+            }
             InappropriateAuthentication | ConstraintViolation | UnwillingToPerform => {
                 Ok(Bind::Barred)
             }

@@ -194,7 +194,7 @@ impl Directory {
         self.servers.check()?;
         let mut attempts = self.servers.attempts(&self.settings);
         loop {
-            let bound = attempts.connect(None).await?.bind(entry, password).await;
+            let bound = attempts.connect(None).await?.check(entry, password).await;
             match bound.inspect_err(|trouble| self.servers.dependency.failed(trouble.text())) {
                 Err(Trouble::Outage(why)) => attempts.errors.push(why),
                 outcome => return outcome,

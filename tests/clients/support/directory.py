@@ -72,6 +72,13 @@ class Directory(Process):
         self.file.write_text(CONFIGURATION.format(directory=directory, base=BASE))
         subprocess.run([SLAPD.with_name("slapadd"), "-q", "-f", self.file], input=entries(), text=True, check=True)
 
+    def answer_binds(self, code: int, text: str) -> str:
+        """Before the start: makes an account whose binds get this answer, and returns its name."""
+        with self.file.open("a") as file:
+            file.write(f'moduleload retcode\noverlay retcode\nretcode-parent "ou=codes,{BASE}"\n')
+            file.write(f'retcode-item "cn=account" {code} text="{text}"\n')
+        return f"cn=account,ou=codes,{BASE}"
+
     def __enter__(self) -> Self:
         urls = f"ldap://127.0.0.1:{self.port} ldaps://127.0.0.1:{self.tls_port}"
         self.spawn([str(SLAPD), "-d", "stats", "-f", str(self.file), "-h", urls], str(self.log))
