@@ -1,6 +1,7 @@
 """Certificates, revocation lists and signing keys that change while a node runs."""
 
 import json
+import re
 import socket
 import ssl
 import struct
@@ -159,6 +160,11 @@ def test_stores_that_would_cut_a_broker_off_are_refused_and_not_stored(tmp_path:
         assert "cannot connect" in refusal(foreign_key)
         assert "cannot connect" in refusal(foreign_trust)
         assert "missing.pem" in refusal(f"{key}={tmp_path}/missing.pem")
+        voter = re.findall("voters=1@CONTROLLER://(.*)", (tmp_path / "node/server.properties").read_text())[0]
+        direct = tool(
+            "configs", f"--bootstrap-controller={voter}", "--broker=1", "--alter", f"--add-config={foreign_key}"
+        )
+        assert "cannot connect" in direct.stderr
         # The certificate in use counts, also when its file is gone.
         own.unlink()
         assert "add the new authority" in refusal(f"{foreign_key},{foreign_trust}")

@@ -222,6 +222,17 @@ pub(super) fn validates_broker_settings(call: &Call) -> bool {
     call.session.kind == ListenerKind::Broker
 }
 
+/// Whether a request sets TLS settings of this very node. A controller can try those, and so it does. Deletions
+/// alone always pass there: they are the way back for a broker that is cut off.
+pub(super) fn sets_own_tls<'a>(
+    config: &Config,
+    name: &str,
+    mut set: impl Iterator<Item = &'a str>,
+) -> bool {
+    let is_tls = |key| vltava_config::keys::listener_key(key).unwrap_or(key).starts_with("ssl.");
+    name.parse() == Ok(config.node_id()) && set.any(is_tls)
+}
+
 /// Validates changes of this broker's settings, or without a name, of the defaults for all brokers.
 pub(super) fn validate_broker_changes(
     config: &Config,

@@ -77,8 +77,9 @@ fn judge(
     let changes: Vec<_> = pairs().map(|(name, value)| (name, value.is_none())).collect();
     config_changes::check_changes(&changes)?;
     let name = resource.resource_name.as_str();
+    let sets_own_tls = config_changes::sets_own_tls(config, name, pairs().map(|(key, _)| key));
     match ResourceType(resource.resource_type) {
-        ResourceType::BROKER if validates_broker_settings => {
+        ResourceType::BROKER if validates_broker_settings || sets_own_tls => {
             if !name.is_empty() {
                 config_changes::check_node(config, name)?;
             }

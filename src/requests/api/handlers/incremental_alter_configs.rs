@@ -141,11 +141,13 @@ fn judge(
         changes.push(Change { name: &change.name, operation, value: change.value.as_deref() });
     }
     let name = resource.resource_name.as_str();
+    let set = changes.iter().filter(|change| change.operation != Operation::Delete);
+    let sets_own_tls = config_changes::sets_own_tls(config, name, set.map(|change| change.name));
     match ResourceType(resource.resource_type) {
         ResourceType::BROKER_LOGGER => {
             config_changes::validate_loggers(config, name, &changes).map(|()| None)
         }
-        ResourceType::BROKER if validates_broker_settings => {
+        ResourceType::BROKER if validates_broker_settings || sets_own_tls => {
             config_changes::validate_broker_changes(config, image, name, &changes).map(Some)
         }
         other => config_changes::check_type(other).map(|()| None),
