@@ -15,6 +15,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 )
@@ -70,7 +71,7 @@ type Cluster struct {
 	mutex     sync.Mutex
 	input     io.Writer
 	output    *bufio.Reader
-	hasFaults bool
+	hasFaults atomic.Bool
 }
 
 // Start starts a cluster that ends with the test. If the test fails, it shows the end of the nodes' logs.
@@ -134,7 +135,7 @@ func New(options ...Option) (*Cluster, error) {
 }
 
 // Close ends the nodes and removes their files. It is an error if a fault has met no request, unless
-// [Cluster.Faults] has listed it.
+// [Cluster.Faults] has listed it, or if that cannot be found out.
 func (c *Cluster) Close() error { return c.close() }
 
 // Command sends any command, and decodes the JSON of its answer into answer, unless that is nil.
@@ -145,20 +146,29 @@ func (c *Cluster) Command(answer any, words ...string) error {
 }
 
 func (c *Cluster) checkFaults() error {
+	const unknown = "vltava: cannot tell whether requests have met the faults"
+	if !c.hasFaults.Load() {
+		return nil
+	}
 	// A command that is still running is interrupted, not waited for.
 	if !c.mutex.TryLock() {
-		return nil
+		return errors.New(unknown + ": a command has had no answer")
 	}
 	defer c.mutex.Unlock()
 	var answer struct{ Unused []string }
-	if c.hasFaults && c.ask(&answer, "fail", "unused") == nil && len(answer.Unused) > 0 {
+	if err := c.ask(&answer, "fail", "unused"); err != nil {
+		return fmt.Errorf("%s: %w", unknown, err)
+	}
+	if len(answer.Unused) > 0 {
 		return errors.New("vltava: no request has met these faults: " + strings.Join(answer.Unused, "; "))
 	}
 	return nil
 }
 
 func (c *Cluster) ask(answer any, words ...string) error {
-	c.hasFaults = c.hasFaults || len(words) > 0 && words[0] == "fail"
+	if len(words) > 2 && words[0] == "fail" {
+		c.hasFaults.Store(true)
+	}
 	if json.NewEncoder(c.input).Encode(append([]string{}, words...)) != nil {
 		return ErrEnded
 	}

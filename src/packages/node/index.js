@@ -43,11 +43,23 @@ class Cluster {
   }
 
   async close() {
+    const hasFaults = this.#hasFaults;
+    this.#hasFaults = false;
+    try {
+      if (hasFaults) await this.#checkFaults();
+    } finally {
+      await this.#program.close();
+    }
+  }
+
+  async #checkFaults() {
+    const unknown = "cannot tell whether requests have met the faults";
     // A command that is still running is interrupted, not waited for.
-    const asks = this.#hasFaults && this.#program.isIdle;
-    const answer = asks ? await this.command("fail", "unused").catch(() => undefined) : undefined;
-    await this.#program.close();
-    if (answer?.unused.length) throw new VltavaError(`no request has met these faults: ${answer.unused.join("; ")}`);
+    if (!this.#program.isIdle) throw new VltavaError(`${unknown}: a command has had no answer`);
+    const { unused } = await this.command("fail", "unused").catch((error) => {
+      throw new VltavaError(`${unknown}: ${error.message}`);
+    });
+    if (unused.length) throw new VltavaError(`no request has met these faults: ${unused.join("; ")}`);
   }
 
   [Symbol.asyncDispose]() {
@@ -138,7 +150,7 @@ class Cluster {
 
   /** @param {string[]} words */
   command(...words) {
-    this.#hasFaults ||= words[0] === "fail";
+    this.#hasFaults ||= words.length > 2 && words[0] === "fail";
     return this.#program.ask(words);
   }
 }

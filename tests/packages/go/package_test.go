@@ -9,7 +9,9 @@ import (
 	"os"
 	"runtime"
 	"slices"
+	"strconv"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 	"weak"
@@ -137,4 +139,21 @@ func TestPackageOptionsAndUnusedFault(t *testing.T) {
 	}
 	check(t, vltava.Fail("Produce", vltavatest.Rule{Lose: true, Topic: "odrers", Partition: vltavatest.Partition(0)}))
 	mentions(t, vltava.Close(), "no request has met these faults: Produce lose topic=odrers partition=0")
+}
+
+func TestPackageFaultThatCannotBeChecked(t *testing.T) {
+	vltava, err := vltavatest.New()
+	check(t, err)
+	check(t, vltava.Fail("Produce", vltavatest.Rule{Lose: true}))
+	nodes, err := vltava.Nodes()
+	check(t, err)
+	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", nodes[0].PID))
+	check(t, err)
+	program, err := strconv.Atoi(strings.Fields(string(stat))[3])
+	check(t, err)
+	check(t, syscall.Kill(program, syscall.SIGTERM))
+	for err == nil {
+		_, err = vltava.Nodes()
+	}
+	mentions(t, vltava.Close(), "cannot tell whether")
 }

@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
-import { existsSync, mkdtempSync } from "node:fs";
+import { existsSync, mkdtempSync, readFileSync } from "node:fs";
 import { test } from "node:test";
 import { start, VltavaError } from "vltava";
 import { readAll, send, setUp } from "./support.js";
@@ -110,4 +110,14 @@ test("a user, an address for containers, and a fault that nothing meets", async 
   await vltava.fail("Produce", { lose: true, topic: "odrers", partition: 0 });
   await assert.rejects(vltava.close(), /no request has met.*partition=0/);
   assert.ok(!existsSync(vltava.directory));
+});
+
+test("a fault that cannot be checked rejects once", async () => {
+  const vltava = await start();
+  await vltava.fail("Produce", { lose: true });
+  const [node] = await vltava.nodes();
+  process.kill(Number(readFileSync(`/proc/${node.pid}/stat`, "utf8").split(" ")[3]));
+  while (await vltava.nodes().catch(() => false));
+  await assert.rejects(vltava.close(), /cannot tell whether/);
+  await vltava.close();
 });

@@ -107,6 +107,16 @@ def test_a_mistyped_setting_and_an_unused_fault_raise() -> None:
     assert not cluster.directory.exists()
 
 
+def test_a_fault_that_cannot_be_checked_raises_once() -> None:
+    cluster = Cluster()
+    cluster.fail("Produce", lose=True)
+    cluster._process.terminate()
+    cluster._process.wait()
+    with pytest.raises(VltavaError, match="cannot tell whether"):
+        cluster.close()
+    cluster.close()
+
+
 @pytest.mark.vltava(2, settings={"num.partitions": 3})
 class TestMarkers:
     @pytest.mark.vltava(settings={"broker.rack": "a"}, users={"ann": "secret"}, advertise="127.0.0.1")

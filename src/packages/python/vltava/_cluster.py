@@ -110,17 +110,27 @@ class Cluster:
         self.close()
 
     def close(self) -> None:
-        """Ends the nodes and removes their files. Raises if a fault has met no request, unless `faults` listed it."""
-        unused: list[str] = []
+        """Ends the nodes and removes their files.
+
+        Raises if a fault has met no request, unless `faults` listed it, or if that cannot be found out.
+        """
         try:
-            # A command that is still running is interrupted, not waited for.
-            if self._has_faults and not self._unanswered:
-                with contextlib.suppress(VltavaError):
-                    unused = self.command("fail", "unused")["unused"]
+            unused = self._unused_faults() if self._has_faults else []
         finally:
+            self._has_faults = False
             self._end()
         if unused:
             raise VltavaError(f"no request has met these faults: {'; '.join(unused)}")
+
+    def _unused_faults(self) -> list[str]:
+        unknown = "cannot tell whether requests have met the faults"
+        # A command that is still running is interrupted, not waited for.
+        if self._unanswered:
+            raise VltavaError(f"{unknown}: a command has had no answer")
+        try:
+            return list(self.command("fail", "unused")["unused"])
+        except VltavaError as error:
+            raise VltavaError(f"{unknown}: {error}") from None
 
     def _end(self) -> None:
         _running.discard(self)
@@ -225,9 +235,9 @@ class Cluster:
         """Sends any command, and returns its answer."""
         ended = "the cluster has ended"
         with self._lock:
-            self._has_faults |= words[:1] == ("fail",)
             try:
                 self._input.write(json.dumps(words).encode() + b"\n")
+                self._has_faults |= len(words) > 2 and words[0] == "fail"
                 self._unanswered += 1
                 self._input.flush()
             except (BrokenPipeError, ValueError):

@@ -99,6 +99,16 @@ class CommandsTest {
     }
 
     @Test
+    void aFaultThatCannotBeCheckedFailsItsCluster(VltavaCluster kafka) {
+        kafka.fail("Produce", Fault.lose());
+        ProcessHandle node = ProcessHandle.of(kafka.nodes().get(0).pid().orElseThrow()).orElseThrow();
+        ProcessHandle program = node.parent().orElseThrow();
+        program.destroy();
+        program.onExit().join();
+        assertTrue(assertThrows(VltavaException.class, kafka::close).getMessage().contains("cannot tell whether"));
+    }
+
+    @Test
     @WithVltava(users = "ann=secret", advertise = "127.0.0.1")
     void aUserLogsInAtTheAdvertisedAddress(VltavaCluster kafka) throws Exception {
         String login = "org.apache.kafka.common.security.scram.ScramLoginModule required username=ann password=secret;";

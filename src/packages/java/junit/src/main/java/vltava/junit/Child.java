@@ -78,10 +78,6 @@ final class Child {
         return new VltavaException(message, cause);
     }
 
-    boolean isOpen() {
-        return !closed.get() && process.isAlive();
-    }
-
     void close() {
         if (closed.getAndSet(true)) {
             return;

@@ -8,6 +8,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import java.util.OptionalInt;
+import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.stream.Stream;
 
 /**
@@ -18,6 +19,7 @@ import java.util.stream.Stream;
  */
 public final class VltavaCluster implements AutoCloseable {
     private final Child child;
+    private final AtomicBoolean hasFaults = new AtomicBoolean();
     private final Map<String, Object> greeting;
 
     private VltavaCluster(List<String> command) {
@@ -248,6 +250,7 @@ public final class VltavaCluster implements AutoCloseable {
      * @return the id of the new rule
      */
     public int fail(String api, Fault fault) {
+        hasFaults.set(true);
         return number(ask(Stream.concat(Stream.of("fail", api), fault.words().stream()).toArray()).get("id"));
     }
 
@@ -343,23 +346,34 @@ public final class VltavaCluster implements AutoCloseable {
         if (line.isBlank() || line.contains("\n")) {
             throw new VltavaException("a command is one line that is not empty");
         }
+        if (line.matches("\\W*fail\\W+\\w+\\W+\\w.*\\s*")) {
+            hasFaults.set(true);
+        }
         return child.ask(line);
     }
 
     /**
      * Ends the nodes and deletes their files. A second call does nothing.
      *
-     * @throws VltavaException if a fault has met no request, unless {@link #faults} has listed it
+     * @throws VltavaException if a fault has met no request, unless {@link #faults} has listed it, or if that
+     *     cannot be found out
      */
     @Override
     public synchronized void close() {
         try {
-            boolean asks = child.isOpen() && !Thread.currentThread().isInterrupted();
-            if (asks && ask("fail", "unused").get("unused") instanceof List<?> unused && !unused.isEmpty()) {
+            if (hasFaults.getAndSet(false) && unusedFaults() instanceof List<?> unused && !unused.isEmpty()) {
                 throw new VltavaException("no request has met these faults: " + unused);
             }
         } finally {
             child.close();
+        }
+    }
+
+    private Object unusedFaults() {
+        try {
+            return ask("fail", "unused").get("unused");
+        } catch (VltavaException e) {
+            throw new VltavaException("cannot tell whether requests have met the faults: " + e.getMessage(), e);
         }
     }
 
