@@ -30,6 +30,8 @@ pub(super) struct Refusal {
 }
 
 impl Refusal {
+    /// The error code for an option that the KDC does not support.
+    pub(super) const BAD_OPTION: i64 = 13;
     /// The error code for a wrong key. The KDC counts it towards a lock.
     pub(super) const WRONG_KEY: i64 = 24;
     /// The error code that demands pre-authentication.
@@ -102,6 +104,8 @@ pub(super) struct TicketRequest<'a> {
     pub(super) ends_at_ms: Millis,
     /// Whether the request renews a renewable ticket.
     pub(super) is_renewal: bool,
+    /// Whether the KDC may answer with a ticket for another realm's KDC.
+    pub(super) may_be_referred: bool,
 }
 
 /// An encoded request, with the values that its reply must match.
@@ -155,10 +159,10 @@ impl TicketRequest<'_> {
         const RENEWABLE: u32 = 1 << (31 - 8);
         const MAY_BE_REFERRED: u32 = 1 << (31 - 15);
         const RENEW: u32 = 1 << (31 - 30);
-        let options = match (is_login, self.is_renewal) {
-            (true, _) => 0,
-            (false, true) => RENEWABLE | RENEW,
-            (false, false) => MAY_BE_REFERRED,
+        let options = match (self.is_renewal, self.may_be_referred) {
+            (true, _) => RENEWABLE | RENEW,
+            (false, true) => MAY_BE_REFERRED,
+            (false, false) => 0,
         };
         let [a, b, c, d, ..] = random::entropy();
         // Some KDCs read the nonce as signed.

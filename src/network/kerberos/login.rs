@@ -244,6 +244,7 @@ impl Login {
             encryptions: &encryptions,
             ends_at_ms,
             is_renewal: false,
+            may_be_referred: false,
         };
         let failed = |cause: String| format!("{user} cannot log in: {cause}");
         let credential = Fingerprint::of(&keys.iter().map(Key::bytes).collect::<Vec<_>>());
@@ -401,19 +402,26 @@ impl Login {
         is_renewal: bool,
         now_ms: Millis,
     ) -> Result<Credential, String> {
-        let wanted = TicketRequest {
+        let mut wanted = TicketRequest {
             client: &granting.client,
             server,
             encryptions: &self.conf.session_encryptions(),
             ends_at_ms: granting.ends_at_ms,
             is_renewal,
+            may_be_referred: !is_renewal,
         };
-        let request = wanted.ticket(granting, now_ms);
         let realm = granting.granting_realm().unwrap_or(&granting.server.realm);
         let failed = |cause: String| format!("no ticket for {server}: {cause}");
-        let reply =
-            self.ask(realm, &request, std::slice::from_ref(&granting.key)).await.map_err(failed)?;
-        reply.map_err(|refusal| failed(refusal.to_string()))
+        let keys = std::slice::from_ref(&granting.key);
+        loop {
+            match self.ask(realm, &wanted.ticket(granting, now_ms), keys).await.map_err(failed)? {
+                // An old KDC knows no referrals, and refuses a request that allows them.
+                Err(refusal) if refusal.code == Refusal::BAD_OPTION && wanted.may_be_referred => {
+                    wanted.may_be_referred = false;
+                }
+                reply => return reply.map_err(|refusal| failed(refusal.to_string())),
+            }
+        }
     }
 
     /// Sends a request to a realm's KDCs.

@@ -182,6 +182,7 @@ fn changed_replies_do_no_harm() {
         encryptions: &Encryption::ALL,
         ends_at_ms: recording.now_ms,
         is_renewal: false,
+        may_be_referred: false,
     };
     // Resets the random seed, so that the second request has the nonce of the recording.
     random::seed_thread(7);

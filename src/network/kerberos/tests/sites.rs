@@ -55,7 +55,7 @@ fn answer(request: &[u8], known: &[&str]) -> Result<Vec<u8>> {
         return Ok(refusal(24));
     }
     let mut body = fields.field(4)?.sequence()?;
-    body.field(0)?;
+    let options = body.field(0)?.flags()?;
     body.optional_field(1)?;
     let realm = body.field(2)?.text()?;
     let server = Principal::read(body.field(3)?, realm)?;
@@ -70,6 +70,10 @@ fn answer(request: &[u8], known: &[&str]) -> Result<Vec<u8>> {
         if types.integer()? > 18 {
             return Ok(refusal(41));
         }
+    }
+    // It knows no referrals either.
+    if server.realm == "OLD" && options != 0 {
+        return Ok(refusal(13));
     }
     let content = [
         (0, write_key(&key())),
@@ -154,7 +158,7 @@ async fn a_service_is_found_by_the_names_that_java_gives_it() {
 }
 
 #[tokio::test]
-async fn a_request_names_only_the_encryption_types_of_the_configuration() {
+async fn an_old_kdc_is_asked_for_the_configured_encryption_types_and_without_referrals() {
     for (lines, expected) in [
         ("", false),
         ("default_tgs_enctypes=aes128-cts-hmac-sha1-96", true),
