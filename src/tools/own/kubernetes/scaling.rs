@@ -129,7 +129,18 @@ async fn empty(job: &Job, cluster: &mut Cluster, brokers: &Ids) -> Result<(), Fa
         if brokers.iter().all(|id| layout.hosted(*id).next().is_none()) {
             return Ok(());
         }
-        let targets = moves_off(job, &layout, brokers)?.targets;
+        let (layout, targets) = match moves_off(job, &layout, brokers) {
+            Ok(moves) => (layout, moves.targets),
+            // A rolling update may just be restarting the only broker that can take a replica.
+            Err(_) => {
+                until(job.patience(), async || {
+                    let layout = idle_layout(job, cluster).await?;
+                    let targets = moves_off(job, &layout, brokers)?.targets;
+                    Ok((layout, targets))
+                })
+                .await?
+            }
+        };
         say(&format!("moving {} off {}\n", counted(targets.len(), "partition"), list(brokers)));
         moves::carry_out(job, cluster, &layout, &targets).await?;
     }
