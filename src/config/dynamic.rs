@@ -496,7 +496,7 @@ pub enum Owner {
 pub fn is_list(owner: Owner, name: &str) -> bool {
     let key = match owner {
         Owner::Topic => keys::find(TOPIC, name),
-        Owner::Broker => keys::find(BROKER, name),
+        Owner::Broker => keys::find_setting(name),
         Owner::Other => None,
     };
     key.is_some_and(|key| key.kind == Kind::List)

@@ -23,6 +23,7 @@ const OF_CONTROLLERS: &[&str] = &[
     "healer.exclude.topics",
     "healer.level",
     "unclean.leader.election.enable",
+    "undo.window.ms",
 ];
 
 /// The settings that each broker applies.

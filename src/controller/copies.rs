@@ -9,6 +9,7 @@ use vltava_metadata::own_settings::{
     own_keys,
 };
 use vltava_metadata::{Image, mirrors};
+use vltava_protocol::extensions::setting::UNDO;
 use vltava_protocol::types::TopicId;
 use vltava_protocol::wire::stored::metadata::{ConfigRecord, MetadataRecord};
 use vltava_raft::events::VersionedRecord;
@@ -93,8 +94,9 @@ fn changes_by(
 /// The records that bring the duplicates back in line with the settings, after a controller that does not maintain them
 /// was active.
 pub(super) fn catch_up(image: &Image) -> Vec<VersionedRecord> {
-    // Keep entries that mirrors use: they are stored with the duplicates of Vltava-only settings, but are none.
-    let present = image.configs.copies().keys().filter(|name| !mirrors::is_in_use(image, name));
+    // The entries of mirrors and of undo are stored with the duplicates of Vltava-only settings, but are none.
+    let is_duplicate = |name: &&String| !mirrors::is_in_use(image, name) && !name.starts_with(UNDO);
+    let present = image.configs.copies().keys().filter(is_duplicate);
     let mut wanted: BTreeMap<_, _> = present.map(|name| (name.clone(), None)).collect();
     for topic in image.topics.iter() {
         let own = image.configs.value(ResourceType::TOPIC, &topic.name, ENCRYPTION_KEY);

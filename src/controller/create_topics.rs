@@ -13,11 +13,13 @@ use crate::elections::NO_LEADER;
 use crate::lookups::has_uncordoned;
 use crate::machine::Machine;
 use crate::requests::{Decision, code_and_message};
+use crate::undo::Stamp;
 use crate::{names, topic_rules};
 use vltava_config::topic_rules::Topic;
 use vltava_metadata::placement;
 use vltava_protocol::error::{ApiError, ErrorCode};
-use vltava_protocol::types::{METADATA_TOPIC, NodeId, PartitionId, TopicId};
+use vltava_protocol::types::{LeaderEpoch, METADATA_TOPIC, NodeId, PartitionId, TopicId};
+use vltava_protocol::undo::Source;
 use vltava_protocol::wire::messages::create_topics::{
     CreatableTopic, CreatableTopicConfigs, CreatableTopicResult, CreateTopicsRequest,
     CreateTopicsResponse,
@@ -35,9 +37,21 @@ pub(crate) struct NewPartition {
     replicas: Vec<NodeId>,
     /// The replicas on working brokers: a new partition is empty, so all of these have its complete data.
     isr: Vec<NodeId>,
+    leader_epoch: LeaderEpoch,
 }
 
 impl NewPartition {
+    /// Makes this a partition that begins with the kept records of its first replica, which alone is in sync.
+    fn begin_with(&mut self, source: &Source) -> Result<(), ApiError> {
+        if self.isr.first() != self.replicas.first() {
+            let text = "The broker with the kept records is fenced or stopping.";
+            return Err(ApiError::new(ErrorCode::InvalidReplicaAssignment, text));
+        }
+        self.isr.truncate(1);
+        self.leader_epoch = source.epoch;
+        Ok(())
+    }
+
     /// Whether no broker could lead the new partition.
     pub(crate) fn is_offline(&self) -> bool {
         self.isr.is_empty()
@@ -45,11 +59,12 @@ impl NewPartition {
 }
 
 impl Machine {
-    /// Creates the valid topics; each topic has its own result.
+    /// Creates the valid topics; each topic has its own result. Only with a `stamp` may one begin with kept records.
     pub(crate) fn create_topics(
         &mut self,
         request: &CreateTopicsRequest,
         permits: Permits<'_>,
+        stamp: Option<&Stamp>,
     ) -> Decision<CreateTopicsResponse> {
         if self.partitions_of(request) > PARTITIONS_PER_REQUEST_MAX {
             let error = too_many_partitions();
@@ -71,7 +86,7 @@ impl Machine {
                 last.push(refused(&topic.name, &ApiError::new(ErrorCode::InvalidRequest, text)));
                 continue;
             }
-            match self.create_topic(topic, permits, &mut shown) {
+            match self.create_topic(topic, permits, stamp, &mut shown) {
                 Ok((result, new)) => {
                     topics.push(result);
                     records.extend(new);
@@ -102,13 +117,18 @@ impl Machine {
         &mut self,
         topic: &CreatableTopic,
         permits: Permits<'_>,
+        stamp: Option<&Stamp>,
         shown: &mut DefaultConfigsCache,
     ) -> Result<(CreatableTopicResult, Vec<VersionedRecord>), ApiError> {
         // The quota comes last, so that a topic that is refused for another reason costs the client nothing.
         self.check_name(&topic.name)?;
-        let overrides = overrides(topic)?;
+        let mut overrides = overrides(topic)?;
+        let source = match stamp {
+            Some(_) => self.take_source(&topic.name, &mut overrides)?,
+            None => None,
+        };
         let config_records = self.topic_config_records(&topic.name, &overrides)?;
-        let partitions = self.new_partitions(topic)?;
+        let mut partitions = self.new_partitions(topic)?;
         debug_assert!(!partitions.is_empty(), "{} would have no partitions", topic.name);
         let replicas = partitions.first().map_or(0, |new| new.replicas.len());
         let new = Topic {
@@ -117,7 +137,11 @@ impl Machine {
             replicas,
             settings: &overrides,
         };
-        topic_rules::check_new_topic(&self.config, new)?;
+        match &source {
+            // A rule must not keep lost records from returning.
+            Some(source) => partitions.iter_mut().try_for_each(|new| new.begin_with(source))?,
+            None => topic_rules::check_new_topic(&self.config, new)?,
+        }
         permits.charge(partitions.len())?;
         let topic_id = self.new_topic_id();
         let configs = shown.of(&overrides, || self.effective_topic_configs(&overrides));
@@ -127,6 +151,9 @@ impl Machine {
         records.extend(config_records);
         records.extend(
             (0..).zip(&partitions).map(|(index, new)| self.partition_record(topic_id, index, new)),
+        );
+        records.extend(
+            stamp.zip(source).and_then(|(by, from)| by.restored(&topic.name, topic_id, from)),
         );
         Ok((result, records))
     }
@@ -192,7 +219,7 @@ impl Machine {
 
     fn with_isr(&self, replicas: Vec<NodeId>) -> NewPartition {
         let isr = replicas.iter().copied().filter(|&broker| self.is_active(broker)).collect();
-        NewPartition { replicas, isr }
+        NewPartition { replicas, isr, leader_epoch: 0 }
     }
 
     fn assigned_partitions(&self, topic: &CreatableTopic) -> Result<Vec<NewPartition>, ApiError> {
@@ -315,7 +342,7 @@ impl Machine {
             isr: new.isr.clone(),
             // The first working replica: the preferred leader, unless its broker is down.
             leader: new.isr.first().copied().unwrap_or(NO_LEADER),
-            leader_epoch: 0,
+            leader_epoch: new.leader_epoch,
             partition_epoch: 0,
             directories,
             ..Default::default()

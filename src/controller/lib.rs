@@ -102,6 +102,7 @@ mod support;
 mod timers;
 mod topic_configs;
 mod topics;
+mod undo;
 
 pub mod testing;
 #[cfg(test)]

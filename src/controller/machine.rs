@@ -218,7 +218,9 @@ impl Machine {
     ) -> Decision<ControllerReply> {
         let decision = self.decide_by_kind(request, context, now);
         let deletes_by_name = matches!(request, ControllerRequest::IncrementalAlterConfigs(_));
-        let records = copies::with_copies(self.image(), decision.records, deletes_by_name);
+        let acts = self.record_acts(&decision.records, context, now);
+        let mut records = copies::with_copies(self.image(), decision.records, deletes_by_name);
+        records.extend(acts);
         Decision { records, ..decision }
     }
 
@@ -233,7 +235,8 @@ impl Machine {
         let permits = Permits::new(context.mutations.as_deref(), now);
         match request {
             Request::CreateTopics(request) => {
-                self.create_topics(request, permits).map(Reply::CreateTopics)
+                let stamp = self.stamp(context, now);
+                self.create_topics(request, permits, Some(&stamp)).map(Reply::CreateTopics)
             }
             Request::DeleteTopics(request) => {
                 self.delete_topics(request, version, permits).map(Reply::DeleteTopics)

@@ -441,7 +441,7 @@ impl Machine {
             ..Default::default()
         };
         let request = CreateTopicsRequest { topics: vec![topic], ..Default::default() };
-        let Decision { mut records, reply, .. } = self.create_topics(&request, permits);
+        let Decision { mut records, reply, .. } = self.create_topics(&request, permits, None);
         let created = reply.topics.into_iter().next().ok_or(ErrorCode::UnknownServerError)?;
         match ErrorCode::from_code(created.error_code).unwrap_or(ErrorCode::UnknownServerError) {
             ErrorCode::None => records.push(set_mirror(created.topic_id, mirror)),

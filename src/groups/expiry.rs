@@ -24,6 +24,7 @@ use tracing::info;
 
 use crate::classic::{ClassicGroup, State};
 use crate::kind::GroupKind;
+use crate::losses::Sender;
 use crate::machine::{Group, GroupMachine, Timer};
 use crate::modern::any::ModernGroup;
 use crate::offsets::Committed;
@@ -31,6 +32,7 @@ use crate::records;
 use crate::step::Step;
 use vltava_metadata::Image;
 use vltava_protocol::types::{Millis, OFFSETS_TOPIC, TopicId};
+use vltava_protocol::undo::How;
 
 /// The pause between two batches of tombstones. The partition writes them on the same thread, which serves connections
 /// too.
@@ -173,13 +175,16 @@ impl GroupMachine {
 
     /// Writes tombstones for the offsets of deleted topics, as many as one batch holds.
     pub(super) fn expire_deleted_topics(&mut self, step: &mut Step) {
+        let before = step.out.records.len();
         while let Some((topic, what)) = self.deleted_topics.pop_first() {
             self.expire_topic(&topic, what, step);
             if step.is_full() {
                 self.deleted_topics.insert(topic, what);
-                return step.wake(Timer::DeletedTopics, PAUSE_MS);
+                step.wake(Timer::DeletedTopics, PAUSE_MS);
+                break;
             }
         }
+        self.report(&step.out.records[before..], How::WithTopic, &Sender::default());
     }
 }
 

@@ -56,6 +56,7 @@ mod expiry;
 mod heartbeat;
 mod join;
 pub(crate) mod kind;
+pub mod losses;
 pub mod machine;
 mod member;
 pub mod member_count;

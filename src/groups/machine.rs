@@ -12,6 +12,7 @@ use crate::classic::{ClassicGroup, State};
 use crate::consumer::protocol::ConsumerGroup;
 use crate::expiry::{DeletedTopic, PAUSE_MS};
 use crate::kind::GroupKind;
+use crate::losses::{Keep, Sender};
 use crate::member_count::MemberCount;
 use crate::modern::any::ModernGroup;
 use crate::offsets::{Offsets, ProducerId};
@@ -26,6 +27,7 @@ use vltava_metadata::configs::ResourceType;
 use vltava_metrics::GroupMetrics;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{Millis, OFFSETS_TOPIC, Offset, Uuid};
+use vltava_protocol::undo::How;
 use vltava_protocol::wire::messages::offset_delete::OffsetDeleteResponse;
 
 /// A source of sixteen random bytes.
@@ -158,6 +160,7 @@ pub struct GroupMachine {
     /// Deleted topics that still have offsets.
     pub(super) deleted_topics: BTreeMap<Arc<str>, DeletedTopic>,
     member_count: MemberCount,
+    pub(super) keep: Option<Keep>,
 }
 
 impl GroupMachine {
@@ -174,6 +177,7 @@ impl GroupMachine {
             image,
             deleted_topics: BTreeMap::new(),
             member_count: MemberCount::default(),
+            keep: None,
         }
     }
 
@@ -214,7 +218,7 @@ impl GroupMachine {
         }
     }
 
-    fn step(&self, now: Millis) -> Step {
+    pub(super) fn step(&self, now: Millis) -> Step {
         let mut settings = self.settings.clone();
         let own = self.image.configs.value(ResourceType::TOPIC, OFFSETS_TOPIC, "max.message.bytes");
         let bytes_max = own.and_then(|own| own.trim().parse().ok());
@@ -241,6 +245,7 @@ impl Machine for GroupMachine {
             // Only the leader's SyncGroup, which has the assignments of all members, writes a record.
             GroupRequest::Sync(request) => !request.assignments.is_empty(),
             GroupRequest::Share(request) => request.writes(),
+            GroupRequest::From(_, request) => Self::writes(request),
             _ => false,
         }
     }
@@ -253,6 +258,7 @@ impl Machine for GroupMachine {
             return step.out;
         }
         let reply = match request {
+            GroupRequest::From(by, asked) => return self.decide_for(&by, ticket, *asked, now),
             GroupRequest::Join { request, context } => {
                 self.join(ticket, request, context, &mut step);
                 return step.out;
@@ -351,6 +357,7 @@ impl Machine for GroupMachine {
             }
             Timer::Expiry => {
                 self.expire(&mut step);
+                self.report(&step.out.records, How::Expired, &Sender::default());
                 let interval_ms = self.settings.retention_check_interval_ms;
                 step.wake(Timer::Expiry, if step.is_full() { PAUSE_MS } else { interval_ms });
             }

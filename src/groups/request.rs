@@ -9,6 +9,7 @@ use crate::commit_messages::{CommitRequest, SentOffset};
 use crate::consumer::heartbeat::ConsumerHeartbeat;
 use crate::consumer::regex::TopicFilter;
 use crate::describe::Filters;
+use crate::losses::Sender;
 use crate::share::request::{ShareReply, ShareRequest};
 use crate::streams::heartbeat::{StreamsAnswer, StreamsHeartbeat};
 use vltava_log::producers::VerificationGuard;
@@ -123,6 +124,8 @@ pub enum GroupRequest {
     },
     /// Delete offsets. The topics and partitions exist.
     DeleteOffsets(OffsetDeleteRequest),
+    /// A request that may destroy offsets, with its sender.
+    From(Sender, Box<Self>),
 }
 
 /// The state of one group.
@@ -193,6 +196,7 @@ impl GroupRequest {
                 topics.map(|topic| topic.len() + size_of::<i16>()).sum()
             }
             Self::Share(request) => request.written_bytes(),
+            Self::From(_, request) => request.written_bytes(),
             Self::StreamsHeartbeat(heartbeat) => heartbeat.written_bytes(),
             _ => 0,
         }
@@ -201,12 +205,14 @@ impl GroupRequest {
     /// The reply to this request if it fails.
     pub(crate) fn refused(&self, code: ErrorCode) -> GroupReply {
         let code = match self {
+            Self::From(..) => code,
             Self::FetchOffsets { .. } => fetch_code(code),
             Self::Heartbeat(_) => heartbeat_code(code),
             _ => coordinator_code(code),
         };
         let error_code = code.code();
         match self {
+            Self::From(_, request) => request.refused(code),
             Self::Join { .. } => GroupReply::Join(JoinGroupResponse {
                 error_code,
                 generation_id: -1,

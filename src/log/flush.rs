@@ -351,6 +351,11 @@ impl Log {
             self.active.segment.close_file();
             return sealed;
         }
+        self.close_synced(now)
+    }
+
+    /// Like [`Log::close`], also for a deleted log.
+    pub(crate) fn close_synced(&mut self, now: Millis) -> Result<(), Error> {
         self.seal()?;
         // A snapshot at the log end, not only at a segment's start, so that the next start need not read batches to
         // restore the producers.

@@ -12,6 +12,7 @@ use crate::rescue::BATCH_BYTES_MAX;
 use crate::salvage::intact_batches;
 use crate::view::PartitionView;
 use vltava_protocol::types::{Millis, TopicId, TopicPartition};
+use vltava_protocol::undo::Whole;
 use vltava_protocol::wire::records::BatchHeader;
 
 /// The reason why records are kept.
@@ -27,10 +28,13 @@ pub enum Kind {
     Damaged,
     /// They are a whole log that no replica uses. Only an operator removes them.
     Stray,
+    /// They were deleted, and [`crate::undo`] can bring them back.
+    Undo,
 }
 
 impl Kind {
-    const ALL: [Self; 5] = [Self::Aside, Self::Tail, Self::Mirror, Self::Damaged, Self::Stray];
+    const ALL: [Self; 6] =
+        [Self::Aside, Self::Tail, Self::Mirror, Self::Damaged, Self::Stray, Self::Undo];
 
     /// The name in folders and metrics.
     pub const fn name(self) -> &'static str {
@@ -40,11 +44,12 @@ impl Kind {
             Self::Mirror => "cut",
             Self::Damaged => "damaged",
             Self::Stray => "stray",
+            Self::Undo => "undo",
         }
     }
 
     /// The kind and the time in the name of a folder in a partition's directory.
-    pub(crate) fn of_folder(name: &str) -> Option<(Self, Millis)> {
+    pub fn of_folder(name: &str) -> Option<(Self, Millis)> {
         let (kind, time) = name.split_once('.')?;
         Some((Self::ALL.into_iter().find(|one| one.name() == kind)?, time.parse().ok()?))
     }
@@ -73,6 +78,8 @@ pub struct Kept {
     pub since: Millis,
     /// The size of its records.
     pub bytes: u64,
+    /// The state of a deleted topic's log.
+    pub whole: Option<Whole>,
 }
 
 /// The bounds for the folders of one log directory.
@@ -88,11 +95,15 @@ pub struct Bounds {
     pub is_short: bool,
     /// Whether the disk takes no records.
     pub is_full: bool,
+    /// `undo.window.ms`.
+    pub window_ms: Millis,
+    /// The room that deleted records must give up.
+    pub lacking_bytes: u64,
 }
 
 impl Bounds {
-    /// The folders that must go now. Records that may have been committed give way only to a full disk, only beyond
-    /// their reserve, and one folder at a time, when nothing else is left.
+    /// The folders that must go now. Deleted records make room, the oldest first. Records that may have been committed
+    /// give way only to a full disk, only beyond their reserve, and one folder at a time, when nothing else is left.
     pub fn exceeded<'a>(&self, all: &'a [Kept]) -> Vec<&'a Kept> {
         let is_older = |one: &Kept, limit_ms: Millis| {
             limit_ms >= 0 && self.now.is_some_and(|now| now.saturating_sub(one.since) > limit_ms)
@@ -105,9 +116,21 @@ impl Bounds {
                     || is_older(one, KEPT_MS)
                     || is_older(one, self.retention_ms)
             }
+            Kind::Undo => {
+                is_older(one, one.whole.as_ref().map_or(0, |it| it.delay_ms).max(self.window_ms))
+            }
             Kind::Mirror | Kind::Damaged | Kind::Stray => false,
         };
-        let mut due: Vec<_> = all.iter().filter(is_due).collect();
+        let (mut due, mut others): (Vec<_>, Vec<_>) = all.iter().partition(is_due);
+        others.retain(|one| one.kind == Kind::Undo && one.bytes > 0);
+        others.sort_by_key(|one| one.since);
+        let mut freed: u64 = due.iter().map(|one| one.bytes).sum();
+        for oldest in others {
+            if freed < self.lacking_bytes {
+                freed += oldest.bytes;
+                due.push(oldest);
+            }
+        }
         let aside = || all.iter().filter(|one| one.kind == Kind::Aside);
         if due.is_empty()
             && self.is_full
@@ -167,6 +190,7 @@ mod tests {
             partition: TopicPartition::new("t", 0),
             topic_id: None,
             since: 0,
+            whole: None,
         };
         let all = [
             kept(Kind::Tail, 1),
@@ -182,6 +206,8 @@ mod tests {
             reserved_bytes: 10,
             is_short: false,
             is_full: false,
+            window_ms: 5,
+            lacking_bytes: 0,
         };
         assert!(
             gone(usual, &all).is_empty()
@@ -191,6 +217,10 @@ mod tests {
         assert_eq!(gone(Bounds { now: Some(8 * KEPT_MS), ..usual }, &all), [1, 2, 30]);
         assert_eq!(gone(Bounds { now: Some(8 * KEPT_MS), retention_ms: -1, ..usual }, &all), [1]);
         assert!(gone(Bounds { is_short: true, ..usual }, &all[1..]).is_empty());
+        let deleted = [(0, 7), (-2, 8), (-1, 9), (-3, 0)]
+            .map(|(since, bytes)| Kept { since, ..kept(Kind::Undo, bytes) });
+        assert_eq!(gone(Bounds { now: Some(4), ..usual }, &deleted), [8, 0]);
+        assert_eq!(gone(Bounds { lacking_bytes: 9, ..usual }, &deleted), [8, 9]);
         let full = Bounds { is_full: true, ..usual };
         assert_eq!(
             [gone(full, &all), gone(full, &all[1..]), gone(full, &all[1..2])],

@@ -123,6 +123,7 @@ mod tiered;
 mod truncate;
 mod trust;
 pub mod txn_index;
+pub mod undo;
 mod verify;
 pub mod view;
 pub mod waiters;

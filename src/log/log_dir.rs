@@ -46,6 +46,8 @@ pub struct LogDir {
     pub(super) checkpointed: Mutex<CheckpointedOffsets>,
     /// Held while a checkpoint file is written.
     pub(super) writing: Mutex<()>,
+    /// Held while the log of a deleted topic is synced, restored or removed.
+    pub(super) undoing: Mutex<()>,
     /// The directory's lock file, held while the process lives; none if the directory could not be opened.
     _lock: Option<Arc<dyn File>>,
 }
@@ -140,6 +142,7 @@ pub(super) fn open(
         failures: failures.clone(),
         checkpointed: Mutex::new(checkpointed),
         writing: Mutex::default(),
+        undoing: Mutex::default(),
         _lock: Some(lock),
     })
 }
@@ -157,6 +160,7 @@ pub(super) fn offline(path: &Path, (at, failures): (usize, &Arc<Failures>)) -> L
         failures: failures.clone(),
         checkpointed: Mutex::default(),
         writing: Mutex::default(),
+        undoing: Mutex::default(),
         _lock: None,
     }
 }

@@ -119,6 +119,9 @@ impl Log {
 
     fn exchange(&mut self, replacement: &Replacement, at: usize, now: Millis) -> Result<(), Error> {
         let old = replacement.segments();
+        if self.settings.undo.as_ref().is_some_and(|undo| undo.keeps_compacted) {
+            self.keep_for_undo(old);
+        }
         let mut paths = Vec::new();
         for segment in old {
             paths.extend(segment.mark_deleted()?);

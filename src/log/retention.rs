@@ -20,7 +20,7 @@ use std::sync::Arc;
 use crate::Log;
 use crate::files::remove_if_there;
 use crate::segment::Segment;
-use crate::settings::TierSettings;
+use crate::settings::{LogSettings, TierSettings};
 use crate::writer::Deletion;
 use vltava_protocol::error::{ApiError, Error, ErrorCode};
 use vltava_protocol::types::{Millis, Offset};
@@ -54,7 +54,7 @@ impl Log {
     }
 
     /// Moves the log start offset forwards, and adapts everything that depends on it. The next round deletes the
-    /// segments below. After a crash before the next checkpoint the log starts at the old offset again.
+    /// segments below. The new offset survives a crash once it is in the checkpoint.
     pub(super) fn advance_start(&mut self, offset: Offset) -> Result<(), Error> {
         if offset <= self.log_start_offset() {
             return Ok(());
@@ -64,6 +64,7 @@ impl Log {
             "{}: the log start offset {offset} would be beyond the log end offset",
             self.topic_partition
         );
+        self.keep_for_undo(&[]);
         self.view.set_log_start_offset(offset);
         let fewer = self.change_epochs(|epochs| epochs.truncate_from_start(offset));
         // A transaction whose marker was deleted does not hold the last stable offset back.
@@ -117,6 +118,27 @@ impl Log {
         self.delete_by_size(bytes, now, &mut done)?;
         self.delete_by_time(ms, as_of, now, &mut done)?;
         Ok(done)
+    }
+
+    /// Removes the segments below the log start offset, whatever the policy, and closes one that reaches beyond it, so
+    /// that it can be rewritten. Nothing is kept, and no file waits. Waits for the disk.
+    pub fn erase_deleted(&mut self, now: Millis) -> Result<(), Error> {
+        self.check_usable()?;
+        let start = self.log_start_offset();
+        if self.active.segment.base_offset() < start && self.active.segment.size() > 0 {
+            self.roll(None, now)?;
+            self.flush(self.log_end_offset(), now)?;
+        }
+        if !self.replacing {
+            let settings = self.settings.clone();
+            self.settings = Arc::new(LogSettings { undo: None, ..(*settings).clone() });
+            let deleted = self.delete_front(now, &mut Retained::default(), |_, next| {
+                Ok(next.is_some_and(|next| next.base_offset() <= start))
+            });
+            self.settings = settings;
+            deleted?;
+        }
+        self.remove_due(Millis::MAX).map(drop)
     }
 
     /// The tiering settings, if the log's segments are being uploaded.
@@ -219,8 +241,10 @@ impl Log {
         self.view.set_segments(kept);
         done.segments += segments.len();
         done.bytes += segments.iter().map(|segment| segment.size()).sum::<u64>();
-        tracing::info!(partition = %self.topic_partition, segments = segments.len(), start, "deleted segments");
+        let records = segments.first().map_or(0, |first| start - first.base_offset());
+        tracing::info!(partition = %self.topic_partition, segments = segments.len(), records, start, "deleted segments");
         self.assert_invariants();
+        self.keep_for_undo(&segments);
         self.give_up(&segments, now)
     }
 

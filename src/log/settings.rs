@@ -61,6 +61,8 @@ pub struct LogSettings {
     pub tier: Option<TierSettings>,
     /// `diskless.enable`: the batches may be references, and limits count the real ones.
     pub diskless: bool,
+    /// Some if deleted records may be kept for `vltava undo`.
+    pub undo: Option<crate::undo::Settings>,
 }
 
 /// The settings of a tiered log.
@@ -103,6 +105,7 @@ impl Default for LogSettings {
             encryption_off: false,
             tier: None,
             diskless: false,
+            undo: None,
         }
     }
 }

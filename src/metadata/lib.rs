@@ -49,6 +49,7 @@ pub mod snapshot;
 pub mod store;
 pub mod support;
 pub mod topics;
+pub mod undo;
 
 pub use changes::Changes;
 pub use delta::Delta;

@@ -158,15 +158,26 @@ pub const RECOVERY: Ability = Ability {
     remedy: "nothing",
 };
 
+const UNDO: Ability = Ability {
+    name: "undo",
+    feature: feature::UNDO,
+    lacked_by: "Apache Kafka, or Vltava up to 568dc3d6",
+    usage: Usage::Automatic,
+    rule: Rule::FallsBack,
+    harm: "keeps nothing for `vltava undo`, and as the active controller records no act",
+    remedy: "nothing",
+};
+
 /// All abilities.
-pub const ALL: [&Ability; 8] =
-    [&ENCRYPTION, &MIRRORS, &VALIDATION, &DISKLESS, &MASKS, &GROUPS, &QUEUES, &RECOVERY];
+pub const ALL: [&Ability; 9] =
+    [&ENCRYPTION, &MIRRORS, &VALIDATION, &DISKLESS, &MASKS, &GROUPS, &QUEUES, &RECOVERY, &UNDO];
 
 /// The features in the registration of a node with these settings: Kafka's, and ours.
 pub fn registered(config: &Config) -> impl Iterator<Item = (&'static str, VersionRange)> + use<> {
     let own = [
         (feature::NODE, true),
         (feature::RECOVERY, true),
+        (feature::UNDO, true),
         (feature::GROUPS, config.authorizer_groups_enable()),
         (feature::MASKS, config.has_authorizer()),
     ];

@@ -7,7 +7,6 @@ use vltava_log::epochs::Epochs;
 use vltava_log::producers::ProducerEntry;
 use vltava_protocol::mirrors::state::{Point, Stored};
 use vltava_protocol::types::{LeaderEpoch, Millis, NONE, Offset};
-use vltava_protocol::wire::records::{BatchBuilder, ControlType, EndTxnMarker, NO_SEQUENCE};
 
 /// The end of the records with epochs up to `epoch`, in a log that ends at `end`.
 fn end_of(epochs: &Epochs, end: Offset, epoch: LeaderEpoch) -> Offset {
@@ -65,18 +64,14 @@ pub(super) fn forgetting(entry: &ProducerEntry) -> Vec<i16> {
 
 /// An abort marker for the given producer id and epoch.
 pub(super) fn abort_marker(producer_id: i64, producer_epoch: i16, now: Millis) -> Bytes {
-    let batch = BatchBuilder::new().producer(producer_id, producer_epoch, NO_SEQUENCE);
-    let mut batch = batch.transactional(true).control(true);
-    let value = EndTxnMarker { coordinator_epoch: NONE }.encode();
-    batch.append(now, Some(&ControlType::Abort.key()), Some(&value));
-    batch.build()
+    vltava_log::producers::abort_marker(producer_id, producer_epoch, NONE, now)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use vltava_log::producers::{Candidate, Origin, Producers, Staged, VerificationGuard, marker};
-    use vltava_protocol::wire::records::split;
+    use vltava_protocol::wire::records::{BatchBuilder, split};
 
     fn epochs(entries: &[(LeaderEpoch, Offset)]) -> Epochs {
         let mut epochs = Epochs::default();

@@ -1,5 +1,7 @@
 //! An ACL as a value, for clients and for the metadata.
 
+use serde::{Deserialize, Serialize};
+
 use crate::principal::{ROLE, is_group_or_role};
 use crate::wire::stored::metadata::AccessControlEntryRecord;
 
@@ -14,7 +16,7 @@ pub fn tag_resource(tag: &str, topic: &str) -> String {
 }
 
 /// One ACL. The numbers are the protocol's. The order is the one in which Kafka checks the ACLs of a resource.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default, Serialize, Deserialize)]
 pub struct Acl {
     /// The kind of resource.
     pub resource_type: i8,

@@ -44,6 +44,9 @@ pub mod tag {
     pub const GAP: u32 = 30_307;
     /// In DescribeCluster: asks whether a node is empty, joining or stopping, and returns that (`client::membership`).
     pub const MEMBERSHIP: u32 = 30_308;
+    /// In DescribeLogDirs: asks what can be undone, and returns that ([`crate::undo::Holdings`]). Empty, in
+    /// OffsetCommit: the offsets are those of a topic that is being restored.
+    pub const UNDO: u32 = 30_380;
 }
 
 /// Supported features in the registrations of nodes. They are never finalized. A controller of Kafka stores them too,
@@ -53,6 +56,8 @@ pub mod feature {
     pub const NODE: &str = "vltava.node";
     /// The node reports and compares log ends (`controller::best_copy`), and keeps the records that it cuts.
     pub const RECOVERY: &str = "vltava.recovery";
+    /// The node records destructive acts, and keeps what they destroy (`metadata::undo`).
+    pub const UNDO: &str = "vltava.undo";
     /// The node applies ACLs for groups and roles (`security::groups`).
     pub const GROUPS: &str = "vltava.authorizer.groups";
     /// The node has an authorizer, and applies `masked.tags` (`api::masks`).
@@ -101,6 +106,10 @@ pub mod setting {
     pub const GROUP: &str = "vltava.group:";
     /// The prefix of the links and states of mirrors (`metadata::mirrors`).
     pub const MIRROR: &str = "vltava.mirror:";
+    /// The prefix of the destructive acts that can be undone (`metadata::undo`).
+    pub const UNDO: &str = "vltava.undo:";
+    /// Only in CreateTopics, where Kafka refuses it: the new topic begins with kept records ([`crate::undo::Source`]).
+    pub const UNDO_SOURCE: &str = "vltava.undo.source";
     /// The healer's moves in progress (`healer::journal`).
     pub const HEALER_JOURNAL: &str = "healer.journal";
 }

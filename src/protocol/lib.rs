@@ -50,3 +50,6 @@ pub mod acl;
 
 // The ends of the logs of partitions without a leader.
 pub mod log_ends;
+
+// Destructive acts, and the notes on what they have destroyed.
+pub mod undo;

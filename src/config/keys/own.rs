@@ -175,6 +175,10 @@ pub static OWN: &[Key] = keys! {
     "strimzi.agent.listener": String = "", Endpoint, Low, ReadOnly,
         "The address at which Strimzi's operator asks for the broker's state, with the ssl settings of a listener \
          called strimzi-agent. The container image sets it in Strimzi's pods. Empty: disabled.";
+    "undo.purge.orders": List = "", List, Low, ClusterWide,
+        "The topics whose deleted records the brokers must erase, each as NAME@TIME. vltava undo --purge sets it.";
+    "undo.window.ms": Long = "0", AtLeast(0), High, ClusterWide,
+        "For how long vltava undo can bring back deleted topics, records, offsets and ACLs. 0: nothing is kept.";
     "vault.address": String = "", Any, Medium, ReadOnly,
         "The URL of Vault, for references to its secrets and for wrapped master keys. Empty: that of VAULT_ADDR.";
     "vault.approle.role.id": Password = null, Any, Medium, ReadOnly,

@@ -34,6 +34,7 @@
 //!   (KIP-98), which a start without a snapshot needs.
 //! * The batch before the first uncleanable offset stays too, so that the segment's end does not change.
 
+mod erasing;
 mod filter;
 mod group;
 mod inlining;
@@ -44,6 +45,7 @@ mod records;
 mod transactions;
 mod work;
 
+pub use erasing::{erase_deleted, has_deleted};
 pub use inlining::Inlining;
 pub(super) use output::Output;
 pub use output::Replacement;

@@ -13,7 +13,7 @@ use vltava_protocol::error::Error;
 use vltava_protocol::types::{Millis, Offset};
 
 /// The part of a log that may be compacted.
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Candidate {
     /// The first offset that is not compacted.
     pub first_dirty: Offset,

@@ -301,7 +301,7 @@ fn judge(
 }
 
 /// An error in a batch, or in its processing.
-enum Fault {
+pub(super) enum Fault {
     Records(vltava_protocol::wire::records::RecordsError),
     Other(Error),
 }
@@ -329,7 +329,7 @@ fn note_damage(damaged_at: &OnceLock<Offset>, segment: &Segment, error: Error) -
 
 /// Calls `see` with the batches of a segment from `position` on, checked and in their plain form, until it returns
 /// false.
-fn walk(
+pub(super) fn walk(
     segment: &Arc<Segment>,
     position: u64,
     damaged_at: &OnceLock<Offset>,

@@ -21,6 +21,7 @@
 //!
 //! A log without encrypted batches has no such file, and pays one atomic load for each read.
 
+mod moving;
 mod upkeep;
 
 use std::collections::HashMap;
@@ -34,6 +35,7 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 
+pub(crate) use moving::{gather, rebind};
 pub use upkeep::KeysTask;
 
 use crate::encryption::{DataKey, KeyError, MasterKeys, is_encrypted, key_id};

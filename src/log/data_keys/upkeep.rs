@@ -104,7 +104,7 @@ impl KeysTask {
         for line in table.lines.iter_mut().filter(|line| line.master != *master) {
             let context = keys.context(line.base_offset, line.id);
             let names = (&*line.master, &**master);
-            if let Ok(wrapped) = keys.masters.rewrap(names, &context, &line.wrapped) {
+            if let Ok(wrapped) = keys.masters.rewrap(names, (&context, &context), &line.wrapped) {
                 (line.wrapped, line.master) = (wrapped, master.clone());
                 count += 1;
             }

@@ -105,11 +105,11 @@ impl MasterKeys {
     pub(crate) fn rewrap(
         &self,
         (from, to): (&str, &str),
-        context: &str,
+        (context, new_context): (&str, &str),
         wrapped: &[u8],
     ) -> Result<Vec<u8>, String> {
         let key = self.unwrap(from, context, wrapped).map_err(|error| error.to_string())?;
-        self.wrap(to, context, &key)
+        self.wrap(to, new_context, &key)
     }
 
     /// See [`KeyProvider::changes`].

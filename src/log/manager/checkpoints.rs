@@ -28,6 +28,12 @@ impl LogManager {
         }
     }
 
+    /// Makes the noted log start offsets durable. Callers that come together share one write.
+    pub fn store_starts(&self, log_dir: usize) -> Result<(), Error> {
+        let dir = self.dirs.get(log_dir);
+        dir.map_or(Ok(()), |dir| self.write_checkpoint_of(dir, checkpoint::LOG_START_OFFSETS))
+    }
+
     /// Writes a checkpoint file. The lock on the offsets is not held during the write.
     pub(super) fn write_checkpoint_of(
         &self,

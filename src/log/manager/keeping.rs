@@ -11,6 +11,7 @@ use crate::aside::remove_folder;
 use crate::files::Files;
 use crate::kept::{Kept, Kind};
 use crate::names::{self, Directory};
+use crate::view::LogOffsets;
 use crate::{epochs, partition_metadata};
 use vltava_protocol::error::Error;
 use vltava_protocol::types::{LeaderEpoch, TopicId, TopicPartition, Uuid};
@@ -38,14 +39,14 @@ impl LogManager {
         self.kept.lock().values().flatten().cloned().collect()
     }
 
-    fn list_kept(&self, kept: Kept) {
+    pub(crate) fn list_kept(&self, kept: Kept) {
         let mut list = self.kept.lock();
         let known = list.entry(key(&kept.partition)).or_default();
         known.retain(|one| one.path != kept.path);
         known.push(kept);
     }
 
-    pub(super) fn unlist_kept(&self, at: &TopicPartition, is_gone: impl Fn(&Kept) -> bool) {
+    pub(crate) fn unlist_kept(&self, at: &TopicPartition, is_gone: impl Fn(&Kept) -> bool) {
         let (mut list, key) = (self.kept.lock(), key(at));
         if let Some(known) = list.get_mut(&key) {
             known.retain(|one| !is_gone(one));
@@ -62,7 +63,16 @@ impl LogManager {
             let Some((kind, since)) = Kind::of_folder(&entry.name) else { continue };
             let (path, partition) = (dir.join(entry.name), at.clone());
             let bytes = size(&*self.files, &path, 0);
-            self.list_kept(Kept { kind, log_dir, path, partition, topic_id: None, since, bytes });
+            self.list_kept(Kept {
+                kind,
+                log_dir,
+                path,
+                partition,
+                topic_id: None,
+                since,
+                bytes,
+                whole: None,
+            });
         }
     }
 
@@ -72,7 +82,16 @@ impl LogManager {
         let Some(Directory::Stray(partition)) = name else { return };
         let topic_id = partition_metadata::read(&*self.files, &path).ok().flatten();
         let (kind, bytes) = (Kind::Stray, size(&*self.files, &path, 1));
-        self.list_kept(Kept { kind, log_dir, path, partition, topic_id, since: 0, bytes });
+        self.list_kept(Kept {
+            kind,
+            log_dir,
+            path,
+            partition,
+            topic_id,
+            since: 0,
+            bytes,
+            whole: None,
+        });
     }
 
     /// Whether a folder still exists. One that an operator has removed leaves the list.
@@ -87,9 +106,71 @@ impl LogManager {
 
     /// Removes a folder with its records.
     pub fn remove_kept(&self, kept: &Kept) -> io::Result<()> {
-        remove_folder(&*self.files, &kept.path)?;
+        match kept.kind {
+            Kind::Undo => self.erase(kept.log_dir, &kept.path)?,
+            _ => remove_folder(&*self.files, &kept.path)?,
+        }
         self.unlist_kept(&kept.partition, |one| one.path == kept.path);
         Ok(())
+    }
+
+    /// Removes a folder that may have a note, unless it is being restored.
+    pub fn erase(&self, log_dir: usize, folder: &Path) -> io::Result<()> {
+        let _alone = self.dirs[log_dir].undoing.lock();
+        crate::undo::remove(&*self.files, folder)
+    }
+
+    /// The kept log of a deleted topic.
+    pub fn whole_of(&self, at: &TopicPartition, topic_id: TopicId) -> Option<Kept> {
+        let is_it = |one: &&Kept| one.whole.as_ref().is_some_and(|it| it.topic_id == topic_id);
+        let list = self.kept.lock();
+        list.get(&key(at))?.iter().filter(is_it).find(|one| self.is_working(one.log_dir)).cloned()
+    }
+
+    pub(crate) fn size_of(&self, dir: &Path, depth: u8) -> u64 {
+        size(&*self.files, dir, depth)
+    }
+
+    pub(crate) const fn incarnation(&self) -> Uuid {
+        self.incarnation
+    }
+
+    /// The path of a partition in a log directory, whether it exists or not.
+    pub fn path_of(&self, log_dir: usize, at: &TopicPartition) -> io::Result<PathBuf> {
+        self.partition_path(log_dir, at).ok_or_else(|| io::ErrorKind::NotFound.into())
+    }
+
+    /// The checkpointed offsets of a log.
+    pub(crate) fn offsets_at_rest(&self, log_dir: usize, at: &TopicPartition) -> LogOffsets {
+        let known = self.dirs[log_dir].checkpointed.lock().known(at);
+        let (recovery_point, high_watermark) = (known.recovery_point, known.high_watermark);
+        LogOffsets {
+            recovery_point,
+            high_watermark,
+            log_start_offset: Some(known.log_start_offset),
+        }
+    }
+
+    /// Has a log checked like one that was not closed: the last clean stop says nothing about it.
+    pub(crate) fn doubt(&self, log_dir: usize, at: &TopicPartition) {
+        self.dirs[log_dir].checkpointed.lock().opened(at);
+    }
+
+    /// Gives a folder of a log directory the name of a partition.
+    pub(crate) fn install(
+        &self,
+        log_dir: usize,
+        folder: &Path,
+        at: &TopicPartition,
+    ) -> Result<(), Error> {
+        let dir = &self.dirs[log_dir];
+        self.forget(log_dir, at);
+        self.write_off(dir, at)?;
+        self.doubt(log_dir, at);
+        self.files
+            .rename(folder, &self.path_of(log_dir, at)?)
+            .map_err(Error::io(folder.display()))?;
+        Ok(self.files.fsync_dir(&dir.path)?)
     }
 
     /// The best stray of a partition, by last leader epoch and size. Uses the disk only if there is one.
@@ -130,14 +211,9 @@ impl LogManager {
                 self.set_aside(stray.log_dir, at, |at| names::deleted(at, Uuid::random()))?;
             }
         }
-        self.forget(stray.log_dir, at);
-        self.write_off(dir, at)?;
-        // The last clean stop says nothing about this log, so it must be checked like one that was not closed.
-        dir.checkpointed.lock().opened(at);
-        self.files.rename(&stray.path, &path).map_err(Error::io(stray.path.display()))?;
+        self.install(stray.log_dir, &stray.path, at)?;
         self.unlist_kept(at, |one| one.path == stray.path);
         tracing::warn!(partition = %at, path = %stray.path.display(), "the metadata assigns a stray to this node again: it is taken back");
-        self.files.fsync_dir(&dir.path)?;
         Ok(true)
     }
 

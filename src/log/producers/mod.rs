@@ -29,7 +29,7 @@ use crate::encryption::{control_batch, is_encrypted};
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::types::{LeaderEpoch, Millis, NONE, Offset};
 use vltava_protocol::wire::records::{
-    Batch, BatchHeader, ControlType, EndTxnMarker, NO_PRODUCER_EPOCH,
+    Batch, BatchBuilder, BatchHeader, ControlType, EndTxnMarker, NO_PRODUCER_EPOCH, NO_SEQUENCE,
 };
 use vltava_runtime::faults;
 
@@ -81,6 +81,23 @@ pub struct Marker {
     pub coordinator_epoch: i32,
     /// Whether the marker aborts the transaction.
     pub aborted: bool,
+}
+
+/// The batch that aborts a producer's transaction.
+pub fn abort_marker(
+    producer_id: i64,
+    epoch: i16,
+    coordinator_epoch: i32,
+    now: Millis,
+) -> bytes::Bytes {
+    let batch = BatchBuilder::new().producer(producer_id, epoch, NO_SEQUENCE);
+    let mut batch = batch.transactional(true).control(true);
+    batch.append(
+        now,
+        Some(&ControlType::Abort.key()),
+        Some(&EndTxnMarker { coordinator_epoch }.encode()),
+    );
+    batch.build()
 }
 
 /// The marker in a control batch; none if it has another control record.

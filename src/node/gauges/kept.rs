@@ -15,7 +15,7 @@ pub(super) fn families(parts: &NodeParts) -> Vec<Family> {
     };
     vec![Family::gauges(
         "vltava_log_set_aside_bytes",
-        "Records that are kept outside of the logs: cut though perhaps committed (aside), cut after a clean change of leader (tail), behind a damaged batch (damaged), or in a log that no replica uses (stray).",
-        [Kind::Aside, Kind::Tail, Kind::Damaged, Kind::Stray].map(sample),
+        "Records that are kept outside of the logs: cut though perhaps committed (aside), cut after a clean change of leader (tail), behind a damaged batch (damaged), in a log that no replica uses (stray), or deleted, while vltava undo can bring them back (undo).",
+        [Kind::Aside, Kind::Tail, Kind::Damaged, Kind::Stray, Kind::Undo].map(sample),
     )]
 }

@@ -27,6 +27,7 @@ use parking_lot::Mutex;
 
 use super::cleaner::{Registry, Throttle, in_order};
 use super::compaction::Compaction;
+use super::purge::purge;
 use super::replica::Replica;
 use super::table::PartitionTable;
 use vltava_config::Config;
@@ -39,6 +40,8 @@ use vltava_runtime::supervision::{DeathWatch, Stop};
 
 /// The longest backoff of the cleaner, in ms.
 const BACKOFF_MAX_MS: Millis = 24 * 60 * 60_000;
+/// How often the orders of `vltava undo --purge` are carried out.
+const PURGE_EVERY: Duration = Duration::from_secs(1);
 
 /// The dependencies of the cleaner.
 #[derive(Clone)]
@@ -291,6 +294,13 @@ impl Actor for Cleaner {
 
     fn started(&mut self, ctx: &mut Self::Context) {
         self.later(ctx);
+        let spec = self.spec.clone();
+        ctx.spawn(wrap_future(async move {
+            loop {
+                tokio::time::sleep(PURGE_EVERY).await;
+                purge(spec.clone()).await;
+            }
+        }));
     }
 }
 

@@ -12,7 +12,7 @@ use super::replica::Replica;
 use vltava_log::Log;
 use vltava_log::checkpoint::{CLEANER_OFFSETS, RECOVERY_POINTS};
 use vltava_log::cleaner::{
-    Basis, Candidate, Inlining, Limits, Replacement, Stats, Work, is_stopped,
+    Basis, Candidate, Inlining, Limits, Replacement, Stats, Work, erase_deleted, is_stopped,
 };
 use vltava_metrics::Cleaned;
 use vltava_protocol::error::{Error, ErrorCode};
@@ -39,6 +39,16 @@ enum Early {
     /// The compaction was cancelled, or the partition is gone.
     Moot(ErrorCode),
     Failed(Error),
+}
+
+impl Early {
+    fn into_error(self) -> Error {
+        match self {
+            Self::Moot(ErrorCode::None) => ErrorCode::ReplicaNotAvailable.into(),
+            Self::Moot(code) => code.into(),
+            Self::Failed(error) => error,
+        }
+    }
 }
 
 impl From<Error> for Early {
@@ -94,12 +104,20 @@ impl Compaction {
 
     /// Compacts the log as at the time `now`, and leaves the outcome to the caller.
     pub(super) async fn run_at(self, now: Millis) -> Result<(), Error> {
-        match self.clean(now, now).await {
-            Ok(_) => Ok(()),
-            Err(Early::Moot(ErrorCode::None)) => Err(ErrorCode::ReplicaNotAvailable.into()),
-            Err(Early::Moot(code)) => Err(code.into()),
-            Err(Early::Failed(error)) => Err(error),
-        }
+        self.clean(now, now).await.map(drop).map_err(Early::into_error)
+    }
+
+    /// Rewrites the first segment without the records before the log start offset.
+    pub(super) async fn erase_deleted(self) -> Result<(), Error> {
+        let erase = async {
+            let basis = self.replica.with_log(Log::prepare_cleaning).await??;
+            self.note_synced().await?;
+            match vltava_runtime::blocking::spawn_blocking(move || erase_deleted(&basis)).await?? {
+                Some(replacement) => self.replace(Arc::new(replacement)).await,
+                None => Ok(()),
+            }
+        };
+        erase.await.map_err(Early::into_error)
     }
 
     /// Tombstones expire by the time `now`, and the retention of new ones begins at `stamp`.

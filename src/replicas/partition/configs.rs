@@ -7,6 +7,7 @@ use super::manager_actor::PartitionManager;
 use super::replica::Replica;
 use super::settings::ReplicaSettings;
 use vltava_config::Config;
+use vltava_log::settings::LogSettings;
 use vltava_metadata::{Image, healer_journal, mirrors, own_settings};
 
 impl PartitionManager {
@@ -21,10 +22,15 @@ impl PartitionManager {
         {
             self.settings.warn_of_missing_tier(topic);
         }
+        let log = match self.undo_settings(image, topic) {
+            None => settings.log.clone(),
+            undo => Arc::new(LogSettings { undo, ..(*settings.log).clone() }),
+        };
         let mirrored_ends = mirrors::mirrored_ends(image, topic).map(Arc::new);
         ReplicaSettings {
             is_mirrored: mirrors::is_mirrored(image, topic),
             mirrored_ends,
+            log,
             ..settings
         }
     }
@@ -36,6 +42,7 @@ impl PartitionManager {
         // The healer writes its journal every few seconds while it works, and no log depends on that.
         let broker_changed = !Arc::ptr_eq(&config, &self.config)
             && !healer_journal::is_only_change(&self.config, &config);
+        let broker_changed = self.update_limits(before, image) || broker_changed;
         let same_mirrors = image.configs.copies().ptr_eq(before.configs.copies());
         if !broker_changed && same_mirrors && image.configs.is_same(&before.configs) {
             return;

@@ -3,10 +3,13 @@
 //! The leader deletes at once, and the followers when they hear of it with their next fetch. A follower that is elected
 //! before that would serve the records again.
 
+use std::sync::Arc;
+
 use tokio::time::{Instant, sleep};
 
 use super::leadership_check::Running;
 use super::replica::Replica;
+use vltava_log::manager::LogManager;
 use vltava_log::waiters::Watch;
 use vltava_protocol::backoff::Backoff;
 use vltava_protocol::error::ErrorCode;
@@ -16,6 +19,16 @@ use vltava_protocol::types::{NONE, NodeId, Offset};
 const BACKOFF: Backoff = Backoff::new(1, 250);
 
 impl Replica {
+    /// Makes the log start offset durable, as far as the log directory was told of it.
+    ///
+    /// # Errors
+    /// `KAFKA_STORAGE_ERROR`.
+    pub async fn store_start(&self, logs: &Arc<LogManager>) -> Result<(), ErrorCode> {
+        let (logs, log_dir) = (logs.clone(), self.log_dir());
+        let stored = self.device().run(move || logs.store_starts(log_dir)).await;
+        stored.ok().and_then(Result::ok).ok_or(ErrorCode::KafkaStorageError)
+    }
+
     /// Waits until no replica on a live node has records before `offset`, which this leader has deleted. Gives the
     /// first offset that one of them still has.
     ///

@@ -13,6 +13,7 @@ use tokio::task::JoinHandle;
 use super::name_queue::Ticket;
 use super::opening::Opening;
 use super::replica::Replica;
+use super::undo::Undo;
 use vltava_log::kept::Kind;
 use vltava_log::manager::LogManager;
 use vltava_log::names;
@@ -61,7 +62,8 @@ pub(super) fn set_aside(logs: &LogManager, log_dir: usize, name: &TopicPartition
 }
 
 /// Moves the subfolders of a partition's directory into a stray directory before the replica leaves that disk. They
-/// hold records that were cut, and no other replica has them. Those that were never committed go with the log.
+/// hold records that were cut, and no other replica has them. Those that were never committed, or were
+/// deleted, go with the log.
 pub(super) fn spare_folders(
     logs: &LogManager,
     log_dir: usize,
@@ -73,7 +75,9 @@ pub(super) fn spare_folders(
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
         entries => entries?,
     };
-    folders.retain(|entry| entry.is_dir && !entry.name.starts_with(Kind::Tail.name()));
+    let goes =
+        |name: &str| [Kind::Tail, Kind::Undo].iter().any(|kind| name.starts_with(kind.name()));
+    folders.retain(|entry| entry.is_dir && !goes(&entry.name));
     if folders.is_empty() {
         return Ok(());
     }
@@ -117,25 +121,33 @@ pub(super) enum Fate {
     Kept,
 }
 
+/// Saves all that must outlive a replica, and returns the fate of its directory: deleted or kept.
+async fn prepare_removal(undo: &Undo, replica: &Arc<Replica>, fate: Fate) -> Fate {
+    match fate {
+        Fate::Deleted => undo.note_deletion(replica).await,
+        Fate::Moved => {
+            let (logs, own) = (undo.logs.clone(), replica.clone());
+            let sparing = move || spare_folders(&logs, own.log_dir(), &own.name);
+            let is_spared = matches!(replica.device().run_to_end(sparing).await, Ok(Ok(())));
+            return if is_spared { Fate::Deleted } else { Fate::Kept };
+        }
+        Fate::Kept => {}
+    }
+    fate
+}
+
 /// Renames the directory while the actor still has the log, ends the actor, and removes the files later unless they
 /// are kept.
 pub(super) async fn remove_replica(
-    logs: Arc<LogManager>,
+    undo: Undo,
     supervisor: Addr<Supervisor>,
     replica: Arc<Replica>,
     mut ticket: Ticket,
     fate: Fate,
 ) {
+    let logs = undo.logs.clone();
     ticket.comes().await;
-    let fate = match fate {
-        Fate::Moved => {
-            let (logs, own) = (logs.clone(), replica.clone());
-            let sparing = move || spare_folders(&logs, own.log_dir(), &own.name);
-            let is_spared = matches!(replica.device().run_to_end(sparing).await, Ok(Ok(())));
-            if is_spared { Fate::Deleted } else { Fate::Kept }
-        }
-        other => other,
-    };
+    let fate = prepare_removal(&undo, &replica, fate).await;
     let named = if fate == Fate::Kept { names::stray } else { names::deleted };
     let new_name = named(&replica.name, Uuid::random());
     let (wanted, list, log_dir) = (new_name.clone(), logs.clone(), replica.log_dir());
@@ -159,9 +171,14 @@ pub(super) async fn remove_replica(
             renamed
         }
     };
+    let kept = match &renamed {
+        Ok(path) if fate == Fate::Deleted => undo.list(&replica, path.clone()).await,
+        _ => false,
+    };
     // The next replica of this name may start.
     drop(ticket);
     match renamed {
+        Ok(_) if kept => {}
         Ok(path) if fate == Fate::Kept => {
             tracing::warn!(partition = %replica.name, path = %path.display(),
                 "the replica is removed, and nothing proves that its records are unwanted: its directory was set aside");
@@ -199,7 +216,10 @@ fn rename_closed(
 
 /// Removes a directory that was renamed as deleted. Waits for the disk.
 pub(super) fn remove_deleted(logs: &LogManager, path: &Path) {
-    if let Err(error) = logs.remove_dir(path) {
+    // It may have been restored, or removed by a purge.
+    let is_gone =
+        |error: &Error| matches!(error, Error::Io(it) if it.kind() == ErrorKind::NotFound);
+    if let Some(error) = logs.remove_dir(path).err().filter(|error| !is_gone(error)) {
         tracing::warn!(path = %path.display(), %error, "cannot remove the directory of a deleted partition");
     }
 }

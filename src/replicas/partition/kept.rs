@@ -8,38 +8,71 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use super::manager_actor::ManagerSpec;
+use super::undo::settle;
 use vltava_log::kept::{Bounds, Kept, Kind};
+use vltava_protocol::types::Millis;
 
 /// A disk with less free space than this, in percent, is nearly full.
 const FREE_MIN: u64 = 15;
+/// The longest time between two searches for folders with deleted records.
+const SEARCH_MS: Millis = 60_000;
 
 /// The regular review of all folders.
 pub(super) struct Review {
     spec: ManagerSpec,
     /// For each log directory, how many reviews have found each folder's replica in sync. Locked while one runs.
     rounds: Vec<Mutex<HashMap<PathBuf, u32>>>,
+    /// The monotonic time of the last search for folders with deleted records, and `undo.window.ms` then.
+    searched: Mutex<(Millis, Millis)>,
 }
 
 impl Review {
     pub(super) fn new(spec: &ManagerSpec) -> Arc<Self> {
         let rounds = spec.logs.dirs().iter().map(|_| Mutex::default()).collect();
-        Arc::new(Self { spec: spec.clone(), rounds })
+        Arc::new(Self { spec: spec.clone(), rounds, searched: Mutex::default() })
     }
 
-    /// Starts a review in the background, in each log directory that has folders.
+    /// Starts a review in the background, in each log directory that may have folders.
     pub(super) fn begin(self: &Arc<Self>) {
-        let mut all = self.spec.logs.kept();
+        let (now, window_ms) =
+            (self.spec.clock.monotonic(), self.spec.config.load().undo_window_ms());
+        let mut searched = self.searched.lock();
+        let searches = searched.1 != window_ms
+            || window_ms > 0 && now - searched.0 >= SEARCH_MS.min(window_ms / 4);
+        if searches {
+            *searched = (now, window_ms);
+        }
+        let all = self.spec.logs.kept();
         for (log_dir, device) in self.spec.logs.devices().iter().cloned().enumerate() {
-            let own: Vec<_> = all.extract_if(.., |kept| kept.log_dir == log_dir).collect();
-            if !own.is_empty() && self.spec.logs.is_working(log_dir) {
+            let has_work =
+                searches || window_ms > 0 || all.iter().any(|kept| kept.log_dir == log_dir);
+            if has_work && self.spec.logs.is_working(log_dir) {
                 let review = self.clone();
-                actix_rt::spawn(async move { device.run(move || review.run(log_dir, own)).await });
+                actix_rt::spawn(
+                    async move { device.run(move || review.run(log_dir, searches)).await },
+                );
             }
         }
     }
 
-    fn run(&self, log_dir: usize, mut all: Vec<Kept>) {
+    /// Starts a review if a log directory is full.
+    pub(super) fn begin_if_full(self: &Arc<Self>) {
+        if (0..self.rounds.len()).any(|log_dir| self.spec.logs.is_full(log_dir)) {
+            self.begin();
+        }
+    }
+
+    fn run(&self, log_dir: usize, searches: bool) {
         let Some(mut rounds) = self.rounds[log_dir].try_lock() else { return };
+        let (logs, bounds) = (&self.spec.logs, self.bounds(log_dir));
+        // A log adds deleted records to its folders without telling anybody.
+        if searches || bounds.window_ms > 0 && bounds.lacking_bytes > 0 {
+            for replica in self.spec.table.filtered(|replica| replica.log_dir() == log_dir) {
+                logs.note_folders(log_dir, &replica.name);
+            }
+        }
+        let mut all = logs.kept();
+        all.retain(|kept| kept.log_dir == log_dir);
         // One failover may leave thousands of tails, and nobody waits for their report to end.
         all.retain(|kept| kept.kind == Kind::Tail || self.spec.logs.confirm_kept(kept));
         let before = std::mem::take(&mut *rounds);
@@ -56,8 +89,17 @@ impl Review {
                 self.remove(kept, "the log has them again");
             }
         }
-        for kept in self.bounds(log_dir).exceeded(&all) {
-            self.remove(kept, "log.aside.retention.ms has passed, or the disk is full");
+        for kept in bounds.exceeded(&all) {
+            self.remove(kept, "their time has passed, or the disk needs the room");
+        }
+        for kept in
+            all.iter().filter(|kept| kept.whole.as_ref().is_some_and(|it| it.epoch.is_none()))
+        {
+            let round = before.get(&kept.path).map_or(1, |round| round + 1);
+            rounds.insert(kept.path.clone(), round);
+            if round.is_power_of_two() {
+                settle(logs, kept, self.spec.clock.now());
+            }
         }
     }
 
@@ -65,13 +107,19 @@ impl Review {
         let ManagerSpec { logs, table, clock, .. } = &self.spec;
         let (config, deletions) = (self.spec.config.load(), table.deletions());
         let volume = logs.files().volume(logs.dirs()[log_dir].path());
+        let lacking = volume
+            .map(|it| (it.total / 100 * FREE_MIN).saturating_sub(it.free))
+            .filter(|bytes| *bytes > 0);
+        let (is_short, is_full) =
+            (!deletions.is_paused() && lacking.is_some(), logs.is_full(log_dir));
         Bounds {
             now: deletions.expiry_time(clock),
             retention_ms: config.log_aside_retention_ms(),
             reserved_bytes: u64::try_from(config.log_aside_reserved_bytes()).unwrap_or(u64::MAX),
-            is_short: !deletions.is_paused()
-                && volume.is_some_and(|it| it.free < it.total / 100 * FREE_MIN),
-            is_full: logs.is_full(log_dir),
+            is_short,
+            is_full,
+            window_ms: config.undo_window_ms(),
+            lacking_bytes: if is_short || is_full { lacking.unwrap_or(u64::MAX) } else { 0 },
         }
     }
 
@@ -83,6 +131,9 @@ impl Review {
             }
             Ok(()) if kept.kind == Kind::Aside => {
                 tracing::warn!(%folder, bytes = kept.bytes, why, "removed records that were set aside");
+            }
+            Ok(()) if kept.kind == Kind::Undo && kept.bytes > 0 => {
+                tracing::info!(%folder, bytes = kept.bytes, why, "removed deleted records for good");
             }
             Ok(()) => {}
         }

@@ -5,7 +5,7 @@
 //! background, even if nobody writes to them. The manager itself reads and writes no log.
 //!
 //! The manager's other files: `home` and `reports` (log directories), `configs` (settings), `starting` (actors),
-//! `kept` (records outside of the logs).
+//! `kept` (records outside of the logs), `undo` (deleted ones among them).
 //!
 //! # The effects of an image
 //!
@@ -34,7 +34,7 @@ use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 
 use super::configs::opening_max;
-use super::directories::{Fate, make_dirs, remove_deleted, remove_replica, set_aside};
+use super::directories::{Fate, make_dirs, remove_deleted, remove_replica};
 use super::home::Home;
 use super::kept::Review;
 use super::mover_actor::Mover;
@@ -45,12 +45,14 @@ use super::replica::Replica;
 use super::reports::Placed;
 use super::settings::TopicSettings;
 use super::table::PartitionTable;
+use super::undo::Limit;
+use super::upkeep_actor::ROOM_EVERY;
 use super::writers::Writers;
 use vltava_config::Config;
-use vltava_log::manager::LogManager;
+use vltava_log::manager::{Discovered, LogManager};
 use vltava_log::names::Directory;
-use vltava_metadata::Image;
 use vltava_metadata::topics::{PartitionRegistration, TopicImage, TopicsImage};
+use vltava_metadata::{Image, undo};
 use vltava_metrics::Metrics;
 use vltava_protocol::clock::Clock;
 use vltava_protocol::error::Error;
@@ -108,6 +110,8 @@ pub struct PartitionManager {
     /// Whether a metadata image with this process's registration was applied, and stray directories were set aside.
     pub(super) has_started: bool,
     image: Arc<Image>,
+    /// The changes of retentions and policies that can be undone.
+    pub(super) limits: Vec<Limit>,
     pub(super) settings: TopicSettings,
     /// The broker configuration that the replicas have.
     pub(super) config: Arc<Config>,
@@ -139,6 +143,7 @@ impl PartitionManager {
             places: Places::new(dirs),
             has_started: false,
             image: Arc::default(),
+            limits: Vec::new(),
             settings: TopicSettings::default(),
             config,
             started: Vec::new(),
@@ -157,7 +162,12 @@ impl PartitionManager {
         for stray in found.iter().filter(|one| matches!(one.kind, Directory::Stray(_))) {
             self.spec.logs.note_stray(stray.log_dir, stray.path.clone());
         }
-        let deleted = self.places.take_in(found);
+        let logs = &self.spec.logs;
+        let is_kept = |one: &Discovered| {
+            matches!(one.kind, Directory::Deleted(_))
+                && logs.note_deleted(one.log_dir, one.path.clone()).is_some()
+        };
+        let deleted = self.places.take_in(found.into_iter().filter(|one| !is_kept(one)).collect());
         self.remove_dirs(deleted);
         Ok(())
     }
@@ -178,6 +188,7 @@ impl PartitionManager {
             return self.spec.table.set_applied_offset(image.provenance.offset);
         }
         let before = std::mem::replace(&mut self.image, image.clone());
+        self.spec.table.image.store(image.clone());
         self.spec.names.lock().forget_free();
         // Settings first: a smaller in-sync set may be enough for the old `min.insync.replicas`, but not for the new
         // one.
@@ -266,15 +277,15 @@ impl PartitionManager {
         // Holds each name until its directory is renamed, because the topic may be created again.
         let strays =
             strays.into_iter().map(|(name, at)| (self.spec.names.lock().join(&name), name, at));
-        let (strays, logs) = (strays.collect::<Vec<_>>(), self.spec.logs.clone());
+        let (strays, undo) = (strays.collect::<Vec<_>>(), self.undo());
         actix_rt::spawn(async move {
             for (mut ticket, name, log_dir) in strays {
                 ticket.comes().await;
-                let logs = logs.clone();
+                let undo = undo.clone();
                 let aside = vltava_runtime::blocking::spawn_blocking(move || {
                     #[cfg(debug_assertions)]
                     vltava_runtime::faults::pass("stray", &name.topic);
-                    set_aside(&logs, log_dir, &name);
+                    undo.retire(log_dir, &name);
                 });
                 // An error means that the node is stopping.
                 let _ = aside.await;
@@ -360,6 +371,7 @@ impl PartitionManager {
         let wants_stray = self.wants_stray(id, registration);
         replica.takes_stray.store(wants_stray, Ordering::Release);
         let stray = wants_stray.then(|| self.spec.logs.stray_of(name, id.topic_id)).flatten();
+        let stray = stray.or_else(|| wants_stray.then(|| self.undo().whole_for(replica)).flatten());
         let home = match stray.filter(|_| !self.has_found(name, id)) {
             Some(stray) => {
                 self.places.disown(name, stray.log_dir);
@@ -424,6 +436,9 @@ impl PartitionManager {
             None if self.image.removals.has(topic_id) => Fate::Deleted,
             _ => Fate::Kept,
         };
+        // The stored act proves a deletion that this node has not replayed.
+        let is_stored = undo::deleted(&self.image, topic_id).is_some();
+        let fate = if is_stored { Fate::Deleted } else { fate };
         self.remove(replica, fate);
     }
 
@@ -442,13 +457,7 @@ impl PartitionManager {
         replica.shared_view().waiters().wake_all();
         let Some(supervisor) = self.watch.supervisor() else { return };
         let ticket = self.spec.names.lock().join(&replica.name);
-        actix_rt::spawn(remove_replica(
-            self.spec.logs.clone(),
-            supervisor,
-            replica.clone(),
-            ticket,
-            fate,
-        ));
+        actix_rt::spawn(remove_replica(self.undo(), supervisor, replica.clone(), ticket, fate));
     }
 }
 
@@ -463,8 +472,12 @@ impl Actor for PartitionManager {
             return ctx.stop();
         }
         let review = Review::new(&self.spec);
+        let urgent = review.clone();
+        ctx.run_interval(ROOM_EVERY, move |_, _| urgent.begin_if_full());
         ctx.run_interval(CHECK_EVERY, move |manager, _| {
             review.begin();
+            let image = manager.image.clone();
+            manager.apply_configs(&image, &image);
             manager.replace_failed();
             manager.report_directories(&manager.image.clone());
         });

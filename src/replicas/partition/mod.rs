@@ -74,6 +74,7 @@ pub mod mover_actor;
 mod name_queue;
 mod opening;
 mod places;
+mod purge;
 pub mod replica;
 pub mod reports;
 pub(crate) mod settings;
@@ -83,6 +84,7 @@ pub mod testing;
 #[cfg(test)]
 mod tests;
 pub(crate) mod throttle;
+pub mod undo;
 mod upkeep;
 pub mod upkeep_actor;
 pub mod writers;

@@ -209,6 +209,7 @@ fn log_settings(config: &LogConfig, broker: &Config) -> LogSettings {
         encryption_off: config.encryption_off,
         tier: config.remote.enable.then_some(tier),
         diskless: config.diskless,
+        undo: None,
     }
 }
 

@@ -5,10 +5,11 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::actor::{LogClosed, MAILBOX, OpenLog, PartitionActor, PartitionSpec};
-use super::directories::{set_aside, start_late};
+use super::directories::start_late;
 use super::manager_actor::PartitionManager;
 use super::mover_actor::Resume;
 use super::replica::Replica;
+use super::undo::Undo;
 use super::writers::Writers;
 use vltava_log::manager::LogManager;
 use vltava_protocol::error::{Error, ErrorCode};
@@ -78,10 +79,11 @@ impl PartitionManager {
 
     /// The callback with which partitions open their logs.
     fn open(&self) -> OpenLog {
-        let logs = self.spec.logs.clone();
+        let (logs, undo) = (self.spec.logs.clone(), self.undo());
         Arc::new(move |replica, now| {
             let is_first = replica.shared_view().segments().is_empty();
-            let is_adopted = take_stray(&logs, replica)?
+            let restored = undo.restore(replica)?;
+            let is_adopted = take_stray(&undo, replica)?
                 || is_first && logs.is_unlisted(replica.log_dir(), &replica.name);
             check_epoch(&logs, replica)?;
             let (view, settings) = (replica.shared_view().clone(), replica.settings().log.clone());
@@ -91,11 +93,19 @@ impl PartitionManager {
             let mut log = match open(view.clone(), settings.clone()) {
                 Err(Error::Api(error)) if error.code == ErrorCode::InconsistentTopicId => {
                     // The directory belongs to a deleted topic of the same name.
-                    set_aside(&logs, replica.log_dir(), &replica.name);
+                    undo.retire(replica.log_dir(), &replica.name);
                     open(view, settings)?
                 }
                 opened => opened?,
             };
+            if let Some(note) = &restored {
+                logs.finish_restored(
+                    (replica.log_dir(), &mut log),
+                    note,
+                    replica.leader_epoch(),
+                    now,
+                )?;
+            }
             if replica.is_alone() {
                 log.accept_gap();
             }
@@ -117,13 +127,14 @@ impl PartitionManager {
 }
 
 /// Takes back the stray of a new replica. True if there is one.
-fn take_stray(logs: &LogManager, replica: &Replica) -> Result<bool, Error> {
+fn take_stray(undo: &Undo, replica: &Replica) -> Result<bool, Error> {
+    let logs = &undo.logs;
     let (log_dir, name, topic_id) = (replica.log_dir(), &replica.name, replica.id.topic_id);
     let wanted = replica.takes_stray.load(Ordering::Acquire).then(|| logs.stray_of(name, topic_id));
     let mut is_taken = false;
     if let Some(stray) = wanted.flatten().filter(|stray| stray.log_dir == log_dir) {
         if logs.is_of_another(log_dir, name, topic_id) {
-            set_aside(logs, log_dir, name);
+            undo.retire(log_dir, name);
         }
         is_taken = logs.take_back(&stray, name)?;
     }

@@ -85,6 +85,8 @@ pub struct PartitionTable {
     moves: Mutex<BTreeMap<TopicIdPartition, Arc<Move>>>,
     /// The log directories for replicas that do not exist yet.
     pub(super) preferred_dirs: Mutex<PreferredDirs>,
+    /// The metadata that the manager applies, for its work in the background.
+    pub(super) image: ArcSwap<vltava_metadata::Image>,
     /// The offset of the newest metadata image that all replicas have applied.
     applied_offset: watch::Sender<Offset>,
     /// The offset of the newest metadata that this node has loaded from a snapshot instead of replaying it. Why a

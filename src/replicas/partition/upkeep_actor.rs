@@ -35,6 +35,7 @@ use vltava_log::flush::FlushTask;
 use vltava_log::manager::LogManager;
 use vltava_log::names::Directory;
 use vltava_log::retention::Retained;
+use vltava_log::undo::may_have_note;
 use vltava_metrics::Metrics;
 use vltava_protocol::clock::Clock;
 use vltava_protocol::error::{Error, ErrorCode};
@@ -47,7 +48,7 @@ const TIME_LIMIT: Duration = Duration::from_secs(30);
 /// The longest sleep, so that a clock that was set forward is noticed.
 const SLEEP_MAX_MS: Millis = 60_000;
 /// How often upkeep tries to free space in a full log directory.
-const ROOM_EVERY: Duration = Duration::from_secs(1);
+pub(super) const ROOM_EVERY: Duration = Duration::from_secs(1);
 /// An upkeep pass yields to other tasks on the thread after this many partitions.
 const TURN: usize = 256;
 
@@ -212,7 +213,12 @@ impl Upkeep {
         for path in found {
             let since = *self.marked.entry((log_dir, path.clone())).or_insert(now);
             if now.saturating_sub(since) > delay_ms {
-                self.in_background(log_dir, move |logs| remove_deleted(logs, &path));
+                self.in_background(log_dir, move |logs| {
+                    // The review removes a directory with a note.
+                    if !may_have_note(&**logs.files(), &path) {
+                        remove_deleted(logs, &path);
+                    }
+                });
             }
         }
     }

@@ -422,11 +422,16 @@ async fn change_log(
             // Too few others are in sync by now, and writers wait for this replica. The next task ends the repair.
             return Err(Failure::Refused(ErrorCode::KafkaStorageError));
         }
+        let start = log.log_start_offset();
         let done = carry_out(&owner, &logs, log, task, leader_epoch, now);
+        let has_deleted = log.log_start_offset() > start;
+        if has_deleted {
+            logs.note(owner.log_dir(), &owner.name, || log.offsets());
+        }
         if let (Ok(_), Some((appended, kept))) = (&done, evicts) {
             evicting::after_append(&owner, log, appended, kept);
         }
-        done.map_err(|error| {
+        done.map(|position| (position, has_deleted)).map_err(|error| {
             let partition = &owner.name;
             match errors {
                 0 => tracing::warn!(%partition, %error, "cannot apply the leader's response to a follower's log"),
@@ -439,7 +444,13 @@ async fn change_log(
         true => replica.with_log_aside(work).await,
         false => replica.with_log(work).await,
     };
-    changed.unwrap_or_else(|code| Err(Failure::Refused(code)))
+    let (position, has_deleted) = changed.unwrap_or_else(|code| Err(Failure::Refused(code)))?;
+    if has_deleted {
+        // The next fetch reports the new start, and the leader may then answer DeleteRecords. On a full disk the
+        // replica must go on all the same.
+        let _ = replica.store_start(&spec.logs).await;
+    }
+    Ok(position)
 }
 
 /// Does a task, and tells the log directory of truncations.

@@ -83,6 +83,7 @@ pub(crate) mod throttle;
 pub(crate) mod time_slice;
 mod topic_rules;
 pub mod transactions;
+mod undo;
 pub(crate) mod verification;
 
 use std::sync::Arc;

@@ -151,6 +151,10 @@ permissions! {
     LIFT_TAG:                IncrementalAlterConfigs,    Read,            Topic,           TopicDenied,       Decisive;
     ALTER_REPLICA_LOG_DIRS:  AlterReplicaLogDirs,        Alter,           Cluster,         ClusterDenied,     Decisive;
     DESCRIBE_LOG_DIRS:       DescribeLogDirs,            Describe,        Cluster,         ClusterDenied,     Decisive;
+    UNDO_LIST:               DescribeLogDirs,            Alter,           Cluster,         ClusterDenied,     Decisive;
+    UNDO_TOPIC:              CreateTopics,               Alter,           Cluster,         ClusterDenied,     Decisive;
+    UNDO_TOPIC_READ:         CreateTopics,               Read,            Topic,           TopicDenied,       Decisive;
+    UNDO_OFFSETS:            OffsetCommit,               Alter,           Cluster,         ClusterDenied,     Decisive;
     CREATE_PARTITIONS:       CreatePartitions,           Alter,           Topic,           TopicDenied,       Decisive;
     DELETE_GROUPS:           DeleteGroups,               Delete,          Group,           GroupDenied,       Decisive;
     ELECT_LEADERS:           ElectLeaders,               Alter,           Cluster,         ClusterDenied,     Decisive;

@@ -2,7 +2,13 @@
 
 use super::super::directories::{Fate, remove_replica};
 use super::super::name_queue::NameQueue;
+use super::super::undo::Undo;
 use super::*;
+
+fn undo(logs: Arc<LogManager>) -> Undo {
+    let config = Arc::new(ArcSwap::from_pointee(Config::combined([])));
+    Undo { logs, table: Arc::default(), config, clock: Clock::manual(NOW) }
+}
 
 #[test]
 fn the_directory_of_another_topic_stays() {
@@ -14,7 +20,7 @@ fn the_directory_of_another_topic_stays() {
         drop(open_moved(&logs, &other, NOW).unwrap());
         let top = supervisor().start();
         let ticket = NameQueue::default().join(&removed.name);
-        remove_replica(logs, top, removed, ticket, Fate::Deleted).await;
+        remove_replica(undo(logs), top, removed, ticket, Fate::Deleted).await;
         assert!(files.list(Path::new("/one/t-0")).is_ok());
     });
 }
@@ -30,7 +36,7 @@ fn truncated_records_outlast_a_reassignment_but_not_their_topic() {
             let top = supervisor().start();
             let ticket = NameQueue::default().join(&replica.name);
             tokio::time::pause();
-            remove_replica(logs, top, replica, ticket, fate).await;
+            remove_replica(undo(logs), top, replica, ticket, fate).await;
             tokio::time::resume();
             let mut left = files.list(Path::new("/one")).unwrap();
             left.retain(|entry| entry.name.ends_with("-stray"));

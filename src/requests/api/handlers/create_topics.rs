@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 
 use crate::api::context::Call;
 use crate::api::only_vltava::refuse_diskless;
-use crate::api::{forward, permissions, topic_rules};
+use crate::api::{forward, permissions, topic_rules, undo};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::METADATA_TOPIC;
 use vltava_protocol::wire::messages::create_topics::{
@@ -28,11 +28,13 @@ pub(crate) async fn handle(call: Call, request: CreateTopicsRequest) -> CreateTo
     // Asked first: a check that gets no answer ends the request, which must not have created anything by then.
     let names = request.topics.iter().map(|topic| (topic.name.as_str(), 1));
     call.look_ahead(&permissions::CREATE_TOPICS_CONFIGS, names).await;
+    let unlawful = undo::refuse_sources(&call, &mut request).await;
     let unfit = refuse_diskless(&call, &mut request).await;
     let breaking = topic_rules::refuse_topics(&call.context, &mut request).await;
     let mut response = create(&call, request).await;
     response.topics.extend(breaking);
     response.topics.extend(unfit);
+    response.topics.extend(unlawful);
     for topic in response.topics.iter_mut().filter(|topic| topic.error_code == 0) {
         if !call.may(&permissions::CREATE_TOPICS_CONFIGS, &topic.name).await {
             hide_configs(topic);

@@ -10,7 +10,7 @@
 use super::delete_share_group_offsets::{delete_states, is_gone, tell};
 use super::share_group_heartbeat::ask;
 use crate::api::context::{Call, Context};
-use crate::api::{dedup, permissions};
+use crate::api::{dedup, permissions, undo};
 use vltava_groups::request::{GroupReply, GroupRequest};
 use vltava_groups::share::request::{ShareReply, ShareRequest};
 use vltava_protocol::error::ErrorCode;
@@ -29,7 +29,7 @@ pub(crate) async fn handle(call: Call, mut request: DeleteGroupsRequest) -> Dele
     }
     for (group_id, granted) in request.groups_names.into_iter().zip(granted) {
         let deleted = match granted {
-            Ok(()) => delete(&call.context, &group_id).await,
+            Ok(()) => delete(&call, &group_id).await,
             Err(code) => Err(code),
         };
         response.results.push(DeletableGroupResult {
@@ -41,12 +41,13 @@ pub(crate) async fn handle(call: Call, mut request: DeleteGroupsRequest) -> Dele
     response
 }
 
-async fn delete(context: &Context, group_id: &str) -> Result<(), ErrorCode> {
+async fn delete(call: &Call, group_id: &str) -> Result<(), ErrorCode> {
+    let context = &call.context;
     let states = delete_share_states(context, group_id).await?;
     let refusal = states.iter().map(|(_, code)| *code).find(|code| !is_gone(*code));
     let deleted = match refusal {
         Some(code) => Err(code),
-        None => delete_group(context, group_id).await,
+        None => delete_group(call, group_id).await,
     };
     if deleted.is_err() && !states.is_empty() {
         // The group was not deleted. Tell it that the state deletion has ended: members that joined meanwhile wait for
@@ -56,9 +57,10 @@ async fn delete(context: &Context, group_id: &str) -> Result<(), ErrorCode> {
     deleted
 }
 
-async fn delete_group(context: &Context, group_id: &str) -> Result<(), ErrorCode> {
-    let asked = GroupRequest::Delete { group_ids: vec![group_id.to_owned()] };
-    let GroupReply::Delete(results) = context.groups.ask(group_id, asked).await? else {
+async fn delete_group(call: &Call, group_id: &str) -> Result<(), ErrorCode> {
+    let asked =
+        undo::signed(call, GroupRequest::Delete { group_ids: vec![group_id.to_owned()] }, false);
+    let GroupReply::Delete(results) = call.context.groups.ask(group_id, asked).await? else {
         return Err(ErrorCode::UnknownServerError);
     };
     match results.first().and_then(|result| ErrorCode::from_code(result.error_code)) {

@@ -1,7 +1,7 @@
 //! DeleteRecords (21), versions 0–2: moves the log start offset; −1 means up to the high watermark (KIP-107).
 //!
 //! The new start offset applies at once. A segment is deleted when all of its records are before it. The response comes
-//! when no replica on a live node has the records any more: one of them could be elected, and serve them again.
+//! when all replicas on live nodes have stored the new start: one of them could be elected, and serve them again.
 //! `low_watermark` is the least log start offset of these replicas.
 //!
 //! OFFSET_OUT_OF_RANGE: the offset exceeds the high watermark. POLICY_VIOLATION: the topic is compacted without a
@@ -15,6 +15,7 @@ use tokio::time::Instant;
 
 use crate::api::context::Call;
 use crate::api::permissions;
+use vltava_log::Log;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{
     NONE, Offset, PartitionId, TopicIdPartition, Uuid, is_internal_topic,
@@ -105,7 +106,20 @@ async fn delete(call: &Call, id: TopicIdPartition, offset: Offset) -> Result<Del
     if offset < 0 || offset > high_watermark {
         return Err(ErrorCode::OffsetOutOfRange);
     }
-    let deleted = replica.with_log(move |log| log.delete_records(offset)).await?;
+    let logs = call.context.logs.clone().ok_or(ErrorCode::NotLeaderOrFollower)?;
+    let (who, own) = (call.session.principal().to_string(), replica.clone());
+    let now = call.context.partitions.deletions().stamp(&call.context.clock);
+    let delete = move |log: &mut Log| {
+        let deleted = log.delete_records_for(&who, offset, now);
+        logs.note(own.log_dir(), &own.name, || log.offsets());
+        deleted
+    };
+    let waits = replica.settings().log.undo.is_some();
+    let deleted = if waits {
+        replica.with_log_aside(delete).await?
+    } else {
+        replica.with_log(delete).await?
+    };
     deleted.map_err(|error| error.code())?;
     Ok((replica, offset))
 }
@@ -116,6 +130,7 @@ async fn until_gone(
     (replica, offset): Deleted,
     deadline: Instant,
 ) -> Result<Offset, ErrorCode> {
+    replica.store_start(call.context.logs.as_ref().ok_or(ErrorCode::NotLeaderOrFollower)?).await?;
     // A replica that stands aside outside of the in-sync set may not fetch, so it counts as down.
     let is_alive = |node| {
         let image = call.context.image();

@@ -10,7 +10,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use crate::api::context::Call;
-use crate::api::{permissions, problems};
+use crate::api::{permissions, problems, undo};
 use vltava_client::problems::{attach, attach_notices, attach_services};
 use vltava_log::log_dir::LogDir;
 use vltava_log::manager::LogManager;
@@ -68,6 +68,7 @@ pub(crate) async fn handle(
         let (losses, notices) = (problems::losses(&call.context), problems::notices(&call.context));
         attach_notices(&mut response.unknown_tags, &losses, &notices);
         attach_services(&mut response.unknown_tags);
+        undo::list(&call, &request.unknown_tags, &mut response.unknown_tags).await?;
     }
     Ok(response)
 }

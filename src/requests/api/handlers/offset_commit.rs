@@ -11,9 +11,11 @@
 
 use crate::api::context::Call;
 use crate::api::permissions::{self, Permission};
+use crate::api::undo;
 use vltava_groups::commit_messages::{CommitRequest, CommitResponse};
 use vltava_groups::request::{GroupReply, GroupRequest};
 use vltava_protocol::error::ErrorCode;
+use vltava_protocol::extensions::tag;
 use vltava_protocol::wire::messages::offset_commit::{OffsetCommitRequest, OffsetCommitResponse};
 
 pub(crate) async fn handle(call: Call, mut request: OffsetCommitRequest) -> OffsetCommitResponse {
@@ -21,14 +23,25 @@ pub(crate) async fn handle(call: Call, mut request: OffsetCommitRequest) -> Offs
         return request.refused(code);
     }
     let has_ids = call.version >= 10;
-    let mut response =
-        remove_refused(&call, &mut request, &permissions::OFFSET_COMMIT_TOPIC, has_ids).await;
+    let restores = !has_ids && request.unknown_tags.get(tag::UNDO).is_some();
+    let mut response = match restores {
+        // The topic may not exist yet.
+        true => match call.check_cluster(&permissions::UNDO_OFFSETS).await {
+            Ok(()) => OffsetCommitResponse::default(),
+            Err(code) => return request.refused(code),
+        },
+        false => {
+            remove_refused(&call, &mut request, &permissions::OFFSET_COMMIT_TOPIC, has_ids).await
+        }
+    };
     if request.topics.is_empty() {
         return response;
     }
     let group_id = request.group_id.clone();
     let otherwise = request.refused(ErrorCode::UnknownServerError);
+    let is_member = request.generation_id_or_member_epoch >= 0;
     let asked = GroupRequest::CommitOffsets { request, version: call.version };
+    let asked = if is_member { asked } else { undo::signed(&call, asked, restores) };
     response.merge(match call.context.groups.ask(&group_id, asked).await {
         Ok(GroupReply::CommitOffsets(committed)) => committed,
         Ok(_) => otherwise,

@@ -6,7 +6,7 @@
 use std::collections::HashMap;
 
 use crate::api::context::Call;
-use crate::api::permissions;
+use crate::api::{permissions, undo};
 use vltava_groups::request::{GroupReply, GroupRequest};
 use vltava_metadata::Image;
 use vltava_protocol::error::ErrorCode;
@@ -30,7 +30,8 @@ pub(crate) async fn handle(
         }
     }
     let group_id = request.group_id.clone();
-    match call.context.groups.ask(&group_id, GroupRequest::DeleteOffsets(request)).await? {
+    let asked = undo::signed(&call, GroupRequest::DeleteOffsets(request), false);
+    match call.context.groups.ask(&group_id, asked).await? {
         GroupReply::DeleteOffsets(response) if response.error_code != 0 => Ok(response),
         GroupReply::DeleteOffsets(response) => Ok(merge(refused, response)),
         _ => Err(ErrorCode::UnknownServerError),

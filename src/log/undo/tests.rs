@@ -1,0 +1,98 @@
+//! Kept records through crashes.
+
+use super::*;
+use crate::Owner;
+use crate::cache::Limits;
+use crate::files::memory::MemoryFiles;
+use crate::manager::LogManager;
+use crate::settings::LogSettings;
+use crate::view::PartitionView;
+use vltava_protocol::types::{TopicId, TopicPartition, Uuid};
+use vltava_protocol::undo::Whole;
+use vltava_protocol::wire::records::BatchBuilder;
+
+const NEW: TopicId = Uuid::from_bytes([7; 16]);
+
+fn manager(files: &MemoryFiles) -> LogManager {
+    LogManager::open(Arc::new(files.clone()), &["/d".into()], Limits::default()).unwrap()
+}
+
+fn open(logs: &LogManager, topic: &str, id: TopicId) -> Result<Log, Error> {
+    let settings = LogSettings {
+        segment_bytes: 100,
+        retention_ms: -1,
+        undo: Some(Settings::default()),
+        ..LogSettings::default()
+    };
+    let (view, owner) = (
+        PartitionView::new(TopicPartition::new(topic, 0)),
+        Owner { topic_id: Some(id), ..Owner::default() },
+    );
+    logs.open_log(0, view, Arc::new(settings), owner, 0)
+}
+
+/// A log of six segments with two records each, whose first record is deleted.
+fn filled(logs: &LogManager) -> Log {
+    let mut log = open(logs, "t", Uuid::ONE).unwrap();
+    for offset in (0..12).step_by(2) {
+        let mut batch = BatchBuilder::new().base_offset(offset).partition_leader_epoch(4);
+        (0..2).for_each(|_| batch.append(0, None, Some(&[0; 30])));
+        log.append_as_follower(&batch.build(), 4, 0).unwrap();
+    }
+    log.set_high_watermark(12);
+    log.delete_records(1).unwrap();
+    log
+}
+
+#[test]
+fn an_act_finds_its_records_in_later_folders_and_in_the_log() {
+    let files = MemoryFiles::new();
+    let mut log = filled(&manager(&files));
+    for offset in [3, 7] {
+        log.delete_records_for("User:a", offset, offset).unwrap();
+        log.retain(0).unwrap();
+    }
+    let all = folders(&files, &log.dir()).unwrap();
+    let found = [0, 1].map(|act| Front::of(&files, &log.dir(), &all[act..], 7).unwrap());
+    let found = found.map(|front| (front.offsets, Vec::from_iter(front.segments.into_keys())));
+    assert_eq!(found, [(1..3, vec![0, 2]), (3..7, vec![2, 4, 6])]);
+}
+
+#[test]
+fn a_deleted_log_returns_with_its_start_after_a_power_failure_at_any_step() {
+    let at = TopicPartition::new("t", 0);
+    let restore = |logs: &LogManager| {
+        for found in logs.discover()? {
+            if let Some(kept) =
+                logs.note_deleted(0, found.path).filter(|it| !it.path.ends_with("t-0"))
+            {
+                logs.restore_whole(&kept, &at, NEW, true)?;
+            }
+        }
+        let note = logs.before_restored(0, &at);
+        let mut log = open(logs, "t", NEW)?;
+        note.iter().try_for_each(|note| logs.finish_restored((0, &mut log), note, 9, 0))?;
+        Ok::<_, Error>((log.log_start_offset(), log.log_end_offset()))
+    };
+    for step in 0.. {
+        let files = MemoryFiles::new();
+        let logs = manager(&files);
+        files.fsync_dir(Path::new("/")).unwrap();
+        let mut log = filled(&logs);
+        log.note_deletion(Whole { topic_id: Uuid::ONE, ..Whole::default() }, 0).unwrap();
+        let path = log.rename_for_delete(Uuid::ONE).unwrap();
+        logs.settle(&logs.note_deleted(0, path).unwrap(), 0).unwrap();
+        files.crash_at(files.changes() + step);
+        let is_done = restore(&logs).is_ok();
+        for seed in 0..5 {
+            assert_eq!(
+                restore(&manager(&files.after_power_loss(seed))).unwrap(),
+                (1, 12),
+                "step {step}, seed {seed}"
+            );
+        }
+        if is_done {
+            return assert!(step > 5);
+        }
+    }
+}

@@ -1,0 +1,263 @@
+//! The values of `vltava undo`, which are stored and sent as JSON. `client::undo` explains how they work together.
+//!
+//! An [`Act`] passes the controller, and is stored in the metadata. A [`Note`] lies on a broker's disk, beside the
+//! records that it describes.
+
+use std::collections::BTreeMap;
+
+use serde::de::{DeserializeOwned, Error as _};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use crate::acl::Acl;
+use crate::types::{LeaderEpoch, Millis, NodeId, Offset, PartitionId, TopicId, Uuid};
+
+/// The setting that says for how long acts can be undone.
+pub const WINDOW: &str = "undo.window.ms";
+/// The setting with the [`Order`]s.
+pub const ORDERS: &str = "undo.purge.orders";
+
+/// A destructive change of the metadata, or the undoing of one.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Act {
+    /// The controller's time.
+    pub time: Millis,
+    /// The principal that has asked for it.
+    pub who: String,
+    /// The change.
+    pub change: Change,
+}
+
+/// The content of an [`Act`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Change {
+    /// This topic was deleted.
+    Topic(Topic),
+    /// A retention or a cleanup policy was changed.
+    Limits(Limits),
+    /// These ACLs were removed.
+    Acls(Vec<Acl>),
+    /// The topic of this name was created from kept records.
+    Restored(String, Source),
+}
+
+/// A topic, as far as its return needs it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Topic {
+    /// Its name.
+    pub name: String,
+    /// Its id.
+    pub id: TopicId,
+    /// The number of its partitions.
+    pub partitions: usize,
+    /// The number of replicas of a partition.
+    pub factor: usize,
+    /// Its own settings.
+    pub settings: BTreeMap<String, String>,
+    /// Its kind, such as `tiered`, if topics of that kind cannot be restored.
+    pub obstacle: Option<String>,
+}
+
+/// Changed settings that may delete more records than before.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Limits {
+    /// The protocol's number for a topic or a broker.
+    pub resource_type: i8,
+    /// The name of the topic, or the id of the broker; empty for all brokers.
+    pub resource: String,
+    /// The earlier and the new value of each setting.
+    pub values: BTreeMap<String, (Option<String>, Option<String>)>,
+}
+
+/// The kept records with which a new topic begins.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Source {
+    /// The name of the topic that had them.
+    pub topic: String,
+    /// Its id.
+    pub topic_id: TopicId,
+    /// None for a deleted topic. Otherwise the topic has lost them from this time on.
+    pub since: Option<Millis>,
+    /// The first leader epoch of the new topic, above those of the records.
+    pub epoch: LeaderEpoch,
+}
+
+/// The description of a folder that a broker keeps.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Note {
+    /// The name of the topic.
+    pub topic: String,
+    /// The partition.
+    pub partition: PartitionId,
+    /// The time of the loss.
+    pub since: Millis,
+    /// The log start offset before the loss.
+    pub start: Offset,
+    /// The offset after the last lost record.
+    pub end: Offset,
+    /// The reason for the loss.
+    pub cause: Cause,
+}
+
+/// The reason why a folder is kept.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Cause {
+    /// The topic was deleted. The folder is the whole log.
+    Topic(Whole),
+    /// The [`Change::Limits`] with this key in the metadata.
+    Limits(String),
+    /// This principal has sent DeleteRecords.
+    Records(String),
+    /// Groups have lost offsets. The folder has no records.
+    Offsets(Vec<LostOffsets>),
+}
+
+/// The state of the log of a deleted topic.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Whole {
+    /// The id of the topic.
+    pub topic_id: TopicId,
+    /// The replica's high watermark.
+    pub high_watermark: Offset,
+    /// All records below this offset are synced.
+    pub recovery_point: Offset,
+    /// The leader epoch of the last record; none until the log is synced, and its end is certain.
+    pub epoch: Option<LeaderEpoch>,
+    /// Whether the replica had all committed records.
+    pub is_complete: bool,
+    /// The topic's `file.delete.delay.ms`.
+    pub delay_ms: Millis,
+}
+
+/// The offsets that a group has lost at one time.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LostOffsets {
+    /// The group.
+    pub group: String,
+    /// The reason.
+    pub how: How,
+    /// The principal that has asked for it; empty if none has.
+    pub who: String,
+    /// The offsets.
+    pub positions: Vec<Position>,
+}
+
+/// The reason why offsets are lost.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum How {
+    /// A tool has replaced them.
+    Reset,
+    /// They were deleted, perhaps with their group.
+    Deleted,
+    /// Their retention has ended.
+    Expired,
+    /// Their topic was deleted.
+    WithTopic,
+}
+
+impl How {
+    /// The words after "offsets were".
+    pub const fn words(self) -> &'static str {
+        match self {
+            Self::Reset => "reset",
+            Self::Deleted => "deleted",
+            Self::Expired => "removed as expired",
+            Self::WithTopic => "deleted with their topic",
+        }
+    }
+}
+
+/// A committed offset that was lost.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Position {
+    /// The name of the topic.
+    pub topic: String,
+    /// Its id; zero if the commit had none.
+    pub topic_id: TopicId,
+    /// The partition.
+    pub partition: PartitionId,
+    /// The offset.
+    pub offset: Offset,
+    /// The leader epoch of the commit.
+    pub leader_epoch: LeaderEpoch,
+    /// The metadata of the commit.
+    pub metadata: String,
+    /// The offset that has replaced it.
+    pub after: Option<Offset>,
+}
+
+/// A folder on a broker.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Held {
+    /// Its note.
+    pub note: Note,
+    /// The present leader epoch of the partition; for a deleted topic that of the last record.
+    pub epoch: Option<LeaderEpoch>,
+    /// Whether the replica has all committed records.
+    pub is_complete: bool,
+    /// The replicas of the partition; none for a deleted topic.
+    pub replicas: Vec<NodeId>,
+}
+
+/// A broker's answer to the question what can be undone.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Holdings {
+    /// The broker's time.
+    pub now: Millis,
+    /// Its [`WINDOW`].
+    pub window_ms: Millis,
+    /// Its [`ORDERS`].
+    pub orders: Vec<String>,
+    /// The offset of its metadata.
+    pub offset: Offset,
+    /// The acts in its metadata, by their keys.
+    pub acts: BTreeMap<String, Act>,
+    /// Its folders.
+    pub held: Vec<Held>,
+    /// The existing topics that have folders, or that the question names.
+    pub topics: Vec<Topic>,
+    /// The log directories that could not be read.
+    pub unread: Vec<String>,
+    /// If the question names a topic: the places that have deleted records of it.
+    pub traces: Vec<String>,
+    /// And the topic id, the partition and the log start offset of each of its replicas.
+    pub starts: Vec<(TopicId, PartitionId, Offset)>,
+}
+
+/// The order to erase all that was deleted from topics of one name, up to a time. It is written `NAME@TIME`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Order<'a> {
+    /// The name.
+    pub topic: &'a str,
+    /// The time.
+    pub time: Millis,
+}
+
+impl<'a> Order<'a> {
+    /// Reads an entry of [`ORDERS`].
+    pub fn parse(text: &'a str) -> Option<Self> {
+        let (topic, time) = text.split_once('@')?;
+        Some(Self { topic, time: time.parse().ok()? })
+    }
+}
+
+/// The JSON of one of this module's values.
+pub fn encode(value: &impl Serialize) -> String {
+    serde_json::to_string(value).expect("all keys of these values are strings")
+}
+
+/// Reads the result of [`encode`]; none for other bytes, such as those of a later release.
+pub fn decode<T: DeserializeOwned>(json: impl AsRef<[u8]>) -> Option<T> {
+    serde_json::from_slice(json.as_ref()).ok()
+}
+
+impl Serialize for Uuid {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
+    }
+}
+
+impl<'de> Deserialize<'de> for Uuid {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        String::deserialize(deserializer)?.parse().map_err(|_| D::Error::custom("not a uuid"))
+    }
+}

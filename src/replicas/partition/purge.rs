@@ -1,0 +1,170 @@
+//! Erases all that was deleted from a topic, while `undo.purge.orders` names it, and finds what is left.
+//!
+//! An order is repeated until it is taken back, so a broker that was down obeys it when it returns. It spares later
+//! deletions, which can still be undone.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+use super::cleaner_actor::{CleanerSpec, Taken};
+use super::compaction::Compaction;
+use super::replica::Replica;
+use vltava_log::cleaner::{Candidate, has_deleted};
+use vltava_log::kept::Kind;
+use vltava_log::manager::{Discovered, LogManager};
+use vltava_log::names::{self, Directory};
+use vltava_log::{Log, partition_metadata, undo as files};
+use vltava_metadata::{Image, undo};
+use vltava_protocol::error::Error;
+use vltava_protocol::types::{Millis, TopicPartition, Uuid};
+use vltava_protocol::undo::Order;
+
+/// Carries out all orders once.
+pub(super) async fn purge(spec: CleanerSpec) {
+    let config = spec.config.load_full();
+    for Order { topic, time } in config.undo_purge_orders().iter().filter_map(|it| Order::parse(it))
+    {
+        for (log_dir, device) in spec.logs.devices().iter().enumerate() {
+            let (logs, image, name) =
+                (spec.logs.clone(), spec.table.image.load_full(), topic.to_owned());
+            if let Ok(Err(error)) =
+                device.run(move || erase_folders(&logs, log_dir, &name, time, &image)).await
+            {
+                tracing::warn!(topic, %error, "cannot erase deleted records; will retry");
+            }
+        }
+        let is_local = |it: &Replica| !it.is_offline() && !it.is_tiered() && !it.is_diskless();
+        for replica in spec
+            .table
+            .filtered(|it| it.name.topic == topic && is_local(it) && !it.device().is_stuck())
+        {
+            if let Err(error) = erase_in_log(&spec, &replica).await {
+                tracing::warn!(partition = %replica.name, %error, "cannot erase deleted records; will retry");
+            }
+        }
+    }
+}
+
+/// The partition in a directory's name.
+const fn partition_of(found: &Discovered) -> Option<&TopicPartition> {
+    match &found.kind {
+        Directory::Partition(at)
+        | Directory::Future(at)
+        | Directory::Stray(at)
+        | Directory::Deleted(at) => Some(at),
+        Directory::Other => None,
+    }
+}
+
+/// The paths of the folders in a directory, with the times in their names.
+fn subfolders(logs: &LogManager, dir: &Path) -> io::Result<Vec<(PathBuf, Option<Millis>)>> {
+    let folders = logs.files().list(dir)?.into_iter().filter(|entry| entry.is_dir);
+    Ok(folders
+        .map(|it| (dir.join(&it.name), Kind::of_folder(&it.name).map(|(_, time)| time)))
+        .collect())
+}
+
+fn erase_folders(
+    logs: &LogManager,
+    log_dir: usize,
+    topic: &str,
+    time: Millis,
+    image: &Image,
+) -> Result<(), Error> {
+    let disk = &**logs.files();
+    for found in logs.discover_in(log_dir)? {
+        let Some(at) = partition_of(&found) else { continue };
+        // A long name is shortened in the directory's name.
+        let is_named = |path| files::read_note(disk, path).is_some_and(|note| note.topic == topic);
+        if at.topic != topic && !(topic.starts_with(&at.topic) && is_named(&found.path)) {
+            continue;
+        }
+        let id = partition_metadata::read(disk, &found.path).ok().flatten();
+        let is_later =
+            id.and_then(|id| undo::deleted(image, id)).is_some_and(|(_, act)| act.time > time);
+        let mut doomed = match found.kind {
+            Directory::Stray(_) | Directory::Deleted(_) if !is_later => vec![(found.path, None)],
+            _ => subfolders(logs, &found.path)?,
+        };
+        doomed.retain(|(_, since)| *since <= Some(time));
+        for (folder, _) in doomed {
+            logs.erase(log_dir, &folder)?;
+            tracing::info!(topic, folder = %folder.display(), "erased deleted records for good");
+        }
+    }
+    Ok(())
+}
+
+async fn erase_in_log(spec: &CleanerSpec, replica: &Arc<Replica>) -> Result<(), Error> {
+    let Some(taken) = Taken::if_free(&spec.state, replica.id) else { return Ok(()) };
+    let (logs, now) = (spec.logs.clone(), spec.clock.now());
+    let erase = move |log: &mut Log| {
+        // A folder that the order has spared needs the log's segments.
+        if !files::folders(&**logs.files(), &log.dir())?.is_empty() {
+            return Ok(false);
+        }
+        log.remove_due(Millis::MAX)?;
+        if has_deleted(log.view())? {
+            log.erase_deleted(now)?;
+        }
+        has_deleted(log.view())
+    };
+    if replica.with_log_aside(erase).await?? {
+        let (spec, replica, wanted) =
+            (spec.clone(), replica.clone(), Arc::new(AtomicBool::new(true)));
+        Compaction { spec, replica, candidate: Candidate::default(), wanted, taken }
+            .erase_deleted()
+            .await?;
+    }
+    Ok(())
+}
+
+/// The places of a log directory that have deleted records of a topic, or may have. Waits for the disk.
+pub(super) fn traces(
+    logs: &LogManager,
+    log_dir: usize,
+    topic: &str,
+    replicas: &[Arc<Replica>],
+) -> io::Result<Vec<String>> {
+    let (disk, mut traces) = (&**logs.files(), Vec::new());
+    let stray = |at: &TopicPartition| names::stray(at, Uuid::ZERO);
+    for found in logs.discover_in(log_dir).map_err(io::Error::other)? {
+        let Some(at) = partition_of(&found) else { continue };
+        let is_whole_name = matches!(found.kind, Directory::Partition(_) | Directory::Future(_));
+        if at.topic != topic
+            && (is_whole_name || stray(at) != stray(&TopicPartition::new(topic, at.partition)))
+        {
+            continue;
+        }
+        let replica =
+            replicas.iter().find(|it| found.kind == Directory::Partition(it.name.clone()));
+        let Some(view) = replica.and_then(|replica| replica.open_view()) else {
+            traces.push(found.path.display().to_string());
+            continue;
+        };
+        // In this order: a segment leaves the view before its file is renamed.
+        if has_deleted(&view).unwrap_or(true) {
+            traces.push(format!(
+                "{}, before offset {}",
+                found.path.display(),
+                view.log_start_offset()
+            ));
+        }
+        let first = view.segments().first().map(|first| first.base_offset());
+        let is_left = |name: &str| {
+            name.contains(".log.")
+                || names::offset(name, names::LOG).is_some_and(|base| Some(base) < first)
+        };
+        let left = disk
+            .list(&found.path)?
+            .into_iter()
+            .filter(|entry| entry.is_dir || is_left(&entry.name));
+        traces.extend(left.map(|entry| found.path.join(entry.name).display().to_string()));
+        disk.fsync_dir(&found.path)?;
+    }
+    // A power failure must not bring back what was found missing.
+    disk.fsync_dir(logs.dirs()[log_dir].path())?;
+    Ok(traces)
+}

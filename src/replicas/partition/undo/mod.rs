@@ -1,0 +1,210 @@
+//! The replicas' part of `vltava undo`: decides which deleted records are kept, and gives them to a restored topic.
+//!
+//! [`vltava_log::undo`] has the files, `kept` ends their time, `holdings` lists them, and `purge` erases them.
+
+mod holdings;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use arc_swap::ArcSwap;
+
+pub use holdings::{holdings, keep_offsets};
+
+use super::directories::set_aside;
+use super::manager_actor::PartitionManager;
+use super::replica::Replica;
+use super::table::PartitionTable;
+use vltava_config::Config;
+use vltava_log::kept::Kept;
+use vltava_log::manager::LogManager;
+use vltava_log::undo::Settings;
+use vltava_log::{Log, partition_metadata};
+use vltava_metadata::{Image, undo};
+use vltava_protocol::clock::Clock;
+use vltava_protocol::error::Error;
+use vltava_protocol::types::{Millis, NONE, TopicPartition};
+use vltava_protocol::undo::{Change, Limits, Note, Whole};
+
+/// A `file.delete.delay.ms` up to this only lets readers finish, and need not survive a restart.
+const SHORT_DELAY_MS: Millis = 60_000;
+/// Kafka Streams deletes the records of such topics as soon as it has read them.
+const TRANSIENT_SUFFIX: &str = "-repartition";
+
+/// A change of a retention or a policy, with its key and its time.
+pub(super) type Limit = (String, Millis, Limits);
+
+impl PartitionManager {
+    pub(super) fn undo(&self) -> Undo {
+        let (logs, table, config) =
+            (self.spec.logs.clone(), self.spec.table.clone(), self.spec.config.clone());
+        Undo { logs, table, config, clock: self.spec.clock.clone() }
+    }
+
+    /// Finds the changes of limits that can be undone now. True if they are others than before.
+    pub(super) fn update_limits(&mut self, before: &Image, image: &Image) -> bool {
+        let window_ms = self.spec.config.load().undo_window_ms();
+        let now = self.spec.table.deletions().expiry_time(&self.spec.clock);
+        let counts = |time: Millis| {
+            window_ms > 0 && now.is_none_or(|now| now.saturating_sub(time) <= window_ms)
+        };
+        let mut limits = self.limits.clone();
+        if !image.configs.copies().ptr_eq(before.configs.copies()) {
+            limits =
+                Vec::from_iter(undo::acts(image, "limits").filter_map(
+                    |(key, act)| match act.change {
+                        Change::Limits(limits) => Some((key.clone(), act.time, limits)),
+                        _ => None,
+                    },
+                ));
+            limits.sort_by_key(|(_, time, _)| *time);
+        }
+        limits.retain(|(_, time, _)| counts(*time));
+        std::mem::replace(&mut self.limits, limits) != self.limits
+    }
+
+    /// The settings of a topic's logs, if they keep deleted records.
+    pub(super) fn undo_settings(&self, image: &Image, topic: &str) -> Option<Settings> {
+        let is_off =
+            self.spec.config.load().undo_window_ms() == 0 || topic.ends_with(TRANSIENT_SUFFIX);
+        if is_off || undo::obstacle(image, topic).is_some() {
+            return None;
+        }
+        let (node, mut settings) = (self.spec.node_id.to_string(), Settings::default());
+        for (key, time, limits) in &self.limits {
+            let changed = undo::applying(limits, image, topic, &node);
+            if !changed.is_empty() {
+                let mut policies = limits.values.iter().filter(|(key, _)| key.ends_with("policy"));
+                let had_it = policies.any(|(_, (before, _))| {
+                    before.as_ref().is_some_and(|it| it.contains("compact"))
+                });
+                settings.keeps_compacted |= changed.contains(&"cleanup.policy") && !had_it;
+                settings.limits = Some((key.clone(), *time));
+            }
+        }
+        Some(settings)
+    }
+}
+
+/// All that is needed to keep and restore logs in the background.
+#[derive(Clone)]
+pub(super) struct Undo {
+    pub(super) logs: Arc<LogManager>,
+    pub(super) table: Arc<PartitionTable>,
+    pub(super) config: Arc<ArcSwap<Config>>,
+    pub(super) clock: Clock,
+}
+
+impl Undo {
+    /// Logs the end of a deleted topic's replica, and writes a note into its directory if that must stay.
+    pub(super) async fn note_deletion(&self, replica: &Arc<Replica>) {
+        let (image, topic_id) = (self.table.image.load(), replica.id.topic_id);
+        if image.topics.by_id(topic_id).is_some() {
+            return;
+        }
+        let returns =
+            undo::deleted(&image, topic_id).is_some_and(|(topic, _)| topic.obstacle.is_none());
+        let delay_ms = replica.settings().config.file_delete_delay_ms;
+        let stays = returns
+            || delay_ms > SHORT_DELAY_MS.min(self.config.load().log_segment_delete_delay_ms());
+        let (is_complete, epoch) = (replica.history().is_complete, (!returns).then_some(NONE));
+        let whole = Whole { topic_id, epoch, is_complete, delay_ms, ..Whole::default() };
+        let now = self.table.deletions().stamp(&self.clock);
+        let note = move |log: &mut Log| {
+            let (partition, records) =
+                (log.topic_partition(), log.log_end_offset() - log.log_start_offset());
+            if records > 0 {
+                tracing::info!(%partition, records, can_be_undone = returns, "deleting the records of a deleted topic");
+            }
+            if stays && let Err(error) = log.note_deletion(whole, now) {
+                tracing::warn!(%partition, %error, "a deleted topic's records cannot be kept");
+            }
+        };
+        let noted =
+            if stays { replica.with_log_aside(note).await } else { replica.with_log(note).await };
+        if let Some(code) = noted.err().filter(|_| stays) {
+            tracing::warn!(partition = %replica.name, %code, "a deleted topic's records cannot be kept");
+        }
+    }
+
+    /// Lists the renamed directory of a deleted replica, and has it synced. False if it is not kept.
+    pub(super) async fn list(&self, replica: &Replica, path: PathBuf) -> bool {
+        let (logs, log_dir, device) =
+            (self.logs.clone(), replica.log_dir(), replica.device().clone());
+        let Ok(Some(kept)) = device.run_to_end(move || logs.note_deleted(log_dir, path)).await
+        else {
+            return false;
+        };
+        let (logs, now) = (self.logs.clone(), self.clock.now());
+        actix_rt::spawn(async move { device.run(move || settle(&logs, &kept, now)).await });
+        true
+    }
+
+    /// Renames a directory that no replica uses: to be kept for undo if its topic is known as deleted, else as a stray.
+    pub(super) fn retire(&self, log_dir: usize, name: &TopicPartition) {
+        let keep = || {
+            let topic_id = partition_metadata::read(
+                &**self.logs.files(),
+                &self.logs.path_of(log_dir, name).ok()?,
+            )
+            .ok()??;
+            undo::deleted(&self.table.image.load(), topic_id)?;
+            let (whole, now) =
+                (Whole { topic_id, ..Whole::default() }, self.table.deletions().stamp(&self.clock));
+            self.logs.keep_deleted(log_dir, name, whole, now).ok()
+        };
+        match keep() {
+            Some(path) => {
+                tracing::info!(partition = %name, path = %path.display(), "the topic was deleted while this node was down")
+            }
+            None => set_aside(&self.logs, log_dir, name),
+        }
+    }
+
+    /// The kept log with which a new replica begins.
+    pub(super) fn whole_for(&self, replica: &Replica) -> Option<Kept> {
+        let source = undo::source(&self.table.image.load(), replica.id.topic_id)
+            .filter(|it| it.since.is_none())?;
+        self.logs
+            .whole_of(&TopicPartition::new(source.topic, replica.name.partition), source.topic_id)
+    }
+
+    /// Gives a replica of a restored topic its kept records before its log is opened. Returns their note until the
+    /// log has been made ready. Waits for the disk.
+    pub(super) fn restore(&self, replica: &Replica) -> Result<Option<(Note, Whole)>, Error> {
+        let (logs, log_dir, name, id) =
+            (&self.logs, replica.log_dir(), &replica.name, replica.id.topic_id);
+        let Some(source) = undo::source(&self.table.image.load(), id) else { return Ok(None) };
+        if logs.is_of_another(log_dir, name, id) {
+            self.retire(log_dir, name);
+        }
+        // Only the first replica is in sync before its log exists.
+        let leads = replica.history().is_complete;
+        if replica.takes_stray.load(Ordering::Acquire)
+            && logs.files().list(&logs.path_of(log_dir, name)?).is_err()
+        {
+            let living = self.table.find(&TopicPartition::new(&source.topic, name.partition));
+            let living = living.filter(|it| leads && it.id.topic_id == source.topic_id);
+            if let Some(kept) = self.whole_for(replica).filter(|kept| kept.log_dir == log_dir) {
+                logs.restore_whole(&kept, name, id, leads)?;
+            } else if let Some((since, from)) = source.since.zip(living) {
+                let offsets = from.open_view().map(|view| view.offsets());
+                logs.restore_front(
+                    (from.log_dir(), &from.name, offsets),
+                    since,
+                    (log_dir, name),
+                    id,
+                )?;
+            }
+        }
+        Ok(logs.before_restored(log_dir, name))
+    }
+}
+
+/// Syncs the log of a deleted topic. Waits for the disk.
+pub(super) fn settle(logs: &LogManager, kept: &Kept, now: Millis) {
+    if let Err(error) = logs.settle(kept, now) {
+        tracing::warn!(folder = %kept.path.display(), %error, "cannot check the log of a deleted topic; will retry");
+    }
+}
