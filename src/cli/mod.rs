@@ -50,6 +50,7 @@ the server
   takeover check FILE              say what keeps this program from taking the place of a Kafka node
   cluster-mirrors …                copy topics of another cluster with the same offsets, switch over, and go back
   link check                       say what would go wrong in a fail-over to this cluster
+  undo [ACT]                       bring back deleted topics, records, offsets and ACLs, or erase them for good
   why QUESTION                     explain the state of a group, a partition or a permission, and what to do
   schemas …                        list, compare, check, register, export and import the schemas of a registry
   storage …                        format and inspect log directories

@@ -40,6 +40,7 @@ pub mod requests;
 mod security;
 pub mod survey;
 pub mod traffic;
+pub mod undo;
 
 pub mod testing;
 #[cfg(test)]

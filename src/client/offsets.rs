@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use crate::partition::{Target, no_leader};
 use crate::{ClientError, Cluster};
 use vltava_protocol::types::{LeaderEpoch, Millis, NodeId, Offset, TopicPartition, by_topic};
+use vltava_protocol::wire::codec::UnknownTags;
 use vltava_protocol::wire::messages::list_offsets::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic,
 };
@@ -241,16 +242,19 @@ pub async fn commit_with_metadata(
     metadata: &BTreeMap<TopicPartition, String>,
 ) -> Result<(), ClientError> {
     cluster
-        .retry(async |cluster| commit_once(cluster, group, committer, positions, metadata).await)
+        .retry(async |cluster| {
+            commit_once(cluster, group, committer, (positions, metadata), UnknownTags::default())
+                .await
+        })
         .await
 }
 
-async fn commit_once(
+pub(crate) async fn commit_once(
     cluster: &mut Cluster,
     group: &str,
     committer: &Committer,
-    positions: &Positions,
-    metadata: &BTreeMap<TopicPartition, String>,
+    (positions, metadata): (&Positions, &BTreeMap<TopicPartition, String>),
+    unknown_tags: UnknownTags,
 ) -> Result<(), ClientError> {
     use vltava_protocol::wire::messages::offset_commit::{
         OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
@@ -278,6 +282,7 @@ async fn commit_once(
         generation_id_or_member_epoch: committer.generation_id,
         member_id: committer.member_id.clone(),
         topics: topics.collect(),
+        unknown_tags,
         ..Default::default()
     };
     let answer = connection.send(&request, version).await?;

@@ -68,6 +68,7 @@ pub static TOOLS: &[Command] = &[
     ("metadata-quorum", kafka::metadata_quorum::run),
     ("metadata-shell", kafka::metadata_shell::run),
     ("drain", own::drain::run),
+    ("undo", own::undo::run),
     ("rebalance", own::rebalance::run),
     ("roll", own::roll::run),
     ("kubernetes", own::kubernetes::run),

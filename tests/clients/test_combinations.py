@@ -19,7 +19,7 @@ from confluent_kafka import AcknowledgeType, ShareConsumer
 from drills.tiered_takeover import CLASS, PLUG_IN
 from support import TOP, apache_kafka
 from support.node import until
-from support.tiered_cluster import BROKER, EARLIEST_LOCAL, LATEST
+from support.tiered_cluster import BROKER, EARLIEST, EARLIEST_LOCAL, LATEST
 from support.topic_kinds import ABORTED, COUNT, KINDS, SETTINGS, Refused, Site, expected, value
 from support.web import tool
 
@@ -326,6 +326,26 @@ def deletion(stage: Stage) -> Check:
     return check
 
 
+def undo_of(stage: Stage, act: str) -> Check:
+    site = stage.filled(undo_window_ms=3_600_000)
+
+    def check(kind: str) -> None:
+        if act == "deleted":
+            site.run("topics", "--delete", "--topic", kind)
+            until("the topic is gone", lambda: not site.topic(kind).state())
+            site.run("undo", kind, "--execute")
+            return site.until_has(kind)
+        site.topic(kind).alter({"retention.ms": 1, "cleanup.policy": "delete"})
+        if kind in ("tiered", "diskless", "mirrored"):
+            raise Refused(site.run("undo"))
+        site.topic(kind).until_offset(EARLIEST, site.topic(kind).offset(LATEST))
+        site.run("undo", kind, "--execute")
+        assert site.topic(f"{kind}-restored").read() == expected(kind)
+        return None
+
+    return check
+
+
 def destruction_of_the_key(stage: Stage) -> Check:
     """Each topic has a master key of its own."""
     private, public = stage.directory / "private.pem", stage.directory / "public.pem"
@@ -368,6 +388,8 @@ USES: dict[str, Callable[[Stage], Check]] = {
     "a broker gone for good": broker_gone_for_good,
     "takeover both ways": takeover,
     "deletion of the topic": deletion,
+    "undo of that": lambda stage: undo_of(stage, "deleted"),
+    "undo of a retention": lambda stage: undo_of(stage, "retention"),
     "destruction of its key": destruction_of_the_key,
 }
 

@@ -15,5 +15,6 @@ pub(super) mod roll;
 mod rolling;
 pub(super) mod schemas;
 pub(super) mod takeover;
+pub(super) mod undo;
 pub(super) mod units;
 pub(super) mod why;

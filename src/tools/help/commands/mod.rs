@@ -60,6 +60,7 @@ pub static ALL: &[Program] = &[
     topics::DELETE_RECORDS,
     topics::GET_OFFSETS,
     topics::TOPICS,
+    topics::UNDO,
     transactions::TRANSACTIONS,
     verifying::CLIENT_COMPATIBILITY_TEST,
     verifying::VERIFIABLE_CONSUMER,

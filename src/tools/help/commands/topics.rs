@@ -1,6 +1,6 @@
 //! The tools for topics, their settings and their offsets.
 
-use super::shared::{ANY_CONNECTION, CONNECTION, JSON};
+use super::shared::{ANY_CONNECTION, CONNECTION, JSON, OWN_CONNECTION};
 use crate::help::{Program, opt};
 
 pub(crate) const TOPICS: Program = Program::new("vltava topics",
@@ -158,3 +158,34 @@ pub(crate) const DELETE_RECORDS: Program = Program::new("vltava delete-records",
                  {\"version\":1,\"partitions\":[{\"topic\":\"orders\",\"partition\":0,\"offset\":500}]}").required(),
         ]),
     ]);
+
+pub(crate) const UNDO: Program = Program::new("vltava undo",
+    "Lists the destructive acts of the last hours, and takes one back.")
+    .examples(&[
+        ("List deleted topics, records, offsets and ACLs", "vltava undo -b localhost:9092"),
+        ("Bring a deleted topic back", "vltava undo -b localhost:9092 orders --execute"),
+        ("Erase for good what was deleted", "vltava undo -b localhost:9092 --purge --topic people --execute"),
+    ])
+    .arguments("[ACT]", &[
+        ("ACT", "An id from the list, or the topic or group that only one act has hit."),
+    ])
+    .options(&[
+        OWN_CONNECTION,
+        ("Listing", &[
+            opt("--list", "List the acts, as without any argument."),
+            opt("--json", "Print the list as JSON, for programs."),
+        ]),
+        ("Undoing", &[
+            opt("--as NAME", "Bring the records back in a topic of this name."),
+            opt("--force", "Go on although the plan has warnings."),
+            opt("--execute", "Carry the plan out. Without this, it is only printed."),
+        ]),
+        ("Erasing", &[
+            opt("--purge", "Have all brokers erase what was deleted from a topic, and prove it."),
+            opt("--topic NAME", "The topic for --purge, whether it exists or not."),
+        ]),
+    ])
+    .notes("Brokers keep what is deleted for undo.window.ms, which is 0 until you set it. The command needs Alter \
+            on the cluster.\n\
+            Exit codes: 0 done, or the plan is printed, 1 refused or not proved, 2 the command line is invalid, \
+            3 no broker answers.");

@@ -1,0 +1,291 @@
+//! Makes one list of acts from the brokers' answers. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{Survey, counted};
+use vltava_protocol::acl::Acl;
+use vltava_protocol::types::{Millis, NodeId, Offset, PartitionId};
+use vltava_protocol::undo::{Cause, Change, Held, How, Limits, LostOffsets, Topic};
+use vltava_protocol::wire::records::checksum;
+
+/// Deletions in several partitions within this time count as one act.
+const TOGETHER_MS: Millis = 10_000;
+
+/// An act in the list.
+#[derive(Clone, Debug)]
+pub struct Entry {
+    /// Its id, which stays the same while it is listed.
+    pub id: String,
+    /// Its time.
+    pub time: Millis,
+    /// The principal that has asked for it; empty if none has.
+    pub who: String,
+    /// The topic or the group that it has hit; empty for others.
+    pub subject: String,
+    /// The act in words.
+    pub what: String,
+    /// The reason why it cannot be undone, or that it has been.
+    pub remark: Option<String>,
+    pub(super) kind: Kind,
+}
+
+/// The things that an act has destroyed.
+#[derive(Clone, Debug)]
+pub(super) enum Kind {
+    Topic(Lost),
+    Records(Lost),
+    Limits(Limits, Vec<Lost>),
+    Acls(Vec<Acl>),
+    Offsets(LostOffsets),
+}
+
+/// The kept records of one topic.
+#[derive(Clone, Debug)]
+pub(super) struct Lost {
+    pub(super) topic: Topic,
+    /// The time of the first loss; none if the topic was deleted.
+    pub(super) since: Option<Millis>,
+    /// The copies of each partition, the best first.
+    pub(super) copies: BTreeMap<PartitionId, Vec<(NodeId, Held)>>,
+    /// The key of the act that has restored them, and the name of their topic then.
+    pub(super) restored: Option<(String, String)>,
+}
+
+/// The greater copy is the better one. A replica that was in sync, and has synced its log, has all committed records.
+pub(super) fn rank(held: &Held) -> impl Ord + use<> {
+    let (is_whole, note) = (held.is_complete && held.epoch.is_some(), &held.note);
+    match note.cause {
+        Cause::Topic(_) => (is_whole, held.epoch, note.end, note.start),
+        _ => (is_whole, None, -note.start, note.end),
+    }
+}
+
+impl Lost {
+    /// The number of offsets in the best copies.
+    pub(super) fn records(&self) -> Offset {
+        let best = self.copies.values().filter_map(|copies| copies.first());
+        best.filter(|(_, it)| it.note.end < Offset::MAX)
+            .map(|(_, it)| it.note.end - it.note.start)
+            .sum()
+    }
+
+    fn remark(&self) -> Option<String> {
+        let topic = &self.topic;
+        let is_masked =
+            topic.settings.get("masked.tags").is_some_and(|tags| !tags.trim().is_empty());
+        match (&self.restored, &topic.obstacle) {
+            (Some((_, name)), _) => Some(format!("restored as {name}")),
+            (_, Some(kind)) => Some(format!("cannot be undone: the topic is {kind}")),
+            _ if self.copies.is_empty() => Some("cannot be undone: no copy is left".to_owned()),
+            _ if is_masked && self.since.is_some() => {
+                Some("the records cannot return: the topic has masked fields".to_owned())
+            }
+            _ => None,
+        }
+    }
+}
+
+fn entry(
+    identity: &str,
+    (time, who): (Millis, &str),
+    subject: &str,
+    what: String,
+    kind: Kind,
+) -> Entry {
+    let remark = match &kind {
+        Kind::Topic(lost) | Kind::Records(lost) => lost.remark(),
+        Kind::Limits(_, lost) => lost.iter().find_map(Lost::remark),
+        Kind::Acls(_) | Kind::Offsets(_) => None,
+    };
+    let id = format!("{:08x}", checksum(identity.as_bytes()));
+    Entry { id, time, who: who.to_owned(), subject: subject.to_owned(), what, remark, kind }
+}
+
+impl Survey {
+    /// The acts that are within their window, or whose records are still kept, the oldest first.
+    pub fn entries(&self) -> Vec<Entry> {
+        let mut all = self.of_metadata();
+        all.extend(self.of_records());
+        for (broker, held) in self.held() {
+            let Cause::Offsets(groups) = &held.note.cause else { continue };
+            for lost in groups.iter().filter(|lost| lost.how != How::WithTopic) {
+                let LostOffsets { group, how, who, positions } = lost;
+                let what = format!(
+                    "group {group}: {} {}",
+                    counted(positions.len(), "offset"),
+                    how.words()
+                );
+                let (identity, kind) =
+                    (format!("{broker} {} {group}", held.note.since), Kind::Offsets(lost.clone()));
+                all.push(entry(&identity, (held.note.since, who), group, what, kind));
+            }
+        }
+        all.sort_by_key(|entry| entry.time);
+        let mut deleted = BTreeSet::new();
+        for Entry { subject, remark, kind, .. } in all.iter_mut().rev() {
+            match kind {
+                Kind::Topic(lost) if lost.restored.is_none() => deleted.extend([subject.clone()]),
+                Kind::Limits(..) if deleted.contains(subject) => {
+                    *remark = Some("cannot be undone: the topic was deleted since".to_owned());
+                }
+                _ => {}
+            }
+        }
+        all
+    }
+
+    fn lost(&self, topic: &Topic, held: Vec<(NodeId, &Held)>, is_deleted: bool) -> Lost {
+        let since = held.iter().map(|(_, it)| it.note.since).min().filter(|_| !is_deleted);
+        let mut copies = BTreeMap::<_, Vec<_>>::new();
+        for (broker, held) in held {
+            copies.entry(held.note.partition).or_default().push((broker, held.clone()));
+        }
+        copies
+            .values_mut()
+            .for_each(|all| all.sort_by_key(|(_, held)| std::cmp::Reverse(rank(held))));
+        let restored = self.newest().acts.iter().filter_map(|(key, act)| match &act.change {
+            Change::Restored(name, source)
+                if (source.topic_id, source.since) == (topic.id, since) =>
+            {
+                Some((act.time, (key.clone(), name.clone())))
+            }
+            _ => None,
+        });
+        Lost { topic: topic.clone(), since, copies, restored: restored.max().map(|(_, last)| last) }
+    }
+
+    fn of_metadata(&self) -> Vec<Entry> {
+        let ((now, window_ms), mut all) = (self.time_and_window(), Vec::new());
+        let (mut acls, mut by_act) = (BTreeMap::new(), BTreeMap::<_, BTreeMap<_, Vec<_>>>::new());
+        for (broker, held) in self.held() {
+            let act = match &held.note.cause {
+                Cause::Topic(whole) => whole.topic_id.to_string(),
+                Cause::Limits(key) => key.clone(),
+                _ => continue,
+            };
+            by_act
+                .entry(act)
+                .or_default()
+                .entry(&held.note.topic)
+                .or_default()
+                .push((broker, held));
+        }
+        for (key, act) in &self.newest().acts {
+            let (stamp, is_recent) =
+                ((act.time, act.who.as_str()), now.saturating_sub(act.time) <= window_ms);
+            match &act.change {
+                Change::Topic(topic) => {
+                    let held = by_act.remove(&topic.id.to_string()).into_iter().flatten();
+                    let lost = self.lost(topic, held.flat_map(|(_, held)| held).collect(), true);
+                    let records = Some(lost.records()).filter(|_| !lost.copies.is_empty());
+                    let size = records.map(|count| format!(", with {}", counted(count, "record")));
+                    let what = format!("topic {}: deleted{}", topic.name, size.unwrap_or_default());
+                    if is_recent || records.is_some() {
+                        all.push(entry(key, stamp, &topic.name, what, Kind::Topic(lost)));
+                    }
+                }
+                Change::Limits(limits) => {
+                    let topics = by_act.remove(key).into_iter().flatten();
+                    let lost = Vec::from_iter(topics.filter_map(|(name, held)| {
+                        Some(self.lost(self.topic(name)?, held, false))
+                    }));
+                    if is_recent || !lost.is_empty() {
+                        let what = format!("{}; {}", changed(limits), self.loss(limits, &lost));
+                        all.push(entry(
+                            key,
+                            stamp,
+                            &limits.resource,
+                            what,
+                            Kind::Limits(limits.clone(), lost),
+                        ));
+                    }
+                }
+                Change::Acls(removed) if is_recent => {
+                    let request = key.rsplit_once(':').map_or(key.as_str(), |(request, _)| request);
+                    acls.entry(request)
+                        .or_insert((stamp, Vec::new()))
+                        .1
+                        .extend(removed.iter().cloned());
+                }
+                Change::Acls(_) | Change::Restored(..) => {}
+            }
+        }
+        all.extend(acls.into_iter().map(|(request, (stamp, acls))| {
+            let first = acls.first().map(|acl: &Acl| {
+                format!(", such as one of {} for {}", acl.principal, acl.resource_name)
+            });
+            let what =
+                format!("{} removed{}", counted(acls.len(), "ACL"), first.unwrap_or_default());
+            entry(request, stamp, "", what, Kind::Acls(acls))
+        }));
+        all
+    }
+
+    fn loss(&self, limits: &Limits, lost: &[Lost]) -> String {
+        match self.topic(&limits.resource).and_then(|topic| topic.obstacle.as_ref()) {
+            Some(kind) => format!("the topic is {kind}, so its records are not kept"),
+            None => format!(
+                "{} kept",
+                counted(lost.iter().map(Lost::records).sum::<Offset>(), "deleted record")
+            ),
+        }
+    }
+
+    /// DeleteRecords goes to each leader, so its notes are put together here.
+    fn of_records(&self) -> Vec<Entry> {
+        let mut notes =
+            Vec::from_iter(self.held().filter_map(|(broker, held)| match &held.note.cause {
+                Cause::Records(who) => Some((
+                    (held.note.topic.as_str(), who.as_str()),
+                    held.note.since,
+                    (broker, held),
+                )),
+                _ => None,
+            }));
+        notes.sort_by_key(|(subject, since, _)| (*subject, *since));
+        let mut acts: Vec<(_, Millis, Vec<(NodeId, &Held)>)> = Vec::new();
+        for (subject, since, copy) in notes {
+            let is_new = |all: &[(_, &Held)]| {
+                all.iter().all(|(_, it)| it.note.partition != copy.1.note.partition)
+            };
+            match acts.last_mut() {
+                Some((same, first, all))
+                    if *same == subject && since - *first <= TOGETHER_MS && is_new(all) =>
+                {
+                    all.push(copy)
+                }
+                _ => acts.push((subject, since, vec![copy])),
+            }
+        }
+        let each = acts.into_iter().filter_map(|((name, who), since, held)| {
+            let lost = self.lost(self.topic(name)?, held, false);
+            let what = format!("topic {name}: {} deleted", counted(lost.records(), "record"));
+            Some(entry(
+                &format!("{name} {since} {who}"),
+                (since, who),
+                name,
+                what,
+                Kind::Records(lost),
+            ))
+        });
+        each.collect()
+    }
+}
+
+/// A value of a setting in words.
+pub(super) fn value(value: Option<&String>) -> &str {
+    value.map_or("the default", String::as_str)
+}
+
+/// A change of limits in words.
+fn changed(limits: &Limits) -> String {
+    let resource = match (limits.resource_type, limits.resource.as_str()) {
+        (crate::admin::settings::TOPIC, name) => format!("topic {name}"),
+        (_, "") => "all brokers".to_owned(),
+        (_, id) => format!("broker {id}"),
+    };
+    let each = limits.values.iter().map(|(key, (old, new))| {
+        format!("{key} from {} to {}", value(old.as_ref()), value(new.as_ref()))
+    });
+    format!("{resource}: {}", Vec::from_iter(each).join(", "))
+}

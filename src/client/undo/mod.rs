@@ -1,0 +1,160 @@
+//! Lists destructive acts, and takes one back: the work of `vltava undo` and of the console.
+//!
+//! # The life of a deleted topic
+//!
+//! 1. The controller stores the act beside the deletion (`controller::undo`). Each broker keeps its log, and each
+//!    coordinator a note with the offsets of its groups (`log::undo`, `groups::losses`).
+//! 2. [`Survey::take`] asks all brokers, and `acts` makes one list of their answers.
+//! 3. [`Plan::of`] chooses the best log of each partition, and has the controller check the new topic.
+//! 4. [`Plan::execute`] commits the offsets, and then creates a topic with a new id, whose [`Source`] names the logs.
+//!    Only the replica with the best log is in sync. The others begin with their own, and compare them as followers do.
+//!
+//! Records from the front of a topic return in the same way, in another topic: a follower never lowers its log start.
+//! Offsets, settings and ACLs return by ordinary requests.
+//!
+//! [`Source`]: vltava_protocol::undo::Source
+
+mod acts;
+mod plan;
+mod purge;
+mod restore;
+
+use std::collections::BTreeMap;
+
+use serde_json::{Value, json};
+
+pub use acts::Entry;
+pub use plan::Plan;
+pub use purge::purge;
+
+use crate::{ClientError, Cluster};
+use vltava_protocol::error::{ApiError, ErrorCode};
+use vltava_protocol::extensions::tag;
+use vltava_protocol::types::{Millis, NodeId};
+use vltava_protocol::undo::{Held, Holdings, Topic, decode};
+use vltava_protocol::wire::messages::describe_log_dirs::DescribeLogDirsRequest;
+
+/// The answers of all brokers.
+#[derive(Debug, Default)]
+pub struct Survey {
+    brokers: BTreeMap<NodeId, Holdings>,
+    /// The registered brokers, those that are fenced last.
+    registered: Vec<NodeId>,
+    /// A line for each broker or disk whose folders are unknown.
+    pub gaps: Vec<String>,
+    /// The brokers of Kafka and of earlier releases, which keep nothing.
+    others: Vec<NodeId>,
+}
+
+impl Survey {
+    /// Asks all brokers; with a topic's name, for the traces of its deleted records too.
+    pub async fn take(cluster: &mut Cluster, traced: Option<&str>) -> Result<Self, ClientError> {
+        let mut brokers = match cluster.describe(false, true).await {
+            Err(ClientError::Unsupported(_)) => cluster.describe(false, false).await?.brokers,
+            described => described?.brokers,
+        };
+        brokers.sort_by_key(|broker| (broker.is_fenced, broker.broker_id));
+        let mut request = DescribeLogDirsRequest { topics: Some(Vec::new()), ..Default::default() };
+        request.unknown_tags.push(tag::UNDO, traced.unwrap_or_default().as_bytes());
+        let mut survey = Self::default();
+        for broker in brokers {
+            let id = broker.broker_id;
+            survey.registered.push(id);
+            let ask = async { cluster.node(id).await?.ask(&request).await };
+            let Some(Ok(answer)) = (if broker.is_fenced { None } else { Some(ask.await) }) else {
+                survey.gaps.push(format!("broker {id} does not answer"));
+                continue;
+            };
+            ClientError::check(
+                answer.error_code,
+                Some("undo needs Alter on the cluster".to_owned()),
+            )?;
+            match answer.unknown_tags.get(tag::UNDO).and_then(decode::<Holdings>) {
+                Some(holdings) => {
+                    survey.gaps.extend(
+                        holdings.unread.iter().map(|dir| format!("broker {id} cannot read {dir}")),
+                    );
+                    survey.brokers.insert(id, holdings);
+                }
+                None => survey.others.push(id),
+            }
+        }
+        match survey.brokers.is_empty() {
+            true => Err(refusal("no broker answers that can undo anything")),
+            false => Ok(survey),
+        }
+    }
+
+    /// The answer of the broker with the newest metadata.
+    fn newest(&self) -> &Holdings {
+        self.brokers.values().max_by_key(|it| it.offset).expect("a survey has an answer")
+    }
+
+    /// The brokers' time, and `undo.window.ms`.
+    pub fn time_and_window(&self) -> (Millis, Millis) {
+        (self.newest().now, self.newest().window_ms)
+    }
+
+    /// The lines that a reader of the list must know too.
+    pub fn notes(&self) -> Vec<String> {
+        let orders = self.newest().orders.iter().map(|it| {
+            format!("the order to purge {it} stands: purge again when all brokers are back")
+        });
+        let others = self
+            .others
+            .iter()
+            .map(|id| format!("broker {id} runs Kafka or an earlier release, and keeps nothing"));
+        let mut left_out =
+            self.newest().topics.iter().filter_map(|it| Some((&it.name, it.obstacle.as_ref()?)));
+        let left_out = left_out.find(|(_, kind)| *kind != "internal").map(|(name, kind)| {
+            format!("nothing is kept of tiered, diskless and mirrored topics: {name}, for one, is {kind}")
+        });
+        self.gaps.iter().cloned().chain(others).chain(orders).chain(left_out).collect()
+    }
+
+    /// The list for programs.
+    pub fn to_json(&self) -> Value {
+        let act = |Entry { id, time, who, what, remark, kind, .. }| {
+            let has_records = !matches!(kind, acts::Kind::Acls(_) | acts::Kind::Offsets(_));
+            json!({"id": id, "time": time, "who": who, "what": what, "remark": remark, "hasRecords": has_records})
+        };
+        let acts = Vec::from_iter(self.entries().into_iter().map(act));
+        json!({"windowMs": self.newest().window_ms, "acts": acts, "notes": self.notes()})
+    }
+
+    /// The places that have deleted records of the topic that the survey has named.
+    pub fn traces(&self) -> Vec<String> {
+        let each = self.brokers.iter();
+        each.flat_map(|(id, it)| {
+            it.traces.iter().map(move |trace| format!("broker {id} has {trace}"))
+        })
+        .collect()
+    }
+
+    fn held(&self) -> impl Iterator<Item = (NodeId, &Held)> {
+        self.brokers.iter().flat_map(|(id, it)| it.held.iter().map(|held| (*id, held)))
+    }
+
+    fn topic(&self, name: &str) -> Option<&Topic> {
+        self.brokers.values().flat_map(|it| &it.topics).find(|topic| topic.name == name)
+    }
+}
+
+fn refusal(text: impl Into<String>) -> ClientError {
+    ClientError::Api(ApiError::new(ErrorCode::InvalidRequest, text.into()))
+}
+
+/// The text of an error, without its code if it has a message.
+pub fn reason(error: &ClientError) -> String {
+    match error {
+        ClientError::Api(error) if error.text().is_empty() => error.code.message().to_owned(),
+        ClientError::Api(error) => error.text().to_owned(),
+        other => other.to_string(),
+    }
+}
+
+/// A count with its noun.
+fn counted<N: std::fmt::Display>(count: N, noun: &str) -> String {
+    let count = count.to_string();
+    format!("{count} {noun}{}", if count == "1" { "" } else { "s" })
+}
