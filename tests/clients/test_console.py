@@ -22,7 +22,7 @@ pytestmark = needs_chromium
 
 TOPICS = 1000
 PAGES = ["", "topics", "groups", "brokers", "brokers/1", "brokers/1/loggers", "security", "transactions", "actors"]
-PAGES += ["schemas", "mirrors", "security/roles", "security/permissions"]
+PAGES += ["schemas", "mirrors", "undo", "security/roles", "security/permissions"]
 MARKUP = "<img src=x onerror=\"document.title='caught'\"><script>document.title='caught'</script>&amp;"
 # JSON that changes when it is parsed and printed, and a timestamp that a JavaScript number cannot hold.
 EXACT = r'{"id":9007199254740993,"price":1.10,"a":1,"a":[],"2":"\u00e9,  {"}'
@@ -611,3 +611,28 @@ def test_a_role_is_made_and_the_permissions_of_its_members_are_explained(tmp_pat
         assert "No ACL applies" in browser.text()
         assert (browser.driver.title != "caught", browser.complaints()) == (True, [])
         browser.driver.get("about:blank")
+
+
+def test_a_deleted_topic_returns_after_its_plan_was_shown(browser: Browser, tmp_path: Path) -> None:
+    node = Node(str(tmp_path / "data"), "undo.window.ms=21600000").start()
+    try:
+        assert node.process.stdout
+        browser.url = str(node.process.stdout.readline()).split(": ")[1].strip()
+        assert tool("console-producer", "-b", node.address, "--topic", "orders", given="tea\ncoffee\n").returncode == 0
+        browser.open("topics/orders")
+        browser.button("Delete").click()
+        browser.button("Delete", "dialog").click()
+        until("the plan can be made", lambda: tool("undo", "-b", node.address, "orders").returncode == 0)
+        browser.open("undo")
+        browser.shows("topic orders: deleted, with 2 records")
+        browser.button("Undo").click()
+        browser.button("Continue", "dialog").click()
+        browser.shows("Create topic orders with its settings", "dialog")
+        browser.screenshot("undo")
+        assert "orders" not in tool("topics", "-b", node.address, "--list").stdout
+        browser.button("Continue", "dialog").click()
+        browser.shows("restored as orders")
+        browser.open("topics/orders")
+        browser.shows("coffee")
+    finally:
+        node.end()

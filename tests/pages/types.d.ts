@@ -187,6 +187,22 @@ interface Answers {
   "user-delete": unknown;
   "transactions": { open: Transaction[] };
   "transaction-abort": unknown;
+  "acts": { acts: Act[]; notes: string[]; windowMs: number };
+  "act-undo": { plan: UndoPlan; done: boolean };
   "mirrors": { mirrors: Mirror[] };
   "mirror-change": unknown;
+}
+
+interface Act {
+  id: string;
+  time: number;
+  who: string;
+  what: string;
+  remark: string | null;
+  hasRecords: boolean;
+}
+
+interface UndoPlan {
+  steps: string[];
+  warnings: string[];
 }

@@ -61,6 +61,7 @@ static FILES: &[File] = files! {
     "/permissions.js", SCRIPT, "permissions.js";
     "/security.js", SCRIPT, "security.js";
     "/transactions.js", SCRIPT, "transactions.js";
+    "/undo.js", SCRIPT, "undo.js";
     "/actors.js", SCRIPT, "actors.js";
 };
 

@@ -67,6 +67,8 @@
 //! | `user-delete` | `user`, `mechanism` | |
 //! | `transactions` | | `open`: transactions of partitions, and whether a coordinator knows them |
 //! | `transaction-abort` | one of `open` | |
+//! | `acts` | | as `vltava undo --json` |
+//! | `act-undo` | `id`, perhaps `name`, and the `confirmed` plan | `plan`, and whether it is `done` |
 //! | `mirrors` | | `mirrors`: the links to other clusters, with their topics and partitions |
 //! | `mirror-change` | `topic`, `action`: `pause`, `resume`, `recover`, `stop` or `stop-now` | |
 //!
@@ -109,5 +111,6 @@ mod sign_on;
 mod stretch;
 mod topics;
 mod transactions;
+mod undo;
 
 pub use service::serve_console;

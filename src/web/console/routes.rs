@@ -7,7 +7,7 @@ use super::fault::Fault;
 use super::service::Node;
 use super::{
     cluster as brokers, configs, counters, emptying, encoding, groups, messages, mirrors,
-    permissions, reset, rights, schema_changes, schemas, sending, topics, transactions,
+    permissions, reset, rights, schema_changes, schemas, sending, topics, transactions, undo,
 };
 use crate::local_registry::Schemas;
 use vltava_client::Cluster;
@@ -66,6 +66,8 @@ pub(super) async fn answer(
         "user-delete" => rights::delete_user(cluster, read(body)?).await,
         "transactions" => transactions::list(cluster, node.clock.now()).await,
         "transaction-abort" => transactions::abort(cluster, &read(body)?, node.clock.now()).await,
+        "acts" => undo::list(cluster).await,
+        "act-undo" => undo::undo(cluster, &read(body)?).await,
         "mirrors" => mirrors::list(cluster).await,
         "mirror-change" => mirrors::change(cluster, &read(body)?).await,
         _ => Err(Fault::unknown(format!("There is no call {name:?}."))),
@@ -78,7 +80,7 @@ pub(super) fn bytes_max(name: &str) -> usize {
         "message-send" | "schema-check" | "schema-register" | "topic-create" | "configs-alter" => {
             8 << 20
         }
-        "topic-empty" => 512 << 10,
+        "topic-empty" | "act-undo" => 512 << 10,
         _ => 64 << 10,
     }
 }
@@ -86,8 +88,10 @@ pub(super) fn bytes_max(name: &str) -> usize {
 /// The memory that a call may need besides that for its body.
 pub(super) fn memory(name: &str) -> usize {
     match name {
-        "messages" | "message" | "schemas" | "schema" | "schema-check" | "permissions"
-        | "masks" | "message-send" | "message-send-again" | "message-schemas" => 24 << 20,
+        "messages" | "message" | "schemas" | "schema" | "schema-check" | "permissions" | "acts"
+        | "act-undo" | "masks" | "message-send" | "message-send-again" | "message-schemas" => {
+            24 << 20
+        }
         _ => 2 << 20,
     }
 }

@@ -18,6 +18,7 @@ const PAGES = {
   brokers: ["Brokers", "./brokers.js"],
   security: ["Security", "./security.js"],
   transactions: ["Transactions", "./transactions.js"],
+  undo: ["Undo", "./undo.js"],
   mirrors: ["Mirrors", "./mirrors.js"],
   actors: ["Actors", "./actors.js"],
 };

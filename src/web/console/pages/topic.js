@@ -84,7 +84,7 @@ async function empty(name) {
   const records = partitions.reduce((sum, one) => sum + Number(difference(one.end, one.begin)), 0);
   const ends = partitions.sort((a, b) => a.partition - b.partition).map((one) => one.end);
   const text = `All that ${name} has now is deleted: up to ${count(records, "record")} in ${count(ends.length, "partition")}, `
-    + "also those that groups have not read. Its settings and later records stay. This cannot be undone.";
+    + "also those that groups have not read. Its settings and later records stay. Only if undo.window.ms is set can this be undone.";
   const fields = [{ name: "topic", label: "Type the name of the topic", required: true }];
   /** @param {Texts} values */
   const run = ({ topic }) => {
@@ -99,7 +99,7 @@ async function empty(name) {
 
 /** @param {string} name */
 async function remove(name) {
-  const text = `${name} and all of its records are deleted. This cannot be undone.`;
+  const text = `${name} and all of its records are deleted. Only if undo.window.ms is set can this be undone.`;
   const run = () => call("topic-delete", { topic: name });
   if (!await ask({ title: "Delete the topic", text, submit: "Delete", danger: true, run })) return;
   note(`${name} is deleted.`);

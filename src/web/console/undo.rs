@@ -1,0 +1,36 @@
+//! Lists destructive acts, and takes one back, as `vltava undo` does.
+
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::fault::Fault;
+use vltava_client::Cluster;
+use vltava_client::undo::{Plan, Survey};
+use vltava_security::vocabulary::in_words;
+
+#[derive(Deserialize)]
+pub(super) struct Asked {
+    id: String,
+    /// The name under which records return.
+    name: Option<String>,
+    /// The plan that the user has seen. Only the same one is carried out.
+    confirmed: Option<Value>,
+}
+
+pub(super) async fn list(cluster: &mut Cluster) -> Result<Value, Fault> {
+    Ok(Survey::take(cluster, None).await?.to_json())
+}
+
+pub(super) async fn undo(cluster: &mut Cluster, asked: &Asked) -> Result<Value, Fault> {
+    let survey = Survey::take(cluster, None).await?;
+    let entry = survey.entries().into_iter().find(|entry| entry.id == asked.id);
+    let entry = entry.ok_or_else(|| Fault::unknown("The act is no longer in the list."))?;
+    let plan = Plan::of(cluster, &survey, &entry, asked.name.as_deref()).await?;
+    let steps = Vec::from_iter(plan.lines.iter().cloned().chain(plan.acls().iter().map(in_words)));
+    let shown = json!({"steps": steps, "warnings": plan.doubts});
+    let is_confirmed = asked.confirmed.as_ref() == Some(&shown);
+    if is_confirmed {
+        plan.execute(cluster).await?;
+    }
+    Ok(json!({"plan": shown, "done": is_confirmed}))
+}
