@@ -7,8 +7,10 @@ use super::receipts::{Duty, Values};
 use super::{BROKERS, Disaster, places};
 use crate::clients::topics;
 use crate::world::World;
+use vltava_client::ClientError;
 use vltava_client::admin::partitions::{Election, elect};
 use vltava_metadata::configs::ResourceType;
+use vltava_protocol::error::ErrorCode;
 
 /// The time after which the writers have read all responses of a node that has died.
 const LAST_RESPONSES: Duration = Duration::from_secs(2);
@@ -136,7 +138,13 @@ impl Disaster {
                 let told =
                     elect(&mut client.cluster, Election::Unclean, Some(&places), 2_500).await;
                 client.shared.event_log.note(format!("the election gives {told:?}"));
-                if told.is_ok() {
+                // Brokers that have just started may not have reported their logs, and then the operator asks again.
+                let is_early = |error: &ClientError| {
+                    error.code() == Some(ErrorCode::EligibleLeadersNotAvailable)
+                };
+                if told
+                    .is_ok_and(|all| !all.iter().any(|(_, one)| one.as_ref().is_err_and(is_early)))
+                {
                     break;
                 }
                 tokio::time::sleep(LAST_RESPONSES).await;
