@@ -241,6 +241,7 @@ pub(super) const SIM: Program = Program::new("vltava sim",
             opt("--verbose -v", "Print each step. RUST_LOG=info shows the nodes' own log too."),
         ]),
         ("Other simulations", &[
+            opt("--undo", "Add a client that deletes topics and records during the faults, and undoes that."),
             opt("--disasters",
                 "Only the disasters: all nodes lose power, an election is forced, a clock is wrong, first batches \
                  are refused, controllers are erased or old, logs become strays."),

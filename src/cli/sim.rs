@@ -9,7 +9,7 @@ use super::help::SIM;
 use super::{complain, say};
 use vltava_runtime::faults::PLANTED;
 use vltava_simulator::{
-    Counts, Finding, Plan, find_planted, run as simulate, run_disaster, run_mirrors,
+    Counts, Finding, Plan, find_planted, run as simulate, run_disaster, run_mirrors, run_undo,
 };
 
 /// The number of seeds that `--plant all` tries for each deliberately injected bug.
@@ -24,6 +24,7 @@ struct Options {
     is_loud: bool,
     has_mirrors: bool,
     only_disasters: bool,
+    has_undo: bool,
     planted: Option<&'static str>,
     plants_all: bool,
 }
@@ -38,6 +39,7 @@ impl Options {
         match (self.has_mirrors, self.only_disasters) {
             (true, _) => &[(run_mirrors, " --mirrors")],
             (_, true) => &[DISASTER],
+            _ if self.has_undo => &[(run_undo, " --undo"), DISASTER],
             _ => &[(simulate, ""), DISASTER],
         }
     }
@@ -166,6 +168,7 @@ fn parse(arguments: &[String]) -> Result<Options, String> {
             "--jobs" => options.jobs = size(number()?).clamp(1, 1_024),
             "--verbose" | "-v" => options.is_loud = true,
             "--mirrors" => options.has_mirrors = true,
+            "--undo" => options.has_undo = true,
             "--disasters" => options.only_disasters = true,
             "--plant" => {
                 let wanted = value()?;
@@ -179,8 +182,10 @@ fn parse(arguments: &[String]) -> Result<Options, String> {
             other => return Err(format!("there is no option {other}")),
         }
     }
-    if options.has_mirrors && options.only_disasters {
-        return Err("--mirrors and --disasters exclude each other".to_owned());
+    if u8::from(options.has_mirrors) + u8::from(options.only_disasters) + u8::from(options.has_undo)
+        > 1
+    {
+        return Err("--undo, --mirrors and --disasters exclude each other".to_owned());
     }
     options.count = count.unwrap_or(if options.plants_all { SEEDS_FOR_EACH } else { 1 });
     Ok(options)

@@ -55,6 +55,9 @@ pub(super) enum Event {
     BrokerLoss,
     HealerMove,
     KeptRecord,
+    UndoneTopic,
+    UndoneRecords,
+    NotUndone,
     Blackout,
     ForcedElection,
     WrongClock,
@@ -96,7 +99,7 @@ pub(super) enum Event {
     SetAside,
 }
 
-const TEXTS: [(Event, &str); 58] = [
+const TEXTS: [(Event, &str); 61] = [
     (Event::PowerFailure, "power failures"),
     (Event::HungDisk, "disks: hangs"),
     (Event::HandOver, "disks: leaderships moved away from a hung disk"),
@@ -143,6 +146,9 @@ const TEXTS: [(Event, &str); 58] = [
     (Event::BrokerLoss, "healer: brokers gone for good"),
     (Event::HealerMove, "healer: moves completed"),
     (Event::KeptRecord, "records not meant to be deleted, read back at the end"),
+    (Event::UndoneTopic, "undo: deleted topics that have returned"),
+    (Event::UndoneRecords, "undo: deletions of records that were taken back"),
+    (Event::NotUndone, "undo: acts that were refused, or had warnings"),
     (Event::Blackout, "disasters: power failures of all nodes"),
     (Event::ForcedElection, "disasters: forced elections"),
     (Event::WrongClock, "disasters: wrong clocks"),

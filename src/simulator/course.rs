@@ -29,6 +29,8 @@ pub(super) struct Features {
     pub(super) racks: bool,
     /// The object store loses an object.
     pub(super) lost_object: bool,
+    /// A client deletes topics and records, and undoes that.
+    pub(super) undo: bool,
     /// One node has the only replica of everything, and is the only voter. It excludes most other features.
     pub(super) single_node: bool,
     /// The run has a disaster. Each broker has a replica of everything, and no administrator changes that.

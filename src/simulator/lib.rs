@@ -81,4 +81,4 @@ mod founding_tests;
 mod tests;
 
 pub use counts::Counts;
-pub use run::{Finding, Plan, find_planted, run, run_disaster, run_mirrors};
+pub use run::{Finding, Plan, find_planted, run, run_disaster, run_mirrors, run_undo};

@@ -47,6 +47,15 @@ pub fn run(plan: Plan) -> Result<Counts, Finding> {
     follow(plan, Course::draw(plan.seed, plan.steps))
 }
 
+/// Like `run`, with one more client, which deletes topics and records, and undoes that.
+///
+/// # Errors The violated invariants.
+pub fn run_undo(plan: Plan) -> Result<Counts, Finding> {
+    let mut course = Course::draw(plan.seed, plan.steps);
+    course.features.undo = true;
+    follow(plan, course)
+}
+
 /// Like `run`, for a short run with one disaster. It takes no random steps.
 ///
 /// # Errors The violated invariants.

@@ -15,6 +15,7 @@ pub(super) mod records;
 pub(super) mod topics;
 mod transactions;
 mod tuner;
+mod undoer;
 pub(super) mod worker;
 pub(super) mod writers;
 
@@ -324,6 +325,9 @@ pub(super) fn start(random: &mut Random, shared: &Shared) -> Running {
     }
     if features.settings {
         first.push(actix_rt::spawn(tuner::run(client("tuner"))));
+    }
+    if features.undo {
+        first.push(actix_rt::spawn(undoer::run(client("undoer"))));
     }
     if features.compaction {
         first.push(actix_rt::spawn(bookkeeper::run(client("bookkeeper-1"))));

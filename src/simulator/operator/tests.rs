@@ -50,6 +50,12 @@ fn the_healer_fills_a_new_broker_and_replaces_a_lost_one() {
     reach(features, aims, &[Event::HealerMove]);
 }
 
+#[test]
+fn a_deleted_topic_and_deleted_records_return() {
+    let aims = &[(Step::Wait, Event::UndoneTopic), (Step::Wait, Event::UndoneRecords)];
+    reach(Features { undo: true, ..Features::default() }, aims, &[]);
+}
+
 /// Plants a bug, and runs these steps with one seed after another. The first finding must contain one of `signs`.
 fn must_find(planted: &'static str, features: Features, steps: &'static [Step], signs: &[&str]) {
     let found = (0..SEEDS_MAX).find_map(|seed| {
