@@ -46,8 +46,14 @@ fn filled(logs: &LogManager) -> Log {
 
 #[test]
 fn an_act_finds_its_records_in_later_folders_and_in_the_log() {
-    let files = MemoryFiles::new();
-    let mut log = filled(&manager(&files));
+    // The files in memory have no hard links.
+    let (files, dir) = (crate::files::disk::Disk, tempfile::tempdir().unwrap());
+    let logs = LogManager::open(
+        Arc::new(crate::files::disk::Disk),
+        &[dir.path().into()],
+        Limits::default(),
+    );
+    let mut log = filled(&logs.unwrap());
     for offset in [3, 7] {
         log.delete_records_for("User:a", offset, offset).unwrap();
         log.retain(0).unwrap();
