@@ -477,7 +477,7 @@ def test_the_keyboard_is_enough(page: Browser) -> None:
     page.find("tbody button").send_keys(Keys.ENTER)
     assert page.find("tbody button").get_attribute("aria-expanded") == "true"
     page.button("Delete").send_keys(Keys.ENTER)
-    assert "cannot be undone" in page.text("dialog")
+    assert "Only if undo.window.ms is set can this be undone" in page.text("dialog")
     page.press(Keys.ESCAPE)
     assert page.driver.find_elements(By.CSS_SELECTOR, "dialog") == []
     assert page.driver.switch_to.active_element.text == "Delete"

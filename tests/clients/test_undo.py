@@ -27,6 +27,13 @@ def nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
         yield nodes
 
 
+@pytest.fixture
+def alone(tmp_path: Path) -> Iterator[Cluster]:
+    """A cluster for a test whose act hits all topics."""
+    with running(tmp_path, 2) as nodes:
+        yield nodes
+
+
 def run(nodes: Brokers, *arguments: str) -> str:
     result = tool(*arguments, "--bootstrap-server", nodes.address)
     assert result.returncode == 0, result.stdout + result.stderr
@@ -112,7 +119,8 @@ def test_deleted_records_return_with_the_outcome_of_their_transaction(nodes: Clu
 
 
 @pytest.mark.parametrize("is_of_brokers", [False, True])
-def test_a_shorter_retention_is_taken_back_with_all_that_it_has_deleted(nodes: Cluster, is_of_brokers: bool) -> None:
+def test_a_shorter_retention_is_taken_back_with_all_that_it_has_deleted(alone: Cluster, is_of_brokers: bool) -> None:
+    nodes = alone
     topic = nodes.create([1, 2], settings={"segment.ms": 1500, "retention.ms": -1}).produce(0, 6)
     if is_of_brokers:
         key, resource = "log.retention.bytes", (BROKER, "")
