@@ -18,6 +18,7 @@
 //!   encryption-keys                  the data keys of encrypted segments; missing if there are none
 //!   partition.metadata               the topic's id
 //!   aside.1767225600000/             records that were cut from the log; `kept` has the kinds of such folders
+//!   undo.1767225600000/              deleted records that can return, with the note `undo`; see the module `undo`
 //! ```
 //!
 //! The log directory above has four checkpoint files for all partitions ([`checkpoint`]), the lock, `meta.properties`,
