@@ -85,6 +85,9 @@ pub(super) fn unready(parts: &NodeParts) -> Vec<String> {
     }
     if !parts.quorum.hears_leader() {
         causes.push("no active controller is known".to_owned());
+    } else if causes.is_empty() && parts.image.load().features.metadata_version.is_none() {
+        // A new quorum has a leader before it has committed the cluster's first records.
+        causes.push("the controller has no metadata yet".to_owned());
     }
     if parts.quorum.is_joining() {
         causes.push("the controller is not a voter yet".to_owned());

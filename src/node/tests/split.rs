@@ -105,6 +105,18 @@ fn a_broker_without_a_controller_is_not_ready() {
     });
 }
 
+#[test]
+fn a_controller_is_not_ready_before_it_has_metadata() {
+    actix_rt::System::new().block_on(async {
+        let (_, controller) = Split::start(&[]).await;
+        until(|| unready(&controller.parts).is_empty()).await;
+        let image = controller.parts.image.swap(Default::default());
+        assert_eq!(unready(&controller.parts), ["the controller has no metadata yet"]);
+        controller.parts.image.store(image);
+        controller.stop().await;
+    });
+}
+
 async fn settings_of_one_broker_change(broker: &Node) {
     let request = set_configs(ResourceType::BROKER, "2", &[("num.io.threads", "9")]);
     let answer = broker.answer(&request, 1).await;
