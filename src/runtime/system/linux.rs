@@ -8,6 +8,7 @@ use std::os::fd::{AsRawFd as _, BorrowedFd};
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{FallocateFlags, OFlags};
 use rustix::io::{Errno, ReadWriteFlags};
 
@@ -111,6 +112,11 @@ impl System for Linux {
 
     fn shares_bound_ports(&self) -> bool {
         true
+    }
+
+    fn has_peer_closed(&self, socket: BorrowedFd<'_>) -> Option<bool> {
+        let asked = &mut [PollFd::new(&socket, PollFlags::RDHUP)];
+        poll(asked, Some(&Timespec::default())).ok().map(|ready| ready > 0)
     }
 
     fn memory_limits(&self) -> Vec<u64> {

@@ -136,6 +136,11 @@ pub trait System: Sync {
         false
     }
 
+    /// Whether the peer has closed a socket, also behind bytes that are not read yet; none if the system cannot tell.
+    fn has_peer_closed(&self, _socket: BorrowedFd<'_>) -> Option<bool> {
+        None
+    }
+
     /// The machine's memory and the limits of the process's container, in bytes, as far as they are known.
     fn memory_limits(&self) -> Vec<u64> {
         Vec::new()

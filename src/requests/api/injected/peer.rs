@@ -3,6 +3,7 @@
 //! A connection is not read while a request waits, and the end of the stream may lie behind further requests. The
 //! readiness of a second handle on the socket shows that end at once.
 
+use std::os::fd::AsFd as _;
 use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
@@ -22,8 +23,34 @@ pub(crate) fn watch(stream: &Stream) -> Option<Arc<TcpStream>> {
 }
 
 pub(super) fn has_gone(session: &Session) -> bool {
-    let Some(socket) = session.watched.upgrade() else { return false };
+    session.watched.upgrade().is_some_and(|socket| is_closed(&socket))
+}
+
+fn is_closed(socket: &TcpStream) -> bool {
+    // The runtime's readiness is only as new as this thread's last wait.
+    if let Some(is_closed) = vltava_runtime::system::system().has_peer_closed(socket.as_fd()) {
+        return is_closed;
+    }
     let ready = pin!(socket.ready(Interest::READABLE));
     let polled = ready.poll(&mut Context::from_waker(Waker::noop()));
     matches!(polled, Poll::Ready(Ok(ready)) if ready.is_read_closed())
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use std::io::Read as _;
+    use std::net;
+
+    #[tokio::test]
+    async fn a_busy_thread_sees_that_a_client_has_gone() {
+        let listener = net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let client = net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        let mut served = listener.accept().unwrap().0;
+        served.set_nonblocking(true).unwrap();
+        let watched = super::TcpStream::from_std(served.try_clone().unwrap()).unwrap();
+        assert!(!super::is_closed(&watched));
+        drop(client);
+        while served.read(&mut [0]).is_err() {}
+        assert!(super::is_closed(&watched));
+    }
 }
