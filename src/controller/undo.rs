@@ -66,13 +66,18 @@ impl Machine {
         context: &RequestContext,
         now: Millis,
     ) -> Vec<VersionedRecord> {
-        let changes = changes(self.image(), records);
+        let mut changes = changes(self.image(), records);
         if changes.is_empty() {
             return Vec::new();
         }
         let (stamp, window_ms) = (self.stamp(context, now), self.config.undo_window_ms());
         changes.iter().for_each(|change| log(&stamp.who, change));
-        if window_ms == 0 {
+        // A purge must know of a diskless topic even without a window: shared objects do not name their topics.
+        let is_diskless = |it: &Topic| it.obstacle.as_deref() == Some("diskless");
+        changes.retain(|change| {
+            window_ms > 0 || matches!(change, Change::Topic(it) if is_diskless(it))
+        });
+        if changes.is_empty() {
             return Vec::new();
         }
         let mut acts = self.remove_old_acts(stamp.time.saturating_sub(window_ms));

@@ -221,6 +221,8 @@ pub struct Holdings {
     pub traces: Vec<String>,
     /// And the topic id, the partition and the log start offset of each of its replicas.
     pub starts: Vec<(TopicId, PartitionId, Offset)>,
+    /// And the reason why the object store may have its records.
+    pub in_store: Option<String>,
 }
 
 /// The order to erase all that was deleted from topics of one name, up to a time. It is written `NAME@TIME`.

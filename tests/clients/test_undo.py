@@ -13,7 +13,20 @@ from drills.healer_drill import can_mount, unmount
 from drills.undo_drill import commit, committed, drill, logs, running, undo
 from support.access import PLAIN, AccessNode
 from support.node import until
-from support.tiered_cluster import BEGIN, BROKER, EARLIEST, LATEST, Brokers, Cluster, Topic, value, values
+from support.stores import new_store
+from support.tiered_cluster import (
+    BEGIN,
+    BROKER,
+    EARLIEST,
+    LATEST,
+    LATEST_TIERED,
+    TIERED,
+    Brokers,
+    Cluster,
+    Topic,
+    value,
+    values,
+)
 from support.web import tool
 
 SMALL = {"segment.ms": 1500, "retention.ms": 86_400_000}
@@ -240,6 +253,27 @@ def test_a_purge_leaves_no_byte_on_any_node_and_is_not_proved_while_one_is_down(
         assert living.produce(0, 1).read() == [b"stays", value(0)]
         living.move([3, 1, 2])
         assert living.read() == [b"stays", value(0)]
+
+
+def test_a_purge_is_not_proved_while_the_object_store_may_have_records(tmp_path: Path) -> None:
+    settings = {"undo.window.ms": 0, "remote.log.storage.system.enable": "true", "rsm.config.delete.enable": "false"}
+    with new_store() as store, running(tmp_path, 1, **store.properties(), **settings) as nodes:
+
+        def purge(name: str, code: int) -> str:
+            return undo(nodes, "--purge", "--topic", name, "--execute", code=code)
+
+        tiered, plain = (nodes.create([1], settings=one).produce(0, 6) for one in (TIERED, {"retention.ms": -1}))
+        until("a segment is in the store", lambda: tiered.offset(LATEST_TIERED) >= 0)
+        delete(tiered)
+        assert f"has segments of {tiered.name}" in purge(tiered.name, 1)
+        purge(tiered.name[:-1], 0)
+        delete(diskless := nodes.create([1], settings={"diskless.enable": "true"}).produce(0, 1))
+        run(nodes, "topics", "--create", "--topic", diskless.name)
+        assert "is or was diskless" in purge(diskless.name, 1)
+        assert "forgotten may have been one" in purge("forgotten", 1)
+        purge(plain.name, 0)
+        store.faults(away=True)
+        assert "cannot be searched" in purge(plain.name, 1)
 
 
 def test_answered_deletions_survive_a_kill_of_all_nodes_and_the_delay_of_a_topic_a_restart(tmp_path: Path) -> None:

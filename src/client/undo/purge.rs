@@ -60,7 +60,8 @@ fn beyond_reach(survey: &Survey, topic: &str) -> Vec<String> {
     let mut kinds = deleted.chain(survey.topic(topic)).filter_map(|it| it.obstacle.as_deref());
     let remote = kinds.find(|kind| ["tiered", "diskless"].contains(kind));
     let remote = remote
-        .map(|kind| format!("{topic} is or was {kind}, and the object store may have its records"));
+        .map(|kind| format!("{topic} is or was {kind}, and the object store may have its records"))
+        .or_else(|| survey.brokers.values().find_map(|it| it.in_store.clone()));
     let others = survey
         .others
         .iter()

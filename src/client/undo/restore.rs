@@ -58,7 +58,12 @@ impl Plan {
         let mut restore =
             Restore { name: name.clone(), request: None, ends: BTreeMap::new(), groups };
         match earlier {
-            Some(_) => self.lines.push(format!("The records of {old} have returned as {name}.")),
+            Some(_) => {
+                // The earlier run may have ended before the partitions were readable.
+                let partitions = (0..).take(lost.topic.partitions);
+                restore.ends.extend(partitions.map(|at| (TopicPartition::new(&name, at), 0)));
+                self.lines.push(format!("The records of {old} have returned as {name}."));
+            }
             None => self.create(cluster, survey, lost, &mut restore).await?,
         }
         if !restore.groups.is_empty() {

@@ -35,8 +35,22 @@ impl Archive {
     /// prefix.
     pub async fn partitions(&self) -> Result<Vec<(String, TopicId, PartitionId)>, Error> {
         let shared = self.0.clone();
-        let found = self.0.worker.run(async move { shared.partitions().await }).await;
+        let found = self.0.worker.run(async move { shared.partitions(None).await }).await;
         found.map_err(|error| error.about("the list of topics"))
+    }
+
+    /// Whether any topic of this name has a remote segment, or a part of one.
+    pub async fn has_topic(&self, topic: &str) -> Result<bool, Error> {
+        let (shared, topic) = (self.0.clone(), topic.to_owned());
+        let search = async move {
+            for (name, id, partition) in shared.partitions(Some(&topic)).await? {
+                if name == topic && !shared.list(&name, id, partition).await?.is_empty() {
+                    return Ok(true);
+                }
+            }
+            Ok(false)
+        };
+        self.0.worker.run(search).await
     }
 }
 
@@ -99,12 +113,19 @@ impl Shared {
         Ok(copies.into_values().map(|(copy, _)| copy).collect())
     }
 
-    async fn partitions(&self) -> Result<Vec<(String, TopicId, PartitionId)>, Error> {
+    /// With a prefix, only the partitions of topics whose names may begin with it.
+    async fn partitions(
+        &self,
+        prefix: Option<&str>,
+    ) -> Result<Vec<(String, TopicId, PartitionId)>, Error> {
         let (layout, mut found) = (&self.settings.layout, Vec::new());
         for folder in self.store.list(layout.prefix()).await?.folders {
             let Some((front, id)) = folder.strip_prefix(layout.prefix()).and_then(split_id) else {
                 continue;
             };
+            if !front.starts_with(prefix.unwrap_or_default()) {
+                continue;
+            }
             if let Layout::Kafka = layout {
                 let parts = front.rsplit_once('-');
                 found.extend(

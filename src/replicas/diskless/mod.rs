@@ -37,7 +37,7 @@ pub use resolving::Resolved;
 use vltava_config::Config;
 use vltava_log::reference::ObjectId;
 use vltava_metrics::Family;
-use vltava_objects::archive::Archive;
+use vltava_objects::archive::{self, Archive};
 use vltava_protocol::types::{NodeId, Uuid};
 
 /// A broker's state for diskless topics: writes and reads the objects that partitions share.
@@ -114,6 +114,21 @@ impl Diskless {
     /// The path of an object among those of all clusters.
     pub fn path_of(&self, object: ObjectId) -> String {
         format!("{}/{}", self.cluster_id, object.path())
+    }
+
+    /// Whether the store has any shared object of this cluster.
+    pub(crate) async fn has_objects(&self) -> Result<bool, archive::Error> {
+        let writers = self.storage.list_shared(&self.cluster_id).await?.folders;
+        for node in writers.iter().filter(|name| name.parse::<NodeId>().is_ok()) {
+            let above = format!("{}/{node}", self.cluster_id);
+            for folder in self.storage.list_shared(&above).await?.folders {
+                if !self.storage.list_shared(&format!("{above}/{folder}")).await?.objects.is_empty()
+                {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
     }
 
     /// Counts objects that were deleted.

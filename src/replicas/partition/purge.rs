@@ -7,10 +7,12 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::time::Duration;
 
 use super::cleaner_actor::{CleanerSpec, Taken};
 use super::compaction::Compaction;
 use super::replica::Replica;
+use crate::remote_log::Tier;
 use vltava_log::cleaner::{Candidate, has_deleted};
 use vltava_log::kept::Kind;
 use vltava_log::manager::{Discovered, LogManager};
@@ -20,6 +22,9 @@ use vltava_metadata::{Image, undo};
 use vltava_protocol::error::Error;
 use vltava_protocol::types::{Millis, TopicPartition, Uuid};
 use vltava_protocol::undo::Order;
+
+/// The longest search in the object store. The tool that asks must get its answer.
+const STORE_WITHIN: Duration = Duration::from_secs(10);
 
 /// Carries out all orders once.
 pub(super) async fn purge(spec: CleanerSpec) {
@@ -167,4 +172,25 @@ pub(super) fn traces(
     // A power failure must not bring back what was found missing.
     disk.fsync_dir(logs.dirs()[log_dir].path())?;
     Ok(traces)
+}
+
+/// The reason why the object store may have records of a topic. `is_known`: whether the metadata has the topic or its
+/// deletion, and so its kind. Shared objects do not name their topics.
+pub(super) async fn in_store(tier: &Tier, topic: &str, is_known: bool) -> Option<String> {
+    let search = async {
+        if tier.storage.has_topic(topic).await? {
+            return Ok(Some(format!("the object store has segments of {topic}")));
+        }
+        let may_be_shared = !is_known && tier.diskless.has_objects().await?;
+        Ok::<_, vltava_objects::archive::Error>(may_be_shared.then(|| {
+            format!(
+                "the object store has records of diskless topics, and {topic} may have been one"
+            )
+        }))
+    };
+    match tokio::time::timeout(STORE_WITHIN, search).await {
+        Ok(Ok(reason)) => reason,
+        Ok(Err(error)) => Some(format!("the object store cannot be searched: {error}")),
+        Err(_) => Some("the object store cannot be searched: it does not answer".to_owned()),
+    }
 }

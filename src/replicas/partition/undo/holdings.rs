@@ -10,7 +10,7 @@ use vltava_log::manager::LogManager;
 use vltava_log::undo::{self as files, Front};
 use vltava_metadata::{Image, undo};
 use vltava_protocol::types::{Millis, OFFSETS_TOPIC, is_internal_topic};
-use vltava_protocol::undo::{Cause, Held, Holdings, LostOffsets, Note};
+use vltava_protocol::undo::{Act, Cause, Change, Held, Holdings, LostOffsets, Note};
 
 /// The most notes on lost offsets in one partition, and about one group among them.
 const NOTES_MAX: usize = 256;
@@ -60,6 +60,11 @@ pub async fn holdings(
             replica.id.partition,
             replica.shared_view().log_start_offset(),
         ));
+    }
+    if let Some((tier, topic)) = table.tier().zip(traced) {
+        let is_its = |act: &Act| matches!(&act.change, Change::Topic(it) if it.name == topic);
+        let is_known = image.topics.by_name(topic).is_some() || all.acts.values().any(is_its);
+        all.in_store = purge::in_store(tier, topic, is_known).await;
     }
     let mut names: Vec<_> =
         all.held.iter().map(|held| held.note.topic.as_str()).chain(traced).collect();
