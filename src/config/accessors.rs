@@ -202,6 +202,7 @@ accessors! {
     pub log_aside_retention_ms: i64 = "log.aside.retention.ms";
     pub log_dir_response_timeout_ms: i32 = "log.dir.response.timeout.ms";
     pub num_io_threads: i32 = "num.io.threads";
+    pub replica_stream_min_round_trip_ms: i32 = "replica.stream.min.round.trip.ms";
     pub num_replica_fetchers: i32 = "num.replica.fetchers";
     pub num_replica_alter_log_dirs_threads: maybe_i32 = "num.replica.alter.log.dirs.threads";
     pub num_recovery_threads_per_data_dir: i32 = "num.recovery.threads.per.data.dir";

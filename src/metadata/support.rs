@@ -168,9 +168,30 @@ const UNDO: Ability = Ability {
     remedy: "nothing",
 };
 
+/// Streamed replication.
+pub const STREAM: Ability = Ability {
+    name: "stream",
+    feature: feature::STREAM,
+    lacked_by: "Apache Kafka, or Vltava up to 568dc3d6",
+    usage: Usage::Automatic,
+    rule: Rule::FallsBack,
+    harm: "replicates with one fetch at a time, which is slower over a distance",
+    remedy: "nothing",
+};
+
 /// All abilities.
-pub const ALL: [&Ability; 9] =
-    [&ENCRYPTION, &MIRRORS, &VALIDATION, &DISKLESS, &MASKS, &GROUPS, &QUEUES, &RECOVERY, &UNDO];
+pub const ALL: [&Ability; 10] = [
+    &ENCRYPTION,
+    &MIRRORS,
+    &VALIDATION,
+    &DISKLESS,
+    &MASKS,
+    &GROUPS,
+    &QUEUES,
+    &RECOVERY,
+    &UNDO,
+    &STREAM,
+];
 
 /// The features in the registration of a node with these settings: Kafka's, and ours.
 pub fn registered(config: &Config) -> impl Iterator<Item = (&'static str, VersionRange)> + use<> {
@@ -178,6 +199,7 @@ pub fn registered(config: &Config) -> impl Iterator<Item = (&'static str, Versio
         (feature::NODE, true),
         (feature::RECOVERY, true),
         (feature::UNDO, true),
+        (feature::STREAM, true),
         (feature::GROUPS, config.authorizer_groups_enable()),
         (feature::MASKS, config.has_authorizer()),
     ];

@@ -24,6 +24,7 @@ pub struct Lag {
 #[derive(Debug, Default)]
 pub struct FetcherCounts {
     requests: Meter,
+    streamed: AtomicU64,
     bytes: Meter,
     /// Whether the fetcher's actor is running.
     is_up: AtomicBool,
@@ -34,7 +35,8 @@ pub struct FetcherCounts {
 
 impl FetcherCounts {
     /// Counts a response from the leader.
-    pub fn answered(&self) {
+    pub fn answered(&self, is_streamed: bool) {
+        self.streamed.fetch_add(is_streamed.into(), Ordering::Relaxed);
         self.requests.add(1);
     }
 
@@ -178,6 +180,11 @@ impl ReplicationMetrics {
                 one.requests.count()
             }),
             by_fetcher("bytes", "Bytes of records from a leader.", |one| one.bytes.count()),
+            Family::counter(
+                "vltava_replica_streamed_fetches_total",
+                "Fetches of this follower that were part of a stream.",
+                counts().map(|one| one.streamed.load(Ordering::Relaxed)).sum::<u64>() as f64,
+            ),
         ];
         families.extend(self.counters(bytes_in));
         families

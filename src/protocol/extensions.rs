@@ -47,6 +47,8 @@ pub mod tag {
     /// In DescribeLogDirs: asks what can be undone, and returns that ([`crate::undo::Holdings`]). Empty, in
     /// OffsetCommit: the offsets are those of a topic that is being restored.
     pub const UNDO: u32 = 30_380;
+    /// In a follower's Fetch, and in the partitions of its response: the leader sends ahead ([`crate::stream`]).
+    pub const STREAM: u32 = 30_390;
 }
 
 /// Supported features in the registrations of nodes. They are never finalized. A controller of Kafka stores them too,
@@ -58,6 +60,8 @@ pub mod feature {
     pub const RECOVERY: &str = "vltava.recovery";
     /// The node records destructive acts, and keeps what they destroy (`metadata::undo`).
     pub const UNDO: &str = "vltava.undo";
+    /// The broker sends records to followers before they ask ([`crate::stream`]).
+    pub const STREAM: &str = "vltava.stream";
     /// The node applies ACLs for groups and roles (`security::groups`).
     pub const GROUPS: &str = "vltava.authorizer.groups";
     /// The node has an authorizer, and applies `masked.tags` (`api::masks`).

@@ -53,3 +53,6 @@ pub mod log_ends;
 
 // Destructive acts, and the notes on what they have destroyed.
 pub mod undo;
+
+// The fields of streamed replication.
+pub mod stream;

@@ -68,6 +68,8 @@ pub(super) struct Site {
     pub(super) has_elr: bool,
     /// Whether each batch is synced before it is acknowledged. Then all machines may lose their power at once.
     pub(super) is_durable: bool,
+    /// Bit `id` says whether that node has its leaders stream to it.
+    streaming: usize,
     pub(super) features: Features,
     /// The node with the only replica of [`PLUMS`]. It never gets a new disk.
     pub(super) sole_keeper: Option<NodeId>,
@@ -109,6 +111,7 @@ impl Site {
             // cleanly.
             has_elr: !is_durable || random.below(4) > 0,
             is_durable,
+            streaming: [0, usize::MAX, random.below(256)][random.below(3)],
             features,
             sole_keeper: features.directories.then(|| 1 + random.below(NODES as usize) as NodeId),
             defaults: vec![("log.retention.ms", "-1")],
@@ -429,6 +432,7 @@ fn config(id: NodeId, site: &Site) -> Config {
         false => "controller.quorum.voters",
     };
     let flush = if site.is_durable { "1" } else { "9223372036854775807" };
+    let stream_min_ms = if site.streaming >> (id % 8) & 1 == 1 { "0" } else { "-1" };
     let joins = if is_dynamic && is_controller { "true" } else { "false" };
     let gone_ms = HEALER_GONE.as_millis().to_string();
     let with_racks = [
@@ -451,6 +455,7 @@ fn config(id: NodeId, site: &Site) -> Config {
         ("log.dirs", &disks),
         ("metadata.log.dir", METADATA),
         ("log.flush.interval.messages", flush),
+        ("replica.stream.min.round.trip.ms", stream_min_ms),
         ("group.share.record.lock.duration.ms", &lock_ms),
         ("group.share.delivery.count.limit", &limit),
     ];

@@ -132,6 +132,8 @@ pub static OWN: &[Key] = keys! {
         "How often a leader looks for leftovers of unfinished uploads in remote storage. -1: never.";
     "replica.page.cache.bytes": Long = "67108864", AtLeast(-1), Low, ClusterWide,
         "Total bytes of recent data that a broker's follower replicas keep in the page cache. -1: no limit, as in Kafka.";
+    "replica.stream.min.round.trip.ms": Int = "3", AtLeast(-1), Low, ClusterWide,
+        "From this round-trip time on, a follower has its leader send records before it asks for them. -1: never.";
     "rest.consumer.instance.timeout.ms": Int = "300000", AtLeast(1), Low, ReadOnly,
         "How long a consumer instance of the HTTP interface lives without a call.";
     "rest.consumer.instances.max": Int = "256", AtLeast(0), Low, ReadOnly,

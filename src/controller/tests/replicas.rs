@@ -228,6 +228,7 @@ impl World {
             leader_end: end(&theirs),
             is_eligible,
             session: (0, 0),
+            unanswered: 0,
         };
         let machine = &mut self.brokers[at(leader)].machine;
         match machine.fetched(&progress, self.cluster.now) {

@@ -233,6 +233,7 @@ pub(super) fn session(kind: ListenerKind, principal: &str) -> Arc<Session> {
         software: Default::default(),
         software_mark: Default::default(),
         by_follower: Default::default(),
+        stream: Default::default(),
         client_id: Default::default(),
         mute: Default::default(),
         is_long: Default::default(),

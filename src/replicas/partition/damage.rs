@@ -354,6 +354,7 @@ mod tests {
                 leader_end: 0,
                 is_eligible: true,
                 session: (0, 0),
+                unanswered: 0,
             };
             replica.follower_fetched(&progress, Clock::System.monotonic()).unwrap();
             assert!(has_resigned().await);

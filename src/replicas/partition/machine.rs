@@ -45,6 +45,8 @@ pub struct Progress {
     pub is_eligible: bool,
     /// The fetch session of the request.
     pub session: SessionPlace,
+    /// The earlier requests whose responses the follower did not have when it sent this one; 0 outside a stream.
+    pub unanswered: u8,
 }
 
 /// The limits from the configuration.
@@ -66,8 +68,9 @@ struct Follower {
     is_eligible: bool,
     /// The last time at which the follower had all of the leader's records.
     caught_up: Millis,
-    /// The time of its last fetch, and the end of the leader's log then.
-    last_fetch: (Millis, Offset),
+    last_fetch: Millis,
+    /// The time of an earlier fetch, and the end of the leader's log then.
+    goal: Option<(Millis, Offset)>,
     round_trips: RoundTrips,
 }
 
@@ -80,24 +83,29 @@ impl Follower {
             log_end: UNKNOWN,
             is_eligible: false,
             caught_up,
-            last_fetch: (Millis::MIN, Offset::MAX),
+            last_fetch: Millis::MIN,
+            goal: None,
             round_trips: RoundTrips::default(),
         }
     }
 
     fn fetched(&mut self, progress: &Progress, now: Millis) {
-        let (last_time, last_end) = self.last_fetch;
+        let reached = self.goal.take_if(|(_, end)| progress.log_end >= *end);
         if progress.log_end >= progress.leader_end {
             self.caught_up = self.caught_up.max(now);
-        } else if progress.log_end >= last_end {
-            // The follower has everything that the leader had at its previous fetch, so it was caught up at that time.
-            self.caught_up = self.caught_up.max(last_time);
+        } else if let Some((time, _)) = reached {
+            // The follower has everything that the leader had at that time.
+            self.caught_up = self.caught_up.max(time);
         }
-        self.last_fetch = (now, progress.leader_end);
+        // In a stream, many fetches come before the one that can confirm the goal.
+        if self.goal.is_none() || progress.unanswered == 0 {
+            self.goal = Some((now, progress.leader_end));
+        }
+        self.last_fetch = now;
         self.broker_epoch = progress.broker_epoch;
         (self.log_start, self.log_end) = (progress.log_start, progress.log_end);
         self.is_eligible = progress.is_eligible;
-        self.round_trips.fetched(progress.session);
+        self.round_trips.fetched(progress.session, progress.unanswered);
     }
 
     /// As in Kafka, a silent follower has caught up while nothing is written. But not if a check of the leadership
@@ -190,7 +198,8 @@ impl Machine {
         for follower in self.followers.iter_mut().filter(|follower| has_left(&follower.id)) {
             // A follower that left the ISR lacks the records written meanwhile. Reset its progress, so that producers
             // do not wait while it catches up.
-            (follower.caught_up, follower.last_fetch) = (Millis::MIN, (Millis::MIN, Offset::MAX));
+            (follower.caught_up, follower.last_fetch) = (Millis::MIN, Millis::MIN);
+            follower.goal = None;
         }
         if self.followers.is_empty() {
             // Without followers the log moves its high watermark by itself.
@@ -461,7 +470,7 @@ impl Machine {
         // Demand new fetches, or silent replicas would stay in the ISR while nothing is written.
         self.await_fetches();
         let mut members = self.followers.iter().filter(|follower| self.isr.contains(&follower.id));
-        members.any(|follower| follower.last_fetch.0 >= since)
+        members.any(|follower| follower.last_fetch >= since)
     }
 
     /// Whether as many replicas are in sync as `min.insync.replicas` asks for. Kafka caps the setting at the number of

@@ -150,6 +150,7 @@ pub(crate) fn follower_has(replica: &Replica, log_end: vltava_protocol::types::O
         leader_end: log_end,
         is_eligible: true,
         session: (0, 0),
+        unanswered: 0,
     };
     replica.follower_fetched(&progress, 0).expect("the node leads");
 }

@@ -1,9 +1,9 @@
 //! The actor that replicates partitions from one leader: fetches records, and has each partition's own actor append
 //! them.
 //!
-//! One request is under way at a time. As soon as the logs have its records, the next one leaves: it tells the leader
-//! how far this replica is, and producers with `acks=all` wait for that. The logs are written at the same time, each by
-//! the actor of its partition.
+//! As soon as the logs have the records of a response, the next request leaves: it tells the leader how far this
+//! replica is, and producers with `acks=all` wait for that. The logs are written at the same time, each by the actor of
+//! its partition.
 //!
 //! All state is in one task, [`Fetching::run`]. An actor that has died starts again with the same partitions, and asks
 //! their logs where they end.
@@ -170,7 +170,7 @@ impl Fetching {
             // The sender is in `spec`, so the channel is open.
             if target.has_changed().unwrap_or(false) {
                 let target = target.borrow_and_update().clone();
-                self.link.turn_to(&target.address, &mut self.machine);
+                self.link.turn_to(&target, &mut self.machine);
                 self.machine.assign(&target.partitions, self.now());
             }
             // Check for log failures before each fetch, because a fetch tells the leader where the logs end.
@@ -205,7 +205,7 @@ impl Fetching {
                 step = self.link.step() => {
                     let now = self.now();
                     if self.link.stepped(step, &mut self.machine, now) {
-                        self.counts.answered();
+                        self.counts.answered(self.machine.streams());
                     }
                 }
                 () = &mut timer, if timer_at.is_some() => {

@@ -1,6 +1,7 @@
-//! A fetcher's connection to its leader: connects, sends one request at a time, and backs off after failures. Never
-//! looks into the records.
+//! A fetcher's connection to its leader: connects, sends one request at a time or a stream of them, and backs off
+//! after failures. Never looks into the records.
 
+use std::collections::VecDeque;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,11 +10,13 @@ use arc_swap::ArcSwap;
 
 use super::machine::Machine;
 use super::messages::{FETCH_VERSION_MAX, Follower};
-use super::targets::FetcherId;
+use super::pace::{Next, Pace, RESPONSE_BYTES_MAX, UNDER_WAY_MAX};
+use super::targets::{FetcherId, Target};
 use vltava_client::{ClientError, Connection, Route};
 use vltava_config::Config;
 use vltava_network::transport::Buffers;
 use vltava_protocol::backoff::Backoff;
+use vltava_protocol::stream;
 use vltava_protocol::types::Millis;
 use vltava_protocol::wire::messages::fetch::{FetchRequest, FetchResponse};
 
@@ -61,6 +64,11 @@ pub(super) struct Link {
     stepping: Option<Stepping>,
     /// The time of the request under way.
     asked_at: Option<Millis>,
+    /// The later requests of a stream, with their times. The timeout of each begins when it is the oldest.
+    behind: VecDeque<(Stepping, Millis)>,
+    /// Whether the leader can stream.
+    is_able: bool,
+    pace: Pace,
     /// Failures since the last answer.
     failures: u32,
     /// Requests that were abandoned since the last answer.
@@ -88,23 +96,60 @@ impl Link {
             connection,
             stepping,
             asked_at,
+            behind: VecDeque::new(),
+            is_able: false,
+            pace: Pace::default(),
             failures,
             overtaken: 0,
         }
     }
 
-    /// Switches to `host:port`, unless that is the current address.
-    pub(crate) fn turn_to(&mut self, address: &str, machine: &mut Machine) {
-        if self.address != address {
-            address.clone_into(&mut self.address);
-            self.failures = 0;
+    /// Switches to the target's address, unless that is the current one.
+    pub(crate) fn turn_to(&mut self, target: &Target, machine: &mut Machine) {
+        self.is_able = target.streams;
+        if self.address != target.address {
+            self.address.clone_from(&target.address);
+            (self.failures, self.pace) = (0, Pace::default());
             self.disconnect(machine);
         }
     }
 
     fn disconnect(&mut self, machine: &mut Machine) {
-        (self.connection, self.stepping, self.asked_at) = (None, None, None);
+        self.connection = None;
+        self.give_up(machine);
+    }
+
+    /// Ignores the responses to all requests under way. The next request is a full one, which also ends a stream.
+    fn give_up(&mut self, machine: &mut Machine) {
+        (self.stepping, self.asked_at) = (None, None);
+        self.behind.clear();
         machine.unanswered();
+    }
+
+    fn under_way(&self) -> usize {
+        usize::from(self.asked_at.is_some()) + self.behind.len()
+    }
+
+    /// The round trip from which the link streams; none if it never does.
+    fn stream_min_ms(&self) -> Option<Millis> {
+        let min_ms = self.config.load().replica_stream_min_round_trip_ms();
+        (self.is_able && min_ms >= 0).then_some(min_ms.into())
+    }
+
+    fn open(&self) -> Option<Arc<Connection>> {
+        self.connection.as_ref().filter(|one| one.is_open() && !one.is_late()).cloned()
+    }
+
+    /// Ends a stream that must not go on.
+    fn review(&mut self, machine: &mut Machine, now: Millis) {
+        let is_unfit = || !self.pace.is_long(self.stream_min_ms()) || self.open().is_none();
+        if machine.take_doubt() || machine.streams() && is_unfit() {
+            self.pace.doubted(now);
+            if machine.streams() {
+                tracing::debug!(leader = self.id.0, "ending the stream of a leader");
+                self.give_up(machine);
+            }
+        }
     }
 
     /// The connection, while there is one.
@@ -115,6 +160,7 @@ impl Link {
     /// When [`Link::proceed`] must be called next; none if the link only waits for its pending operation.
     pub(crate) fn deadline(&self, machine: &Machine) -> Option<Millis> {
         match self.stepping {
+            _ if machine.streams() => self.pace.due_at(machine, self.under_way()),
             Some(_) => self.overtaken_at(machine),
             None => machine.grace_end(),
         }
@@ -128,15 +174,19 @@ impl Link {
 
     /// Begins the link's next operation (connect, fetch or backoff), unless one is pending.
     pub(crate) fn proceed(&mut self, machine: &mut Machine, now: Millis) {
+        self.review(machine, now);
         if self.overtaken_at(machine).is_some_and(|deadline| deadline <= now) {
             self.overtaken += 1;
             self.disconnect(machine);
         }
-        if self.stepping.is_some() || self.address.is_empty() {
+        let waits = match machine.streams() {
+            true => self.deadline(machine).is_none_or(|due| now < due),
+            false => self.stepping.is_some() || self.address.is_empty(),
+        };
+        if waits {
             return;
         }
-        let open = self.connection.as_ref().filter(|one| one.is_open() && !one.is_late()).cloned();
-        let Some(connection) = open else {
+        let Some(connection) = self.open() else {
             self.disconnect(machine);
             let (address, settings) = (self.address.clone(), self.settings());
             self.stepping = Some(Box::pin(async move {
@@ -144,23 +194,50 @@ impl Link {
             }));
             return;
         };
-        if !machine.may_fetch(now) {
-            return;
+        if (machine.streams() || machine.may_fetch(now))
+            && let Err(error) = self.fetch(&connection, machine, now)
+        {
+            self.disconnect(machine);
+            self.failed(&error.to_string());
         }
+    }
+
+    fn fetch(
+        &mut self,
+        connection: &Connection,
+        machine: &mut Machine,
+        now: Millis,
+    ) -> Result<(), ClientError> {
         let broker_epoch = (self.broker_epoch)();
         if broker_epoch < 0 {
             // Without a broker epoch, the leader could not tell this incarnation of the broker from an earlier one.
-            return self.rest(REGISTRATION_MS);
+            self.give_up(machine);
+            self.rest(REGISTRATION_MS);
+            return Ok(());
         }
-        let version = match connection.version_up_to::<FetchRequest>(FETCH_VERSION_MAX) {
-            Ok(version) => version,
-            Err(error) => return self.failed(&error.to_string()),
-        };
-        let time_limit_ms = machine.time_limit_ms(Millis::from(self.follower.max_wait_ms), now);
-        let request = self.follower.fetch(machine.request(), time_limit_ms, broker_epoch, version);
-        self.asked_at = Some(now);
-        self.stepping =
-            Some(Box::pin(async move { Step::Answered(connection.send(&request, version).await) }));
+        let version = connection.version_up_to::<FetchRequest>(FETCH_VERSION_MAX)?;
+        let mut wait_ms = Millis::from(self.follower.max_wait_ms);
+        if !machine.streams() {
+            wait_ms = machine.time_limit_ms(wait_ms, now);
+            match self.pace.next(self.stream_min_ms(), machine.partition_count(), now) {
+                Next::Fetch => {}
+                Next::Probe => wait_ms = 0,
+                Next::Stream => machine.begin_stream(),
+            }
+        }
+        let mut request = self.follower.fetch(machine.request(), wait_ms, broker_epoch, version);
+        if machine.streams() {
+            request.max_bytes = request.max_bytes.min(RESPONSE_BYTES_MAX);
+            stream::join(&mut request, u8::try_from(self.under_way()).unwrap_or(u8::MAX));
+        }
+        let answer = connection.start(&request, version)?;
+        let answered: Stepping = Box::pin(async move { Step::Answered(answer.wait().await) });
+        self.pace.asked(now);
+        match self.stepping {
+            Some(_) => self.behind.push_back((answered, now)),
+            None => (self.stepping, self.asked_at) = (Some(answered), Some(now)),
+        }
+        Ok(())
     }
 
     fn settings(&self) -> vltava_client::Settings {
@@ -169,6 +246,7 @@ impl Link {
         vltava_client::Settings {
             client_id: format!("broker-{}-fetcher-{}", config.node_id(), self.id.1),
             connect_timeout_ms: CONNECT_MS,
+            in_flight_max: UNDER_WAY_MAX,
             request_timeout_ms: u64::try_from(timeout_ms).unwrap_or(30_000),
             buffers: Buffers {
                 // Unless configured, let the OS size the buffer: Kafka's 64 KiB allows only 64 MB/s at 1 ms RTT.
@@ -212,7 +290,8 @@ impl Link {
 
     /// Handles the end of a connect, fetch or backoff. True if the leader has answered a request.
     pub(crate) fn stepped(&mut self, step: Step, machine: &mut Machine, now: Millis) -> bool {
-        (self.stepping, self.asked_at) = (None, None);
+        let asked_at = self.asked_at;
+        (self.stepping, self.asked_at) = self.behind.pop_front().unzip();
         match step {
             Step::Rested => {}
             Step::Connected(Ok(connection)) => self.connection = Some(connection),
@@ -223,7 +302,10 @@ impl Link {
             }
             Step::Answered(Ok(response)) => {
                 self.overtaken = 0;
-                match machine.answered(response, now) {
+                asked_at.inspect(|asked_at| self.pace.answered(now - asked_at));
+                let answered = machine.answered(response, now);
+                self.review(machine, now);
+                match answered {
                     Ok(()) => self.failures = 0,
                     // The session is gone: the next request begins another.
                     Err(_) if self.failures == 0 => self.failures = 1,

@@ -20,6 +20,8 @@
 //! - A partition has one job at a time. The answer to a request is void if the partition has changed since.
 //! - A partition whose log is slow delays the fetcher's other partitions once, for at most [`GRACE_MS`].
 
+mod stream;
+
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -92,7 +94,7 @@ struct Partition {
 }
 
 /// The state machine of one fetcher.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Machine {
     partitions: BTreeMap<TopicIdPartition, Partition>,
     session: Session,
@@ -120,30 +122,15 @@ pub(super) struct Machine {
     next_turn: u64,
     /// `replica.fetch.backoff.ms`: the maximum backoff after an error.
     backoff_ms: Millis,
+    stream: Option<stream::Stream>,
+    /// Whether anything has happened that rules out a stream.
+    has_doubt: bool,
 }
 
 impl Machine {
     /// A machine without partitions.
     pub(crate) fn new(backoff_ms: Millis) -> Self {
-        Self {
-            partitions: BTreeMap::new(),
-            session: Session::default(),
-            changed: BTreeSet::new(),
-            delayed: BTreeSet::new(),
-            jobs: Vec::new(),
-            astray: Vec::new(),
-            moved: Vec::new(),
-            round: 0,
-            busy: 0,
-            awaited: 0,
-            writing: BTreeMap::new(),
-            ready: 0,
-            has_new: false,
-            busy_since: 0,
-            late_since: 0,
-            next_turn: 0,
-            backoff_ms,
-        }
+        Self { backoff_ms, ..Self::default() }
     }
 
     /// Follows exactly these partitions from now on. A partition with another leader epoch starts over.
@@ -180,6 +167,7 @@ impl Machine {
     /// Changes the phase of a partition, and everything that is counted by phases.
     fn enter(&mut self, id: TopicIdPartition, phase: Phase) {
         let Some(partition) = self.partitions.get_mut(&id) else { return };
+        self.has_doubt |= matches!(phase, Phase::Delayed(_) | Phase::Moved | Phase::Outdated);
         self.has_new |= partition.is_new && phase == Phase::Ready;
         match std::mem::replace(&mut partition.phase, phase) {
             Phase::Busy(round) => self.end_job(round),
@@ -230,6 +218,7 @@ impl Machine {
         let Some(partition) = self.partitions.get(&id) else { return };
         let (leader_epoch, errors) = (partition.followed.leader_epoch, partition.errors);
         let has_records = matches!(&task, Task::Append { records, .. } if !records.is_empty());
+        self.has_doubt |= !matches!(&task, Task::Append { after, .. } if !after.is_doubtful);
         self.enter_busy(id, if has_records { Phase::Writing } else { Phase::Busy }, now);
         self.jobs.push(Job { id, leader_epoch, task, errors });
     }
@@ -245,6 +234,7 @@ impl Machine {
     /// Makes all logs report their positions again, because some may have failed. Otherwise a leader without new
     /// records would still count a replica as in sync whose log is gone.
     pub(crate) fn locate_all(&mut self, now: Millis) {
+        self.has_doubt = true;
         let mut ready = Vec::new();
         for (id, partition) in &mut self.partitions {
             partition.locates_next = partition.is_busy();
@@ -349,18 +339,22 @@ impl Machine {
         }
         let partitions = &self.partitions;
         ids.sort_by_cached_key(|id| partitions.get(id).map_or(0, |partition| partition.turn));
-        self.session.next(ids.into_iter().map(|id| {
-            let partition = partitions.get(&id).filter(|one| one.phase == Phase::Ready);
+        let streams = self.streams();
+        let outline = self.session.next(ids.into_iter().map(|id| {
+            let partition = partitions.get(&id).filter(|one| streams || one.phase == Phase::Ready);
             (id, partition.map(Partition::asked))
-        }))
+        }));
+        self.stream_requested();
+        outline
     }
 
-    /// Handles a fetch request that the leader did not answer.
+    /// Gives up the requests under way.
     pub(crate) fn unanswered(&mut self) {
+        self.stream = None;
         self.session.failed(None);
     }
 
-    /// Handles the leader's response to the last request.
+    /// Handles the leader's response to the oldest request.
     ///
     /// # Errors
     /// The error of the whole request.
@@ -370,10 +364,14 @@ impl Machine {
         now: Millis,
     ) -> Result<(), ErrorCode> {
         if let Some(code) = error_of(response.error_code) {
-            self.session.failed(Some(code));
+            self.has_doubt = true;
+            // The session of a broken stream may still exist, and the next request must end it.
+            self.session.failed(Some(code).filter(|_| !self.streams()));
             return Err(code);
         }
-        self.session.answered(response.session_id);
+        if !self.streams() {
+            self.session.answered(response.session_id);
+        }
         self.busy_since = now;
         for topic in response.responses {
             let id_of = self.ids_of(&topic);
@@ -400,13 +398,21 @@ impl Machine {
     }
 
     fn fetched(&mut self, id: TopicIdPartition, data: PartitionData, now: Millis) {
-        let Some(partition) = self.partitions.get_mut(&id) else { return };
+        if self.streams() {
+            return self.streamed(id, data, now);
+        }
+        let Some(partition) = self.partitions.get(&id) else { return };
         // The partition may have another leader epoch since the request, or another position.
         let is_current = partition.phase == Phase::Ready
             && self.session.known(&id).is_some_and(|asked| *asked == partition.asked());
-        if !is_current {
-            return;
+        if is_current {
+            self.apply(id, data, now);
         }
+    }
+
+    /// Handles the leader's answer for a partition's present position.
+    fn apply(&mut self, id: TopicIdPartition, data: PartitionData, now: Millis) {
+        let Some(partition) = self.partitions.get_mut(&id) else { return };
         match error_of(data.error_code) {
             None => {}
             Some(ErrorCode::FencedLeaderEpoch) => return self.enter(id, Phase::Outdated),
@@ -433,6 +439,8 @@ impl Machine {
             LeaderOffsets { start: data.log_start_offset, high_watermark: data.high_watermark };
         let (after, records) = (partition.position, data.records.unwrap_or_default());
         partition.lag = Some((leader.high_watermark - after.end).max(0));
+        // Only a replica that lags can be throttled.
+        self.has_doubt |= leader.high_watermark > after.end;
         let changes = adopts(&after, &leader) || after.is_apart(&leader) || after.is_doubtful;
         if records.is_empty() && !changes {
             partition.errors = 0;
@@ -470,6 +478,7 @@ impl Machine {
                 // Kafka does not throttle replicas that have caught up either.
                 let pauses = pause_ms > 0 && partition.lag.is_some_and(|lag| lag > 0);
                 self.enter(id, if pauses { Phase::Delayed(now + pause_ms) } else { Phase::Ready });
+                self.stream_written(id, now);
             }
             Err(Failure::Outdated(newer)) if newer > leader_epoch => {
                 self.enter(id, Phase::Outdated);

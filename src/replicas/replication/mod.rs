@@ -15,6 +15,7 @@
 //!    replicas. `tiered`: a follower whose next records are in remote storage.
 //! 4. [`fetcher_actor`] fetches from one leader, over its [`link`], and [`manager_actor`] starts and stops the
 //!    fetchers.
+//! 5. [`pace`] and `machine::stream`: on a long link the leader sends records before they are asked for.
 //!
 //! # What must stay true
 //!
@@ -37,6 +38,7 @@ mod link;
 mod machine;
 pub mod manager_actor;
 mod messages;
+mod pace;
 mod position;
 pub mod quota;
 pub mod session;

@@ -95,7 +95,12 @@ impl Session {
     pub fn answered(&mut self, session_id: i32) {
         // Without a session the leader remembers nothing, and each request is a full one.
         self.id = session_id;
-        self.epoch = match (session_id, self.epoch) {
+        self.advance();
+    }
+
+    /// Moves on to the next request.
+    pub(super) fn advance(&mut self) {
+        self.epoch = match (self.id, self.epoch) {
             (0, _) => 0,
             (_, i32::MAX) => 1,
             (_, epoch) => epoch + 1,

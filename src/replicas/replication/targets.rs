@@ -9,6 +9,7 @@ use std::sync::Arc;
 use super::machine::Assignment;
 use super::position::Followed;
 use vltava_metadata::Image;
+use vltava_metadata::support::STREAM;
 use vltava_metadata::topics::{PartitionRegistration, TopicImage};
 use vltava_protocol::java;
 use vltava_protocol::types::{NodeId, PartitionId, host_port};
@@ -21,6 +22,8 @@ pub(super) type FetcherId = (NodeId, usize);
 pub(super) struct Target {
     /// `host:port` of the leader; empty without work.
     pub address: String,
+    /// Whether the leader can stream.
+    pub streams: bool,
     /// The partitions to follow.
     pub partitions: Assignment,
 }
@@ -38,8 +41,8 @@ pub(super) struct Plan {
     node_id: NodeId,
     /// The image that the plan follows from.
     image: Arc<Image>,
-    /// The addresses of the other brokers that are alive.
-    addresses: BTreeMap<NodeId, String>,
+    /// The addresses of the other brokers that are alive, and whether each can stream.
+    addresses: BTreeMap<NodeId, (String, bool)>,
     /// `num.replica.fetchers`.
     fetchers: usize,
     targets: BTreeMap<FetcherId, Target>,
@@ -84,11 +87,13 @@ impl Plan {
         self.targets.retain(|_, target| !target.partitions.is_empty());
     }
 
-    fn addresses_in(&self, image: &Image, listener: &str) -> BTreeMap<NodeId, String> {
+    fn addresses_in(&self, image: &Image, listener: &str) -> BTreeMap<NodeId, (String, bool)> {
         let others = image.cluster.alive_brokers().filter(|broker| broker.id != self.node_id);
         others
             .filter_map(|broker| Some((broker.id, broker.endpoint(listener)?)))
-            .map(|(id, endpoint)| (id, host_port(&endpoint.host, endpoint.port)))
+            .map(|(id, endpoint)| {
+                (id, (host_port(&endpoint.host, endpoint.port), STREAM.is_on_broker(image, id)))
+            })
             .collect()
     }
 
@@ -109,7 +114,7 @@ impl Plan {
             let Some(fetcher) = self.fetcher(topic, id.partition, registration) else { continue };
             let address = self.addresses.get(&fetcher.0).cloned().unwrap_or_default();
             let target = self.targets.entry(fetcher).or_default();
-            target.address = address;
+            (target.address, target.streams) = address;
             let followed =
                 Followed { topic: topic.name.clone(), leader_epoch: registration.leader_epoch };
             target.partitions.insert(id, followed);

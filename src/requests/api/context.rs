@@ -91,6 +91,8 @@ pub struct Session {
     pub software_mark: OnceLock<Option<Arc<()>>>,
     /// Whether the last fetch came from a follower: the metrics count follower and consumer fetches separately.
     pub by_follower: AtomicBool,
+    /// The state of a follower that has many fetches under way.
+    pub stream: super::handlers::fetch_stream::Stream,
     /// The client id of the first request. Nearly all later requests have the same.
     pub client_id: OnceLock<Arc<str>>,
     /// Set while the client is over a quota: nothing is read from the connection.

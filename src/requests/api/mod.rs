@@ -146,10 +146,11 @@ fn admit(context: &Context, session: &Session, key: ApiKey, now: Instant) -> Res
 
 /// Whether the frame that begins with these bytes may be started before earlier requests are answered.
 ///
-/// Only Produce is pipelined. Its effects are ordered by the partitions' inboxes, not by the responses, and a producer
-/// with five requests in flight would otherwise wait for one disk write after the other.
-pub(crate) fn is_pipelined(frame: &[u8]) -> bool {
-    frame.starts_with(&(ApiKey::Produce as i16).to_be_bytes())
+/// Produce is pipelined. Its effects are ordered by the partitions' inboxes, not by the responses, and a producer
+/// with five requests in flight would otherwise wait for one disk write after the other. So is a stream of fetches.
+pub(crate) fn is_pipelined(session: &Session, frame: &[u8]) -> bool {
+    let is = |key: ApiKey| frame.starts_with(&(key as i16).to_be_bytes());
+    is(ApiKey::Produce) || is(ApiKey::Fetch) && session.stream.is_on()
 }
 
 const LONG_POLLS: [ApiKey; 4] =

@@ -1,8 +1,8 @@
 //! One connection: reads frames and sends answers, in order.
 //!
 //! Produce requests are pipelined: each is passed to its partitions as soon as it is read, and the answers are sent in
-//! the order of the requests. All other requests are answered before the next is started, as in Kafka. An idle
-//! connection has no buffer. Messages are decoded by the API table, not here.
+//! the order of the requests. So are the fetches of a follower's stream. All other requests are answered before the
+//! next is started, as in Kafka. An idle connection has no buffer. Messages are decoded by the API table, not here.
 //!
 //! A bad request ends the connection, but only after the earlier requests are answered (`closing`).
 //!
@@ -227,6 +227,9 @@ impl Connection {
         let mut moment = Moment::default();
         let mut until = None;
         loop {
+            if stopping || self.closing.is_some() {
+                self.session.stream.break_off();
+            }
             let mut progress = self.poll_answers(&mut moment, cx);
             if !stopping && self.closing.is_none() {
                 progress |= match self.take_frames(&mut until, &mut moment, cx) {
@@ -291,6 +294,10 @@ impl Connection {
     fn poll_answers(&mut self, moment: &mut Moment, cx: &mut Context<'_>) -> bool {
         let mut progress = self.poll_starting(moment, cx);
         while let Some(front) = self.in_flight.front_mut() {
+            // A follower that stops reading must not have all its requests turned into responses.
+            if self.output.queued_bytes() >= OUTPUT_BYTES_MAX && self.session.stream.is_on() {
+                break;
+            }
             if !progress {
                 // Answers that are ready together were probably completed by the same write.
                 *moment = Moment::default();
@@ -361,7 +368,8 @@ impl Connection {
     /// Whether the next frame must wait, because earlier requests are not answered, or their answers not read.
     fn next_must_wait(&self) -> bool {
         let is_behind = !self.in_flight.is_empty() || self.output.queued_bytes() > UNREAD_BYTES_MAX;
-        is_behind && self.input.front().is_some_and(|frame| !api::is_pipelined(frame))
+        is_behind
+            && self.input.front().is_some_and(|frame| !api::is_pipelined(&self.session, frame))
     }
 
     fn may_read(&self) -> bool {
@@ -410,7 +418,7 @@ impl Connection {
         moment: &mut Moment,
         cx: &mut Context<'_>,
     ) -> Result<(), Closed> {
-        let is_pipelined = api::is_pipelined(&frame);
+        let key: [u8; 2] = frame.first_chunk().copied().unwrap_or_default();
         let mut bytes = frame.len();
         if self.share.is_held() && api::is_long_poll(&self.session, &frame) {
             self.input.part();
@@ -433,7 +441,9 @@ impl Connection {
                 return self.give(answer, slot, moment);
             }
         }
-        let (barrier, is_starting) = (!is_pipelined, self.session.is_long.load(Ordering::Relaxed));
+        // Asked only now: the request may have begun or ended a stream.
+        let barrier = !api::is_pipelined(&self.session, &key);
+        let is_starting = self.session.is_long.load(Ordering::Relaxed);
         let charged = bytes.saturating_sub(self.session.collected.load(Ordering::Relaxed));
         self.in_flight.push_back(InFlight {
             answer,

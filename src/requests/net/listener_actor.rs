@@ -249,6 +249,7 @@ async fn serve(
         software: OnceLock::new(),
         software_mark: OnceLock::new(),
         by_follower: AtomicBool::new(false),
+        stream: Default::default(),
         client_id: OnceLock::new(),
         mute: Mute::default(),
         is_long: AtomicBool::new(false),

@@ -3,7 +3,7 @@
 //! A partitioned leader does not hear of its successor. But the successor is an electable replica that has stopped
 //! fetching from it. So a node still led at some moment if all electable replicas have received a fetch response from
 //! it after that moment. One fetch does not prove receipt, as it may have been long in transit. The next fetch in the
-//! same fetch session does.
+//! same fetch session does; in a stream, the first one that was sent after the response to it had arrived.
 
 use super::Machine;
 use vltava_protocol::types::{LeaderEpoch, NodeId};
@@ -25,8 +25,12 @@ pub(super) struct RoundTrips {
 }
 
 impl RoundTrips {
-    pub(super) fn fetched(&mut self, (id, number): SessionPlace) {
-        let (last_id, last_number) = std::mem::replace(&mut self.last, (id, number));
+    pub(super) fn fetched(&mut self, (id, number): SessionPlace, unanswered: u8) {
+        let (last_id, last_number) = self.last;
+        if id == last_id && (1..=unanswered.into()).contains(&number.wrapping_sub(last_number)) {
+            return;
+        }
+        self.last = (id, number);
         let is_next = match number > 0 {
             true => id == last_id && number > last_number,
             // A follower without fetch sessions sends only full fetches, one after the other.

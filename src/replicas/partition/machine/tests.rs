@@ -36,6 +36,7 @@ fn fetch(machine: &mut Machine, follower: NodeId, log_end: Offset, now: Millis) 
         leader_end: 30,
         is_eligible: true,
         session: (0, 0),
+        unanswered: 0,
     };
     machine.fetched(&progress, now).unwrap()
 }
@@ -166,6 +167,7 @@ fn a_follower_is_proposed_with_the_epoch_in_which_it_has_caught_up() {
         leader_end: 30,
         is_eligible: true,
         session: (0, 0),
+        unanswered: 0,
     };
     machine.fetched(&restarted, 2).unwrap();
     assert_eq!(machine.proposal().unwrap().isr, [(1, -1), (2, -1), (3, 7)]);
@@ -205,6 +207,7 @@ fn fetches_of_unknown_replicas_and_earlier_incarnations_are_rejected() {
         leader_end: 30,
         is_eligible: true,
         session: (0, 0),
+        unanswered: 0,
     };
     assert_eq!(machine.fetched(&progress, 2), Err(ErrorCode::NotLeaderOrFollower));
     let outsider = Progress { follower: 9, ..progress };
@@ -334,6 +337,7 @@ impl World {
             leader_end: theirs.len() as Offset,
             is_eligible,
             session: (node, self.fetches),
+            unanswered: 0,
         };
         let machine = &mut self.machines[at(leader)];
         if machine.fetched(&progress, self.now) == Ok(true) {

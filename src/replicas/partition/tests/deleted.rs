@@ -17,6 +17,7 @@ fn follower_begins_at(replica: &Replica, log_start: Offset) {
         leader_end: 10,
         is_eligible: true,
         session: (0, 0),
+        unanswered: 0,
     };
     replica.follower_fetched(&progress, 0).expect("the node leads");
 }

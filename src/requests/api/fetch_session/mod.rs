@@ -54,6 +54,7 @@ use tokio::task::AbortHandle;
 use self::session::{OVERHEAD, Remembered, Session, next_epoch};
 use vltava_log::news::{Level, News, Slot, Subscription};
 use vltava_protocol::error::ErrorCode;
+use vltava_protocol::stream::Sent;
 use vltava_protocol::types::{LeaderEpoch, Millis, NONE, Offset, PartitionId, TopicId};
 use vltava_protocol::wire::codec::Text;
 
@@ -105,6 +106,8 @@ pub(crate) struct Outcome {
     pub(crate) is_known: bool,
     /// Whether another read would find nothing new until the partition sends a change notification.
     pub(crate) is_quiet: bool,
+    /// In a stream: the position from which the next request reads.
+    pub(crate) sent: Option<Sent>,
 }
 
 /// A reader's subscription to one of its partitions. It outlives the request if the request has a session.
@@ -211,6 +214,8 @@ pub(crate) struct SessionRequest {
     pub(crate) uses_ids: bool,
     /// Whether the request is a follower's. Its session has priority over a consumer's.
     pub(crate) from_follower: bool,
+    /// Whether the request continues a stream, and so knows that the session's positions are ahead of the follower's.
+    pub(crate) is_ahead: bool,
     pub(crate) read_committed: bool,
     /// The interval at which each partition is read, even without a change. Up to twice that in large sessions.
     pub(crate) review_ms: Millis,
@@ -280,6 +285,11 @@ impl FetchSessions {
         }
     }
 
+    /// Whether a session exists.
+    pub(crate) fn has(&self, id: i32) -> bool {
+        self.sessions.contains_key(&id)
+    }
+
     /// Turns a request into a plan. `connection` lives as long as the request's connection.
     ///
     /// # Errors
@@ -301,6 +311,9 @@ impl FetchSessions {
         }
         let session =
             self.sessions.get_mut(&request.id).ok_or(ErrorCode::FetchSessionIdNotFound)?;
+        if session.is_ahead && !request.is_ahead {
+            return Err(ErrorCode::FetchSessionIdNotFound);
+        }
         if session.connection.as_ptr() != Arc::as_ptr(connection) {
             if session.connection.strong_count() > 0 {
                 return Err(ErrorCode::FetchSessionIdNotFound);

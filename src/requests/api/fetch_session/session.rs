@@ -48,6 +48,8 @@ pub(super) struct Session {
     pub(super) weight: usize,
     /// Whether the next request must read all partitions.
     pub(super) is_outdated: bool,
+    /// Whether a stream has moved a position past records that the follower may lack.
+    pub(super) is_ahead: bool,
     pub(super) news: Arc<News>,
     /// The partitions by slot; none for a forgotten partition. At most half of the slots are empty.
     partitions: Vec<Option<Remembered>>,
@@ -81,6 +83,7 @@ impl Session {
             created: now,
             weight: 0,
             is_outdated: false,
+            is_ahead: false,
             news: plan.news.clone(),
             partitions: Vec::with_capacity(plan.wanted.len()),
             free: Vec::new(),
@@ -226,6 +229,11 @@ impl Session {
             known.is_due = !outcome.is_quiet || interest.has_changed(plan.level);
             self.due.extend(known.is_due.then_some(slot));
             known.interest = interest;
+            if let Some(sent) = outcome.sent {
+                (known.wanted.fetch_offset, known.wanted.last_fetched_epoch) =
+                    (sent.end, sent.epoch);
+                self.is_ahead = true;
+            }
             if outcome.records_bytes > 0 {
                 self.next_turn += 1;
                 known.turn = self.next_turn;

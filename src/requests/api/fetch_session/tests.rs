@@ -78,6 +78,7 @@ fn outcome(records_bytes: usize, high_watermark: Offset) -> Outcome {
         records_bytes,
         high_watermark,
         log_start_offset: 0,
+        sent: None,
         is_known: true,
         is_quiet: false,
     }
@@ -89,6 +90,7 @@ fn request(id: i32, epoch: i32) -> SessionRequest {
         epoch,
         uses_ids: false,
         from_follower: false,
+        is_ahead: false,
         read_committed: false,
         review_ms: 5_000,
         routine_ms: 0,

@@ -96,6 +96,7 @@ pub(in crate::api) fn session(
         software: call.session.software.clone(),
         software_mark: Default::default(),
         by_follower: Default::default(),
+        stream: Default::default(),
         client_id: Default::default(),
         // The mute is unused: the throttle time is in the response, and the client's broker applies it.
         mute: Default::default(),

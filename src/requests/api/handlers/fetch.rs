@@ -24,8 +24,8 @@
 //!
 //! A tool may ask why a partition has no records: see `client::consumer::gap`.
 //!
-//! A fetch with a replica id is a follower's (`fetch_follower`). Consumers may read from followers, and leaders send
-//! them to a replica in their rack (`fetch_nearby`).
+//! A fetch with a replica id is a follower's (`fetch_follower`, `fetch_stream`). Consumers may read from followers,
+//! and leaders send them to a replica in their rack (`fetch_nearby`).
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -34,7 +34,7 @@ use bytes::Bytes;
 
 use super::fetch_follower::Follower;
 use super::fetch_read::{Limits, Read};
-use super::{clearance, fetch_answer, fetch_nearby, fetch_rounds};
+use super::{clearance, fetch_answer, fetch_nearby, fetch_rounds, fetch_stream};
 use crate::api::answer::{Answer, Pending};
 use crate::api::context::Call;
 use crate::api::fetch_session::{Plan, SessionRequest, TopicRef, Wanted};
@@ -43,6 +43,7 @@ use crate::api::{Refusal, frame, isolation};
 use vltava_client::consumer::gap;
 use vltava_config::Config;
 use vltava_protocol::error::ErrorCode;
+use vltava_protocol::stream;
 use vltava_protocol::types::{Millis, NONE, Offset};
 use vltava_protocol::wire::codec::Reader;
 use vltava_protocol::wire::messages::fetch::{
@@ -62,17 +63,23 @@ const ROUTINE_MS: Millis = 100;
 pub(crate) fn handle(call: Call, reader: Reader) -> Result<Pending, Refusal> {
     let request: FetchRequest = decode(&call, reader)?;
     if let Err(code) = isolation::is_read_committed(request.isolation_level) {
+        call.session.stream.arrived(&call, None, &mut Vec::new());
         let answer = refuse_all(&call, &request, code);
         return Ok(Box::pin(async move { answer }));
     }
     let limits = limits(&call, &request);
-    let session = session_request(&call, &request, &limits);
-    let (wanted, forgotten) = (wanted(&call, &request), forgotten(&call, &request));
+    let mut wanted = wanted(&call, &request);
+    let is_ahead = call.session.stream.arrived(&call, limits.follower, &mut wanted);
+    let forgotten = if is_ahead { Vec::new() } else { forgotten(&call, &request) };
+    let session = session_request(&call, &request, &limits, is_ahead);
     call.session.by_follower.store(session.from_follower, Ordering::Relaxed);
     let explains_gaps = gap::is_asked(&request);
     // Free the request: the fetch may wait for long, and would keep its frame in memory (`api::is_long_poll`).
     drop(request);
     Ok(Box::pin(async move {
+        if limits.streams() && !call.session.stream.works() {
+            return refuse(&call, fetch_stream::ENDED);
+        }
         let now = call.context.clock.monotonic();
         // The session's epoch changes before anything is read, so that a repeated request is detected.
         let (sessions, connection) = (&call.context.fetch_sessions, &call.session.alive);
@@ -80,7 +87,10 @@ pub(crate) fn handle(call: Call, reader: Reader) -> Result<Pending, Refusal> {
         drop(forgotten);
         match begun {
             Ok(plan) => serve(&call, limits, session, plan, explains_gaps).await,
-            Err(code) => refuse(&call, code),
+            Err(code) => {
+                call.session.stream.break_off();
+                refuse(&call, code)
+            }
         }
     }))
 }
@@ -108,6 +118,9 @@ async fn serve(
     let replication = limits.follower.is_some().then_some(&call.context.metrics.replication);
     reads.iter().for_each(|read| read.count(replication));
     let outcomes: Vec<_> = reads.iter().map(Read::outcome).collect();
+    if limits.streams() {
+        call.session.stream.answered(outcomes.iter().any(|outcome| outcome.error));
+    }
     let now = call.context.clock.monotonic();
     let (session_id, included) =
         call.context.fetch_sessions.lock().finish(&mut plan, session, &outcomes, now);
@@ -174,7 +187,12 @@ fn refuse_all(call: &Call, request: &FetchRequest, code: ErrorCode) -> Answer {
     frame::<FetchRequest>(call.head(), &response)
 }
 
-fn session_request(call: &Call, request: &FetchRequest, limits: &Limits) -> SessionRequest {
+fn session_request(
+    call: &Call,
+    request: &FetchRequest,
+    limits: &Limits,
+    is_ahead: bool,
+) -> SessionRequest {
     let (id, epoch) =
         if call.version >= 7 { (request.session_id, request.session_epoch) } else { (0, -1) };
     let config = call.context.config.load();
@@ -183,6 +201,7 @@ fn session_request(call: &Call, request: &FetchRequest, limits: &Limits) -> Sess
         epoch,
         uses_ids: call.version >= 13,
         from_follower: limits.follower.is_some(),
+        is_ahead,
         read_committed: limits.read_committed,
         // A follower counts as caught up only as of its last report, so reports must be far more frequent than the lag
         // limit.
@@ -204,7 +223,7 @@ fn follower(call: &Call, request: &FetchRequest) -> Option<Follower> {
         _ => (request.replica_id, NONE.into()),
     };
     let session = (request.session_id, request.session_epoch);
-    (id >= 0).then(|| Follower::new(call, id, broker_epoch, session))
+    (id >= 0).then(|| Follower::new(call, id, broker_epoch, session, stream::unanswered(request)))
 }
 
 fn limits(call: &Call, request: &FetchRequest) -> Limits {

@@ -22,6 +22,7 @@ use crate::api::context::{Call, Head};
 use crate::api::fetch_session::{TopicRef, Wanted};
 use crate::api::rope::Rope;
 use vltava_protocol::error::ErrorCode;
+use vltava_protocol::extensions::tag;
 use vltava_protocol::types::{NONE, NodeId};
 use vltava_protocol::wire::codec::{EncodeError, Wire};
 use vltava_protocol::wire::messages::fetch::{
@@ -130,8 +131,9 @@ fn topic(rope: &mut Rope, topic: &TopicRef) -> Result<(), EncodeError> {
 }
 
 /// Encodes a partition with empty records, then replaces those by the real length and the records. They are at the end,
-/// or before the number of tagged fields, which is 0 for any partition with records.
+/// or before the number of tagged fields, which `data` never has beside records.
 fn partition(rope: &mut Rope, read: Read) -> Result<(), EncodeError> {
+    let sent = read.sent;
     let (data, slices) = read.into_parts();
     // Loaded before the length is written, so that a read error becomes the partition's error.
     let (data, slices) = match rope.load(&slices) {
@@ -158,8 +160,15 @@ fn partition(rope: &mut Rope, read: Read) -> Result<(), EncodeError> {
     let written = rope.writer.len();
     rope.writer.buffer().truncate(written - tail);
     rope.records(slices);
-    rope.no_tags();
-    Ok(())
+    let Some(sent) = sent else {
+        rope.no_tags();
+        return Ok(());
+    };
+    rope.writer.tag_count(1)?;
+    rope.writer.tagged(tag::STREAM, |writer| {
+        writer.put(&sent.encode());
+        Ok(())
+    })
 }
 
 /// The response for a partition whose records cannot be read.

@@ -3,14 +3,13 @@
 
 use std::sync::Arc;
 
-use super::fetch_read::Read;
 use crate::api::context::Call;
 use crate::api::fetch_session::Wanted;
 use crate::broker::in_sync_actor::Propose;
 use vltava_client::identity;
 use vltava_metadata::support;
 use vltava_protocol::error::ErrorCode;
-use vltava_protocol::types::{Millis, NONE, NodeId};
+use vltava_protocol::types::{LeaderEpoch, Millis, NONE, NodeId, Offset};
 use vltava_replicas::partition::machine::{Progress, SessionPlace};
 use vltava_replicas::partition::replica::Replica;
 use vltava_replicas::replication::quota;
@@ -29,6 +28,8 @@ pub(in crate::api) struct Follower {
     is_eligible: bool,
     /// The fetch session of the request.
     session: SessionPlace,
+    /// In a stream: the earlier requests whose responses the follower did not have yet.
+    unanswered: Option<u8>,
 }
 
 impl Follower {
@@ -38,12 +39,22 @@ impl Follower {
         id: NodeId,
         broker_epoch: i64,
         session: SessionPlace,
+        unanswered: Option<u8>,
     ) -> Self {
         let is_same = |epoch| broker_epoch == i64::from(NONE) || broker_epoch == epoch;
         let image = call.context.image();
         let broker = image.cluster.broker(id);
         let is_eligible = broker.is_some_and(|broker| broker.is_active() && is_same(broker.epoch));
-        Self { id, broker_epoch, is_eligible, session }
+        Self { id, broker_epoch, is_eligible, session, unanswered }
+    }
+
+    /// Whether the request is part of a stream (`fetch_stream`).
+    pub(super) const fn streams(&self) -> bool {
+        self.unanswered.is_some()
+    }
+
+    pub(super) const fn session_id(&self) -> i32 {
+        self.session.0
     }
 
     /// Whether this follower would store an encrypted topic in clear. The controller cannot always keep such a broker
@@ -69,9 +80,9 @@ impl Follower {
         &self,
         call: &Call,
         replica: &Replica,
-        wanted: &Wanted,
+        log_end: Offset,
     ) -> bool {
-        replica.is_settled(self.id, wanted.fetch_offset, call.context.clock.monotonic())
+        replica.is_settled(self.id, log_end, call.context.clock.monotonic())
     }
 
     /// How long the records of a partition are withheld from the follower, in ms; 0 if it may have them.
@@ -97,16 +108,14 @@ impl Follower {
         }
     }
 
-    /// Reports the follower's fetch offset to the leader as its log end offset, unless its log has diverged. Returns
-    /// `read`, or the leader's error instead.
+    /// Reports the follower's fetch offset to the leader as its log end offset. The caller has compared both logs.
     pub(in crate::api) fn report(
         &self,
         call: &Call,
         replica: &Arc<Replica>,
         wanted: &Wanted,
-        read: Read,
-    ) -> Read {
-        let Some((leader_epoch, leader_end)) = read.leader_end() else { return read };
+        (leader_epoch, leader_end): (LeaderEpoch, Offset),
+    ) -> Result<(), ErrorCode> {
         let progress = Progress {
             follower: self.id,
             broker_epoch: self.broker_epoch,
@@ -116,6 +125,7 @@ impl Follower {
             leader_end,
             is_eligible: self.is_eligible,
             session: self.session,
+            unanswered: self.unanswered.unwrap_or(0),
         };
         match replica.follower_fetched(&progress, call.context.clock.monotonic()) {
             Ok(proposes) => {
@@ -123,13 +133,13 @@ impl Follower {
                     // If its mailbox is full, the `InSync` actor finds the ISR proposal by itself later.
                     let _ = call.context.in_sync.try_send(Propose(replica.clone()));
                 }
-                read
+                Ok(())
             }
             // Without an epoch in the request, it is unknown which side has the older metadata.
             Err(ErrorCode::UnknownLeaderEpoch) if wanted.leader_epoch == NONE => {
-                Read::failed(wanted.partition, ErrorCode::NotLeaderOrFollower)
+                Err(ErrorCode::NotLeaderOrFollower)
             }
-            Err(code) => Read::failed(wanted.partition, code),
+            Err(code) => Err(code),
         }
     }
 }
@@ -171,7 +181,13 @@ mod tests {
             };
             replica.with_log(write).await.expect("the partition runs");
             elect(&replica, 1, 2);
-            let follower = Follower { id: 2, broker_epoch: 1, is_eligible: true, session: (0, 0) };
+            let follower = Follower {
+                id: 2,
+                broker_epoch: 1,
+                is_eligible: true,
+                session: (0, 0),
+                unanswered: None,
+            };
             let limits = Limits {
                 max_bytes: 1_000,
                 min_bytes: 0,

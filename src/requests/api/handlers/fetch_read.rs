@@ -32,6 +32,7 @@ use vltava_log::view::{FetchData, PartitionView, ReadRange, RecordsSlice, decryp
 use vltava_log::waiters::Watch;
 use vltava_metrics::{PartitionCounts, ReplicationMetrics};
 use vltava_protocol::error::{Error, ErrorCode};
+use vltava_protocol::stream::Sent;
 use vltava_protocol::types::{LeaderEpoch, NONE, Offset, TopicId};
 use vltava_protocol::wire::messages::fetch::{
     AbortedTransaction, EpochEndOffset, LeaderIdAndEpoch, PartitionData,
@@ -63,6 +64,11 @@ pub(in crate::api) struct Limits {
 }
 
 impl Limits {
+    /// Whether the request is part of a follower's stream.
+    pub(super) fn streams(&self) -> bool {
+        self.follower.as_ref().is_some_and(Follower::streams)
+    }
+
     /// The log offset up to which this reader may read, and on which it waits.
     pub(super) fn watch(&self) -> Watch {
         match (self.follower.is_some(), self.read_committed) {
@@ -125,6 +131,8 @@ pub(in crate::api) struct Read {
     pub(super) source: Source,
     /// The topic of the replica that a Fetch has read. Its name may belong to another topic by now.
     pub(super) topic: TopicId,
+    /// In a stream: the position after the records.
+    pub(super) sent: Option<Sent>,
 }
 
 impl Read {
@@ -149,6 +157,7 @@ impl Read {
             is_awaited: false,
             source: Source::Local,
             topic: TopicId::ZERO,
+            sent: None,
         }
     }
 
@@ -242,6 +251,7 @@ impl Read {
             log_start_offset: self.data.log_start_offset,
             is_known: self.rest != Rest::Opening,
             is_quiet: self.rest == Rest::Nothing,
+            sent: self.sent.filter(|_| !self.slices.is_empty()),
         }
     }
 
@@ -397,8 +407,14 @@ async fn try_read(
         && view.segments().last().is_some_and(|active| active.base_offset() > from);
     let rest = if found.is_empty() && !is_cut { Rest::Nothing } else { Rest::Unknown };
     let gap_end = if found.is_empty() { found.next_offset } else { NONE.into() };
-    let (slices, end, empty) = (found.slices, Some(up_to), Read::without_records(data));
+    let sent = limits.streams().then(|| sent(&view, found.next_offset));
+    let (slices, end) = (found.slices, Some(up_to));
+    let empty = Read { sent, ..Read::without_records(data) };
     Ok(Read { slices, counted, is_behind, gap_end, leader_epoch, end, traffic, rest, ..empty })
+}
+
+fn sent(view: &PartitionView, end: Offset) -> Sent {
+    Sent { end, epoch: view.epoch_for_offset(end - 1).unwrap_or(NONE) }
 }
 
 /// The result for a partition whose local log cannot give the records at `from`. Remote storage may have them.
@@ -465,7 +481,10 @@ fn log_error(replica: &Replica, error: &Error) -> ErrorCode {
 }
 
 /// The point where a follower's log has diverged, if it has (KIP-595).
-fn diverging(wanted: &Wanted, view: &PartitionView) -> Result<Option<EpochEndOffset>, ErrorCode> {
+pub(super) fn diverging(
+    wanted: &Wanted,
+    view: &PartitionView,
+) -> Result<Option<EpochEndOffset>, ErrorCode> {
     if !wanted.has_last_fetched_epoch() {
         return Ok(None);
     }

@@ -8,6 +8,7 @@ use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::task::Poll;
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -64,14 +65,20 @@ pub(in crate::api) async fn gather(call: &Call, plan: &mut Plan, limits: &Limits
     };
     let begun = Instant::now();
     let mut has_waited = false;
+    let is_pressed = || limits.streams() && call.session.stream.is_pressed();
     loop {
         rounds.read(plan).await;
-        let Some(end) = rounds.wait_end(plan, begun) else { return decrypted(rounds.reads).await };
+        let Some(end) = rounds.wait_end(plan, begun).filter(|_| !is_pressed()) else {
+            return decrypted(rounds.reads).await;
+        };
         // Yield between read passes, or a partition that changes constantly would monopolize the thread.
         if std::mem::replace(&mut has_waited, true) {
             tokio::task::yield_now().await;
         }
-        let news = pin!(poll_fn(|cx| rounds.news.poll_urgent(cx)));
+        let news = pin!(poll_fn(|cx| match is_pressed() {
+            true => Poll::Ready(()),
+            false => rounds.news.poll_urgent(cx),
+        }));
         deadline::until(end, rounds.remote.ended_or(news)).await;
         call.context.fetch_sessions.lock().extend(plan, call.context.clock.monotonic());
     }
@@ -199,14 +206,19 @@ impl Rounds<'_> {
         let Some(follower) = self.limits.follower else { return read };
         // Only a request that has just arrived brings a follower in sync: its log may have failed during the wait.
         let may_report = self.is_first || follower.is_in_sync(replica);
-        if read.end.is_some()
-            && may_report
-            && !std::mem::replace(&mut self.steps[at].has_reported, true)
-        {
-            read = follower.report(self.call, replica, wanted, read);
+        let mut log_end = wanted.fetch_offset;
+        if let Some(leader) = read.leader_end() {
+            if follower.streams() {
+                log_end = self.call.session.stream.read(replica.id, wanted).unwrap_or(log_end);
+            } else if may_report
+                && !std::mem::replace(&mut self.steps[at].has_reported, true)
+                && let Err(code) = follower.report(self.call, replica, wanted, leader)
+            {
+                read = Read::failed(wanted.partition, code);
+            }
         }
         read.is_awaited = follower.is_awaited(replica);
-        if read.rest == Rest::Nothing && !follower.is_settled(self.call, replica, wanted) {
+        if read.rest == Rest::Nothing && !follower.is_settled(self.call, replica, log_end) {
             read.rest = Rest::Unknown;
         }
         read

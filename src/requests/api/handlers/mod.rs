@@ -53,6 +53,7 @@ pub(super) mod fetch_read;
 pub(super) mod fetch_remote;
 mod fetch_rounds;
 pub(super) mod fetch_snapshot;
+pub(super) mod fetch_stream;
 pub(super) mod find_coordinator;
 pub(super) mod forwarded;
 pub(super) mod get_telemetry_subscriptions;

@@ -1,0 +1,123 @@
+//! The partitions of a fetcher during a stream (`protocol::stream`), where records arrive while earlier ones are being
+//! written.
+//!
+//! A stream is only for the usual case: all partitions have caught up, and only append. Anything else is a doubt. The
+//! link then ends the stream, the records that wait here are dropped, and ordinary fetches compare the logs.
+//!
+//! After each job, a log must end where the leader has gone on. So the next records were read for just that position.
+
+use std::collections::BTreeMap;
+
+use super::{Machine, Phase};
+use vltava_protocol::stream::Sent;
+use vltava_protocol::types::{Millis, TopicIdPartition};
+use vltava_protocol::wire::messages::fetch::PartitionData;
+
+/// The most bytes of records that wait for the jobs before them.
+const WAITING_BYTES_MAX: usize = 32 << 20;
+
+/// The state of a stream.
+#[derive(Debug, Default)]
+pub(super) struct Stream {
+    /// The partitions that have a job.
+    busy: BTreeMap<TopicIdPartition, Busy>,
+    waiting_bytes: usize,
+    /// Whether a log has moved since the last request.
+    has_progress: bool,
+}
+
+#[derive(Debug)]
+struct Busy {
+    /// The position at which the job must leave the log.
+    goal: Sent,
+    /// The last answer since the job began, and the position after it.
+    next: Option<(PartitionData, Sent)>,
+    /// The records of all these answers. They become one job, so that a slow sync serves them all.
+    records: Vec<u8>,
+}
+
+impl Machine {
+    /// Whether anything unusual has happened since the last call.
+    pub(crate) fn take_doubt(&mut self) -> bool {
+        std::mem::take(&mut self.has_doubt)
+    }
+
+    /// Begins a stream with the next request, if all partitions are in it. No request may be under way.
+    pub(crate) fn begin_stream(&mut self) {
+        if self.ready == self.partitions.len() && !self.session.is_full() {
+            self.stream = Some(Stream::default());
+        }
+    }
+
+    /// Whether the requests are a stream. It ends with [`Machine::unanswered`].
+    pub(crate) const fn streams(&self) -> bool {
+        self.stream.is_some()
+    }
+
+    /// Whether the next request of a stream would confirm something.
+    pub(crate) fn has_progress(&self) -> bool {
+        self.stream.as_ref().is_some_and(|stream| stream.has_progress)
+    }
+
+    /// Whether any log has a job.
+    pub(crate) const fn is_busy(&self) -> bool {
+        self.busy > 0
+    }
+
+    /// Prepares the session for another request before this one is answered.
+    pub(super) fn stream_requested(&mut self) {
+        if let Some(stream) = &mut self.stream {
+            stream.has_progress = false;
+            self.session.advance();
+        }
+    }
+
+    /// Handles a partition of a response.
+    pub(super) fn streamed(&mut self, id: TopicIdPartition, mut data: PartitionData, now: Millis) {
+        let (Some(stream), Some(partition)) = (&mut self.stream, self.partitions.get(&id)) else {
+            return;
+        };
+        let sent = Sent::of(&data);
+        let has_records = data.records.as_ref().is_some_and(|records| !records.is_empty());
+        self.has_doubt |= data.error_code != 0
+            || data.diverging_epoch.epoch >= 0
+            || has_records != sent.is_some();
+        if self.has_doubt {
+            return;
+        }
+        let Some(busy) = stream.busy.get_mut(&id) else {
+            let here = Sent { end: partition.position.end, epoch: partition.position.epoch };
+            return self.write(id, data, sent.unwrap_or(here), now);
+        };
+        let records = data.records.take().unwrap_or_default();
+        busy.records.extend_from_slice(&records);
+        let before = busy.next.as_ref().map_or(busy.goal, |(_, sent)| *sent);
+        busy.next = Some((data, sent.unwrap_or(before)));
+        stream.waiting_bytes += records.len();
+        self.has_doubt = stream.waiting_bytes > WAITING_BYTES_MAX;
+    }
+
+    fn write(&mut self, id: TopicIdPartition, data: PartitionData, goal: Sent, now: Millis) {
+        self.apply(id, data, now);
+        if let Some(stream) = &mut self.stream
+            && self.partitions.get(&id).is_some_and(|partition| partition.phase != Phase::Ready)
+        {
+            stream.busy.insert(id, Busy { goal, next: None, records: Vec::new() });
+        }
+    }
+
+    /// Goes on with a partition whose job has succeeded.
+    pub(super) fn stream_written(&mut self, id: TopicIdPartition, now: Millis) {
+        let (Some(stream), Some(partition)) = (&mut self.stream, self.partitions.get(&id)) else {
+            return;
+        };
+        let Some(Busy { goal, next, records }) = stream.busy.remove(&id) else { return };
+        stream.waiting_bytes -= records.len();
+        stream.has_progress |= self.session.known(&id) != Some(&partition.asked());
+        self.has_doubt |=
+            (partition.position.end, partition.position.epoch) != (goal.end, goal.epoch);
+        if let Some((data, goal)) = next.filter(|_| !self.has_doubt) {
+            self.write(id, PartitionData { records: Some(records.into()), ..data }, goal, now);
+        }
+    }
+}

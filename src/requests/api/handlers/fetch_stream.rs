@@ -1,0 +1,137 @@
+//! The leader's side of streamed replication (`protocol::stream`): the positions that one connection has confirmed.
+//!
+//! The requests of a stream wait in line, and only the oldest reads records. But each one is looked at when it arrives,
+//! and only then does a partition learn of its follower. So a confirmation never waits behind a long poll, and the
+//! requests that a dead follower has left do not keep it in sync.
+//!
+//! After any error the stream is broken: its requests are refused, until an ordinary fetch begins a new session.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use parking_lot::Mutex;
+
+use super::fetch_follower::Follower;
+use super::fetch_read::diverging;
+use crate::api::context::Call;
+use crate::api::fetch_session::{TopicRef, Wanted};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::stream::DEPTH;
+use vltava_protocol::types::{Offset, TopicIdPartition};
+use vltava_runtime::faults;
+
+/// The answer to the requests of a stream that is broken or over.
+pub(super) const ENDED: ErrorCode = ErrorCode::FetchSessionIdNotFound;
+
+/// The stream of one connection. Only the connection's task uses it, so no change needs to wake anybody.
+#[derive(Debug, Default)]
+pub struct Stream {
+    /// Whether the last fetch was part of a stream.
+    is_on: AtomicBool,
+    /// None while there is no stream, or it is broken.
+    state: Mutex<Option<Box<State>>>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// The requests without a response.
+    waiting: usize,
+    /// The follower's positions in the partitions that the stream was allowed to read.
+    confirmed: BTreeMap<TopicIdPartition, Wanted>,
+    /// The partitions that the next request reports to.
+    due: BTreeSet<TopicIdPartition>,
+}
+
+impl Stream {
+    /// Whether the connection must start the next fetch before earlier ones are answered.
+    pub(crate) fn is_on(&self) -> bool {
+        self.is_on.load(Ordering::Relaxed)
+    }
+
+    /// Has all requests of the stream answered at once.
+    pub(crate) fn break_off(&self) {
+        *self.state.lock() = None;
+    }
+
+    /// Handles the arrival of any fetch. True if it continues a stream: then its positions are taken as confirmations.
+    pub(super) fn arrived(
+        &self,
+        call: &Call,
+        follower: Option<Follower>,
+        named: &mut Vec<Wanted>,
+    ) -> bool {
+        let follower = follower.filter(Follower::streams);
+        let was_on = self.is_on.swap(follower.is_some(), Ordering::Relaxed);
+        let mut state = self.state.lock();
+        let Some(follower) = follower.filter(|_| was_on) else {
+            *state = follower.map(|_| Box::new(State { waiting: 1, ..State::default() }));
+            return false;
+        };
+        let named = std::mem::take(named);
+        state.take_if(|state| state.confirm(call, &follower, named).is_err());
+        true
+    }
+
+    /// Whether the stream's requests may read.
+    pub(super) fn works(&self) -> bool {
+        self.state.lock().is_some()
+    }
+
+    /// Whether the oldest request must stop waiting for records.
+    pub(super) fn is_pressed(&self) -> bool {
+        self.state.lock().as_ref().is_none_or(|state| state.waiting > DEPTH)
+    }
+
+    /// Notes that a partition was read at `wanted`, and returns the offset that the follower has confirmed.
+    pub(super) fn read(&self, id: TopicIdPartition, wanted: &Wanted) -> Option<Offset> {
+        let mut state = self.state.lock();
+        let state = state.as_mut()?;
+        if faults::is_planted("sent-counts-as-written") {
+            state.confirmed.remove(&id);
+        }
+        state.due.insert(id);
+        // Before its first read, the position in the session is still the follower's own.
+        Some(state.confirmed.entry(id).or_insert_with(|| wanted.clone()).fetch_offset)
+    }
+
+    /// Notes that the oldest request is answered.
+    pub(super) fn answered(&self, has_error: bool) {
+        self.state.lock().take_if(|state| {
+            state.waiting -= 1;
+            has_error
+        });
+    }
+}
+
+impl State {
+    fn confirm(
+        &mut self,
+        call: &Call,
+        follower: &Follower,
+        named: Vec<Wanted>,
+    ) -> Result<(), ErrorCode> {
+        self.waiting += 1;
+        // The follower may have left this connection, and reported later positions on another.
+        if !call.context.fetch_sessions.lock().has(follower.session_id()) {
+            return Err(ENDED);
+        }
+        for wanted in named {
+            let TopicRef::Id(topic_id) = wanted.topic else { return Err(ENDED) };
+            let id = TopicIdPartition { topic_id, partition: wanted.partition };
+            *self.confirmed.get_mut(&id).ok_or(ENDED)? = wanted;
+            self.due.insert(id);
+        }
+        while let Some(id) = self.due.pop_first() {
+            let replica = call.context.partitions.get(&id).ok_or(ENDED)?;
+            let (wanted, view) = self.confirmed.get(&id).zip(replica.open_view()).ok_or(ENDED)?;
+            let epoch = replica.check_reader(wanted.leader_epoch, false)?;
+            let end = view.log_end_offset();
+            let is_within = (view.log_start_offset()..=end).contains(&wanted.fetch_offset);
+            if !is_within || diverging(wanted, &view)?.is_some() {
+                return Err(ENDED);
+            }
+            follower.report(call, &replica, wanted, (epoch, end))?;
+        }
+        Ok(())
+    }
+}
