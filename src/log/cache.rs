@@ -1,8 +1,8 @@
-//! Limits the open files and loaded indexes of all logs of a node. Beyond the limit the least recently used are closed.
+//! Limits the open files, loaded indexes and recent records of all logs of a node. The least recently used go first.
 //!
 //! A segment reopens its file and reloads its indexes on demand, so eviction is invisible to other code.
 //!
-//! Eviction uses the clock algorithm, with one ring for files and one for indexes: segments form a ring, and one that
+//! Eviction uses the clock algorithm, with one ring for each of the three kinds: segments form a ring, and one that
 //! was used since the hand last passed it gets a second chance. Use is one relaxed flag in the segment, so appends and
 //! reads take no lock here.
 //!
@@ -21,11 +21,15 @@ use parking_lot::Mutex;
 
 use crate::reserve::Reserves;
 use crate::segment::Segment;
+use crate::segment::recent::RECENT_BYTES;
 use crate::trust::Budget;
 use crate::write_buffer::WriteBuffer;
 
 /// How many unused write buffers are kept. Each thread that writes needs one at a time.
 const BUFFERS_MAX: usize = 16;
+
+/// The memory for the newest records of all logs: enough for 4,096 busy partitions.
+const RECENT_BYTES_MAX: usize = 64 << 20;
 
 /// The limits on open files and loaded indexes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -108,6 +112,7 @@ pub struct Cache {
     limits: Limits,
     files: Mutex<Ring>,
     indexes: Mutex<Ring>,
+    recent: Mutex<Ring>,
     /// Each slice of a file has a clone.
     holds: Arc<()>,
     /// Write buffers that are not in use. The logs share them: a node has many logs, and few write at once.
@@ -155,6 +160,12 @@ impl Cache {
             let limit = self.limits.index_bytes_max;
             self.indexes.lock().admit(segment, bytes, limit, |_| false, Segment::rest);
         }
+    }
+
+    /// Registers that a segment keeps its newest records in memory.
+    pub(super) fn keeps_recent(&self, segment: &Arc<Segment>) {
+        let (cost, limit) = (RECENT_BYTES, RECENT_BYTES_MAX);
+        self.recent.lock().admit(segment, cost, limit, |_| false, Segment::forget_recent);
     }
 
     /// A buffer for one write. The log gives it back afterwards.

@@ -37,6 +37,9 @@ impl Log {
                 return Err(error);
             }
         };
+        if !self.view.waiters().is_empty() {
+            self.active.segment.keep_recent(position, &self.buffer.slices());
+        }
         // If the indexes or the aborted transactions cannot be written now, memory and disk no longer agree.
         let published = self.publish_batches(position);
         if published.is_err() {

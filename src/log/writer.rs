@@ -457,6 +457,7 @@ impl Log {
         if self.active.reserve.take().is_some() {
             segment.cut(segment.size(), self.recovery_point() >= self.log_end_offset())?;
         }
+        segment.forget_recent();
         segment.store_indexes()?;
         if segment.has_written_indexes() {
             self.unsynced.indexes_stored(segment);

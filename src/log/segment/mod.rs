@@ -8,6 +8,7 @@
 
 mod aborted;
 mod newest;
+pub(crate) mod recent;
 mod referred;
 mod writing;
 
@@ -111,6 +112,7 @@ pub struct Segment {
     first_open: AtomicI64,
     newest: Mutex<Option<Newest>>,
     verified: Verified,
+    recent: Mutex<Option<Box<recent::Recent>>>,
     /// The totals of the segment's references to shared objects; none until they are needed.
     referred: Mutex<Option<Box<referred::Referred>>>,
     /// Whether records were written since the last sync.
@@ -172,6 +174,7 @@ impl Segment {
             first_open: AtomicI64::new(Offset::MAX),
             newest: Mutex::new(None),
             verified: Verified::new(0, place.cache.budget.period()),
+            recent: Mutex::default(),
             referred: Mutex::default(),
             unsynced: AtomicBool::new(false),
             renaming: Mutex::default(),
@@ -199,6 +202,7 @@ impl Segment {
         self.size.store(size, Ordering::Release);
         if is_cut {
             *self.referred.lock() = None;
+            self.forget_recent();
         }
     }
 

@@ -32,6 +32,7 @@ mod interrupted;
 mod kafka;
 mod manager;
 mod model;
+mod recent;
 mod repairing;
 mod shortage;
 mod stable;

@@ -13,6 +13,7 @@ use crate::segment::{Place, Segment};
 use crate::txn_index::AbortedTxn;
 use vltava_protocol::error::{ApiError, Error, ErrorCode};
 use vltava_protocol::types::Offset;
+use vltava_runtime::faults;
 
 /// Segments that one read spans at most.
 const SLICES_MAX: usize = 16;
@@ -216,6 +217,28 @@ impl PartitionView {
     ) -> Result<FetchData, Error> {
         let (from, up_to, min_one) = (start_offset, up_to_offset, min_one_message);
         self.read_range(ReadRange { from, up_to, max_bytes, min_one }, false)
+    }
+
+    /// Reads the newest records from memory; none unless all of `range` is there, and fits.
+    pub fn read_recent(&self, range: ReadRange) -> Option<FetchData> {
+        // Under this lock, no other records can take the positions after a truncation.
+        let ends = self.ends.lock();
+        let up_to = if faults::is_planted("uncommitted-from-memory") {
+            ends.now.offset
+        } else {
+            range.up_to
+        };
+        let (begin, stop) = (ends.find(range.from)?, ends.find(up_to)?);
+        let len = stop.position.checked_sub(begin.position).filter(|len| *len > 0)?;
+        let segments = self.segments.load_full();
+        let active = segments.last()?;
+        let is_served = [begin.segment, stop.segment] == [active.base_offset(); 2]
+            && len <= range.max_bytes as u64
+            && range.from >= self.log_start_offset()
+            && !active.place().data_keys.in_use();
+        let bytes = is_served.then(|| active.recent(begin.position..stop.position))??;
+        let slices = vec![RecordsSlice::in_memory(bytes.into())];
+        Some(FetchData { slices, next_offset: up_to, segments, has_missed: false })
     }
 
     /// Damage must show twice, because a truncation during a read looks the same.

@@ -14,7 +14,7 @@ pub use points::{Held, hold, pass, plant};
 /// Every deliberate bug that tests can enable. Those that begin with `mirror-` need a run with two clusters, and
 /// those with `disaster-` one with a disaster.
 #[cfg(any(debug_assertions, feature = "faults"))]
-pub const PLANTED: [&str; 42] = [
+pub const PLANTED: [&str; 43] = [
     "acknowledged-before-replicated",
     "no-deduplication-after-election",
     "high-watermark-ahead",
@@ -40,6 +40,7 @@ pub const PLANTED: [&str; 42] = [
     "upload-without-receipt",
     "unknown-run-swept",
     "sent-counts-as-written",
+    "uncommitted-from-memory",
     "disaster-last-leader-leads",
     "disaster-first-replica-leads",
     "disaster-cut-keeps-nothing",

@@ -207,9 +207,15 @@ mod tests {
                     last_fetched_epoch,
                     log_start_offset: 0,
                 };
-                read(&replica, &wanted, &limits, Room { left: 1_000, min_one: true }, None)
-                    .await
-                    .leader_end()
+                read(
+                    &replica,
+                    &wanted,
+                    &limits,
+                    Room { left: 1_000, min_one: true, from_memory: false },
+                    None,
+                )
+                .await
+                .leader_end()
             };
             assert_eq!(reported(2, 2).await, Some((2, 3)));
             assert_eq!(reported(2, 0).await, None, "its last record is about to be cut off");

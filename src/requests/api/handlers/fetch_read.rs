@@ -80,12 +80,14 @@ impl Limits {
 }
 
 /// The space left in a fetch response.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(in crate::api) struct Room {
     /// The space left, in bytes; at most [`Limits::max_bytes`].
     pub(in crate::api) left: usize,
     /// Whether a larger first batch is sent all the same.
     pub(in crate::api) min_one: bool,
+    /// Whether the records may come from memory. A reader's first look goes to the file, and so finds damage there.
+    pub(in crate::api) from_memory: bool,
 }
 
 /// Whether a partition has more for its reader after one read.
@@ -384,7 +386,12 @@ async fn try_read(
     }
     let range = ReadRange { from, up_to, max_bytes, min_one: room.min_one };
     let copy_max = if limits.max_bytes - room.left < COPIED_BYTES_MAX { COPY_BYTES_MAX } else { 0 };
-    let found = match fetch_cold::read(replica, &view, (range, copy_max), loader).await {
+    let found = match (room.from_memory && copy_max > 0).then(|| view.read_recent(range)).flatten()
+    {
+        None => fetch_cold::read(replica, &view, (range, copy_max), loader).await,
+        recent => Ok(recent),
+    };
+    let found = match found {
         Ok(Some(found)) => found,
         Ok(None) => {
             data.aborted_transactions = limits.read_committed.then(Vec::new);

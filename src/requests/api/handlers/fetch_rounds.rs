@@ -112,7 +112,8 @@ impl Rounds<'_> {
             self.steps.extend(refusals.map(|refusal| Steps { refusal, ..Steps::default() }));
         }
         self.remote.begin_round();
-        let (mut room, mut looks) = (Room { left: self.limits.max_bytes, min_one: true }, 0);
+        let mut room = Room { left: self.limits.max_bytes, min_one: true, from_memory: false };
+        let mut looks = 0;
         for (at, (wanted, (slot, interest))) in
             plan.wanted.iter().zip(&mut plan.interests).enumerate()
         {
@@ -162,6 +163,7 @@ impl Rounds<'_> {
         }
         let (waiters, watch) = (replica.waiters(), limits.watch());
         interest.subscription.take_if(|known| !known.is_for(waiters, watch));
+        let room = Room { from_memory: interest.subscription.is_some(), ..room };
         let subscribe = || Subscription::new(waiters, watch, &self.news, slot);
         let subscription = interest.subscription.get_or_insert_with(subscribe);
         subscription.begin_read();
@@ -174,14 +176,7 @@ impl Rounds<'_> {
             0 => fetch_read::read(replica, wanted, limits, room, loader).await,
             // A follower beyond the quota gets no records, and waits.
             wait_ms => {
-                let read = fetch_read::read(
-                    replica,
-                    wanted,
-                    limits,
-                    Room { left: 0, min_one: false },
-                    loader,
-                )
-                .await;
+                let read = fetch_read::read(replica, wanted, limits, Room::default(), loader).await;
                 let until = Instant::now() + Duration::from_millis(wait_ms.unsigned_abs());
                 Read { counted: 0, withheld: Some(until), ..read }
             }

@@ -290,7 +290,7 @@ async fn read_all(
         };
         let read = match call.context.replica(&place.id) {
             Ok(replica) => {
-                let room = Room { left: bytes_each, min_one: found == 0 };
+                let room = Room { left: bytes_each, min_one: found == 0, from_memory: false };
                 let read = fetch_read::read(&replica, &wanted, &limits, room, None).await;
                 let wanted = Wanted { max_bytes: wanted.max_bytes.min(REMOTE_BYTES_MAX), ..wanted };
                 remote.complete(
