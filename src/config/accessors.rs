@@ -201,6 +201,7 @@ accessors! {
     pub log_aside_reserved_bytes: i64 = "log.aside.reserved.bytes";
     pub log_aside_retention_ms: i64 = "log.aside.retention.ms";
     pub log_dir_response_timeout_ms: i32 = "log.dir.response.timeout.ms";
+    pub log_journal_bytes: i32 = "log.journal.bytes";
     pub num_io_threads: i32 = "num.io.threads";
     pub replica_stream_min_round_trip_ms: i32 = "replica.stream.min.round.trip.ms";
     pub num_replica_fetchers: i32 = "num.replica.fetchers";

@@ -37,7 +37,7 @@ impl Log {
                 return Err(error);
             }
         };
-        if !self.view.waiters().is_empty() {
+        if !self.view.waiters().is_empty() || self.uses_journal() {
             self.active.segment.keep_recent(position, &self.buffer.slices());
         }
         // If the indexes or the aborted transactions cannot be written now, memory and disk no longer agree.
@@ -106,6 +106,8 @@ impl Log {
         // Truncating the partial write restores the file. After any other error, or if the truncation fails as well,
         // the file's content is unknown.
         let restored = file.truncate(position);
+        // A power failure could bring the partial write back, and the journal overwrites nothing. This forces a sync.
+        self.unsynced.names_changed();
         if restored.is_ok() && (is_disk_full(&error) || is_too_large(&error)) {
             return Ok(Err(error));
         }

@@ -99,6 +99,11 @@ impl Unsynced {
             || !self.indexes.is_empty()
     }
 
+    /// Whether any tracked file or name is unsynced.
+    pub(super) fn has_any(&self) -> bool {
+        self.has_content() || self.names.is_some() || self.dir.is_some()
+    }
+
     /// Removes the files that were last changed when the counter was `changes` or lower: they are synced.
     fn synced(&mut self, changes: u64) {
         for changed in [&mut self.names, &mut self.dir, &mut self.epochs, &mut self.keys] {
@@ -113,7 +118,7 @@ impl Unsynced {
 #[derive(Debug, Default)]
 pub struct SyncFailures {
     /// Serializes syncs: of two concurrent ones, the kernel would report a lost write only to the first.
-    running: Mutex<()>,
+    pub(super) running: Mutex<()>,
     count: AtomicU64,
 }
 
@@ -290,7 +295,7 @@ impl Log {
         self.unsynced.synced(task.changes);
         // The recovery point does not pass a gap of lost records, so that the next start finds the gap again.
         let synced = self.gap.map_or(task.up_to(), |gap| gap.min(task.up_to()));
-        self.view.set_recovery_point(self.recovery_point().max(synced));
+        self.view.raise_recovery_point(synced);
         self.last_flush = now;
     }
 
@@ -318,7 +323,7 @@ impl Log {
     pub fn is_flush_due(&self, now: Millis) -> bool {
         // Records that were found when the log was opened count too: a repeated batch is acknowledged as if it were
         // written now.
-        let unsynced = self.log_end_offset() - self.recovery_point();
+        let unsynced = self.log_end_offset() - self.durable_end();
         let waited_ms = now.saturating_sub(self.last_flush);
         unsynced >= self.settings.flush_messages
             || (unsynced > 0 && waited_ms >= self.settings.flush_ms)
@@ -327,7 +332,7 @@ impl Log {
     /// The time until `flush.ms` asks for a sync; none if it does not, or if all records are synced.
     pub fn flush_due_in(&self, now: Millis) -> Option<Millis> {
         let wanted = self.settings.flush_ms < Millis::MAX
-            && self.log_end_offset() > self.recovery_point()
+            && self.log_end_offset() > self.durable_end()
             && !self.is_failed();
         wanted.then(|| {
             self.last_flush.saturating_add(self.settings.flush_ms).saturating_sub(now).max(0)

@@ -23,6 +23,20 @@ impl Log {
         leader_epoch_max: LeaderEpoch,
         now: Millis,
     ) -> Result<Option<Appended>, Error> {
+        let appended = self.append_unsynced(records, leader_epoch_max, now)?;
+        if appended.is_some() && self.is_flush_due(now) {
+            self.flush(self.log_end_offset(), now)?;
+        }
+        Ok(appended)
+    }
+
+    /// Like [`Log::append_as_follower`], and leaves a sync that is due to the caller.
+    pub fn append_unsynced(
+        &mut self,
+        records: &Bytes,
+        leader_epoch_max: LeaderEpoch,
+        now: Millis,
+    ) -> Result<Option<Appended>, Error> {
         self.check_usable()?;
         self.buffer = self.place.cache.take_buffer();
         // If a batch is refused, the collected ones are dropped, except for those that a roll has written already.
@@ -40,9 +54,6 @@ impl Log {
         }
         let Some(base_offset) = first? else { return Ok(None) };
         self.followed_epoch = leader_epoch_max;
-        if self.is_flush_due(now) {
-            self.flush(self.log_end_offset(), now)?;
-        }
         let (append_time, log_start_offset) = (NO_TIMESTAMP, self.log_start_offset());
         Ok(Some(Appended {
             base_offset,

@@ -23,7 +23,7 @@
 //!
 //! The log directory above has four checkpoint files for all partitions ([`checkpoint`]), the lock, `meta.properties`,
 //! `.reserve` ([`room`]), `.probe` for testing whether the disk responds, `.directory-ids` on a node with several,
-//! `.sync-failed` after a failed sync, and after a clean stop `.kafka_cleanshutdown` ([`manager`]).
+//! `.sync-failed` after a failed sync, a [`journal`], and after a clean stop `.kafka_cleanshutdown` ([`manager`]).
 //!
 //! # In which order to read
 //!
@@ -91,6 +91,7 @@ mod final_gap;
 pub mod flush;
 mod follow;
 mod index;
+pub mod journal;
 pub mod kept;
 pub mod log_dir;
 pub mod lookup;

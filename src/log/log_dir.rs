@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use crate::checkpointed_offsets::CheckpointedOffsets;
 use crate::files::watched::Failures;
 use crate::files::{File, Files};
+use crate::journal::{self, Journal};
 use crate::meta_properties::MetaProperties;
 use crate::room::Room;
 use crate::{directory_ids, failed_sync};
@@ -48,6 +49,7 @@ pub struct LogDir {
     pub(super) writing: Mutex<()>,
     /// Held while the log of a deleted topic is synced, restored or removed.
     pub(super) undoing: Mutex<()>,
+    pub(super) journal: Option<Arc<Journal>>,
     /// The directory's lock file, held while the process lives; none if the directory could not be opened.
     _lock: Option<Arc<dyn File>>,
 }
@@ -72,6 +74,11 @@ impl LogDir {
     /// The broker epoch of the process that stopped cleanly.
     pub const fn previous_broker_epoch(&self) -> Option<i64> {
         self.previous_broker_epoch
+    }
+
+    /// The directory's journal; none if the node uses none.
+    pub fn journal(&self) -> Option<&Journal> {
+        self.journal.as_deref()
     }
 
     /// Whether the directory has failed.
@@ -129,6 +136,7 @@ pub(super) fn open(
         Err(error) if error.kind() == io::ErrorKind::NotFound => None,
         Err(error) => return Err(Error::io(marker.display())(error)),
     };
+    journal::replay(files, path, clean.is_some())?;
     let checkpointed = CheckpointedOffsets::read(files, path)?;
     let properties = MetaProperties::read(files, path)?;
     Ok(LogDir {
@@ -143,6 +151,7 @@ pub(super) fn open(
         checkpointed: Mutex::new(checkpointed),
         writing: Mutex::default(),
         undoing: Mutex::default(),
+        journal: None,
         _lock: Some(lock),
     })
 }
@@ -161,6 +170,7 @@ pub(super) fn offline(path: &Path, (at, failures): (usize, &Arc<Failures>)) -> L
         checkpointed: Mutex::default(),
         writing: Mutex::default(),
         undoing: Mutex::default(),
+        journal: None,
         _lock: None,
     }
 }

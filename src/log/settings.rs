@@ -121,6 +121,11 @@ impl LogSettings {
         self.flush_messages < i64::MAX || self.flush_ms < i64::MAX
     }
 
+    /// Whether each record must be durable before it is acknowledged.
+    pub const fn syncs_each(&self) -> bool {
+        self.flush_messages == 1
+    }
+
     /// `segment.ms`, or less: records that must be compacted by a certain time may not stay in the active segment until
     /// then.
     pub(crate) fn max_segment_ms(&self) -> Millis {

@@ -47,6 +47,7 @@ impl Log {
             return Ok(has_changed);
         }
         self.forbid_replacing()?;
+        self.leave_journal()?;
         let mut segments = self.view.segments().to_vec();
         if segments.first().is_some_and(|first| first.base_offset() > offset) {
             let start = if self.view.is_tiered() { self.log_start_offset() } else { offset };
@@ -153,6 +154,7 @@ impl Log {
     pub(super) fn begin_again(&mut self, beginning: Beginning, now: Millis) -> Result<(), Error> {
         self.check_usable()?;
         self.forbid_replacing()?;
+        self.leave_journal()?;
         let begun = self.begin_at(beginning, now);
         if begun.is_err() {
             // Fail the log: the old segments may be gone without a new one having been created.

@@ -15,6 +15,7 @@ use crate::encrypting::Encryption;
 use crate::epochs::{self, Epochs};
 use crate::eviction::Growth;
 use crate::flush::Unsynced;
+use crate::journal::{Journal, Run};
 use crate::open::{OpenOptions, doubtful};
 use crate::producers::{ProducerEntry, Producers, snapshot};
 use crate::recovery::Loaded;
@@ -83,6 +84,10 @@ pub struct Log {
     pub(super) snapshots: BTreeSet<Offset>,
     /// The unsynced files beside the records.
     pub(super) unsynced: Unsynced,
+    /// The journal of the log directory, while the log's directory has its partition's name.
+    pub(super) journal: Option<Arc<Journal>>,
+    /// The last entries that the log has added to it.
+    pub(super) run: Option<Arc<Run>>,
     /// The topic id in `partition.metadata`, once it was read.
     topic_id: Option<TopicId>,
     /// Whether `leader-epoch-checkpoint` matches the epochs in memory.
@@ -156,6 +161,8 @@ impl Log {
             last_flush: options.now,
             snapshots: loaded.snapshots,
             unsynced,
+            journal: None,
+            run: None,
             topic_id: loaded.topic_id,
             epochs_stored: loaded.epochs_stored,
             replacing: false,
@@ -500,6 +507,7 @@ impl Log {
         self.place.files.rename(&dir, &target).map_err(Error::io(dir.display()))?;
         // Segments use the new path from now on. Files that wait for their removal have moved with the directory.
         self.place.set_dir(target.clone());
+        self.journal = None;
         self.deletions.iter_mut().flat_map(|deletion| &mut deletion.paths).for_each(|path| {
             if let Some(name) = path.file_name() {
                 *path = target.join(name);
@@ -514,6 +522,7 @@ impl Log {
         let dir = self.dir();
         for segment in segments {
             paths.extend(segment.mark_deleted()?);
+            self.run.take_if(|run| Arc::ptr_eq(&run.segment, segment));
             // Drop the segment from the unsynced set, or its open file would hold disk space until the next sync.
             self.unsynced.indexes.retain(|_, (_, unsynced)| !Arc::ptr_eq(unsynced, segment));
             if self.snapshots.remove(&segment.base_offset()) {

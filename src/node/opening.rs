@@ -47,6 +47,7 @@ pub(super) fn directories(
     identity(config, &logs)?;
     logs.name_dirs()?;
     let logs = logs.with_master_keys(master_keys(config)?);
+    let logs = logs.with_journals(config.log_journal_bytes().unsigned_abs().into());
     let (cluster_id, directory_ids) = identity(config, &logs)?;
     Ok((Arc::new(logs), cluster_id, directory_ids))
 }

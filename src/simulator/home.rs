@@ -487,6 +487,8 @@ const SETTINGS: &[(&str, &str)] = &[
     // The clocks of nodes and clients may be hours apart.
     ("log.message.timestamp.after.max.ms", "9223372036854775807"),
     ("log.segment.bytes", "1048576"),
+    // The journal turns to its other file every few seconds.
+    ("log.journal.bytes", "65536"),
     // The logs of the coordinators are compacted all along.
     ("log.roll.ms", "15000"),
     ("log.cleaner.backoff.ms", "3000"),

@@ -103,6 +103,9 @@ pub static OWN: &[Key] = keys! {
         "How long an I/O call on a log directory may hang before its replicas hand over leadership. -1: no limit, as in Kafka.";
     "log.encryption.key": String = "", Any, Medium, ClusterWide,
         "The encryption.key of topics that have none of their own.";
+    "log.journal.bytes": Int = "67108864", Between(0, 1_073_741_824), Low, ReadOnly,
+        "The size of the journal in each log directory, with which one sync serves all partitions that have \
+         flush.messages=1. 0: each partition syncs its own files.";
     "logging.format": String = "text", OneOf(&["text", "json"]), Low, ReadOnly,
         "The format of the node's own log: text, or one JSON object per line.";
     "metrics.prometheus.listener": String = "", Endpoint, Medium, ReadOnly,

@@ -4,18 +4,20 @@
 //! Only device errors take a directory offline, not too many open files or a missing file. A full disk is reported to
 //! the directory's [`Room`], which refuses records while full. This layer never retries a call.
 //!
-//! Each call is registered with the directory's [`Device`] while it runs, so that a disk which hangs is noticed.
+//! Each call is registered with the directory's [`Device`] while it runs, so that a disk which hangs is noticed. And no
+//! file loses its name while the directory's [`Journal`] has entries under that name.
 
 use std::fmt;
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 
 use rustix::io::Errno;
 
 use super::{Entry, File, Files, Volume, page_cache};
 use crate::failed_sync;
+use crate::journal::Journal;
 use crate::room::{Room, holds_records};
 use vltava_protocol::error::{is_disk_full, is_shortage};
 use vltava_protocol::types::Millis;
@@ -36,6 +38,8 @@ pub(crate) struct Failures {
     /// The underlying file system, without failure reporting.
     files: Arc<dyn Files>,
     told: OnceLock<Told>,
+    /// Weak, because the journals use these files.
+    pub(crate) journals: OnceLock<Vec<Weak<Journal>>>,
 }
 
 impl fmt::Debug for Failures {
@@ -74,7 +78,8 @@ impl Failures {
         let rooms = dirs.iter().map(|dir| Room::new(dir.clone(), files.clone())).collect();
         let devices = dirs.iter().map(|_| Arc::default()).collect();
         let dirs = dirs.iter().map(|dir| (dir.clone(), AtomicBool::new(false))).collect();
-        Arc::new(Self { dirs, rooms, devices, files: files.clone(), told: OnceLock::new() })
+        let (told, journals) = Default::default();
+        Arc::new(Self { dirs, rooms, devices, files: files.clone(), told, journals })
     }
 
     /// The free-space tracker of the directory with the index `at`.
@@ -161,6 +166,12 @@ impl WatchedFiles {
         self.failures.heed(holder, call(&*self.files), is_of_device)
     }
 
+    fn release(&self, path: &Path) -> io::Result<()> {
+        let journals = self.failures.journals.get().zip(self.failures.holder(path));
+        let journal = journals.and_then(|(journals, at)| journals.get(at)?.upgrade());
+        journal.map_or(Ok(()), |journal| journal.release(path))
+    }
+
     fn watched(&self, path: &Path, file: Arc<dyn File>) -> Arc<dyn File> {
         let (holder, failures) = (self.failures.holder(path), self.failures.clone());
         let (holds_records, written_end) = (holds_records(path), AtomicU64::new(0));
@@ -174,11 +185,13 @@ impl Files for WatchedFiles {
     }
 
     fn create(&self, path: &Path) -> io::Result<Arc<dyn File>> {
+        self.release(path)?;
         self.call((Call::Write, path), |files| files.create(path))
             .map(|file| self.watched(path, file))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.release(from).and_then(|()| self.release(to))?;
         self.call((Call::Write, from), |files| files.rename(from, to))
     }
 
@@ -188,6 +201,7 @@ impl Files for WatchedFiles {
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
+        self.release(path)?;
         self.call((Call::Long, path), |files| files.remove(path))
     }
 
@@ -196,6 +210,7 @@ impl Files for WatchedFiles {
     }
 
     fn remove_dir(&self, path: &Path) -> io::Result<()> {
+        self.release(path)?;
         self.call((Call::Long, path), |files| files.remove_dir(path))
     }
 

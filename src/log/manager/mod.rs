@@ -5,7 +5,7 @@
 //!
 //! # Lifecycle
 //!
-//! 1. [`LogManager::open`] takes the locks, and reads the checkpoints and the markers of a clean stop.
+//! 1. [`LogManager::open`] takes the locks, replays the journals, and reads the checkpoints and the markers of a clean stop.
 //!    [`LogManager::begin`] removes the markers durably, so that a later crash is noticed.
 //! 2. [`LogManager::discover`] lists the partitions by the names of their directories.
 //! 3. [`LogManager::open_log`] opens a log when its partition is first used. The clean shutdown marker only covers the
@@ -34,6 +34,7 @@ use crate::cache::{Cache, Limits};
 use crate::encryption::MasterKeys;
 use crate::files::watched::{Failures, WatchedFiles};
 use crate::files::{Durability, Files, remove_if_there, replace};
+use crate::journal::Journal;
 use crate::log_dir::{self, CLEAN_SHUTDOWN, LogDir};
 use crate::names::{self, Directory};
 use crate::settings::LogSettings;
@@ -98,6 +99,16 @@ impl LogManager {
     /// Sets the master keys for encrypted topics.
     pub fn with_master_keys(self, master_keys: MasterKeys) -> Self {
         Self { master_keys, ..self }
+    }
+
+    /// Gives each log directory a journal of up to `bytes_max` bytes, unless that is 0.
+    pub fn with_journals(mut self, bytes_max: u64) -> Self {
+        let each = self.dirs.iter_mut().filter(|_| bytes_max > 0).map(|dir| {
+            let journal = Journal::new(self.files.clone(), dir.path.clone(), bytes_max);
+            Arc::downgrade(dir.journal.insert(journal))
+        });
+        self.failures.journals.get_or_init(|| each.collect());
+        self
     }
 
     /// Gives an id to each log directory that has none, as Kafka 3.6 and older have formatted them (KIP-858). Those
@@ -265,7 +276,10 @@ impl LogManager {
             now,
         };
         let path = dir.path.join(names::partition(&at));
-        let log = Log::open_for(view, self.files.clone(), &path, settings, &options)?;
+        // A log that has failed may have left entries, and the recovery may cut their records.
+        dir.journal().map_or(Ok(()), |journal| journal.release(&path))?;
+        let mut log = Log::open_for(view, self.files.clone(), &path, settings, &options)?;
+        log.journal.clone_from(&dir.journal);
         // The log may end before its checkpointed recovery point, if a truncation was not checkpointed.
         crate::open::or_later(self.truncated(log_dir, &at, log.offsets()))?;
         Ok(log)
@@ -550,9 +564,13 @@ impl LogManager {
     /// Whether the next start need not check any log of the directory.
     fn is_clean(&self, log_dir: usize, dir: &LogDir) -> bool {
         let path = dir.path.display();
+        dir.checkpointed.lock().over = true;
+        if let Some(Err(error)) = dir.journal().map(Journal::close) {
+            tracing::warn!(%path, %error, "cannot empty the journal: the next start replays it");
+            return false;
+        }
         let opened = {
-            let mut checkpointed = dir.checkpointed.lock();
-            checkpointed.over = true;
+            let checkpointed = dir.checkpointed.lock();
             if let Some((logs, first)) = checkpointed.unclosed() {
                 tracing::warn!(%path, logs, %first, "logs were not closed: the next start checks this directory");
                 return false;

@@ -5,7 +5,7 @@
 //! cases the log has only whole batches that were appended to it, in order; the producers match them; and the log can
 //! be written to.
 
-use super::model::{Ever, IS_TIERED, Model, Process, Written, read_until};
+use super::model::{Ever, IS_JOURNALED, IS_TIERED, Model, Process, Written, read_until};
 use super::*;
 use vltava_protocol::random::Random;
 
@@ -17,6 +17,8 @@ struct Tally {
     damages: usize,
     /// The number of script steps after which some records were only in remote segments.
     remote: usize,
+    /// The number of those after which some were durable only in the journal.
+    journaled: usize,
 }
 
 /// Opens the files that a crash has left in a new process, checks them and continues.
@@ -122,6 +124,7 @@ fn run(seed: u64, (from, steps): (usize, usize), every: usize, deaths: bool) -> 
             }
         }
         let log = &process.log;
+        tally.journaled += usize::from(log.recovery_point() < log.durable_end());
         tally.remote +=
             usize::from(step >= from && log.log_start_offset() < log.local_start_offset());
         if breaks {
@@ -262,6 +265,18 @@ fn a_tiered_log_recovers_from_every_crash() {
 }
 
 #[test]
+fn a_log_with_a_journal_recovers_from_every_crash() {
+    IS_JOURNALED.set(true);
+    for (seed, key, every) in [(4, None, 0), (5, Some("one"), 0), (6, None, 4)] {
+        encrypt(key);
+        let tally = run(seed, (0, 50), every, true);
+        assert!(tally.deaths > 200 && tally.journaled > 2, "{tally:?}");
+    }
+    errors_lose_nothing();
+    IS_JOURNALED.set(false);
+}
+
+#[test]
 fn errors_full_disks_and_damage_lose_nothing_that_was_acknowledged() {
     errors_lose_nothing();
 }
@@ -281,6 +296,7 @@ fn errors_lose_nothing() {
                 errors: all.errors + one.errors,
                 damages: all.damages + one.damages,
                 remote: all.remote + one.remote,
+                journaled: all.journaled + one.journaled,
             }
         });
     assert!(tally.errors > 10 && tally.damages > 40, "{tally:?}");
@@ -299,6 +315,7 @@ fn every_death_of_a_long_script_is_recovered_from() {
                 scope.spawn(move || {
                     encrypt(key);
                     IS_TIERED.set(seed % 2 == 0);
+                    IS_JOURNALED.set(seed % 3 == 0);
                     let tally = run(seed, (from, steps), every, true);
                     println!("seed {seed}, {}, key {key:?}: {tally:?}", kind(every));
                 });

@@ -29,6 +29,7 @@ mod encryption;
 mod failures;
 mod indexes;
 mod interrupted;
+mod journal;
 mod kafka;
 mod manager;
 mod model;

@@ -35,6 +35,8 @@ pub(super) struct Model {
     cutting: Option<Offset>,
     /// The highest offset to which the current operation may move the log start.
     starting: Offset,
+    /// Whether a step has failed. It may have left a cut that is not durable.
+    has_failed: bool,
     epoch: i32,
     sequence: [i32; 3],
     /// The next sequence numbers of the producers with transactions.
@@ -48,6 +50,8 @@ pub(super) type Ever = HashSet<Written>;
 thread_local! {
     /// Whether the logs of this thread's test are tiered.
     pub(super) static IS_TIERED: Cell<bool> = const { Cell::new(false) };
+    /// Whether they have `flush.messages=1`, and so use the journal.
+    pub(super) static IS_JOURNALED: Cell<bool> = const { Cell::new(false) };
 }
 
 pub(super) fn settings() -> LogSettings {
@@ -58,7 +62,8 @@ pub(super) fn settings() -> LogSettings {
     };
     LogSettings {
         tier: IS_TIERED.get().then_some(tier),
-        segment_bytes: 1_200,
+        segment_bytes: if IS_JOURNALED.get() { 6_000 } else { 1_200 },
+        flush_messages: if IS_JOURNALED.get() { 1 } else { i64::MAX },
         index_interval_bytes: 150,
         retention_ms: 50_000_000,
         retention_bytes: 9_000,
@@ -82,7 +87,8 @@ impl Process {
     pub(super) fn start(files: &MemoryFiles) -> Result<Self, Error> {
         let paths = [PathBuf::from("/logs")];
         let manager = LogManager::open(Arc::new(files.clone()), &paths, Limits::default())?
-            .with_master_keys(MasterKeys::of(master_keys()));
+            .with_master_keys(MasterKeys::of(master_keys()))
+            .with_journals(8_000);
         manager.begin();
         let log = open_log(&manager)?;
         Ok(Self { manager, log })
@@ -185,7 +191,9 @@ impl Model {
     }
 
     fn truncate(&mut self, process: &mut Process, random: &mut Random) -> Result<(), Error> {
-        let lowest = self.start.max(self.synced).max(self.copied);
+        // With the journal nearly all is synced, and a cut must void its entries.
+        let synced = self.synced - if IS_JOURNALED.get() { 8 } else { 0 };
+        let lowest = self.start.max(synced).max(self.copied);
         let bases = self.batches.iter().map(|batch| batch.0);
         let candidates: Vec<_> = bases.filter(|base| *base >= lowest).collect();
         if candidates.is_empty() {
@@ -248,6 +256,15 @@ impl Model {
         Ok(())
     }
 
+    /// Makes all records durable as an actor does: by the journal if that works.
+    fn journal(&mut self, log: &mut Log) -> Result<(), Error> {
+        if !journal::commit(log) {
+            log.flush(log.log_end_offset(), NOW)?;
+        }
+        self.synced = self.synced.max(log.durable_end());
+        Ok(())
+    }
+
     /// Stops cleanly, and starts again.
     fn restart(&mut self, process: &mut Process, files: &MemoryFiles) -> Result<(), Error> {
         process.log.close(NOW)?;
@@ -277,6 +294,9 @@ impl Model {
     ) -> Result<(), Error> {
         let log = &mut process.log;
         match random.below(40) {
+            0..20 if IS_JOURNALED.get() => {
+                self.append(log, random, ever).and_then(|()| self.journal(log))
+            }
             0..22 => self.append(log, random, ever),
             22..26 => self.flush(log, false),
             26..29 => self.flush(log, true),
@@ -325,6 +345,7 @@ impl Model {
         self.synced = synced.min(self.end);
         self.start_synced = self.start_synced.min(self.start);
         self.epoch += 1;
+        self.has_failed = true;
         self.settle();
         self.take_sequences(log);
     }
@@ -371,7 +392,7 @@ impl Model {
             log.recovery_point(),
             log.gap()
         );
-        if !power_lost {
+        if !power_lost || IS_JOURNALED.get() && !self.has_failed {
             let known = |batch: &Written| {
                 batch.1 < self.start || self.batches.contains(batch) || self.pending.contains(batch)
             };

@@ -212,6 +212,16 @@ impl PartitionView {
         self.recovery_point.store(offset, Ordering::SeqCst);
     }
 
+    /// For a sync, which may end on any thread.
+    pub(crate) fn raise_recovery_point(&self, offset: Offset) {
+        self.recovery_point.fetch_max(offset, Ordering::SeqCst);
+    }
+
+    /// The place of `offset` in the files, if the log has lately ended there.
+    pub(crate) fn recent_end(&self, offset: Offset) -> Option<End> {
+        self.ends.lock().find(offset)
+    }
+
     /// The position of a reader that has all records below `offset`: the end of the final gap if `offset` is in it,
     /// otherwise `offset`.
     pub fn behind_gap(&self, offset: Offset) -> Offset {

@@ -88,3 +88,5 @@ pub mod undo;
 mod upkeep;
 pub mod upkeep_actor;
 pub mod writers;
+
+pub(crate) use actor::syncing::journal;

@@ -17,7 +17,7 @@ use vltava_log::cleaner::{Candidate, has_deleted};
 use vltava_log::kept::Kind;
 use vltava_log::manager::{Discovered, LogManager};
 use vltava_log::names::{self, Directory};
-use vltava_log::{Log, partition_metadata, undo as files};
+use vltava_log::{Log, journal, partition_metadata, undo as files};
 use vltava_metadata::{Image, undo};
 use vltava_protocol::error::Error;
 use vltava_protocol::types::{Millis, TopicPartition, Uuid};
@@ -169,8 +169,12 @@ pub(super) fn traces(
         traces.extend(left.map(|entry| found.path.join(entry.name).display().to_string()));
         disk.fsync_dir(&found.path)?;
     }
+    let dir = &logs.dirs()[log_dir];
+    dir.journal().map_or(Ok(()), journal::Journal::renew)?;
+    let kept = disk.list(dir.path())?.into_iter().filter(|it| it.name.starts_with(journal::KEPT));
+    traces.extend(kept.map(|entry| dir.path().join(entry.name).display().to_string()));
     // A power failure must not bring back what was found missing.
-    disk.fsync_dir(logs.dirs()[log_dir].path())?;
+    disk.fsync_dir(dir.path())?;
     Ok(traces)
 }
 

@@ -26,6 +26,7 @@ use super::machine::Machine;
 use super::messages::{EARLIEST, Follower, LATEST, range_of};
 use super::position::{Failure, Followed, Job, LeaderRange, Moved, Position, Task};
 use super::quota::{self, ReplicationQuota};
+use super::syncing::DueSync;
 use super::targets::{FetcherId, Target};
 use super::{evicting, follower_log, tiered};
 use crate::partition::replica::Replica;
@@ -374,10 +375,10 @@ fn pause_after(spec: &FetcherSpec, replica: &Replica, bytes: usize) -> Millis {
 }
 
 /// Whether a task may take longer than the other partitions of its thread should wait: a truncation reads the records
-/// that stay, and `flush.messages` or `flush.ms` may ask for a sync.
+/// that stay, and `flush.messages` or `flush.ms` may ask for a sync. With `flush.messages=1` that follows the task.
 fn waits_for_disk(task: &Task, settings: &LogSettings) -> bool {
     let writes = match task {
-        Task::Append { records, .. } => !records.is_empty(),
+        Task::Append { records, .. } => !records.is_empty() && !settings.syncs_each(),
         _ => true,
     };
     task.truncates() || writes && settings.syncs_records()
@@ -431,7 +432,7 @@ async fn change_log(
         if let (Ok(_), Some((appended, kept))) = (&done, evicts) {
             evicting::after_append(&owner, log, appended, kept);
         }
-        done.map(|position| (position, has_deleted)).map_err(|error| {
+        done.map(|position| (position, has_deleted, DueSync::begin(log, now))).map_err(|error| {
             let partition = &owner.name;
             match errors {
                 0 => tracing::warn!(%partition, %error, "cannot apply the leader's response to a follower's log"),
@@ -444,7 +445,10 @@ async fn change_log(
         true => replica.with_log_aside(work).await,
         false => replica.with_log(work).await,
     };
-    let (position, has_deleted) = changed.unwrap_or_else(|code| Err(Failure::Refused(code)))?;
+    let (position, has_deleted, sync) = changed.map_err(Failure::Refused)??;
+    if let Some(sync) = sync {
+        sync.finish(replica, now).await.map_err(Failure::Refused)?;
+    }
     if has_deleted {
         // The next fetch reports the new start, and the leader may then answer DeleteRecords. On a full disk the
         // replica must go on all the same.

@@ -54,7 +54,7 @@ fn last_epoch(log: &Log, end: Offset) -> LeaderEpoch {
     batch.map_or(NONE, |batch| batch.header().partition_leader_epoch)
 }
 
-/// Does one task for the leader of `leader_epoch`.
+/// Does one task for the leader of `leader_epoch`. With `flush.messages=1` the caller makes the records durable.
 ///
 /// # Errors
 /// Those of the log, and `UNKNOWN_SERVER_ERROR` for a task without effect.
@@ -146,7 +146,7 @@ fn cut_doubtful(
 
 /// Syncs if that is due: the position tells the leader that this replica has the records, but an earlier sync may have
 /// failed on a full disk.
-fn sync_if_due(log: &mut Log, now: Millis) -> Result<(), Error> {
+pub(super) fn sync_if_due(log: &mut Log, now: Millis) -> Result<(), Error> {
     match log.is_flush_due(now) {
         true => log.flush(log.log_end_offset(), now),
         false => Ok(()),
@@ -257,7 +257,10 @@ fn append(
     {
         log.truncate_fully_and_start_at(first.header().base_offset, now)?;
     }
-    log.append_as_follower(records, leader_epoch, now).map(drop)
+    match log.settings().syncs_each() {
+        true => log.append_unsynced(records, leader_epoch, now).map(drop),
+        false => log.append_as_follower(records, leader_epoch, now).map(drop),
+    }
 }
 
 /// Adopts the leader's high watermark and log start offset, as far as this log reaches.

@@ -42,6 +42,7 @@ mod pace;
 mod position;
 pub mod quota;
 pub mod session;
+mod syncing;
 mod targets;
 mod tiered;
 

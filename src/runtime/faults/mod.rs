@@ -14,7 +14,7 @@ pub use points::{Held, hold, pass, plant};
 /// Every deliberate bug that tests can enable. Those that begin with `mirror-` need a run with two clusters, and
 /// those with `disaster-` one with a disaster.
 #[cfg(any(debug_assertions, feature = "faults"))]
-pub const PLANTED: [&str; 43] = [
+pub const PLANTED: [&str; 44] = [
     "acknowledged-before-replicated",
     "no-deduplication-after-election",
     "high-watermark-ahead",
@@ -41,6 +41,7 @@ pub const PLANTED: [&str; 43] = [
     "unknown-run-swept",
     "sent-counts-as-written",
     "uncommitted-from-memory",
+    "journal-not-synced",
     "disaster-last-leader-leads",
     "disaster-first-replica-leads",
     "disaster-cut-keeps-nothing",

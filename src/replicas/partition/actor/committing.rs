@@ -87,7 +87,7 @@ impl PartitionActor {
             let is_due = log.is_flush_due(self.spec.clock.now());
             if is_due || self.syncing || !self.unsynced.is_empty() {
                 // Followers may have records that this disk still lacks. They count when the sync has ended.
-                uncommitted.written = log.recovery_point().min(end);
+                uncommitted.written = log.durable_end().min(end);
                 self.unsynced.push(Written { answers: Vec::new(), end, truncations });
                 if is_due && !log.is_failed() {
                     self.sync(ctx);

@@ -5,6 +5,8 @@
 //! meanwhile wait for the next one: one sync for all that came during the one before. If the process dies in between,
 //! none of them was answered. A timer starts the sync that `flush.ms` asks for while nothing is written.
 //!
+//! With `flush.messages=1`, small groups wait for the journal of their disk instead (`log::journal`).
+//!
 //! A sync that fails on a full disk is retried each second. Until it succeeds its appends are not answered; records
 //! that were published before can be read.
 
@@ -16,6 +18,7 @@ use actix::{AsyncContext, Context};
 use super::{Answer, ExchangeWork, PartitionActor, SHORTAGE_RETRY, State, Written};
 use vltava_log::Log;
 use vltava_log::flush::FlushTask;
+use vltava_log::journal::Ticket;
 use vltava_protocol::error::{Error, ErrorCode};
 use vltava_protocol::types::Millis;
 
@@ -86,6 +89,9 @@ impl PartitionActor {
         let State::Open(log) = &mut self.state else { return };
         let end = log.log_end_offset();
         let groups = std::mem::take(&mut self.unsynced);
+        if let Some(ticket) = journal(log) {
+            return self.await_journal(ticket, groups, ctx);
+        }
         // There is no flush task if `upkeep_actor` has synced the log meanwhile.
         let task = match log.prepare_flush(end) {
             Ok(Some(task)) => task,
@@ -105,18 +111,34 @@ impl PartitionActor {
             (synced, task)
         });
         ctx.spawn(wrap_future::<_, Self>(syncing).map(move |synced, actor, ctx| match synced {
-            Ok((Ok(()), task)) => actor.synced(&task, groups, ctx),
+            Ok((Ok(()), task)) => actor.synced(Some(&task), groups, ctx),
             Ok((Err(error), _)) if error.is_shortage() => actor.sync_later(&error, groups, ctx),
             Ok((Err(error), _)) => actor.not_synced(&error, ctx),
             Err(_) => actor.fail(ctx),
         }));
     }
 
+    fn await_journal(&mut self, ticket: Ticket, mut groups: Vec<Written>, ctx: &mut Context<Self>) {
+        self.syncing = true;
+        let begun = self.spec.clock.now();
+        ctx.spawn(wrap_future::<_, Self>(ticket).map(move |is_durable, actor, ctx| {
+            if is_durable {
+                actor.spec.metrics.logs.flushed(actor.spec.clock.now() - begun);
+                return actor.synced(None, groups, ctx);
+            }
+            groups.append(&mut actor.unsynced);
+            actor.unsynced = groups;
+            actor.sync_again(ctx);
+        }));
+    }
+
     /// Publishes the append groups that a sync covered. Later ones are synced next, or published if no sync is due.
-    fn synced(&mut self, task: &FlushTask, groups: Vec<Written>, ctx: &mut Context<Self>) {
+    fn synced(&mut self, task: Option<&FlushTask>, groups: Vec<Written>, ctx: &mut Context<Self>) {
         (self.syncing, self.is_short) = (false, false);
         let State::Open(log) = &mut self.state else { return };
-        log.flushed(task, self.spec.clock.now());
+        if let Some(task) = task {
+            log.flushed(task, self.spec.clock.now());
+        }
         // No sync moves the recovery point past a gap, so syncs would otherwise repeat without end.
         let is_in_vain = log.gap().is_some() && self.unsynced.is_empty();
         let due = !is_in_vain && log.is_flush_due(self.spec.clock.now());
@@ -158,6 +180,16 @@ impl PartitionActor {
         tracing::error!(partition = %self.spec.replica.name, %error, "the log cannot be synced");
         self.fail(ctx);
     }
+}
+
+/// Adds a log's unsynced records to the journal, and has that written. None if the log must sync its own files.
+pub(crate) fn journal(log: &mut Log) -> Option<Ticket> {
+    let ticket = log.journal();
+    while let Some(job) = log.journal_job() {
+        // The task runs after the other partitions of this thread that have work now, so they share the sync.
+        tokio::spawn(async move { drop(vltava_runtime::blocking::spawn_blocking(|| job.run())) });
+    }
+    ticket
 }
 
 /// Joins groups into one, without callers that are gone. Refuses the appends from before a truncation: other records

@@ -160,7 +160,19 @@ pub(super) fn of_dir(dir: &Dir, findings: &mut Findings) {
         let cause = format!("Kafka cannot read the encrypted segments of {}", some(encrypted));
         findings.obstacle("encryption", dir.path.display(), cause, support::ENCRYPTION.remedy);
     }
-    let foreign: Vec<_> = dir.foreign.iter().filter(|name| *name != KAFKAS_FOLDER).collect();
+    let mut foreign: Vec<_> = dir.foreign.iter().filter(|name| *name != KAFKAS_FOLDER).collect();
+    // A running node empties its journal when it stops.
+    if foreign.extract_if(.., |name| *name == vltava_log::journal::FOLDER).count() > 0
+        && !dir.is_locked
+    {
+        let cause = "the journal may have acknowledged records that the segments lack";
+        findings.obstacle(
+            "journal",
+            dir.path.display(),
+            cause,
+            "start Vltava, and stop it with SIGTERM",
+        );
+    }
     if !foreign.is_empty() {
         let cause = format!(
             "Kafka does not start with folders that belong to no partition: {}",

@@ -1,0 +1,359 @@
+//! The journal of a log directory: one sync makes the small batches of all its partitions durable.
+//!
+//! Records are written to their segments as always, and only those are read. Where `flush.messages=1` asks for a sync,
+//! the same bytes also go into the journal, which is synced in their place. After a crash `replay` writes them into the
+//! segments again, before any log is opened.
+//!
+//! The folder `journal` has two files (`half`, `format`). Entries go to one of them, while the segments of the other
+//! are synced and it is erased. The folder appears with the first use, and goes at a clean stop. Kafka does not start
+//! beside it.
+//!
+//! # What must stay true
+//!
+//! * All that lies before an entry in its log is synced, or in an earlier entry (`run`).
+//! * An entry is erased or released only after its segment was synced.
+//! * A segment's entries are durably released before it is cut, renamed or removed, so a replay brings nothing back.
+//!   `files::watched` sees to that for all names, and there is always room for the release.
+//! * The recovery point counts only what the segments have.
+//! * The journal is never needed for progress: while it is full or failing, logs sync their own files.
+
+mod format;
+mod half;
+mod replay;
+mod run;
+
+use std::collections::BTreeMap;
+use std::io;
+use std::ops::Bound;
+use std::path::{Path, PathBuf};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll, Waker};
+
+use parking_lot::Mutex;
+
+pub(crate) use replay::replay;
+pub(crate) use run::Run;
+
+use crate::files::Files;
+use crate::view::End;
+use format::{Entry, HEADER_BYTES};
+use half::Half;
+use vltava_protocol::types::Offset;
+
+/// The journal's folder in a log directory.
+pub const FOLDER: &str = "journal";
+/// The beginning of the names of journal files that could not be replayed completely.
+pub const KEPT: &str = "journal.kept.";
+/// More bytes than this are not written twice: their segment is synced.
+pub const ENTRY_BYTES_MAX: usize = 64 << 10;
+/// The journal takes at most this fraction of the free room.
+const FREE_SHARE: u64 = 32;
+
+type Runs = BTreeMap<PathBuf, Arc<Run>>;
+
+/// The journal of one log directory. Its locks are taken in the order of its fields.
+pub struct Journal {
+    files: Arc<dyn Files>,
+    dir: PathBuf,
+    /// The size of both files together.
+    bytes_max: u64,
+    /// The file that takes no entries. Locked during a renewal.
+    other: Mutex<Option<Half>>,
+    /// The file that takes entries. Locked during a commit.
+    current: Mutex<Option<Half>>,
+    /// Never held while the disk is waited for.
+    state: Mutex<State>,
+    /// For each kind of [`Job`], whether one exists.
+    has_job: [AtomicBool; 2],
+}
+
+#[derive(Default)]
+struct State {
+    /// The size of each file; 0 while there are none.
+    size: u64,
+    generation: u64,
+    /// The bytes of the current file that are taken, or reserved for releases.
+    used: u64,
+    runs: Runs,
+    /// The runs of the other file; none if that is erased.
+    older: Option<Runs>,
+    /// The entries of the next frame, and the offsets that they make durable.
+    entries: Vec<u8>,
+    ends: Vec<(Arc<Run>, Offset)>,
+    /// The number of entries that were ever added, and of those that are durable.
+    added: u64,
+    committed: u64,
+    /// The tasks that wait, by the number of their entry.
+    waiting: BTreeMap<u64, Waker>,
+    /// Whether the last commit has failed.
+    is_failing: bool,
+    wants_renewal: bool,
+    /// Whether the last renewal has failed. The next checkpoint tries again.
+    is_paused: bool,
+    is_closed: bool,
+}
+
+impl State {
+    fn push(&mut self, entry: Entry<'_>) {
+        entry.encode(&mut self.entries);
+        self.added += 1;
+    }
+
+    /// The runs of the file `path`, or of the files in that directory; older ones first.
+    fn under(&self, path: &Path) -> Vec<Arc<Run>> {
+        let each = self.older.iter().chain([&self.runs]).flat_map(|runs| {
+            let later = runs.range::<Path, _>((Bound::Included(path), Bound::Unbounded));
+            later.take_while(|(known, _)| known.starts_with(path))
+        });
+        each.map(|(_, run)| run.clone()).collect()
+    }
+}
+
+impl std::fmt::Debug for Journal {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Journal").field("dir", &self.dir).finish_non_exhaustive()
+    }
+}
+
+impl Journal {
+    /// The journal of the log directory `dir`, which has none yet.
+    pub(crate) fn new(files: Arc<dyn Files>, dir: PathBuf, bytes_max: u64) -> Arc<Self> {
+        let (other, current, state, has_job) = Default::default();
+        Arc::new(Self { files, dir, bytes_max, other, current, state, has_job })
+    }
+
+    /// Adds the bytes of a segment before `end` to its run, or to a new one.
+    fn add(
+        self: &Arc<Self>,
+        known: Option<&Arc<Run>>,
+        new: impl FnOnce(u64) -> Run,
+        bytes: &[u8],
+        end: End,
+    ) -> Option<(Arc<Run>, Ticket)> {
+        let mut state = self.state.lock();
+        let known = known.filter(|run| run.generation == state.generation);
+        let run = known.cloned().unwrap_or_else(|| Arc::new(new(state.generation)));
+        let entry = Entry { name: &run.name, position: end.position - bytes.len() as u64, bytes };
+        let used =
+            state.used + entry.room() + known.map_or(Entry::release(&run.name).room(), |_| 0);
+        state.wants_renewal |= used > state.size / 4 * 3;
+        if used > state.size || state.is_failing || state.is_closed {
+            return None;
+        }
+        if known.is_none() {
+            state.runs.insert(run.path.clone(), run.clone());
+        }
+        state.used = used;
+        state.push(entry);
+        state.ends.push((run.clone(), end.offset));
+        *run.end.lock() = end;
+        Some((run, Ticket { journal: self.clone(), number: state.added }))
+    }
+
+    /// Work that is due, and that nobody does yet. The caller must have it run on a thread that may wait for the disk.
+    fn next_job(self: &Arc<Self>) -> Option<Job> {
+        let state = self.state.lock();
+        let due = [
+            (Work::Commit, !state.entries.is_empty() && !state.is_failing),
+            (Work::Renew, state.wants_renewal && !state.is_paused),
+        ];
+        let claim = |work: Work| !self.has_job[work as usize].swap(true, Ordering::SeqCst);
+        let (work, _) = due.into_iter().find(|(work, is_due)| *is_due && claim(*work))?;
+        Some(Job { journal: self.clone(), work: Some(work) })
+    }
+
+    /// Writes the waiting entries as one frame, syncs it, and wakes those who wait.
+    fn commit(&self, half: &mut Option<Half>) -> io::Result<()> {
+        let mut state = self.state.lock();
+        let Some(half) = half.as_mut().filter(|_| !state.entries.is_empty()) else { return Ok(()) };
+        let (mut entries, added) = (std::mem::take(&mut state.entries), state.added);
+        let ends = std::mem::take(&mut state.ends);
+        drop(state);
+        let written = half.append(&entries);
+        let mut state = self.state.lock();
+        state.is_failing = written.is_err();
+        let mut later = BTreeMap::new();
+        if written.is_ok() {
+            ends.iter().for_each(|(run, end)| run.durable.store(*end, Ordering::Release));
+            state.committed = added;
+            later = state.waiting.split_off(&(added + 1));
+        } else {
+            entries.append(&mut state.entries);
+            state.entries = entries;
+        }
+        let woken = std::mem::replace(&mut state.waiting, later);
+        drop(state);
+        woken.into_values().for_each(Waker::wake);
+        written
+    }
+
+    /// Syncs the segment `path`, or those in that directory, and durably voids their entries.
+    pub(crate) fn release(&self, path: &Path) -> io::Result<()> {
+        let runs = self.state.lock().under(path);
+        if runs.is_empty() {
+            return Ok(());
+        }
+        runs.iter().try_for_each(|run| run.settle())?;
+        let mut state = self.state.lock();
+        for run in state.under(path) {
+            if !run.is_released.swap(true, Ordering::AcqRel) {
+                state.push(Entry::release(&run.name));
+            }
+        }
+        drop(state);
+        self.commit(&mut self.current.lock())?;
+        let State { runs: newer, older, .. } = &mut *self.state.lock();
+        for known in older.iter_mut().chain([newer]) {
+            runs.iter().for_each(|run| drop(known.remove(&run.path)));
+        }
+        Ok(())
+    }
+
+    /// Syncs the segments of all entries so far, and erases the entries. Waits for the disk.
+    pub fn renew(&self) -> io::Result<()> {
+        let mut other = self.other.lock();
+        let renewed = match &mut *other {
+            Some(other) => {
+                self.erase(other).and_then(|()| self.turn(other)).and_then(|()| self.erase(other))
+            }
+            None => self.create().map(|created| *other = created),
+        };
+        self.state.lock().is_paused = renewed.is_err();
+        renewed
+    }
+
+    /// Like [`Journal::renew`], for a caller that can go on after an error.
+    pub(crate) fn renew_or_warn(&self) {
+        if let Err(error) = self.renew() {
+            tracing::warn!(path = %self.dir.display(), %error, "cannot make room in the journal; logs sync their own files until it works");
+        }
+    }
+
+    /// Creates both files if a log has asked for the journal, and returns the second.
+    fn create(&self) -> io::Result<Option<Half>> {
+        let mut state = self.state.lock();
+        if !std::mem::take(&mut state.wants_renewal) || state.is_closed {
+            return Ok(None);
+        }
+        drop(state);
+        let (files, folder) = (&*self.files, self.dir.join(FOLDER));
+        let share = files.volume(&self.dir).map_or(u64::MAX, |volume| volume.free / FREE_SHARE);
+        let size = self.bytes_max.min(share) / 2;
+        if size < self.bytes_max.min(ENTRY_BYTES_MAX as u64) / 2 {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+        files.create_dir(&folder)?;
+        let first = Half::create(files, &folder.join("0"), size, 0)?;
+        let second = Half::create(files, &folder.join("1"), size, 1)?;
+        files.fsync_dir(&folder).and_then(|()| files.fsync_dir(&self.dir))?;
+        *self.current.lock() = Some(first);
+        let mut state = self.state.lock();
+        (state.size, state.used, state.wants_renewal) = (size, HEADER_BYTES as u64, false);
+        Ok(Some(second))
+    }
+
+    /// Goes on in the other file, unless the current one is unused.
+    fn turn(&self, other: &mut Half) -> io::Result<()> {
+        let mut current = self.current.lock();
+        // No entry may come between the last commit of a file and the turn. Logs sync their own files for that moment.
+        let size = std::mem::take(&mut self.state.lock().size);
+        let committed = self.commit(&mut current);
+        let mut state = self.state.lock();
+        (state.size, state.wants_renewal) = (size, false);
+        committed?;
+        if let Some(current) = current.as_mut().filter(|_| state.used > HEADER_BYTES as u64) {
+            std::mem::swap(current, other);
+            let runs = std::mem::take(&mut state.runs);
+            let releases: u64 = runs.values().map(|run| Entry::release(&run.name).room()).sum();
+            (state.older, state.used) = (Some(runs), HEADER_BYTES as u64 + releases);
+            state.generation += 1;
+        }
+        Ok(())
+    }
+
+    fn erase(&self, other: &mut Half) -> io::Result<()> {
+        let state = self.state.lock();
+        let (Some(runs), generation) = (state.older.clone(), state.generation) else {
+            return Ok(());
+        };
+        drop(state);
+        runs.values().try_for_each(|run| run.settle())?;
+        other.erase(generation + 1)?;
+        self.state.lock().older = None;
+        Ok(())
+    }
+
+    /// Empties the journal for good, and removes its folder.
+    pub(crate) fn close(&self) -> io::Result<()> {
+        self.state.lock().is_closed = true;
+        self.renew()?;
+        match self.files.list(&self.dir.join(FOLDER)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            _ => replay::remove_folder(&*self.files, &self.dir),
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Work {
+    Commit,
+    Renew,
+}
+
+/// Work on a journal that waits for the disk. There is at most one job of each kind.
+#[derive(Debug)]
+pub struct Job {
+    journal: Arc<Journal>,
+    work: Option<Work>,
+}
+
+impl Job {
+    /// Does the work. Commits go on while entries wait, so each serves all that came during the one before.
+    pub fn run(mut self) {
+        let journal = &self.journal;
+        if matches!(self.work, Some(Work::Renew)) {
+            return journal.renew_or_warn();
+        }
+        while self.work.is_some() {
+            if let Err(error) = journal.commit(&mut journal.current.lock()) {
+                tracing::warn!(path = %journal.dir.display(), %error, "cannot write the journal; logs sync their own files until it works");
+            }
+            // The job ends under the lock, so an entry that it misses gets a new one.
+            let state = journal.state.lock();
+            if state.entries.is_empty() || state.is_failing {
+                journal.has_job[Work::Commit as usize].store(false, Ordering::SeqCst);
+                self.work = None;
+            }
+        }
+    }
+}
+
+impl Drop for Job {
+    fn drop(&mut self) {
+        if let Some(work) = self.work {
+            self.journal.has_job[work as usize].store(false, Ordering::SeqCst);
+        }
+    }
+}
+
+/// The wait for an entry. True once it is durable; false if the log must sync its own files after all.
+#[derive(Debug)]
+pub struct Ticket {
+    journal: Arc<Journal>,
+    number: u64,
+}
+
+impl Future for Ticket {
+    type Output = bool;
+
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<bool> {
+        let mut state = self.journal.state.lock();
+        if state.committed >= self.number || state.is_failing {
+            return Poll::Ready(state.committed >= self.number);
+        }
+        state.waiting.insert(self.number, cx.waker().clone());
+        Poll::Pending
+    }
+}

@@ -1,0 +1,152 @@
+//! A log's side of the journal: the run of its newest records that the journal has, and the segment may lack.
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+
+use parking_lot::Mutex;
+
+use super::{ENTRY_BYTES_MAX, Job, Ticket};
+use crate::files::read_exact_at;
+use crate::rewrite::rewrite;
+use crate::segment::Segment;
+use crate::view::{End, PartitionView};
+use crate::{Log, names};
+use vltava_protocol::error::Error;
+use vltava_protocol::types::Offset;
+
+/// The entries of one segment in one generation of the journal.
+#[derive(Debug)]
+pub(crate) struct Run {
+    pub(super) path: PathBuf,
+    /// The path within the log directory.
+    pub(super) name: String,
+    pub(super) generation: u64,
+    pub(crate) segment: Arc<Segment>,
+    view: Arc<PartitionView>,
+    /// The position of the first entry in the segment.
+    start: u64,
+    /// The end of the last entry.
+    pub(super) end: Mutex<End>,
+    /// The offset after the entries that the journal has synced.
+    pub(super) durable: AtomicI64,
+    /// The log's count of failed syncs when the run began.
+    failures: u64,
+    /// Whether the segment has all entries on the disk. Locked while it is synced.
+    is_settled: Mutex<bool>,
+    pub(super) is_released: AtomicBool,
+}
+
+impl Run {
+    /// Syncs the segment, so that the entries are no longer needed. None may be added from now on.
+    pub(super) fn settle(&self) -> io::Result<()> {
+        let (mut is_settled, end) = (self.is_settled.lock(), self.end.lock().offset);
+        if !*is_settled && self.view.recovery_point() < end {
+            self.sync(end)?;
+        }
+        *is_settled = true;
+        Ok(())
+    }
+
+    fn sync(&self, end: Offset) -> io::Result<()> {
+        let place = self.segment.place();
+        let file = match place.files.open(&self.path) {
+            // An operator has removed it.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+            opened => opened.and_then(|_| self.segment.file())?,
+        };
+        let _running = place.sync_failures.running.lock();
+        let has_failed = place.sync_failures.count() != self.failures;
+        if has_failed {
+            rewrite(&self.segment, self.start).map_err(|error| match error {
+                Error::Io(error) => error,
+                other => io::Error::other(other.to_string()),
+            })?;
+        }
+        self.segment.sync_records(&*file).inspect_err(|_| place.sync_failures.add())?;
+        if !has_failed {
+            self.view.raise_recovery_point(end);
+        }
+        Ok(())
+    }
+}
+
+impl Log {
+    /// Whether the log's syncs may go through the journal.
+    pub(crate) fn uses_journal(&self) -> bool {
+        self.settings.syncs_each() && self.journal.is_some()
+    }
+
+    /// The journal's next job: see [`super::Journal::next_job`]. Due after each call of [`Log::journal`].
+    pub fn journal_job(&self) -> Option<Job> {
+        self.journal.as_ref()?.next_job()
+    }
+
+    fn live_run(&self) -> Option<&Arc<Run>> {
+        self.run.as_ref().filter(|run| !run.is_released.load(Ordering::Acquire))
+    }
+
+    /// All records below this offset survive a power failure: in their segments, or in the journal.
+    pub fn durable_end(&self) -> Offset {
+        let journaled = self.live_run().map_or(0, |run| run.durable.load(Ordering::Acquire));
+        journaled.max(self.recovery_point())
+    }
+
+    /// Adds all records that are not durable to the journal. None if the log's own files must be synced instead: for
+    /// large batches, if more than the active segment has changed, or if the journal has no room.
+    pub fn journal(&mut self) -> Option<Ticket> {
+        let is_plain = !self.is_failed() && !self.needs_rewriting() && self.gap.is_none();
+        let journal = self.journal.as_ref().filter(|_| self.uses_journal() && is_plain)?;
+        let (segment, synced) = (&self.active.segment, self.recovery_point());
+        let from = match self.live_run().map(|run| *run.end.lock()) {
+            Some(end) if end.offset >= synced && end.segment == segment.base_offset() => end,
+            _ => self.view.recent_end(synced)?,
+        };
+        let to = End {
+            offset: self.log_end_offset(),
+            segment: segment.base_offset(),
+            position: segment.size(),
+        };
+        let len = usize::try_from(to.position.checked_sub(from.position)?).ok()?;
+        if from.segment != to.segment
+            || !(1..=ENTRY_BYTES_MAX).contains(&len)
+            || self.unsynced.has_any()
+        {
+            return None;
+        }
+        let bytes = segment.recent(from.position..to.position).or_else(|| {
+            let mut bytes = vec![0; len];
+            read_exact_at(&*segment.file().ok()?, &mut bytes, from.position).ok().map(|()| bytes)
+        })?;
+        let known = self.live_run().filter(|run| Arc::ptr_eq(&run.segment, segment));
+        let (run, ticket) =
+            journal.add(known, |generation| self.new_run(generation, from), &bytes, to)?;
+        self.run = Some(run);
+        Some(ticket)
+    }
+
+    fn new_run(&self, generation: u64, from: End) -> Run {
+        let file = names::file(from.segment, names::LOG);
+        Run {
+            path: self.dir().join(&file),
+            name: format!("{}/{file}", names::partition(&self.topic_partition)),
+            generation,
+            segment: self.active.segment.clone(),
+            view: self.view.clone(),
+            start: from.position,
+            end: Mutex::new(from),
+            durable: AtomicI64::new(self.durable_end()),
+            failures: self.rewritten_failures,
+            is_settled: Mutex::new(false),
+            is_released: AtomicBool::new(false),
+        }
+    }
+
+    /// Voids the log's entries in the journal, before records are cut. An error leaves the log as it is.
+    pub(crate) fn leave_journal(&mut self) -> io::Result<()> {
+        self.journal.as_ref().map_or(Ok(()), |journal| journal.release(&self.dir()))?;
+        self.run = None;
+        Ok(())
+    }
+}

@@ -1,0 +1,206 @@
+//! The journal beside several logs, failing disks and other programs. `crash` tries a crash at each of its steps.
+
+use std::io::ErrorKind::StorageFull;
+use std::pin::pin;
+use std::task::{Context, Poll, Waker};
+
+use super::*;
+use crate::cache::Limits;
+use crate::journal::{KEPT, Ticket};
+use crate::manager::LogManager;
+use crate::view::PartitionView;
+
+const SEGMENT: &str = "/logs/t-0/00000000000000000000.log";
+const FIRST: &str = "/logs/journal/0";
+
+fn poll(ticket: &mut Ticket) -> Poll<bool> {
+    pin!(ticket).poll(&mut Context::from_waker(Waker::noop()))
+}
+
+fn work(log: &Log) {
+    while let Some(job) = log.journal_job() {
+        job.run();
+    }
+}
+
+/// Whether the journal has made the log's records durable.
+pub(super) fn commit(log: &mut Log) -> bool {
+    let ticket = log.journal();
+    work(log);
+    ticket.is_some_and(|mut ticket| poll(&mut ticket) == Poll::Ready(true))
+}
+
+fn start(files: &MemoryFiles) -> LogManager {
+    let logs = LogManager::open(Arc::new(files.clone()), &["/logs".into()], Limits::default());
+    logs.unwrap().with_master_keys(MasterKeys::of(master_keys())).with_journals(400_000)
+}
+
+fn open_log(logs: &LogManager, partition: i32) -> Log {
+    let view = PartitionView::new(TopicPartition::new("t", partition));
+    let settings = LogSettings { flush_messages: 1, segment_bytes: 1 << 20, ..small() };
+    logs.open_log(0, view, Arc::new(settings), Owner::default(), NOW).unwrap()
+}
+
+fn write(log: &mut Log) -> bool {
+    append(log, batch(1, 100, NOW)).unwrap();
+    commit(log)
+}
+
+/// A log with two synced records, and two in the journal.
+fn journaled(logs: &LogManager, partition: i32) -> Log {
+    let mut log = open_log(logs, partition);
+    for _ in 0..2 {
+        write(&mut log);
+        log.flush(Offset::MAX, NOW).unwrap();
+    }
+    assert!(write(&mut log) && write(&mut log));
+    assert_eq!((log.recovery_point(), log.durable_end()), (2, 4));
+    log
+}
+
+fn setup() -> (MemoryFiles, LogManager, Log) {
+    let files = memory();
+    let logs = start(&files);
+    let log = journaled(&logs, 0);
+    (files, logs, log)
+}
+
+/// The files after a power failure that takes all that the first segment has not synced.
+fn crashed(files: &MemoryFiles) -> MemoryFiles {
+    let left = files.after_kill();
+    left.lose_unsynced(Path::new(SEGMENT)).unwrap();
+    left.after_power_loss(0)
+}
+
+/// The log's end at the next start, and whether that has kept a journal.
+fn restarted(files: &MemoryFiles) -> (Offset, bool) {
+    let end = open_log(&start(files), 0).log_end_offset();
+    (end, files.list(Path::new("/logs")).unwrap().iter().any(|it| it.name.starts_with(KEPT)))
+}
+
+fn has_values(files: &MemoryFiles) -> bool {
+    files.read(Path::new(FIRST)).unwrap().windows(20).any(|bytes| bytes == [b'v'; 20])
+}
+
+#[test]
+fn one_write_and_one_sync_serve_all_logs() {
+    let files = memory();
+    let logs = start(&files);
+    let mut all = Vec::from_iter((0..10).map(|partition| journaled(&logs, partition)));
+    all.iter_mut().for_each(|log| assert!(append(log, batch(1, 100, NOW)).is_ok()));
+    let mut tickets = Vec::from_iter(all.iter_mut().map(|log| log.journal().unwrap()));
+    assert!(tickets.iter_mut().all(|it| poll(it).is_pending()) && all[0].is_flush_due(NOW));
+    let before = files.changes();
+    work(&all[0]);
+    assert_eq!(files.changes() - before, 2);
+    assert!(
+        tickets.iter_mut().all(|it| poll(it) == Poll::Ready(true)) && !all[0].is_flush_due(NOW)
+    );
+    let next = start(&files.after_power_loss(1));
+    assert!((0..10).all(|partition| open_log(&next, partition).log_end_offset() == 5));
+}
+
+#[test]
+fn a_large_batch_is_not_written_twice() {
+    let (files, _logs, mut log) = setup();
+    append(&mut log, batch(1, 70_000, NOW)).unwrap();
+    assert!(!commit(&mut log));
+    log.flush(Offset::MAX, NOW).unwrap();
+    assert!(write(&mut log));
+    assert_eq!(restarted(&crashed(&files)), (6, false));
+}
+
+#[test]
+fn an_interrupted_replay_can_be_repeated() {
+    let (files, _logs, _log) = setup();
+    let left = crashed(&files);
+    left.keep_deaths();
+    start(&left);
+    for (at, death) in (0..).zip(left.take_deaths()) {
+        assert_eq!(restarted(&death.after_power_loss(at)), (4, false), "at {at}");
+    }
+}
+
+#[test]
+fn cut_records_and_those_of_a_deleted_topic_do_not_return() {
+    let (files, logs, mut log) = setup();
+    log.truncate_to(3, NOW).unwrap();
+    assert_eq!(restarted(&crashed(&files)), (3, false));
+    write(&mut log);
+    log.flush(Offset::MAX, NOW).unwrap();
+    assert!(write(&mut log));
+    log.rename_dir("gone").unwrap();
+    let mut namesake = open_log(&logs, 0);
+    (0..4).for_each(|_| assert!(!write(&mut namesake)));
+    namesake.flush(Offset::MAX, NOW).unwrap();
+    assert_eq!(restarted(&crashed(&files)), (4, false));
+}
+
+#[test]
+fn a_failing_journal_promises_nothing_and_allows_no_cut() {
+    let (files, logs, mut log) = setup();
+    files.fill_at_sync_under(Some(Path::new(FIRST)));
+    assert!(!write(&mut log) && log.is_flush_due(NOW));
+    assert!(log.truncate_to(3, NOW).is_err() && log.truncate_to(3, NOW).is_err());
+    files.fill_at_sync_under(None);
+    logs.write_checkpoints();
+    assert!(write(&mut log));
+    assert_eq!(restarted(&crashed(&files)), (6, false));
+}
+
+#[test]
+fn entries_stay_until_a_segment_whose_sync_has_failed_is_written_again() {
+    let (files, logs, _log) = setup();
+    let journal = logs.dirs()[0].journal().unwrap();
+    files.fill_at_sync_under(Some(dir()));
+    assert_eq!(journal.renew().unwrap_err().kind(), StorageFull);
+    assert_eq!(restarted(&crashed(&files)), (4, false));
+    files.fill_at_sync_under(None);
+    journal.renew().unwrap();
+    assert!(!has_values(&files));
+    assert_eq!(restarted(&crashed(&files)), (4, false));
+}
+
+#[test]
+fn the_journal_is_bounded_and_gone_after_a_clean_stop() {
+    let (files, logs, mut log) = setup();
+    assert!((0..3_000).all(|_| write(&mut log)) && log.recovery_point() > 2_000);
+    assert_eq!(Files::len(&files, Path::new(FIRST)).unwrap(), 200_000);
+    logs.clean_shutdown(1);
+    assert!(crashed(&files).list(Path::new("/logs/journal")).is_err());
+    assert_eq!(restarted(&crashed(&files)), (3_004, false));
+}
+
+#[test]
+fn an_encrypted_topic_has_nothing_in_clear_there() {
+    assert!(has_values(&setup().0));
+    encrypt(Some("one"));
+    assert!(!has_values(&setup().0));
+    encrypt(None);
+}
+
+#[test]
+fn records_that_another_program_has_written_are_not_overwritten() {
+    let left = crashed(&setup().0);
+    append(&mut open(&left, small()), batch(7, 10, NOW)).unwrap();
+    assert_eq!(restarted(&left), (9, true));
+
+    let left = crashed(&setup().0);
+    left.create(Path::new("/logs/.kafka_cleanshutdown")).unwrap();
+    assert_eq!(restarted(&left), (2, true));
+}
+
+#[test]
+fn a_damaged_journal_is_kept_and_an_unknown_one_refused() {
+    for byte in [20, 100] {
+        let left = crashed(&setup().0);
+        left.flip_bit(Path::new(FIRST), byte * 8).unwrap();
+        assert_eq!(restarted(&left), (2, true));
+    }
+    let left = crashed(&setup().0);
+    let mut header = [&b"vltava journal\n\x02"[..], &[0; 16]].concat();
+    header.extend(vltava_protocol::wire::records::checksum(&header).to_be_bytes());
+    left.open(Path::new(FIRST)).unwrap().write_at(&header, 0).unwrap();
+    let refused = LogManager::open(Arc::new(left), &["/logs".into()], Limits::default());
+    assert!(refused.unwrap_err().to_string().contains("has version 2"));
+}

@@ -1,0 +1,36 @@
+//! Makes a follower's records durable before their position is reported, in a log with `flush.messages=1`. Its actor
+//! does not wait meanwhile.
+
+use std::sync::Arc;
+
+use super::follower_log::sync_if_due;
+use crate::partition::journal;
+use crate::partition::replica::Replica;
+use vltava_log::Log;
+use vltava_log::journal::Ticket;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::Millis;
+
+/// A sync that is due, with its place in the journal if it has one.
+pub(super) struct DueSync(Option<Ticket>);
+
+impl DueSync {
+    pub(super) fn begin(log: &mut Log, now: Millis) -> Option<Self> {
+        (log.settings().syncs_each() && log.is_flush_due(now)).then(|| Self(journal(log)))
+    }
+
+    pub(super) async fn finish(self, replica: &Arc<Replica>, now: Millis) -> Result<(), ErrorCode> {
+        if let Some(ticket) = self.0
+            && ticket.await
+        {
+            return Ok(());
+        }
+        replica.with_log_aside(move |log| sync_if_due(log, now)).await?.map_err(|error| {
+            tracing::warn!(partition = %replica.name, %error, "cannot sync a follower's log");
+            if error.is_shortage() {
+                replica.note_failed_write();
+            }
+            error.code()
+        })
+    }
+}
