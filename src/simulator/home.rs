@@ -286,10 +286,13 @@ impl Home {
         }
     }
 
-    /// Whether a failed disk has taken replicas offline. They stay so until the next start.
+    /// Whether a failed disk has taken replicas offline. They stay so until the next start. One whose log was missing
+    /// at the start must return by itself.
     pub(super) fn has_offline_replicas(&self) -> bool {
         let node = self.node.as_ref();
-        node.is_some_and(|node| node.replicas().all().iter().any(|replica| replica.is_offline()))
+        node.is_some_and(|node| {
+            node.replicas().all().iter().any(|it| it.is_offline() && !it.is_homeless())
+        })
     }
 
     /// Lets the disk of a log directory fail at everything; none lets it work again, with its content.
