@@ -51,6 +51,9 @@ pub const ENTRY_BYTES_MAX: usize = 64 << 10;
 /// The journal takes at most this fraction of the free room.
 const FREE_SHARE: u64 = 32;
 
+/// After entries have met at one commit, so many commits wait for more.
+const GATHERING_COMMITS: u8 = 8;
+
 type Runs = BTreeMap<PathBuf, Arc<Run>>;
 
 /// The journal of one log directory. Its locks are taken in the order of its fields.
@@ -87,6 +90,8 @@ struct State {
     committed: u64,
     /// The tasks that wait, by the number of their entry.
     waiting: BTreeMap<u64, Waker>,
+    /// See [`GATHERING_COMMITS`].
+    gathering: u8,
     /// Whether the last commit has failed.
     is_failing: bool,
     wants_renewal: bool,
@@ -177,6 +182,9 @@ impl Journal {
         let mut later = BTreeMap::new();
         if written.is_ok() {
             ends.iter().for_each(|(run, end)| run.durable.store(*end, Ordering::Release));
+            let is_shared = state.added - state.committed > 1;
+            state.gathering =
+                if is_shared { GATHERING_COMMITS } else { state.gathering.saturating_sub(1) };
             state.committed = added;
             later = state.waiting.split_off(&(added + 1));
         } else {
@@ -311,7 +319,8 @@ pub struct Job {
 
 impl Job {
     /// Does the work. Commits go on while entries wait, so each serves all that came during the one before.
-    pub fn run(mut self) {
+    /// `gather` is called between them while several logs write at once, and may wait. A lone writer never waits.
+    pub fn run(mut self, mut gather: impl FnMut()) {
         let journal = &self.journal;
         if matches!(self.work, Some(Work::Renew)) {
             return journal.renew_or_warn();
@@ -319,6 +328,9 @@ impl Job {
         while self.work.is_some() {
             if let Err(error) = journal.commit(&mut journal.current.lock()) {
                 tracing::warn!(path = %journal.dir.display(), %error, "cannot write the journal; logs sync their own files until it works");
+            }
+            if journal.state.lock().gathering > 0 {
+                gather();
             }
             // The job ends under the lock, so an entry that it misses gets a new one.
             let state = journal.state.lock();

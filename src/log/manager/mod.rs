@@ -5,8 +5,8 @@
 //!
 //! # Lifecycle
 //!
-//! 1. [`LogManager::open`] takes the locks, replays the journals, and reads the checkpoints and the markers of a clean stop.
-//!    [`LogManager::begin`] removes the markers durably, so that a later crash is noticed.
+//! 1. [`LogManager::open`] takes the locks, replays the journals, and reads the checkpoints and the markers of a
+//!    clean stop. [`LogManager::begin`] removes the markers durably, so that a later crash is noticed.
 //! 2. [`LogManager::discover`] lists the partitions by the names of their directories.
 //! 3. [`LogManager::open_log`] opens a log when its partition is first used. The clean shutdown marker only covers the
 //!    last process: if an actor dies and its log is reopened, the log is checked. If a deleted log had the same name,
@@ -41,8 +41,13 @@ use crate::settings::LogSettings;
 use crate::view::{LogOffsets, PartitionView};
 use crate::{Log, OpenOptions, Owner, checkpoint, directory_ids, failed_sync, partition_metadata};
 use vltava_protocol::error::{Error, is_shortage};
-use vltava_protocol::types::{METADATA_TOPIC, Millis, Offset, TopicId, TopicPartition, Uuid};
+use vltava_protocol::types::{
+    METADATA_TOPIC, Millis, Offset, REMOTE_LOG_TOPIC, TopicId, TopicPartition, Uuid,
+};
 use vltava_runtime::device::Device;
+
+/// Nobody has asked for the syncs of these topics, so they must not leave a journal in Kafka's way.
+const ALWAYS_SYNCED: [&str; 2] = [REMOTE_LOG_TOPIC, "_schemas"];
 
 /// A subdirectory found in a log directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -279,7 +284,7 @@ impl LogManager {
         // A log that has failed may have left entries, and the recovery may cut their records.
         dir.journal().map_or(Ok(()), |journal| journal.release(&path))?;
         let mut log = Log::open_for(view, self.files.clone(), &path, settings, &options)?;
-        log.journal.clone_from(&dir.journal);
+        log.journal = dir.journal.clone().filter(|_| !ALWAYS_SYNCED.contains(&&*at.topic));
         // The log may end before its checkpointed recovery point, if a truncation was not checkpointed.
         crate::open::or_later(self.truncated(log_dir, &at, log.offsets()))?;
         Ok(log)

@@ -19,7 +19,7 @@ fn poll(ticket: &mut Ticket) -> Poll<bool> {
 
 fn work(log: &Log) {
     while let Some(job) = log.journal_job() {
-        job.run();
+        job.run(|| ());
     }
 }
 
@@ -98,6 +98,23 @@ fn one_write_and_one_sync_serve_all_logs() {
     );
     let next = start(&files.after_power_loss(1));
     assert!((0..10).all(|partition| open_log(&next, partition).log_end_offset() == 5));
+}
+
+#[test]
+fn only_logs_that_write_at_once_wait_for_each_other() {
+    let (_, logs, log) = setup();
+    let mut both = [log, journaled(&logs, 1)];
+    let mut gathers = |writers: usize| {
+        for log in &mut both[..writers] {
+            append(log, batch(1, 100, NOW)).unwrap();
+            assert!(log.journal().is_some());
+        }
+        let mut has_gathered = false;
+        both[0].journal_job().unwrap().run(|| has_gathered = true);
+        has_gathered
+    };
+    assert!(!gathers(1) && gathers(2));
+    assert_eq!((0..20).filter(|_| gathers(1)).count(), 7);
 }
 
 #[test]

@@ -14,16 +14,21 @@ use std::time::Duration;
 
 use actix::fut::{ActorFutureExt, wrap_future};
 use actix::{AsyncContext, Context};
+use tokio::time::Instant;
 
 use super::{Answer, ExchangeWork, PartitionActor, SHORTAGE_RETRY, State, Written};
 use vltava_log::Log;
 use vltava_log::flush::FlushTask;
-use vltava_log::journal::Ticket;
+use vltava_log::journal::{Job, Ticket};
 use vltava_protocol::error::{Error, ErrorCode};
+use vltava_protocol::random;
 use vltava_protocol::types::Millis;
 
 /// How long the timer for `flush.ms` sleeps at most, because the setting may change.
 const FLUSH_LOOK_MS: Millis = 10_000;
+
+/// The shortest time between two syncs of a busy journal. A fast disk would otherwise sync for nearly every record.
+const JOURNAL_PACE: Duration = Duration::from_micros(1_200);
 
 impl PartitionActor {
     /// Publishes a group at once, or after a sync if one is due. No group overtakes one that waits for a sync.
@@ -187,9 +192,22 @@ pub(crate) fn journal(log: &mut Log) -> Option<Ticket> {
     let ticket = log.journal();
     while let Some(job) = log.journal_job() {
         // The task runs after the other partitions of this thread that have work now, so they share the sync.
-        tokio::spawn(async move { drop(vltava_runtime::blocking::spawn_blocking(|| job.run())) });
+        tokio::spawn(
+            async move { drop(vltava_runtime::blocking::spawn_blocking(|| run_paced(job))) },
+        );
     }
     ticket
+}
+
+fn run_paced(job: Job) {
+    let mut begun = Instant::now();
+    job.run(|| {
+        // In a simulation nothing else would run meanwhile.
+        if random::seeded(|_| ()).is_none() {
+            std::thread::sleep(JOURNAL_PACE.saturating_sub(begun.elapsed()));
+        }
+        begun = Instant::now();
+    });
 }
 
 /// Joins groups into one, without callers that are gone. Refuses the appends from before a truncation: other records

@@ -66,6 +66,40 @@ fn the_high_watermark_waits_for_all_replicas_in_sync() {
     assert_eq!(machine.commit(24, 1, LIMITS), Some(25), "it never goes back");
 }
 
+/// Reports request `number` of node 2's stream. Nine earlier ones were unanswered, and each brings one record.
+fn streamed(machine: &mut Machine, number: i32) {
+    let progress = Progress {
+        follower: 2,
+        broker_epoch: 7,
+        log_start: 0,
+        log_end: 20 + Offset::from(number),
+        leader_epoch: 5,
+        leader_end: 30 + Offset::from(number),
+        is_eligible: true,
+        session: (1, number),
+        unanswered: 9,
+    };
+    machine.fetched(&progress, number.into()).unwrap();
+}
+
+#[test]
+fn a_follower_that_is_one_round_trip_behind_a_busy_stream_stays_in_sync() {
+    let mut machine = leader(&[1, 2]);
+    (1..500).for_each(|number| streamed(&mut machine, number));
+    assert!(!machine.check_lag(530, 500, LIMITS) && machine.check_lag(530, 700, LIMITS));
+}
+
+#[test]
+fn requests_that_were_under_way_together_prove_no_leadership() {
+    let mut machine = leader(&[1, 2]);
+    (1..=10).for_each(|number| streamed(&mut machine, number));
+    let check = machine.check_leadership().unwrap();
+    (11..=20).for_each(|number| streamed(&mut machine, number));
+    assert_eq!(machine.has_led_at(&check), None);
+    streamed(&mut machine, 21);
+    assert_eq!(machine.has_led_at(&check), Some(true));
+}
+
 #[test]
 fn a_follower_that_lags_is_proposed_to_leave_and_counts_until_the_controller_agrees() {
     let mut machine = leader(&[1, 2, 3]);
@@ -503,6 +537,7 @@ fn a_leader_knows_that_it_leads_when_its_followers_have_received_an_answer_since
             leader_end: 30,
             is_eligible: false,
             session,
+            unanswered: 0,
         };
         machine.fetched(&progress, 1).unwrap();
     };
