@@ -2,9 +2,12 @@
 
 import copy
 import os
+import re
 import shutil
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
+from unittest import mock
 
 import pytest
 
@@ -110,6 +113,27 @@ def test_a_shrink_that_is_interrupted_can_be_given_up_or_repeated(release: Relea
     smaller = state(release, first)
     assert [line for line in smaller["settings"] if "throttled" in line] == [own]
     assert (smaller["orders"], smaller["records"], smaller["voters"]) == (fresh["orders"], fresh["records"], [0, 1, 2])
+
+
+def test_a_shrink_waits_for_a_broker_that_stops_between_its_check_and_its_plan(release: Release) -> None:
+    first, namespace = changed(first_values(1), pools(1, 2) | {"scaling": None, "topics": None}), release.namespace
+    release.reach(first)
+    leaving = re.findall(r"node.id=(\d+)", (namespace.home / "t-broker-1.properties").read_text())[-1]
+    release.tool("topics", "--create", "--topic=pair", f"--replica-assignment=0:{leaving}")
+    answer, staying = namespace.answer, namespace.processes["t-broker-0"]
+
+    def stop_at_the_cordon(verb: str, url: str, body: Any) -> tuple[int, Any]:
+        if re.search(rf"cordoned\W+{leaving}", str(body).replace("\\n", "")):
+            staying.terminate()
+            staying.wait()
+        return answer(verb, url, body)
+
+    with mock.patch.object(namespace, "answer", stop_at_the_cordon):
+        job = release.start_job("prepare", render(first | pools(1, 1)))
+        until("the Job finds no place for the replica", lambda: "cannot be removed" in release.job_log(), 180)
+    with namespace.lock:
+        namespace.delete("pods", "t-broker-0")
+    assert job.wait(180) == 0 and "moving 1 partition" in release.job_log(), release.job_log()
 
 
 def test_an_installation_that_has_never_run_can_be_repaired_and_made_smaller(release: Release) -> None:

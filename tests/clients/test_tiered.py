@@ -8,7 +8,6 @@ import re
 import subprocess
 import threading
 import time
-import urllib.request
 from collections.abc import Iterator
 from contextlib import closing
 from itertools import zip_longest
@@ -95,12 +94,6 @@ def tool(nodes: Cluster, name: str, *options: str) -> str:
     return subprocess.run(command, check=True, capture_output=True, text=True).stdout
 
 
-def metric(nodes: Cluster, broker: int, series: str) -> float:
-    with urllib.request.urlopen(f"http://127.0.0.1:{nodes.metrics_ports[broker]}/metrics") as page:
-        found = re.search(rf"^\w*{re.escape(series)} (\S+)$", page.read().decode(), re.MULTILINE)
-    return float(found[1]) if found else 0
-
-
 def restart(nodes: Cluster, topic: Topic, broker: int) -> None:
     nodes.servers[broker].start()
     nodes.until_up(broker)
@@ -113,7 +106,7 @@ def test_copied_records_are_read_from_the_leader_and_from_a_follower(nodes: Clus
     assert (topic.read(), topic.read(5)) == (values(0, 10), values(5, 10))
     printed = tool(nodes, "console-consumer", "--topic", topic.name, "--from-beginning", "--max-messages", "10")
     assert printed.encode().splitlines() == values(0, 10)
-    assert metric(nodes, 1, f'remotefetchbytes_total{{topic="{topic.name}"}}') > 0
+    assert nodes.metric(1, f'remotefetchbytes_total{{topic="{topic.name}"}}') > 0
     topic.until_offset(EARLIEST_LOCAL, 8, broker=2)
     [of_follower], [of_leader] = topic.fetch({0: 3}, broker=2), topic.fetch({0: 3})
     assert value(3) in of_follower["records"] and of_follower["records"] == of_leader["records"]
@@ -222,7 +215,7 @@ def test_new_replicas_begin_behind_the_copies_and_lead(nodes: Cluster) -> None:
         topic.produce(written, end).until_offset(EARLIEST_LOCAL, (end - 1) // 2 * 2)
         assert topic.read() == values(1, end)
         assert [topic.find(EARLIEST)[field] for field in ("offset", "leader_epoch")] == [1, 0]
-    assert metric(nodes, 3, f'buildremotelogauxstaterequests_total{{topic="{topic.name}"}}') > 0
+    assert nodes.metric(3, f'buildremotelogauxstaterequests_total{{topic="{topic.name}"}}') > 0
 
 
 @pytest.mark.parametrize(("skips_copied", "first"), [(False, 4), (True, 8)])
@@ -449,7 +442,7 @@ def test_a_single_replica_is_repaired_from_its_copies_and_needs_no_checkpoints(n
     restart(nodes, damaged, 3)
     until("the metadata of the copies is read", lambda: damaged.offset(LATEST_TIERED) == 7)
     assert (damaged.read(), segment.read_bytes()) == (values(0, 10), sound)
-    until("the repair is counted", lambda: metric(nodes, 3, "remote_repaired_segments_total") == 1)
+    until("the repair is counted", lambda: nodes.metric(3, "remote_repaired_segments_total") == 1)
     nodes.servers[3].stop()
     for log_dir in nodes.log_dirs(3):
         for file in [*log_dir.glob("*-checkpoint"), log_dir / ".kafka_cleanshutdown"]:
@@ -505,7 +498,7 @@ def test_nothing_is_lost_or_doubled_while_the_store_fails(nodes: Cluster, store:
             before = len(acknowledged[0])
             consume(away)
             until("producers go on without the store", lambda: len(acknowledged[0]) > before + 5 * away)
-            until("copies lag", lambda: metric(nodes, 1, f'remotecopylagsegments{{topic="{topic.name}"}}') > 0)
+            until("copies lag", lambda: nodes.metric(1, f'remotecopylagsegments{{topic="{topic.name}"}}') > 0)
             assert topic.offset(EARLIEST_LOCAL) <= topic.offset(LATEST_TIERED) + 1
             if away >= 60:
                 until("the node warns", lambda: re.search("cannot upload a segment|storage lags", nodes.log(1)), 30)

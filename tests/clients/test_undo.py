@@ -256,7 +256,7 @@ def test_a_purge_leaves_no_byte_on_any_node_and_is_not_proved_while_one_is_down(
 
 
 def test_a_purge_is_not_proved_while_the_object_store_may_have_records(tmp_path: Path) -> None:
-    settings = {"undo.window.ms": 0, "remote.log.storage.system.enable": "true", "rsm.config.delete.enable": "false"}
+    settings = {"undo.window.ms": 0, "remote.log.storage.system.enable": "true"}
     with new_store() as store, running(tmp_path, 1, **store.properties(), **settings) as nodes:
 
         def purge(name: str, code: int) -> str:
@@ -264,6 +264,9 @@ def test_a_purge_is_not_proved_while_the_object_store_may_have_records(tmp_path:
 
         tiered, plain = (nodes.create([1], settings=one).produce(0, 6) for one in (TIERED, {"retention.ms": -1}))
         until("a segment is in the store", lambda: tiered.offset(LATEST_TIERED) >= 0)
+        # An object that the cluster has no record of stays, as one of an earlier namesake does.
+        left = f"{tiered.name}-{'B' * 21}A/0/{0:020}-{'C' * 21}A.log"
+        store.modified[left], store.objects[left] = 0, b"records"
         delete(tiered)
         assert f"has segments of {tiered.name}" in purge(tiered.name, 1)
         purge(tiered.name[:-1], 0)

@@ -432,14 +432,8 @@ async fn change_log(
         if let (Ok(_), Some((appended, kept))) = (&done, evicts) {
             evicting::after_append(&owner, log, appended, kept);
         }
-        done.map(|position| (position, has_deleted, DueSync::begin(log, now))).map_err(|error| {
-            let partition = &owner.name;
-            match errors {
-                0 => tracing::warn!(%partition, %error, "cannot apply the leader's response to a follower's log"),
-                _ => tracing::debug!(%partition, %error, "cannot apply the leader's response to a follower's log"),
-            }
-            Failure::Refused(error.code())
-        })
+        let position = done.map_err(|error| failure(&owner, &error, errors))?;
+        Ok((position, has_deleted, DueSync::begin(log, now)))
     };
     let changed = match is_aside {
         true => replica.with_log_aside(work).await,
@@ -447,7 +441,7 @@ async fn change_log(
     };
     let (position, has_deleted, sync) = changed.map_err(Failure::Refused)??;
     if let Some(sync) = sync {
-        sync.finish(replica, now).await.map_err(Failure::Refused)?;
+        sync.finish(replica, now).await.map_err(|error| failure(replica, &error, errors))?;
     }
     if has_deleted {
         // The next fetch reports the new start, and the leader may then answer DeleteRecords. On a full disk the
@@ -455,6 +449,20 @@ async fn change_log(
         let _ = replica.store_start(&spec.logs).await;
     }
     Ok(position)
+}
+
+/// Logs the error of a task: as a warning if it is the first of a series.
+fn failure(replica: &Replica, error: &Error, errors: u32) -> Failure {
+    let partition = &replica.name;
+    match errors {
+        0 => {
+            tracing::warn!(%partition, %error, "cannot apply the leader's response to a follower's log")
+        }
+        _ => {
+            tracing::debug!(%partition, %error, "cannot apply the leader's response to a follower's log")
+        }
+    }
+    Failure::Refused(error.code())
 }
 
 /// Does a task, and tells the log directory of truncations.

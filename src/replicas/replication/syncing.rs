@@ -8,7 +8,7 @@ use crate::partition::journal;
 use crate::partition::replica::Replica;
 use vltava_log::Log;
 use vltava_log::journal::Ticket;
-use vltava_protocol::error::ErrorCode;
+use vltava_protocol::error::Error;
 use vltava_protocol::types::Millis;
 
 /// A sync that is due, with its place in the journal if it has one.
@@ -19,18 +19,16 @@ impl DueSync {
         (log.settings().syncs_each() && log.is_flush_due(now)).then(|| Self(journal(log)))
     }
 
-    pub(super) async fn finish(self, replica: &Arc<Replica>, now: Millis) -> Result<(), ErrorCode> {
+    pub(super) async fn finish(self, replica: &Arc<Replica>, now: Millis) -> Result<(), Error> {
         if let Some(ticket) = self.0
             && ticket.await
         {
             return Ok(());
         }
-        replica.with_log_aside(move |log| sync_if_due(log, now)).await?.map_err(|error| {
-            tracing::warn!(partition = %replica.name, %error, "cannot sync a follower's log");
-            if error.is_shortage() {
-                replica.note_failed_write();
-            }
-            error.code()
-        })
+        let synced = replica.with_log_aside(move |log| sync_if_due(log, now)).await?;
+        if synced.as_ref().is_err_and(Error::is_shortage) {
+            replica.note_failed_write();
+        }
+        synced
     }
 }

@@ -16,7 +16,9 @@ use vltava_metadata::Image;
 use vltava_metadata::cluster::{BrokerRegistration, Endpoint};
 use vltava_metadata::topics::{PartitionRegistration, TopicImage};
 use vltava_protocol::error::ErrorCode;
+use vltava_protocol::extensions::tag;
 use vltava_protocol::random::Random;
+use vltava_protocol::stream::Sent;
 use vltava_protocol::types::{LeaderEpoch, Millis, NodeId, TopicIdPartition, Uuid};
 use vltava_protocol::wire::messages::fetch::{
     EpochEndOffset, FetchResponse, FetchableTopicResponse, PartitionData,
@@ -113,6 +115,9 @@ impl Fetcher {
                     data.diverging_epoch =
                         EpochEndOffset { epoch, end_offset, ..Default::default() };
                 }
+                if let Some(end) = args.lookup_parse("sent")? {
+                    data.unknown_tags.push(tag::STREAM, &Sent { end, epoch: 0 }.encode());
+                }
                 let topic_id = id.topic_id;
                 let partitions = vec![data];
                 self.answer.push(FetchableTopicResponse {
@@ -132,7 +137,8 @@ impl Fetcher {
                 let _ = self.machine.answered(response, self.now);
             }
             "unanswered" => self.machine.unanswered(),
-            "request" | "news" => {}
+            "stream" => self.machine.begin_stream(),
+            "request" | "news" | "doubt" => {}
             other => return Err(format!("unknown command {other}").into()),
         }
         args.reject_rest()?;
@@ -140,7 +146,7 @@ impl Fetcher {
     }
 
     fn describe_request(&mut self, text: &mut String) -> std::fmt::Result {
-        if !self.machine.may_fetch(self.now) {
+        if !self.machine.streams() && !self.machine.may_fetch(self.now) {
             let deadlines = [self.machine.deadline(), self.machine.grace_end()];
             let next = deadlines.into_iter().flatten().min();
             return writeln!(text, "nothing to fetch, next look at {:?}", next);
@@ -186,6 +192,9 @@ impl goldenscript::Runner for Fetcher {
             };
             writeln!(text, "{} epoch {}: {task}", name_of(&job.id), job.leader_epoch)?;
         }
+        if command.name == "doubt" {
+            writeln!(text, "doubt: {}", self.machine.take_doubt())?;
+        }
         for (id, _) in self.machine.take_astray() {
             writeln!(text, "{}: ask the leader for its range", name_of(&id))?;
         }
@@ -198,7 +207,7 @@ impl goldenscript::Runner for Fetcher {
     }
 }
 
-scripts!("replication/scripts", Fetcher::default(); errors pauses sessions);
+scripts!("replication/scripts", Fetcher::default(); errors pauses sessions streams);
 
 #[test]
 fn a_partition_that_waits_for_remote_storage_holds_up_no_other() {
@@ -290,7 +299,7 @@ fn a_broker_follows_the_leaders_that_are_alive() {
         plan.targets().clone()
     };
     let found: Vec<_> = plan(1, "INTERNAL", 1).into_iter().collect();
-    let [(id, Target { address, partitions })] = &found[..] else {
+    let [(id, Target { address, partitions, .. })] = &found[..] else {
         panic!("broker 2 is the only leader that is alive")
     };
     assert_eq!((*id, address.as_str()), ((2, 0), "[::1]:9002"));

@@ -1,6 +1,8 @@
 """Clusters with tiered storage, and their topics as clients and tools see them."""
 
+import re
 import time
+import urllib.request
 import uuid
 from collections.abc import Iterable
 from contextlib import closing
@@ -259,6 +261,12 @@ class Cluster(Brokers):
 
     def log(self, broker: int) -> str:
         return Path(self.servers[broker].file + ".log").read_text()
+
+    def metric(self, broker: int, series: str) -> float:
+        """The value of the series whose name ends like this; 0 without one."""
+        with urllib.request.urlopen(f"http://127.0.0.1:{self.metrics_ports[broker]}/metrics") as page:
+            found = re.search(rf"^\w*{re.escape(series)} (\S+)$", page.read().decode(), re.MULTILINE)
+        return float(found[1]) if found else 0
 
     def end(self) -> None:
         for server in self.servers.values():

@@ -376,14 +376,7 @@ async fn try_read(
         return Ok(Read { traffic, ..Read::without_records(data) });
     }
     let up_to = view.offset(limits.watch());
-    let mut max_bytes = usize::try_from(wanted.max_bytes).unwrap_or(0).min(room.left);
-    if limits.follower.is_none() && replica.is_diskless() {
-        max_bytes = max_bytes.min(REFERENCES_BYTES_MAX);
-    }
-    // `min_one` is set until the response has records, so every reader still advances.
-    if !room.min_one && view.is_short_of_files() {
-        max_bytes = 0;
-    }
+    let max_bytes = max_bytes(replica, &view, wanted, limits, room);
     let range = ReadRange { from, up_to, max_bytes, min_one: room.min_one };
     let copy_max = if limits.max_bytes - room.left < COPIED_BYTES_MAX { COPY_BYTES_MAX } else { 0 };
     let found = match (room.from_memory && copy_max > 0).then(|| view.read_recent(range)).flatten()
@@ -418,6 +411,25 @@ async fn try_read(
     let (slices, end) = (found.slices, Some(up_to));
     let empty = Read { sent, ..Read::without_records(data) };
     Ok(Read { slices, counted, is_behind, gap_end, leader_epoch, end, traffic, rest, ..empty })
+}
+
+/// The most bytes that one partition may add to the response.
+fn max_bytes(
+    replica: &Replica,
+    view: &PartitionView,
+    wanted: &Wanted,
+    limits: &Limits,
+    room: Room,
+) -> usize {
+    let mut max_bytes = usize::try_from(wanted.max_bytes).unwrap_or(0).min(room.left);
+    if limits.follower.is_none() && replica.is_diskless() {
+        max_bytes = max_bytes.min(REFERENCES_BYTES_MAX);
+    }
+    // `min_one` is set until the response has records, so every reader still advances.
+    if !room.min_one && view.is_short_of_files() {
+        max_bytes = 0;
+    }
+    max_bytes
 }
 
 fn sent(view: &PartitionView, end: Offset) -> Sent {

@@ -36,13 +36,14 @@ fn is_closed(socket: &TcpStream) -> bool {
     matches!(polled, Poll::Ready(Ok(ready)) if ready.is_read_closed())
 }
 
-#[cfg(all(test, target_os = "linux"))]
+#[cfg(test)]
 mod tests {
-    use std::io::Read as _;
-    use std::net;
-
+    #[cfg(target_os = "linux")]
     #[tokio::test]
     async fn a_busy_thread_sees_that_a_client_has_gone() {
+        use std::io::Read as _;
+        use std::net;
+
         let listener = net::TcpListener::bind("127.0.0.1:0").unwrap();
         let client = net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let mut served = listener.accept().unwrap().0;
