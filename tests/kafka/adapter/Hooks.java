@@ -6,6 +6,8 @@ import java.io.PrintStream;
 import java.net.InetSocketAddress;
 import java.security.KeyPair;
 import java.security.KeyPairGenerator;
+import java.util.HashMap;
+import java.util.Map;
 import java.util.stream.Stream;
 import javax.security.auth.login.Configuration;
 import kafka.server.BrokerServer;
@@ -18,6 +20,10 @@ import org.junit.jupiter.api.extension.TestTemplateInvocationContext;
 /** The methods that the code which {@link Agent} has changed calls. */
 public final class Hooks {
     static final String JAAS = "java.security.auth.login.config";
+    /** More than any test needs. To make new keys for each test takes longer than its timeout on a small machine. */
+    private static final int KEYS_MAX = 32;
+    private static final Map<String, KeyPair> KEYS = new HashMap<>();
+    private static final ThreadLocal<Integer> LAST_KEY = ThreadLocal.withInitial(() -> 0);
     private static KeyPair kitKey;
 
     private Hooks() { }
@@ -52,7 +58,7 @@ public final class Hooks {
     /** The kit makes a key for every cluster, with TLS or without; one does for all. */
     private static KeyPair key(String algorithm) throws Exception {
         if (!StackWalker.getInstance().walk(s -> s.anyMatch(f -> f.getClassName().endsWith("SslManager")))) {
-            return newKey(algorithm);
+            return nextKey(algorithm);
         }
         synchronized (Hooks.class) {
             if (kitKey == null) {
@@ -60,6 +66,15 @@ public final class Hooks {
             }
             return kitKey;
         }
+    }
+
+    private static synchronized KeyPair nextKey(String algorithm) throws Exception {
+        LAST_KEY.set((LAST_KEY.get() + 1) % KEYS_MAX);
+        String name = algorithm + LAST_KEY.get();
+        if (!KEYS.containsKey(name)) {
+            KEYS.put(name, newKey(algorithm));
+        }
+        return KEYS.get(name);
     }
 
     private static KeyPair newKey(String algorithm) throws Exception {
