@@ -2,6 +2,7 @@
 
 import json
 import os
+import signal
 import subprocess
 from collections.abc import Iterator
 from contextlib import ExitStack, closing
@@ -12,7 +13,7 @@ import pytest
 from drills.healer_drill import can_mount, unmount
 from drills.undo_drill import commit, committed, drill, logs, running, undo
 from support.access import PLAIN, AccessNode
-from support.node import until
+from support.node import binary, until
 from support.stores import new_store
 from support.tiered_cluster import (
     BEGIN,
@@ -147,6 +148,45 @@ def test_a_shorter_retention_is_taken_back_with_all_that_it_has_deleted(alone: C
     assert restored.read() == values(0, 8)
     until("the replicas are in sync", lambda: len(restored.state()["isr_nodes"]) == 2)
     assert "retention.bytes=-1" in run(nodes, "configs", "--describe", "--topic", topic.name, "--all")
+
+
+def begin_restore(nodes: Cluster, topic: Topic, replicas: list[int]) -> Topic:
+    """Creates the topic for the records that broker 2 has kept, as a command does that is then interrupted."""
+    [folder] = nodes.directory.glob(f"2/*/{topic.name}-0")
+    [note] = folder.glob("undo.*/undo")
+    topic_id = (folder / "partition.metadata").read_text().split()[-1]
+    source = {"topic": topic.name, "topic_id": topic_id, "since": json.loads(note.read_text())["since"], "epoch": 1000}
+    new = {"name": "restored", "num_partitions": -1, "replication_factor": -1}
+    new["assignments"] = [{"partition_index": 0, "broker_ids": replicas}]
+    new["configs"] = [{"name": "vltava.undo.source", "value": json.dumps(source)}]
+    assert nodes.ask("CreateTopics", 5, {"topics": [new]})["topics"][0]["error_code"] == 0
+    return Topic(nodes, "restored")
+
+
+def test_records_return_if_their_broker_dies_before_it_has_copied_them(alone: Cluster) -> None:
+    topic = alone.create([2], settings=SMALL).produce(0, 6)
+    topic.delete_records(4)
+    act(alone, topic.name, "4 records deleted")
+    alone.servers[2].process.send_signal(signal.SIGSTOP)
+    restored = begin_restore(alone, topic, [2, 1])
+    alone.servers[2].kill()
+    until("nobody leads", lambda: restored.state().get("leader_id") == -1)
+    alone.servers[2].start()
+    alone.until_up(2)
+    restored.until_led_by(2)
+    assert restored.read()[:4] == values(0, 4)
+
+
+def test_a_second_run_does_not_report_records_that_have_not_returned(alone: Cluster) -> None:
+    topic = alone.create([2], settings=SMALL).produce(0, 6)
+    topic.delete_records(4)
+    deletion = act(alone, topic.name, "4 records deleted")
+    begin_restore(alone, topic, [1]).until_led_by(1)
+    command = [binary(), "undo", "-b", alone.address, deletion, "--execute"]
+    again = subprocess.run(command, capture_output=True, text=True, timeout=300, check=False)
+    assert again.returncode == 1 and "restored-0 is not readable" in again.stdout + again.stderr
+    undo(alone, deletion, "--as", "other", "--execute")
+    assert Topic(alone, "other").read()[:4] == values(0, 4)
 
 
 def test_a_compaction_that_was_switched_on_is_taken_back_and_an_ordinary_one_keeps_nothing(nodes: Cluster) -> None:

@@ -59,9 +59,13 @@ impl Plan {
             Restore { name: name.clone(), request: None, ends: BTreeMap::new(), groups };
         match earlier {
             Some(_) => {
-                // The earlier run may have ended before the partitions were readable.
-                let partitions = (0..).take(lost.topic.partitions);
-                restore.ends.extend(partitions.map(|at| (TopicPartition::new(&name, at), 0)));
+                // The earlier run may have ended before the partitions were readable, or their copy was lost. The
+                // copies that are left may be longer than that one, so only their first record is required.
+                restore.ends.extend((0..).take(lost.topic.partitions).map(|at| {
+                    let best = lost.copies.get(&at).and_then(|all| all.first());
+                    let note = best.map(|(_, it)| &it.note).filter(|it| it.end < Offset::MAX);
+                    (TopicPartition::new(&name, at), note.map_or(0, |it| it.end.min(it.start + 1)))
+                }));
                 self.lines.push(format!("The records of {old} have returned as {name}."));
             }
             None => self.create(cluster, survey, lost, &mut restore).await?,
@@ -289,7 +293,8 @@ impl Restore {
             };
             if !pause.again().await {
                 return Err(refusal(format!(
-                    "{at} is not readable up to offset {end} yet: `vltava why isr` may tell why"
+                    "{at} is not readable up to offset {end} yet: `vltava why isr` may tell why. If its \
+                     first replica has lost the records, restore another copy under another name"
                 )));
             }
         }

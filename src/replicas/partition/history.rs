@@ -19,6 +19,8 @@ pub(crate) struct History {
     has_matched: bool,
     /// Whether the replica has all committed records, by the metadata.
     pub(crate) is_complete: bool,
+    /// Whether this is the first replica of a partition without a leader.
+    pub(super) is_first_of_leaderless: bool,
     /// Whether the log came without a high watermark, as a stray does, and has not been in sync since.
     pub(super) is_adopted: bool,
     /// Whether the records are a mirror's. Their epochs are the source's, and the leader keeps those that it cuts.
@@ -44,6 +46,8 @@ impl History {
         self.has_matched = is_in_sync || self.has_matched && is_same;
         self.is_adopted &= !is_in_sync;
         self.is_complete = partition.is_complete(me);
+        self.is_first_of_leaderless =
+            partition.leader().is_none() && partition.replicas.first() == Some(&me);
         self.clean_since = partition.clean_since.0;
     }
 

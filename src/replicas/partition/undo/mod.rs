@@ -179,8 +179,10 @@ impl Undo {
         if logs.is_of_another(log_dir, name, id) {
             self.retire(log_dir, name);
         }
-        // Only the first replica is in sync before its log exists.
-        let leads = replica.history().is_complete;
+        // Only the first replica is in sync before its log exists. After a crash it is not, but nobody else has led.
+        let history = replica.history();
+        let leads = history.is_complete
+            || history.is_first_of_leaderless && replica.leader_epoch() - 1 <= source.epoch;
         if replica.takes_stray.load(Ordering::Acquire)
             && logs.files().list(&logs.path_of(log_dir, name)?).is_err()
         {
