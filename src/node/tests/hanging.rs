@@ -188,7 +188,12 @@ fn old_records_on_a_hung_disk_do_not_hold_up_the_rest_of_a_session() {
             request.topics.extend(fetch("t", 1, 0).topics);
             (request.session_epoch, request.max_wait_ms) = (0, 0);
             let session_id = connection.send(&request, FETCH).await.expect("an answer").session_id;
-            assert_eq!([write(node, 0).await, write(node, 1).await], [0, 0]);
+            // A small record would come from memory.
+            let large = "record".repeat(3_000);
+            for partition in 0..2 {
+                let request = produce("t", partition, batch(std::slice::from_ref(&large), None));
+                assert_eq!(produced(&node.answer(&request, PRODUCE).await).error_code, 0);
+            }
             let cold =
                 (0..2).find(|at| replica(node, "t", *at).is_some_and(|one| one.log_dir() == 1));
             let cold = cold.expect("each disk has one");
@@ -207,7 +212,7 @@ fn old_records_on_a_hung_disk_do_not_hold_up_the_rest_of_a_session() {
             let waiting = connection.start(&request, FETCH).expect("it is sent");
             node.end_disk_faults();
             let answer = waiting.wait().await.expect("an answer");
-            assert_eq!(fetched(&answer), (0, vec![(0, "record".to_owned())]));
+            assert_eq!(fetched(&answer), (0, vec![(0, large)]));
             assert_eq!(node.parts.logs.devices()[1].health(), Health::Healthy);
         },
     );
