@@ -136,9 +136,9 @@ pub(super) fn open(
         Err(error) if error.kind() == io::ErrorKind::NotFound => None,
         Err(error) => return Err(Error::io(marker.display())(error)),
     };
+    let properties = MetaProperties::read(files, path)?;
     journal::replay(files, path, clean.is_some())?;
     let checkpointed = CheckpointedOffsets::read(files, path)?;
-    let properties = MetaProperties::read(files, path)?;
     Ok(LogDir {
         path: path.to_owned(),
         properties,

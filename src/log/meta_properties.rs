@@ -10,6 +10,9 @@
 //!
 //! `storage format` writes this file once. A node refuses to start with the directory of another cluster or node,
 //! because it would serve the wrong records.
+//!
+//! While the directory has a journal, the version is higher by 1000. Releases that would ignore the journal's records
+//! do not know that version, and so do not start.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -21,6 +24,11 @@ use vltava_protocol::types::{NodeId, Uuid};
 
 /// The name of the file.
 pub const META_PROPERTIES: &str = "meta.properties";
+
+/// Added to the version while the directory has a journal.
+const JOURNAL_VERSIONS: i32 = 1_000;
+const JOURNAL_NOTE: &str = " The folder journal may have records. Before going back to an earlier release or to Kafka, \
+                            start and stop the release that ran last.";
 
 /// The properties of a log directory.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -38,6 +46,11 @@ pub struct MetaProperties {
 impl MetaProperties {
     /// Reads `meta.properties` from the log directory `dir`; none if the directory is not formatted.
     pub fn read(files: &dyn Files, dir: &Path) -> Result<Option<Self>, Error> {
+        Ok(Self::read_marked(files, dir)?.map(|(properties, _)| properties))
+    }
+
+    /// Like `read`, with whether the file is marked for a journal.
+    fn read_marked(files: &dyn Files, dir: &Path) -> Result<Option<(Self, bool)>, Error> {
         let path = dir.join(META_PROPERTIES);
         let bytes = match files.read(&path) {
             Ok(bytes) => bytes,
@@ -50,24 +63,45 @@ impl MetaProperties {
             .map_err(|what| Error::Corrupt(format!("{}: {what}", path.display())))
     }
 
-    /// Writes `meta.properties` into the log directory `dir`, durably.
+    /// Writes `meta.properties` into the log directory `dir`, durably. The mark for a journal stays.
     pub fn write(&self, files: &dyn Files, dir: &Path) -> Result<(), Error> {
+        self.write_marked(files, dir, matches!(Self::read_marked(files, dir), Ok(Some((_, true)))))
+    }
+
+    /// Durably marks a formatted directory as having a journal, or as having none.
+    pub(crate) fn mark_journal(files: &dyn Files, dir: &Path, has_journal: bool) -> io::Result<()> {
+        let marked = Self::read_marked(files, dir).and_then(|found| match found {
+            // A mark that is there may come from a write whose sync has failed.
+            Some((properties, is_marked)) if is_marked || has_journal => {
+                properties.write_marked(files, dir, has_journal)
+            }
+            _ => Ok(()),
+        });
+        marked.map_err(|error| match error {
+            Error::Io(error) => error,
+            other => io::Error::other(other.to_string()),
+        })
+    }
+
+    fn write_marked(&self, files: &dyn Files, dir: &Path, has_journal: bool) -> Result<(), Error> {
         let path = dir.join(META_PROPERTIES);
-        replace(files, &path, self.encode().as_bytes(), Durability::All)
+        replace(files, &path, self.encode(has_journal).as_bytes(), Durability::All)
             .map_err(Error::io(path.display()))
     }
 
-    fn decode(text: &str) -> Result<Self, String> {
+    fn decode(text: &str) -> Result<(Self, bool), String> {
         let values = properties(text);
         let number = |key: &str| {
             let value = values.get(key).map(|value| value.parse::<i32>());
             value.transpose().map_err(|_| format!("{key} is not a number"))
         };
-        let version = number("version")?.ok_or("no version")?;
+        let stored = number("version")?.ok_or("no version")?;
+        let has_journal = stored >= JOURNAL_VERSIONS;
+        let version = if has_journal { stored - JOURNAL_VERSIONS } else { stored };
         let node_id = match version {
             0 => number("broker.id")?,
             1 => number("node.id")?,
-            _ => return Err(format!("version {version} is unknown")),
+            _ => return Err(format!("version {stored} is unknown")),
         };
         let cluster_id = values.get("cluster.id").cloned();
         let directory_id = values.get("directory.id").map(|id| id.parse::<Uuid>()).transpose();
@@ -75,11 +109,12 @@ impl MetaProperties {
         if version == 1 && (cluster_id.is_none() || node_id.is_none()) {
             return Err("cluster.id or node.id is missing".into());
         }
-        Ok(Self { version, cluster_id, node_id, directory_id })
+        Ok((Self { version, cluster_id, node_id, directory_id }, has_journal))
     }
 
-    fn encode(&self) -> String {
-        let mut text = "#\n".to_owned();
+    fn encode(&self, has_journal: bool) -> String {
+        let (note, added) = if has_journal { (JOURNAL_NOTE, JOURNAL_VERSIONS) } else { ("", 0) };
+        let mut text = format!("#{note}\n");
         let mut put = |key: &str, value: Option<String>| {
             if let Some(value) = value {
                 text.push_str(&format!("{key}={value}\n"));
@@ -90,7 +125,7 @@ impl MetaProperties {
             self.node_id.map(|id| id.to_string()),
         );
         put("directory.id", self.directory_id.map(|id| id.to_string()));
-        put("version", Some(self.version.to_string()));
+        put("version", Some((self.version + added).to_string()));
         put("cluster.id", self.cluster_id.clone());
         text
     }
@@ -129,10 +164,10 @@ mod tests {
     fn kafkas_properties_files_are_read() {
         let text = "#\n#Sat Nov 21 08:24:06 UTC 2026\nnode.id=1\ndirectory.id=bFBKiaZSgY54zcaQ2tS5Aw\nversion=1\n\
                     cluster.id=C6sIt0qJS0Gj12MM8NLcZw\n";
-        let read = MetaProperties::decode(text).unwrap();
+        let (read, _) = MetaProperties::decode(text).unwrap();
         assert_eq!(read.node_id, Some(1));
         assert_eq!(read.cluster_id.as_deref(), Some("C6sIt0qJS0Gj12MM8NLcZw"));
-        assert_eq!(MetaProperties::decode("version=0\nbroker.id=7\n").unwrap().node_id, Some(7));
+        assert_eq!(MetaProperties::decode("version=0\nbroker.id=7\n").unwrap().0.node_id, Some(7));
         for bad in
             ["", "version=2\n", "version=1\nnode.id=1\n", "version=1\ncluster.id=x\nnode.id=y\n"]
         {

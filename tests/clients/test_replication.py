@@ -83,6 +83,8 @@ def test_the_journal_restores_a_segment_and_is_an_obstacle_for_kafka_until_a_cle
     assert not is_obstacle()
     server.kill()
     assert is_obstacle()
+    [identity] = nodes.directory.glob("2/*/meta.properties")
+    assert "version=1001" in identity.read_text().splitlines(), "earlier releases would start"
     [segment] = nodes.segments(topic, 2)
     segment.write_bytes(segment.read_bytes()[:-10])
     server.start()
@@ -92,6 +94,19 @@ def test_the_journal_restores_a_segment_and_is_an_obstacle_for_kafka_until_a_cle
     fill_journal(nodes, nodes.create([2], settings=PLAIN), 2)
     server.stop()
     assert not list(nodes.directory.glob("2/*/journal*"))
+    assert "version=1" in identity.read_text().splitlines()
+
+
+def test_records_of_a_journal_that_does_not_fit_can_be_read(nodes: Cluster) -> None:
+    topic, server = nodes.create([2], settings=PLAIN), nodes.servers[2]
+    last = value(fill_journal(nodes, topic, 2) - 1)
+    server.kill()
+    [segment] = nodes.segments(topic, 2)
+    segment.write_bytes(segment.read_bytes()[:-10] + b"?" * 10)
+    server.start()
+    until("the journal is replayed", lambda: list(nodes.directory.glob("2/*/journal.kept.????????")))
+    [kept] = nodes.directory.glob("2/*/journal.kept.*.log")
+    assert last.decode() in tool("dump-log", "--print-data-log", "--files", str(kept)).stdout
 
 
 def test_a_purge_reaches_the_journals(nodes: Cluster) -> None:

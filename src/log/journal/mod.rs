@@ -5,8 +5,8 @@
 //! segments again, before any log is opened.
 //!
 //! The folder `journal` has two files (`half`, `format`). Entries go to one of them, while the segments of the other
-//! are synced and it is erased. The folder appears with the first use, and goes at a clean stop. Kafka does not start
-//! beside it.
+//! are synced and it is erased. The folder appears with the first use, and goes at a clean stop. Meanwhile a mark in
+//! [`MetaProperties`] keeps Kafka and earlier releases from starting.
 //!
 //! # What must stay true
 //!
@@ -15,7 +15,7 @@
 //! * A segment's entries are durably released before it is cut, renamed or removed, so a replay brings nothing back.
 //!   `files::watched` sees to that for all names, and there is always room for the release.
 //! * The recovery point counts only what the segments have.
-//! * The journal is never needed for progress: while it is full or failing, logs sync their own files.
+//! * Appends never need the journal: while it is full or failing, logs sync their own files.
 
 mod format;
 mod half;
@@ -37,6 +37,7 @@ pub(crate) use replay::replay;
 pub(crate) use run::Run;
 
 use crate::files::Files;
+use crate::meta_properties::MetaProperties;
 use crate::view::End;
 use format::{Entry, HEADER_BYTES};
 use half::Half;
@@ -256,6 +257,7 @@ impl Journal {
         let first = Half::create(files, &folder.join("0"), size, 0)?;
         let second = Half::create(files, &folder.join("1"), size, 1)?;
         files.fsync_dir(&folder).and_then(|()| files.fsync_dir(&self.dir))?;
+        MetaProperties::mark_journal(files, &self.dir, true)?;
         *self.current.lock() = Some(first);
         let mut state = self.state.lock();
         (state.size, state.used, state.wants_renewal) = (size, HEADER_BYTES as u64, false);
@@ -299,7 +301,10 @@ impl Journal {
         self.renew()?;
         match self.files.list(&self.dir.join(FOLDER)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-            _ => replay::remove_folder(&*self.files, &self.dir),
+            _ => {
+                MetaProperties::mark_journal(&*self.files, &self.dir, false)?;
+                replay::remove_folder(&*self.files, &self.dir)
+            }
         }
     }
 }

@@ -2,6 +2,7 @@
 //!
 //! A replay only fills in what a crash can have lost: bytes that are missing or zero. If a segment has other bytes,
 //! another program has used the directory since. Then the segment stays as it is, and the journal's files are kept.
+//! Its batches for that segment are also kept as a file that `dump-log` reads.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -10,6 +11,7 @@ use std::path::Path;
 use super::format::{Entry, HEADER_BYTES, Header, used_bytes};
 use super::{FOLDER, KEPT};
 use crate::files::{Durability, Files, replace};
+use crate::meta_properties::MetaProperties;
 use crate::names::{self, Directory};
 use vltava_protocol::error::Error;
 use vltava_protocol::wire::records::checksum;
@@ -49,7 +51,10 @@ pub(crate) fn replay(files: &dyn Files, dir: &Path, is_stale: bool) -> Result<()
         if !(is_segment(name)
             && fill(files, &path, entries, is_stale).map_err(Error::io(path.display()))?)
         {
-            tracing::error!(path = %path.display(), "a segment was changed or removed after its journal was written");
+            let batches = Vec::from_iter(entries.iter().map(|entry| entry.bytes)).concat();
+            let kept = dir.join(format!("{KEPT}{:08x}.log", checksum(&batches)));
+            replace(files, &kept, &batches, Durability::All)?;
+            tracing::error!(path = %path.display(), kept = %kept.display(), "a segment was changed or removed after its journal was written");
             is_complete = false;
         }
     }
@@ -63,6 +68,7 @@ pub(crate) fn replay(files: &dyn Files, dir: &Path, is_stale: bool) -> Result<()
     for (_, path, _) in &halves {
         files.remove(path).and_then(|()| files.fsync_dir(&folder))?;
     }
+    MetaProperties::mark_journal(files, dir, false)?;
     if files.list(&folder).is_ok_and(|left| left.is_empty()) {
         tracing::info!(path = %dir.display(), segments = segments.len(), "replayed the journal");
         remove_folder(files, dir)?;

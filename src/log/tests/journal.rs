@@ -8,6 +8,7 @@ use super::*;
 use crate::cache::Limits;
 use crate::journal::{KEPT, Ticket};
 use crate::manager::LogManager;
+use crate::meta_properties::MetaProperties;
 use crate::view::PartitionView;
 
 const SEGMENT: &str = "/logs/t-0/00000000000000000000.log";
@@ -136,6 +137,31 @@ fn an_interrupted_replay_can_be_repeated() {
     for (at, death) in (0..).zip(left.take_deaths()) {
         assert_eq!(restarted(&death.after_power_loss(at)), (4, false), "at {at}");
     }
+}
+
+#[test]
+fn earlier_releases_cannot_start_while_only_the_journal_has_a_record() {
+    let (files, top) = (memory(), Path::new("/logs"));
+    let (cluster_id, node_id) = (Some("c".to_owned()), Some(1));
+    let properties = MetaProperties { version: 1, cluster_id, node_id, directory_id: None };
+    properties.write(&files, top).unwrap();
+    let stored = |files: &MemoryFiles| files.read(&top.join("meta.properties")).unwrap();
+    let (released, logs) = (stored(&files), start(&files));
+    let _log = journaled(&logs, 0);
+
+    let left = crashed(&files);
+    assert_eq!(MetaProperties::read(&left, top).unwrap().as_ref(), Some(&properties));
+    properties.write(&left, top).unwrap();
+    assert!(String::from_utf8(stored(&left)).unwrap().contains("\nversion=1001\n"));
+    left.keep_deaths();
+    start(&left);
+    assert_eq!(stored(&left), released);
+    for (at, death) in (0..).zip(left.take_deaths()) {
+        let left = death.after_power_loss(at);
+        assert!(stored(&left) != released || open(&left, small()).log_end_offset() == 4, "at {at}");
+    }
+    logs.clean_shutdown(1);
+    assert_eq!(stored(&crashed(&files)), released);
 }
 
 #[test]

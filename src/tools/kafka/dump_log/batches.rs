@@ -159,7 +159,9 @@ impl Dump<'_> {
 
     fn head(&mut self, file: &Path) -> Result<(), Failure> {
         let name = file_name(file);
-        if name.ends_with(".log") {
+        if name.starts_with(vltava_log::journal::KEPT) {
+            writeln!(self.out, "Batches from a journal")?;
+        } else if name.ends_with(".log") {
             writeln!(self.out, "Log starting offset: {}", base_offset(file)?)?;
         } else if name == "bootstrap.checkpoint" {
             writeln!(self.out, "KRaft bootstrap snapshot")?;
