@@ -230,6 +230,29 @@ fn mirrors_survive_their_faults() {
     }
 }
 
+/// Plants a mistake, and repeats `round` in some clusters. One of them must have a finding with `sign`.
+fn must_find(planted: &'static str, features: Features, round: &'static [Step], sign: &str) {
+    let mut findings = (0..10).filter_map(|seed| {
+        let mut steps = round.iter().copied().cycle().take(24);
+        let course = Course { features, steps: Box::new(move |_| steps.next()) };
+        follow(Plan { seed, steps: 0, is_loud: false, planted: Some(planted) }, course).err()
+    });
+    let first = findings.next().unwrap_or_else(|| panic!("{planted} is not found"));
+    assert!(first.findings[0].contains(sign), "{}", text(&first));
+}
+
+#[test]
+fn planted_read_beyond_the_high_watermark_is_found() {
+    must_find("uncommitted-from-memory", Features::default(), &[Step::Wait], "readers must stop");
+}
+
+#[test]
+fn planted_journal_without_syncs_is_found() {
+    let features = Features { single_node: true, ..Features::default() };
+    let round = &[Step::Wait, Step::Wait, Step::LosePower, Step::Revive];
+    must_find("journal-not-synced", features, round, "");
+}
+
 #[test]
 #[ignore = "takes minutes: each mistake needs up to a thousand runs"]
 fn planted_mistakes_are_found() {

@@ -273,7 +273,19 @@ impl Client {
         offset: Offset,
         committed: bool,
     ) -> Result<PartitionData, ClientError> {
+        self.fetch_waiting(place, offset, committed, 0).await
+    }
+
+    /// Like `fetch`, and waits for records. Only a fetch that has waited is served from memory.
+    async fn fetch_waiting(
+        &mut self,
+        place: &TopicPartition,
+        offset: Offset,
+        committed: bool,
+        wait_ms: i32,
+    ) -> Result<PartitionData, ClientError> {
         let mut request = fetch(&place.topic, place.partition, offset);
+        (request.max_wait_ms, request.min_bytes) = (wait_ms, wait_ms.min(1));
         request.isolation_level = i8::from(committed);
         let mut answer = self.ask_leader(place, &request, FETCH).await?;
         let topic = answer.responses.pop().and_then(|mut topic| topic.partitions.pop());
@@ -285,6 +297,12 @@ impl Client {
             self.cluster.forget_leader(place);
         }
         ClientError::check(partition.error_code, None)?;
+        let limit = if committed { partition.last_stable_offset } else { partition.high_watermark };
+        if let Some(last) = records::last_batch(&partition).filter(|last| *last >= limit) {
+            self.shared
+                .event_log
+                .find(format!("{place}@{last} is served, but readers must stop at {limit}"));
+        }
         Ok(partition)
     }
 }

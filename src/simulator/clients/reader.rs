@@ -6,6 +6,8 @@ use vltava_protocol::types::{Offset, TopicPartition};
 
 /// The pause between two fetches, in milliseconds.
 const PAUSE_MS: usize = 800;
+/// How long a fetch waits for records, in milliseconds.
+const WAIT_MS: i32 = 500;
 
 /// Reads `place` until the run is over, without open and aborted transactions if only `committed` records count.
 pub(super) async fn run(mut client: Client, place: TopicPartition, committed: bool) {
@@ -13,7 +15,7 @@ pub(super) async fn run(mut client: Client, place: TopicPartition, committed: bo
     while !client.is_over() {
         client.rest(PAUSE_MS).await;
         position = position.max(client.shared.known.borrow().deleted(&place));
-        let Ok(partition) = client.fetch(&place, position, committed).await else {
+        let Ok(partition) = client.fetch_waiting(&place, position, committed, WAIT_MS).await else {
             // Skips the records of a lost object-store object. Those after it must be readable again.
             position = client.shared.known.borrow().next_readable(&place, position);
             continue;

@@ -26,6 +26,12 @@ pub(super) fn write(
     batch.build()
 }
 
+/// The first offset of the last batch in a response.
+pub(super) fn last_batch(partition: &PartitionData) -> Option<Offset> {
+    let batches = split(partition.records.as_deref()?).map_while(Result::ok);
+    batches.last().map(|batch| batch.header().base_offset)
+}
+
 /// The records from `from` on, and the offset to continue with.
 ///
 /// # Errors The bytes are not valid records.
