@@ -53,7 +53,7 @@
 //!   long that takes.
 //! * The epoch of a producer id never goes back.
 //! * A producer learns that its transaction has ended when the decision is committed. The markers follow. The
-//!   producer's next transaction waits for them (`CONCURRENT_TRANSACTIONS`, which clients retry).
+//!   producer's next transaction waits for them (`early`), or gets `CONCURRENT_TRANSACTIONS`, which clients retry.
 //! * The log records hold the whole state of a transactional id, except for the epoch before the latest bump.
 //!
 //! # What is missing
@@ -62,6 +62,7 @@
 
 mod add;
 mod addressing;
+mod early;
 mod end;
 mod init;
 pub mod list;

@@ -18,12 +18,14 @@ use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{Millis, Offset};
 
 /// The timers of a shard.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Timer {
     /// The next search for transactions beyond their time limit.
     TimeOuts,
     /// The next search for unused ids.
     Expiry,
+    /// The end of the wait for the markers of this transactional id.
+    Early(Arc<str>),
 }
 
 /// The transactional ids of one shard.
@@ -43,6 +45,8 @@ pub struct TransactionMachine {
     pub(super) sender: Option<Ticket>,
     /// The transactions beyond their time limit that need a fresh producer id to be aborted.
     pub(super) wanting_id: BTreeSet<Arc<str>>,
+    /// The requests that wait for the markers of their producer's last transaction.
+    pub(super) early: BTreeMap<Arc<str>, Vec<(Ticket, TransactionRequest)>>,
 }
 
 impl TransactionMachine {
@@ -58,6 +62,7 @@ impl TransactionMachine {
             handed: BTreeSet::new(),
             sender: None,
             wanting_id: BTreeSet::new(),
+            early: BTreeMap::new(),
         }
     }
 
@@ -156,6 +161,74 @@ impl TransactionMachine {
             > self.settings.batch_bytes_max / 4
     }
 
+    /// Adds the decision about a request to `out`.
+    pub(super) fn decide_now(
+        &mut self,
+        ticket: Ticket,
+        request: TransactionRequest,
+        now: Millis,
+        out: &mut Decision<Self>,
+    ) {
+        let reply = match request {
+            TransactionRequest::Init { transactional_id, timeout_ms, expected, fresh_id } => {
+                self.init(&transactional_id, timeout_ms, expected, fresh_id, now, out)
+            }
+            TransactionRequest::AddPartitions {
+                transactional_id,
+                producer_id,
+                producer_epoch,
+                partitions,
+                verify_only,
+                client_version,
+            } => {
+                let producer = (producer_id, producer_epoch);
+                if verify_only {
+                    self.verify(&transactional_id, producer, partitions)
+                } else {
+                    let client = crate::add::Client { producer, version: client_version };
+                    self.add(&transactional_id, client, partitions, now, out)
+                }
+            }
+            TransactionRequest::End {
+                transactional_id,
+                producer_id,
+                producer_epoch,
+                committed,
+                client_version,
+                fresh_id,
+            } => {
+                let end = crate::end::End {
+                    producer: (producer_id, producer_epoch),
+                    committed,
+                    client_version,
+                    fresh_id,
+                };
+                self.end(&transactional_id, &end, now, out)
+            }
+            TransactionRequest::Expire { transactional_id, fresh_id } => {
+                self.time_out(&transactional_id, fresh_id, now, out)
+            }
+            TransactionRequest::Describe { transactional_id } => {
+                TransactionReply::Describe(self.describe(transactional_id))
+            }
+            TransactionRequest::List(filters) => {
+                let listed = self.list(&filters, now);
+                listed.map_or_else(TransactionReply::Refused, TransactionReply::List)
+            }
+            TransactionRequest::AwaitMarkers { afresh, max } => {
+                return self.await_markers(ticket, afresh, max, out);
+            }
+            TransactionRequest::MarkersWritten(written) => {
+                let reply = self.markers_written(&written, now, out);
+                self.decide_early(&written, now, out);
+                reply
+            }
+            TransactionRequest::ProducerId(id) => self.abort_with_fresh_id(id, now, out),
+            TransactionRequest::Survey => TransactionReply::Survey(self.survey()),
+        };
+        out.replies.push((ticket, reply));
+    }
+
     fn survey(&self) -> [usize; 6] {
         let mut counts = [0; 6];
         for one in self.transactions.values() {
@@ -211,63 +284,9 @@ impl Machine for TransactionMachine {
         now: Millis,
     ) -> Decision<Self> {
         let mut out = Decision::default();
-        let reply = match request {
-            TransactionRequest::Init { transactional_id, timeout_ms, expected, fresh_id } => {
-                self.init(&transactional_id, timeout_ms, expected, fresh_id, now, &mut out)
-            }
-            TransactionRequest::AddPartitions {
-                transactional_id,
-                producer_id,
-                producer_epoch,
-                partitions,
-                verify_only,
-                client_version,
-            } => {
-                let producer = (producer_id, producer_epoch);
-                if verify_only {
-                    self.verify(&transactional_id, producer, partitions)
-                } else {
-                    let client = crate::add::Client { producer, version: client_version };
-                    self.add(&transactional_id, client, partitions, now, &mut out)
-                }
-            }
-            TransactionRequest::End {
-                transactional_id,
-                producer_id,
-                producer_epoch,
-                committed,
-                client_version,
-                fresh_id,
-            } => {
-                let end = crate::end::End {
-                    producer: (producer_id, producer_epoch),
-                    committed,
-                    client_version,
-                    fresh_id,
-                };
-                self.end(&transactional_id, &end, now, &mut out)
-            }
-            TransactionRequest::Expire { transactional_id, fresh_id } => {
-                self.time_out(&transactional_id, fresh_id, now, &mut out)
-            }
-            TransactionRequest::Describe { transactional_id } => {
-                TransactionReply::Describe(self.describe(transactional_id))
-            }
-            TransactionRequest::List(filters) => {
-                let listed = self.list(&filters, now);
-                listed.map_or_else(TransactionReply::Refused, TransactionReply::List)
-            }
-            TransactionRequest::AwaitMarkers { afresh, max } => {
-                self.await_markers(ticket, afresh, max, &mut out);
-                return out;
-            }
-            TransactionRequest::MarkersWritten(written) => {
-                self.markers_written(&written, now, &mut out)
-            }
-            TransactionRequest::ProducerId(id) => self.abort_with_fresh_id(id, now, &mut out),
-            TransactionRequest::Survey => TransactionReply::Survey(self.survey()),
-        };
-        out.replies.push((ticket, reply));
+        if let Some(request) = self.hold_early(ticket, request, now, &mut out) {
+            self.decide_now(ticket, request, now, &mut out);
+        }
         out
     }
 
@@ -279,6 +298,7 @@ impl Machine for TransactionMachine {
         match timer {
             Timer::TimeOuts => self.abort_timed_out(now),
             Timer::Expiry => self.expire(now),
+            Timer::Early(id) => self.refuse_early(&id),
         }
     }
 

@@ -17,6 +17,8 @@ pub struct Settings {
     pub expiration_interval_ms: Millis,
     /// `message.max.bytes`: the limit of one batch.
     pub batch_bytes_max: usize,
+    /// `add.partitions.to.txn.retry.backoff.max.ms`: how long after its end the next transaction waits for the markers.
+    pub early_wait_ms: Millis,
 }
 
 impl Settings {
@@ -29,18 +31,20 @@ impl Settings {
             id_expiration_ms: Millis::from(config.transactional_id_expiration_ms()),
             expiration_interval_ms: Millis::from(expire),
             batch_bytes_max: usize::try_from(config.message_max_bytes()).unwrap_or(0),
+            early_wait_ms: config.add_partitions_to_txn_retry_backoff_max_ms().into(),
         }
     }
 }
 
 impl Default for Settings {
-    /// Kafka's defaults.
+    /// Kafka's defaults. Its coordinator lets no request wait.
     fn default() -> Self {
         Self {
             abort_interval_ms: 10_000,
             id_expiration_ms: 7 * 24 * 60 * 60 * 1_000,
             expiration_interval_ms: 60 * 60 * 1_000,
             batch_bytes_max: 1_048_588,
+            early_wait_ms: 0,
         }
     }
 }

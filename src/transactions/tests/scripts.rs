@@ -259,6 +259,10 @@ impl Runner for Script {
             "list" => self.list(&mut args)?,
             "survey" => self.ask(TransactionRequest::Survey),
             "put" => self.put(&mut args)?,
+            "early" => {
+                self.shard.machine.settings.early_wait_ms = 100;
+                String::new()
+            }
             "level" => {
                 self.shard.set_level(word(&mut args)?.parse()?);
                 String::new()
@@ -280,5 +284,5 @@ impl Runner for Script {
 
 scripts! {
     "tests/scripts", Script::new();
-    life version_2 version_1 fencing exhaustion time_outs expiry markers listing
+    life version_2 version_1 fencing exhaustion time_outs expiry markers listing early
 }

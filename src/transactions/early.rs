@@ -1,0 +1,76 @@
+//! Holds the first partitions of a producer's next transaction until the markers of its last one are written.
+//!
+//! Kafka refuses them, and the sender tries again after a pause. Here they are added in the batch that completes the
+//! last transaction. The wait is counted from that one's end, not from the request: a broker has one request for all
+//! its producers under way, which markers that are stuck must not delay again and again.
+
+use crate::machine::{Timer, TransactionMachine};
+use crate::request::{TransactionRequest, Written};
+use vltava_coordinator::{Decision, Machine, Ticket};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::Millis;
+
+/// The most requests that wait for one transactional id. Further ones are refused.
+const WAITING_MAX: usize = 64;
+
+impl TransactionMachine {
+    /// Keeps a request that would be refused only because markers are missing. Returns any other.
+    pub(super) fn hold_early(
+        &mut self,
+        ticket: Ticket,
+        request: TransactionRequest,
+        now: Millis,
+        out: &mut Decision<Self>,
+    ) -> Option<TransactionRequest> {
+        let TransactionRequest::AddPartitions { transactional_id, verify_only: false, .. } =
+            &request
+        else {
+            return Some(request);
+        };
+        let Some((id, last)) = self.transactions.get_key_value(transactional_id.as_str()) else {
+            return Some(request);
+        };
+        let span = last.updated_ms..last.updated_ms.saturating_add(self.settings.early_wait_ms);
+        let is_full = self.early.get(id).is_some_and(|waiting| waiting.len() >= WAITING_MAX);
+        if !last.status.is_preparing() || !span.contains(&now) || is_full {
+            return Some(request);
+        }
+        out.timers.push((Timer::Early(id.clone()), Some(span.end)));
+        self.early.entry(id.clone()).or_default().push((ticket, request));
+        None
+    }
+
+    /// Decides the requests that waited for these transactions, which the records in `out` complete.
+    pub(super) fn decide_early(
+        &mut self,
+        ended: &[Written],
+        now: Millis,
+        out: &mut Decision<Self>,
+    ) {
+        let mut applied = 0;
+        for Written { transactional_id, .. } in ended {
+            let Some(waiting) = self.early.remove(transactional_id) else { continue };
+            out.timers.push((Timer::Early(transactional_id.clone()), None));
+            for (ticket, request) in waiting {
+                // Each record has the whole state of its id, so the shard may apply them all once more.
+                out.records[applied..].iter().for_each(|record| self.apply(0, now, record));
+                applied = out.records.len();
+                match self.is_full(out) {
+                    true => out
+                        .replies
+                        .push((ticket, Self::refused(&request, ErrorCode::ConcurrentTransactions))),
+                    false => self.decide_now(ticket, request, now, out),
+                }
+            }
+        }
+    }
+
+    /// Refuses the requests whose wait is over.
+    pub(super) fn refuse_early(&mut self, transactional_id: &str) -> Decision<Self> {
+        let waiting = self.early.remove(transactional_id).into_iter().flatten();
+        let refuse = |(ticket, request)| {
+            (ticket, Self::refused(&request, ErrorCode::ConcurrentTransactions))
+        };
+        Decision { replies: waiting.map(refuse).collect(), ..Decision::default() }
+    }
+}
