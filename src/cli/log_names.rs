@@ -4,8 +4,8 @@
 //! the source, because operators use these names in settings and searches.
 
 /// The crates whose modules are named without the crate: `vltava::partition` is `vltava_replicas::partition`.
-const UNNAMED_CRATES: [&str; 7] =
-    ["protocol", "runtime", "network", "objects", "replicas", "requests", "web"];
+const UNNAMED_CRATES: [&str; 8] =
+    ["protocol", "runtime", "network", "objects", "replicas", "observers", "requests", "web"];
 
 /// Modules whose log name differs from their path: the name after `vltava::`, and the path after `vltava_`.
 const MOVED: &[(&str, &str)] = &[
@@ -95,6 +95,8 @@ mod tests {
             ("vltava_node", "vltava::node"),
             ("vltava_raft::actor", "vltava::raft::actor"),
             ("vltava_replicas::partition::actor", "vltava::partition::actor"),
+            ("vltava_broker::lifecycle_actor", "vltava::broker::lifecycle_actor"),
+            ("vltava_observers::audit::actor", "vltava::audit::actor"),
             ("vltava_groups::join", "vltava::group::join"),
             ("vltava_log::encryption::batch", "vltava::encryption::batch"),
         ] {

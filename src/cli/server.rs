@@ -71,7 +71,7 @@ pub(super) fn serve_with_advice(
     }
     let outcome = vltava_node::run(config, first, ready);
     #[cfg(feature = "otel")]
-    vltava_requests::traces::stop();
+    vltava_observers::traces::stop();
     match outcome {
         Ok(()) => 0,
         Err(error) => {
@@ -83,7 +83,9 @@ pub(super) fn serve_with_advice(
 
 #[cfg(feature = "otel")]
 fn start_traces() -> Result<(), Error> {
-    if let Some(collector) = vltava_requests::traces::start(&variables()?).map_err(Error::Config)? {
+    if let Some(collector) =
+        vltava_observers::traces::start(&variables()?).map_err(Error::Config)?
+    {
         tracing::info!(collector, "requests are traced");
     }
     Ok(())

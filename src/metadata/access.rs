@@ -6,8 +6,7 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 
-use vltava_network::sasl::scram::ScramCredential;
-use vltava_protocol::types::Millis;
+use vltava_protocol::types::{Millis, ScramCredential};
 use vltava_protocol::wire::stored::metadata::DelegationTokenRecord;
 
 /// Every SCRAM credential, by the mechanism's number and the user's name.

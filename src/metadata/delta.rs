@@ -21,10 +21,9 @@ use crate::topics::{
     CleanSince, DIRECTORY_MIGRATING, DIRECTORY_UNASSIGNED, LeaderRecoveryState,
     PartitionRegistration, TopicImage,
 };
-use vltava_network::sasl::scram::ScramCredential;
 use vltava_protocol::acl::Acl;
 use vltava_protocol::error::Error;
-use vltava_protocol::types::{NodeId, PartitionId, TopicId, Uuid};
+use vltava_protocol::types::{NodeId, PartitionId, ScramCredential, TopicId, Uuid};
 use vltava_protocol::wire::stored::metadata::{
     AccessControlEntryRecord, BrokerRegistrationChangeRecord, ClearElrRecord, ClientQuotaRecord,
     ConfigRecord, DelegationTokenRecord, FeatureLevelRecord, MetadataRecord, PartitionChangeRecord,

@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use crate::parts::NodeParts;
 use crate::wiring;
+use vltava_broker::lifecycle::State;
+use vltava_broker::lifecycle_actor::BeginShutdown;
 use vltava_groups::describe;
 use vltava_groups::request::{GroupReply, GroupRequest};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{Millis, OFFSETS_TOPIC, TRANSACTION_TOPIC};
 use vltava_replicas::partition::expiry;
 use vltava_requests::api::transactions::fresh_producer_id;
-use vltava_requests::broker::lifecycle::State;
-use vltava_requests::broker::lifecycle_actor::BeginShutdown;
 use vltava_transactions::list;
 use vltava_transactions::request::{TransactionReply, TransactionRequest};
 use vltava_transactions::state::Status;

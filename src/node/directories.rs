@@ -6,12 +6,12 @@
 use std::sync::Arc;
 
 use crate::parts::NodeParts;
+use vltava_broker::lifecycle_actor::DirsFailed;
 use vltava_config::Config;
 use vltava_log::log_dir::LogDir;
 use vltava_log::manager::LogManager;
 use vltava_metadata::Image;
 use vltava_protocol::types::Uuid;
-use vltava_requests::broker::lifecycle_actor::DirsFailed;
 
 /// The directories that have failed since the start, by their ids.
 pub(super) fn failed(logs: &LogManager) -> Vec<Uuid> {

@@ -7,12 +7,12 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
+use vltava_broker::lifecycle::State;
 use vltava_config::strimzi::FreeSpace;
 use vltava_protocol::types::NodeId;
 use vltava_protocol::wire::messages::describe_log_dirs::DescribeLogDirsRequest;
 use vltava_quotas::Quotas;
 use vltava_replicas::coordinator_runtime::peers::Peers;
-use vltava_requests::broker::lifecycle::State;
 
 /// How long producers stay stopped while a broker that may have a full volume does not answer.
 const UNKNOWN_MAX: Duration = Duration::from_secs(300);

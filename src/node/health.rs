@@ -13,11 +13,11 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
 use crate::parts::NodeParts;
+use vltava_broker::lifecycle::State;
 use vltava_metadata::Image;
 use vltava_protocol::types::{NodeId, TopicIdPartition};
 use vltava_replicas::partition::fitness::all_stand_aside;
 use vltava_requests::api::problems;
-use vltava_requests::broker::lifecycle::State;
 use vltava_requests::net::metrics_actor::Checks;
 
 /// How long a thread may take to answer. No healthy thread is busy with one task for that long.

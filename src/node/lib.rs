@@ -67,12 +67,12 @@ use parts::NodeParts;
 use redirection::redirect_clients;
 pub use rehearsal::{Rehearsal, rehearse};
 use signals::{StopSignals, quit_signal, report_on_quit, survive_large_files};
+use vltava_broker::lifecycle::State;
+use vltava_broker::lifecycle_actor::BeginShutdown;
 use vltava_client::membership::Stage;
 use vltava_config::Config;
 use vltava_controller::handle::retire;
 use vltava_protocol::error::Error;
-use vltava_requests::broker::lifecycle::State;
-use vltava_requests::broker::lifecycle_actor::BeginShutdown;
 use vltava_runtime::supervision::{End, Stop, Supervisor};
 pub use wiring::registry::check_logins;
 

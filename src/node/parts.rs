@@ -16,6 +16,7 @@ use crate::connections::Routes;
 use crate::wiring::tiering::Opened;
 use crate::wiring::{self, Features};
 use crate::{io_threads, opening};
+use vltava_broker::lifecycle::State;
 use vltava_config::Config;
 use vltava_log::files::Files;
 use vltava_log::files::disk::Disk;
@@ -30,7 +31,6 @@ use vltava_protocol::wire::api_key::ListenerKind;
 use vltava_raft::Quorum;
 use vltava_replicas::partition::table::PartitionTable;
 use vltava_requests::api::context::Context;
-use vltava_requests::broker::lifecycle::State;
 use vltava_runtime::supervision::{Handle, StatusTree};
 
 /// The environment of a node besides its configuration: the real one for a server, substitutes in tests.

@@ -1,6 +1,7 @@
 //! Identifiers and the few values that all modules share. `address` reads addresses and lists.
 
 mod address;
+mod credential;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -12,6 +13,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 pub use address::{
     Address, BadAddress, host_port, list_entries, list_items, split_authority, without_brackets,
 };
+pub use credential::ScramCredential;
 
 /// A node of the cluster, whatever its roles (`node.id`).
 pub type NodeId = i32;

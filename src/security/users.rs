@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use vltava_metadata::Image;
-use vltava_network::sasl::{Mechanism, ScramCredential, Token, Users};
-use vltava_protocol::types::Millis;
+use vltava_network::sasl::{Mechanism, Token, Users};
+use vltava_protocol::types::{Millis, ScramCredential};
 
 /// The cluster's SCRAM users and delegation tokens at one moment.
 pub struct UsersOf {

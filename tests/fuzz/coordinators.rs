@@ -10,11 +10,11 @@ use vltava_groups::machine::{self, GroupMachine};
 use vltava_groups::request::{GroupRequest, RequestContext};
 use vltava_metadata::Image;
 use vltava_metadata::configs::ConfigsImage;
+use vltava_observers::telemetry::{Client, Push, Telemetry};
 use vltava_protocol::types::Uuid;
 use vltava_protocol::wire::compression::{Codec, compress};
 use vltava_protocol::wire::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
 use vltava_protocol::wire::messages::heartbeat::HeartbeatRequest;
-use vltava_requests::telemetry::{Client, Push, Telemetry};
 use vltava_transactions::machine::{self as transactions, TransactionMachine};
 
 use crate::messages::unhex;

@@ -4,9 +4,10 @@ use std::sync::LazyLock;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
-use vltava_network::sasl::{ALLOWED_URLS, Mechanism, ScramCredential, Server, Step, Token, Users};
+use vltava_network::sasl::{ALLOWED_URLS, Mechanism, Server, Step, Token, Users};
 use vltava_network::tls::testing::{check_as_if_signed, trusted_client};
 use vltava_protocol::der::Reader;
+use vltava_protocol::types::ScramCredential;
 
 /// A time at which the tokens and most certificates are valid.
 const NOW_S: u32 = 1_800_000_100;

@@ -154,8 +154,14 @@ fn pure_folders_name_no_runtime_and_no_clock() {
 #[test]
 fn only_the_clock_reads_real_time() {
     // These modules never run in a simulation, or only measure and limit rates that it does not set.
-    let outside =
-        ["protocol/clock", "runtime/logging", "client/producer", "cli", "tools", "requests/traces"];
+    let outside = [
+        "protocol/clock",
+        "runtime/logging",
+        "client/producer",
+        "cli",
+        "tools",
+        "observers/traces",
+    ];
     let rates = ["client/traffic", "requests/net/listener_actor"];
     let mut complaints = Vec::new();
     for (path, text) in sources() {

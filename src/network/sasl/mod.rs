@@ -27,11 +27,10 @@ use std::sync::Arc;
 pub use change::check_change;
 pub use login::{ClientExchange, Login};
 pub use oauth::{KeyWait, oidc};
-pub use scram::ScramCredential;
 
 use crate::kerberos;
 use vltava_protocol::principal::Groups;
-use vltava_protocol::types::Millis;
+use vltava_protocol::types::{Millis, ScramCredential};
 
 const PLAIN_MODULE: &str = "org.apache.kafka.common.security.plain.PlainLoginModule";
 const SCRAM_MODULE: &str = "org.apache.kafka.common.security.scram.ScramLoginModule";

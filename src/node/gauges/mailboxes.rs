@@ -12,13 +12,13 @@ use actix::{Actor, Context, Handler};
 use tokio::time::{Instant, timeout_at};
 
 use crate::parts::NodeParts;
+use vltava_broker::in_sync_actor::InSync;
+use vltava_broker::lifecycle_actor::LifecycleActor;
 use vltava_controller::actor::Controller;
 use vltava_metrics::{Family, Found, Metrics, Page, Sample};
 use vltava_raft::actor::QuorumActor;
 use vltava_replicas::partition::manager_actor::PartitionManager;
 use vltava_replicas::replication::manager_actor::FetcherManager;
-use vltava_requests::broker::in_sync_actor::InSync;
-use vltava_requests::broker::lifecycle_actor::LifecycleActor;
 use vltava_runtime::supervision::Handle;
 
 /// The longest wait that a scrape measures.

@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 
 use super::Notifier;
 use crate::parts::NodeParts;
-use vltava_requests::broker::lifecycle::State;
+use vltava_broker::lifecycle::State;
 use vltava_runtime::supervision::{Settle, Supervisor};
 
 /// Sends keep-alives to the service manager until the supervision tree has ended.

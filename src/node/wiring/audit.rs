@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::child;
 use crate::parts::NodeParts;
-use vltava_requests::audit::actor::{AuditSpec, AuditWriter};
+use vltava_observers::audit::actor::{AuditSpec, AuditWriter};
 use vltava_runtime::supervision::{Child, Handle};
 
 pub(crate) fn writer(parts: &Arc<NodeParts>, name: &str) -> Child {

@@ -15,6 +15,8 @@ use vltava_log::manager::LogManager;
 use vltava_metadata::Image;
 use vltava_metrics::Metrics;
 use vltava_mirrors::Mirrors;
+use vltava_observers::audit::Audit;
+use vltava_observers::telemetry::Telemetry;
 use vltava_protocol::clock::Clock;
 use vltava_protocol::error::Error;
 use vltava_protocol::types::Uuid;
@@ -28,8 +30,6 @@ use vltava_requests::api::context::Context;
 use vltava_requests::api::fetch_session::FetchSessions;
 use vltava_requests::api::policy::Policy;
 use vltava_requests::api::schemas;
-use vltava_requests::audit::Audit;
-use vltava_requests::telemetry::Telemetry;
 use vltava_runtime::supervision::Handle;
 use vltava_security::authorizer::Authorizer;
 

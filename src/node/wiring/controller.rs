@@ -6,6 +6,7 @@ use super::listeners::with_ports;
 use super::{MAILBOX, child, seed};
 use crate::connections::controller_client;
 use crate::parts::NodeParts;
+use vltava_broker::registrar_actor::{RegistrarActor, RegistrarSpec};
 use vltava_client::identity;
 use vltava_config::Config;
 use vltava_controller::actor::{Controller, ControllerSpec};
@@ -18,7 +19,6 @@ use vltava_protocol::wire::messages::controller_registration::{
     ControllerRegistrationRequest, Feature, Listener,
 };
 use vltava_raft::events::VersionedRecord;
-use vltava_requests::broker::registrar_actor::{RegistrarActor, RegistrarSpec};
 use vltava_runtime::supervision::{Child, Handle};
 
 pub(crate) struct Parts {

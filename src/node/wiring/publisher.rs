@@ -9,12 +9,10 @@ use super::child;
 use crate::connection_bounds::ConnectionBoundsUpdater;
 use crate::listeners_actor::Rebind;
 use crate::parts::NodeParts;
+use vltava_broker::publisher_actor::{MAILBOX, Partitions, Published, Publisher, PublisherSpec};
+use vltava_broker::settings::Reconfigured;
 use vltava_metadata::Image;
 use vltava_replicas::{coordinator_runtime, partition, replication};
-use vltava_requests::broker::publisher_actor::{
-    MAILBOX, Partitions, Published, Publisher, PublisherSpec,
-};
-use vltava_requests::broker::settings::Reconfigured;
 use vltava_runtime::supervision::{Child, Handle, Port, Refused};
 
 pub(crate) fn actor(parts: &Arc<NodeParts>, name: &str) -> Child {

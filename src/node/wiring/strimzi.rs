@@ -14,6 +14,7 @@ use super::child;
 use crate::binding::bind_http;
 use crate::parts::NodeParts;
 use crate::{connections, free_space};
+use vltava_broker::lifecycle::State;
 use vltava_config::Config;
 use vltava_config::strimzi::AGENT;
 use vltava_network::http::{
@@ -21,7 +22,6 @@ use vltava_network::http::{
 };
 use vltava_network::tls;
 use vltava_protocol::error::Error;
-use vltava_requests::broker::lifecycle::State;
 use vltava_runtime::supervision::{Child, Handle, Task};
 
 const TIMEOUT: Duration = Duration::from_secs(10);

@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use super::context::{Call, Context};
 use super::permissions::Permission;
-use crate::broker::settings;
+use vltava_broker::settings;
 use vltava_config::Config;
 use vltava_config::dynamic::{self, Operation, Settings};
 use vltava_metadata::Image;

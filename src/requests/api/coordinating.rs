@@ -9,7 +9,7 @@
 use std::time::Duration;
 
 use super::context::Context;
-use crate::broker::in_sync_actor::{request, result_of};
+use vltava_broker::in_sync_actor::{request, result_of};
 use vltava_protocol::types::{PartitionId, TopicIdPartition};
 use vltava_replicas::partition::machine::Proposal;
 

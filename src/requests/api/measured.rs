@@ -50,7 +50,7 @@ pub struct Measured {
     is_undecided: Option<Arc<AtomicBool>>,
     /// The request, if it is traced.
     #[cfg(feature = "otel")]
-    asked: Option<Box<crate::traces::Asked>>,
+    asked: Option<Box<vltava_observers::traces::Asked>>,
 }
 
 impl Measured {
@@ -80,7 +80,7 @@ impl Measured {
 
     /// Attaches trace data, so that a span is sent when the request is answered.
     #[cfg(feature = "otel")]
-    pub(super) fn traced(self, asked: Option<Box<crate::traces::Asked>>) -> Self {
+    pub(super) fn traced(self, asked: Option<Box<vltava_observers::traces::Asked>>) -> Self {
         Self { asked, ..self }
     }
 
@@ -131,7 +131,7 @@ impl Measured {
                 Answer::Frame(outgoing) | Answer::Last(outgoing) => &outgoing.errors[..],
                 _ => &[],
             };
-            crate::traces::end(asked, self.began, took, errors);
+            vltava_observers::traces::end(asked, self.began, took, errors);
         }
         if let Answer::Frame(outgoing) | Answer::Last(outgoing) = &answer
             && !outgoing.errors.is_empty()

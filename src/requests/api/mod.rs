@@ -197,7 +197,7 @@ pub fn dispatch(
     // Measuring reads the clock for each poll, so it is done only if there is a quota on request time.
     let meter = context.quotas.enabled(Kind::Request).then(Arc::<Meter>::default);
     #[cfg(feature = "otel")]
-    let asked = crate::traces::begin(|| crate::traces::Asked {
+    let asked = vltava_observers::traces::begin(|| vltava_observers::traces::Asked {
         api: row.key.name(),
         version,
         client_id: client_id.clone(),

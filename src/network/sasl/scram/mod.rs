@@ -6,6 +6,8 @@ use std::num::NonZeroU32;
 use bytes::Bytes;
 use ring::{digest, hmac, pbkdf2};
 
+use vltava_protocol::types::ScramCredential;
+
 pub(super) mod client;
 pub(super) mod server;
 
@@ -13,27 +15,6 @@ pub(super) mod server;
 pub const SCRAM_SHA_256: i8 = 1;
 /// The number of SCRAM-SHA-512 in records and requests.
 pub const SCRAM_SHA_512: i8 = 2;
-
-/// The keys that a broker stores for a user's password and one mechanism (RFC 5802). They are not printed.
-#[derive(Clone, PartialEq, Eq, Default)]
-pub struct ScramCredential {
-    /// The random salt.
-    pub salt: Bytes,
-    /// The hash of the client's key.
-    pub stored_key: Bytes,
-    /// The server's key.
-    pub server_key: Bytes,
-    /// The number of iterations of the password's hash.
-    pub iterations: i32,
-}
-
-impl std::fmt::Debug for ScramCredential {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("ScramCredential")
-            .field("iterations", &self.iterations)
-            .finish_non_exhaustive()
-    }
-}
 
 /// The extension of the first message by which the user name is the id of a delegation token (KIP-48).
 pub(super) const TOKEN_AUTH: &str = "tokenauth";

@@ -4,8 +4,8 @@ use std::fmt::Display;
 use std::sync::Arc;
 
 use crate::api::context::Context;
-use crate::audit::Event;
 use vltava_network::sasl::Failure;
+use vltava_observers::audit::Event;
 use vltava_protocol::principal::Principal;
 use vltava_security::vocabulary::OnOneLine;
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::api::context::Call;
 use crate::api::fetch_session::Wanted;
-use crate::broker::in_sync_actor::Propose;
+use vltava_broker::in_sync_actor::Propose;
 use vltava_client::identity;
 use vltava_metadata::support;
 use vltava_protocol::error::ErrorCode;

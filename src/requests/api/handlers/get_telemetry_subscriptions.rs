@@ -5,7 +5,7 @@
 //! client asks more often than it should push.
 
 use crate::api::context::Call;
-use crate::telemetry::Client;
+use vltava_observers::telemetry::Client;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::Uuid;
 use vltava_protocol::wire::compression::Codec;

@@ -6,7 +6,7 @@
 
 use super::get_telemetry_subscriptions::client;
 use crate::api::context::Call;
-use crate::telemetry::Push;
+use vltava_observers::telemetry::Push;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::Uuid;
 use vltava_protocol::wire::messages::push_telemetry::{

@@ -7,7 +7,7 @@ use vltava_metadata::changes::Changes;
 const NAMED_MAX: usize = 10;
 
 /// Logs one line for each kind of change. `image` is the metadata after the changes.
-pub(super) fn tell(image: &Image, changes: &Changes) {
+pub(crate) fn tell(image: &Image, changes: &Changes) {
     let created = changes.created_topics.iter().filter_map(|id| image.topics.name(*id));
     let deleted = changes.deleted_topics.values().map(|topic| &*topic.name);
     let configs = changes.configs.iter().map(|one| format!("{} {:?}", one.kind.name(), one.name));

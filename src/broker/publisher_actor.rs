@@ -15,9 +15,9 @@ use arc_swap::ArcSwap;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::broker::settings::{self, Reconfigured};
-use crate::broker::snapshots::SnapshotSchedule;
-use crate::broker::{in_sync_changes, report};
+use crate::settings::{self, Reconfigured};
+use crate::snapshots::SnapshotSchedule;
+use crate::{in_sync_changes, report};
 use vltava_config::Config;
 use vltava_metadata::changes::Changes;
 use vltava_metadata::loader::Loader;

@@ -15,7 +15,7 @@ const BACKOFF: Backoff = Backoff::new(100, 60_000);
 
 /// An input of the state machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Event {
+pub(crate) enum Event {
     /// New metadata is published.
     Published {
         /// `metadata.version` is 3.7 or later.
@@ -33,7 +33,7 @@ pub(super) enum Event {
 
 /// An output of the state machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Effect {
+pub(crate) enum Effect {
     /// Send the registration.
     Register,
     /// Send a tick at this time.
@@ -42,7 +42,7 @@ pub(super) enum Effect {
 
 /// The state machine that decides when a controller registers.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Registrar {
+pub(crate) struct Registrar {
     wanted: bool,
     in_flight: bool,
     /// Whether the registration was accepted while the metadata does not show it yet.

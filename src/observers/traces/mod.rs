@@ -28,16 +28,17 @@ static EXPORTER: OnceLock<Exporter> = OnceLock::new();
 
 /// The attributes of a traced request.
 #[derive(Clone, Debug)]
-pub(crate) struct Asked {
+pub struct Asked {
     /// Kafka's name of the API.
-    pub(crate) api: &'static str,
+    pub api: &'static str,
     /// The version of the request.
-    pub(crate) version: i16,
-    pub(crate) client_id: Option<Arc<str>>,
+    pub version: i16,
+    /// The client id in its header.
+    pub client_id: Option<Arc<str>>,
     /// The identity of the peer.
-    pub(crate) principal: Principal,
+    pub principal: Principal,
     /// The address of the peer.
-    pub(crate) peer: IpAddr,
+    pub peer: IpAddr,
 }
 
 /// An answered request.
@@ -62,12 +63,12 @@ pub fn start(variables: &BTreeMap<String, String>) -> Result<Option<String>, Str
 }
 
 /// Starts tracing a request; none if it is not sampled.
-pub(crate) fn begin(asked: impl FnOnce() -> Asked) -> Option<Box<Asked>> {
+pub fn begin(asked: impl FnOnce() -> Asked) -> Option<Box<Asked>> {
     EXPORTER.get()?.samples().then(|| Box::new(asked()))
 }
 
 /// Sends the span of an answered request. `errors` are the error codes in the response, with their counts.
-pub(crate) fn end(asked: Box<Asked>, began: Instant, took: Took, errors: &[(i16, u32)]) {
+pub fn end(asked: Box<Asked>, began: Instant, took: Took, errors: &[(i16, u32)]) {
     let mut codes = errors.iter().filter_map(|(code, _)| ErrorCode::from_code(*code));
     let error = codes.find(|code| code.is_error());
     if let Some(exporter) = EXPORTER.get() {

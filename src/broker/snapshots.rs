@@ -4,7 +4,7 @@ use vltava_protocol::types::Millis;
 
 /// The progress towards the next snapshot.
 #[derive(Clone, Debug)]
-pub(super) struct SnapshotSchedule {
+pub(crate) struct SnapshotSchedule {
     /// `metadata.log.max.record.bytes.between.snapshots`.
     bytes_max: u64,
     /// `metadata.log.max.snapshot.interval.ms`; none when it is 0.

@@ -16,14 +16,14 @@ use vltava_metadata::configs::{ConfigsImage, ResourceType};
 pub type Reconfigured = Arc<dyn Fn(&Config) + Send + Sync>;
 
 /// `config` with the dynamic settings of `configs`; none if nothing changes.
-pub(crate) fn with_dynamic_settings(config: &Config, configs: &ConfigsImage) -> Option<Config> {
+pub fn with_dynamic_settings(config: &Config, configs: &ConfigsImage) -> Option<Config> {
     let of = |name: &str| configs.get(ResourceType::BROKER, name).map(|settings| &**settings);
     let overlay = Overlay::new(of(""), of(&config.node_id().to_string()));
     (*config.overlay_given() != overlay).then(|| config.with_overlay(overlay))
 }
 
 /// Puts the dynamic settings of `configs` into effect: replaces `current`, then calls `told`.
-pub(super) fn put_into_effect(
+pub(crate) fn put_into_effect(
     current: &ArcSwap<Config>,
     configs: &ConfigsImage,
     told: &[Reconfigured],

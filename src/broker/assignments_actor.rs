@@ -13,7 +13,7 @@ use actix::{Actor, AsyncContext, Context, Handler};
 use arc_swap::ArcSwap;
 use tokio::sync::{oneshot, watch};
 
-use super::lifecycle::State;
+use crate::lifecycle::State;
 use vltava_controller::client::ControllerClient;
 use vltava_metadata::Image;
 use vltava_metadata::topics::DIRECTORY_LOST;

@@ -40,7 +40,7 @@
 //!   one twice.
 
 pub mod assignments_actor;
-pub(crate) mod healer_reports;
+pub mod healer_reports;
 pub mod in_sync_actor;
 mod in_sync_changes;
 pub mod lifecycle;

@@ -8,17 +8,17 @@ use vltava_protocol::types::NodeId;
 
 /// The counts of in-sync set changes and elections between two images.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Counts {
+pub(crate) struct Counts {
     /// In-sync sets of this node's partitions that have lost a replica.
-    pub(super) shrinks: u64,
+    pub(crate) shrinks: u64,
     /// In-sync sets of this node's partitions that have gained a replica.
-    pub(super) expansions: u64,
+    pub(crate) expansions: u64,
     /// Elections of eligible leader replicas (KIP-966), in all partitions.
-    pub(super) eligible: u64,
+    pub(crate) eligible: u64,
 }
 
 /// Counts the changes from one image to the next. This node is `node_id`.
-pub(super) fn count(before: &Image, after: &Image, changes: &Changes, node_id: NodeId) -> Counts {
+pub(crate) fn count(before: &Image, after: &Image, changes: &Changes, node_id: NodeId) -> Counts {
     let mut counts = Counts::default();
     for (topic_id, partitions) in &changes.topics {
         let (old, new) = (before.topics.by_id(*topic_id), after.topics.by_id(*topic_id));

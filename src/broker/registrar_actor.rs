@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use actix::{Actor, ActorFutureExt, AsyncContext, Context, Handler, SpawnHandle, WrapFuture};
 
-use crate::broker::publisher_actor::Published;
-use crate::broker::registrar::{Effect, Event, Registrar};
+use crate::publisher_actor::Published;
+use crate::registrar::{Effect, Event, Registrar};
 use vltava_controller::client::ControllerClient;
 use vltava_protocol::clock::Clock;
 use vltava_protocol::wire::messages::controller_registration::ControllerRegistrationRequest;

@@ -12,9 +12,9 @@ use actix::fut::{ActorFutureExt, wrap_future};
 use actix::{Actor, AsyncContext, Context, Handler, SpawnHandle};
 use tokio::sync::watch;
 
-use super::lifecycle::{Effect, Event, Lifecycle, Settings, Standing, State};
-use super::publisher_actor::Published;
-use crate::broker::healer_reports::HealerReports;
+use crate::healer_reports::HealerReports;
+use crate::lifecycle::{Effect, Event, Lifecycle, Settings, Standing, State};
+use crate::publisher_actor::Published;
 use vltava_controller::client::ControllerClient;
 use vltava_metadata::Image;
 use vltava_metadata::topics::TopicsImage;

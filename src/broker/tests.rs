@@ -9,9 +9,9 @@ use bytes::Bytes;
 use goldenscript::Command;
 use tokio::sync::watch;
 
-use super::lifecycle::{Event, Lifecycle, Settings, Standing, State};
-use super::lifecycle_actor::{LifecycleActor, LifecycleSpec};
-use super::publisher_actor::Published;
+use crate::lifecycle::{Event, Lifecycle, Settings, Standing, State};
+use crate::lifecycle_actor::{LifecycleActor, LifecycleSpec};
+use crate::publisher_actor::Published;
 use vltava_client::testing::{Asked, serve};
 use vltava_controller::testing::{TestQuorum, client};
 use vltava_log::files::memory::MemoryFiles;
@@ -101,7 +101,7 @@ impl goldenscript::Runner for Broker {
     }
 }
 
-scripts!("broker/scripts", Broker::default(); lifecycle);
+scripts!("scripts", Broker::default(); lifecycle);
 
 /// The epoch of every registration.
 const EPOCH: i64 = 7;

@@ -49,7 +49,7 @@ impl HealerReports {
     }
 
     /// Keeps the report in the tagged fields of a registered broker's heartbeat, if there is one.
-    pub(crate) fn keep_report(&self, broker: NodeId, epoch: i64, tags: &UnknownTags, now: Millis) {
+    pub fn keep_report(&self, broker: NodeId, epoch: i64, tags: &UnknownTags, now: Millis) {
         let found = tags.get(tag::LOAD).filter(|body| body.len() <= REPORT_BYTES_MAX);
         if let Some(report) = found.and_then(|body| str::from_utf8(body).ok()) {
             self.reports

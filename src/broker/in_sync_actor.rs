@@ -11,7 +11,7 @@ use actix::{Actor, AsyncContext, Context, Handler};
 use arc_swap::ArcSwap;
 use tokio::sync::watch;
 
-use super::lifecycle::State;
+use crate::lifecycle::State;
 use vltava_config::Config;
 use vltava_controller::client::ControllerClient;
 use vltava_metrics::Metrics;
@@ -144,7 +144,7 @@ impl InSync {
 }
 
 /// The controller's answer about one partition.
-pub(crate) fn result_of(
+pub fn result_of(
     id: &TopicIdPartition,
     response: &AlterPartitionResponse,
 ) -> Result<Altered, ErrorCode> {
@@ -164,7 +164,7 @@ pub(crate) fn result_of(
 }
 
 /// The request that proposes in-sync sets.
-pub(crate) fn request<'a>(
+pub fn request<'a>(
     broker_id: NodeId,
     broker_epoch: i64,
     proposals: impl Iterator<Item = (TopicIdPartition, &'a Proposal)>,

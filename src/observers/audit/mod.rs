@@ -68,12 +68,12 @@ pub struct Event {
 
 impl Event {
     /// The audit event's `result` text for a decision: `allowed` or `denied`.
-    pub(crate) const fn result(is_allowed: bool) -> &'static str {
+    pub const fn result(is_allowed: bool) -> &'static str {
         if is_allowed { "allowed" } else { "denied" }
     }
 
     /// Adds the group or role whose ACL has decided, if one has, or that Open Policy Agent has.
-    pub(crate) fn decided_by(self, who: Subject<'_>, rule: &Rule<'_>) -> Self {
+    pub fn decided_by(self, who: Subject<'_>, rule: &Rule<'_>) -> Self {
         match who.through(rule) {
             Some(through) => Self { through, rule: rule.to_string(), ..self },
             None if matches!(rule, Rule::Policy(_) | Rule::AllowOnError) => {
@@ -114,12 +114,12 @@ impl Audit {
 
     /// Whether an event with this result is recorded. Events about the audit topic itself are not, or each record would
     /// cause another.
-    pub(crate) fn wants(&self, is_allowed: bool, resource: &str) -> bool {
+    pub fn wants(&self, is_allowed: bool, resource: &str) -> bool {
         !is_allowed || self.has_allowed && resource != self.topic
     }
 
     /// Queues an event, unless the queue is full.
-    pub(crate) fn record(&self, mut event: Event) {
+    pub fn record(&self, mut event: Event) {
         let texts =
             [&mut event.principal, &mut event.client_id, &mut event.resource, &mut event.reason];
         for text in
@@ -141,7 +141,7 @@ impl Audit {
     }
 
     /// How many events were dropped.
-    pub(crate) fn dropped(&self) -> u64 {
+    pub fn dropped(&self) -> u64 {
         self.dropped.load(Ordering::Relaxed)
     }
 

@@ -1,0 +1,11 @@
+//! Records of what clients do, for auditors and monitoring. No request waits for them.
+
+// The audit log: authentication and authorization decisions, as records of a topic.
+pub mod audit;
+
+// The metrics that clients push to the broker (KIP-714).
+pub mod telemetry;
+
+// The spans of requests, for collectors of OpenTelemetry.
+#[cfg(feature = "otel")]
+pub mod traces;
