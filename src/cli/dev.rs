@@ -11,6 +11,7 @@ use super::argparse::{Parsed, Stop};
 use super::client_config::{Client, ClientConfig};
 use super::{complain, dev_cluster, dev_secure, dev_test, hello, say, server, status, tool};
 use crate::cli::help::DEV;
+use vltava_runtime::task;
 use vltava_config::{Config, Sources};
 use vltava_protocol::clock::Clock;
 use vltava_protocol::error::Error;
@@ -238,7 +239,7 @@ fn welcome(running: &vltava_node::Running, options: &Options, client: Option<&Pa
     if options.port != 0 {
         remember_console(console, &options.dir);
     }
-    actix_rt::spawn(async {
+    task::spawn(async {
         tool::interrupted().await;
         complain(STOPPING);
     });
@@ -254,7 +255,7 @@ fn welcome(running: &vltava_node::Running, options: &Options, client: Option<&Pa
     if !options.hello {
         return say(&next_steps(&address, &status, client.as_deref(), true));
     }
-    actix_rt::spawn(async move {
+    task::spawn(async move {
         match greet(&address, client.as_deref()).await {
             Ok(()) => say(&next_steps(&address, &status, client.as_deref(), false)),
             Err(error) => complain(&format!("vltava dev: --hello failed: {error}\n")),

@@ -273,7 +273,7 @@ impl Connection {
     ) -> Result<R::Response, ClientError> {
         let permit = Arc::clone(&self.permits).acquire_owned().await.map_err(|_| closed())?;
         let mut answer = self.begin(request, version, Some(permit))?;
-        answer.wait = wait;
+        answer.frame.wait = wait;
         answer.wait().await
     }
 
@@ -290,6 +290,10 @@ impl Connection {
         permit: Option<OwnedSemaphorePermit>,
     ) -> Result<Answer<R>, ClientError> {
         let (correlation_id, frame) = self.frame(request, version)?;
+        Ok(Answer { frame: self.enqueue(correlation_id, frame, permit)?, version, request: PhantomData })
+    }
+
+    fn enqueue(&self, correlation_id: i32, frame: Bytes, permit: Option<OwnedSemaphorePermit>) -> Result<AwaitedFrame, ClientError> {
         let (reply, bytes) = oneshot::channel();
         match self.waiting.lock().as_mut() {
             Some(waiting) => waiting.insert(correlation_id, reply),
@@ -301,15 +305,13 @@ impl Connection {
             }
             return Err(closed().into());
         }
-        Ok(Answer {
+        Ok(AwaitedFrame {
             bytes,
-            version,
             correlation_id,
             wait: Duration::from_millis(self.settings.request_timeout_ms),
             waiting: Arc::clone(&self.waiting),
             is_late: Arc::clone(&self.is_late),
             _permit: permit,
-            request: PhantomData,
         })
     }
 
@@ -342,27 +344,38 @@ impl Connection {
 
 /// A pending response. Dropping it abandons the response.
 pub struct Answer<R: Request> {
-    bytes: oneshot::Receiver<Bytes>,
+    frame: AwaitedFrame,
     version: i16,
+    request: PhantomData<fn() -> R>,
+}
+
+/// The part of an [`Answer`] that is compiled once for all APIs.
+struct AwaitedFrame {
+    bytes: oneshot::Receiver<Bytes>,
     correlation_id: i32,
     wait: Duration,
     waiting: Waiting,
     is_late: Arc<AtomicBool>,
     _permit: Option<OwnedSemaphorePermit>,
-    request: PhantomData<fn() -> R>,
 }
 
 impl<R: Request> Answer<R> {
     /// Waits for the response, up to the connection's request timeout.
     pub async fn wait(self) -> Result<R::Response, ClientError> {
+        decode::<R>(self.frame.wait(R::KEY).await?, self.version)
+    }
+}
+
+impl AwaitedFrame {
+    async fn wait(self, api: ApiKey) -> Result<Bytes, ClientError> {
         match timeout(self.wait, self.bytes).await {
-            Ok(answer) => decode::<R>(answer.map_err(|_| closed())?, self.version),
+            Ok(answer) => Ok(answer.map_err(|_| closed())?),
             Err(_) => {
                 self.is_late.store(true, Ordering::Relaxed);
                 if let Some(waiting) = self.waiting.lock().as_mut() {
                     waiting.remove(&self.correlation_id);
                 }
-                Err(ClientError::Timeout(format!("no answer to {} in time", R::KEY)))
+                Err(ClientError::Timeout(format!("no answer to {api} in time")))
             }
         }
     }

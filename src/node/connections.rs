@@ -6,6 +6,7 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 
 use crate::parts::NodeParts;
+use vltava_runtime::task;
 use vltava_client::membership::{self, Answer};
 use vltava_client::traffic::Traffic;
 use vltava_client::{Pool, Route};
@@ -107,7 +108,7 @@ pub(super) async fn ask_members<K: Ord>(
 ) -> BTreeMap<K, Result<Answer, String>> {
     let ask = |(key, address): (K, String)| {
         let pool = pool.clone();
-        (key, actix_rt::spawn(async move { membership::ask(&pool, &address, kind).await }))
+        (key, task::spawn(async move { membership::ask(&pool, &address, kind).await }))
     };
     let asked: Vec<_> = addresses.into_iter().map(ask).collect();
     let mut answers = BTreeMap::new();

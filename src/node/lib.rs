@@ -67,6 +67,7 @@ use parts::NodeParts;
 use redirection::redirect_clients;
 pub use rehearsal::{Rehearsal, rehearse};
 use signals::{StopSignals, quit_signal, report_on_quit, survive_large_files};
+use vltava_runtime::task;
 use vltava_broker::lifecycle::State;
 use vltava_broker::lifecycle_actor::BeginShutdown;
 use vltava_client::membership::Stage;
@@ -186,9 +187,9 @@ async fn live(
     let (ended, mut end) = oneshot::channel();
     let root = tree::build(&parts).on_end(move |end| drop(ended.send(end)));
     let root = root.start();
-    actix_rt::spawn(refusals::attend(parts.clone()));
-    actix_rt::spawn(report_on_quit(quit, parts.status.clone()));
-    actix_rt::spawn(notify::attend(notifier.clone(), parts.clone(), root.clone()));
+    task::spawn(refusals::attend(parts.clone()));
+    task::spawn(report_on_quit(quit, parts.status.clone()));
+    task::spawn(notify::attend(notifier.clone(), parts.clone(), root.clone()));
     let running = Running::of(&parts);
     tokio::select! {
         () = parts.serving() => {

@@ -9,6 +9,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::connections::pool;
 use crate::parts::NodeParts;
+use vltava_runtime::task;
 use vltava_client::{Pool, survey};
 use vltava_network::dependency;
 use vltava_protocol::types::host_port;
@@ -21,8 +22,8 @@ const QUESTION_MAX: Duration = Duration::from_secs(5);
 pub(crate) async fn attend(parts: Arc<NodeParts>) {
     let Some(mut questions) = dependency::questions_for_controller() else { return };
     let connections = pool(&parts.config, &parts.routes.controllers);
-    actix_rt::spawn(dependency::exchange_refusals());
-    actix_rt::spawn(async {
+    task::spawn(dependency::exchange_refusals());
+    task::spawn(async {
         loop {
             vltava_network::vault::watch_secret_id().await;
             sleep(WATCH_EVERY).await;
@@ -30,7 +31,7 @@ pub(crate) async fn attend(parts: Arc<NodeParts>) {
     });
     while let Some((question, reply)) = questions.recv().await {
         let (parts, connections) = (parts.clone(), connections.clone());
-        actix_rt::spawn(timeout(QUESTION_MAX, async move {
+        task::spawn(timeout(QUESTION_MAX, async move {
             if let Some(answer) = ask(&parts, &connections, &question).await {
                 drop(reply.send(answer));
             }

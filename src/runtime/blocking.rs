@@ -2,11 +2,15 @@
 //!
 //! In a simulation it runs on the simulation's own thread, after a delay derived from the seed.
 
+use std::any::Any;
 use std::cell::Cell;
+use std::marker::PhantomData;
 use std::ops::Deref;
+use std::pin::Pin;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
-use tokio::task::JoinHandle;
+use tokio::task::{JoinError, JoinHandle};
 
 use vltava_protocol::random::{self, Random};
 
@@ -58,7 +62,27 @@ impl<T: Send + 'static> Drop for DropAside<T> {
 /// Runs `work` on the blocking pool. Works only within a tokio runtime.
 pub fn spawn_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
-) -> JoinHandle<T> {
+) -> Blocking<T> {
+    Blocking(start(Box::new(move || Box::new(work()))), PhantomData)
+}
+
+/// The result of any work. Tokio's machinery is compiled for each type of work and result, so all share one.
+type Untyped = Box<dyn Any + Send>;
+
+/// Work on the blocking pool. It goes on if this is dropped.
+#[derive(Debug)]
+pub struct Blocking<T>(JoinHandle<Untyped>, PhantomData<fn() -> T>);
+
+impl<T: 'static> Future for Blocking<T> {
+    type Output = Result<T, JoinError>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        let ended = Pin::new(&mut self.0).poll(cx);
+        ended.map_ok(|result| *result.downcast().expect("the work has returned this type"))
+    }
+}
+
+fn start(work: Box<dyn FnOnce() -> Untyped + Send>) -> JoinHandle<Untyped> {
     match random::seeded(pause) {
         None => tokio::task::spawn_blocking(work),
         Some(pause) => tokio::spawn(async move {

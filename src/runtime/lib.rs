@@ -3,6 +3,9 @@
 // The calls that differ between operating systems.
 pub mod system;
 
+// Starts tasks on this thread.
+pub mod task;
+
 // Work that waits for disks, on threads of its own.
 pub mod blocking;
 

@@ -7,6 +7,7 @@ use crate::clients::{administrator, topics};
 use crate::counts::Event;
 use crate::home::Home;
 use crate::world::World;
+use vltava_runtime::task;
 use vltava_network::transport::memory::Link;
 use vltava_protocol::types::{TopicIdPartition, TopicPartition};
 use vltava_protocol::wire::records::split;
@@ -92,7 +93,7 @@ impl World {
         self.event_log.note(format!("node {id} leads the quorum, and is cut off"));
         self.isolate(old);
         let topic = format!("asked-{}", self.random.below(1_000_000));
-        drop(actix_rt::spawn(administrator::insist(self.shared.clone(), id, topic)));
+        drop(task::spawn(administrator::insist(self.shared.clone(), id, topic)));
         self.pass(STRANDED).await;
         self.network.repair();
     }

@@ -11,6 +11,7 @@ use crate::clients::{PLUMS, mover};
 use crate::counts::Event;
 use crate::home::DISKS;
 use crate::world::World;
+use vltava_runtime::task;
 use vltava_protocol::types::TopicPartition;
 
 /// How long a node that was asked to move replicas may take to reach its planted crash.
@@ -46,7 +47,7 @@ impl World {
             0 => files.crash_after_creating(is_copy, self.random.below(200) as u64),
             _ => files.crash_after_renaming(is_copy, self.random.below(8) as u64),
         }
-        drop(actix_rt::spawn(mover::ask(self.shared.clone(), id, to, replicas)));
+        drop(task::spawn(mover::ask(self.shared.clone(), id, to, replicas)));
         if self.wait_for_crash(node, MOVE_MAX).await {
             self.event_log.count(Event::DeathInMove, 1);
             self.die(node);

@@ -12,6 +12,7 @@ use actix_rt::Arbiter;
 use crate::clients::{PLUMS, worker};
 use crate::course::Features;
 use crate::{deliveries, tiering};
+use vltava_runtime::task;
 use vltava_config::Config;
 use vltava_log::files::Files;
 use vltava_log::files::memory::MemoryFiles;
@@ -282,7 +283,7 @@ impl Home {
         self.files = left;
         self.is_audit_due = true;
         if let Some(node) = self.node.take() {
-            drop(actix_rt::spawn(node.abandon()));
+            drop(task::spawn(node.abandon()));
         }
     }
 

@@ -13,6 +13,7 @@ use tokio::sync::mpsc;
 
 use super::{directory, refuse, settings};
 use crate::cli::{complain, dev_cluster, server};
+use vltava_runtime::task;
 use vltava_log::files::disk::Disk;
 use vltava_node::Running;
 use vltava_node::controls::{Controls, Outcome};
@@ -64,7 +65,7 @@ fn run_node() -> Result<i32, Error> {
     let formatted = format_if_new(&config, Some(&cluster_id), Clock::System.now());
     formatted.map_err(|failure| Error::Config(failure.to_string()))?;
     let ready = move |running: &Running| {
-        actix_rt::spawn(attend(running.controls(), questions, Rc::new(socket)));
+        task::spawn(attend(running.controls(), questions, Rc::new(socket)));
     };
     Ok(server::serve(config, Default::default(), server::LOG, ready))
 }
@@ -90,7 +91,7 @@ async fn attend(
     while let Some((number, words)) = questions.recv().await {
         let (controls, socket) = (controls.clone(), socket.clone());
         // A question whose command has timed out must not hold up the next.
-        actix_rt::spawn(async move {
+        task::spawn(async move {
             let reply: Reply = (number, obey(&controls, &words).await);
             let line = format!("{}\n", serde_json::json!(reply));
             // After an error the parent is gone, and this process ends.

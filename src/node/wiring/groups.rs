@@ -6,6 +6,7 @@ use tokio::sync::Semaphore;
 
 use super::shards::{self, live_settings};
 use crate::parts::NodeParts;
+use vltava_runtime::task;
 use vltava_groups::losses::Keep;
 use vltava_groups::machine::GroupMachine;
 use vltava_groups::member_count::MemberCount;
@@ -53,7 +54,7 @@ fn keeper(parts: &NodeParts) -> Keep {
                 "lost offsets cannot be kept for undo: too many wait for the disk"
             );
         };
-        actix_rt::spawn(async move {
+        task::spawn(async move {
             let (_permits, device) = ((place, turn.acquire().await), replica.device().clone());
             if let Ok(Err(error)) =
                 device.run(move || keep_offsets(&logs, &replica, lost, now)).await

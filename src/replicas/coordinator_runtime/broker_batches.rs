@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use super::peers::Peers;
+use vltava_runtime::task;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::NodeId;
 use vltava_protocol::wire::message::Request;
@@ -68,7 +69,7 @@ impl<T: BatchItem> BrokerBatches<T> {
         let (reply, result) = oneshot::channel();
         if self.add(node, Waiting { item, reply })? {
             let service = Service { batches: self.clone(), node, is_over: false };
-            actix_rt::spawn(service.run());
+            task::spawn(service.run());
         }
         // The reply channel is dropped if the sending task panics.
         result.await.unwrap_or(Err(ErrorCode::NetworkException))

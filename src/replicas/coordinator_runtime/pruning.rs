@@ -1,6 +1,7 @@
 //! Deletes records that a shard's machine no longer needs, for topics that are not compacted.
 
 use super::actor::Shard;
+use vltava_runtime::task;
 use vltava_coordinator::Machine;
 use vltava_protocol::types::Offset;
 
@@ -11,7 +12,7 @@ impl<M: Machine> Shard<M> {
     /// The records that supersede the deleted ones must be committed: the next leader may lack uncommitted ones.
     pub(super) fn prune(&self, offset: Offset) {
         let (replica, metrics) = (self.spec.replica.clone(), self.spec.metrics.clone());
-        actix_rt::spawn(async move {
+        task::spawn(async move {
             let deleted = replica.with_log(move |log| log.delete_records(offset)).await;
             match deleted.and_then(|deleted| deleted.map_err(|error| error.code())) {
                 Ok(start) => metrics.pruned(&replica.name, start),

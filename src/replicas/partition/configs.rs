@@ -6,6 +6,7 @@ use std::sync::Arc;
 use super::manager_actor::PartitionManager;
 use super::replica::Replica;
 use super::settings::ReplicaSettings;
+use vltava_runtime::task;
 use vltava_config::Config;
 use vltava_log::settings::LogSettings;
 use vltava_metadata::{Image, healer_journal, mirrors, own_settings};
@@ -89,7 +90,7 @@ impl PartitionManager {
         }
         if replica.open_view().is_some() {
             let replica = replica.clone();
-            actix_rt::spawn(async move {
+            task::spawn(async move {
                 // If the log is closed in the meantime, it is opened with the new settings.
                 let _ = replica.with_log(move |opened| opened.update_config(log)).await;
             });

@@ -14,6 +14,7 @@ use super::name_queue::Ticket;
 use super::opening::Opening;
 use super::replica::Replica;
 use super::undo::Undo;
+use vltava_runtime::task;
 use vltava_log::kept::Kind;
 use vltava_log::manager::LogManager;
 use vltava_log::names;
@@ -100,7 +101,7 @@ pub(super) fn start_late(
     mut ticket: Ticket,
 ) -> JoinHandle<()> {
     replica.fitness.is_waiting.store(true, Ordering::Release);
-    actix_rt::spawn(async move {
+    task::spawn(async move {
         ticket.comes().await;
         replica.fitness.is_waiting.store(false, Ordering::Release);
         // Any other error means that the supervisor has ended, and the manager with it.

@@ -48,6 +48,7 @@ use super::table::PartitionTable;
 use super::undo::Limit;
 use super::upkeep_actor::ROOM_EVERY;
 use super::writers::Writers;
+use vltava_runtime::task;
 use vltava_config::Config;
 use vltava_log::manager::{Discovered, LogManager};
 use vltava_log::names::Directory;
@@ -230,7 +231,7 @@ impl PartitionManager {
             |replica: &Arc<Replica>| !replica.is_offline() && !self.places.has_found(&replica.name);
         let new = started.into_iter().filter(is_new);
         let dirs = make_dirs(self.opening.clone(), new.collect());
-        actix_rt::spawn(async move {
+        task::spawn(async move {
             let all_late = async {
                 for one in late {
                     // An error means that the node is stopping.
@@ -278,7 +279,7 @@ impl PartitionManager {
         let strays =
             strays.into_iter().map(|(name, at)| (self.spec.names.lock().join(&name), name, at));
         let (strays, undo) = (strays.collect::<Vec<_>>(), self.undo());
-        actix_rt::spawn(async move {
+        task::spawn(async move {
             for (mut ticket, name, log_dir) in strays {
                 ticket.comes().await;
                 let undo = undo.clone();
@@ -457,7 +458,7 @@ impl PartitionManager {
         replica.shared_view().waiters().wake_all();
         let Some(supervisor) = self.watch.supervisor() else { return };
         let ticket = self.spec.names.lock().join(&replica.name);
-        actix_rt::spawn(remove_replica(self.undo(), supervisor, replica.clone(), ticket, fate));
+        task::spawn(remove_replica(self.undo(), supervisor, replica.clone(), ticket, fate));
     }
 }
 

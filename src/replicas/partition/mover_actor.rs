@@ -28,6 +28,7 @@ use super::replica::Replica;
 use super::reports::{Announce, Placed, directory_to_report};
 use super::table::PartitionTable;
 use super::throttle::Throttle;
+use vltava_runtime::task;
 use vltava_config::{Config, paths};
 use vltava_log::manager::LogManager;
 use vltava_log::names;
@@ -425,7 +426,7 @@ impl Copying {
         let Some(path) = self.moving.take_source() else { return };
         let logs = self.spec.logs.clone();
         let delay_ms = self.moving.replica.settings().config.file_delete_delay_ms;
-        actix_rt::spawn(async move {
+        task::spawn(async move {
             until_removable(&logs, old, delay_ms).await;
             remove(logs, path).await;
         });
@@ -473,7 +474,7 @@ impl Actor for Mover {
             self.begin(Move::new(moving.replica.clone(), moving.to, None), ctx);
             if let Some(path) = moving.path(&self.spec.logs) {
                 let logs = self.spec.logs.clone();
-                drop(actix_rt::spawn(remove(logs, path)));
+                drop(task::spawn(remove(logs, path)));
             }
         }
     }

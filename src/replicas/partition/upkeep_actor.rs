@@ -25,6 +25,7 @@ use super::directories::remove_deleted;
 use super::replica::Replica;
 use super::table::PartitionTable;
 use super::upkeep::{Schedule, Task};
+use vltava_runtime::task;
 use vltava_config::Config;
 use vltava_log::Log;
 use vltava_log::checkpoint::{
@@ -138,7 +139,7 @@ impl Upkeep {
         work: impl FnOnce(&LogManager) -> T + Send + 'static,
     ) {
         let (logs, device) = (self.spec.logs.clone(), self.spec.logs.devices()[log_dir].clone());
-        actix_rt::spawn(async move { device.run(move || work(&logs)).await });
+        task::spawn(async move { device.run(move || work(&logs)).await });
     }
 
     fn full_dirs(&self) -> Vec<usize> {
@@ -267,7 +268,7 @@ impl Round {
             let (round, own) = (self.clone(), replica.clone());
             // The upkeep task finishes even after a timeout: the log hands out each file for removal only once.
             let keeping = replica.device().unless_stuck(async move {
-                let kept = actix_rt::spawn(async move { round.keep(&own).await }).await;
+                let kept = task::spawn(async move { round.keep(&own).await }).await;
                 kept.unwrap_or(Err(ErrorCode::UnknownServerError))
             });
             match tokio::time::timeout(TIME_LIMIT, keeping).await {

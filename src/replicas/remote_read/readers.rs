@@ -17,6 +17,7 @@ use super::repairing::Repairs;
 use super::{Records, Remote};
 use crate::partition::throttle::Throttle;
 use crate::remote_log::Tier;
+use vltava_runtime::task;
 use vltava_metrics::RemoteEvent;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{LeaderEpoch, Millis, Offset, TopicIdPartition};
@@ -231,7 +232,7 @@ impl Readers {
         state.reads.insert(key, (number, outcome.clone()));
         drop(state);
         let task = Task { readers: self.clone(), key, number, reserved_bytes };
-        tokio::task::spawn_local(task.run(admitted, (remote, order), sender));
+        task::spawn(task.run(admitted, (remote, order), sender));
         Ok(RemoteRead { readers: self.clone(), key, number, outcome })
     }
 

@@ -11,6 +11,7 @@ use bytes::Bytes;
 
 use super::readers::Readers;
 use super::{Remote, aside};
+use vltava_runtime::task;
 use vltava_log::Log;
 use vltava_protocol::error::{Error, ErrorCode};
 use vltava_protocol::types::{Millis, Offset, TopicIdPartition};
@@ -58,7 +59,7 @@ impl Readers {
             repairs.insert(remote.replica.id, None);
             drop(repairs);
             let running = Running { readers: self.clone(), remote, is_whole: false };
-            tokio::task::spawn_local(running.run(offset));
+            task::spawn(running.run(offset));
         }
         true
     }

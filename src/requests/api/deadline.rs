@@ -39,7 +39,7 @@ impl Alarms {
             }
             sleeper.abort();
         }
-        let sleeper = tokio::task::spawn_local(async move {
+        let sleeper = vltava_runtime::task::spawn(async move {
             tokio::time::sleep_until(first).await;
             ALARMS.with_borrow_mut(Self::ring);
         });

@@ -23,6 +23,7 @@ use super::handshake::{CurrentSecurity, greet};
 use super::limits::{ConnectionLimits, Counted};
 use crate::api::context::{Context as ApiContext, Mute, Session};
 use crate::api::{Refusal, authorize, share_end};
+use vltava_runtime::task;
 use vltava_network::tls::PeerChain;
 use vltava_network::transport::{Admission, Detached, Listener, Stream};
 use vltava_protocol::types::Millis;
@@ -186,7 +187,7 @@ fn hold(stream: Stream, hold_ms: Millis, counted: Counted, held: &Arc<()>) {
         return;
     }
     let (held, time) = (held.clone(), Duration::from_millis(hold_ms.unsigned_abs()));
-    actix_rt::spawn(async move {
+    task::spawn(async move {
         tokio::time::sleep(time).await;
         drop((stream, counted, held));
     });
@@ -214,7 +215,7 @@ fn hand_over(
     let spec = spec.clone();
     thread.spawn_fn(move || {
         let Ok(stream) = stream.attach() else { return };
-        actix_rt::spawn(async move {
+        task::spawn(async move {
             let _held = (counted, alive);
             serve(spec, stream, peer, shutdown).await;
         });

@@ -19,7 +19,6 @@ use parking_lot::Mutex;
 use rustix::io::Errno;
 use tokio::io::Interest;
 use tokio::net::TcpStream;
-use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use vltava_log::files::{self, page_cache};
@@ -56,7 +55,7 @@ pub(super) enum Sent {
 pub(super) struct Residence {
     /// When the oldest piece of a file was queued.
     since: Option<Instant>,
-    loading: Option<JoinHandle<io::Result<bool>>>,
+    loading: Option<vltava_runtime::blocking::Blocking<io::Result<bool>>>,
 }
 
 impl Residence {

@@ -19,6 +19,7 @@ use super::runs::Span;
 use super::selection::{BatchFacts, Facts, Selection};
 use super::settings::{DeliverySettings, LiveSettings};
 use super::writes::Writes;
+use vltava_runtime::task;
 use vltava_log::view::PartitionView;
 use vltava_log::waiters::Watch;
 use vltava_protocol::clock::Clock;
@@ -325,7 +326,7 @@ impl SharePartition {
     /// next request reads the state again.
     pub(super) fn run(self: &Arc<Self>, task: impl Future<Output = ()> + 'static) {
         let mut running = Running(Some(self.clone()));
-        actix_rt::spawn(async move {
+        task::spawn(async move {
             task.await;
             drop(running.0.take());
         });

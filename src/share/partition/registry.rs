@@ -14,6 +14,7 @@ use super::handle::SharePartition;
 pub use super::letters::Original;
 use super::opening;
 pub use super::settings::DEAD_LETTER_TOPIC;
+use vltava_runtime::task;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{LeaderEpoch, NONE, TopicIdPartition};
 use vltava_replicas::partition::replica::Replica;
@@ -116,7 +117,7 @@ impl SharePartitions {
         }
         let place = self.current_place(group, id)?;
         let (node, group) = (self.node.clone(), group.to_owned());
-        let opening = actix_rt::spawn(async move {
+        let opening = task::spawn(async move {
             let RegistryEntry { replica, leader_epoch, cell, former } = place;
             let open = || opening::open(&node, &group, replica, leader_epoch, former);
             // Concurrent requests share one answer of the share coordinator. If each asked again after an error,

@@ -34,6 +34,7 @@ use crate::event_log::EventLog;
 use crate::home::{BEGINNING, Site};
 use crate::known::Known;
 use crate::ledger::Ledger;
+use vltava_runtime::task;
 use vltava_client::cluster::CoordinatorKind;
 use vltava_client::requests::{COMMITTED, FETCH, PRODUCE, committed, fetch, produce, produced};
 use vltava_client::{ClientError, Cluster, Connection, Route, Settings};
@@ -327,32 +328,32 @@ pub(super) fn start(random: &mut Random, shared: &Shared) -> Running {
     fruit.extend(features.racks.then(|| first_of(topics::CHERRIES)));
     fruit.extend(features.directories.then(|| first_of(PLUMS)));
     let mut first = vec![
-        actix_rt::spawn(producer::run(client("producer-1"), apples)),
-        actix_rt::spawn(producer::run(client("producer-2"), fruit)),
-        actix_rt::spawn(producer::run(client("feeder"), vec![first_of(INPUT)])),
-        actix_rt::spawn(reader::run(client("reader-1"), first_of("apples"), false)),
-        actix_rt::spawn(reader::run(client("reader-2"), first_of(PEARS), false)),
-        actix_rt::spawn(reader::run(client("reader-3"), first_of(OUTPUT), true)),
-        actix_rt::spawn(committer::run(client("committer"))),
+        task::spawn(producer::run(client("producer-1"), apples)),
+        task::spawn(producer::run(client("producer-2"), fruit)),
+        task::spawn(producer::run(client("feeder"), vec![first_of(INPUT)])),
+        task::spawn(reader::run(client("reader-1"), first_of("apples"), false)),
+        task::spawn(reader::run(client("reader-2"), first_of(PEARS), false)),
+        task::spawn(reader::run(client("reader-3"), first_of(OUTPUT), true)),
+        task::spawn(committer::run(client("committer"))),
     ];
     if !features.single_node && !features.disaster {
-        first.push(actix_rt::spawn(administrator::run(client("administrator"))));
+        first.push(task::spawn(administrator::run(client("administrator"))));
     }
     if features.directories {
-        first.push(actix_rt::spawn(mover::run(client("mover"))));
+        first.push(task::spawn(mover::run(client("mover"))));
     }
     if features.settings {
-        first.push(actix_rt::spawn(tuner::run(client("tuner"))));
+        first.push(task::spawn(tuner::run(client("tuner"))));
     }
     if features.undo {
-        first.push(actix_rt::spawn(undoer::run(client("undoer"))));
+        first.push(task::spawn(undoer::run(client("undoer"))));
     }
     if features.compaction {
-        first.push(actix_rt::spawn(bookkeeper::run(client("bookkeeper-1"))));
-        first.push(actix_rt::spawn(bookkeeper::run(client("bookkeeper-2"))));
-        first.push(actix_rt::spawn(reader::run(client("reader-4"), first_of(LEDGER), true)));
+        first.push(task::spawn(bookkeeper::run(client("bookkeeper-1"))));
+        first.push(task::spawn(bookkeeper::run(client("bookkeeper-2"))));
+        first.push(task::spawn(reader::run(client("reader-4"), first_of(LEDGER), true)));
     }
     let workers = ["worker-1", "worker-2"].into_iter().filter(|_| features.share_group);
-    let workers = workers.map(|name| actix_rt::spawn(worker::run(client(name)))).collect();
-    Running { first, copier: actix_rt::spawn(copier::run(client(copier::ID))), workers }
+    let workers = workers.map(|name| task::spawn(worker::run(client(name)))).collect();
+    Running { first, copier: task::spawn(copier::run(client(copier::ID))), workers }
 }

@@ -11,6 +11,7 @@ use super::transactions::{self, Producer};
 use super::{Client, Shared, records};
 use crate::regions::book::{Batch, Book, Fate, Place};
 use crate::regions::{PARTITIONS, TOPIC};
+use vltava_runtime::task;
 use vltava_client::ClientError;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::random::Random;
@@ -36,9 +37,9 @@ pub(crate) fn start(
     shared.is_over.set(false);
     let [first, second, third] = NAMES.map(|name| Client::new(name, random.next_u64(), shared));
     vec![
-        actix_rt::spawn(write(first, PRODUCER_ID - earlier, book.clone())),
-        actix_rt::spawn(transact(second, book.clone())),
-        actix_rt::spawn(transact(third, book.clone())),
+        task::spawn(write(first, PRODUCER_ID - earlier, book.clone())),
+        task::spawn(transact(second, book.clone())),
+        task::spawn(transact(third, book.clone())),
     ]
 }
 

@@ -39,6 +39,7 @@ use crate::event_log::EventLog;
 use crate::home::{NODES, Site};
 use crate::world::World;
 pub(super) use receipts::Receipts;
+use vltava_runtime::task;
 use vltava_network::transport::memory::Network;
 use vltava_protocol::random::Random;
 use vltava_protocol::types::TopicPartition;
@@ -141,7 +142,7 @@ impl Disaster {
         }
         let writers = WRITERS.into_iter().zip(places()).map(|(name, place)| {
             let client = Client::new(name, self.world.random.next_u64(), &self.world.shared);
-            actix_rt::spawn(pipeliner::run(client, place, self.receipts.clone()))
+            task::spawn(pipeliner::run(client, place, self.receipts.clone()))
         });
         let writers = writers.collect();
         self.create_topic().await?;
@@ -229,7 +230,7 @@ impl Disaster {
         command: impl AsyncFnOnce(&mut Client) + 'static,
     ) -> Option<()> {
         let mut client = Client::aside("operator", &self.world.shared);
-        let task = actix_rt::spawn(async move { command(&mut client).await });
+        let task = task::spawn(async move { command(&mut client).await });
         self.reach(goal, |_| task.is_finished()).await
     }
 

@@ -18,6 +18,7 @@ use crate::counts::Event;
 use crate::course::{Features, Step};
 use crate::home::BEGINNING;
 use crate::world::{END_MAX, World};
+use vltava_runtime::task;
 use vltava_objects::object_store::{Faults, Memory};
 use vltava_protocol::clock::Clock;
 use vltava_protocol::types::{Offset, TopicPartition};
@@ -168,7 +169,7 @@ impl World {
         self.event_log.note(format!("a backup begins, to a storage with {faults:?}"));
         backups.place.set_faults(faults);
         let (backup, event_log) = (backups.take(&self.shared), self.event_log.clone());
-        backups.running = Some(actix_rt::spawn(async move {
+        backups.running = Some(task::spawn(async move {
             if let Err(why) = backup.await {
                 event_log.note(format!("the backup fails: {why}"));
                 event_log.count(Event::FailedBackup, 1);
@@ -252,7 +253,7 @@ impl World {
         self.event_log.note(format!("the backup {} is restored", saved.name));
         let (mut cluster, store) = (self.shared.tool(RETRIES_MAX), backups.place.store());
         let (name, now) = (saved.name.clone(), backups.clock.now());
-        let restoring = actix_rt::spawn(async move {
+        let restoring = task::spawn(async move {
             restore(&mut cluster, &store, Some(&name), ".*", Some(2), now).await
         });
         let has_fault = self.random.below(3) == 0;

@@ -13,6 +13,7 @@ use crate::counts::Event;
 use crate::event_log::EventLog;
 use crate::home::{HEALER_GONE, Home, NODES, RACKS, rack_of};
 use crate::world::World;
+use vltava_runtime::task;
 use vltava_metadata::Image;
 use vltava_metadata::configs::ResourceType;
 use vltava_protocol::types::{NodeId, Offset, TopicIdPartition};
@@ -102,7 +103,7 @@ impl World {
         }
         self.event_log.note("the healer is turned on");
         let mut client = Client::aside("operator", &self.shared);
-        drop(actix_rt::spawn(async move {
+        drop(task::spawn(async move {
             topics::set(&mut client, ResourceType::BROKER, "", &[("healer.level", "on")]).await;
         }));
     }

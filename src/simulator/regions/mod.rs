@@ -51,6 +51,7 @@ use crate::course::Features;
 use crate::event_log::EventLog;
 use crate::home::Site;
 use crate::world::World;
+use vltava_runtime::task;
 use vltava_client::mirrors::Action;
 use vltava_metadata::Image;
 use vltava_network::transport::memory::Network;
@@ -289,7 +290,7 @@ impl Regions {
             self.pass(LATE).await?;
         }
         let (asked_at, late_ms) = (Instant::now(), self.random.below(8_000) as u64);
-        let ending = actix_rt::spawn(async move {
+        let ending = task::spawn(async move {
             tokio::time::sleep(Duration::from_millis(late_ms)).await;
             is_over.set(true);
         });

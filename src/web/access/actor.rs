@@ -8,6 +8,7 @@ use actix_rt::Arbiter;
 use tokio::sync::oneshot;
 
 use super::HttpListenerSpec;
+use vltava_runtime::task;
 use vltava_runtime::supervision::DeathWatch;
 
 /// The actor that supervises the thread of an HTTP listener.
@@ -31,7 +32,7 @@ impl HttpListenerActor {
             watch.detail(address.to_string());
         }
         let start = |ended: Ended| {
-            actix_rt::spawn(async move { drop(ended.send(serve(spec).await)) });
+            task::spawn(async move { drop(ended.send(serve(spec).await)) });
         };
         Self { start: Some(Box::new(start)), thread: None, watch }
     }

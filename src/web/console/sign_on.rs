@@ -28,6 +28,7 @@ use super::fault::Fault;
 use super::sessions::{Session, check_node, of_node};
 use crate::access::Access;
 use crate::access::logins::{Login, Refusal};
+use vltava_runtime::task;
 use vltava_network::http::PerKey;
 use vltava_network::sasl::oidc::{NoTokens, Provider, Tokens};
 use vltava_protocol::clock::Clock;
@@ -156,7 +157,7 @@ impl SignOn {
                 renewal.wait_until.set(Instant::now() + REFRESH_WAIT);
                 let (sign_on, session) = (self.clone(), session.clone());
                 // A task of its own, so that the next refresh token is not lost when the browser leaves.
-                actix_rt::spawn(
+                task::spawn(
                     async move { sign_on.refresh(&session, &mut token, address).await },
                 );
             }
@@ -219,7 +220,7 @@ impl SignOn {
     pub(super) fn log_out(&self, renewal: &Renewal) -> Option<String> {
         renewal.ended.set(Some("You have logged out."));
         let (provider, token) = (self.provider.clone(), renewal.token.clone());
-        actix_rt::spawn(async move {
+        task::spawn(async move {
             let Some(token) = token.lock().await.take() else { return };
             if let Err(NoTokens::Refused(why) | NoTokens::Unavailable(why)) =
                 provider.revoke_token(&token).await

@@ -14,6 +14,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::failure::Failure;
 use super::producer::Producer;
+use vltava_runtime::task;
 use vltava_client::Cluster;
 use vltava_protocol::principal::Groups;
 use vltava_requests::registry::{Caller, Registry};
@@ -55,7 +56,7 @@ impl Clients {
     pub(super) fn start(registry: Registry) -> Rc<Self> {
         let clients = Rc::new(Self { registry, users: RefCell::default() });
         let watched = Rc::downgrade(&clients);
-        actix_rt::spawn(async move {
+        task::spawn(async move {
             loop {
                 sleep(IDLE_MAX / 4).await;
                 let Some(clients) = watched.upgrade() else { return };

@@ -3,7 +3,6 @@
 
 use std::num::NonZeroU32;
 
-use bytes::Bytes;
 use ring::{digest, hmac, pbkdf2};
 
 use vltava_protocol::types::ScramCredential;

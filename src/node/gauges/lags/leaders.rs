@@ -15,6 +15,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::memory::{Finding, Record};
 use super::timestamp_of;
+use vltava_runtime::task;
 use vltava_client::fetch;
 use vltava_client::offsets::{self, LATEST};
 use vltava_client::partition::Target;
@@ -98,7 +99,7 @@ impl Leaders {
         let send = |(leader, question): (NodeId, Question)| {
             let start = || {
                 let ((alive, ended), asker) = (watch::channel(()), self.asker.clone());
-                actix_rt::spawn(async move {
+                task::spawn(async move {
                     let _alive = alive;
                     if let Err(code) = asker.ask(leader, &question).await {
                         tracing::debug!(

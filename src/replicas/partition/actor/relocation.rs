@@ -12,6 +12,7 @@ use actix::{ActorContext, AsyncContext, Context};
 use super::committing::Uncommitted;
 use super::inbox::{Hold, Notice};
 use super::{PartitionActor, State};
+use vltava_runtime::task;
 use vltava_log::Log;
 use vltava_runtime::supervision::Settle;
 
@@ -65,7 +66,7 @@ impl PartitionActor {
         let Some(supervisor) = self.watch.supervisor() else { return };
         let hold = Hold::new(self.spec.replica.clone());
         // The task runs on this thread, and so only after the actor is dropped, which tells the supervisor.
-        actix_rt::spawn(async move {
+        task::spawn(async move {
             let _ = supervisor.send(Settle).await;
             drop(hold);
         });

@@ -16,6 +16,7 @@ use super::directories::set_aside;
 use super::manager_actor::PartitionManager;
 use super::replica::Replica;
 use super::table::PartitionTable;
+use vltava_runtime::task;
 use vltava_config::Config;
 use vltava_log::kept::Kept;
 use vltava_log::manager::LogManager;
@@ -137,7 +138,7 @@ impl Undo {
             return false;
         };
         let (logs, now) = (self.logs.clone(), self.clock.now());
-        actix_rt::spawn(async move { device.run(move || settle(&logs, &kept, now)).await });
+        task::spawn(async move { device.run(move || settle(&logs, &kept, now)).await });
         true
     }
 

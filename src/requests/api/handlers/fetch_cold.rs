@@ -8,6 +8,7 @@
 use std::sync::{Arc, OnceLock};
 
 use crate::api::fetch_session::Load;
+use vltava_runtime::task;
 use vltava_log::news::{News, Slot};
 use vltava_log::view::{FetchData, PartitionView, ReadRange};
 use vltava_protocol::error::{Error, ErrorCode};
@@ -49,7 +50,7 @@ impl Loader<'_> {
     fn start(&mut self, from: Offset, work: impl Future<Output = bool> + 'static) {
         let (ended, news, slot) = (Arc::new(OnceLock::new()), self.news.clone(), self.slot);
         let end = ended.clone();
-        let task = tokio::task::spawn_local(async move {
+        let task = task::spawn(async move {
             let is_old = work.await;
             end.get_or_init(|| is_old);
             news.wake(slot);

@@ -11,6 +11,7 @@ use super::describe_share_group_offsets::summary_request;
 use super::join_group::request_context;
 use crate::api::context::{Call, Context};
 use crate::api::{permissions, share_access};
+use vltava_runtime::task;
 use vltava_groups::request::{GroupReply, GroupRequest};
 use vltava_groups::share::initialize::Outcome;
 use vltava_groups::share::request::{ShareHeartbeat, ShareReply, ShareRequest};
@@ -39,7 +40,7 @@ pub(crate) async fn handle(
             if let Some(request) = asked {
                 let context = call.context.clone();
                 let begin = async move { initialize(&context, request, Unit::Topic).await };
-                tokio::task::spawn_local(begin);
+                task::spawn(begin);
             }
             response
         }

@@ -22,6 +22,7 @@ use crate::rest::failure::Failure;
 use crate::rest::instance_actor::{Instance, Order, Reply, no_records};
 use crate::rest::payload::Embedded;
 use crate::rest::time::Time;
+use vltava_runtime::task;
 use vltava_client::cluster::CoordinatorKind;
 use vltava_client::consumer::{Reset, Settings, Start, Subject};
 use vltava_client::offsets::{EARLIEST, LATEST};
@@ -223,10 +224,10 @@ pub(super) async fn create(call: &Call<'_>, group: &str) -> Result<Answer, Failu
         consumer: None,
     };
     let (orders, mailbox) = mpsc::channel(ORDERS_MAX);
-    actix_rt::spawn(Box::pin(instance.run(mailbox, instances.lifetime, place)));
+    task::spawn(Box::pin(instance.run(mailbox, instances.lifetime, place)));
     let login = Rc::new(watch::Sender::new(call.login.clone()));
     let handle = Handle { orders, form, wait_ms, address: call.caller.address, login };
-    actix_rt::spawn(handle.clone().close_with_login(call.shared.access.clone()));
+    task::spawn(handle.clone().close_with_login(call.shared.access.clone()));
     open.insert(key, handle);
     let address =
         format!("{}/consumers/{}/instances/{}", call.base_url, escaped(group), escaped(&name));

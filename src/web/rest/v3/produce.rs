@@ -28,6 +28,7 @@ use crate::rest::payload::{BASE64, Effort, Embedded, Encoder};
 use crate::rest::producer::{Outgoing, Target, Written};
 use crate::rest::time::{self, Time};
 use crate::rest::{CALL_MAX, Shared};
+use vltava_runtime::task;
 use vltava_network::http::{Held, Job, Share, Upload, check_start, make_room};
 use vltava_protocol::types::{Millis, PartitionId};
 use vltava_requests::registry::Caller;
@@ -136,7 +137,7 @@ pub(in crate::rest) async fn stream(
     }
     let (pieces, answer) = mpsc::channel(GROUPS_AHEAD);
     let (access, caller) = (call.shared.access.clone(), call.caller.clone());
-    actix_rt::spawn(async move { access.in_turns(&caller, stream.run(first, pieces)).await });
+    task::spawn(async move { access.in_turns(&caller, stream.run(first, pieces)).await });
     Ok(Answer::streamed(answer))
 }
 
