@@ -11,7 +11,7 @@ const UNNAMED_CRATES: [&str; 8] =
 const MOVED: &[(&str, &str)] = &[
     ("api::dead_letters", "share::dead_letters"),
     ("api::mirrors", "mirrors"),
-    ("api::schemas", "requests::registry"),
+    ("api::schemas", "registry_actor"),
     ("cli", "tools"),
     ("container", "config::container"),
     ("coordinator", "replicas::coordinator_runtime"),

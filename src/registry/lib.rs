@@ -9,7 +9,7 @@
 //! Read `content` and `records`, then `state`. `routes` has the table of requests, and a file for each kind. They share
 //! `names` (contexts), `settings` (levels and modes), `contract` (metadata and rules), `parsing` (references),
 //! `scope` (rights and budget) and `compatibility`. The broker's side, which reads and writes the topic, is
-//! `requests::registry`.
+//! `registry_actor`.
 //!
 //! For masks, `readings` finds the schemas that an id may mean, with `relatives` and `sources` (other registries).
 //! `masks` keeps their plans, and `masker` applies them.

@@ -19,7 +19,7 @@ use vltava_metrics::Page;
 use vltava_network::http::{AcceptedConnection, Body, Head, Reply, Service, Unread, Upload};
 use vltava_protocol::principal::Principal;
 use vltava_registry::{Answer, Request};
-use vltava_requests::registry::Caller;
+use vltava_requests::api::schemas::Caller;
 
 /// How many connections there may be.
 const CONNECTIONS_MAX: usize = 4_096;

@@ -8,7 +8,8 @@ use serde_json::Value;
 use vltava_network::http::Job;
 use vltava_protocol::wire::records::Record;
 use vltava_registry::Request;
-use vltava_requests::registry::{Caller, Registry};
+use vltava_registry_actor::Registry;
+use vltava_requests::api::schemas::Caller;
 use vltava_schemas::catalog::{self, Cache, Catalog, Part, Refusal, Source};
 
 /// The registry, and the user whose rights count.

@@ -43,9 +43,9 @@ use vltava_protocol::mirrors::link::{Link, QUOTAS, SCHEMAS, SYNC_MS};
 use vltava_protocol::mirrors::link_sync::{Outcome, Part};
 use vltava_protocol::mirrors::state::{Mirror, Phase, plain_reason};
 use vltava_protocol::types::Millis;
+use vltava_registry_actor::Registry;
 use vltava_requests::api::context::Context;
 use vltava_requests::api::masks::Doubts;
-use vltava_requests::registry::Registry;
 
 /// The time limit for one part of a sync round, such as offsets or ACLs. The next round does the remaining work.
 const PART_MAX: Duration = Duration::from_secs(120);

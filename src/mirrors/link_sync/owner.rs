@@ -10,7 +10,7 @@ use vltava_protocol::wire::messages::incremental_alter_configs::{
     AlterConfigsResource, AlterableConfig,
 };
 use vltava_requests::api::context::Call;
-use vltava_requests::registry::Caller;
+use vltava_requests::api::schemas::Caller;
 
 /// Makes the sender of a change the link's owner. An operator who only throttles a link does not become its owner.
 pub(crate) fn stamp(call: &Call, resource: &mut AlterConfigsResource) {

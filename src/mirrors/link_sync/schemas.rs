@@ -16,8 +16,8 @@ use vltava_protocol::error::ErrorCode;
 use vltava_protocol::mirrors::link::{Link, SCHEMAS_TOPIC};
 use vltava_protocol::types::{Offset, TopicId, TopicPartition};
 use vltava_registry::State;
+use vltava_registry_actor::Registry;
 use vltava_requests::api::context::Context;
-use vltava_requests::registry::Registry;
 
 /// The most memory for the source's schemas, and for one unpacked batch of them.
 const STATE_BYTES_MAX: usize = 256 << 20;

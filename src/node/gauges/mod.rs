@@ -31,8 +31,8 @@ use vltava_groups::request::{GroupReply, GroupRequest};
 use vltava_log::manager::LogManager;
 use vltava_metrics::{Family, Found, Metrics, Page, Sample};
 use vltava_protocol::types::{Millis, Offset};
+use vltava_registry_actor::Registry;
 use vltava_replicas::partition::replica::Replica;
-use vltava_requests::registry::Registry;
 use vltava_runtime::supervision::StatusTree;
 use vltava_transactions::request::{TransactionReply, TransactionRequest};
 

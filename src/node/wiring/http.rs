@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::parts::NodeParts;
 use vltava_network::tls;
 use vltava_protocol::types::host_port;
-use vltava_requests::registry::Registry;
+use vltava_registry_actor::Registry;
 use vltava_web::access::HttpListenerSpec;
 use vltava_web::access::logins::Users;
 

@@ -9,7 +9,6 @@ use crate::parts::NodeParts;
 use vltava_config::Config;
 use vltava_network::tls;
 use vltava_protocol::error::Error;
-use vltava_requests::registry;
 use vltava_runtime::supervision::{Child, Handle, Task};
 use vltava_web::access::actor::HttpListenerActor;
 use vltava_web::access::logins::{is_secured, users_listener};
@@ -100,7 +99,7 @@ fn check_exposure(config: &Config, address: SocketAddr, has_users: bool) -> Resu
 pub(crate) fn actor(parts: &Arc<NodeParts>, name: &str) -> Child {
     let (context, admission) = (parts.context.clone(), parts.admission.subscribe());
     Child::new(name, 16, &Handle::default(), move |watch| {
-        Task::new(registry::actor::run(context.clone(), admission.clone()), watch)
+        Task::new(vltava_registry_actor::actor::run(context.clone(), admission.clone()), watch)
     })
 }
 

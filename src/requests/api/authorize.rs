@@ -14,7 +14,7 @@ use vltava_security::authorizer::{Action, Authorizer, Rule, Subject};
 use vltava_security::vocabulary::{CLUSTER_NAME, OnOneLine, Operation, ResourceType, bits};
 
 /// The log target of decisions, named like Kafka's logger: denials at info, grants at debug, probes at trace.
-pub(crate) const AUDIT: &str = "kafka.authorizer.logger";
+pub const AUDIT: &str = "kafka.authorizer.logger";
 
 impl Call {
     /// Gives `decide` the current metadata, and the caller with its groups and roles.
@@ -266,7 +266,7 @@ impl std::fmt::Display for Line<'_> {
 }
 
 /// An address in Java's notation, which ACLs use: IPv6 has eight parts, without `::`.
-pub(crate) fn host_of(address: IpAddr) -> String {
+pub fn host_of(address: IpAddr) -> String {
     match address.to_canonical() {
         IpAddr::V4(address) => address.to_string(),
         IpAddr::V6(address) => {

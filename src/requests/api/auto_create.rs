@@ -110,10 +110,7 @@ async fn create_by(
 }
 
 /// Waits until this node's metadata has the topics, with leaders.
-pub(crate) async fn wait_until_known(
-    context: &Context,
-    names: impl Iterator<Item = &String> + Clone,
-) {
+pub async fn wait_until_known(context: &Context, names: impl Iterator<Item = &String> + Clone) {
     // If this node leads a partition, its replica must be ready too, because the client's next request will use it.
     let there = || {
         let image = context.image();

@@ -47,7 +47,7 @@
 
 pub mod answer;
 pub mod authentication;
-pub(crate) mod authorize;
+pub mod authorize;
 pub mod context;
 mod handlers;
 pub(crate) mod measured;

@@ -13,7 +13,7 @@ use vltava_protocol::wire::messages::create_topics::{
 const CREATE: (i16, i32) = (7, 5_000);
 
 /// Asks the controller for a topic.
-pub(crate) async fn request(
+pub async fn request(
     context: &Context,
     topic: CreatableTopic,
 ) -> Result<CreateTopicsResponse, ErrorCode> {

@@ -23,12 +23,12 @@ use super::handshake::{CurrentSecurity, greet};
 use super::limits::{ConnectionLimits, Counted};
 use crate::api::context::{Context as ApiContext, Mute, Session};
 use crate::api::{Refusal, authorize, share_end};
-use vltava_runtime::task;
 use vltava_network::tls::PeerChain;
 use vltava_network::transport::{Admission, Detached, Listener, Stream};
 use vltava_protocol::types::Millis;
 use vltava_protocol::wire::api_key::ListenerKind;
 use vltava_runtime::supervision::{DeathWatch, Stop};
+use vltava_runtime::task;
 
 /// The backoff before accepting again if there is no free file descriptor.
 const PAUSE: Duration = Duration::from_millis(100);

@@ -8,8 +8,8 @@ use actix_rt::Arbiter;
 use tokio::sync::oneshot;
 
 use super::HttpListenerSpec;
-use vltava_runtime::task;
 use vltava_runtime::supervision::DeathWatch;
+use vltava_runtime::task;
 
 /// The actor that supervises the thread of an HTTP listener.
 pub struct HttpListenerActor {

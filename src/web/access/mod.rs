@@ -34,8 +34,9 @@ use vltava_network::http::{FairScheduler, Limits, Listener};
 use vltava_network::tls;
 use vltava_network::transport::Admission;
 use vltava_protocol::principal::{GROUP, ROLE};
+use vltava_registry_actor::Registry;
 use vltava_requests::api::authentication::direct::Credentials;
-use vltava_requests::registry::{Caller, Registry};
+use vltava_requests::api::schemas::Caller;
 
 const LIMITS: Limits = Limits {
     // Large enough for a bearer token with many claims.

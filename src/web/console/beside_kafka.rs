@@ -16,7 +16,7 @@ use vltava_client::{Cluster, Connection, Protection, Route, Security, Settings, 
 use vltava_network::transport::Transport;
 use vltava_network::{sasl, tls};
 use vltava_protocol::types::{Millis, NodeId, host_port};
-use vltava_requests::registry::Caller;
+use vltava_requests::api::schemas::Caller;
 use vltava_runtime::together::together;
 
 /// How long requests that may succeed later are repeated.

@@ -27,8 +27,9 @@ use vltava_client::Route;
 use vltava_network::http::{self, AcceptedConnection, Body, Head, Unread, Upload, Url};
 use vltava_protocol::clock::Clock;
 use vltava_protocol::types::NodeId;
+use vltava_registry_actor::Registry;
 use vltava_requests::api::authentication::direct::Credentials;
-use vltava_requests::registry::{Caller, Registry};
+use vltava_requests::api::schemas::Caller;
 use vltava_runtime::supervision::StatusTree;
 use vltava_schemas::values_in;
 

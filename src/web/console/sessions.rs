@@ -22,7 +22,8 @@ use vltava_metadata::acls::AclsImage;
 use vltava_protocol::clock::Clock;
 use vltava_protocol::principal::Principal;
 use vltava_protocol::types::{Millis, NodeId, Uuid};
-use vltava_requests::registry::{Caller, Registry};
+use vltava_registry_actor::Registry;
+use vltava_requests::api::schemas::Caller;
 
 const SESSIONS_MAX: usize = 256;
 const IDLE_MS: Millis = 60 * 60 * 1000;

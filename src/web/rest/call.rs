@@ -16,7 +16,7 @@ use super::failure::Failure;
 use crate::access::logins::Login;
 use crate::access::ticket::Ticket;
 use vltava_network::http::{Body, Head, Reply, unescaped};
-use vltava_requests::registry::Caller;
+use vltava_requests::api::schemas::Caller;
 
 /// The media types of REST API v3 (`JSON`) and v2 (`V2`).
 const JSON: &str = "application/json";

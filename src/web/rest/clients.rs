@@ -14,10 +14,11 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::failure::Failure;
 use super::producer::Producer;
-use vltava_runtime::task;
 use vltava_client::Cluster;
 use vltava_protocol::principal::Groups;
-use vltava_requests::registry::{Caller, Registry};
+use vltava_registry_actor::Registry;
+use vltava_requests::api::schemas::Caller;
+use vltava_runtime::task;
 
 /// The client id of all requests, for quotas and logs.
 pub(super) const CLIENT_ID: &str = vltava_requests::api::injected::REST_CLIENT_ID;

@@ -44,7 +44,8 @@ use vltava_config::Config;
 use vltava_network::http::{Head, Reply, Upload};
 use vltava_protocol::clock::Clock;
 use vltava_protocol::types::Millis;
-use vltava_requests::registry::{Caller, Registry};
+use vltava_registry_actor::Registry;
+use vltava_requests::api::schemas::Caller;
 use vltava_schemas::values_in;
 
 /// How long a call may take after its body has come.

@@ -15,7 +15,6 @@ use tokio::time::{Instant, timeout_at};
 
 use super::memory::{Finding, Record};
 use super::timestamp_of;
-use vltava_runtime::task;
 use vltava_client::fetch;
 use vltava_client::offsets::{self, LATEST};
 use vltava_client::partition::Target;
@@ -27,6 +26,7 @@ use vltava_protocol::wire::messages::offset_for_leader_epoch::{
     OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
 use vltava_replicas::coordinator_runtime::peers::Peers;
+use vltava_runtime::task;
 
 /// How long scrapes wait for a leader's answer.
 const WAIT_MAX: Duration = Duration::from_secs(1);

@@ -11,11 +11,10 @@ use crate::api::authorize::host_of;
 use crate::api::context::Context;
 use vltava_network::ldap::{Lease, Member};
 use vltava_network::sasl::{
-    ClientExchange, Exchange, Failure, Identity, Login, Mechanism, ScramCredential, Step,
-    Users as _,
+    ClientExchange, Exchange, Failure, Identity, Login, Mechanism, Step, Users as _,
 };
 use vltava_protocol::principal::Principal;
-use vltava_protocol::types::Millis;
+use vltava_protocol::types::{Millis, ScramCredential};
 use vltava_runtime::blocking::spawn_blocking;
 use vltava_security::listener::{ListenerSecurity, Logins};
 use vltava_security::users::UsersOf;

@@ -8,12 +8,12 @@
 use std::sync::{Arc, OnceLock};
 
 use crate::api::fetch_session::Load;
-use vltava_runtime::task;
 use vltava_log::news::{News, Slot};
 use vltava_log::view::{FetchData, PartitionView, ReadRange};
 use vltava_protocol::error::{Error, ErrorCode};
 use vltava_protocol::types::Offset;
 use vltava_replicas::partition::replica::Replica;
+use vltava_runtime::task;
 
 /// The placeholder offset of a load that only opens the log.
 const OPENING: Offset = -1;

@@ -11,7 +11,6 @@ use super::describe_share_group_offsets::summary_request;
 use super::join_group::request_context;
 use crate::api::context::{Call, Context};
 use crate::api::{permissions, share_access};
-use vltava_runtime::task;
 use vltava_groups::request::{GroupReply, GroupRequest};
 use vltava_groups::share::initialize::Outcome;
 use vltava_groups::share::request::{ShareHeartbeat, ShareReply, ShareRequest};
@@ -23,6 +22,7 @@ use vltava_protocol::wire::messages::initialize_share_group_state::{
 use vltava_protocol::wire::messages::share_group_heartbeat::{
     ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse,
 };
+use vltava_runtime::task;
 
 pub(crate) async fn handle(
     call: Call,

@@ -126,7 +126,7 @@ pub async fn with_all_masked(
 }
 
 /// A topic's strategies for the subjects of keys and of values.
-pub(crate) fn strategies(settings: &ConfigMap) -> [Strategy; 2] {
+pub fn strategies(settings: &ConfigMap) -> [Strategy; 2] {
     masks::strategies(settings).map(|strategy| match strategy {
         NameStrategy::Topic => Strategy::Topic,
         NameStrategy::Record => Strategy::Record,

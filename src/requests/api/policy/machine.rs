@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use vltava_protocol::types::Millis;
 
 /// The digest of a question and its sender.
-pub(crate) type Key = u128;
+pub type Key = u128;
 
 /// The backoff after a failed question, and between two probes of a server that is down.
 const RETRY_MS: Millis = 500;

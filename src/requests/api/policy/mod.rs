@@ -38,10 +38,10 @@ use vltava_protocol::principal::Principal;
 use vltava_security::authorizer::Rule;
 use vltava_security::opa::Question;
 
-pub(crate) use machine::Key;
+pub use machine::Key;
 
 /// The most requests to the server at once, and the most questions that one request of a client waits for at once.
-pub(crate) const AT_ONCE: usize = 16;
+pub const AT_ONCE: usize = 16;
 /// The memory of all questions that wait for their turn. Renewals in the background take at most half.
 const WAITING_BYTES_MAX: usize = 16 << 20;
 /// The least that a question counts towards that limit.
@@ -52,7 +52,7 @@ const WARN_EVERY_MS: i64 = 10_000;
 type Outcome = Result<bool, Failure>;
 
 /// The decision about a question; none if it is unknown.
-pub(crate) type Verdict = Option<Rule<'static>>;
+pub type Verdict = Option<Rule<'static>>;
 
 /// The client of Open Policy Agent, with its cache.
 pub struct Policy {
@@ -152,17 +152,17 @@ impl Policy {
     }
 
     /// The digest of a user with its groups.
-    pub(crate) fn login_key(&self, login: &Principal) -> Key {
+    pub fn login_key(&self, login: &Principal) -> Key {
         self.digest((login.as_str(), login.groups()))
     }
 
     /// The key of a question from this login, host, listener and client id.
-    pub(crate) fn key(&self, login: Key, origin: [&str; 3], question: &Question<'_>) -> Key {
+    pub fn key(&self, login: Key, origin: [&str; 3], question: &Question<'_>) -> Key {
         self.digest((login, origin, question.operation, question.resource_type, question.name))
     }
 
     /// The cached answer, unless it is due for renewal. Sends nothing, so any thread may call it.
-    pub(crate) fn fresh(&self, key: Key) -> Verdict {
+    pub fn fresh(&self, key: Key) -> Verdict {
         match self.state.lock().cache.find(key, self.clock.monotonic()) {
             Found::Fresh(is_allowed) => Some(Rule::Policy(is_allowed)),
             _ => None,
@@ -170,7 +170,7 @@ impl Policy {
     }
 
     /// Decides from the cache, or asks the server with `input`. The question goes on if the result is dropped.
-    pub(crate) fn ask(
+    pub fn ask(
         self: &Arc<Self>,
         key: Key,
         question: &Question<'_>,
@@ -313,7 +313,7 @@ impl Policy {
     }
 
     /// Counts a decision for the metrics.
-    pub(crate) fn count(&self, verdict: Option<Rule<'_>>) {
+    pub fn count(&self, verdict: Option<Rule<'_>>) {
         let count = match verdict {
             Some(Rule::Policy(true)) => &self.counts.allowed,
             Some(Rule::Policy(false)) => &self.counts.denied,

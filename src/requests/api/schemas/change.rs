@@ -15,46 +15,54 @@ use vltava_registry::{Answer, Request};
 use vltava_security::vocabulary::{Operation, ResourceType};
 
 /// A request to the schema registry, with the client that sent it.
-pub(crate) struct Asked {
-    pub(crate) caller: Caller,
-    pub(crate) request: Request,
+pub struct Asked {
+    /// The sender.
+    pub caller: Caller,
+    /// The request as HTTP brought it.
+    pub request: Request,
     /// Whether an earlier attempt has shown that the request is expensive to evaluate.
-    pub(crate) is_heavy: AtomicBool,
+    pub is_heavy: AtomicBool,
     /// The decisions of Open Policy Agent that an earlier attempt has needed; none for those not asked yet.
-    pub(crate) verdicts: Mutex<BTreeMap<(Operation, ResourceType, String), Verdict>>,
+    pub verdicts: Mutex<BTreeMap<(Operation, ResourceType, String), Verdict>>,
 }
 
 impl Asked {
-    pub(crate) fn new(caller: Caller, request: Request) -> Self {
+    /// A request before its first attempt.
+    pub fn new(caller: Caller, request: Request) -> Self {
         Self { caller, request, is_heavy: AtomicBool::new(false), verdicts: Mutex::default() }
     }
 }
 
 /// A pending change of the schema registry.
-pub(crate) struct Job {
-    pub(crate) call: Arc<Asked>,
+pub struct Job {
+    /// The request for the change.
+    pub call: Arc<Asked>,
     /// Whether the change may be forwarded to the leader; false if another broker has forwarded it already.
-    pub(crate) may_forward: bool,
-    pub(crate) reply: oneshot::Sender<Written>,
+    pub may_forward: bool,
+    /// Takes the result.
+    pub reply: oneshot::Sender<Written>,
 }
 
 /// The response to a change, with the offset after its records.
-pub(crate) type Written = Result<(Answer, Offset), Failure>;
+pub type Written = Result<(Answer, Offset), Failure>;
 
 /// The reason why a change of the schema registry has failed.
 #[derive(Debug)]
-pub(crate) struct Failure {
-    pub(crate) error: ApiError,
+pub struct Failure {
+    /// The cause.
+    pub error: ApiError,
     /// Whether its records may be committed all the same.
-    pub(crate) is_uncertain: bool,
+    pub is_uncertain: bool,
 }
 
 impl Failure {
-    pub(crate) fn uncertain(error: impl Into<ApiError>) -> Self {
+    /// A failure after which the records may still be committed.
+    pub fn uncertain(error: impl Into<ApiError>) -> Self {
         Self { error: error.into(), is_uncertain: true }
     }
 
-    pub(crate) fn answer(&self) -> Answer {
+    /// The response over HTTP.
+    pub fn answer(&self) -> Answer {
         let code = match self.error.code {
             ErrorCode::RequestTimedOut => 50002,
             ErrorCode::NetworkException => 50003,

@@ -51,19 +51,19 @@ fn enclose(caller: &Caller, content: Vec<u8>) -> EnvelopeRequest {
 }
 
 /// The request that gives a connection the identity of `caller`.
-pub(crate) fn acting_for(caller: &Caller) -> EnvelopeRequest {
+pub fn acting_for(caller: &Caller) -> EnvelopeRequest {
     enclose(caller, ACT.to_vec())
 }
 
 /// The request that has the leader decide and write a change.
-pub(crate) fn change(call: &Asked) -> EnvelopeRequest {
+pub fn change(call: &Asked) -> EnvelopeRequest {
     let Request { method, target, body, takes_new_fields } = &call.request;
     let head = serde_json::json!([method, target, takes_new_fields]).to_string();
     enclose(&call.caller, [CHANGE, head.as_bytes(), b"\n", body].concat())
 }
 
 /// The result of a [`change`], from the leader's response.
-pub(crate) fn written(response: Result<EnvelopeResponse, ApiError>) -> Written {
+pub fn written(response: Result<EnvelopeResponse, ApiError>) -> Written {
     let response = response.map_err(|error| Failure {
         is_uncertain: error.code != ErrorCode::LeaderNotAvailable,
         error,

@@ -1,9 +1,9 @@
 //! The parts of the schema registry that handlers use: the state in memory, the `validation` of produced batches, the
-//! `protection` of the topic, and the envelopes between brokers. [`crate::registry`] fills the state, and has the
+//! `protection` of the topic, and the envelopes between brokers. `registry_actor` fills the state, and has the
 //! picture of the whole.
 
-pub(crate) mod change;
-pub(crate) mod envelope;
+pub mod change;
+pub mod envelope;
 pub(super) mod protection;
 pub(super) mod validation;
 
@@ -25,11 +25,11 @@ use vltava_protocol::types::{Offset, TopicId};
 use vltava_registry::{Masks, State};
 
 /// The prefix of the client ids that brokers use for requests to the leader of the schemas topic.
-pub(crate) const CLIENT_PREFIX: &str = "vltava-schemas-";
+pub const CLIENT_PREFIX: &str = "vltava-schemas-";
 /// How many schema changes may wait for the registry actor, and how many more it works on.
-pub(crate) const JOBS_MAX: usize = 256;
+pub const JOBS_MAX: usize = 256;
 /// How long a request waits for this broker to catch up with the schemas topic.
-pub(crate) const CATCH_UP_MAX: Duration = Duration::from_secs(4);
+pub const CATCH_UP_MAX: Duration = Duration::from_secs(4);
 /// The greatest age of a state by which fields are masked. A newer one may have more tags.
 const RECENT_MAX: Duration = Duration::from_secs(3);
 /// How long a reader of masked fields waits while catching up keeps failing.
@@ -46,46 +46,57 @@ pub struct Caller {
 
 /// The registry's state, with the offset in the topic up to which it is loaded.
 #[derive(Clone, Default)]
-pub(crate) struct Loaded {
+pub struct Loaded {
     /// The id of the schemas topic; none while it does not exist.
-    pub(crate) topic: Option<TopicId>,
-    pub(crate) next: Offset,
-    pub(crate) state: State,
+    pub topic: Option<TopicId>,
+    /// The offset of the next record.
+    pub next: Offset,
+    /// The state after all earlier records.
+    pub state: State,
     /// Whether this read of the schemas topic has reached its end at least once. Shared by all its snapshots.
-    pub(crate) is_whole: Arc<AtomicBool>,
+    pub is_whole: Arc<AtomicBool>,
 }
 
 /// The counts for the metrics.
 #[derive(Default)]
-pub(crate) struct Counts {
-    pub(crate) succeeded: AtomicU64,
-    pub(crate) failed: AtomicU64,
-    pub(crate) registered: AtomicU64,
-    pub(crate) deleted: AtomicU64,
-    pub(crate) unreadable: AtomicU64,
-    pub(crate) refused_batches: AtomicU64,
+pub struct Counts {
+    /// Requests that have succeeded.
+    pub succeeded: AtomicU64,
+    /// Requests that have failed.
+    pub failed: AtomicU64,
+    /// Registrations of schemas.
+    pub registered: AtomicU64,
+    /// Deletions of schemas.
+    pub deleted: AtomicU64,
+    /// Records of the topic that could not be read.
+    pub unreadable: AtomicU64,
+    /// Produced batches that the check of schema ids has refused.
+    pub refused_batches: AtomicU64,
 }
 
 /// The part of the registry that outlives its actor.
 pub struct Store {
-    pub(crate) loaded: watch::Sender<Arc<Loaded>>,
+    /// The newest state, which may lack records of the topic.
+    pub loaded: watch::Sender<Arc<Loaded>>,
     /// Counts the requests to catch up. All waiters share one end offset query to the leader.
-    pub(crate) catch_up_requests: watch::Sender<u64>,
+    pub catch_up_requests: watch::Sender<u64>,
     /// The number of the last catch-up request that is fulfilled.
-    pub(crate) fulfilled: watch::Sender<u64>,
+    pub fulfilled: watch::Sender<u64>,
     /// Wakes the registry's reader of the local replica of the schemas topic.
-    pub(crate) appended: Notify,
+    pub appended: Notify,
     pub(crate) jobs: mpsc::Sender<Job>,
-    pub(crate) queue: Mutex<mpsc::Receiver<Job>>,
+    /// The changes that wait for the actor.
+    pub queue: Mutex<mpsc::Receiver<Job>>,
     /// The memory and the threads for all requests over HTTP.
-    pub(crate) budget: Budget,
+    pub budget: Budget,
     /// The slots for pending changes: one for each user.
-    pub(crate) changes: Pool,
+    pub changes: Pool,
     /// The thread that writes schema changes.
-    pub(crate) writer: Workers,
+    pub writer: Workers,
     /// How to connect to other brokers.
-    pub(crate) route: Route,
-    pub(crate) counts: Counts,
+    pub route: Route,
+    /// The counts for the metrics.
+    pub counts: Counts,
     /// When the last catch-up that has succeeded began.
     confirmed_at: parking_lot::Mutex<Option<Instant>>,
     /// Whether the last catch-up for masks has timed out.
@@ -121,27 +132,29 @@ impl Store {
         }
     }
 
-    pub(crate) fn loaded(&self) -> Arc<Loaded> {
+    /// The newest state, which may lack records of the topic.
+    pub fn loaded(&self) -> Arc<Loaded> {
         self.loaded.borrow().clone()
     }
 
     /// The loaded state, if it has reached the end of the topic at least once.
-    pub(crate) fn whole(&self) -> Option<Arc<Loaded>> {
+    pub fn whole(&self) -> Option<Arc<Loaded>> {
         Some(self.loaded()).filter(|loaded| loaded.is_whole.load(Ordering::Acquire))
     }
 
-    pub(crate) fn is_ready(&self) -> bool {
+    /// Whether requests may be answered from the state.
+    pub fn is_ready(&self) -> bool {
         self.whole().is_some()
     }
 
     /// Forgets the state, to read `topic` from `next` on.
-    pub(crate) fn reset(&self, topic: Option<TopicId>, next: Offset) {
+    pub fn reset(&self, topic: Option<TopicId>, next: Offset) {
         self.loaded.send_replace(Arc::new(Loaded { topic, next, ..Loaded::default() }));
         self.request_catch_up();
     }
 
     /// Asks the actor to catch up. Returns the number of this request.
-    pub(crate) fn request_catch_up(&self) -> u64 {
+    pub fn request_catch_up(&self) -> u64 {
         let mut number = 0;
         self.catch_up_requests.send_modify(|catch_up_requests| {
             *catch_up_requests += 1;
@@ -151,12 +164,12 @@ impl Store {
     }
 
     /// Waits until the state includes all records committed so far. False on a timeout.
-    pub(crate) async fn catch_up(&self) -> bool {
+    pub async fn catch_up(&self) -> bool {
         self.latest().await.is_some()
     }
 
     /// A state with all that is committed now. None if that takes too long.
-    pub(crate) async fn latest(&self) -> Option<Arc<Loaded>> {
+    pub async fn latest(&self) -> Option<Arc<Loaded>> {
         let waiting = async {
             loop {
                 let (request_catch_up, mut fulfilled) =
@@ -198,13 +211,13 @@ impl Store {
     }
 
     /// Notes that the state has all that was committed at `asked_at`.
-    pub(crate) fn note_confirmed(&self, asked_at: Instant) {
+    pub fn note_confirmed(&self, asked_at: Instant) {
         *self.confirmed_at.lock() = Some(asked_at);
         self.is_stalled.store(false, Ordering::Relaxed);
     }
 
     /// Waits until the state has the records of `topic` before `end`, and returns that state.
-    pub(crate) async fn reach(&self, topic: Option<TopicId>, end: Offset) -> Arc<Loaded> {
+    pub async fn reach(&self, topic: Option<TopicId>, end: Offset) -> Arc<Loaded> {
         self.appended.notify_one();
         let mut loaded = self.loaded.subscribe();
         let found = loaded.wait_for(|loaded| loaded.topic == topic && loaded.next >= end).await;
@@ -212,7 +225,7 @@ impl Store {
     }
 
     /// Hands a schema change to the registry actor. None if too many changes are waiting.
-    pub(crate) fn submit(
+    pub fn submit(
         &self,
         call: Arc<Asked>,
         may_forward: bool,

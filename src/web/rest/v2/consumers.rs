@@ -22,7 +22,6 @@ use crate::rest::failure::Failure;
 use crate::rest::instance_actor::{Instance, Order, Reply, no_records};
 use crate::rest::payload::Embedded;
 use crate::rest::time::Time;
-use vltava_runtime::task;
 use vltava_client::cluster::CoordinatorKind;
 use vltava_client::consumer::{Reset, Settings, Start, Subject};
 use vltava_client::offsets::{EARLIEST, LATEST};
@@ -30,6 +29,7 @@ use vltava_config::Config;
 use vltava_protocol::java::Pattern;
 use vltava_protocol::principal::Principal;
 use vltava_protocol::types::{Offset, PartitionId, TopicPartition, Uuid};
+use vltava_runtime::task;
 use vltava_schemas::catalog::escaped;
 
 /// A user with this many consumer instances cannot use the last quarter of the broker's instance slots.

@@ -28,10 +28,10 @@ use crate::rest::payload::{BASE64, Effort, Embedded, Encoder};
 use crate::rest::producer::{Outgoing, Target, Written};
 use crate::rest::time::{self, Time};
 use crate::rest::{CALL_MAX, Shared};
-use vltava_runtime::task;
 use vltava_network::http::{Held, Job, Share, Upload, check_start, make_room};
 use vltava_protocol::types::{Millis, PartitionId};
-use vltava_requests::registry::Caller;
+use vltava_requests::api::schemas::Caller;
+use vltava_runtime::task;
 use vltava_schemas::catalog::{Choice, HELD_BYTES_MAX, Naming, Part};
 
 /// The most records and bytes of a stream that are written together, and how long the first waits for more.

@@ -10,9 +10,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use super::Loaded;
-use super::topic::{self, Place};
-use crate::api::context::Context;
+use crate::Loaded;
+use crate::topic::{self, Place};
 use vltava_client::internal_topic::{self, Read, Results};
 use vltava_client::offsets::{EARLIEST, LATEST};
 use vltava_client::partition::{Broker, Target};
@@ -22,6 +21,7 @@ use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::types::{Millis, Offset};
 use vltava_protocol::wire::message::Request;
 use vltava_protocol::wire::records::RecordsError;
+use vltava_requests::api::context::Context;
 use vltava_runtime::blocking::spawn_blocking;
 use vltava_runtime::logging::LogRateLimit;
 
@@ -44,7 +44,7 @@ static FAILED: LogRateLimit = LogRateLimit::new();
 static SKIPPED: LogRateLimit = LogRateLimit::new();
 
 /// Applies the records of the schemas topic to the registry's in-memory state, for ever.
-pub(super) async fn follow(context: &Arc<Context>) {
+pub(crate) async fn follow(context: &Arc<Context>) {
     let (pool, mut backoff) = (topic::pool(context), BACKOFF);
     loop {
         let place = Place::of(context);
@@ -217,7 +217,7 @@ async fn offset(
 }
 
 /// Serves requests to catch up with the end of the schemas topic, for ever.
-pub(super) async fn serve_catch_up_requests(context: &Context) {
+pub(crate) async fn serve_catch_up_requests(context: &Context) {
     let (store, pool, mut backoff) = (&context.schemas, topic::pool(context), BACKOFF);
     let mut catch_up_requests = store.catch_up_requests.subscribe();
     loop {

@@ -10,11 +10,9 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use tokio::sync::oneshot;
 
-use super::effort::{Effort, LIGHT_TIME_MAX, LIGHT_WEIGHT_MAX};
-use super::topic::Place;
-use super::{Asked, Loaded, broken};
-use crate::api::context::Context;
-use crate::api::schemas::change::Failure;
+use crate::effort::{Effort, LIGHT_TIME_MAX, LIGHT_WEIGHT_MAX};
+use crate::topic::Place;
+use crate::{Asked, Loaded, broken, decide};
 use vltava_network::http::Job;
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::types::Offset;
@@ -22,9 +20,11 @@ use vltava_protocol::wire::records::{BatchBuilder, check};
 use vltava_registry::{Answer, Outcome, Record};
 use vltava_replicas::partition::append::Append;
 use vltava_replicas::partition::replica::Replica;
+use vltava_requests::api::context::Context;
+use vltava_requests::api::schemas::change::Failure;
 
 /// The result of one attempt to write a change.
-pub(super) enum Step {
+pub(crate) enum Step {
     /// The response to the change, with the end offset of the records that it wrote.
     Done(Answer, Offset),
     /// The change is too slow to evaluate while holding the writer. Evaluate it first against this registry state.
@@ -33,7 +33,7 @@ pub(super) enum Step {
 
 /// The writer of the schemas topic. Its futures may be dropped at any point.
 #[derive(Default)]
-pub(super) struct Writer {
+pub(crate) struct Writer {
     /// The partition leadership (leader and epoch) during which all appends of this writer have succeeded.
     settled: Option<Place>,
 }
@@ -41,7 +41,7 @@ pub(super) struct Writer {
 impl Writer {
     /// Decides a change, and commits its records. An earlier decision in `decided` is reused if its state is still the
     /// latest.
-    pub(super) async fn write(
+    pub(crate) async fn write(
         &mut self,
         context: &Arc<Context>,
         place: Place,
@@ -61,7 +61,7 @@ impl Writer {
                 let (asked, node, latest) = (call.clone(), context.clone(), loaded.clone());
                 let deciding = move |job: &Job| {
                     let effort = Effort { job: Some(job), weight_max: LIGHT_WEIGHT_MAX };
-                    asked.decide(&node, &latest.state, effort)
+                    decide(&asked, &node, &latest.state, effort)
                 };
                 match store.writer.run((), LIGHT_TIME_MAX, deciding).await {
                     Some(outcome) if outcome.is_cut_short => return Ok(Step::Heavy(loaded)),
@@ -93,7 +93,7 @@ impl Writer {
 
     /// Makes sure that the registry state includes the whole log, and that no deleted record can come back. Returns
     /// that state: the store may have another one a moment later.
-    pub(super) async fn prepare(
+    pub(crate) async fn prepare(
         &mut self,
         context: &Context,
         place: Place,

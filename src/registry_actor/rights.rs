@@ -9,24 +9,24 @@ use std::cell::Cell;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use super::by_policy::Asker;
-use super::effort::{CLIENT_ID, Effort, LIGHT_WEIGHT_MAX, WEIGHT_MAX};
-use super::{Asked, Caller};
-use crate::api::authorize::{AUDIT, host_of};
-use crate::api::context::Context;
-use crate::api::masks::strategies;
+use crate::by_policy::Asker;
+use crate::effort::{CLIENT_ID, Effort, LIGHT_WEIGHT_MAX, WEIGHT_MAX};
+use crate::{Asked, Caller};
 use vltava_controller::names;
 use vltava_metadata::{Image, masks};
 use vltava_network::http::Job;
 use vltava_observers::audit::Event;
 use vltava_protocol::acl::tag_resource;
 use vltava_registry::{Need, Rights, Strategy};
+use vltava_requests::api::authorize::{AUDIT, host_of};
+use vltava_requests::api::context::Context;
+use vltava_requests::api::masks::strategies;
 use vltava_security::authorizer::{Action, Authorizer, Rule, Subject};
 use vltava_security::groups::Membership;
 use vltava_security::vocabulary::{CLUSTER_NAME, OnOneLine, Operation, ResourceType};
 
 /// The rights of one request's sender.
-pub(super) struct Acls<'a> {
+pub(crate) struct Acls<'a> {
     context: &'a Context,
     call: &'a Asked,
     image: Arc<Image>,
@@ -41,7 +41,7 @@ pub(super) struct Acls<'a> {
 }
 
 impl<'a> Acls<'a> {
-    pub(super) fn new(context: &'a Context, call: &'a Asked, effort: Effort<'a>) -> Self {
+    pub(crate) fn new(context: &'a Context, call: &'a Asked, effort: Effort<'a>) -> Self {
         let (image, host) = (context.image(), host_of(call.caller.address));
         let authorizer = context.authorizer.as_ref();
         let membership =
@@ -62,7 +62,7 @@ impl<'a> Acls<'a> {
     }
 
     /// Whether the request's outcome is invalid, because it has lacked a decision of the policy.
-    pub(super) const fn is_incomplete(&self) -> bool {
+    pub(crate) const fn is_incomplete(&self) -> bool {
         self.is_incomplete.get()
     }
 
@@ -142,7 +142,7 @@ impl<'a> Acls<'a> {
     }
 }
 
-pub(super) async fn may_read(
+pub(crate) async fn may_read(
     context: &Context,
     caller: &Caller,
     client_id: &str,

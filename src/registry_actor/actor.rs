@@ -11,16 +11,17 @@ use tokio::sync::{Mutex, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use super::reader;
-use super::topic::{self, Place};
-use super::writer::{Step, Writer};
-use crate::api::context::Context;
-use crate::api::schemas::change::{Asked, Failure, Job, Written};
-use crate::api::schemas::{CATCH_UP_MAX, JOBS_MAX, envelope};
+use crate::effort::work_out;
+use crate::reader;
+use crate::topic::{self, Place};
+use crate::writer::{Step, Writer};
 use vltava_client::{Connection, Pool, identity};
 use vltava_network::transport::Admission;
 use vltava_protocol::backoff::Backoff;
 use vltava_protocol::error::{ApiError, ErrorCode};
+use vltava_requests::api::context::Context;
+use vltava_requests::api::schemas::change::{Asked, Failure, Job, Written};
+use vltava_requests::api::schemas::{CATCH_UP_MAX, JOBS_MAX, envelope};
 
 /// How long a change may take. This is longer than the controller needs to replace a leader that has died.
 const CHANGE_MAX: Duration = Duration::from_secs(15);
@@ -128,7 +129,7 @@ impl Changes {
         }
         if may_forward && Place::of(context).is_none() {
             // Only a change that will be written creates the schemas topic: a restore from backup needs the name free.
-            match call.work_out(context, Arc::default()).await {
+            match work_out(call, context, Arc::default()).await {
                 Ok(outcome) if outcome.records.is_empty() => return Ok((outcome.answer, 0)),
                 Err(answer) => return Ok((answer, 0)),
                 Ok(_) => topic::create(context).await?,
@@ -161,7 +162,7 @@ impl Changes {
                 Step::Done(answer, end) => return Ok((answer, end)),
                 Step::Heavy(loaded) => loaded,
             };
-            decided = match call.work_out(context, loaded.clone()).await {
+            decided = match work_out(call, context, loaded.clone()).await {
                 Ok(outcome) => Some((loaded, outcome)),
                 Err(answer) => return Ok((answer, loaded.next)),
             };

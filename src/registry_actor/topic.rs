@@ -2,27 +2,27 @@
 
 use std::pin::pin;
 
-use crate::api::auto_create::wait_until_known;
-use crate::api::context::Context;
-use crate::api::node_topics;
-use crate::api::schemas::CLIENT_PREFIX;
 use vltava_client::{ClientError, Connection, Pool, Settings};
 use vltava_controller::internal_topics::schemas_topic;
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::types::{LeaderEpoch, NodeId, TopicIdPartition, host_port};
+use vltava_requests::api::auto_create::wait_until_known;
+use vltava_requests::api::context::Context;
+use vltava_requests::api::node_topics;
+use vltava_requests::api::schemas::CLIENT_PREFIX;
 
 /// The only partition of the schemas topic, with its leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Place {
-    pub(super) id: TopicIdPartition,
+pub(crate) struct Place {
+    pub(crate) id: TopicIdPartition,
     /// The leader's id; −1 for none.
-    pub(super) leader: NodeId,
-    pub(super) epoch: LeaderEpoch,
+    pub(crate) leader: NodeId,
+    pub(crate) epoch: LeaderEpoch,
 }
 
 impl Place {
     /// The schemas partition and its leader in this broker's metadata; none while the topic does not exist.
-    pub(super) fn of(context: &Context) -> Option<Self> {
+    pub(crate) fn of(context: &Context) -> Option<Self> {
         let (image, config) = (context.image.load(), context.config.load());
         let topic = image.topics.by_name(config.schema_registry_topic())?;
         let partition = topic.partition(0)?;
@@ -31,7 +31,7 @@ impl Place {
     }
 
     /// Waits until the schemas topic or its leader in the metadata differs from `known`.
-    pub(super) async fn changed(context: &Context, known: Option<Self>) {
+    pub(crate) async fn changed(context: &Context, known: Option<Self>) {
         let mut shown = context.shown.subscribe();
         // Cannot fail: the context owns the channel's sender.
         let _ = shown.wait_for(|_| Self::of(context) != known).await;
@@ -41,7 +41,7 @@ impl Place {
     ///
     /// # Errors
     /// `LEADER_NOT_AVAILABLE` if nothing was sent.
-    pub(super) async fn ask<T>(
+    pub(crate) async fn ask<T>(
         self,
         context: &Context,
         pool: &Pool,
@@ -70,7 +70,7 @@ impl Place {
 }
 
 /// The address of a broker for other brokers.
-pub(super) fn address_of(context: &Context, broker: NodeId) -> Option<String> {
+pub(crate) fn address_of(context: &Context, broker: NodeId) -> Option<String> {
     let (image, listener) =
         (context.image.load(), context.config.load().inter_broker_listener_name());
     let endpoint = image.cluster.endpoint(broker, &listener)?;
@@ -78,7 +78,7 @@ pub(super) fn address_of(context: &Context, broker: NodeId) -> Option<String> {
 }
 
 /// Connections to leaders. A broker answers one request of a connection at a time, so each purpose has its own.
-pub(super) fn pool(context: &Context) -> Pool {
+pub(crate) fn pool(context: &Context) -> Pool {
     Pool::new(Settings {
         client_id: format!("{CLIENT_PREFIX}{}", context.node_id),
         connect_timeout_ms: 2_000,
@@ -90,7 +90,7 @@ pub(super) fn pool(context: &Context) -> Pool {
 }
 
 /// Creates the schemas topic, and waits until the metadata has it.
-pub(super) async fn create(context: &Context) -> Result<(), ApiError> {
+pub(crate) async fn create(context: &Context) -> Result<(), ApiError> {
     let mut topic = schemas_topic(&context.config.load());
     // Brokers that are down count too, because the replication factor is permanent.
     let brokers = i16::try_from(context.image().cluster.brokers.len()).unwrap_or(i16::MAX);

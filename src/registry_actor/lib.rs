@@ -8,9 +8,9 @@
 //! ```
 //!
 //! A request comes from `web::gateway`, with its user. A change is answered when the in-sync replicas have its records.
-//! The crate `src/registry` makes the decisions; this module does the I/O and the waiting. Read this file, then
+//! The crate `src/registry` makes the decisions; this crate does the I/O and the waiting. Read this file, then
 //! [`actor`] with `reader` and `writer`. `rights` maps subjects to ACLs, `effort` bounds the work, and `topic` finds
-//! and creates the topic. The state, its use by Produce and the envelopes are in [`crate::api::schemas`].
+//! and creates the topic. The state, its use by Produce and the envelopes are in [`vltava_requests::api::schemas`].
 //!
 //! # Invariants
 //!
@@ -36,18 +36,16 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-pub use crate::api::schemas::Caller;
-
-use crate::api::context::Context;
-use crate::api::schemas::change::Asked;
-use crate::api::schemas::{Loaded, envelope};
-use effort::Effort;
+use effort::{Effort, work_out};
 use rights::Acls;
 use vltava_client::{Cluster, Settings};
 use vltava_metrics::Family;
 use vltava_network::http::{self, Budget, Share};
 use vltava_protocol::principal::Principal;
 use vltava_registry::{Answer, Outcome, Request, Setup, State};
+use vltava_requests::api::context::Context;
+use vltava_requests::api::schemas::change::Asked;
+use vltava_requests::api::schemas::{Caller, Loaded, envelope};
 
 /// The memory limit of the registry's state, or an eighth of the node's memory if that is less. Above it, changes that
 /// add to the state are refused.
@@ -55,21 +53,19 @@ const STATE_BYTES_MAX: usize = 512 << 20;
 /// How long the requests of a [`Registry::cluster`] are retried.
 const CLUSTER_TIMEOUT: Duration = Duration::from_secs(8);
 
-impl Asked {
-    /// Evaluates the request against the registry `state`. Must run on a worker thread, unless the request is quick.
-    fn decide(&self, context: &Context, state: &State, effort: Effort<'_>) -> Outcome {
-        let config = context.config.load_full();
-        let level = config.schema_registry_compatibility_level();
-        let bytes_max = STATE_BYTES_MAX.min(context.schemas.budget.memory() / 8);
-        let setup = Setup { cluster_id: &context.cluster_id, level, bytes_max };
-        let rights = Acls::new(context, self, effort);
-        let outcome = vltava_registry::answer(state, setup, &rights, &self.request);
-        if rights.is_incomplete() {
-            let answer = by_policy::undecided();
-            return Outcome { answer, records: Vec::new(), is_cut_short: true, ..outcome };
-        }
-        outcome
+/// Evaluates the request against the registry `state`. Must run on a worker thread, unless the request is quick.
+fn decide(call: &Asked, context: &Context, state: &State, effort: Effort<'_>) -> Outcome {
+    let config = context.config.load_full();
+    let level = config.schema_registry_compatibility_level();
+    let bytes_max = STATE_BYTES_MAX.min(context.schemas.budget.memory() / 8);
+    let setup = Setup { cluster_id: &context.cluster_id, level, bytes_max };
+    let rights = Acls::new(context, call, effort);
+    let outcome = vltava_registry::answer(state, setup, &rights, &call.request);
+    if rights.is_incomplete() {
+        let answer = by_policy::undecided();
+        return Outcome { answer, records: Vec::new(), is_cut_short: true, ..outcome };
     }
+    outcome
 }
 
 fn behind() -> Answer {
@@ -119,7 +115,7 @@ impl Registry {
 
     /// The share of `caller` in the memory and the threads for HTTP requests.
     pub fn share(&self, caller: &Caller) -> Share {
-        caller.share(&self.0)
+        effort::share(caller, &self.0)
     }
 
     /// The memory that one schema with its references may take when it is parsed.
@@ -133,7 +129,7 @@ impl Registry {
         caller: &Caller,
         work: impl FnOnce(&http::Job) -> T + Send + 'static,
     ) -> Option<T> {
-        caller.work(&self.0, work).await
+        effort::work(caller, &self.0, work).await
     }
 
     /// Whether `caller` may read the records of a topic now. For records that were fetched a while ago. None if
@@ -162,7 +158,7 @@ impl Registry {
             Some(loaded) => loaded,
             None => store.latest().await.ok_or_else(behind)?,
         };
-        let outcome = call.work_out(&self.0, before.clone()).await?;
+        let outcome = work_out(call, &self.0, before.clone()).await?;
         if !outcome.is_miss {
             return Ok(outcome.answer);
         }
@@ -170,7 +166,7 @@ impl Registry {
         let latest = store.latest().await.ok_or_else(behind)?;
         match latest {
             now if Arc::ptr_eq(&now, &before) => Ok(outcome.answer),
-            now => Ok(call.work_out(&self.0, now).await?.answer),
+            now => Ok(work_out(call, &self.0, now).await?.answer),
         }
     }
 
@@ -180,7 +176,7 @@ impl Registry {
         if call.request.method == "POST" {
             let is_current = store.catch_up().await;
             if let Some(loaded) = store.whole() {
-                let Outcome { answer, records, .. } = call.work_out(&self.0, loaded).await?;
+                let Outcome { answer, records, .. } = work_out(&call, &self.0, loaded).await?;
                 if records.is_empty() && (is_current || answer.status == 200) {
                     return Ok(answer);
                 }
@@ -188,7 +184,7 @@ impl Registry {
         }
         let busy =
             || Answer::error(50002, "Too many changes are waiting for the registry: try again");
-        let mut place = store.changes.empty(&call.caller.share(&self.0).user);
+        let mut place = store.changes.empty(&effort::share(&call.caller, &self.0).user);
         place.wait_for(1).await;
         let written = store.submit(call, true).ok_or_else(busy)?.await.map_err(|_| broken())?;
         written.map(|(answer, _)| answer).map_err(|failure| failure.answer())

@@ -5,18 +5,18 @@
 
 use std::sync::Arc;
 
-use super::effort::CLIENT_ID;
-use super::{Asked, Caller};
-use crate::api::authorize::host_of;
-use crate::api::context::Context;
-use crate::api::decision::Decision;
-use crate::api::policy::{AT_ONCE, Key, Policy, Verdict};
+use crate::effort::CLIENT_ID;
+use crate::{Asked, Caller};
 use vltava_registry::Answer;
+use vltava_requests::api::authorize::host_of;
+use vltava_requests::api::context::Context;
+use vltava_requests::api::decision::Decision;
+use vltava_requests::api::policy::{AT_ONCE, Key, Policy, Verdict};
 use vltava_security::authorizer::{Action, Rule};
 use vltava_security::opa::{self, HTTP, Question, Sender};
 
 /// An HTTP client as the policy knows it.
-pub(super) struct Asker<'a> {
+pub(crate) struct Asker<'a> {
     policy: &'a Arc<Policy>,
     caller: &'a Caller,
     host: String,
@@ -26,13 +26,13 @@ pub(super) struct Asker<'a> {
 }
 
 /// The response to a request whose permissions are unknown.
-pub(super) fn undecided() -> Answer {
+pub(crate) fn undecided() -> Answer {
     Answer::error(50002, "Open Policy Agent gives no decision right now: try again")
 }
 
 impl<'a> Asker<'a> {
     /// None unless the policy decides about `caller`: it does not for super users.
-    pub(super) fn of(context: &'a Context, caller: &'a Caller, client_id: &'a str) -> Option<Self> {
+    pub(crate) fn of(context: &'a Context, caller: &'a Caller, client_id: &'a str) -> Option<Self> {
         let policy = context.policy.as_ref()?;
         if context.authorizer.as_ref()?.is_super_user(caller.principal.as_str()) {
             return None;
@@ -46,7 +46,7 @@ impl<'a> Asker<'a> {
         self.policy.key(self.login, [self.host.as_str(), HTTP, self.client_id], question)
     }
 
-    pub(super) fn ask(&self, action: Action<'_>) -> Decision<Verdict> {
+    pub(crate) fn ask(&self, action: Action<'_>) -> Decision<Verdict> {
         let question = Question::of(action);
         let sender = Sender::over_http(&self.caller.principal, &self.host, self.client_id);
         let sender = Sender { has_groups: self.has_groups, ..sender };
@@ -54,7 +54,7 @@ impl<'a> Asker<'a> {
     }
 
     /// The decision, if it is at hand. Otherwise `call` notes that it is needed.
-    pub(super) fn known(&self, call: &Asked, action: Action<'_>) -> Option<Rule<'static>> {
+    pub(crate) fn known(&self, call: &Asked, action: Action<'_>) -> Option<Rule<'static>> {
         let Action { operation, resource_type, name } = action;
         let mut verdicts = call.verdicts.lock();
         *verdicts
@@ -63,30 +63,28 @@ impl<'a> Asker<'a> {
     }
 }
 
-impl Asked {
-    /// Gets the decisions that earlier attempts have lacked. Returns whether there were any.
-    pub(super) async fn ask_policy(&self, context: &Context) -> Result<bool, Answer> {
-        let Some(asker) = Asker::of(context, &self.caller, CLIENT_ID) else { return Ok(false) };
-        let lacking: Vec<_> = {
-            let verdicts = self.verdicts.lock();
-            verdicts
-                .iter()
-                .filter(|(_, verdict)| verdict.is_none())
-                .map(|(key, _)| key.clone())
-                .collect()
-        };
-        for some in lacking.chunks(AT_ONCE) {
-            let asked = some.iter().map(|(operation, resource_type, name)| {
-                asker.ask(Action { operation: *operation, resource_type: *resource_type, name })
-            });
-            for (key, verdict) in some.iter().zip(asked.collect::<Vec<_>>()) {
-                let Some(rule) = verdict.await else {
-                    asker.policy.count(None);
-                    return Err(undecided());
-                };
-                self.verdicts.lock().insert(key.clone(), Some(rule));
-            }
+/// Gets the decisions that earlier attempts have lacked. Returns whether there were any.
+pub(crate) async fn ask_policy(call: &Asked, context: &Context) -> Result<bool, Answer> {
+    let Some(asker) = Asker::of(context, &call.caller, CLIENT_ID) else { return Ok(false) };
+    let lacking: Vec<_> = {
+        let verdicts = call.verdicts.lock();
+        verdicts
+            .iter()
+            .filter(|(_, verdict)| verdict.is_none())
+            .map(|(key, _)| key.clone())
+            .collect()
+    };
+    for some in lacking.chunks(AT_ONCE) {
+        let asked = some.iter().map(|(operation, resource_type, name)| {
+            asker.ask(Action { operation: *operation, resource_type: *resource_type, name })
+        });
+        for (key, verdict) in some.iter().zip(asked.collect::<Vec<_>>()) {
+            let Some(rule) = verdict.await else {
+                asker.policy.count(None);
+                return Err(undecided());
+            };
+            call.verdicts.lock().insert(key.clone(), Some(rule));
         }
-        Ok(!lacking.is_empty())
     }
+    Ok(!lacking.is_empty())
 }
