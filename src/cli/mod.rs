@@ -2,6 +2,13 @@
 //!
 //! `vltava COMMAND …`, or a link to the binary named `kafka-COMMAND.sh` or `kafka-COMMAND`. Exit codes: 0 done,
 //! 1 failed, 2 not understood (Kafka's tools: 1 for both).
+//!
+//! # Files
+//!
+//! * `server.rs` and `dev.rs` run a node; `dev_test/`: `dev --test`.
+//! * `config/`: `config check`.
+//! * `strimzi/`: the start in Strimzi's pods.
+//! * `log_names.rs`: the names in `RUST_LOG`.
 
 mod completions;
 mod config;

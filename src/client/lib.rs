@@ -15,6 +15,14 @@
 //! - A response goes to the request with its correlation id, or is dropped.
 //! - Every waiting caller gets an error at once when the connection is lost.
 //! - The memory for a response grows with the bytes received, not with the announced length.
+//!
+//! # Other files
+//!
+//! * `connection.rs`: one socket.
+//! * `security.rs`: its TLS and login.
+//! * `cluster.rs` finds leaders and coordinators, and retries.
+//! * `admin/`: typed administration, a file for each subject, such as `admin/topics.rs`.
+//! * `undo/` plans an undo.
 
 pub mod admin;
 pub mod cluster;

@@ -25,10 +25,19 @@
 //!
 //! - A file that Kafka 4.3 accepts is accepted with the same meaning, or refused with the reason. A setting without
 //!   effect is reported at the start.
-//! - Error messages are Kafka's, word for word, and in Kafka's order: only the first mistake is reported.
+//! - Mistakes are found in Kafka's order, and only the first is reported.
 //! - A stored dynamic setting was validated, but perhaps by another version or by Kafka. An invalid one is left out
 //!   with a warning, and never keeps a node from starting.
 //! - The value of a password never leaves this folder in any text.
+//!
+//! # Other files
+//!
+//! * `keys/`: all settings; `keys/topic.rs`: those of topics; `keys/own.rs`: our own for nodes; `keys/effect.rs`: those
+//!   that do nothing.
+//! * `properties.rs` parses the file.
+//! * `log_config.rs`: a topic's settings.
+//! * `environment.rs`, `container/`: variables.
+//! * `strimzi/`: Strimzi's pods and plug-ins.
 
 mod accessors;
 mod check;

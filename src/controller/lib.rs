@@ -60,6 +60,12 @@
 //! # What is missing
 //!
 //! Unsafe downgrades of metadata (Kafka refuses them too).
+//!
+//! # Other files
+//!
+//! * `masks.rs` guards masked tags.
+//! * `mirrors.rs`: the phases of mirrored topics.
+//! * `undo.rs` records destructive acts.
 
 pub mod actor;
 pub mod client;

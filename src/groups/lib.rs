@@ -46,6 +46,12 @@
 //!   seen.
 //! * Offsets change only by their records, in the order of the log, so that memory and log never differ.
 //! * Each member has exactly one `Session` timer, except while it waits for the others.
+//!
+//! # Other files
+//!
+//! * `commit.rs` checks, commits and fetches offsets, `describe.rs` lists and deletes groups, and `expiry.rs` expires
+//!   them.
+//! * `losses.rs` reports destroyed offsets.
 
 pub(crate) mod classic;
 mod commit;

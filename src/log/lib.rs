@@ -69,6 +69,22 @@
 //! # What is missing
 //!
 //! Message formats 0 and 1, which Kafka 4 does not write either, but converts when it reads them.
+//!
+//! # Other files
+//!
+//! * `append.rs`: a leader's appends; `follow.rs`: a follower's.
+//! * `view/reading.rs` finds the batches of a fetch and its aborted transactions, or says that the offset is out of
+//!   range.
+//! * `lookup.rs`: search by time.
+//! * `epochs.rs` finds where a leader epoch ends.
+//! * `segment/recent.rs` caches the newest records.
+//! * `producers/entry.rs` detects duplicates, sequence gaps and old producer epochs.
+//! * `cleaner/plan.rs` decides whether a log is dirty enough to compact, `cleaner/filter.rs` which records and
+//!   tombstones stay, `cleaner/transactions.rs` which markers.
+//! * `encryption/batch.rs`: encryption at rest; `encryption/wrapped.rs` keeps or drops Vault's keys.
+//! * `data_keys/upkeep.rs` rewraps keys.
+//! * `room.rs` decides that a disk is full, `files/watched.rs` that it is broken.
+//! * `manager/checkpoints.rs` writes checkpoints.
 
 pub mod append;
 pub mod aside;

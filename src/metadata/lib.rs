@@ -27,6 +27,11 @@
 //!   record, even one that it would not have written.
 //! * An image turned into records and replayed gives the same image, as far as its metadata version can express it.
 //! * Nothing here adds default values: an absent setting stays absent.
+//!
+//! # Other files
+//!
+//! * `placement.rs` assigns new replicas to brokers.
+//! * `own_settings.rs` stores our settings so that Kafka's nodes keep them.
 
 pub mod access;
 pub mod acls;

@@ -1,4 +1,11 @@
 //! Connections to other processes: TCP, TLS, logins and HTTP. The client of Kafka's protocol is the crate `client`.
+//!
+//! # Files
+//!
+//! * `tls/store.rs` loads key stores, `tls/trust.rs` verifies a peer's certificate, `tls/revocation.rs` has revocation
+//!   lists, `tls/rules.rs` maps a certificate to a principal.
+//! * `sasl/plain.rs`, `sasl/scram/server.rs` and `sasl/oauth/signed.rs` check passwords and tokens.
+//! * `transport/`: TCP, or a simulated network.
 
 // The fields of binary files.
 mod fields;

@@ -22,6 +22,18 @@
 //!
 //! `parts` has the values that several features share. `wiring` makes the actors, in one file for each feature.
 //! [`tree`] lists all actors with their supervisors. Nothing here decides anything about Kafka's state.
+//!
+//! # Other files
+//!
+//! * `wiring/` makes the actors, a file for each feature, such as `wiring/mirrors.rs`.
+//! * `opening.rs` checks that log directories belong to the node.
+//! * `directories.rs` decides whether a failed disk ends it.
+//! * `signals.rs`; `notify/watchdog.rs`: systemd's watchdog.
+//! * `health.rs`: `/healthz`, `/readyz`.
+//! * `listeners_actor.rs` reloads certificates.
+//! * `gauges/`: metrics read at a scrape; `gauges/groups.rs`: lag.
+//! * `format/` formats directories, `recover/` replaces a lost quorum.
+//! * `wiring/strimzi.rs`: Strimzi's agent; `free_space.rs`: its stop for producers.
 
 mod binding;
 mod connection_bounds;

@@ -12,6 +12,10 @@
 //!
 //! The tools `rebalance` and `drain` take whole plans, in [`stages()`]. The healer takes a few moves at a time from the
 //! same `placement`.
+//!
+//! # Other files
+//!
+//! * `leaders.rs` spreads leaders.
 
 pub mod layout;
 mod leaders;

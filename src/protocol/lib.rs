@@ -1,4 +1,15 @@
 //! Kafka's protocol and records as values and bytes, and the few types that all crates share. No input or output.
+//!
+//! # Files
+//!
+//! * `wire/messages/`: a file for each API.
+//! * `wire/api_key.rs`: versions.
+//! * `wire/stored/`: records of internal topics.
+//! * `wire/records/validate.rs` checks a batch's size and CRC, and recompresses it; `wire/records/inspect.rs` checks
+//!   each record's timestamp and key.
+//! * `java/key_partition.rs` hashes a group or transactional id to its coordinator's partition.
+//! * `wire/records/header.rs`: a batch's header.
+//! * `wire/compression/`: codecs.
 
 // Random numbers, from the system and from seeds.
 pub mod random;

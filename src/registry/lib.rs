@@ -23,6 +23,10 @@
 //! - A permission is checked before an answer tells whether a subject exists.
 //! - A response that contains a schema needs the permission for all of its references, at every depth.
 //! - A request checks its work budget before each long operation. If the budget runs out, it writes no records.
+//!
+//! # Other files
+//!
+//! * `validator.rs` checks the schema ids of produced records.
 
 mod compatibility;
 mod content;

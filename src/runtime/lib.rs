@@ -1,4 +1,8 @@
 //! The services of a process: supervisors, threads that may wait for a disk, log levels, and planted faults.
+//!
+//! # Files
+//!
+//! * `supervision/supervisor.rs` restarts actors.
 
 // The calls that differ between operating systems.
 pub mod system;

@@ -11,6 +11,11 @@
 //!   one is wrong, [`Schema::former_text`] has it.
 //! * No schema and no payload costs more than `limits` allows, and none overflows a stack of 2 MiB.
 //! * A comparison that reaches a limit is an incompatibility, never a silent "compatible".
+//!
+//! # Other files
+//!
+//! * The formats `avro/`, `protobuf/` and `json/`.
+//! * `catalog/`: a registry's client.
 
 mod avro;
 mod calendar;

@@ -1,4 +1,13 @@
 //! The security of listeners and connections: TLS and SASL settings, credentials and ACLs. No sockets.
+//!
+//! # Files
+//!
+//! * `authorizer.rs` allows or denies, by ACLs and super users.
+//! * `groups.rs`: the groups and roles of a login.
+//! * `presets.rs`: usual sets of ACLs.
+//! * `opa.rs`: the input for Open Policy Agent.
+//! * `listener.rs`: a listener's TLS and mechanisms.
+//! * `users.rs`: SCRAM credentials and tokens.
 
 pub mod authorizer;
 pub mod changes;

@@ -1,4 +1,8 @@
 //! Share groups (KIP-932): the state that decides which records a member gets. Their membership is in `groups::share`.
+//!
+//! # Files
+//!
+//! * `partition/opening.rs` finds the start offset.
 
 // The state of share partitions, in `__share_group_state`.
 pub mod coordinator;

@@ -35,6 +35,12 @@
 //! * No object is deleted that this cluster has not recorded as its own: an old snapshot of the disks knows too little.
 //! * No record is written that would stop a Kafka broker from reading `__remote_log_metadata`.
 //! * Every wait for the object store or the metadata topic has a timeout. Failures are retried forever, with backoff.
+//!
+//! # Other files
+//!
+//! * `machine/backlog.rs` decides which segments are due for upload, `machine/pace.rs` how fast, and `copying.rs`
+//!   uploads one.
+//! * `machine/expiry.rs` decides which remote segments expire, and `deleting.rs` deletes them.
 
 pub mod actor;
 mod comparing;

@@ -1,4 +1,19 @@
 //! Kafka's tools, and our own tools for clusters. A tool has the options, results and exit codes of Kafka's.
+//!
+//! # Files
+//!
+//! * `kafka/`: Kafka's tools, each under its name, with a file for each action: `kafka/consumer_groups/reset.rs`
+//!   (`--reset-offsets`), `kafka/consumer_groups/describe.rs`, `kafka/console_producer/line.rs` (keys and headers),
+//!   `kafka/topics/change.rs`, `kafka/topics/describe.rs`, `kafka/configs/alter.rs`,
+//!   `kafka/reassign_partitions/generate.rs`, `kafka/reassign_partitions/execute.rs`, `kafka/dump_log/batches.rs`,
+//!   `kafka/console_consumer/formatter.rs`, `kafka/transactions/hanging.rs`.
+//! * `help/commands/` declares options and help.
+//! * `profiles/` completes a line that names no cluster.
+//! * `kafka/console_consumer/range.rs`: `--last`, `--since`.
+//! * `clients/`: Java's client properties, and the share consumer.
+//! * `own/`: ours.
+//! * `own/why/`, `own/mirrors/`, `own/roll.rs`, `own/drain.rs`, `own/rebalance.rs`: the commands of those names.
+//! * `own/kubernetes/`: the pods and Jobs of the Helm chart.
 
 // Raised because the consumer's futures are nested deeply.
 #![recursion_limit = "256"]

@@ -1,4 +1,13 @@
 //! The HTTP servers: the console, and the listener of the schema registry, which also serves records.
+//!
+//! # Files
+//!
+//! * `access/logins.rs`: HTTP logins.
+//! * `console/sessions.rs`: the console's sessions; `console/sign_on.rs`: its single sign-on; `console/messages.rs`:
+//!   its search of records; `console/sending.rs` writes them; `console/sampler.rs` feeds its plots;
+//!   `console/routes.rs`: its calls; `console/pages/`: its JavaScript.
+//! * `gateway.rs`: the registry's listener.
+//! * `rest/`: the REST proxy; `rest/producer.rs`: its writes; `rest/instance_actor.rs`: its consumers.
 
 // Raised because the consumer's futures are nested deeply.
 #![recursion_limit = "256"]

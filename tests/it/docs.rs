@@ -125,6 +125,17 @@ fn links_between_pages_lead_somewhere() {
 }
 
 #[test]
+fn the_index_lists_every_page() {
+    let index = read("docs/README.md");
+    let mut missing = pages();
+    missing.retain(|page| {
+        page.strip_prefix("docs/")
+            .is_some_and(|name| name != "README.md" && !index.contains(&format!("]({name})")))
+    });
+    assert!(missing.is_empty(), "pages that docs/README.md lacks: {missing:?}");
+}
+
+#[test]
 fn every_crate_is_in_the_map() {
     let architecture = read("ARCHITECTURE.md");
     let mut missing = crates();
@@ -143,7 +154,7 @@ fn files_in_the_map_are_in_the_folder_of_their_row() {
         let files = names.filter(|name| name.ends_with(".rs") || name.ends_with('/'));
         paths.extend(files.map(|file| folder.join(file)));
     }
-    assert!(paths.len() > 100, "the test finds only {} files", paths.len());
+    assert!(paths.len() > crates().len(), "the test finds only {} files", paths.len());
     paths.retain(|path| !path.exists());
     assert!(paths.is_empty(), "the map names missing files: {paths:?}");
 }
@@ -152,5 +163,5 @@ fn files_in_the_map_are_in_the_folder_of_their_row() {
 fn the_architecture_is_short() {
     let text = read("ARCHITECTURE.md");
     let words = text.split_whitespace().count();
-    assert!(words <= 4_000, "{words} words: details belong in the header of their folder");
+    assert!(words <= 3_200, "{words} words: details belong in the header of their folder");
 }

@@ -47,6 +47,10 @@
 //! * The leadership is checked when an append is written, not when its request arrives.
 //! * A log changes its log directory only after the controller has stored the new one.
 //! * No code here waits for the disk on a thread that serves requests.
+//!
+//! # Other files
+//!
+//! * `undo/` restores deleted records, `purge.rs` erases them.
 
 mod actor;
 pub mod append;

@@ -44,6 +44,20 @@
 //! - No input can cause a panic. Bytes that are not a request end the connection, as in Kafka. A request that makes no
 //!   sense gets an error.
 //! - Error codes are Kafka's, because clients decide by them: retry, refresh the metadata first, or give up.
+//!
+//! # Other files
+//!
+//! * `handlers/`: a file for each API, such as `handlers/list_offsets.rs`; those that only pass a request to the
+//!   controller share `handlers/forwarded.rs`.
+//! * `handlers/fetch_rounds.rs` waits for `min_bytes`.
+//! * `handlers/fetch_follower.rs` records followers' positions; `handlers/fetch_stream.rs`: streams.
+//! * `handlers/share_read.rs` serves share fetches.
+//! * `handlers/fetch_nearby.rs` sends consumers to a follower in their rack.
+//! * `authentication/mod.rs`: logins and re-authentication.
+//! * `producer_ids.rs` hands out producer ids.
+//! * `injected/`: the faults of `dev --test`.
+//! * `masks/` masks fields for readers without the right.
+//! * `auto_create.rs` creates topics on demand.
 
 pub mod answer;
 pub mod authentication;

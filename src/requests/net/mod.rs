@@ -31,6 +31,10 @@
 //! - An idle connection has no buffer, so ten thousand of them are ten thousand small structs. The buffers for large
 //!   requests have a limit of their own, and are freed with the last connection that used one.
 //! - A listener that restarts keeps its socket, so that waiting clients are not refused. Its connections are closed.
+//!
+//! # Other files
+//!
+//! * `handshake.rs`: TLS.
 
 mod closing;
 mod connection;
