@@ -11,11 +11,11 @@ use super::argparse::{Parsed, Stop};
 use super::client_config::{Client, ClientConfig};
 use super::{complain, dev_cluster, dev_secure, dev_test, hello, say, server, status, tool};
 use crate::cli::help::DEV;
-use vltava_runtime::task;
 use vltava_config::{Config, Sources};
 use vltava_protocol::clock::Clock;
 use vltava_protocol::error::Error;
 use vltava_protocol::types::Address;
+use vltava_runtime::task;
 use vltava_web::console::gate;
 
 /// The port of the console, unless it is taken.

@@ -290,10 +290,19 @@ impl Connection {
         permit: Option<OwnedSemaphorePermit>,
     ) -> Result<Answer<R>, ClientError> {
         let (correlation_id, frame) = self.frame(request, version)?;
-        Ok(Answer { frame: self.enqueue(correlation_id, frame, permit)?, version, request: PhantomData })
+        Ok(Answer {
+            frame: self.enqueue(correlation_id, frame, permit)?,
+            version,
+            request: PhantomData,
+        })
     }
 
-    fn enqueue(&self, correlation_id: i32, frame: Bytes, permit: Option<OwnedSemaphorePermit>) -> Result<AwaitedFrame, ClientError> {
+    fn enqueue(
+        &self,
+        correlation_id: i32,
+        frame: Bytes,
+        permit: Option<OwnedSemaphorePermit>,
+    ) -> Result<AwaitedFrame, ClientError> {
         let (reply, bytes) = oneshot::channel();
         match self.waiting.lock().as_mut() {
             Some(waiting) => waiting.insert(correlation_id, reply),

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 
 use crate::parts::NodeParts;
-use vltava_runtime::task;
 use vltava_client::membership::{self, Answer};
 use vltava_client::traffic::Traffic;
 use vltava_client::{Pool, Route};
@@ -22,6 +21,7 @@ use vltava_protocol::wire::api_key::ListenerKind;
 use vltava_raft::Quorum;
 use vltava_replicas::coordinator_runtime::peers::Peers;
 use vltava_runtime::supervision::Handle;
+use vltava_runtime::task;
 use vltava_security::outbound::Outbound;
 
 /// How this node reaches others.

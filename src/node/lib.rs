@@ -79,7 +79,6 @@ use parts::NodeParts;
 use redirection::redirect_clients;
 pub use rehearsal::{Rehearsal, rehearse};
 use signals::{StopSignals, quit_signal, report_on_quit, survive_large_files};
-use vltava_runtime::task;
 use vltava_broker::lifecycle::State;
 use vltava_broker::lifecycle_actor::BeginShutdown;
 use vltava_client::membership::Stage;
@@ -87,6 +86,7 @@ use vltava_config::Config;
 use vltava_controller::handle::retire;
 use vltava_protocol::error::Error;
 use vltava_runtime::supervision::{End, Stop, Supervisor};
+use vltava_runtime::task;
 pub use wiring::registry::check_logins;
 
 /// How long a controlled shutdown may take.

@@ -9,10 +9,10 @@ use tokio::time::{sleep, timeout};
 
 use crate::connections::pool;
 use crate::parts::NodeParts;
-use vltava_runtime::task;
 use vltava_client::{Pool, survey};
 use vltava_network::dependency;
 use vltava_protocol::types::host_port;
+use vltava_runtime::task;
 
 /// The interval between two looks for a secret id that will expire.
 const WATCH_EVERY: Duration = Duration::from_secs(2);

@@ -60,9 +60,7 @@ impl<T: Send + 'static> Drop for DropAside<T> {
 }
 
 /// Runs `work` on the blocking pool. Works only within a tokio runtime.
-pub fn spawn_blocking<T: Send + 'static>(
-    work: impl FnOnce() -> T + Send + 'static,
-) -> Blocking<T> {
+pub fn spawn_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Blocking<T> {
     Blocking(start(Box::new(move || Box::new(work()))), PhantomData)
 }
 

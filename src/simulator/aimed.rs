@@ -7,10 +7,10 @@ use crate::clients::{administrator, topics};
 use crate::counts::Event;
 use crate::home::Home;
 use crate::world::World;
-use vltava_runtime::task;
 use vltava_network::transport::memory::Link;
 use vltava_protocol::types::{TopicIdPartition, TopicPartition};
 use vltava_protocol::wire::records::split;
+use vltava_runtime::task;
 
 /// How long a targeted fault waits for its trigger condition, in milliseconds.
 const MOMENT_MAX_MS: usize = 5_000;

@@ -11,8 +11,8 @@ use crate::clients::{PLUMS, mover};
 use crate::counts::Event;
 use crate::home::DISKS;
 use crate::world::World;
-use vltava_runtime::task;
 use vltava_protocol::types::TopicPartition;
+use vltava_runtime::task;
 
 /// How long a node that was asked to move replicas may take to reach its planted crash.
 const MOVE_MAX: Duration = Duration::from_secs(2);

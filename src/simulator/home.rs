@@ -12,7 +12,6 @@ use actix_rt::Arbiter;
 use crate::clients::{PLUMS, worker};
 use crate::course::Features;
 use crate::{deliveries, tiering};
-use vltava_runtime::task;
 use vltava_config::Config;
 use vltava_log::files::Files;
 use vltava_log::files::memory::MemoryFiles;
@@ -29,6 +28,7 @@ use vltava_protocol::random::Random;
 use vltava_protocol::types::{Millis, NodeId, Uuid};
 use vltava_protocol::wire::records::split;
 use vltava_runtime::device::Fault;
+use vltava_runtime::task;
 
 /// The time at which every simulation begins.
 pub(super) const BEGINNING: Millis = 1_700_000_000_000;

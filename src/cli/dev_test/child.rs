@@ -13,7 +13,6 @@ use tokio::sync::mpsc;
 
 use super::{directory, refuse, settings};
 use crate::cli::{complain, dev_cluster, server};
-use vltava_runtime::task;
 use vltava_log::files::disk::Disk;
 use vltava_node::Running;
 use vltava_node::controls::{Controls, Outcome};
@@ -21,6 +20,7 @@ use vltava_node::format::format_if_new;
 use vltava_protocol::clock::Clock;
 use vltava_protocol::error::Error;
 use vltava_requests::api::injected::{self, Rules, parse_period};
+use vltava_runtime::task;
 
 /// The first argument of `vltava dev` that makes it a node.
 pub(super) const NODE: &str = "--test-node";

@@ -6,7 +6,6 @@ use tokio::sync::Semaphore;
 
 use super::shards::{self, live_settings};
 use crate::parts::NodeParts;
-use vltava_runtime::task;
 use vltava_groups::losses::Keep;
 use vltava_groups::machine::GroupMachine;
 use vltava_groups::member_count::MemberCount;
@@ -15,6 +14,7 @@ use vltava_protocol::java::partition_for;
 use vltava_protocol::types::{OFFSETS_TOPIC, TopicPartition, Uuid};
 use vltava_replicas::partition::undo::keep_offsets;
 use vltava_runtime::supervision::Child;
+use vltava_runtime::task;
 
 /// The most notes on lost offsets that wait for the disk.
 const NOTES_WAITING_MAX: usize = 1_024;

@@ -11,10 +11,10 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use super::peers::Peers;
-use vltava_runtime::task;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::NodeId;
 use vltava_protocol::wire::message::Request;
+use vltava_runtime::task;
 
 /// The most items in one request.
 const BATCH_MAX: usize = 256;

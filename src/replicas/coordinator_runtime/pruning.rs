@@ -1,9 +1,9 @@
 //! Deletes records that a shard's machine no longer needs, for topics that are not compacted.
 
 use super::actor::Shard;
-use vltava_runtime::task;
 use vltava_coordinator::Machine;
 use vltava_protocol::types::Offset;
+use vltava_runtime::task;
 
 impl<M: Machine> Shard<M> {
     /// Moves the partition's log start to `offset`. If that fails, the machine's next request to prune covers these

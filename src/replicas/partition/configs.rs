@@ -6,10 +6,10 @@ use std::sync::Arc;
 use super::manager_actor::PartitionManager;
 use super::replica::Replica;
 use super::settings::ReplicaSettings;
-use vltava_runtime::task;
 use vltava_config::Config;
 use vltava_log::settings::LogSettings;
 use vltava_metadata::{Image, healer_journal, mirrors, own_settings};
+use vltava_runtime::task;
 
 impl PartitionManager {
     pub(super) fn settings_of(&mut self, image: &Image, topic: &str) -> ReplicaSettings {

@@ -14,13 +14,13 @@ use super::name_queue::Ticket;
 use super::opening::Opening;
 use super::replica::Replica;
 use super::undo::Undo;
-use vltava_runtime::task;
 use vltava_log::kept::Kind;
 use vltava_log::manager::LogManager;
 use vltava_log::names;
 use vltava_protocol::error::{Error, ErrorCode};
 use vltava_protocol::types::{Millis, TopicPartition, Uuid};
 use vltava_runtime::supervision::{AddChild, Child, RemoveChild, Supervisor};
+use vltava_runtime::task;
 
 /// How often a delayed deletion checks whether the log directory is full and needs the space.
 const ROOM_CHECK: Duration = Duration::from_secs(1);

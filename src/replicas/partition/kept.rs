@@ -9,9 +9,9 @@ use parking_lot::Mutex;
 
 use super::manager_actor::ManagerSpec;
 use super::undo::settle;
-use vltava_runtime::task;
 use vltava_log::kept::{Bounds, Kept, Kind};
 use vltava_protocol::types::Millis;
+use vltava_runtime::task;
 
 /// A disk with less free space than this, in percent, is nearly full.
 const FREE_MIN: u64 = 15;
@@ -49,9 +49,7 @@ impl Review {
                 searches || window_ms > 0 || all.iter().any(|kept| kept.log_dir == log_dir);
             if has_work && self.spec.logs.is_working(log_dir) {
                 let review = self.clone();
-                task::spawn(
-                    async move { device.run(move || review.run(log_dir, searches)).await },
-                );
+                task::spawn(async move { device.run(move || review.run(log_dir, searches)).await });
             }
         }
     }

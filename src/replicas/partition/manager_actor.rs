@@ -48,7 +48,6 @@ use super::table::PartitionTable;
 use super::undo::Limit;
 use super::upkeep_actor::ROOM_EVERY;
 use super::writers::Writers;
-use vltava_runtime::task;
 use vltava_config::Config;
 use vltava_log::manager::{Discovered, LogManager};
 use vltava_log::names::Directory;
@@ -61,6 +60,7 @@ use vltava_protocol::types::{
     METADATA_TOPIC, NodeId, Offset, TopicIdPartition, TopicPartition, Uuid,
 };
 use vltava_runtime::supervision::{DeathWatch, Handle, Port, Settle};
+use vltava_runtime::task;
 
 /// How long publishing metadata may wait for a new replica that waits for a deleted replica of the same name.
 const LATE_MAX: Duration = Duration::from_millis(500);

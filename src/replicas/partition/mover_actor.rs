@@ -28,7 +28,6 @@ use super::replica::Replica;
 use super::reports::{Announce, Placed, directory_to_report};
 use super::table::PartitionTable;
 use super::throttle::Throttle;
-use vltava_runtime::task;
 use vltava_config::{Config, paths};
 use vltava_log::manager::LogManager;
 use vltava_log::names;
@@ -37,6 +36,7 @@ use vltava_protocol::clock::Clock;
 use vltava_protocol::error::{Error, ErrorCode};
 use vltava_protocol::types::{Millis, TopicPartition, Uuid};
 use vltava_runtime::supervision::{DeathWatch, Port};
+use vltava_runtime::task;
 
 /// The backoff before a failed move is retried.
 const BACKOFF: Duration = Duration::from_secs(10);

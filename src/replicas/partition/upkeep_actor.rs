@@ -25,7 +25,6 @@ use super::directories::remove_deleted;
 use super::replica::Replica;
 use super::table::PartitionTable;
 use super::upkeep::{Schedule, Task};
-use vltava_runtime::task;
 use vltava_config::Config;
 use vltava_log::Log;
 use vltava_log::checkpoint::{
@@ -42,6 +41,7 @@ use vltava_protocol::clock::Clock;
 use vltava_protocol::error::{Error, ErrorCode};
 use vltava_protocol::types::{Millis, TopicIdPartition};
 use vltava_runtime::supervision::DeathWatch;
+use vltava_runtime::task;
 use vltava_runtime::together::together;
 
 /// The timeout for the upkeep of one partition.

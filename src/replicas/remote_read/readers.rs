@@ -17,10 +17,10 @@ use super::repairing::Repairs;
 use super::{Records, Remote};
 use crate::partition::throttle::Throttle;
 use crate::remote_log::Tier;
-use vltava_runtime::task;
 use vltava_metrics::RemoteEvent;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{LeaderEpoch, Millis, Offset, TopicIdPartition};
+use vltava_runtime::task;
 
 /// How long the result of a remote read is kept for a fetch request to collect it.
 const KEPT: Duration = Duration::from_secs(5);

@@ -11,10 +11,10 @@ use bytes::Bytes;
 
 use super::readers::Readers;
 use super::{Remote, aside};
-use vltava_runtime::task;
 use vltava_log::Log;
 use vltava_protocol::error::{Error, ErrorCode};
 use vltava_protocol::types::{Millis, Offset, TopicIdPartition};
+use vltava_runtime::task;
 
 /// Bytes that are taken from a remote segment for each damaged place.
 const STEP_BYTES: usize = 1 << 20;

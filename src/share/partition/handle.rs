@@ -19,7 +19,6 @@ use super::runs::Span;
 use super::selection::{BatchFacts, Facts, Selection};
 use super::settings::{DeliverySettings, LiveSettings};
 use super::writes::Writes;
-use vltava_runtime::task;
 use vltava_log::view::PartitionView;
 use vltava_log::waiters::Watch;
 use vltava_protocol::clock::Clock;
@@ -27,6 +26,7 @@ use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{LeaderEpoch, Millis, NONE, Offset, TopicPartition};
 use vltava_protocol::wire::messages::share_fetch::AcquiredRecords;
 use vltava_replicas::partition::replica::Replica;
+use vltava_runtime::task;
 
 /// The delivery state of one partition for one share group, valid until another broker takes it over.
 pub struct SharePartition {

@@ -14,10 +14,10 @@ use super::handle::SharePartition;
 pub use super::letters::Original;
 use super::opening;
 pub use super::settings::DEAD_LETTER_TOPIC;
-use vltava_runtime::task;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{LeaderEpoch, NONE, TopicIdPartition};
 use vltava_replicas::partition::replica::Replica;
+use vltava_runtime::task;
 
 /// A share partition that is open, being opened, or could not be opened.
 #[derive(Clone)]

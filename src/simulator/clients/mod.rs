@@ -34,7 +34,6 @@ use crate::event_log::EventLog;
 use crate::home::{BEGINNING, Site};
 use crate::known::Known;
 use crate::ledger::Ledger;
-use vltava_runtime::task;
 use vltava_client::cluster::CoordinatorKind;
 use vltava_client::requests::{COMMITTED, FETCH, PRODUCE, committed, fetch, produce, produced};
 use vltava_client::{ClientError, Cluster, Connection, Route, Settings};
@@ -47,6 +46,7 @@ use vltava_protocol::types::{NodeId, Offset, TopicPartition};
 use vltava_protocol::wire::message::Request;
 use vltava_protocol::wire::messages::fetch::PartitionData;
 use vltava_protocol::wire::messages::offset_fetch::OffsetFetchResponseGroup;
+use vltava_runtime::task;
 
 pub(super) use topics::{INPUT, LEDGER, OUTPUT, PEARS, PLUMS};
 

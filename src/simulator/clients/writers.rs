@@ -11,11 +11,11 @@ use super::transactions::{self, Producer};
 use super::{Client, Shared, records};
 use crate::regions::book::{Batch, Book, Fate, Place};
 use crate::regions::{PARTITIONS, TOPIC};
-use vltava_runtime::task;
 use vltava_client::ClientError;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::random::Random;
 use vltava_protocol::types::{Offset, PartitionId, TopicPartition};
+use vltava_runtime::task;
 
 /// The names of the producers. The first has idempotence, the others have transactions.
 pub(crate) const NAMES: [&str; 3] = ["writer", "teller-1", "teller-2"];

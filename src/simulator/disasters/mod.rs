@@ -39,10 +39,10 @@ use crate::event_log::EventLog;
 use crate::home::{NODES, Site};
 use crate::world::World;
 pub(super) use receipts::Receipts;
-use vltava_runtime::task;
 use vltava_network::transport::memory::Network;
 use vltava_protocol::random::Random;
 use vltava_protocol::types::TopicPartition;
+use vltava_runtime::task;
 use vltava_runtime::together::together;
 
 /// The topic that meets the disaster, and the writer of each of its partitions.

@@ -18,10 +18,10 @@ use crate::counts::Event;
 use crate::course::{Features, Step};
 use crate::home::BEGINNING;
 use crate::world::{END_MAX, World};
-use vltava_runtime::task;
 use vltava_objects::object_store::{Faults, Memory};
 use vltava_protocol::clock::Clock;
 use vltava_protocol::types::{Offset, TopicPartition};
+use vltava_runtime::task;
 use vltava_tools::backups::{back_up, restore};
 
 /// How long the commands repeat a request.

@@ -13,11 +13,11 @@ use crate::counts::Event;
 use crate::event_log::EventLog;
 use crate::home::{HEALER_GONE, Home, NODES, RACKS, rack_of};
 use crate::world::World;
-use vltava_runtime::task;
 use vltava_metadata::Image;
 use vltava_metadata::configs::ResourceType;
 use vltava_protocol::types::{NodeId, Offset, TopicIdPartition};
 use vltava_protocol::wire::messages::unregister_broker::UnregisterBrokerRequest;
+use vltava_runtime::task;
 
 /// The brokers that each rack needs, for the topic with four replicas.
 const PER_RACK: usize = 2;

@@ -51,13 +51,13 @@ use crate::course::Features;
 use crate::event_log::EventLog;
 use crate::home::Site;
 use crate::world::World;
-use vltava_runtime::task;
 use vltava_client::mirrors::Action;
 use vltava_metadata::Image;
 use vltava_network::transport::memory::Network;
 use vltava_protocol::mirrors::state::{Phase, Stop};
 use vltava_protocol::random::Random;
 use vltava_protocol::types::{Offset, PartitionId};
+use vltava_runtime::task;
 
 /// The mirrored topic.
 pub(super) const TOPIC: &str = "orders";

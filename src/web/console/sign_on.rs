@@ -28,13 +28,13 @@ use super::fault::Fault;
 use super::sessions::{Session, check_node, of_node};
 use crate::access::Access;
 use crate::access::logins::{Login, Refusal};
-use vltava_runtime::task;
 use vltava_network::http::PerKey;
 use vltava_network::sasl::oidc::{NoTokens, Provider, Tokens};
 use vltava_protocol::clock::Clock;
 use vltava_protocol::types::{Millis, NodeId};
 use vltava_requests::api::authentication::direct::Credentials;
 use vltava_runtime::logging::LogRateLimit;
+use vltava_runtime::task;
 
 /// How many codes are traded for tokens at once, and how many of them for one address. Anybody may send one.
 const TRADES_MAX: usize = 16;
@@ -157,9 +157,7 @@ impl SignOn {
                 renewal.wait_until.set(Instant::now() + REFRESH_WAIT);
                 let (sign_on, session) = (self.clone(), session.clone());
                 // A task of its own, so that the next refresh token is not lost when the browser leaves.
-                task::spawn(
-                    async move { sign_on.refresh(&session, &mut token, address).await },
-                );
+                task::spawn(async move { sign_on.refresh(&session, &mut token, address).await });
             }
             drop(timeout_at(renewal.wait_until.get(), renewal.token.lock()).await);
         }

@@ -12,9 +12,9 @@ use actix::{ActorContext, AsyncContext, Context};
 use super::committing::Uncommitted;
 use super::inbox::{Hold, Notice};
 use super::{PartitionActor, State};
-use vltava_runtime::task;
 use vltava_log::Log;
 use vltava_runtime::supervision::Settle;
+use vltava_runtime::task;
 
 /// The state that the next actor continues with.
 pub(in crate::partition) struct Handover {

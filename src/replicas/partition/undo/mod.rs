@@ -16,7 +16,6 @@ use super::directories::set_aside;
 use super::manager_actor::PartitionManager;
 use super::replica::Replica;
 use super::table::PartitionTable;
-use vltava_runtime::task;
 use vltava_config::Config;
 use vltava_log::kept::Kept;
 use vltava_log::manager::LogManager;
@@ -27,6 +26,7 @@ use vltava_protocol::clock::Clock;
 use vltava_protocol::error::Error;
 use vltava_protocol::types::{Millis, NONE, TopicPartition};
 use vltava_protocol::undo::{Change, Limits, Note, Whole};
+use vltava_runtime::task;
 
 /// A `file.delete.delay.ms` up to this only lets readers finish, and need not survive a restart.
 const SHORT_DELAY_MS: Millis = 60_000;
