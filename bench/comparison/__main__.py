@@ -1,0 +1,68 @@
+"""Measures programs in turns, with the same clients. A cell has the median of the blocks, and their range.
+
+Each sample gets new nodes below TMPDIR, which must be on a disk with 10 GB of room. Run nothing beside it.
+"""
+
+import argparse
+import os
+import statistics
+import sys
+import tempfile
+from collections import defaultdict
+from contextlib import closing
+from pathlib import Path
+
+from comparison.measures import MEASURES
+from comparison.nodes import KAFKA, Nodes
+from support import TOP
+
+
+def number(value: float) -> str:
+    return f"{value:,.0f}" if abs(value) >= 100 else f"{value:.3g}"
+
+
+def cell(values: list[float]) -> str:
+    if len(values) < 2:
+        return "".join(map(number, values))
+    return f"{number(statistics.median(values))} ({number(min(values))}–{number(max(values))})"
+
+
+def print_table(measure: str, sides: dict[str, str], blocks: int, settings: dict[str, str]) -> None:
+    rows: dict[str, dict[str, list[float]]] = defaultdict(lambda: {name: [] for name in sides})
+    names = list(sides)
+    for block in range(blocks):
+        first = block % len(names)
+        for name in names[first:] + names[:first]:
+            with tempfile.TemporaryDirectory() as folder, closing(Nodes(sides[name], Path(folder), settings)) as nodes:
+                for row, value in MEASURES[measure](nodes):
+                    rows[row][name].append(value)
+                    print(f"{measure}, {name}: {row}: {number(value)}", file=sys.stderr)
+    print(f"{MEASURES[measure].__doc__}\n\n| `{measure}` | {' | '.join(sides)} |\n|---{'|---' * len(sides)}|")
+    for row, values in rows.items():
+        print(f"| {row} | {' | '.join(map(cell, values.values()))} |")
+    print(flush=True)
+
+
+def pair(text: str) -> tuple[str, str]:
+    name, value = text.split("=", 1)
+    return name, value
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(prog="bench/compare", description=__doc__)
+    about = f"a column: a vltava, or the word {KAFKA} (default: Kafka, and VLTAVA or target/release/vltava)"
+    parser.add_argument("sides", nargs="*", type=pair, metavar="NAME=PROGRAM", help=about)
+    parser.add_argument("--only", action="append", choices=MEASURES, help="one measure; can be repeated")
+    parser.add_argument("--set", action="append", type=pair, default=[], metavar="KEY=VALUE", help="for all nodes")
+    parser.add_argument("--blocks", type=int, default=3, help="the samples of each program (default: 3)")
+    options = parser.parse_args()
+    ours = os.environ.get("VLTAVA", str(TOP / "target/release/vltava"))
+    sides = dict(options.sides) or {"Kafka": KAFKA, "Vltava": ours}
+    for program in set(sides.values()) - {KAFKA}:
+        if not os.access(program, os.X_OK):
+            parser.error(f"{program} is no program: `cargo build --release` makes one")
+    for measure in options.only or MEASURES:
+        print_table(measure, sides, options.blocks, dict(options.set))
+
+
+main()

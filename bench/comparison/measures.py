@@ -1,0 +1,174 @@
+"""The measures. Each gives the rows of one table, and its docstring stands above that table."""
+
+import socket
+import statistics
+import subprocess
+import time
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any
+
+from comparison.nodes import Nodes, result
+from support import TOP
+
+Rows = Iterator[tuple[str, float]]
+MEASURES: dict[str, Callable[[Nodes], Rows]] = {}
+
+
+def measure(function: Callable[[Nodes], Rows]) -> Callable[[Nodes], Rows]:
+    MEASURES[function.__name__] = function
+    return function
+
+
+def start(nodes: Nodes, count: int, *, split: bool = False, apart: bool = False) -> None:
+    nodes.format(count, split=split, apart=apart)
+    nodes.start()
+    nodes.load("ready", t="ready", rf=count)
+
+
+def with_cpu(nodes: Nodes, verb: str, **options: object) -> tuple[Any, float]:
+    before = nodes.cpu_seconds()
+    return nodes.load(verb, **options), nodes.cpu_seconds() - before
+
+
+def latencies(name: str, quantiles: dict[str, float]) -> Rows:
+    for quantile in ("p50", "p99"):
+        yield f"{name}: {quantile}, ms", quantiles[f"{quantile}_us"] / 1e3
+
+
+def throughput(nodes: Nodes, name: str, verb: str, n: int, **options: object) -> Rows:
+    """Passes `n` records of 1 KB as fast as they go."""
+    # On a virtual machine the first use of a page costs more than the write into it.
+    with (pages := nodes.folder / "pages").open("wb") as file:
+        file.writelines([bytes(1 << 20)] * (n * len(nodes.ports) >> 10))
+    pages.unlink()
+    found, cpu = with_cpu(nodes, verb, n=n, rate=0, **options)
+    yield f"{name}: MB/s", found["MB_s"]
+    yield f"{name}: CPU-s/GB", cpu / (n * 1024 / 1e9)
+
+
+def steady(nodes: Nodes, name: str, rate: int, **options: object) -> Rows:
+    """Writes records of 512 bytes with three replicas for eight seconds."""
+    options |= {"size": 512, "rate": rate, "rf": 3}
+    nodes.warm_up(lambda: nodes.load("flood", n=3 * rate, **options))
+    count, writes = 8 * rate, nodes.disk_writes()
+    found, cpu = with_cpu(nodes, "flood", n=count, **options)
+    yield f"{name}: CPU a record, µs", cpu / count * 1e6
+    if "log.flush.interval.messages" in nodes.settings:
+        yield f"{name}: disk writes a record", (nodes.disk_writes() - writes) / count
+    yield from latencies(name, found["produce"])
+
+
+@measure
+def one_node(nodes: Nodes) -> Rows:
+    """One node and one partition, records of 1 KB."""
+    start(nodes, 1)
+    nodes.warm_up(lambda: nodes.load("flood", t="warm", n=40_000, rate=20_000, readers=1, linger=0))
+    yield from throughput(nodes, "produce", "flood", 1_000_000, t="plain")
+    yield from throughput(nodes, "consume", "drain", 1_000_000, t="plain")
+    yield from throughput(nodes, "produce with zstd", "flood", 300_000, t="packed", codec="zstd")
+    yield from latencies("to a consumer, 1,000/s", nodes.load("latency", t="single", n=5_000)["e2e"])
+
+
+@measure
+def administration(nodes: Nodes) -> Rows:
+    """One node that has just started."""
+    nodes.format(1)
+    first = nodes.spawn("ready")
+    nodes.start()
+    yield "from the start to the first acknowledgement, ms", result(first)["acked_ms"]
+    yield "resident memory, MiB", nodes.memory_mib()
+    yield "1,000 new topics have leaders, s", nodes.load("topics", t="many", n=1_000)["led_s"]
+    for protocol in ("classic", "consumer"):
+        found = nodes.load("group", t=protocol, n=100, p=200, protocol=protocol)
+        yield f"100 members join a {protocol} group, s", found["join_s"]
+    nodes.processes.pop(1).kill()
+    first = nodes.spawn("ready")
+    nodes.start()
+    yield "from a start after `kill -9` to an acknowledgement, ms", result(first)["acked_ms"]
+
+
+@measure
+def production(nodes: Nodes) -> Rows:
+    """Three nodes and replicas, TLS for clients and replication, 24 partitions, four producers, two consumers."""
+    subprocess.check_output([TOP / "scripts/make-certs", nodes.folder])
+    for store, file in (("keystore", "node.pem"), ("truststore", "trust.pem")):
+        nodes.settings |= {f"ssl.{store}.type": "PEM", f"ssl.{store}.location": nodes.folder / file}
+    nodes.format(3, protocol="SSL")
+    nodes.start()
+    options: dict[str, Any] = {"p": 24, "rf": 3, "producers": 4, "readers": 2, "ca": nodes.folder / "trust.pem"}
+    nodes.load("ready", t="ready", **options)
+    nodes.warm_up(lambda: nodes.load("flood", n=100_000, rate=0, **options))
+    yield from throughput(nodes, "records of 1 KB", "flood", 400_000, **options)
+
+
+@measure
+def narrow(nodes: Nodes) -> Rows:
+    """Three nodes and replicas, 3,000 records/s from ten producers with `linger.ms=5`, one consumer."""
+    start(nodes, 3)
+    yield from steady(nodes, "24 partitions", 3_000, p=24, producers=10, readers=1)
+
+
+@measure
+def wide(nodes: Nodes) -> Rows:
+    """The load of `narrow`, spread over many partitions."""
+    start(nodes, 3)
+    nodes.load("topics", t="wide", n=1, p=3_000, rf=3)
+    nodes.load("flood", t="wide-0", n=60_000, size=64, rate=0)
+    yield from steady(nodes, "3,000 partitions", 3_000, t="wide-0", producers=10, readers=1)
+    yield "resident memory of all nodes, MiB", nodes.memory_mib()
+
+
+@measure
+def unsynced(nodes: Nodes) -> Rows:
+    """Three nodes and replicas on one disk, two producers, 300 partitions."""
+    start(nodes, 3)
+    yield from steady(nodes, "2,000 records/s", 2_000, p=300, producers=2)
+
+
+@measure
+def synced(nodes: Nodes) -> Rows:
+    """The load of `unsynced` with `flush.messages=1`, and ten times that load."""
+    nodes.settings["log.flush.interval.messages"] = 1
+    yield from unsynced(nodes)
+    yield from steady(nodes, "20,000 records/s", 20_000, p=300, producers=2)
+
+
+def round_trip_us(port: int) -> float:
+    """The median time of an ApiVersions request."""
+    times = []
+    with socket.create_connection(("127.0.0.1", port)) as link, link.makefile("rb") as answers:
+        for _ in range(400):
+            begun = time.perf_counter()
+            link.sendall(bytes.fromhex("0000000a 0012 0000 00000001 0000"))
+            answers.read(int.from_bytes(answers.read(4)))
+            times.append((time.perf_counter() - begun) * 1e6)
+    return statistics.median(times)
+
+
+@measure
+def distance(nodes: Nodes) -> Rows:
+    """Three nodes and replicas, with 20 ms for a round trip between them. The clients are near."""
+    start(nodes, 3, apart=True)
+    options = {"t": "small", "size": 512, "rate": 200, "p": 24, "rf": 3, "producers": 20, "linger": 0, "staggered": 1}
+    nodes.warm_up(lambda: nodes.load("flood", n=600, **options))
+    with ThreadPoolExecutor() as pool:
+        trip = pool.submit(round_trip_us, nodes.far_port)
+        acknowledged = nodes.load("flood", n=1_600, **options)["produce"]
+    for quantile in ("p50", "p99"):
+        yield f"round trips to an acknowledgement, {quantile}", acknowledged[f"{quantile}_us"] / trip.result()
+    whole = nodes.load("transact", t="whole", n=40, p=3, rf=3)["transaction"]
+    yield "round trips for a transaction in three partitions", whole["p50_us"] / trip.result()
+    yield from throughput(nodes, "one partition", "flood", 300_000, t="large", rf=3)
+
+
+@measure
+def failover(nodes: Nodes) -> Rows:
+    """Three controllers and three brokers: the longest time without a success after `kill -9`."""
+    start(nodes, 3, split=True)
+    for name, verb in (("the active controller: new topics", "control"), ("a leader: records", "gap")):
+        load = nodes.begin(verb, t=verb, p=6, rf=3, hold="8s")
+        time.sleep(2)
+        nodes.processes.pop(1 if verb == "gap" else nodes.load("quorum")["leader"]).kill()
+        yield f"of {name}, ms", result(load)["gap_ms"]
+        nodes.start()
