@@ -13,7 +13,7 @@ def unindented(text: str) -> str:
 
 def test_each_listing_is_part_of_the_file_that_is_linked_above_it() -> None:
     listings = re.findall(r"([^\n]*)\n\n```(?:python|js|go|java)\n(.*?)```", PAGE, re.DOTALL)
-    assert len(listings) >= 12
+    assert len(listings) == PAGE.count("```") // 2 > 0
     for introduction, code in listings:
         link = re.search(r"\]\(\.\./(tests/packages/[^)]+)\):$", introduction)
         assert link, f"no file is linked above this listing:\n{code}"
