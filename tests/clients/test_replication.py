@@ -83,7 +83,7 @@ def test_the_journal_restores_a_segment_and_is_an_obstacle_for_kafka_until_a_cle
     assert not is_obstacle()
     server.kill()
     assert is_obstacle()
-    [identity] = nodes.directory.glob("2/*/meta.properties")
+    identity = nodes.segments(topic, 2)[0].parents[1] / "meta.properties"
     assert "version=1001" in identity.read_text().splitlines(), "earlier releases would start"
     [segment] = nodes.segments(topic, 2)
     segment.write_bytes(segment.read_bytes()[:-10])
