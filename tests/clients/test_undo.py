@@ -177,6 +177,23 @@ def test_records_return_if_their_broker_dies_before_it_has_copied_them(alone: Cl
     assert restored.read()[:4] == values(0, 4)
 
 
+def test_records_and_topics_return_on_a_broker_whose_other_disk_has_failed(alone: Cluster) -> None:
+    alone.servers[2].stop()
+    (lock := alone.log_dirs(2)[1] / ".lock").unlink(missing_ok=True)
+    lock.mkdir()
+    alone.servers[2].start()
+    alone.until_up(2)
+    assert "log directory is offline" in alone.log(2)
+    topic = alone.create([2], settings=SMALL).produce(0, 6)
+    topic.delete_records(4)
+    undo(alone, act(alone, topic.name, "4 records deleted"), "--execute", "--force")
+    assert Topic(alone, f"{topic.name}-restored").read()[:4] == values(0, 4)
+    whole = alone.create([2], settings=SMALL).produce(0, 6)
+    delete(whole)
+    undo(alone, whole.name, "--execute", "--force")
+    assert whole.read() == values(0, 6)
+
+
 def test_a_second_run_does_not_report_records_that_have_not_returned(alone: Cluster) -> None:
     topic = alone.create([2], settings=SMALL).produce(0, 6)
     topic.delete_records(4)

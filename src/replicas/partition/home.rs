@@ -9,10 +9,10 @@ use super::replica::Replica;
 use vltava_log::log_dir::LogDir;
 use vltava_log::manager::LogManager;
 use vltava_log::partition_metadata;
-use vltava_metadata::Image;
 use vltava_metadata::topics::{
     DIRECTORY_LOST, DIRECTORY_MIGRATING, PartitionRegistration, is_reserved,
 };
+use vltava_metadata::{Image, undo};
 use vltava_protocol::types::{TopicIdPartition, TopicPartition, Uuid};
 
 /// The log directory in which a replica starts.
@@ -88,14 +88,22 @@ impl PartitionManager {
 
     /// Whether a stray of the partition should become a new replica's log. Not for a replica that a reassignment adds:
     /// its old log would keep records whose tombstones have expired since. And not while the true log may be on a
-    /// failed disk, or if the stray is the unusable log that this replica replaces.
+    /// failed disk, or if the stray is the unusable log that this replica replaces. The same holds for the records
+    /// that were kept for a restored topic.
     pub(super) fn wants_stray(
         &self,
-        id: TopicIdPartition,
+        replica: &Replica,
+        image: &Image,
         registration: &PartitionRegistration,
     ) -> bool {
+        let id = replica.id;
+        // Such a replica has no log on the failed disk, and would otherwise lead with an empty one.
+        let is_being_restored = || {
+            undo::source(image, id.topic_id).is_some()
+                && matches!(self.home(&replica.name, id, registration), Home::Named(_) | Home::Any)
+        };
         !registration.adding_replicas.contains(&self.spec.node_id)
-            && !self.misses_directories()
+            && (!self.misses_directories() || is_being_restored())
             && !self.replaced.contains(&id)
     }
 

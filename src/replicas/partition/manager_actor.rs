@@ -369,7 +369,7 @@ impl PartitionManager {
         let gives_up =
             replica.settings().config.unclean_leader_election_enable && !self.misses_directories();
         let (name, id) = (&replica.name, replica.id);
-        let wants_stray = self.wants_stray(id, registration);
+        let wants_stray = self.wants_stray(replica, image, registration);
         replica.takes_stray.store(wants_stray, Ordering::Release);
         let stray = wants_stray.then(|| self.spec.logs.stray_of(name, id.topic_id)).flatten();
         let stray = stray.or_else(|| wants_stray.then(|| self.undo().whole_for(replica)).flatten());
