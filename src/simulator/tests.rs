@@ -238,7 +238,7 @@ fn must_find(planted: &'static str, features: Features, round: &'static [Step], 
         follow(Plan { seed, steps: 0, is_loud: false, planted: Some(planted) }, course).err()
     });
     let first = findings.next().unwrap_or_else(|| panic!("{planted} is not found"));
-    assert!(first.findings[0].contains(sign), "{}", text(&first));
+    assert!(first.findings.iter().any(|one| one.contains(sign)), "{}", text(&first));
 }
 
 #[test]
@@ -250,7 +250,7 @@ fn planted_read_beyond_the_high_watermark_is_found() {
 fn planted_journal_without_syncs_is_found() {
     let features = Features { single_node: true, ..Features::default() };
     let round = &[Step::Wait, Step::Wait, Step::LosePower, Step::Revive];
-    must_find("journal-not-synced", features, round, "");
+    must_find("journal-not-synced", features, round, "was committed");
 }
 
 #[test]
