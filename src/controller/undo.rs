@@ -115,6 +115,7 @@ impl Machine {
         let Some(text) = settings.get(UNDO_SOURCE) else { return Ok(None) };
         let refuse = |text: String| ApiError::new(ErrorCode::InvalidRequest, text);
         let source = decode::<Source>(text).filter(|it| (1..i32::MAX / 2).contains(&it.epoch));
+        let source = source.filter(|_| text.len() <= Source::BYTES_MAX);
         let source = source.ok_or_else(|| refuse(format!("{UNDO_SOURCE} cannot be read.")))?;
         let image = self.image();
         let former = match source.since {

@@ -79,6 +79,19 @@ pub struct Source {
     pub since: Option<Millis>,
     /// The first leader epoch of the new topic, above those of the records.
     pub epoch: LeaderEpoch,
+    /// For each partition, an offset that its kept records reach; 0 without any.
+    #[serde(default)]
+    pub ends: Vec<Offset>,
+}
+
+impl Source {
+    /// The longest text of a source. It must fit into a setting, with its act.
+    pub const BYTES_MAX: usize = 24_000;
+
+    /// The offset that the kept records of a partition reach.
+    pub fn end(&self, partition: PartitionId) -> Offset {
+        usize::try_from(partition).ok().and_then(|at| self.ends.get(at)).map_or(0, |end| *end)
+    }
 }
 
 /// The description of a folder that a broker keeps.

@@ -152,10 +152,12 @@ def test_a_shorter_retention_is_taken_back_with_all_that_it_has_deleted(alone: C
 
 def begin_restore(nodes: Cluster, topic: Topic, replicas: list[int]) -> Topic:
     """Creates the topic for the records that broker 2 has kept, as a command does that is then interrupted."""
-    [folder] = nodes.directory.glob(f"2/*/{topic.name}-0")
-    [note] = folder.glob("undo.*/undo")
+    [folder] = nodes.directory.glob(f"2/*/{topic.name}-0*")
+    [file] = folder.rglob("undo")
+    note = json.loads(file.read_text())
+    since = None if file.parent == folder else note["since"]
     topic_id = (folder / "partition.metadata").read_text().split()[-1]
-    source = {"topic": topic.name, "topic_id": topic_id, "since": json.loads(note.read_text())["since"], "epoch": 1000}
+    source = {"topic": topic.name, "topic_id": topic_id, "since": since, "epoch": 1000, "ends": [note["end"]]}
     new = {"name": "restored", "num_partitions": -1, "replication_factor": -1}
     new["assignments"] = [{"partition_index": 0, "broker_ids": replicas}]
     new["configs"] = [{"name": "vltava.undo.source", "value": json.dumps(source)}]
@@ -194,11 +196,26 @@ def test_records_and_topics_return_on_a_broker_whose_other_disk_has_failed(alone
     assert whole.read() == values(0, 6)
 
 
+def test_a_replica_that_has_lost_its_copy_gives_way_to_one_that_ends_the_open_transactions(alone: Cluster) -> None:
+    topic = alone.create([2], settings=SMALL).produce(0, 6)
+    producer = alone.producer(transactional_id=topic.name, transaction_timeout_ms=900_000)
+    producer.init_transactions(60)
+    producer.begin_transaction()
+    producer.produce(topic.name, value(6))
+    assert producer.flush(60) == 0
+    delete(topic)
+    act(alone, topic.name, "deleted, with 7 records")
+    restored = begin_restore(alone, topic, [1, 2])
+    until("both replicas are in sync", lambda: len(restored.state().get("isr_nodes", [])) == 2)
+    assert restored.produce(7, 9).read() == values(0, 6) + values(7, 9)
+    assert "have returned as restored" in undo(alone, topic.name, "--execute")
+
+
 def test_a_second_run_does_not_report_records_that_have_not_returned(alone: Cluster) -> None:
     topic = alone.create([2], settings=SMALL).produce(0, 6)
     topic.delete_records(4)
     deletion = act(alone, topic.name, "4 records deleted")
-    begin_restore(alone, topic, [1]).until_led_by(1)
+    until("the topic exists", begin_restore(alone, topic, [1]).state)
     command = [binary(), "undo", "-b", alone.address, deletion, "--execute"]
     again = subprocess.run(command, capture_output=True, text=True, timeout=300, check=False)
     assert again.returncode == 1 and "restored-0 is not readable" in again.stdout + again.stderr

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{Survey, counted};
 use vltava_protocol::acl::Acl;
 use vltava_protocol::types::{Millis, NodeId, Offset, PartitionId};
-use vltava_protocol::undo::{Cause, Change, Held, How, Limits, LostOffsets, Topic};
+use vltava_protocol::undo::{Cause, Change, Held, How, Limits, LostOffsets, Source, Topic};
 use vltava_protocol::wire::records::checksum;
 
 /// Deletions in several partitions within this time count as one act.
@@ -47,8 +47,8 @@ pub(super) struct Lost {
     pub(super) since: Option<Millis>,
     /// The copies of each partition, the best first.
     pub(super) copies: BTreeMap<PartitionId, Vec<(NodeId, Held)>>,
-    /// The key of the act that has restored them, and the name of their topic then.
-    pub(super) restored: Option<(String, String)>,
+    /// The key of the act that has restored them, the name of their topic then, and its source.
+    pub(super) restored: Option<(String, String, Source)>,
 }
 
 /// The greater copy is the better one. A replica that was in sync, and has synced its log, has all committed records.
@@ -74,7 +74,7 @@ impl Lost {
         let is_masked =
             topic.settings.get("masked.tags").is_some_and(|tags| !tags.trim().is_empty());
         match (&self.restored, &topic.obstacle) {
-            (Some((_, name)), _) => Some(format!("restored as {name}")),
+            (Some((_, name, _)), _) => Some(format!("restored as {name}")),
             (_, Some(kind)) => Some(format!("cannot be undone: the topic is {kind}")),
             _ if self.copies.is_empty() => Some("cannot be undone: no copy is left".to_owned()),
             _ if is_masked && self.since.is_some() => {
@@ -147,11 +147,12 @@ impl Survey {
             Change::Restored(name, source)
                 if (source.topic_id, source.since) == (topic.id, since) =>
             {
-                Some((act.time, (key.clone(), name.clone())))
+                Some((act.time, (key.clone(), name.clone(), source.clone())))
             }
             _ => None,
         });
-        Lost { topic: topic.clone(), since, copies, restored: restored.max().map(|(_, last)| last) }
+        let restored = restored.max_by_key(|(time, _)| *time).map(|(_, last)| last);
+        Lost { topic: topic.clone(), since, copies, restored }
     }
 
     fn of_metadata(&self) -> Vec<Entry> {

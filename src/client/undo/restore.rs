@@ -21,6 +21,8 @@ use vltava_protocol::wire::messages::create_topics::CreateTopicsRequest;
 const EPOCH_MARGIN: LeaderEpoch = 1_000;
 /// The longest wait for the records of a new topic.
 const READABLE_WITHIN: Duration = Duration::from_secs(120);
+/// The same for a topic that an earlier run has created and waited for.
+const READABLE_AGAIN_WITHIN: Duration = Duration::from_secs(10);
 
 /// The return of one topic's records.
 #[derive(Debug)]
@@ -42,30 +44,26 @@ impl Plan {
         name: Option<&str>,
     ) -> Result<(), ClientError> {
         let (old, mut earlier) = (&lost.topic.name, None);
-        if let Some((key, restored)) =
-            lost.restored.as_ref().filter(|(_, it)| name.is_none_or(|name| name == it))
+        if let Some((key, restored, source)) =
+            lost.restored.as_ref().filter(|(_, it, _)| name.is_none_or(|name| name == it))
         {
             let found = cluster.metadata(Some(std::slice::from_ref(restored)), false).await?.topics;
             earlier = found
                 .iter()
                 .any(|it| key.ends_with(&it.topic_id.to_string()))
-                .then_some(restored.as_str());
+                .then_some((restored.as_str(), source));
         }
         let usual = if lost.since.is_some() { format!("{old}-restored") } else { old.clone() };
-        let name = earlier.or(name).map_or(usual, str::to_owned);
+        let name = earlier.map(|(name, _)| name).or(name).map_or(usual, str::to_owned);
         let groups =
             if lost.since.is_none() { positions(survey, lost, &name) } else { BTreeMap::new() };
         let mut restore =
             Restore { name: name.clone(), request: None, ends: BTreeMap::new(), groups };
         match earlier {
-            Some(_) => {
-                // The earlier run may have ended before the partitions were readable, or their copy was lost. The
-                // copies that are left may be longer than that one, so only their first record is required.
-                restore.ends.extend((0..).take(lost.topic.partitions).map(|at| {
-                    let best = lost.copies.get(&at).and_then(|all| all.first());
-                    let note = best.map(|(_, it)| &it.note).filter(|it| it.end < Offset::MAX);
-                    (TopicPartition::new(&name, at), note.map_or(0, |it| it.end.min(it.start + 1)))
-                }));
+            Some((_, source)) => {
+                // The earlier run may have ended before the partitions were readable, or their copy was lost.
+                let all = (0..).take(lost.topic.partitions);
+                restore.ends.extend(all.map(|at| (TopicPartition::new(&name, at), source.end(at))));
                 self.lines.push(format!("The records of {old} have returned as {name}."));
             }
             None => self.create(cluster, survey, lost, &mut restore).await?,
@@ -145,7 +143,14 @@ async fn checked_request(
     }
     let epochs = copies.values().flatten().filter_map(|(_, held)| held.epoch);
     let epoch = epochs.max().unwrap_or(0).saturating_add(EPOCH_MARGIN);
-    let source = Source { topic: topic.name.clone(), topic_id: topic.id, since: *since, epoch };
+    let end = |at| copies.get(&at).and_then(|all| all.first()).map_or(0, |(_, best)| best.note.end);
+    let ends = (0..).take(topic.partitions).map(end).collect();
+    let mut source =
+        Source { topic: topic.name.clone(), topic_id: topic.id, since: *since, epoch, ends };
+    if encode(&source).len() > Source::BYTES_MAX {
+        // With thousands of long partitions, there is only room to say which have records.
+        source.ends.iter_mut().for_each(|end| *end = end.signum());
+    }
     let mut new = topics::new(name, -1, -1, [(UNDO_SOURCE, encode(&source))]);
     let answering = Vec::from_iter(survey.brokers.keys().copied());
     new.assignments = topics::assignments(assign(lost, &survey.registered, &answering));
@@ -281,7 +286,11 @@ impl Restore {
     async fn until_readable(&self, cluster: &mut Cluster) -> Result<(), ClientError> {
         let (times, mut pause) = (
             self.ends.keys().map(|at| (at.clone(), LATEST)).collect(),
-            Pause::until(READABLE_WITHIN),
+            Pause::until(if self.request.is_some() {
+                READABLE_WITHIN
+            } else {
+                READABLE_AGAIN_WITHIN
+            }),
         );
         loop {
             topics::refresh(cluster, self.ends.keys()).await?;

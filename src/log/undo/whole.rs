@@ -48,9 +48,20 @@ impl Log {
         write_note(&*self.place.files, &self.dir(), &self.note(now, self.log_end_offset(), cause))
     }
 
-    /// Aborts all open transactions: their coordinators have not reached the log while it was deleted.
-    fn abort_transactions(&mut self, leader_epoch: LeaderEpoch, now: Millis) -> Result<(), Error> {
-        let open = self.active_producers().filter(|(_, entry)| entry.txn_first_offset.is_some());
+    /// Aborts the open transactions that began before the epoch `restored_in`: their coordinators have not reached the
+    /// log while it was deleted.
+    pub fn abort_restored_transactions(
+        &mut self,
+        restored_in: LeaderEpoch,
+        leader_epoch: LeaderEpoch,
+        now: Millis,
+    ) -> Result<(), Error> {
+        let is_old = |first: Offset| {
+            let epoch = self.view().epochs().epoch_for_offset(first.max(self.log_start_offset()));
+            epoch.unwrap_or(leader_epoch) < restored_in
+        };
+        let open =
+            self.active_producers().filter(|(_, entry)| entry.txn_first_offset.is_some_and(is_old));
         let mut open: Vec<_> =
             open.map(|(id, entry)| (id, entry.epoch, entry.coordinator_epoch)).collect();
         open.sort_unstable();
@@ -239,7 +250,7 @@ impl LogManager {
             if log.log_end_offset() > note.end {
                 log.truncate_to(note.end, now)?;
             }
-            log.abort_transactions(leader_epoch, now)?;
+            log.abort_restored_transactions(LeaderEpoch::MAX, leader_epoch, now)?;
         }
         log.flush(log.log_end_offset(), now)?;
         self.note_start(log_dir, log.topic_partition(), log.offsets())?;

@@ -25,6 +25,10 @@ pub(crate) struct History {
     pub(super) is_adopted: bool,
     /// Whether the records are a mirror's. Their epochs are the source's, and the leader keeps those that it cuts.
     pub(crate) is_mirrored: bool,
+    /// The first leader epoch of a topic that began with kept records.
+    pub(super) restored_in: Option<LeaderEpoch>,
+    /// Whether the replica has no log, because those records were gone.
+    pub(super) lacks_kept: bool,
 }
 
 /// The reason for a cut.
@@ -62,12 +66,16 @@ impl History {
         let last = log.view().epochs().epoch_for_offset(log.log_end_offset() - 1).unwrap_or(NONE);
         let (is_clean, committed) =
             (last >= self.clean_since && !self.is_adopted, log.view().high_watermark());
+        // A snapshot hides the elections before it. But after an unclean one, this replica would not be eligible.
+        let is_eligible = self.is_complete && !self.is_adopted;
         match why {
             Cut::Passed if is_clean || self.has_matched || self.is_mirrored => {
                 (Kind::Tail, log.log_end_offset())
             }
             Cut::Refetch if is_clean || self.has_matched => (Kind::Tail, offset.max(committed)),
-            Cut::Diverged if is_clean && offset >= committed => (Kind::Tail, offset),
+            Cut::Diverged if (is_clean || is_eligible) && offset >= committed => {
+                (Kind::Tail, offset)
+            }
             _ if self.is_mirrored => (Kind::Tail, offset),
             _ => (Kind::Aside, offset),
         }

@@ -76,7 +76,7 @@ impl Surveyor {
                 None => Holding::Log(end),
                 Some(_) => Holding::Unserved(end),
             },
-            _ if is_missing || is_useless => Holding::Nothing,
+            _ if is_missing || is_useless || replica.history().lacks_kept => Holding::Nothing,
             _ => Holding::Unknown,
         };
         (epoch, holding)

@@ -73,8 +73,19 @@ impl PartitionActor {
         &mut self,
         ctx: &mut Context<Self>,
     ) -> (bool, LeaderEpoch) {
-        let State::Open(log) = &self.state else { return (false, NONE) };
+        let State::Open(log) = &mut self.state else { return (false, NONE) };
         let ((leads, epoch), uncommitted) = (log.view().leadership(), &mut self.uncommitted);
+        // The first leader of a restored topic may have failed before this replica got its markers.
+        if leads
+            && epoch != uncommitted.epoch
+            && let Some(first) = self.spec.replica.history().restored_in
+            && let Err(error) = log.abort_restored_transactions(first, epoch, self.spec.clock.now())
+        {
+            super::log_failed_write(&mut self.failed_write_at, log, &error);
+            self.spec.replica.note_failed_write();
+            self.check_log(ctx);
+            return (false, epoch);
+        }
         let (end, truncations) = (log.log_end_offset(), log.truncations());
         if truncations != uncommitted.truncations {
             // A new leader's log lacked the uncommitted records, so they were truncated. Offsets may be reused.

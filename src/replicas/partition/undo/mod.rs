@@ -4,6 +4,7 @@
 
 mod holdings;
 
+use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -181,12 +182,15 @@ impl Undo {
             self.retire(log_dir, name);
         }
         // Only the first replica is in sync before its log exists. After a crash it is not, but nobody else has led.
-        let history = replica.history();
-        let leads = history.is_complete
-            || history.is_first_of_leaderless && replica.leader_epoch() - 1 <= source.epoch;
-        if replica.takes_stray.load(Ordering::Acquire)
-            && logs.files().list(&logs.path_of(log_dir, name)?).is_err()
-        {
+        let (history, is_new) = (replica.history(), replica.leader_epoch() - 1 <= source.epoch);
+        let leads = history.is_complete || history.is_first_of_leaderless && is_new;
+        replica.history.lock().restored_in = Some(source.epoch);
+        let dir = logs.path_of(log_dir, name)?;
+        let is_missing = || match logs.files().list(&dir) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(true),
+            listed => listed.map(|_| false),
+        };
+        if replica.takes_stray.load(Ordering::Acquire) && is_missing()? {
             let living = self.table.find(&TopicPartition::new(&source.topic, name.partition));
             let living = living.filter(|it| leads && it.id.topic_id == source.topic_id);
             if let Some(kept) = self.whole_for(replica).filter(|kept| kept.log_dir == log_dir) {
@@ -200,6 +204,15 @@ impl Undo {
                     id,
                 )?;
             }
+        }
+        // The other replicas would cut their copies. Later on, an operator may empty a single replica on purpose.
+        let needs_records =
+            leads && source.end(name.partition) > 0 && (is_new || !replica.is_alone());
+        if needs_records && logs.stray_of(name, id).is_none() && is_missing()? {
+            replica.history.lock().lacks_kept = true;
+            return Err(Error::Corrupt(format!(
+                "the kept records with which {name} must begin are gone"
+            )));
         }
         Ok(logs.before_restored(log_dir, name))
     }

@@ -311,6 +311,29 @@ fn a_cut_keeps_its_records_and_raises_an_alarm_if_they_may_be_committed() {
 }
 
 #[test]
+fn an_eligible_replica_raises_no_alarm_for_elections_that_a_snapshot_hides() {
+    for (high_watermark, folder) in [(2, "tail.0"), (4, "aside.0")] {
+        let (files, mut history) = (MemoryFiles::new(), History::default());
+        let mut log = open(&files);
+        for offset in [0, 2] {
+            log.append_as_follower(&pair(offset), 4, 0).unwrap();
+        }
+        log.set_high_watermark(high_watermark);
+        history.update(
+            1,
+            &PartitionRegistration {
+                elr: vec![1],
+                clean_since: CleanSince(6),
+                ..Default::default()
+            },
+        );
+        super::carry_out(&mut log, Task::Truncate(EpochEnd { epoch: 4, end: 2 }), 6, history, 0)
+            .unwrap();
+        assert_eq!(kept(&files).0, [folder]);
+    }
+}
+
+#[test]
 fn records_after_a_gap_are_kept_if_the_leader_may_lack_them() {
     let files = MemoryFiles::new();
     let mut log = doubtful(&files);
