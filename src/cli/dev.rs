@@ -194,7 +194,7 @@ fn usual_port(port: u16, usual: u16) -> u16 {
     if port == 9092 && is_free(usual) { usual } else { 0 }
 }
 
-fn is_free(port: u16) -> bool {
+pub(super) fn is_free(port: u16) -> bool {
     std::net::TcpListener::bind(("127.0.0.1", port)).is_ok()
 }
 
@@ -224,9 +224,10 @@ pub(super) fn remember_console(url: &str, dir: &Path) {
 }
 
 /// The advice to append to the error that has ended a node.
-pub(super) fn advice(error: &str) -> &'static str {
-    let is_taken = error.contains("the listener ") && error.contains("Address already in use");
-    if is_taken { "; choose another one with --port" } else { "" }
+fn advice(error: &Error) -> &'static str {
+    let is_taken =
+        matches!(error, Error::Io(error) if error.kind() == std::io::ErrorKind::AddrInUse);
+    if is_taken { "; choose another one with --port, unless --override names it" } else { "" }
 }
 
 /// Prints the next steps, after the `--hello` round trip if that is asked for.

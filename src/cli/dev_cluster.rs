@@ -112,7 +112,14 @@ fn ports(port: u16, nodes: u16) -> Result<(Vec<u16>, Vec<u16>), Error> {
         _ if port > u16::MAX - count => {
             return Err(Error::Config(format!("there are no {count} ports from {port} on")));
         }
-        _ => (port..port + count).collect(),
+        _ => match (port..port + count).find(|port| !dev::is_free(*port)) {
+            Some(taken) => {
+                return Err(Error::Config(format!(
+                    "the port {taken} is in use or not allowed; choose another one with --port"
+                )));
+            }
+            None => (port..port + count).collect(),
+        },
     };
     let controllers = all.split_off(usize::from(nodes));
     Ok((all, controllers))
@@ -429,7 +436,7 @@ impl Member {
         }
         let path = self.dir.join("log");
         let last = last_line(&path);
-        format!(": {last}{}\nits log is {}", dev::advice(&last), path.display())
+        format!(": {last}\nits log is {}", path.display())
     }
 
     fn line(&self) -> String {
@@ -484,11 +491,11 @@ mod tests {
         let why = "the listener L cannot be opened: Address already in use";
         std::fs::write(members[1].dir.join("log"), format!("starting\nvltava: {why}\n"))
             .expect("written");
-        assert!(
-            members[1]
-                .last_words()
-                .starts_with(&format!(": {why}; choose another one with --port\n"))
-        );
+        assert!(members[1].last_words().starts_with(&format!(": {why}\n")));
+        let taken = TcpListener::bind("127.0.0.1:0").expect("a port");
+        let refusal =
+            ports(taken.local_addr().expect("it is bound").port(), 3).expect_err("it is taken");
+        assert!(refusal.to_string().ends_with("choose another one with --port"), "{refusal}");
         assert!(ports(u16::MAX, 3).is_err());
     }
 

@@ -55,7 +55,7 @@ pub(super) fn serve_with_advice(
     first: FirstStart,
     log: &str,
     ready: impl FnOnce(&vltava_node::Running) + 'static,
-    advice: fn(&str) -> &'static str,
+    advice: fn(&Error) -> &'static str,
 ) -> i32 {
     start_logging(log, config.logging_format() == "json");
     for note in config.notes() {
@@ -75,7 +75,7 @@ pub(super) fn serve_with_advice(
     match outcome {
         Ok(()) => 0,
         Err(error) => {
-            complain(&format!("vltava: {error}{}\n", advice(&error.to_string())));
+            complain(&format!("vltava: {error}{}\n", advice(&error)));
             1
         }
     }

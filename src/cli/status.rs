@@ -184,7 +184,7 @@ fn exchange(address: &str, path: &str, json: bool) -> Result<Response, String> {
         body: None,
         answer_max: ANSWER_BYTES_MAX,
     };
-    tool::run(endpoint.call(&message, [CONNECT_TIMEOUT, ANSWER_TIMEOUT]))
+    tool::run(endpoint.call(&message, [CONNECT_TIMEOUT, ANSWER_TIMEOUT])).map_err(|it| it.why)
 }
 
 #[cfg(test)]

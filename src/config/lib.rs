@@ -78,7 +78,8 @@ pub use log_config::{
 };
 pub use properties::{parse_properties, path_in_java};
 pub use providers::{
-    ReadObject, ReadSecret, read_objects_with, read_secrets_with, resolve as resolve_references,
+    BrokenReference, ReadObject, ReadSecret, read_objects_with, read_secrets_with,
+    resolve as resolve_references,
 };
 pub use record_filter::RecordFilter;
 pub use reference::page as reference_page;

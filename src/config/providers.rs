@@ -14,10 +14,10 @@
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
-use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::sync::OnceLock;
+use std::{fmt, fs};
 
 use regex::{Captures, Regex};
 
@@ -72,7 +72,26 @@ pub fn resolve(
     settings: &mut BTreeMap<String, String>,
     variables: &BTreeMap<String, String>,
 ) -> Result<Vec<String>, String> {
-    resolve_some(settings, variables, true)
+    resolve_some(settings, variables, true).map_err(|broken| broken.to_string())
+}
+
+/// A reference that cannot be resolved.
+#[derive(Debug)]
+pub struct BrokenReference {
+    /// The setting that has it.
+    pub setting: String,
+    /// The kind of its provider, if that is known: `env`, `file`, `dir`, `vault`, `secrets` or `configmaps`.
+    pub provider: Option<&'static str>,
+    /// Its last part, such as the name of a variable.
+    pub key: String,
+    /// The reference, and the reason.
+    pub why: String,
+}
+
+impl fmt::Display for BrokenReference {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}", self.setting, self.why)
+    }
 }
 
 /// As [`resolve`]. Unless `asks_vault` is set, references to Vault stay as they are.
@@ -80,7 +99,7 @@ pub(crate) fn resolve_some(
     settings: &mut Settings,
     variables: &BTreeMap<String, String>,
     asks_vault: bool,
-) -> Result<Vec<String>, String> {
+) -> Result<Vec<String>, BrokenReference> {
     let reference =
         Regex::new(r"\$\{([^}:]*):(?:([^}]*):)?([^}:]*)\}").expect("the pattern is a constant");
     let mut providers = Providers {
@@ -107,7 +126,12 @@ pub(crate) fn resolve_some(
                 Ok(Some(text)) => text,
                 Ok(None) => part(0).to_string(),
                 Err(why) => {
-                    problem.get_or_insert(format!("{name}: {}: {why}", part(0)));
+                    problem.get_or_insert(BrokenReference {
+                        setting: name.clone(),
+                        provider: providers.kind(part(1)).unwrap_or_default(),
+                        key: part(3).to_owned(),
+                        why: format!("{}: {why}", part(0)),
+                    });
                     String::new()
                 }
             }

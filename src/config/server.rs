@@ -190,13 +190,16 @@ impl Config {
     /// This configuration with other dynamic settings. Those that Kafka would refuse are left out, with a line in
     /// [`warnings`](Self::warnings).
     pub fn with_overlay(&self, overlay: Overlay) -> Self {
-        self.try_with_overlay(overlay.clone()).unwrap_or_else(|_| self.with_valid_changes(overlay))
+        self.with_valid_changes(overlay).0
     }
 
     /// This configuration with every valid change towards `wanted`. A setting that conflicts with the file does not
-    /// keep the others from taking effect.
-    fn with_valid_changes(&self, wanted: Overlay) -> Self {
-        let (mut config, mut warnings) = (self.clone(), Vec::new());
+    /// keep the others from taking effect. Also returns a line for each such setting.
+    pub fn with_valid_changes(&self, wanted: Overlay) -> (Self, Vec<String>) {
+        if let Ok(whole) = self.try_with_overlay(wanted.clone()) {
+            return (whole, Vec::new());
+        }
+        let (mut config, mut warnings, mut refusals) = (self.clone(), Vec::new(), Vec::new());
         for is_default in [true, false] {
             let wanted = wanted.level(is_default);
             let held = config.overlay.level(is_default).clone();
@@ -223,8 +226,9 @@ impl Config {
                 }
             }
         }
+        warnings.extend_from_slice(&refusals);
         (config.given, config.warnings) = (wanted, warnings);
-        config
+        (config, refusals)
     }
 
     /// This configuration with other dynamic settings, or why they do not go together.

@@ -10,6 +10,7 @@ use std::sync::OnceLock;
 use ::config::{ConfigError, Map, Source, Value, ValueKind};
 
 use crate::properties::parse_properties;
+use crate::providers::BrokenReference;
 use crate::server::{Config, Remarks, invalid_values};
 use crate::{environment, java_switches, providers};
 use vltava_protocol::error::Error;
@@ -75,6 +76,9 @@ pub fn read_again(name: &str) -> Option<String> {
     Some(settings.get(name)?.trim().to_owned()).filter(|value| !value.is_empty())
 }
 
+/// The settings of all sources, and the remarks about them.
+type Read = (BTreeMap<String, String>, Remarks);
+
 impl Sources<'_> {
     /// Keeps these sources, which have given `resolved`, for [`read_again`]. `written` takes their place for a
     /// command that puts the settings together itself.
@@ -118,7 +122,7 @@ impl Sources<'_> {
     }
 
     /// The layered settings, references resolved, not yet checked; and remarks for the operator.
-    pub fn settings(&self) -> Result<(BTreeMap<String, String>, Remarks), Error> {
+    pub fn settings(&self) -> Result<Read, Error> {
         self.layered(is_container(&self.variables), true)
     }
 
@@ -128,19 +132,31 @@ impl Sources<'_> {
         self.layered(is_container(&self.variables), false).map(|(settings, _)| settings)
     }
 
-    fn layered(
+    fn layered(&self, in_container: bool, asks_vault: bool) -> Result<Read, Error> {
+        let resolved = self.resolved(self.unresolved(in_container)?, asks_vault);
+        resolved.map_err(|broken| Error::Config(broken.to_string()))
+    }
+
+    /// As [`Sources::settings`], with a reference that cannot be resolved told apart from other errors.
+    pub fn settings_or_reference(&self) -> Result<Result<Read, BrokenReference>, Error> {
+        Ok(self.resolved(self.unresolved(is_container(&self.variables))?, true))
+    }
+
+    fn resolved(
         &self,
-        in_container: bool,
+        (mut settings, mut remarks): Read,
         asks_vault: bool,
-    ) -> Result<(BTreeMap<String, String>, Remarks), Error> {
-        let (mut settings, mut remarks) = self.unresolved(in_container)?;
-        let warnings = providers::resolve_some(&mut settings, &self.variables, asks_vault);
-        remarks.warnings.extend(warnings.map_err(Error::Config)?);
+    ) -> Result<Read, BrokenReference> {
+        remarks.warnings.extend(providers::resolve_some(
+            &mut settings,
+            &self.variables,
+            asks_vault,
+        )?);
         remarks.warnings.extend(java_switches::ignored(&self.variables));
         Ok((settings, remarks))
     }
 
-    fn unresolved(&self, in_container: bool) -> Result<(BTreeMap<String, String>, Remarks), Error> {
+    fn unresolved(&self, in_container: bool) -> Result<Read, Error> {
         let file = match self.file {
             Some(path) => Layer { origin: path.display().to_string(), settings: read(path)? },
             None => Layer { origin: "no file".to_string(), settings: BTreeMap::new() },

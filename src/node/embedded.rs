@@ -55,14 +55,14 @@ impl Node {
         self.parts.serving().await;
     }
 
-    /// The reason why the node cannot go on, if any. A real process would exit.
-    pub fn has_ended(&mut self) -> Option<String> {
+    /// The reason why the node cannot go on, if any, and whether a supervisor has given up. A real process would exit.
+    pub fn has_ended(&mut self) -> Option<(String, bool)> {
         if let Some(why) = self.parts.lost.borrow().clone() {
-            return Some(why);
+            return Some((why, false));
         }
         let end = self.end.as_mut()?.try_recv().ok()?;
         self.end = None;
-        Some(format!("{end:?}"))
+        Some((format!("{end:?}"), matches!(end, End::GaveUp(_))))
     }
 
     /// Stops the node gracefully.

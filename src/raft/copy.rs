@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use crate::batch;
-use crate::lineage::guard::REJOINING;
+use crate::lineage::guard::Objection;
 use crate::lineage::ledger::{HISTORY, Ledger, Stored};
 use crate::lineage::{Lineage, Span};
 use crate::log_repair::{IntactBatches, segments};
@@ -59,7 +59,7 @@ pub(crate) fn scan(
 ///
 /// Errors: `Io`.
 pub fn abstain(files: &dyn Files, dir: &Path) -> Result<String, Error> {
-    Stored { objection: Some(REJOINING.to_owned()), ..Stored::default() }.write(files, dir)?;
+    Stored { objection: Some(Objection::Rejoining), ..Stored::default() }.write(files, dir)?;
     Ok(HISTORY.to_owned())
 }
 

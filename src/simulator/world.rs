@@ -187,9 +187,9 @@ impl World {
     pub(super) fn look(&mut self) {
         self.event_log.look();
         for home in &mut self.homes {
-            if let Some(why) = home.node.as_mut().and_then(|node| node.has_ended()) {
+            if let Some((why, gave_up)) = home.node.as_mut().and_then(|node| node.has_ended()) {
                 let text = format!("node {} has ended: {why}", home.id);
-                match why.contains("GaveUp") && !home.has_bad_disk && !self.has_two_histories {
+                match gave_up && !home.has_bad_disk && !self.has_two_histories {
                     true => self.event_log.find(text),
                     false => self.event_log.note(text),
                 }

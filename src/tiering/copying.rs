@@ -44,7 +44,9 @@ impl From<StoreError> for Failure {
     fn from(error: StoreError) -> Self {
         match error {
             StoreError::Unavailable(why) => Self::Passing(why),
-            StoreError::Refused(why) | StoreError::Exists(why) => Self::Refused(why),
+            StoreError::Refused(why) | StoreError::Unsupported(why) | StoreError::Exists(why) => {
+                Self::Refused(why)
+            }
             StoreError::NotFound(why) | StoreError::Damaged(why) => Self::Lasting(why),
         }
     }

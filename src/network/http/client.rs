@@ -2,6 +2,7 @@
 //! connections alive.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -23,8 +24,6 @@ use vltava_protocol::types::host_port;
 
 /// The default timeout for connecting, and for the response.
 pub const TIMEOUT: Duration = Duration::from_secs(10);
-/// The prefix of the error for a response larger than [`Message::answer_max`].
-pub const TOO_LONG: &str = "the answer is too long";
 /// The size limit of a response with a token or keys.
 const ANSWER_MAX: usize = 1 << 20;
 /// The most room that is reserved for an answer before its bytes arrive. Pages that are never written cost nothing.
@@ -73,6 +72,27 @@ pub struct Request<'a> {
     pub headers: &'a [(&'a str, &'a str)],
     /// The body of a POST.
     pub body: Option<&'a [u8]>,
+}
+
+/// The reason why a request has no response.
+#[derive(Debug)]
+pub struct NoResponse {
+    /// The reason in words.
+    pub why: String,
+    /// Whether the server has sent more than [`Message::answer_max`].
+    pub is_too_long: bool,
+}
+
+impl<T: Into<String>> From<T> for NoResponse {
+    fn from(why: T) -> Self {
+        Self { why: why.into(), is_too_long: false }
+    }
+}
+
+impl fmt::Display for NoResponse {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.why)
+    }
 }
 
 /// An HTTP response.
@@ -149,7 +169,7 @@ impl Endpoint {
                 body: body.clone(),
                 answer_max: ANSWER_MAX,
             };
-            let response = self.call_at(&url, &message, times).await?;
+            let response = self.call_at(&url, &message, times).await.map_err(|it| it.why)?;
             let (301..=303 | 307 | 308, Some(location)) =
                 (response.status, response.header("location"))
             else {
@@ -175,7 +195,7 @@ impl Endpoint {
         &self,
         message: &Message<'_>,
         times: [Duration; 2],
-    ) -> Result<Response, String> {
+    ) -> Result<Response, NoResponse> {
         self.call_at(&self.url, message, times).await
     }
 
@@ -184,15 +204,18 @@ impl Endpoint {
         url: &Url,
         message: &Message<'_>,
         times: [Duration; 2],
-    ) -> Result<Response, String> {
+    ) -> Result<Response, NoResponse> {
         let proxy = self.proxies.choose(url);
         let usable = proxy.as_ref().ok().and_then(Option::as_ref);
-        self.call_by(usable, url, message, times).await.map_err(|error| match &proxy {
-            Ok(None) => error,
-            Ok(Some(Proxy { url, setting, .. })) => {
-                format!("{error} (through the proxy {} of {setting})", url.host())
-            }
-            Err(why) => format!("{error} ({why})"),
+        self.call_by(usable, url, message, times).await.map_err(|error| {
+            let why = match &proxy {
+                Ok(None) => return error,
+                Ok(Some(Proxy { url, setting, .. })) => {
+                    format!("{error} (through the proxy {} of {setting})", url.host())
+                }
+                Err(why) => format!("{error} ({why})"),
+            };
+            NoResponse { why, ..error }
         })
     }
 
@@ -202,7 +225,7 @@ impl Endpoint {
         url: &Url,
         message: &Message<'_>,
         [connect, answer]: [Duration; 2],
-    ) -> Result<Response, String> {
+    ) -> Result<Response, NoResponse> {
         // HTTPS goes through a proxy tunnel, so the request is addressed to the server, not to the proxy.
         let request = || outgoing(url, message, proxy.filter(|_| !url.is_secure));
         let kept = self.kept.as_ref().filter(|_| *url == self.url);
@@ -305,7 +328,7 @@ async fn exchange(
     mut request: Outgoing,
     answer_max: usize,
     kept: Option<&IdleConnections<Ends>>,
-) -> Result<Response, String> {
+) -> Result<Response, NoResponse> {
     if kept.is_some() {
         request.headers_mut().remove("connection");
     }
@@ -321,7 +344,10 @@ async fn exchange(
                 frame.map_err(|error| format!("the response is truncated: {}", explain(&error)))?;
             let piece = frame.into_data().unwrap_or_default();
             if body.len() + piece.len() > answer_max {
-                return Err(TOO_LONG.to_owned());
+                return Err(NoResponse {
+                    why: "the answer is too long".to_owned(),
+                    is_too_long: true,
+                });
             }
             body.extend_from_slice(&piece);
         }
@@ -335,7 +361,7 @@ async fn exchange(
         connection = None;
         std::future::pending().await
     };
-    let response: Result<Response, String> = tokio::select! {
+    let response: Result<Response, NoResponse> = tokio::select! {
         biased;
         answer = asking => answer,
         never = driving => never,

@@ -30,7 +30,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 
 pub use accepted::{AcceptedConnection, Certified};
 pub use budget::{Budget, Share};
-pub use client::{Endpoint, Message, Request, Response, TIMEOUT, TOO_LONG};
+pub use client::{Endpoint, Message, NoResponse, Request, Response, TIMEOUT};
 pub use fairness::FairScheduler;
 pub use head::Head;
 pub use listener::{Listener, Service};

@@ -73,7 +73,7 @@ impl Krb5Conf {
             "include" => conf.read(path, depth + 1),
             _ => conf.read_folder(path, depth + 1),
         })
-        .map_err(|cause| if cause.starts_with("cannot read") { cause } else { failed(&cause) })
+        .map_err(|cause| failed(&cause))
     }
 
     /// Reads the files of a folder that look like configuration, skipping editor backups.

@@ -11,7 +11,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 use super::Error;
 use super::backend::Failure;
-use vltava_network::http::{Endpoint, Message, Response, TOO_LONG, Url};
+use vltava_network::http::{Endpoint, Message, Response, Url};
 use vltava_protocol::types::split_authority;
 use vltava_runtime::together::together;
 
@@ -123,7 +123,7 @@ pub(super) async fn send(
 ) -> Result<Response, Error> {
     let headers: Vec<_> = headers.iter().map(|(name, value)| (*name, value.as_str())).collect();
     let message = Message { method, path, headers: &headers, body, answer_max };
-    endpoint.call(&message, TIMES).await.map_err(|why| match why.starts_with(TOO_LONG) {
+    endpoint.call(&message, TIMES).await.map_err(|why| match why.is_too_long {
         true => Error::too_large(answer_max),
         false => Error::Unavailable(format!("{}: {why}", endpoint.url.origin())),
     })

@@ -54,6 +54,8 @@ pub enum Error {
     Unavailable(String),
     /// Keys, permissions or settings are wrong: an operator must act.
     Refused(String),
+    /// The store does not know this kind of request, and has changed nothing.
+    Unsupported(String),
     /// The object's size or content is wrong.
     Damaged(String),
 }
@@ -65,6 +67,7 @@ impl Error {
         | Self::Exists(why)
         | Self::Unavailable(why)
         | Self::Refused(why)
+        | Self::Unsupported(why)
         | Self::Damaged(why)) = &mut self;
         *why = format!("{name}: {why}");
         self
@@ -89,6 +92,7 @@ impl fmt::Display for Error {
         | Self::Exists(why)
         | Self::Unavailable(why)
         | Self::Refused(why)
+        | Self::Unsupported(why)
         | Self::Damaged(why)) = self;
         f.write_str(why)
     }

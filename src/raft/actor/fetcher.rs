@@ -16,6 +16,7 @@ use crate::actor::QuorumActor;
 use crate::actor::messenger::leader_of;
 use crate::batch;
 use crate::lineage::Lineage;
+use crate::lineage::guard::Objection;
 use crate::machine::shape::OffsetAndEpoch;
 use crate::machine::step::{Event, FetchTarget, Fetched};
 use crate::peers::{Address, Answer};
@@ -225,7 +226,7 @@ impl QuorumActor {
         }
     }
 
-    fn refuse_answer(&mut self, objection: String, ctx: &mut Context<Self>) {
+    fn refuse_answer(&mut self, objection: Objection, ctx: &mut Context<Self>) {
         self.object(objection);
         self.step(FAILED, ctx);
     }
@@ -245,10 +246,10 @@ impl QuorumActor {
         let partition = response.responses.into_iter().flat_map(|topic| topic.partitions).next();
         let Some(partition) = partition.filter(|_| response.error_code == 0) else {
             match error_of(response.error_code) {
-                Some(ErrorCode::InconsistentClusterId) => self.object(format!(
+                Some(ErrorCode::InconsistentClusterId) => self.object(Objection::Differs(format!(
                     "the controllers do not belong to this node's cluster, {}",
                     self.spec.cluster_id
-                )),
+                ))),
                 code => self
                     .complain(code.map_or("the response is empty", ErrorCode::message).to_owned()),
             }

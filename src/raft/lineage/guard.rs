@@ -6,12 +6,14 @@
 //! none of those is *displaced*: it talks only to its configured controllers, until one that is not displaced answers,
 //! or its own stored address turns out to lead to itself.
 
+use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
 use actix::{AsyncContext, Context, Handler, WrapFuture};
 use arc_swap::ArcSwapOption;
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::Lineage;
@@ -28,11 +30,6 @@ use vltava_protocol::wire::messages::fetch::FetchRequest;
 use vltava_protocol::wire::stored::metadata::MetadataRecord;
 
 const REMEDY: &str = "`vltava storage recover` (docs/recovery.md)";
-/// The beginning of the objection of a node that has more than the copy of a recovery.
-const RECOVERED: &str = "the controllers were recovered";
-/// The objection of a controller after `--rejoin`.
-pub(crate) const REJOINING: &str =
-    "this node has given up its metadata, and votes only after an active controller has answered";
 /// How long a refused node is reported after its last fetch.
 const STRANGER_MEMORY: Duration = Duration::from_secs(10);
 /// After how many fetch timeouts a leader of an earlier epoch would have resigned, were it only cut off.
@@ -43,7 +40,7 @@ const STALE_TIMEOUTS: Millis = 3;
 pub(crate) struct Guard {
     /// None until the log is open.
     lineage: ArcSwapOption<Lineage>,
-    objection: Mutex<Option<String>>,
+    objection: Mutex<Option<Objection>>,
     displaced: Mutex<Option<Displaced>>,
     /// The last node of another history that has fetched here, and when.
     stranger: Mutex<Option<(NodeId, Instant)>>,
@@ -62,10 +59,32 @@ struct Met(Offset);
 
 vltava_runtime::without_reply!(Met);
 
-fn differs_at(offset: Offset) -> String {
-    format!(
+/// The reason why a node does not follow its controllers.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Objection {
+    /// The node has more than the copy of a recovery, which ends at this offset.
+    Recovered(Offset),
+    /// The node is a controller after `--rejoin`.
+    Rejoining,
+    /// The controllers have another history, as the text explains.
+    #[serde(untagged)]
+    Differs(String),
+}
+
+impl fmt::Display for Objection {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Recovered(end) => write!(f, "the controllers were recovered from a copy of the metadata that ends at offset {end}, and lack later changes"),
+            Self::Rejoining => f.write_str("this node has given up its metadata, and votes only after an active controller has answered"),
+            Self::Differs(how) => f.write_str(how),
+        }
+    }
+}
+
+fn differs_at(offset: Offset) -> Objection {
+    Objection::Differs(format!(
         "the controllers have another history of the metadata, which differs at offset {offset}"
-    )
+    ))
 }
 
 impl Quorum {
@@ -73,8 +92,8 @@ impl Quorum {
     pub fn objection(&self) -> Option<String> {
         let guard = &self.0.guard;
         if let Some(why) = &*guard.objection.lock() {
-            if why == REJOINING {
-                return Some(why.clone());
+            if *why == Objection::Rejoining {
+                return Some(why.to_string());
             }
             return Some(format!(
                 "{why}. This node keeps its copy, and does not follow them. Bring their right disks back, or use {REMEDY}"
@@ -114,7 +133,7 @@ impl Quorum {
     /// Whether this node keeps out of elections. Voters that a recovery has left behind could form a second quorum.
     /// One that has given up its log would vote for any candidate.
     pub(crate) fn abstains(&self) -> bool {
-        let is_left_behind = |why: &String| why.starts_with(RECOVERED) || why == REJOINING;
+        let is_left_behind = |why: &Objection| !matches!(why, Objection::Differs(_));
         self.is_displaced() || self.0.guard.objection.lock().as_ref().is_some_and(is_left_behind)
     }
 
@@ -159,7 +178,7 @@ impl Quorum {
     /// The tagged fields of this node's fetches.
     pub(crate) fn fetch_tags(&self) -> UnknownTags {
         let mut tags = self.lineage_tags(false);
-        if self.0.guard.objection.lock().as_ref().is_some_and(|why| why != REJOINING) {
+        if self.0.guard.objection.lock().as_ref().is_some_and(|why| *why != Objection::Rejoining) {
             tags.push(tag::OBJECTION, &[]);
         }
         tags
@@ -249,20 +268,18 @@ impl QuorumActor {
     }
 
     /// The objection to a node with the lineage `its`, if there is one.
-    pub(crate) fn judge_lineage(&self, its: &Lineage) -> Result<Option<String>, Error> {
+    pub(crate) fn judge_lineage(&self, its: &Lineage) -> Result<Option<Objection>, Error> {
         let Some(core) = &self.core else { return Ok(None) };
         let own = &core.store.ledger().lineage;
         if let Some(offset) = own.conflict(its) {
             return Ok(Some(differs_at(offset)));
         }
         let Some((end, epoch)) = its.recovery_after(own) else { return Ok(None) };
-        Ok(has_changes(&core.store, end, epoch)?.then(|| {
-            format!("{RECOVERED} from a copy of the metadata that ends at offset {end}, and lack later changes")
-        }))
+        Ok(has_changes(&core.store, end, epoch)?.then_some(Objection::Recovered(end)))
     }
 
     /// The objection to a response by its numbers alone, which Kafka's controllers send too.
-    pub(crate) fn judge_answer(&mut self, fetched: &Fetched) -> Option<String> {
+    pub(crate) fn judge_answer(&mut self, fetched: &Fetched) -> Option<Objection> {
         if vltava_runtime::faults::is_planted("disaster-any-history-followed") {
             return None;
         }
@@ -272,7 +289,7 @@ impl QuorumActor {
             let now = self.spec.clock.monotonic();
             let since = *self.following.stale_since.get_or_insert(now);
             return (now - since > STALE_TIMEOUTS * self.spec.fetch_timeout_ms).then(|| {
-                format!("the controllers have older metadata: their epoch is {epoch}, and this node's is {own}")
+                Objection::Differs(format!("the controllers have older metadata: their epoch is {epoch}, and this node's is {own}"))
             });
         }
         let kept = core.machine.kept_by(fetched)?;
@@ -291,11 +308,13 @@ impl QuorumActor {
     }
 
     /// Stores and reports an objection, unless it is known.
-    pub(crate) fn object(&mut self, why: String) {
+    pub(crate) fn object(&mut self, why: Objection) {
         // No other objection may let a voter that was left behind stand again.
         let is_final = self.quorum.abstains() && !self.quorum.is_displaced();
         let Some(core) = self.core.as_mut().filter(|_| !is_final) else { return };
-        if self.following.is_new_complaint(&why) || core.store.ledger().stored.objection.is_none() {
+        if self.following.is_new_complaint(&why.to_string())
+            || core.store.ledger().stored.objection.is_none()
+        {
             core.store.change_history(|stored| stored.objection = Some(why.clone()));
             *self.quorum.0.guard.objection.lock() = Some(why);
             self.log_objection();

@@ -15,6 +15,7 @@ use std::sync::Arc;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use super::guard::Objection;
 use super::{Lineage, Span, is_leader_change};
 use crate::copy::scan;
 use crate::peers::Address;
@@ -40,7 +41,7 @@ pub(crate) struct Stored {
     /// The configured addresses with which this node last followed a leader.
     pub(crate) servers: Vec<Address>,
     /// The reason why this node does not follow its controllers.
-    pub(crate) objection: Option<String>,
+    pub(crate) objection: Option<Objection>,
 }
 
 impl Stored {

@@ -125,6 +125,15 @@ pub(super) fn region(answer: &Response) -> Option<String> {
     named.or_else(|| part(answer, "Region")).filter(is_name)
 }
 
+/// Whether the store lacks a function. Some that lack conditional writes only name the header.
+pub(super) fn is_unsupported(answer: &Response) -> bool {
+    let names_header = || {
+        part(answer, "Message").is_some_and(|it| it.to_ascii_lowercase().contains("if-none-match"))
+    };
+    answer.status == 501
+        || answer.status == 400 && (has_code(answer, &["NotImplemented"]) || names_header())
+}
+
 /// The error as a text, without `secrets`: a store may quote the request.
 pub(super) fn refusal(answer: &Response, secrets: &[&str]) -> String {
     let why: Vec<_> = ["Code", "Message"].iter().filter_map(|name| part(answer, name)).collect();

@@ -17,7 +17,9 @@ use ring::digest::{Digest, SHA256, digest};
 
 use super::Settings;
 use super::account::{Account, Variables, amazon};
-use super::answer::{self, has_code, is_busy, is_missing, refusal, region, time_of_store};
+use super::answer::{
+    self, has_code, is_busy, is_missing, is_unsupported, refusal, region, time_of_store,
+};
 use super::credentials::{Credentials, Keys, Source};
 use super::signature::{Unsigned, signed};
 use crate::object_store::backend::Failure;
@@ -210,6 +212,7 @@ impl Link {
         match answer.status {
             200..300 => Ok(answer),
             412 => Err(Error::exists()),
+            _ if is_unsupported(&answer) => Err(Error::Unsupported(self.refusal(&answer))),
             _ if is_missing(&answer) => Err(Error::NotFound(self.refusal(&answer))),
             _ => Err(Error::Refused(self.refusal(&answer))),
         }

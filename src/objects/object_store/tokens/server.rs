@@ -86,7 +86,7 @@ impl Server {
         let body = body.map(Bytes::from);
         let message = Message { method, path, headers, body, answer_max: ANSWER_MAX };
         let answer = self.endpoint.call(&message, TIMES).await;
-        let answer = answer.map_err(|why| self.unavailable(&why))?;
+        let answer = answer.map_err(|it| self.unavailable(&it.why))?;
         let why = match answer.status {
             200 => return Ok(answer.body),
             300..400 => "a redirection, which is not followed".to_owned(),

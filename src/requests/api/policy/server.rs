@@ -8,7 +8,7 @@ use serde_json::Value;
 use tokio::time::Instant;
 
 use vltava_config::Config;
-use vltava_network::http::{Endpoint, Message, TOO_LONG, Url};
+use vltava_network::http::{Endpoint, Message, NoResponse, Url};
 use vltava_security::opa;
 
 /// The timeout for connecting, and for the response, as in the plug-in.
@@ -148,10 +148,9 @@ impl Server {
         let began = Instant::now();
         let response = match self.endpoint.call(&message, [TIMEOUT; 2]).await {
             Ok(response) => response,
-            Err(why) => {
+            Err(NoResponse { why, is_too_long }) => {
                 // A policy that is slow for one input must not pass for an outage, which may allow everything.
-                let is_local = why.starts_with(TOO_LONG)
-                    || began.elapsed() >= TIMEOUT && self.is_alive().await;
+                let is_local = is_too_long || began.elapsed() >= TIMEOUT && self.is_alive().await;
                 return Err((if is_local { Failure::Other } else { Failure::Unreachable }, why));
             }
         };

@@ -9,7 +9,7 @@ use crate::say;
 use crate::tool::{command_failed, duplicates, joined};
 use vltava_client::admin::{self, TIMEOUT_MS};
 use vltava_client::{ClientError, Cluster};
-use vltava_config::validate_topic_values;
+use vltava_config::{keys, validate_topic_values};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::java;
 use vltava_protocol::types::NodeId;
@@ -73,7 +73,7 @@ fn topic_configs(given: &[&str]) -> Result<BTreeMap<String, String>, Exception> 
         configs.insert(name.trim().to_owned(), value.trim().to_owned());
     }
     validate_topic_values(&configs).map_err(|why| {
-        let class = if why.starts_with("Unknown topic config name") {
+        let class = if configs.keys().any(|name| keys::find(keys::TOPIC, name).is_none()) {
             "org.apache.kafka.common.errors.InvalidConfigurationException"
         } else {
             "org.apache.kafka.common.config.ConfigException"

@@ -23,14 +23,6 @@ pub(super) struct Bucket {
     unseen: RefCell<BTreeSet<String>>,
 }
 
-/// Whether a conditional write was refused because the store does not support conditions. After any other refusal the
-/// file may exist.
-fn knows_no_conditions(why: &str) -> bool {
-    let why = why.to_ascii_lowercase();
-    let is_about_it = ["notimplemented", "if-none-match"].iter().any(|word| why.contains(*word));
-    why.contains("the store answers 501") || (why.contains("the store answers 400") && is_about_it)
-}
-
 impl Bucket {
     pub(super) fn new(store: Store, is_writer: bool) -> Self {
         Self { store, is_writer, has_probed: Cell::new(false), unseen: RefCell::default() }
@@ -41,9 +33,8 @@ impl Bucket {
             return self.store.put(name, bytes).await;
         }
         let outcome = match self.store.put_new(name, bytes.clone()).await {
-            Err(Error::Refused(why)) if knows_no_conditions(&why) => {
-                self.store.put(name, bytes).await
-            }
+            // After any other refusal the file may exist.
+            Err(Error::Unsupported(_)) => self.store.put(name, bytes).await,
             Err(Error::Exists(_)) => {
                 Err(Error::Exists("the file exists, but this user may not read it".to_owned()))
             }

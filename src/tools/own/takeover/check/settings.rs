@@ -14,8 +14,8 @@ use super::report::{Findings, some};
 use crate::own::command::Failure;
 use crate::user_file;
 use vltava_config::{
-    Config, JAAS_FILE, Overlay, Sources, SwitchEffect, is_true, java_switch, parse_list,
-    parse_properties, strimzi, switch_effect,
+    BrokenReference, Config, JAAS_FILE, Overlay, Sources, SwitchEffect, is_true, java_switch,
+    parse_list, parse_properties, strimzi, switch_effect,
 };
 use vltava_metadata::Image;
 use vltava_metadata::configs::ResourceType;
@@ -189,9 +189,8 @@ pub(crate) fn add_dynamic(
     let (Some(config), Some(image)) = (&loaded.config, image) else { return };
     let of = |name: &str| image.configs.get(ResourceType::BROKER, name).map(|map| &**map);
     let overlay = Overlay::new(of(""), of(&config.node_id().to_string()));
-    let changed = config.with_overlay(overlay.clone());
-    let refused = changed.warnings().iter().filter(|line| line.contains("is left as it was"));
-    for line in refused.filter(|_| way == Way::In) {
+    let (changed, refused) = config.with_valid_changes(overlay.clone());
+    for line in refused.into_iter().filter(|_| way == Way::In) {
         let next = "correct or delete it with `vltava configs --alter --entity-type brokers`";
         findings.obstacle("dynamic-setting", format!("broker {}", config.node_id()), line, next);
     }
@@ -212,23 +211,19 @@ fn resolve(
     let mut left_out: Vec<String> = Vec::new();
     // The loop ends, because each iteration resolves a variable or removes a setting.
     loop {
-        let why = match sources.settings() {
-            Ok((mut settings, remarks)) => {
-                keys::warnings(&remarks.warnings, &"the environment", findings);
-                settings.retain(|name, _| !left_out.contains(name));
-                return Some(settings);
-            }
-            Err(error) => error.to_string(),
-        };
-        let reference =
-            why.split_once(": ${").filter(|(name, _)| !left_out.iter().any(|it| it == name));
-        let Some((name, rest)) = reference else {
-            findings.obstacle("setting", "the settings", why, "correct the file");
-            return None;
-        };
-        let variable = rest.split('}').next().and_then(|inner| inner.rsplit(':').next());
-        let variable = variable
-            .filter(|it| why.ends_with("no such variable") && !sources.variables.contains_key(*it));
+        let BrokenReference { setting: name, provider, key, why } =
+            match sources.settings_or_reference() {
+                Ok(Ok((mut settings, remarks))) => {
+                    keys::warnings(&remarks.warnings, &"the environment", findings);
+                    settings.retain(|name, _| !left_out.contains(name));
+                    return Some(settings);
+                }
+                Ok(Err(broken)) if !left_out.contains(&broken.setting) => broken,
+                Ok(Err(broken)) => return unreadable(&broken, findings),
+                Err(error) => return unreadable(&error, findings),
+            };
+        let variable =
+            (provider == Some("env") && !sources.variables.contains_key(&key)).then_some(&key);
         if let Some((variable, value)) = variable.and_then(|it| theirs?.get_key_value(it)) {
             let cause = format!(
                 "it comes from the variable {variable}, which the running node has and this check has not"
@@ -242,19 +237,24 @@ fn resolve(
             sources.variables.insert(variable.clone(), value.clone());
             continue;
         }
-        let next = match why.contains("service account") || why.contains("API server") {
-            true => "run the check in the node's own pod, whose role must allow it to read this",
-            false if rest.starts_with("vault:") => {
-                "look at Vault and the settings vault.*: see docs/vault.md"
+        let next = match provider {
+            Some("secrets" | "configmaps") => {
+                "run the check in the node's own pod, whose role must allow it to read this"
             }
-            false => {
+            Some("vault") => "look at Vault and the settings vault.*: see docs/vault.md",
+            _ => {
                 "correct the reference, or put the value into a file and name it by ${file:PATH:KEY}"
             }
         };
-        findings.obstacle("provider", name, format!("${{{rest}"), next);
+        findings.obstacle("provider", &name, why, next);
         sources.overrides.push(format!("{name}="));
-        left_out.push(name.to_owned());
+        left_out.push(name);
     }
+}
+
+fn unreadable(why: &dyn std::fmt::Display, findings: &mut Findings) -> Option<Settings> {
+    findings.obstacle("setting", "the settings", why.to_string(), "correct the file");
+    None
 }
 
 /// Compares the checked file with that of the running node.

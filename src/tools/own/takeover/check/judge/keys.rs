@@ -377,14 +377,8 @@ pub(crate) fn copy(
 /// Reports certificates, logins and keys that the server cannot load, and certificates that expire.
 pub(crate) fn protection(protection: &Protection, way: Way, findings: &mut Findings) {
     for (why, places) in protection.errors.iter().filter(|_| way == Way::In) {
-        let next = match why.contains("LoginModule") {
-            true => {
-                "switch to Kafka's own login modules, under Kafka first: Vltava cannot run Java classes"
-            }
-            false => {
-                "change it under Kafka first: docs/security.md has the stores, keys and logins that Vltava takes"
-            }
-        };
+        let next = "change it under Kafka first. Vltava runs no Java class, and knows only Kafka's own login modules: \
+                    docs/security.md has the stores, keys and logins that it takes";
         findings.obstacle("protection", list(places), why, next);
     }
     for (left_ms, subject, end) in &protection.endings {
