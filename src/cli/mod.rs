@@ -148,7 +148,8 @@ fn dispatch(command: &str, arguments: &[String]) -> i32 {
     }
     match command {
         "--version" | "version" => {
-            say(&format!("vltava {} (Apache Kafka 4.4.0 protocol)\n", env!("CARGO_PKG_VERSION")));
+            let (version, commit) = (env!("CARGO_PKG_VERSION"), env!("BUILT_FROM"));
+            say(&format!("vltava {version} (Apache Kafka 4.4.0 protocol), commit {commit}\n"));
             0
         }
         "--help" | "-h" | "help" => match help_of(arguments) {

@@ -221,7 +221,7 @@ impl Config {
                         config = changed;
                     }
                     Err(problem) => {
-                        warnings.push(format!("the dynamic {name} is left as it was: {problem}"));
+                        refusals.push(format!("the dynamic {name} is left as it was: {problem}"));
                     }
                 }
             }
