@@ -13,7 +13,7 @@ from contextlib import closing
 from pathlib import Path
 
 from comparison.measures import MEASURES
-from comparison.nodes import KAFKA, Nodes
+from comparison.nodes import KAFKA, Sample
 from support import TOP
 
 
@@ -33,7 +33,7 @@ def print_table(measure: str, sides: dict[str, str], blocks: int, settings: dict
     for block in range(blocks):
         first = block % len(names)
         for name in names[first:] + names[:first]:
-            with tempfile.TemporaryDirectory() as folder, closing(Nodes(sides[name], Path(folder), settings)) as nodes:
+            with tempfile.TemporaryDirectory() as folder, closing(Sample(sides[name], Path(folder), settings)) as nodes:
                 for row, value in MEASURES[measure](nodes):
                     rows[row][name].append(value)
                     print(f"{measure}, {name}: {row}: {number(value)}", file=sys.stderr)

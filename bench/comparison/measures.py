@@ -8,25 +8,26 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
-from comparison.nodes import Nodes, result
+from comparison.nodes import Sample, result
 from support import TOP
+from support.nodes import combined
 
 Rows = Iterator[tuple[str, float]]
-MEASURES: dict[str, Callable[[Nodes], Rows]] = {}
+MEASURES: dict[str, Callable[[Sample], Rows]] = {}
 
 
-def measure(function: Callable[[Nodes], Rows]) -> Callable[[Nodes], Rows]:
+def measure(function: Callable[[Sample], Rows]) -> Callable[[Sample], Rows]:
     MEASURES[function.__name__] = function
     return function
 
 
-def start(nodes: Nodes, count: int, *, split: bool = False, apart: bool = False) -> None:
-    nodes.format(count, split=split, apart=apart)
+def start(nodes: Sample, count: int, *, is_split: bool = False, apart: bool = False) -> None:
+    nodes.format((split if is_split else combined)(count), apart=apart)
     nodes.start()
     nodes.load("ready", t="ready", rf=count)
 
 
-def with_cpu(nodes: Nodes, verb: str, **options: object) -> tuple[Any, float]:
+def with_cpu(nodes: Sample, verb: str, **options: object) -> tuple[Any, float]:
     before = nodes.cpu_seconds()
     return nodes.load(verb, **options), nodes.cpu_seconds() - before
 
@@ -36,18 +37,18 @@ def latencies(name: str, quantiles: dict[str, float]) -> Rows:
         yield f"{name}: {quantile}, ms", quantiles[f"{quantile}_us"] / 1e3
 
 
-def throughput(nodes: Nodes, name: str, verb: str, n: int, **options: object) -> Rows:
+def throughput(nodes: Sample, name: str, verb: str, n: int, **options: object) -> Rows:
     """Passes `n` records of 1 KB as fast as they go."""
     # On a virtual machine the first use of a page costs more than the write into it.
     with (pages := nodes.folder / "pages").open("wb") as file:
-        file.writelines([bytes(1 << 20)] * (n * len(nodes.ports) >> 10))
+        file.writelines([bytes(1 << 20)] * (n * len(nodes.cluster.ports) >> 10))
     pages.unlink()
     found, cpu = with_cpu(nodes, verb, n=n, rate=0, **options)
     yield f"{name}: MB/s", found["MB_s"]
     yield f"{name}: CPU-s/GB", cpu / (n * 1024 / 1e9)
 
 
-def steady(nodes: Nodes, name: str, rate: int, **options: object) -> Rows:
+def steady(nodes: Sample, name: str, rate: int, **options: object) -> Rows:
     """Writes records of 512 bytes with three replicas for eight seconds."""
     options |= {"size": 512, "rate": rate, "rf": 3}
     nodes.warm_up(lambda: nodes.load("flood", n=3 * rate, **options))
@@ -60,7 +61,7 @@ def steady(nodes: Nodes, name: str, rate: int, **options: object) -> Rows:
 
 
 @measure
-def one_node(nodes: Nodes) -> Rows:
+def one_node(nodes: Sample) -> Rows:
     """One node and one partition, records of 1 KB."""
     start(nodes, 1)
     nodes.warm_up(lambda: nodes.load("flood", t="warm", n=40_000, rate=20_000, readers=1, linger=0))
@@ -71,9 +72,9 @@ def one_node(nodes: Nodes) -> Rows:
 
 
 @measure
-def administration(nodes: Nodes) -> Rows:
+def administration(nodes: Sample) -> Rows:
     """One node that has just started."""
-    nodes.format(1)
+    nodes.format(combined(1))
     first = nodes.spawn("ready")
     nodes.start()
     yield "from the start to the first acknowledgement, ms", result(first)["acked_ms"]
@@ -82,19 +83,19 @@ def administration(nodes: Nodes) -> Rows:
     for protocol in ("classic", "consumer"):
         found = nodes.load("group", t=protocol, n=100, p=200, protocol=protocol)
         yield f"100 members join a {protocol} group, s", found["join_s"]
-    nodes.processes.pop(1).kill()
+    nodes.cluster.servers[1].kill()
     first = nodes.spawn("ready")
     nodes.start()
     yield "from a start after `kill -9` to an acknowledgement, ms", result(first)["acked_ms"]
 
 
 @measure
-def production(nodes: Nodes) -> Rows:
+def production(nodes: Sample) -> Rows:
     """Three nodes and replicas, TLS for clients and replication, 24 partitions, four producers, two consumers."""
     subprocess.check_output([TOP / "scripts/make-certs", nodes.folder])
     for store, file in (("keystore", "node.pem"), ("truststore", "trust.pem")):
         nodes.settings |= {f"ssl.{store}.type": "PEM", f"ssl.{store}.location": nodes.folder / file}
-    nodes.format(3, protocol="SSL")
+    nodes.format(combined(3), protocol="SSL")
     nodes.start()
     options: dict[str, Any] = {"p": 24, "rf": 3, "producers": 4, "readers": 2, "ca": nodes.folder / "trust.pem"}
     nodes.load("ready", t="ready", **options)
@@ -103,14 +104,14 @@ def production(nodes: Nodes) -> Rows:
 
 
 @measure
-def narrow(nodes: Nodes) -> Rows:
+def narrow(nodes: Sample) -> Rows:
     """Three nodes and replicas, 3,000 records/s from ten producers with `linger.ms=5`, one consumer."""
     start(nodes, 3)
     yield from steady(nodes, "24 partitions", 3_000, p=24, producers=10, readers=1)
 
 
 @measure
-def wide(nodes: Nodes) -> Rows:
+def wide(nodes: Sample) -> Rows:
     """The load of `narrow`, spread over many partitions."""
     start(nodes, 3)
     nodes.load("topics", t="wide", n=1, p=3_000, rf=3)
@@ -120,14 +121,14 @@ def wide(nodes: Nodes) -> Rows:
 
 
 @measure
-def unsynced(nodes: Nodes) -> Rows:
+def unsynced(nodes: Sample) -> Rows:
     """Three nodes and replicas on one disk, two producers, 300 partitions."""
     start(nodes, 3)
     yield from steady(nodes, "2,000 records/s", 2_000, p=300, producers=2)
 
 
 @measure
-def synced(nodes: Nodes) -> Rows:
+def synced(nodes: Sample) -> Rows:
     """The load of `unsynced` with `flush.messages=1`, and ten times that load."""
     nodes.settings["log.flush.interval.messages"] = 1
     yield from unsynced(nodes)
@@ -147,7 +148,7 @@ def round_trip_us(port: int) -> float:
 
 
 @measure
-def distance(nodes: Nodes) -> Rows:
+def distance(nodes: Sample) -> Rows:
     """Three nodes and replicas, with 20 ms for a round trip between them. The clients are near."""
     start(nodes, 3, apart=True)
     options = {"t": "small", "size": 512, "rate": 200, "p": 24, "rf": 3, "producers": 20, "linger": 0, "staggered": 1}
@@ -163,12 +164,12 @@ def distance(nodes: Nodes) -> Rows:
 
 
 @measure
-def failover(nodes: Nodes) -> Rows:
+def failover(nodes: Sample) -> Rows:
     """Three controllers and three brokers: the longest time without a success after `kill -9`."""
-    start(nodes, 3, split=True)
+    start(nodes, 3, is_split=True)
     for name, verb in (("the active controller: new topics", "control"), ("a leader: records", "gap")):
         load = nodes.begin(verb, t=verb, p=6, rf=3, hold="8s")
         time.sleep(2)
-        nodes.processes.pop(1 if verb == "gap" else nodes.load("quorum")["leader"]).kill()
+        nodes.cluster.servers[1 if verb == "gap" else nodes.load("quorum")["leader"]].kill()
         yield f"of {name}, ms", result(load)["gap_ms"]
         nodes.start()

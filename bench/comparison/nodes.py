@@ -9,87 +9,61 @@ from pathlib import Path
 from typing import Any
 
 from support import TOP, apache_kafka
-from support.mixed_cluster import write_properties
-from support.node import Process, Server, free_ports, listens, until
+from support.node import (
+    KAFKA,
+    free_ports,
+)
+from support.nodes import Nodes
 
-KAFKA = "kafka"
 # As Kafka's start script has them. The tests' switches would turn the optimising compiler off.
 JVM = ["-Xms1g", "-Xmx1g", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20", "-XX:InitiatingHeapOccupancyPercent=35"]
 JVM_WARM_UP_SECONDS = 60
 
 
-class Nodes:
+class Sample:
     """A cluster of one program. Brokers have the ids from 1 on."""
 
     def __init__(self, program: str, folder: Path, settings: Mapping[str, object]) -> None:
         self.program, self.folder, self.settings = program, folder, dict(settings)
-        self.processes: dict[int, Process] = {}
-        self.ports: dict[int, int] = {}
+        self.cluster = Nodes(folder, {}, {})
         self.loads: list[subprocess.Popen[str]] = []
-        self.address = ""
         # The port of the first broker behind its delay, if the brokers are apart.
         self.far_port = 0
 
-    def format(self, count: int, *, split: bool = False, apart: bool = False, protocol: str = "PLAINTEXT") -> None:
-        """Prepares `count` brokers. With `split` the controllers are other nodes; `apart` delays replication."""
-        brokers = dict(enumerate(free_ports(count), 1))
-        voters = dict(enumerate(free_ports(count), 11 if split else 1))
-        self.ports, self.address = voters | brokers, ",".join(f"127.0.0.1:{port}" for port in brokers.values())
-        links = {id_: free_ports(2) for id_ in brokers if apart}
+    def format(self, roles: Mapping[int, str], *, apart: bool = False, protocol: str = "PLAINTEXT") -> None:
+        """Prepares the nodes. `apart` delays replication."""
+        count = sum("broker" in its for its in roles.values())
+        settings: dict[str, object] = {
+            "listener.security.protocol.map": f"BROKER:{protocol},CONTROLLER:PLAINTEXT",
+            "inter.broker.listener.name": "FAR" if apart else "BROKER",
+            "min.insync.replicas": min(count, 2),
+            "offsets.topic.replication.factor": count,
+            "offsets.topic.num.partitions": 8,
+            "transaction.state.log.num.partitions": 8,
+            "group.initial.rebalance.delay.ms": 0,
+        }
+        self.cluster = Nodes(self.folder, roles, settings | self.settings, listener="BROKER")
+        for server in self.cluster.servers.values():
+            server.kafka = apache_kafka.Jvm(switches=JVM)
         if apart:
+            links = {id_: free_ports(2) for id_ in self.cluster.ports}
             self.begin("distance", limit="1h", links=",".join(f"{far}:{near}" for far, near in links.values()))
             self.far_port = links[1][0]
-        for id_ in self.ports:
-            roles = {role: ports[id_] for role, ports in (("broker", brokers), ("controller", voters)) if id_ in ports}
-            bound = told = ",".join(f"{role.upper()}://127.0.0.1:{port}" for role, port in roles.items())
-            if id_ in links:
-                told, bound = (f"{bound},FAR://127.0.0.1:{port}" for port in links[id_])
-            settings: dict[str, object] = {
-                "node.id": id_,
-                "process.roles": ",".join(roles),
-                "log.dirs": self.folder / str(id_),
-                "listeners": bound,
-                "advertised.listeners": told,
-                "listener.security.protocol.map": f"BROKER:{protocol},FAR:{protocol},CONTROLLER:PLAINTEXT",
-                "inter.broker.listener.name": "FAR" if apart else "BROKER",
-                "controller.listener.names": "CONTROLLER",
-                "controller.quorum.voters": ",".join(f"{one}@127.0.0.1:{port}" for one, port in voters.items()),
-                "min.insync.replicas": min(count, 2),
-                "offsets.topic.replication.factor": count,
-                "offsets.topic.num.partitions": 8,
-                "transaction.state.log.num.partitions": 8,
-                "group.initial.rebalance.delay.ms": 0,
-            }
-            write_properties(file := self.folder / f"{id_}.properties", settings | self.settings)
-            if self.program == KAFKA:
-                apache_kafka.format_storage(str(file), Server.CLUSTER_ID)
-            else:
-                subprocess.check_output([self.program, "storage", "format", "-t", Server.CLUSTER_ID, "-c", file])
+            for id_, (far, near) in links.items():
+                self.cluster.servers[id_].add_listener("FAR", near, far, protocol)
+        self.cluster.format(self.program)
 
     def start(self) -> None:
-        """Starts the nodes that do not run, and waits for their ports."""
-        command = [self.program, "server"]
-        if self.program == KAFKA:
-            quiet = "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn"
-            command = ["java", *JVM, quiet, "-cp", apache_kafka.class_path(), "kafka.Kafka"]
-        for id_ in self.ports.keys() - self.processes.keys():
-            self.processes[id_] = Process()
-            self.processes[id_].spawn([*command, f"{self.folder}/{id_}.properties"], f"{self.folder}/{id_}.log")
-        until("all nodes listen", lambda: all(map(self.listens, self.ports)), 300)
-
-    def listens(self, id_: int) -> bool:
-        assert self.processes[id_].process.poll() is None, (self.folder / f"{id_}.log").read_text()
-        return listens(self.ports[id_])
+        self.cluster.start(self.program)
 
     def close(self) -> None:
         for load in self.loads:
             load.kill()
             load.wait()
-        for node in self.processes.values():
-            node.end()
+        self.cluster.end()
 
     def spawn(self, verb: str, **options: object) -> subprocess.Popen[str]:
-        flags = [f"-{name}={value}" for name, value in {"b": self.address, "limit": "10m", **options}.items()]
+        flags = [f"-{name}={value}" for name, value in {"b": self.cluster.address, "limit": "10m", **options}.items()]
         command = [str(TOP / "target/bench-load"), verb, *flags]
         self.loads.append(subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True))
         return self.loads[-1]
@@ -111,16 +85,12 @@ class Nodes:
         while self.program == KAFKA and time.monotonic() < end:
             work()
 
-    def total(self, *fields: int) -> int:
-        """The sum of these fields of all nodes, numbered as in proc_pid_stat(5)."""
-        lines = (Path(f"/proc/{node.process.pid}/stat").read_text() for node in self.processes.values())
-        return sum(int(line.rsplit(")", 1)[1].split()[field - 3]) for line in lines for field in fields)
-
     def cpu_seconds(self) -> float:
-        return self.total(14, 15) / os.sysconf("SC_CLK_TCK")
+        return sum(node.cpu_seconds() for node in self.cluster.servers.values())
 
     def memory_mib(self) -> float:
-        return self.total(24) * os.sysconf("SC_PAGESIZE") / 2**20
+        sizes = (Path(f"/proc/{node.process.pid}/statm").read_text() for node in self.cluster.servers.values())
+        return sum(int(pages.split()[1]) for pages in sizes) * os.sysconf("SC_PAGESIZE") / 2**20
 
     def disk_writes(self) -> int:
         """The writes and flushes that the nodes' disk has completed."""

@@ -15,8 +15,7 @@ from confluent_kafka import Producer
 
 from support import TOP, apache_kafka
 from support.access import AccessNode, Console, token
-from support.mixed_cluster import write_properties
-from support.node import Process, free_ports, until
+from support.node import KAFKA, Configured, free_ports, until
 from support.web import Web, tool
 
 OLDEST = {"from": "oldest"}
@@ -192,14 +191,13 @@ def test_a_change_that_is_too_heavy_for_the_writer_is_stored(node: AccessNode) -
 
 @pytest.mark.skipif(bool(apache_kafka.missing()), reason=apache_kafka.missing())
 def test_the_console_shows_a_broker_of_kafka_unless_the_address_matters(tmp_path: Path) -> None:
-    kafka, file, (users, nodes) = Process(), tmp_path / "kafka.properties", free_ports(2)
+    users, nodes = free_ports(2)
     with AccessNode(tmp_path, "PLAIN") as node:
-        settings = dict(line.split("=", 1) for line in Path(node.file).read_text().splitlines())
         listeners = f"USERS://127.0.0.1:{users},NODES://127.0.0.1:{nodes}"
         own = {"process.roles": "broker", "node.id": 2, "listeners": listeners, "log.dirs": tmp_path / "kafka"}
-        write_properties(file, settings | own)
-        assert tool("storage", "format", "-t", node.CLUSTER_ID, "-c", file).returncode == 0
-        kafka.spawn(apache_kafka.server(str(file)), f"{file}.log")
+        kafka = Configured(tmp_path / "2", node.settings | own)
+        kafka.format()
+        kafka.start(program=KAFKA)
         try:
             there = ("--bootstrap-server", f"127.0.0.1:{nodes}", "--topic", "there")
             until("Kafka serves", lambda: not tool("topics", "--create", *there, "--replica-assignment=2").returncode)

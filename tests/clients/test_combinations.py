@@ -18,7 +18,7 @@ from confluent_kafka import AcknowledgeType, ShareConsumer
 
 from drills.tiered_takeover import CLASS, PLUG_IN
 from support import TOP, apache_kafka
-from support.node import until
+from support.node import KAFKA, until
 from support.tiered_cluster import BROKER, EARLIEST, EARLIEST_LOCAL, LATEST
 from support.topic_kinds import ABORTED, COUNT, KINDS, SETTINGS, Refused, Site, expected, value
 from support.web import tool
@@ -157,7 +157,7 @@ def backup_and_restore(stage: Stage) -> Check:
 def copy_of_the_disks(stage: Stage) -> Check:
     """The cluster runs on an old copy for some sweeps of the bucket, and then on its newest disks again."""
     site, added = stage.filled(), range(COUNT, COUNT + 4)
-    data, old, new = site.nodes[1].data, stage.directory / "old", stage.directory / "new"
+    data, old, new = site.servers[1].data, stage.directory / "old", stage.directory / "new"
     site.stop()
     shutil.copytree(data, old)
     site.start()
@@ -248,8 +248,8 @@ def without_broker_3(stage: Stage, **settings: object) -> Site:
     site = stage.filled(3, "3:2", broker_session_timeout_ms=3000, broker_heartbeat_interval_ms=300, **settings)
     topics = [site.topic(kind) for kind in KINDS]
     until("the follower has all", lambda: all(one.offset(LATEST, 2) == one.offset(LATEST) for one in topics))
-    site.nodes[3].kill()
-    shutil.rmtree(site.nodes[3].data)
+    site.servers[3].kill()
+    shutil.rmtree(site.servers[3].data)
     return site
 
 
@@ -285,21 +285,20 @@ def takeover(stage: Stage) -> Check:
     """Kafka takes the place of a node that has the kinds without an obstacle, and gives it back."""
     if apache_kafka.missing():
         pytest.skip(apache_kafka.missing())
-    checked = tool("takeover", "check", stage.filled().nodes[1].file, "--back", "--json")
+    checked = tool("takeover", "check", stage.filled().servers[1].file, "--back", "--json")
     findings = [json.dumps(one) for one in json.loads(checked.stdout)["obstacles"]]
     obstacles = {kind: [one for one in findings if re.search(f"topics? {kind}", one)] for kind in KINDS}
     kinds = [kind for kind in KINDS if not obstacles[kind]]
     # Maven has Kafka's own plug-in, and not the one for S3.
     store = {"remote_log_storage_manager_class_name": CLASS, "rsm_config_dir": stage.directory / "copies"}
     site = stage.empty("mixed", 1, **store).fill(kinds)
-    node = site.nodes[1]
+    node = site.servers[1]
     site.stop()
-    node.start(apache_kafka.server(str(node.file), more=PLUG_IN))
-    until("Kafka listens", node.is_up, 300)
+    node.kafka = apache_kafka.Jvm(more=PLUG_IN)
+    node.start(node.port, program=KAFKA)
     for kind in kinds:
         takes_more(site, kind)
-    node.process.terminate()
-    node.process.wait(300)
+    node.stop()
     site.start()
 
     def check(kind: str) -> None:
@@ -319,7 +318,7 @@ def deletion(stage: Stage) -> Check:
         site.run("topics", "--delete", "--topic", kind)
         left.remove(kind)
         until("its records are gone", lambda: not site.places_of(kind))
-        until("its folder is gone", lambda: not list(site.nodes[1].data.glob(f"{kind}-0*")))
+        until("its folder is gone", lambda: not list(site.servers[1].data.glob(f"{kind}-0*")))
         for other in left:
             site.until_has(other)
 
@@ -412,7 +411,7 @@ def origin(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
 def use(request: pytest.FixtureRequest, origin: Site, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Check]:
     with Stage(tmp_path_factory.mktemp("combinations"), origin) as stage:
         yield USES[request.param](stage)
-        assert not [log for log in stage.directory.glob("*/*.log") if "panicked" in log.read_text()]
+        assert not [log for log in stage.directory.glob("*/*/server.properties.log") if "panicked" in log.read_text()]
 
 
 def test_the_page_has_every_pair() -> None:

@@ -15,8 +15,7 @@ from confluent_kafka import KafkaError, Producer
 
 from support import TOP
 from support.access import TOKENS, AccessNode, Console, token
-from support.mixed_cluster import write_properties
-from support.node import Server, free_ports, until
+from support.node import Server, free_ports, until, write_properties
 from support.web import Web, tool
 
 STORES = TOP / "src/network/tls/tests/stores"

@@ -84,7 +84,7 @@ def test_a_restore_needs_the_tags(sites: Sites, tmp_path: Path) -> None:
     west.check_masked("people", 6)
 
     west.run("topics", "--delete", "--topic", "people")
-    tiered = ("restore", "--from-tiered", str(east.nodes[1].file), "--encryption-key", "none")
+    tiered = ("restore", "--from-tiered", str(east.servers[1].file), "--encryption-key", "none")
     with pytest.raises(Refused, match="name their tags by --masked-tags"):
         west.run(*tiered)
     west.run(*tiered, "--masked-tags", "PII")

@@ -35,7 +35,7 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[MaskedSite]:
             "topics", "--create", "--topic=_schemas", "--replica-assignment=1", "--config=cleanup.policy=compact"
         )
         yield started
-        assert not [log for log in started.directory.glob("*.log") if b"panicked" in log.read_bytes()]
+        assert not [node for node in started.servers if "panicked" in started.log(node)]
 
 
 def people(schema_id: int, count: int, ssn: str = SECRET) -> list[bytes]:
@@ -270,7 +270,7 @@ def test_tags_cannot_be_taken_from_the_registry_without_the_right(site: MaskedSi
 
 def test_nodes_that_mask_nothing_stay_out(site: MaskedSite, tmp_path: Path) -> None:
     site.masked("kept")
-    port = int(str(site.nodes[1].settings["controller.quorum.voters"]).rsplit(":", 1)[1])
+    port = int(str(site.servers[1].settings["controller.quorum.voters"]).rsplit(":", 1)[1])
     finalized = site.ask("ApiVersions", 3, {"client_software_name": "a", "client_software_version": "1"})
     names = [one["name"] for one in finalized["finalized_features"]]
     features = [{"name": name, "min_supported_version": 0, "max_supported_version": 999} for name in names]
@@ -278,7 +278,7 @@ def test_nodes_that_mask_nothing_stay_out(site: MaskedSite, tmp_path: Path) -> N
     asked = {"broker_id": 9, "cluster_id": cluster_id, "features": features, "log_dirs": [b"\x7f" * 16]}
     with closing(Connection(port)) as controller:
         assert controller.ask("BrokerRegistration", 3, asked)["error_code"] == UNSUPPORTED_VERSION
-    assert "so it masks no fields" in (site.directory / "1.properties.log").read_text()
+    assert "so it masks no fields" in site.log(1)
     with (
         Site(tmp_path / "open", authorizer_class_name="") as open_site,
         pytest.raises(Refused, match="needs an authorizer"),
@@ -337,8 +337,8 @@ def test_a_mirror_gets_only_what_its_user_may_see_and_never_replaces_the_origina
             until("the schemas have arrived", lambda name=name: starts("bob", name))  # type: ignore[misc]
             far.topic(name).until_offset(LATEST, 20)
             assert far.topic(name).read() == people(schema_id, 20, "")
-            assert SECRET not in far.dumped(stored_records(far.nodes[1].data / f"{name}-0"))
-        assert not [file for file in far.nodes[1].data.rglob("*.log") if SECRET.encode() in file.read_bytes()]
+            assert SECRET not in far.dumped(stored_records(far.servers[1].data / f"{name}-0"))
+        assert not [file for file in far.servers[1].data.rglob("*.log") if SECRET.encode() in file.read_bytes()]
         assert "have arrived without their masked fields" in checked(far, site)
         until("the schemas have arrived", lambda: starts("ann", "whole"))
         far.topic("whole").until_offset(LATEST, 20)
@@ -374,11 +374,11 @@ def checked(far: MaskedSite, site: MaskedSite) -> str:
 def test_a_broker_that_cannot_reach_the_schemas_sends_no_records(site: MaskedSite) -> None:
     site.put("behind", people(site.masked("behind", "2"), 1))
     site.check_masked("behind", 1, broker=2)
-    site.nodes[1].process.send_signal(signal.SIGSTOP)
+    site.servers[1].process.send_signal(signal.SIGSTOP)
     try:
         until("the records are withheld", lambda: not site.fetch_as("bob", "behind", broker=2)["records"])
         assert site.fetch_as("bob", "behind", broker=2)["error_code"] == REPLICA_NOT_AVAILABLE
         assert SECRET.encode() in site.fetch_as("ann", "behind", broker=2)["records"]
     finally:
-        site.nodes[1].process.send_signal(signal.SIGCONT)
+        site.servers[1].process.send_signal(signal.SIGCONT)
     site.check_masked("behind", 1, broker=2)

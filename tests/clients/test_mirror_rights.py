@@ -6,9 +6,8 @@ from pathlib import Path
 from confluent_kafka import Producer, TopicPartition
 
 from drills.crash_txn import client
-from drills.mirror_cluster import TIMEOUT, Cluster, Link, Stage, output_of, stage_in
-from support.mixed_cluster import write_properties
-from support.node import binary
+from drills.mirror_cluster import TIMEOUT, Link, Region, Stage, output_of, stage_in
+from support.node import binary, write_properties
 
 PLAIN = "org.apache.kafka.common.security.plain.PlainLoginModule required"
 # The test itself is anonymous, and may do all. The link's user and its owner come in by the listener LINK.
@@ -33,12 +32,12 @@ def login(user: str) -> dict[str, str]:
     return {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "PLAIN", "sasl.jaas.config": jaas}
 
 
-def tool(cluster: Cluster, line: str) -> str:
+def tool(cluster: Region, line: str) -> str:
     name, *arguments = line.split()
     return output_of(binary(), name, "--bootstrap-server", cluster.address, *arguments)
 
 
-def allow(cluster: Cluster, user: str, resource: str, *operations: str) -> None:
+def allow(cluster: Region, user: str, resource: str, *operations: str) -> None:
     named = " ".join(f"--operation {operation}" for operation in operations)
     tool(cluster, f"acls --add --allow-principal User:{user} {resource} {named}")
 
@@ -49,7 +48,7 @@ def allow(cluster: Cluster, user: str, resource: str, *operations: str) -> None:
     cluster.stage.until(f"{user} has the rights", is_known)
 
 
-def commit(cluster: Cluster, offset: int) -> None:
+def commit(cluster: Region, offset: int) -> None:
     with cluster.asker("readers") as asker:
         asker.commit(offsets=[TopicPartition("orders", 0, offset)], asynchronous=False)
 
@@ -81,8 +80,8 @@ class OwnedLink(Link):
             raise
 
 
-def filled_source(stage: Stage) -> Cluster:
-    source = Cluster(stage, "source").format(more={1: GUARDED}).start()
+def filled_source(stage: Stage) -> Region:
+    source = Region(stage, "source").format(more={1: GUARDED}).start()
     source.create("orders", 1)
     producer = Producer(client(source.address))
     for number in range(10):
@@ -98,7 +97,7 @@ def filled_source(stage: Stage) -> Cluster:
 def test_the_copier_needs_the_rights_that_the_docs_name_and_no_others(tmp_path: Path) -> None:
     with stage_in(tmp_path) as stage:
         source = filled_source(stage)
-        destination = Cluster(stage, "destination").format(more={1: GUARDED}).start()
+        destination = Region(stage, "destination").format(more={1: GUARDED}).start()
 
         def arrived() -> tuple[bool, bool, bool]:
             acls, quotas = tool(destination, "acls --list"), tool(destination, "configs --describe --user shop")

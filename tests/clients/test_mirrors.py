@@ -1,4 +1,4 @@
-"""Cluster mirrors with real clients: the short form of scripts/mirror-drill, a link that logs in, and a pause."""
+"""Region mirrors with real clients: the short form of scripts/mirror-drill, a link that logs in, and a pause."""
 
 import socket
 from pathlib import Path
@@ -7,12 +7,12 @@ import pytest
 from confluent_kafka import Producer, TopicPartition
 
 from drills.crash_txn import client
-from drills.mirror_cluster import TIMEOUT, Cluster, Link, output_of, run, stage_in
+from drills.mirror_cluster import TIMEOUT, Link, Region, output_of, run, stage_in
 from drills.mirror_load import PARTITIONS, TOPIC, Writer, assert_same, stored_at
 from drills.mirror_moves import switch
 from support import TOP, apache_kafka
-from support.mixed_cluster import KAFKA, PASSWORD, jaas
-from support.node import binary
+from support.mixed_cluster import PASSWORD, jaas
+from support.node import KAFKA, binary
 
 
 @pytest.mark.skipif(bool(apache_kafka.missing()), reason=apache_kafka.missing())
@@ -39,8 +39,8 @@ def test_a_link_logs_in_with_scram_over_tls(tmp_path: Path) -> None:
         "sasl.jaas.config": jaas("scram"),
     }
     with stage_in(tmp_path) as stage:
-        source = Cluster(stage, "source").format(more={1: protection}).start()
-        destination = Cluster(stage, "destination").format().start()
+        source = Region(stage, "source").format(more={1: protection}).start()
+        destination = Region(stage, "destination").format().start()
         user = f"--entity-type users --entity-name node --add-config SCRAM-SHA-512=[password={PASSWORD}]"
         output_of(binary(), "configs", "--bootstrap-server", source.address, "--alter", *user.split())
         source.create(TOPIC, PARTITIONS)
@@ -65,8 +65,8 @@ def test_a_link_logs_in_with_scram_over_tls(tmp_path: Path) -> None:
 
 def test_a_paused_topic_has_a_lag_after_a_restart_and_fails_over_past_a_dead_address(tmp_path: Path) -> None:
     with stage_in(tmp_path) as stage, socket.create_server(("127.0.0.1", 0)) as mute:
-        source = Cluster(stage, "source").format().start()
-        destination = Cluster(stage, "destination").format().start()
+        source = Region(stage, "source").format().start()
+        destination = Region(stage, "destination").format().start()
         source.create(TOPIC, 1)
         producer = Producer(client(source.address))
         producer.produce(TOPIC, b"one")

@@ -25,7 +25,7 @@ SETTINGS = [
 ]
 
 
-class Cluster(Process):
+class DevNodes(Process):
     """Three nodes of `vltava dev`, which kills and starts them on command."""
 
     admin: AdminClient
@@ -85,8 +85,8 @@ class Cluster(Process):
 
 
 @pytest.fixture
-def cluster(tmp_path: Path) -> Iterator[Cluster]:
-    made = Cluster()
+def cluster(tmp_path: Path) -> Iterator[DevNodes]:
+    made = DevNodes()
     try:
         yield made.start(tmp_path)
     finally:
@@ -167,7 +167,7 @@ class Load:
             thread.join(60)
 
 
-def test_no_record_is_lost_or_comes_again_when_leaders_die(cluster: Cluster) -> None:
+def test_no_record_is_lost_or_comes_again_when_leaders_die(cluster: DevNodes) -> None:
     cluster.admin.create_topics([NewTopic(TOPIC, 3, 3)])[TOPIC].result(30)
     config = ["--entity-type", "groups", "--entity-name", GROUP, "--add-config", "share.auto.offset.reset=earliest"]
     command = [binary(), "configs", "--bootstrap-server", cluster.address, "--alter", *config]

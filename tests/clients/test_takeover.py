@@ -9,8 +9,8 @@ import pytest
 
 from drills.takeover import Drill, Size
 from support import apache_kafka
-from support.mixed_cluster import KAFKA, VLTAVA, Shape
-from support.node import binary, until
+from support.mixed_cluster import Shape
+from support.node import KAFKA, VLTAVA, binary, until
 from support.tiered_cluster import Cluster
 
 
@@ -35,7 +35,7 @@ def test_three_nodes_there_and_back_under_load(tmp_path: Path) -> None:
         assert drill.replace(VLTAVA) == []
 
         # The way back begins with a node that has died.
-        drill.cluster.nodes[2].kill()
+        drill.cluster.servers[2].kill()
         assert drill.replace(KAFKA)[0] == 2
         drill.check()
 

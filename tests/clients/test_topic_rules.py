@@ -14,8 +14,15 @@ from confluent_kafka import KafkaError, KafkaException, Producer
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewPartitions, NewTopic
 
 from support import apache_kafka
-from support.mixed_cluster import KAFKA, VLTAVA, write_properties
-from support.node import Node, Process, Server, free_ports, until
+from support.node import (
+    KAFKA,
+    VLTAVA,
+    Configured,
+    Node,
+    Server,
+    free_ports,
+    until,
+)
 from support.web import tool
 
 SAFE = "name NOT LIKE 'prod.%' OR (replicas >= 2 AND partitions <= 4 AND retention.ms <= 604800000)"
@@ -23,7 +30,7 @@ NAMES = "name LIKE 'prod.%' OR name LIKE 'test.%'"
 
 
 @dataclass
-class Cluster:
+class Admin:
     address: str
     broker_file: str
     admin: AdminClient
@@ -61,20 +68,16 @@ def broken_rule(futures: dict[Any, Future[Any]]) -> str:
     scope="module",
     params=[VLTAVA, pytest.param(KAFKA, marks=pytest.mark.skipif(bool(apache_kafka.missing()), reason="no Java"))],
 )
-def cluster(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+def cluster(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Admin]:
     """A controller, whose defaults differ from those of its two brokers."""
     directory, (quorum, *ports) = tmp_path_factory.mktemp("rules"), free_ports(3)
     common = {"controller.quorum.voters": f"9@127.0.0.1:{quorum}", "controller.listener.names": "CONTROLLER"}
     settings = common | {"node.id": 9, "process.roles": "controller", "listeners": f"CONTROLLER://127.0.0.1:{quorum}"}
     settings |= {"num.partitions": 5, "default.replication.factor": 2}
     with ExitStack() as running:
-        if request.param == KAFKA:
-            write_properties(file := directory / "kafka.properties", settings | {"log.dirs": directory / "kafka"})
-            apache_kafka.format_storage(str(file), Server.CLUSTER_ID)
-            controller = Process()
-            controller.spawn(apache_kafka.server(str(file)), f"{file}.log")
-        else:
-            controller = Server(str(directory / "9"), **settings).start()
+        controller = Configured(directory / "9", settings)
+        controller.format(program=request.param)
+        controller.start(program=request.param)
         running.callback(controller.end)
         brokers = []
         for id_, port in enumerate(ports, 1):
@@ -85,18 +88,18 @@ def cluster(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFac
             running.callback(brokers[-1].end)
             brokers[-1].start(port)
         address = f"127.0.0.1:{ports[0]}"
-        made = Cluster(address, brokers[0].file, AdminClient({"bootstrap.servers": address}))
+        made = Admin(address, brokers[0].file, AdminClient({"bootstrap.servers": address}))
         until("both brokers serve", lambda: len(made.admin.list_topics(timeout=30).brokers) == 2)
         assert made.create("prod.old", 9, 1) == ""
         done = made.for_all("--alter", "--add-config", f"topic.rule.safe=[{SAFE}],topic.rule.names=[{NAMES}]")
         assert done.returncode == 0, done
         for port in ports:
-            seen = Cluster(f"127.0.0.1:{port}", "", made.admin)
+            seen = Admin(f"127.0.0.1:{port}", "", made.admin)
             seen.await_text("configs --entity-type brokers --entity-default --describe", f"topic.rule.safe={SAFE}")
         yield made
 
 
-def test_a_new_topic_must_meet_every_rule(cluster: Cluster) -> None:
+def test_a_new_topic_must_meet_every_rule(cluster: Admin) -> None:
     assert cluster.create("orders", 1, 2) == cluster.create("__orders", 1, 2) == "names"
     assert cluster.create("prod.a", 1, 1) == cluster.create("prod.a", 1, 1, validate_only=True) == "safe"
     assert cluster.create("prod.a", 1, 2, retention_ms="-1") == "safe"
@@ -109,7 +112,7 @@ def test_a_new_topic_must_meet_every_rule(cluster: Cluster) -> None:
         cluster.create("prod.old", 1, 1)
 
 
-def test_automatic_creation_follows_the_rules_except_for_internal_topics(cluster: Cluster) -> None:
+def test_automatic_creation_follows_the_rules_except_for_internal_topics(cluster: Admin) -> None:
     producer = Producer({"bootstrap.servers": cluster.address})
     error = producer.list_topics("orders", timeout=30).topics["orders"].error
     assert error is not None and error.code() == KafkaError.POLICY_VIOLATION
@@ -119,7 +122,7 @@ def test_automatic_creation_follows_the_rules_except_for_internal_topics(cluster
 
 
 @pytest.mark.filterwarnings("ignore:alter_configs has been deprecated")
-def test_a_change_must_not_break_a_rule_that_the_topic_has_met(cluster: Cluster, tmp_path: Path) -> None:
+def test_a_change_must_not_break_a_rule_that_the_topic_has_met(cluster: Admin, tmp_path: Path) -> None:
     admin = cluster.admin
 
     def retain(name: str, value: str) -> str:
@@ -147,14 +150,14 @@ def test_a_change_must_not_break_a_rule_that_the_topic_has_met(cluster: Cluster,
     assert len(admin.list_topics(timeout=30).topics["prod.b"].partitions[0].replicas) == 2
 
 
-def test_a_default_of_the_brokers_must_not_break_a_rule(cluster: Cluster) -> None:
+def test_a_default_of_the_brokers_must_not_break_a_rule(cluster: Admin) -> None:
     assert cluster.create("prod.0", 1, 2) == ""
     done = cluster.for_all("--alter", "--add-config", "log.retention.ms=604800001")
     assert done.returncode == 1 and "Topic 'prod.0' would break the rule topic.rule.safe" in done.stderr, done
     assert cluster.for_all("--alter", "--add-config", "log.retention.ms=604799999").returncode == 0
 
 
-def test_an_invalid_rule_is_refused(cluster: Cluster) -> None:
+def test_an_invalid_rule_is_refused(cluster: Admin) -> None:
     done = cluster.for_all("--alter", "--add-config", "topic.rule.typo=[replica >= 3]")
     assert done.returncode == 1 and "replica is neither name, partitions, replicas nor" in done.stderr, done
     done = cluster.run(
@@ -163,13 +166,13 @@ def test_an_invalid_rule_is_refused(cluster: Cluster) -> None:
     assert done.returncode == 1 and "use --entity-default" in done.stderr, done
 
 
-def test_a_misspelled_rule_is_refused(cluster: Cluster) -> None:
+def test_a_misspelled_rule_is_refused(cluster: Admin) -> None:
     for key in "Topic.Rule.few", "topic.rules.few":
         done = cluster.for_all("--alter", "--add-config", f"{key}=[partitions < 9]")
         assert done.returncode == 1 and "would have no effect" in done.stderr, done
 
 
-def test_the_way_back_names_the_rules(cluster: Cluster) -> None:
+def test_the_way_back_names_the_rules(cluster: Admin) -> None:
     checked = tool("takeover", "check", cluster.broker_file, "--back")
     assert checked.returncode == 1 and "topic.rule.safe" in checked.stdout, checked
     assert "would accept topics and changes that break this rule" in checked.stdout
@@ -177,7 +180,7 @@ def test_the_way_back_names_the_rules(cluster: Cluster) -> None:
 
 def test_a_rule_of_the_file_holds_until_a_blank_one_replaces_it(own_node_with: Callable[..., Node]) -> None:
     node = own_node_with(f"topic.rule.names={NAMES}")
-    single = Cluster(node.address, "", AdminClient({"bootstrap.servers": node.address}))
+    single = Admin(node.address, "", AdminClient({"bootstrap.servers": node.address}))
     assert single.create("orders", 1, 1) == "names"
     assert single.for_all("--alter", "--add-config", "topic.rule.names=[]").returncode == 0
     assert single.create("orders", 1, 1) == ""

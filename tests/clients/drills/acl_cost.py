@@ -19,8 +19,7 @@ from confluent_kafka.admin import (
 )
 
 from support.access import TOKENS, AccessNode
-from support.mixed_cluster import write_properties
-from support.node import binary, until
+from support.node import binary, until, write_properties
 
 ACLS, GROUPS = 10_000, 200
 TOPIC = "team-0100.orders"

@@ -14,11 +14,12 @@ from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from pathlib import Path
-from typing import Any
+from typing import Any, Self
 
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, Producer, TopicPartition
 
-from support.node import Server, free_ports, until
+from support.node import VLTAVA, until
+from support.nodes import Nodes, combined
 from support.store_server import StoreServer
 from support.stores import new_store
 from support.tiered_cluster import EAGER, Brokers, Topic, replicated
@@ -31,30 +32,19 @@ DISKLESS = {"diskless.enable": "true", "min.insync.replicas": 2}
 WRITE, READ, GB_MONTH = 0.005 / 1000, 0.0004 / 1000, 0.023
 
 
-class Trio(Brokers):
+class Trio(Nodes, Brokers):
     """Three nodes that are brokers and controllers."""
 
     def __init__(self, directory: Path, settings: dict[str, Any]) -> None:
-        ports = free_ports(6)
-        super().__init__(dict(enumerate(ports[:3], 1)))
-        controllers = dict(enumerate(ports[3:], 1))
-        self.servers = dict[int, Server]()
-        for node, port in self.ports.items():
-            own = {
-                "node.id": node,
-                "process.roles": "broker,controller",
-                "controller.quorum.voters": ",".join(f"{one}@127.0.0.1:{at}" for one, at in controllers.items()),
-                "listeners": f"PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:{controllers[node]}",
-                "broker.heartbeat.interval.ms": 500,
-                "broker.session.timeout.ms": 3000,
-            }
-            self.servers[node] = Server(str(directory / str(node)), **EAGER | replicated(3) | own | settings)
+        quick = {"broker.heartbeat.interval.ms": 500, "broker.session.timeout.ms": 3000}
+        super().__init__(directory, combined(3), EAGER | replicated(3) | quick | settings)
+        self.format()
 
-    def start(self) -> None:
-        for server in self.servers.values():
-            server.start()
+    def start(self, program: str = VLTAVA) -> Self:
+        super().start(program)
         for node in self.ports:
             self.until_whole(node)
+        return self
 
     def until_whole(self, node: int) -> None:
         """Waits until `node` knows all brokers, and all replicas are in sync."""

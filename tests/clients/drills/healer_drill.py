@@ -15,7 +15,8 @@ from typing import Any
 
 from confluent_kafka import KafkaError, Message, Producer, TopicPartition
 
-from support.node import Server, binary, free_ports, until
+from support.node import binary, serving_threads, until
+from support.nodes import Nodes
 from support.tiered_cluster import BROKER, Brokers
 
 MB = 1 << 20
@@ -43,27 +44,19 @@ HASTY = {
 }
 
 
-class Site(Brokers):
+class Site(Nodes, Brokers):
     """Brokers from 1 on, and a controller of its own, which has no way to ask them."""
 
     def __init__(self, stack: ExitStack, directory: Path, count: int, settings: dict[str, Any], disks: bool) -> None:
-        controller, *ports = free_ports(count + 1)
-        super().__init__(dict(enumerate(ports, 1)))
-        self.directory, self.servers = directory, dict[int, Server]()
-        for node, port in {0: controller, **self.ports}.items():
+        roles = {0: "controller"} | dict.fromkeys(range(1, count + 1), "broker")
+        super().__init__(directory, roles, USUAL | {"serving.threads": serving_threads()} | settings)
+        for node, server in self.servers.items():
             self.disk(node).mkdir()
             if disks and node:
                 subprocess.run(["mount", "-t", "tmpfs", "-o", f"size={DISK}", "tmpfs", self.disk(node)], check=True)
                 stack.callback(unmount, self.disk(node))
-            own = {
-                "node.id": node,
-                "process.roles": "broker" if node else "controller",
-                "controller.quorum.voters": f"0@127.0.0.1:{controller}",
-                "listeners": f"{'PLAINTEXT' if node else 'CONTROLLER'}://127.0.0.1:{port}",
-                "log.dirs": self.disk(node) / "data",
-            }
-            self.servers[node] = Server(str(directory / str(node)), **USUAL | own | settings)
-            stack.callback(self.servers[node].end)
+            server.settings["log.dirs"] = self.disk(node) / "data"
+        stack.callback(self.format().end)
 
     def disk(self, node: int) -> Path:
         return self.directory / f"disk{node}"
@@ -72,7 +65,7 @@ class Site(Brokers):
         usage = shutil.disk_usage(self.disk(node))
         return 100 - 100 * usage.free / usage.total
 
-    def start(self, count: int) -> None:
+    def start_first(self, count: int) -> None:
         for node in range(count + 1):
             self.servers[node].start()
 
@@ -95,9 +88,6 @@ class Site(Brokers):
 
     def why(self) -> Any:
         return json.loads(self.tool("why", "--json", "healer"))
-
-    def log(self) -> str:
-        return Path(self.servers[0].file + ".log").read_text()
 
 
 class Load:
@@ -183,7 +173,7 @@ def drill(directory: Path, count: int, partition_bytes: int, disks: bool) -> dic
     """Returns the figures. With `disks` each broker has a small file system, and one of them gets too full."""
     settings = HASTY | ({"healer.disk.max.percent": 85} if disks else {})
     with site_of(directory, NEW, settings, disks) as site:
-        site.start(DEAD)
+        site.start_first(DEAD)
         replicas = [[(first + at) % DEAD + 1 for at in range(3)] for first in range(count)]
         topic = site.create(*replicas, settings={"min.insync.replicas": 2}).name
         load, watch = Load(site, topic, count), Watch(site.partitions(topic))
@@ -251,7 +241,7 @@ def drill(directory: Path, count: int, partition_bytes: int, disks: bool) -> dic
 def quiet(directory: Path, minutes: float) -> dict[str, Any]:
     """Ordinary load that changes from minute to minute, with the default timings."""
     with site_of(directory, 3, {"healer.level": "on"}) as site:
-        site.start(3)
+        site.start_first(3)
         topic = site.create(*[[first % 3 + 1, (first + 1) % 3 + 1] for first in range(12)], settings={}).name
         before = [one["replica_nodes"] for one in site.partitions(topic)]
         load, chance = Load(site, topic, 12), random.Random(1)
@@ -264,7 +254,7 @@ def quiet(directory: Path, minutes: float) -> dict[str, Any]:
                     load.send(partition, size)
                 time.sleep(0.5)
         load.check()
-        moves, state = site.log().count("the healer move"), site.why()["state"]
+        moves, state = site.log(0).count("the healer move"), site.why()["state"]
         assert moves == 0 and [one["replica_nodes"] for one in site.partitions(topic)] == before, state
         assert minutes < 2 or state == "the healer has nothing to do (level on)", state
         return {"minutes": minutes, "records": load.sent, "moves": moves, "state": state}

@@ -11,8 +11,7 @@ from pathlib import Path
 from drills.mirror_cluster import JAVA_TOOLS
 from support import apache_kafka
 from support.masked_site import SECRET, MaskedSite, person
-from support.mixed_cluster import write_properties
-from support.node import free_ports, until
+from support.node import KAFKA, Configured, free_ports, until
 
 CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
 COUNT, MEASURED, PASSES = 2_000, 500_000, 10
@@ -47,23 +46,17 @@ def check_consumers(site: MaskedSite) -> None:
 
 
 def check_kafka_stays_out(site: MaskedSite) -> None:
-    own = site.nodes[1].settings
+    own = site.servers[1].settings
     settings = {key: own[key] for key in ("controller.quorum.voters", "controller.listener.names")}
     settings |= {"process.roles": "broker", "node.id": 2, "log.dirs": site.directory / "kafka"}
     settings |= {"listeners": f"PLAINTEXT://127.0.0.1:{free_ports(1)[0]}"}
-    write_properties(file := site.directory / "kafka.properties", settings)
-    apache_kafka.format_storage(str(file), site.ask("Metadata", 9, {"topics": []})["cluster_id"])
-    with subprocess.Popen(apache_kafka.server(str(file)), stderr=subprocess.DEVNULL) as kafka:
-        try:
-            log = site.directory / "1.properties.log"
-            until("Kafka is refused", lambda: "would not protect those fields" in log.read_text(), 300)
-        finally:
-            kafka.kill()
-
-
-def cpu_seconds(site: MaskedSite) -> float:
-    fields = Path(f"/proc/{site.nodes[1].process.pid}/stat").read_text().rsplit(")", 1)[1].split()
-    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+    kafka = Configured(site.directory / "2", settings)
+    kafka.format(program=KAFKA, cluster_id=site.cluster_id)
+    try:
+        kafka.start(program=KAFKA)
+        until("Kafka is refused", lambda: "would not protect those fields" in site.log(1), 300)
+    finally:
+        kafka.end()
 
 
 def read_all(site: MaskedSite, user: str, name: str) -> None:
@@ -89,10 +82,10 @@ def measure(site: MaskedSite) -> None:
             site.put(name, values, producer, spacing_ms=0)
         for user in ("ann", "bob"):
             read_all(site, user, name)
-            before = cpu_seconds(site)
+            before = site.servers[1].cpu_seconds()
             for _ in range(PASSES):
                 read_all(site, user, name)
-            rate = PASSES * MEASURED / max(cpu_seconds(site) - before, 0.01)
+            rate = PASSES * MEASURED / max(site.servers[1].cpu_seconds() - before, 0.01)
             right = "with" if user == "ann" else "without"
             print(f"{name:5} {right:7} the right: {rate / 1e6:6.2f} million records a second and core")
 

@@ -15,11 +15,17 @@ from confluent_kafka.admin import AdminClient, NewTopic
 from drills.crash import Load
 from drills.crash_txn import client
 from support import apache_kafka
-from support.mixed_cluster import KAFKA, VLTAVA, MixedNode, Relay, Shape, write_properties
-from support.node import binary, free_ports, listens, until
+from support.mixed_cluster import Relay
+from support.node import (
+    VLTAVA,
+    binary,
+    free_ports,
+    until,
+    write_properties,
+)
+from support.nodes import BOTH, Nodes
 
 TIMEOUT = 60
-BOTH = "broker,controller"
 CLUSTER_IDS = {"source": "4L6g3nShT-eMCtK--X86sw", "destination": "MkU3OEVBNTcwNTJENDM2Qg"}
 # Kafka's console consumer.
 JAVA_TOOLS = (f"org.apache.kafka:kafka-tools:{apache_kafka.RELEASE}",)
@@ -105,43 +111,26 @@ def batches_of(segment: bytes) -> Iterator[Batch]:
         position += len(data)
 
 
-class Cluster:
+class Region(Nodes):
     """Nodes with the given roles. Other clusters reach the first one at `link_address`, a listener of its own."""
 
     def __init__(self, stage: Stage, name: str, roles: dict[int, str] | None = None, has_relay: bool = False) -> None:
-        self.stage, self.name, self.directory = stage, name, stage.directory / name
         roles = roles or {1: BOTH}
-        self.link_port, *ports = free_ports(1 + 2 * len(roles))
-        self.nodes = {
-            id_: MixedNode(self.directory, id_, its, [ports.pop(), ports.pop()], Shape()) for id_, its in roles.items()
-        }
-        self.node = next(iter(self.nodes.values()))
-        self.brokers = [node for node in self.nodes.values() if "broker" in node.roles]
-        self.address = ",".join(node.address for node in self.brokers)
+        settings = self.settings(sum("broker" in its for its in roles.values()))
+        super().__init__(stage.directory / name, roles, settings, listener="BROKER")
+        self.stage, self.name, self.node = stage, name, next(iter(self.servers.values()))
+        self.cluster_id = CLUSTER_IDS.get(name, self.cluster_id)
+        [self.link_port] = free_ports(1)
         self.relay = Relay(self.link_port) if has_relay else None
-        self.link_address = f"127.0.0.1:{self.relay.port if self.relay else self.link_port}"
-        for node in self.nodes.values():
-            stage.stack.callback(node.end)
+        told = self.relay.port if self.relay else self.link_port
+        self.link_address = f"127.0.0.1:{told}"
+        if len(roles) == 1:
+            self.node.add_listener("LINK", self.link_port, told)
+        stage.stack.callback(self.end)
 
-    def settings(self, node: MixedNode) -> dict[str, Any]:
-        bound = {"BROKER": node.address} if node in self.brokers else {}
-        told = dict(bound)
-        if len(self.nodes) == 1:
-            bound["LINK"], told["LINK"] = f"127.0.0.1:{self.link_port}", self.link_address
-        if "controller" in node.roles:
-            bound["CONTROLLER"] = told["CONTROLLER"] = node.controller
-        voters = (one for one in self.nodes.values() if "controller" in one.roles)
-        replicas = len(self.brokers)
+    @staticmethod
+    def settings(replicas: int) -> dict[str, Any]:
         return {
-            "node.id": node.id,
-            "process.roles": node.roles,
-            "log.dirs": node.data,
-            "listeners": ",".join(f"{name}://{address}" for name, address in bound.items()),
-            "advertised.listeners": ",".join(f"{name}://{address}" for name, address in told.items()),
-            "listener.security.protocol.map": "BROKER:PLAINTEXT,LINK:PLAINTEXT,CONTROLLER:PLAINTEXT",
-            "inter.broker.listener.name": "BROKER",
-            "controller.listener.names": "CONTROLLER",
-            "controller.quorum.voters": ",".join(f"{one.id}@{one.controller}" for one in voters),
             "auto.create.topics.enable": "false",
             "min.insync.replicas": min(2, replicas),
             "offsets.topic.num.partitions": 3,
@@ -154,27 +143,16 @@ class Cluster:
 
     def format(self, program: str = VLTAVA, more: dict[int, dict[str, Any]] | None = None) -> Self:
         """`more` has further settings, by the id of their node."""
-        cluster_id = CLUSTER_IDS.get(self.name, CLUSTER_IDS["source"])
-        for node in self.nodes.values():
-            node.directory.mkdir(parents=True)
-            write_properties(node.file, self.settings(node) | (more or {}).get(node.id, {}))
-            if program == KAFKA:
-                apache_kafka.format_storage(str(node.file), cluster_id)
-            else:
-                output_of(binary(), "storage", "format", "-t", cluster_id, "-c", str(node.file))
-        return self
+        for id_, settings in (more or {}).items():
+            self.servers[id_].settings |= settings
+        return super().format(program)
 
     def start(self, program: str = VLTAVA) -> Self:
         """Waits until all brokers serve, and all partitions have leaders."""
-        for node in self.nodes.values():
-            node.start(program)
+        super().start(program)
         admin = AdminClient(client(self.address))
 
         def serves() -> bool:
-            dead = [f"{node.directory}/{program}.log" for node in self.nodes.values() if not node.is_running()]
-            assert not dead, f"nodes of the {self.name} have ended at their start: see {dead}"
-            if not all(listens(node.ports[0]) for node in self.brokers):
-                return False
             try:
                 metadata = admin.list_topics(timeout=2)
             except KafkaException:
@@ -210,7 +188,7 @@ class Cluster:
             places = [TopicPartition(topic, partition) for partition in range(partitions)]
             return [one.offset for one in asker.committed(places, TIMEOUT)]
 
-    def log(self, topic: str, partition: int) -> list[Batch]:
+    def batches(self, topic: str, partition: int) -> list[Batch]:
         segments = sorted((self.node.data / f"{topic}-{partition}").glob("*.log"))
         return [batch for segment in segments for batch in batches_of(segment.read_bytes())]
 
@@ -218,7 +196,7 @@ class Cluster:
 class Link:
     """A cluster mirror, by `vltava cluster-mirrors` at its destination."""
 
-    def __init__(self, name: str, source: Cluster, destination: Cluster) -> None:
+    def __init__(self, name: str, source: Region, destination: Region) -> None:
         self.name, self.source, self.destination = name, source, destination
 
     def command(self, *arguments: str) -> list[str]:

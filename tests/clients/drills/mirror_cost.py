@@ -1,19 +1,16 @@
 """The CPU and the lag of a mirror and of MirrorMaker 2, for the same bytes. See scripts/mirror-drill."""
 
-import os
 import time
 from dataclasses import dataclass, field
-from pathlib import Path
 from typing import Any
 
 from confluent_kafka import Consumer, Producer, TopicPartition
 
 from drills.crash import Load
 from drills.crash_txn import client
-from drills.mirror_cluster import TIMEOUT, Cluster, Link, Stage, output_of
+from drills.mirror_cluster import TIMEOUT, Link, Region, Stage, output_of
 from support import apache_kafka
-from support.mixed_cluster import write_properties
-from support.node import Process, binary
+from support.node import Process, binary, write_properties
 
 PARTITIONS, RECORD_BYTES = 3, 1000
 TURNS, TURN_SECONDS = 3, 6
@@ -22,12 +19,6 @@ PROBES_PER_SECOND = 50
 SHARE_MAX, LAG_MS_MAX = 0.5, 100
 # The release of MirrorMaker 2, and its artifacts.
 MIRROR_MAKER = "4.3.1", ("org.apache.kafka:connect-runtime:4.3.1", "org.apache.kafka:connect-mirror:4.3.1")
-
-
-def cpu_seconds(process: Process) -> float:
-    assert process.process.poll() is None, f"{process.process.args!r} should run, but has ended"
-    fields = Path(f"/proc/{process.process.pid}/stat").read_text().rsplit(")", 1)[1].split()
-    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
 
 class Prober(Load):
@@ -93,7 +84,7 @@ class Way:
         return sorted(self.lags_ms)[min(int(share * len(self.lags_ms)), len(self.lags_ms) - 1)]
 
 
-def start_mirror_maker(source: Cluster, destination: Cluster, topics: str) -> Process:
+def start_mirror_maker(source: Region, destination: Region, topics: str) -> Process:
     directory = source.stage.directory / "mirror-maker" / "1"
     directory.mkdir(parents=True)
     internal = ("checkpoints.topic", "heartbeats.topic", "offset-syncs.topic")
@@ -124,7 +115,7 @@ class Race:
 
     def __init__(self, stage: Stage, megabytes_per_second: float) -> None:
         self.stage, self.rate = stage, int(megabytes_per_second * 1e6 / RECORD_BYTES)
-        self.source, self.destination = (Cluster(stage, name).format().start() for name in ("source", "destination"))
+        self.source, self.destination = (Region(stage, name).format().start() for name in ("source", "destination"))
         self.mirror = Way("mirror", "mirror", "mirror", 3)
         self.maker = Way("MirrorMaker 2", "maker", "source.maker", 20)
         for way in (self.mirror, self.maker):
@@ -158,13 +149,13 @@ class Race:
             def is_copied() -> bool:
                 return sum(asker.get_watermark_offsets(place, TIMEOUT)[1] for place in places) >= way.records
 
-            before = {name: cpu_seconds(process) for name, process in self.processes.items()}
+            before = {name: process.cpu_seconds() for name, process in self.processes.items()}
             self.stage.start(prober)
             output_of(binary(), "producer-perf-test", *options.split())
             self.stage.finish(prober)
             self.stage.until(f"the {way.name} has copied {way.records} records", is_copied)
             self.stage.until(f"the {way.name} has copied the probes", lambda: prober.next - 1 in arrived)
-            cpu = {name: cpu_seconds(process) - before[name] for name, process in self.processes.items()}
+            cpu = {name: process.cpu_seconds() - before[name] for name, process in self.processes.items()}
         way.probes = prober.next
         # A record may reach the consumer before its producer has the acknowledgement.
         return cpu, [max(0, arrived[number] - at) * 1000 for number, at in prober.acknowledged.items()]

@@ -11,7 +11,7 @@ from drills.mirror_moves import failover, switch
 from drills.mirror_scale import scale
 from drills.mirror_stretched import stretched
 from support import apache_kafka
-from support.mixed_cluster import KAFKA, VLTAVA
+from support.node import KAFKA, VLTAVA
 
 MODES = {
     "switch": "a planned switch of producers and consumers to the destination of a mirror",

@@ -5,11 +5,11 @@ import time
 from contextlib import closing
 from typing import Any
 
-from drills.mirror_cluster import JAVA_TOOLS, TIMEOUT, Batch, Cluster, Link, Stage, output_of, run
+from drills.mirror_cluster import JAVA_TOOLS, TIMEOUT, Batch, Link, Region, Stage, output_of, run
 from drills.mirror_load import GROUPS, PARTITIONS, TOPIC, Reader, Record, Writer, assert_same, stored_at
 from support import apache_kafka
 from support.messages import Connection
-from support.mixed_cluster import KAFKA, VLTAVA
+from support.node import KAFKA, VLTAVA
 
 SYNC_SECONDS = 1
 LINK = {"mirror.sync.interval.ms": SYNC_SECONDS * 1000}
@@ -45,7 +45,7 @@ def open_transactions(log: list[Batch]) -> dict[int, int]:
 class Clients:
     """The writer and the readers at one cluster."""
 
-    def __init__(self, cluster: Cluster, has_offsets: bool) -> None:
+    def __init__(self, cluster: Region, has_offsets: bool) -> None:
         self.stage, self.name = cluster.stage, cluster.name
         self.writer = Writer(cluster.address, cluster.name)
         self.readers = [Reader(cluster.address, group, has_offsets) for group in GROUPS]
@@ -67,11 +67,11 @@ class Move:
 
     def __init__(self, stage: Stage, program: str, commits: int, has_relay: bool = False) -> None:
         self.stage = stage
-        self.source = Cluster(stage, "source", has_relay=has_relay).format(program).start(program)
-        self.destination = Cluster(stage, "destination").format().start()
+        self.source = Region(stage, "source", has_relay=has_relay).format(program).start(program)
+        self.destination = Region(stage, "destination").format().start()
         # A cluster in use has the topic of its transaction coordinators. Asking for one takes no producer id.
         asked = {"key_type": 1, "coordinator_keys": ["writer"]}
-        with closing(Connection(self.destination.node.ports[0])) as connection:
+        with closing(Connection(self.destination.node.port)) as connection:
             connection.ask("FindCoordinator", 4, asked)
         self.source.create(TOPIC, PARTITIONS)
         self.old = Clients(self.source, has_offsets=False)
@@ -85,10 +85,10 @@ class Move:
 
     def check_copied(self, report: Any) -> list[list[Batch]]:
         """Up to the stop both logs are equal, and no later record has arrived. Returns the logs of the source."""
-        logs = [self.source.log(TOPIC, partition) for partition in range(PARTITIONS)]
+        logs = [self.source.batches(TOPIC, partition) for partition in range(PARTITIONS)]
         assert len(report["partitions"]) == PARTITIONS, f"the stop should report {PARTITIONS} partitions: {report}"
         for partition, (theirs, told) in enumerate(zip(logs, report["partitions"])):
-            at, ours = told["stopped_at"], self.destination.log(TOPIC, partition)
+            at, ours = told["stopped_at"], self.destination.batches(TOPIC, partition)
             copied = [batch for batch in ours if batch.offset < at]
             what = f"{TOPIC}-{partition} at the destination and at the source, up to the stop at {at}"
             assert_same_batches(what, copied, [batch for batch in theirs if batch.offset < at])
@@ -188,7 +188,7 @@ class Failover(Move):
         return named
 
     def check_collision(self, report: Any) -> None:
-        log, at = self.destination.log(TOPIC, 0), report["partitions"][0]["stopped_at"]
+        log, at = self.destination.batches(TOPIC, 0), report["partitions"][0]["stopped_at"]
         theirs = {batch.producer for batch in log if batch.offset < at}
         ours = {batch.producer for batch in log if batch.offset >= at and not batch.is_marker}
         assert ours & theirs, f"the new producer should have one of the source's ids {theirs}, but has {ours}"
@@ -214,14 +214,14 @@ class Failover(Move):
         self.stage.finish(new.writer)
 
         def is_level(found: list[Any]) -> bool:
-            ours = [self.destination.log(TOPIC, partition) for partition in range(PARTITIONS)]
+            ours = [self.destination.batches(TOPIC, partition) for partition in range(PARTITIONS)]
             is_final = not any(map(open_transactions, ours))
             return is_final and [one["destination_offset"] for one in found] == list(map(end_of, ours))
 
         back.until(TOPIC, "the old source has caught up", is_level)
         size = 0
         for partition in range(PARTITIONS):
-            ours, theirs = self.source.log(TOPIC, partition), self.destination.log(TOPIC, partition)
+            ours, theirs = self.source.batches(TOPIC, partition), self.destination.batches(TOPIC, partition)
             assert_same_batches(f"{TOPIC}-{partition} at the old source and at the destination", ours, theirs)
             size += sum(len(batch.data) for batch in ours)
         copied = sum(one["bytes"] or 0 for one in back.partitions(TOPIC))

@@ -7,14 +7,14 @@ from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from drills.crash_txn import client
-from drills.mirror_cluster import TIMEOUT, Cluster, Link, Stage
+from drills.mirror_cluster import TIMEOUT, Link, Region, Stage
 
 TOPICS_PER_REQUEST = 200
 # The failover of so many topics must not take longer.
 TARGET_TOPICS, TARGET_SECONDS = 1000, 10
 
 
-def create(cluster: Cluster, names: list[str]) -> None:
+def create(cluster: Region, names: list[str]) -> None:
     admin = AdminClient(client(cluster.address))
     for first in range(0, len(names), TOPICS_PER_REQUEST):
         topics = [NewTopic(name, 1, len(cluster.brokers)) for name in names[first : first + TOPICS_PER_REQUEST]]
@@ -23,7 +23,7 @@ def create(cluster: Cluster, names: list[str]) -> None:
     cluster.await_topic(names[-1], 1)
 
 
-def write(cluster: Cluster, names: list[str]) -> None:
+def write(cluster: Region, names: list[str]) -> None:
     """One record for each topic, from an idempotent producer: a stop must write a marker for it."""
     producer = Producer(client(cluster.address, **{"enable.idempotence": True}))
     failures: list[Any] = []
@@ -56,7 +56,7 @@ def mirror(what: str, link: Link, count: int, records: int) -> None:
 def scale(stage: Stage, count: int, nodes: int) -> None:
     roles = dict.fromkeys(range(1, nodes + 1), "broker,controller")
     more = {id_: {"default.replication.factor": nodes} for id_ in roles}
-    east, west = (Cluster(stage, name, roles).format(more=more).start() for name in ("source", "destination"))
+    east, west = (Region(stage, name, roles).format(more=more).start() for name in ("source", "destination"))
     names = [f"topic-{number}" for number in range(count)]
     create(east, names)
     write(east, names)
@@ -70,7 +70,7 @@ def scale(stage: Stage, count: int, nodes: int) -> None:
 
     back = Link("west", west, east).configure("--create", {"bootstrap.servers": west.address})
     mirror("start of the way back", back, count, 2)
-    for node in west.nodes.values():
+    for node in west.servers.values():
         node.end()
     stopped, seconds = timed("failover", back, "--stop", "--now")
     assert len(stopped["topics"]) == count

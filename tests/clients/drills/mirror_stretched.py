@@ -3,9 +3,10 @@
 import re
 import time
 
-from drills.mirror_cluster import BOTH, Cluster, Stage, output_of
+from drills.mirror_cluster import Region, Stage, output_of
 from drills.takeover_load import GroupMember, Writer
 from support.node import binary
+from support.nodes import BOTH
 
 TOPIC, PARTITIONS = "numbers", 4
 SITES = {"east": (1, 2), "west": (3, 4)}
@@ -13,7 +14,7 @@ SITES = {"east": (1, 2), "west": (3, 4)}
 ROLES = {1: BOTH, 2: "broker", 3: BOTH, 4: "broker", 5: "controller"}
 
 
-def active_controller(cluster: Cluster) -> int:
+def active_controller(cluster: Region) -> int:
     status = output_of(binary(), "metadata-quorum", "--bootstrap-server", cluster.address, "describe", "--status")
     found = re.search(r"LeaderId:\s*(\d+)", status)
     assert found, f"expected the quorum's leader in: {status}"
@@ -23,7 +24,7 @@ def active_controller(cluster: Cluster) -> int:
 def stretched(stage: Stage) -> None:
     """Four replicas, two at each site, and the default timeouts. Nothing that was acknowledged is lost."""
     racks = {id_: {"broker.rack": site} for site, ids in SITES.items() for id_ in ids}
-    cluster = Cluster(stage, "stretched", ROLES).format(more=racks).start()
+    cluster = Region(stage, "stretched", ROLES).format(more=racks).start()
     cluster.create(TOPIC, PARTITIONS)
     writer = Writer(cluster.address, TOPIC, PARTITIONS, 0.01)
     members = [GroupMember(writer, protocol) for protocol in ("classic", "consumer")]
@@ -34,9 +35,9 @@ def stretched(stage: Stage) -> None:
     controller = active_controller(cluster)
     site = next((name for name, ids in SITES.items() if controller in ids), "east")
     for id_ in SITES[site]:
-        cluster.nodes[id_].process.kill()
+        cluster.servers[id_].process.kill()
     for id_ in SITES[site]:
-        cluster.nodes[id_].kill()
+        cluster.servers[id_].kill()
     killed, sent = time.monotonic(), writer.sent
     stage.until("the groups read later records", lambda: all(member.progress() > sent + 1 for member in members), 120)
     read_seconds = time.monotonic() - killed

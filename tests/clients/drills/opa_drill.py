@@ -14,8 +14,7 @@ from confluent_kafka import Consumer, Producer
 from support import acl_cases, apache_kafka
 from support.acl_matrix import Matrix
 from support.directory_users import TOPIC, Librdkafka, writers_of
-from support.mixed_cluster import write_properties
-from support.node import Process, Server, free_ports, listens, until
+from support.node import KAFKA, VLTAVA, Configured, free_ports
 from support.opa import Opa, node_of
 
 PLUG_IN = (
@@ -95,17 +94,11 @@ def answers(folder: Path, is_kafka: bool) -> tuple[Matrix, set[str]]:
         opa, ports = stack.enter_context(Opa(folder / "opa", COMPARED)), free_ports(2)
         # Without a cache each question shows in the log, and the plug-in's short key does no harm.
         settings = acl_cases.settings(*ports) | opa.settings() | {"opa.authorizer.cache.expire.after.seconds": 0}
-        if is_kafka:
-            write_properties(file := folder / "server.properties", settings | {"log.dirs": folder / "data"})
-            apache_kafka.format_storage(str(file), Server.CLUSTER_ID)
-            node = Process()
-            stack.callback(node.end)
-            node.spawn(apache_kafka.server(str(file), more=PLUG_IN), str(folder / "log"))
-            until("Kafka listens", lambda: all(map(listens, ports)), 300)
-        else:
-            server = Server(str(folder / "node"), **settings)
-            stack.callback(server.end)
-            server.start(*ports)
+        node, program = Configured(folder / "node", settings), KAFKA if is_kafka else VLTAVA
+        node.kafka = apache_kafka.Jvm(more=PLUG_IN)
+        node.format(program=program)
+        stack.callback(node.end)
+        node.start(*ports, program=program)
         matrix = Matrix(*ports)
         matrix.cases = lambda _: []  # type: ignore[assignment,method-assign]
         matrix.prepare()

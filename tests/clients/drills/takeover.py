@@ -21,8 +21,9 @@ from confluent_kafka.admin import AdminClient, NewTopic
 from drills import crash_txn
 from drills import takeover_load as load
 from support import apache_kafka
-from support.mixed_cluster import KAFKA, PROTOCOLS, TIMEOUT, VLTAVA, MixedCluster, MixedNode, Shape
-from support.node import until
+from support.mixed_cluster import PROTOCOLS, TIMEOUT, MixedCluster, Shape, lose_power
+from support.node import KAFKA, VLTAVA, until
+from support.nodes import Member
 
 SMALL_SEGMENTS = {"segment.ms": "2000", "file.delete.delay.ms": "1000"}
 COMPACTED = {"cleanup.policy": "compact", "min.cleanable.dirty.ratio": "0.01", **SMALL_SEGMENTS}
@@ -155,7 +156,7 @@ class Drill:
         """Has `vltava takeover` put a program on some nodes, or on all. Returns their order."""
         named = ["--nodes", ",".join(map(str, nodes))] if nodes else []
         replaced: list[int] = json.loads(self.run(*self.takeover_options(program, *named)))["replaced"]
-        assert {self.cluster.nodes[id_].runs for id_ in nodes or self.cluster.nodes} == {program}
+        assert {self.cluster.servers[id_].runs for id_ in nodes or self.cluster.servers} == {program}
         self.await_progress()
         return replaced
 
@@ -178,7 +179,7 @@ class Drill:
         self.run("leader-election", "--election-type", "preferred", "--all-topic-partitions")
         self.await_progress()
 
-    def hit(self, node: MixedNode, fault: str, chance: random.Random) -> None:
+    def hit(self, node: Member, fault: str, chance: random.Random) -> None:
         """Lets a fault hit a node, and waits until the cluster has recovered."""
         self.say(f"{fault}: node {node.id}, which runs {node.runs}")
         outlast = self.cluster.shape.session_ms / 1000 * chance.uniform(0.3, 1.5)
@@ -188,12 +189,12 @@ class Drill:
             node.process.send_signal(signal.SIGCONT)
         elif fault == "cut":
             for is_cut in (True, False):
-                for relay in node.relays:
+                for relay in self.cluster.relays[node.id]:
                     relay.is_cut = is_cut
                 time.sleep(outlast * is_cut)
         else:
-            node.kill() if fault == "kill" else node.lose_power(chance)
-            node.start(node.runs)
+            node.kill() if fault == "kill" else lose_power(node, chance)
+            node.start(program=node.runs)
         self.cluster.await_healthy()
         self.await_progress()
 
@@ -202,11 +203,11 @@ class Drill:
         self.cluster.failing_starts = 1
         done = self.cluster.tool(*self.takeover_options(program, "--nodes", str(id_)))
         assert done.returncode == 1 and json.loads(done.stdout)["left"] == [id_], done.stdout + done.stderr
-        assert [node.id for node in self.cluster.nodes.values() if not node.is_running()] == [id_]
+        assert [node.id for node in self.cluster.servers.values() if not node.is_running()] == [id_]
 
     def there_and_back_with_faults(self, chance: random.Random) -> None:
         """One node at a time. Between the steps a node of each program is killed, and two more faults happen."""
-        nodes = list(self.cluster.nodes.values())
+        nodes = list(self.cluster.servers.values())
         others = chance.sample(["power failure", "pause", "cut", "failed start"], 2)
         faults = [("kill", KAFKA), ("kill", VLTAVA), *((fault, chance.choice([KAFKA, VLTAVA])) for fault in others)]
         faults += [("", "")] * (2 * (len(nodes) - 1) - len(faults))
@@ -235,7 +236,7 @@ class Drill:
             assert part.failure is None, part.failure
         self.cluster.await_healthy()
         for partition in range(load.PARTITIONS):
-            logs = (self.cluster.nodes[id_].data / f"numbers-{partition}" for id_ in (1, 2, 3))
+            logs = (self.cluster.servers[id_].data / f"numbers-{partition}" for id_ in (1, 2, 3))
             copies = {b"".join(segment.read_bytes() for segment in sorted(log.glob("*.log"))) for log in logs}
             assert len(copies) == 1, f"the replicas of numbers-{partition} differ"
 

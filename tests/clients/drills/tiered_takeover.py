@@ -9,10 +9,14 @@
 import sys
 import tempfile
 from pathlib import Path
-from typing import Any
 
 from support import apache_kafka
-from support.node import Process, Server, binary, free_ports, listens, until
+from support.node import (
+    KAFKA,
+    VLTAVA,
+    until,
+)
+from support.nodes import Member, Nodes, one_controller
 from support.tiered_cluster import (
     BEGIN,
     EAGER,
@@ -72,57 +76,30 @@ class Records:
             topic.move(replicas)
 
 
-def write_properties(directory: Path, node: int, ports: list[int]) -> str:
-    is_controller = node == 1
-    own: dict[str, Any] = {
-        "node.id": node,
-        "process.roles": "broker" + ",controller" * is_controller,
-        "controller.quorum.voters": f"1@127.0.0.1:{ports[0]}",
-        "listeners": f"PLAINTEXT://127.0.0.1:{ports[node]}" + f",CONTROLLER://127.0.0.1:{ports[0]}" * is_controller,
-        "log.dirs": directory / f"data-{node}",
-        "remote.log.storage.manager.class.name": CLASS,
-        "rsm.config.dir": directory / "copies",
-    }
-    file = directory / f"{node}.properties"
-    file.write_text("".join(f"{key}={value}\n" for key, value in (EAGER | replicated(1) | own).items()))
-    return str(file)
+def run(nodes: Nodes) -> None:
+    brokers, (first, second) = Brokers(nodes.ports), nodes.brokers
+    first.kafka = apache_kafka.Jvm(more=PLUG_IN)
 
+    def start(node: Member, program: str) -> None:
+        node.start(node.port, program=program)
+        until(f"{program} is up", lambda: len(brokers.ask("Metadata", 9, {"topics": []})["brokers"]) >= node.id, 180)
 
-def run(directory: Path, first: Process, second: Process) -> None:
-    ports = free_ports(3)
-    brokers = Brokers({1: ports[1], 2: ports[2]})
-    one, two = (write_properties(directory, node, ports) for node in (1, 2))
-
-    def start(process: Process, command: list[str], node: int, name: str) -> None:
-        process.spawn(command, str(directory / f"{name}.log"), stdout=sys.stderr)
-
-        def is_up() -> bool:
-            assert process.process.poll() is None, f"{name} has ended"
-            return listens(ports[node]) and len(brokers.ask("Metadata", 9, {"topics": []})["brokers"]) >= node
-
-        until(f"{name} is up", is_up, 180)
-
-    def stop(process: Process) -> None:
-        process.process.terminate()
-        process.process.wait(120)
-
-    apache_kafka.format_storage(one, Server.CLUSTER_ID)
-    start(first, apache_kafka.server(one, more=PLUG_IN), 1, "kafka")
+    first.format(program=KAFKA)
+    start(first, KAFKA)
     records = Records(brokers)
     records.grow()
     records.check(1, "Kafka")
-    stop(first)
-    start(first, [binary(), "server", one], 1, "vltava")
+    first.stop()
+    start(first, VLTAVA)
     records.check(1, "Vltava, in Kafka's place,")
     records.grow()
     records.check(1, "Vltava, with copies of its own,")
-    stop(first)
-    start(first, apache_kafka.server(one, more=PLUG_IN), 1, "kafka")
+    first.stop()
+    start(first, KAFKA)
     records.check(1, "Kafka, back in its place,")
     records.grow()
-    second.spawn([binary(), "storage", "format", "-t", Server.CLUSTER_ID, "-c", two], str(directory / "second.log"))
-    assert second.process.wait() == 0
-    start(second, [binary(), "server", two], 2, "second")
+    second.format()
+    start(second, VLTAVA)
     records.move([2])
     records.check(2, "Vltava, a new replica of Kafka's,")
     records.grow()
@@ -136,17 +113,17 @@ def run(directory: Path, first: Process, second: Process) -> None:
 def main() -> None:
     if reason := apache_kafka.missing():
         sys.exit(reason)
-    first, second = Process(), Process()
     with tempfile.TemporaryDirectory() as directory:
+        store = {"remote.log.storage.manager.class.name": CLASS, "rsm.config.dir": f"{directory}/copies"}
+        nodes = Nodes(Path(directory), one_controller(2), EAGER | replicated(1) | store)
         try:
-            run(Path(directory), first, second)
+            run(nodes)
         except BaseException:
-            for log in sorted(Path(directory).glob("*.log")):
-                print(f"--- {log.name}", *log.read_text().splitlines()[-30:], sep="\n", file=sys.stderr)
+            for log in sorted(Path(directory).glob("*/*.log")):
+                print(f"--- node {log.parent.name}", *log.read_text().splitlines()[-30:], sep="\n", file=sys.stderr)
             raise
         finally:
-            first.end()
-            second.end()
+            nodes.end()
 
 
 if __name__ == "__main__":

@@ -11,6 +11,8 @@ import os
 import shutil
 import subprocess
 import tempfile
+from collections.abc import Sequence
+from dataclasses import dataclass
 from pathlib import Path
 
 RELEASE = os.environ.get("KAFKA_VERSION", "4.4.0")
@@ -61,19 +63,19 @@ def class_path(release: str = RELEASE, more: tuple[str, ...] = ()) -> str:
     return f"{jars}/*"
 
 
+@dataclass(frozen=True)
+class Jvm:
+    """A release of Kafka with `more` artifacts, and the switches of its JVM."""
+
+    release: str = RELEASE
+    more: tuple[str, ...] = ()
+    switches: Sequence[str] = tuple(SWITCHES)
+
+    def command(self, main: str) -> list[str]:
+        """The command that runs a class. KAFKA_LOG_LEVEL=info makes it say more on standard error."""
+        level = f"-Dorg.slf4j.simpleLogger.defaultLogLevel={os.environ.get('KAFKA_LOG_LEVEL', 'warn')}"
+        return ["java", *self.switches, level, "-cp", class_path(self.release, self.more), main]
+
+
 def java(main: str, *arguments: str, release: str = RELEASE, more: tuple[str, ...] = ()) -> list[str]:
-    """The command that runs a class of Kafka. KAFKA_LOG_LEVEL=info makes it say more on standard error."""
-    level = f"-Dorg.slf4j.simpleLogger.defaultLogLevel={os.environ.get('KAFKA_LOG_LEVEL', 'warn')}"
-    return ["java", *SWITCHES, level, "-cp", class_path(release, more), main, *arguments]
-
-
-def server(file: str, release: str = RELEASE, more: tuple[str, ...] = ()) -> list[str]:
-    """The command that runs a node in the foreground."""
-    return java("kafka.Kafka", file, release=release, more=more)
-
-
-def format_storage(file: str, cluster_id: str, *options: str, release: str = RELEASE) -> None:
-    """Formats the directories of a node with Kafka's own tool."""
-    command = java("kafka.tools.StorageTool", "format", "-t", cluster_id, "-c", file, *options, release=release)
-    done = subprocess.run(command, capture_output=True, text=True, check=False)
-    assert done.returncode == 0, done.stdout + done.stderr
+    return [*Jvm(release, more).command(main), *arguments]

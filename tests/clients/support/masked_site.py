@@ -14,8 +14,7 @@ from confluent_kafka import KafkaError, Producer
 
 from support.access import PLAIN
 from support.messages import Connection, Fields
-from support.mixed_cluster import write_properties
-from support.node import free_ports, listens, until
+from support.node import free_ports, listens, until, write_properties
 from support.tiered_cluster import BEGIN
 from support.topic_kinds import Site, done
 from support.web import Web, tool
@@ -55,8 +54,8 @@ class MaskedSite(Site):
             "allow.everyone.if.no.acl.found": "true",
         }
         super().__init__(directory, count, **settings | more)
-        self.user_ports = dict(zip(self.nodes, free_ports(count), strict=True))
-        for id_, node in self.nodes.items():
+        self.user_ports = dict(zip(self.servers, free_ports(count), strict=True))
+        for id_, node in self.servers.items():
             node.settings["listeners"] = f"USERS://127.0.0.1:{self.user_ports[id_]},{node.settings['listeners']}"
             node.settings["listener.name.users.plain.sasl.jaas.config"] = f"{PLAIN} {known};"
         self.user_address = f"127.0.0.1:{self.user_ports[1]}"
@@ -90,7 +89,7 @@ class MaskedSite(Site):
         return done(tool(*arguments, *login))
 
     def web_as(self, user: str, broker: int = 1) -> Web:
-        return Web(self.nodes[broker].web.port, f"{user}:{user}")
+        return Web(self.webs[broker].port, f"{user}:{user}")
 
     def connect_as(self, user: str, broker: int = 1) -> Connection:
         connection = Connection(self.user_ports[broker])

@@ -2,7 +2,6 @@
 
 import contextlib
 import random
-import signal
 import socket
 import struct
 import subprocess
@@ -11,12 +10,17 @@ import threading
 import time
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
+from typing import Any, Self
 
 from support import TOP, apache_kafka
-from support.node import Process, Server, binary, free_ports, until
+from support.node import (
+    KAFKA,
+    binary,
+    until,
+    write_properties,
+)
+from support.nodes import Member, Nodes, combined, split
 
-KAFKA, VLTAVA = "kafka", "vltava"
 PASSWORD = "changeit"
 PROTOCOLS = {"none": "PLAINTEXT", "scram": "SASL_SSL", "plain": "SASL_SSL", "certificates": "SSL"}
 MECHANISMS = {"scram": "SCRAM-SHA-512", "plain": "PLAIN"}
@@ -80,43 +84,17 @@ class Relay:
         source.close()
 
 
-class MixedNode(Process):
-    """A node with one properties file and one directory for both programs."""
-
-    def __init__(self, directory: Path, id_: int, roles: str, ports: list[int], shape: Shape) -> None:
-        self.id, self.roles, self.shape, self.runs = id_, roles, shape, KAFKA
-        self.directory = directory / str(id_)
-        self.file, self.data = self.directory / "server.properties", self.directory / "data"
-        self.ports = ports
-        self.relays = [Relay(port) for port in ports] if shape.relays else []
-        self.address, self.controller = (f"127.0.0.1:{port}" for port in [one.port for one in self.relays] or ports)
-
-    def start(self, program: str) -> None:
-        assert not self.is_running(), f"node {self.id} runs already"
-        kafka = apache_kafka.server(str(self.file), self.shape.release)
-        self.runs = program
-        self.spawn(
-            kafka if program == KAFKA else [binary(), "server", str(self.file)], f"{self.directory}/{program}.log"
-        )
-
-    def is_running(self) -> bool:
-        return hasattr(self, "process") and self.process.poll() is None
-
-    def stop(self) -> None:
-        self.process.terminate()
-        assert self.process.wait(timeout=TIMEOUT) == (128 + signal.SIGTERM if self.runs == KAFKA else 0)
-
-    def lose_power(self, chance: random.Random) -> None:
-        """Kills the node, and takes away a part of what it has not synced in the partitions' last segments."""
-        self.kill()
-        checkpoint = self.data / "recovery-point-offset-checkpoint"
-        lines = checkpoint.read_text().splitlines()[2:] if checkpoint.exists() else []
-        synced = {f"{topic}-{partition}": int(offset) for topic, partition, offset in map(str.split, lines)}
-        for log in sorted(self.data.glob("*-[0-9]*")):
-            # The metadata log is synced with each write.
-            if log.name != "__cluster_metadata-0" and (segments := sorted(log.glob("*.log"))):
-                data = segments[-1].read_bytes()
-                segments[-1].write_bytes(data[: chance.randint(position_of(data, synced.get(log.name, 0)), len(data))])
+def lose_power(node: Member, chance: random.Random) -> None:
+    """Kills the node, and takes away a part of what it has not synced in the partitions' last segments."""
+    node.kill()
+    checkpoint = node.data / "recovery-point-offset-checkpoint"
+    lines = checkpoint.read_text().splitlines()[2:] if checkpoint.exists() else []
+    synced = {f"{topic}-{partition}": int(offset) for topic, partition, offset in map(str.split, lines)}
+    for log in sorted(node.data.glob("*-[0-9]*")):
+        # The metadata log is synced with each write.
+        if log.name != "__cluster_metadata-0" and (segments := sorted(log.glob("*.log"))):
+            data = segments[-1].read_bytes()
+            segments[-1].write_bytes(data[: chance.randint(position_of(data, synced.get(log.name, 0)), len(data))])
 
 
 def position_of(segment: bytes, offset: int) -> int:
@@ -130,18 +108,18 @@ def position_of(segment: bytes, offset: int) -> int:
     return min(position, len(segment))
 
 
-class MixedCluster:
+class MixedCluster(Nodes):
     """Three brokers and three controllers. Kafka formats their directories and runs on them first."""
 
     def __init__(self, directory: Path, shape: Shape) -> None:
-        self.directory, self.shape = directory, shape
-        roles = dict.fromkeys((1, 2, 3), "broker" if shape.split else "broker,controller")
-        roles |= dict.fromkeys((11, 12, 13) if shape.split else (), "controller")
-        ports = free_ports(2 * len(roles))
-        self.nodes = {
-            id_: MixedNode(directory, id_, its, [ports.pop(), ports.pop()], shape) for id_, its in roles.items()
-        }
-        self.address = ",".join(self.nodes[id_].address for id_ in (1, 2, 3))
+        super().__init__(directory, split(3) if shape.split else combined(3), {}, listener="BROKER")
+        self.shape, self.relays = shape, dict[int, list[Relay]]()
+        for node in self.servers.values():
+            node.kafka = apache_kafka.Jvm(shape.release)
+            if shape.relays:
+                self.relays[node.id] = [Relay(node.port), Relay(node.controller_port)]
+                node.address, node.controller = (f"127.0.0.1:{relay.port}" for relay in self.relays[node.id])
+        self.address = ",".join(node.address for node in self.brokers)
         # The moments at which `vltava takeover` or `vltava roll` has begun to stop a node.
         self.stops: list[tuple[float, int]] = []
         # The number of commands for a start that fail next.
@@ -149,47 +127,29 @@ class MixedCluster:
         self.control = socket.create_server(("127.0.0.1", 0))
         threading.Thread(target=self.obey, daemon=True).start()
 
-    def start(self) -> None:
+    def start(self, program: str = KAFKA) -> Self:
         if self.shape.login != "none":
             make_certs = TOP / "scripts" / "make-certs"
             subprocess.run([make_certs, self.directory / "tls", "node"], check=True, stdout=subprocess.DEVNULL)
         write_properties(self.directory / "admin.properties", self.admin_settings(self.shape.login))
         write_properties(self.directory / "controller.properties", self.admin_settings(self.controller_login()))
-        for node in self.nodes.values():
-            node.directory.mkdir(parents=True)
-            write_properties(node.file, self.settings(node) | self.protection())
-            options = self.format_options(node)
-            apache_kafka.format_storage(str(node.file), Server.CLUSTER_ID, *options, release=self.shape.release)
-        for node in self.nodes.values():
-            node.start(KAFKA)
-        self.await_healthy()
+        for node in self.servers.values():
+            del node.settings["controller.quorum.voters"]
+            node.settings |= self.settings(node) | self.protection()
+            node.format(*self.format_options(node), program=program)
+        super().start(program).await_healthy()
+        return self
 
-    def end(self) -> None:
-        for node in self.nodes.values():
-            node.end()
-
-    def voters(self) -> list[MixedNode]:
-        return [node for node in self.nodes.values() if "controller" in node.roles]
-
-    def settings(self, node: MixedNode) -> dict[str, Any]:
-        names = [name for name in ("broker", "controller") if name in node.roles]
-        bound = {"broker": node.ports[0], "controller": node.ports[1]}
+    def settings(self, node: Member) -> dict[str, Any]:
+        told = [f"BROKER://{node.address}"] * node.is_broker
         # Kafka 3.9 refuses to advertise the listener of fixed voters.
-        told = [name for name in names if name == "broker" or self.shape.dynamic_voters or self.shape.release >= "4"]
-        advertised = {"broker": node.address, "controller": node.controller}
-        quorum = {"controller.quorum.voters": ",".join(f"{one.id}@{one.controller}" for one in self.voters())}
+        if node.is_controller and (self.shape.dynamic_voters or self.shape.release >= "4"):
+            told.append(f"CONTROLLER://{node.controller}")
+        quorum = {"controller.quorum.voters": self.fixed_voters()}
         if self.shape.dynamic_voters:
-            quorum = {"controller.quorum.bootstrap.servers": ",".join(one.controller for one in self.voters())}
+            quorum = {"controller.quorum.bootstrap.servers": ",".join(one.controller for one in self.voters)}
         return {
-            "node.id": node.id,
-            "process.roles": node.roles,
-            "log.dirs": node.data,
-            "listeners": ",".join(f"{name.upper()}://127.0.0.1:{bound[name]}" for name in names),
-            **(
-                {"advertised.listeners": ",".join(f"{one.upper()}://{advertised[one]}" for one in told)} if told else {}
-            ),
-            "inter.broker.listener.name": "BROKER",
-            "controller.listener.names": "CONTROLLER",
+            **({"advertised.listeners": ",".join(told)} if told else {}),
             **quorum,
             "default.replication.factor": 3,
             "min.insync.replicas": 2,
@@ -257,13 +217,13 @@ class MixedCluster:
             return settings | dict.fromkeys(("ssl.key.location", "ssl.certificate.location"), f"{tls}/{user}.pem")
         return settings | {"sasl.mechanism": MECHANISMS[login], "sasl.username": user, "sasl.password": PASSWORD}
 
-    def format_options(self, node: MixedNode) -> list[str]:
+    def format_options(self, node: Member) -> list[str]:
         options = []
         if self.shape.login == "scram":
             options += [f"--add-scram=SCRAM-SHA-512=[name={user},password={PASSWORD}]" for user in ("node", "client")]
         if self.shape.dynamic_voters:
-            voters = ",".join(f"{one.id}@{one.controller}:{one.id:B>21}A" for one in self.voters())
-            options += ["--initial-controllers", voters] if node in self.voters() else ["--no-initial-controllers"]
+            voters = ",".join(f"{one.id}@{one.controller}:{one.id:B>21}A" for one in self.voters)
+            options += ["--initial-controllers", voters] if node in self.voters else ["--no-initial-controllers"]
         return options
 
     def command(self, *arguments: str) -> list[str]:
@@ -276,7 +236,7 @@ class MixedCluster:
 
     def await_healthy(self) -> None:
         def is_healthy() -> bool:
-            dead = [node.id for node in self.nodes.values() if not node.is_running()]
+            dead = [node.id for node in self.servers.values() if not node.is_running()]
             assert not dead, f"these nodes have ended: {dead}; their logs are in {self.directory}"
             status = self.tool("cluster", "status")
             if status.returncode == 0 and "3 of 3 serve" in status.stdout:
@@ -297,12 +257,12 @@ class MixedCluster:
             with connection:
                 verb, program, id_ = connection.recv(100).decode().split()
                 try:
-                    self.do(verb, program, self.nodes[int(id_)])
+                    self.do(verb, program, self.servers[int(id_)])
                     connection.sendall(b"done")
                 except (AssertionError, subprocess.TimeoutExpired) as failure:
                     print(f"{verb} of {program} on node {id_} has failed: {failure}", file=sys.stderr)
 
-    def do(self, verb: str, program: str, node: MixedNode) -> None:
+    def do(self, verb: str, program: str, node: Member) -> None:
         if verb in ("stop", "restart") and node.is_running() and node.runs == program:
             self.stops.append((time.monotonic(), node.id))
             node.stop()
@@ -310,13 +270,9 @@ class MixedCluster:
             if self.failing_starts:
                 self.failing_starts -= 1
                 raise AssertionError("as planned")
-            node.start(program)
+            node.start(program=program)
 
 
 def jaas(login: str, more: str = "") -> str:
     module = f"org.apache.kafka.common.security.{login}.{login.title()}LoginModule"
     return f'{module} required username="node" password="{PASSWORD}" {more};'
-
-
-def write_properties(file: Path, settings: dict[str, Any]) -> None:
-    file.write_text("".join(f"{key}={value}\n" for key, value in settings.items()))

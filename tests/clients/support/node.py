@@ -6,9 +6,13 @@ import socket
 import subprocess
 import time
 import zlib
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any, Self
+
+from support import apache_kafka
+
+KAFKA, VLTAVA = "kafka", "vltava"
 
 
 def binary() -> str:
@@ -40,6 +44,10 @@ def until(what: str, condition: Callable[[], object], seconds: float = 60) -> No
 def overrides(*settings: str) -> list[str]:
     """Settings of the form `key=value` as options of `vltava dev`."""
     return [part for setting in settings for part in ("--override", setting)]
+
+
+def write_properties(file: Path, settings: Mapping[str, object]) -> None:
+    file.write_text("".join(f"{key}={value}\n" for key, value in settings.items()))
 
 
 def serving_threads() -> int:
@@ -76,8 +84,15 @@ class Process:
 
     def end(self) -> None:
         """Whatever happened to it, it does not outlive its test."""
-        if hasattr(self, "process") and self.process.poll() is None:
+        if self.is_running():
             self.kill()
+
+    def is_running(self) -> bool:
+        return hasattr(self, "process") and self.process.poll() is None
+
+    def cpu_seconds(self) -> float:
+        fields = Path(f"/proc/{self.process.pid}/stat").read_text().rsplit(")", 1)[1].split()
+        return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
 
 class Node(Process):
@@ -113,30 +128,62 @@ class Node(Process):
         return int(self.address.rsplit(":", 1)[1])
 
 
-class Server(Process):
-    """A node with a properties file. The constructor formats its directory."""
+class Configured(Process):
+    """A node with a properties file. A `program` is KAFKA, VLTAVA, or the path of another build of Vltava."""
 
     CLUSTER_ID = "4L6g3nShT-eMCtK--X86sw"
 
-    def __init__(self, directory: str, *format_options: str, **settings: Any) -> None:
-        os.makedirs(directory)
-        self.file = os.path.join(directory, "server.properties")
-        settings.setdefault("log.dirs", os.path.join(directory, "data"))
-        settings.setdefault("serving.threads", serving_threads())
-        with open(self.file, "w") as file:
-            file.writelines(f"{key}={value}\n" for key, value in settings.items())
-        format_ = [binary(), "storage", "format", "-t", self.CLUSTER_ID, "-c", self.file, *format_options]
-        subprocess.run(format_, check=True, stdout=subprocess.DEVNULL)
+    def __init__(self, directory: Path, settings: Mapping[str, Any]) -> None:
+        self.directory, self.data, self.file = directory, directory / "data", str(directory / "server.properties")
+        self.settings: dict[str, Any] = {"log.dirs": self.data, **settings}
+        self.runs, self.kafka = VLTAVA, apache_kafka.Jvm()
+        # The working directory, for relative paths in the settings.
+        self.cwd: Path | None = None
 
-    def start(self, *ports: int) -> Self:
+    def configure(self) -> None:
+        self.directory.mkdir(parents=True, exist_ok=True)
+        write_properties(Path(self.file), self.settings)
+
+    def command(self, program: str, name: str, main: str) -> list[str]:
+        return self.kafka.command(main) if program == KAFKA else [binary() if program == VLTAVA else program, name]
+
+    def format(self, *options: str, program: str = VLTAVA, cluster_id: str = CLUSTER_ID) -> None:
+        self.configure()
+        command = self.command(program, "storage", "kafka.tools.StorageTool")
+        command += ["format", "-t", cluster_id, "-c", self.file, *options]
+        done = subprocess.run(command, capture_output=True, text=True, check=False, cwd=self.cwd)
+        assert done.returncode == 0, done.stdout + done.stderr
+
+    def start(self, *ports: int, program: str = VLTAVA) -> Self:
         """Starts it and waits until it listens on `ports`."""
-        self.spawn([binary(), "server", self.file], self.file + ".log")
-        deadline = time.monotonic() + 120
+        assert not self.is_running(), f"the node of {self.file} runs already"
+        self.runs = program
+        self.spawn([*self.command(program, "server", "kafka.Kafka"), self.file], self.file + ".log", cwd=self.cwd)
+        self.until_listening(*ports)
+        return self
+
+    def until_listening(self, *ports: int) -> None:
+        deadline = time.monotonic() + 300
         for port in ports:
             while not listens(port):
-                assert self.process.poll() is None and time.monotonic() < deadline, Path(self.file + ".log").read_text()
+                assert self.is_running() and time.monotonic() < deadline, self.log()
                 time.sleep(0.05)
-        return self
+
+    def stop(self) -> None:
+        self.process.terminate()
+        is_kafka = self.runs == KAFKA
+        assert self.process.wait(timeout=300 if is_kafka else 120) == (128 + signal.SIGTERM if is_kafka else 0)
+
+    def log(self) -> str:
+        return Path(self.file + ".log").read_text()
+
+
+class Server(Configured):
+    """A single node of Vltava. The constructor formats its directory."""
+
+    def __init__(self, directory: str, *format_options: str, **settings: Any) -> None:
+        super().__init__(Path(directory), {"serving.threads": serving_threads(), **settings})
+        self.format(*format_options)
 
 
 def listens(port: int) -> bool:

@@ -4,7 +4,6 @@ As in `released_data`, nothing in it may expire. The nodes run in the cluster's 
 """
 
 import json
-import subprocess
 import tarfile
 from collections.abc import Iterator
 from contextlib import closing
@@ -12,7 +11,12 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Self
 
-from support.node import Node, Server, binary, free_ports, until
+from support.node import (
+    Node,
+    Server,
+    until,
+)
+from support.nodes import Nodes, combined
 from support.released_data import CENTURY_MS, INT_MAX, TOPIC, Client, records, send, settings_of
 from support.released_offers import Offers, fields_in
 from support.tiered_cluster import EAGER, EARLIEST_LOCAL, Brokers, Topic, replicated
@@ -24,7 +28,6 @@ PARTS = [*(f"{node}/data" for node in NODES), "store"]
 SETTINGS: dict[str, Any] = {
     **EAGER,
     **replicated(len(NODES)),
-    "process.roles": "broker,controller",
     "default.replication.factor": len(NODES),
     "min.insync.replicas": 2,
     "log.retention.ms": -1,
@@ -76,31 +79,18 @@ class DataCluster(Client):
     def __init__(self, folder: Path) -> None:
         self.folder = folder
         (folder / "store").mkdir(parents=True, exist_ok=True)
-        ports = iter(free_ports(3 * len(NODES)))
-        brokers, controllers, registries = ({node: next(ports) for node in NODES} for _ in range(3))
-        self.brokers, self.registries = Brokers(brokers), [Web(port) for port in registries.values()]
-        self.address = f"127.0.0.1:{brokers[1]}"
-        self.processes: list[subprocess.Popen[bytes]] = []
-        for node in NODES:
-            own = {
-                "node.id": node,
-                "log.dirs": f"{node}/data",
-                "controller.quorum.voters": ",".join(f"{id_}@127.0.0.1:{port}" for id_, port in controllers.items()),
-                "listeners": f"PLAINTEXT://127.0.0.1:{brokers[node]},CONTROLLER://127.0.0.1:{controllers[node]}",
-                "schema.registry.listener": f"127.0.0.1:{registries[node]}",
-            }
-            file = folder / f"{node}.properties"
-            file.write_text("".join(f"{key}={value}\n" for key, value in (SETTINGS | own).items()))
-            if not (folder / str(node)).exists():
-                format_ = [binary(), "storage", "format", "-t", Server.CLUSTER_ID, "-c", file.name]
-                subprocess.run(format_, check=True, stdout=subprocess.DEVNULL, cwd=folder)
+        self.nodes = Nodes(folder, combined(len(NODES)), SETTINGS)
+        self.brokers, self.address = Brokers(self.nodes.ports), self.nodes.servers[1].address
+        self.registries = [Web(port) for port in self.nodes.open_http("schema.registry.listener").values()]
+        for server in self.nodes.servers.values():
+            server.cwd, server.settings["log.dirs"] = folder, server.data.relative_to(folder)
+            server.configure()
+            if not server.data.exists():
+                server.format()
 
     def start(self) -> Self:
-        for node in NODES:
-            with open(self.folder / f"{node}.log", "ab") as log:
-                command = [binary(), "server", f"{node}.properties"]
-                self.processes.append(subprocess.Popen(command, stderr=log, cwd=self.folder))
         try:
+            self.nodes.start()
             for node in NODES:
                 until(f"node {node} knows that all replicas are in sync", partial(self.is_in_sync, node))
         except AssertionError:
@@ -109,7 +99,7 @@ class DataCluster(Client):
         return self
 
     def is_in_sync(self, node: int = 1) -> bool:
-        assert all(process.poll() is None for process in self.processes), f"see the logs in {self.folder}"
+        assert all(server.is_running() for server in self.nodes.brokers), f"see the logs in {self.folder}"
         try:
             found = self.brokers.ask("Metadata", 9, {"topics": None}, node)
         except OSError:
@@ -119,14 +109,10 @@ class DataCluster(Client):
         return is_whole and len(found["brokers"]) == len(NODES)
 
     def stop(self) -> None:
-        for process in self.processes:
-            process.terminate()
-        assert [process.wait(120) for process in self.processes] == [0] * len(NODES)
+        self.nodes.stop()
 
     def close(self) -> None:
-        for process in self.processes:
-            process.kill()
-            process.wait(30)
+        self.nodes.end()
 
     def port(self) -> int:
         return self.brokers.ports[1]

@@ -7,12 +7,13 @@ import uuid
 from collections.abc import Iterable
 from contextlib import closing
 from pathlib import Path
-from typing import Any
+from typing import Any, Self
 
 from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
 
 from support.messages import Connection, Fields
-from support.node import Server, free_ports, until
+from support.node import VLTAVA, serving_threads, until
+from support.nodes import Nodes, one_controller
 
 LATEST, EARLIEST, NEWEST, EARLIEST_LOCAL, LATEST_TIERED, PENDING_UPLOAD = -1, -2, -3, -4, -5, -6
 TOPIC, BROKER = 2, 4
@@ -214,31 +215,22 @@ class Topic:
         assert (deleted["error_code"], deleted["low_watermark"]) == (0, offset), deleted
 
 
-class Cluster(Brokers):
+class Cluster(Nodes, Brokers):
     """Vltava's brokers from 1 on, each with two log directories. The first one is the controller too."""
 
     def __init__(self, directory: Path, count: int, settings: dict[str, Any]) -> None:
-        controller, *ports = free_ports(2 * count + 1)
-        super().__init__(dict(enumerate(ports[:count], 1)))
-        self.directory, self.servers = directory, dict[int, Server]()
-        self.metrics_ports = dict(enumerate(ports[count:], 1))
-        for broker, port in self.ports.items():
-            is_controller = broker == 1
-            own = {
-                "node.id": broker,
-                "process.roles": "broker" + ",controller" * is_controller,
-                "controller.quorum.voters": f"1@127.0.0.1:{controller}",
-                "listeners": f"PLAINTEXT://127.0.0.1:{port}" + f",CONTROLLER://127.0.0.1:{controller}" * is_controller,
-                "metrics.prometheus.listener": f"127.0.0.1:{self.metrics_ports[broker]}",
-                "log.dirs": ",".join(map(str, self.log_dirs(broker))),
-            }
-            self.servers[broker] = Server(str(directory / str(broker)), **EAGER | replicated(count) | own | settings)
+        usual = EAGER | replicated(count) | {"serving.threads": serving_threads()}
+        super().__init__(directory, one_controller(count), usual | settings)
+        self.metrics_ports = self.open_http("metrics.prometheus.listener")
+        for broker, server in self.servers.items():
+            server.settings["log.dirs"] = settings.get("log.dirs", ",".join(map(str, self.log_dirs(broker))))
+        self.format()
 
-    def start(self) -> None:
-        for server in self.servers.values():
-            server.start()
+    def start(self, program: str = VLTAVA) -> Self:
+        super().start(program)
         for broker in self.servers:
             self.until_up(broker)
+        return self
 
     def until_up(self, broker: int) -> None:
         def is_up() -> bool:
@@ -259,15 +251,8 @@ class Cluster(Brokers):
         pattern = f"{topic.name}-{topic.partition}/*.log"
         return sorted(file for log_dir in self.log_dirs(broker) for file in log_dir.glob(pattern))
 
-    def log(self, broker: int) -> str:
-        return Path(self.servers[broker].file + ".log").read_text()
-
     def metric(self, broker: int, series: str) -> float:
         """The value of the series whose name ends like this; 0 without one."""
         with urllib.request.urlopen(f"http://127.0.0.1:{self.metrics_ports[broker]}/metrics") as page:
             found = re.search(rf"^\w*{re.escape(series)} (\S+)$", page.read().decode(), re.MULTILINE)
         return float(found[1]) if found else 0
-
-    def end(self) -> None:
-        for server in self.servers.values():
-            server.end()

@@ -11,7 +11,12 @@ from typing import Any, Self
 
 from confluent_kafka import KafkaError, Producer
 
-from support.node import Process, binary, free_ports, listens, until
+from support.node import (
+    VLTAVA,
+    listens,
+    until,
+)
+from support.nodes import Nodes, one_controller
 from support.stores import new_store
 from support.tiered_cluster import BEGIN, EAGER, EARLIEST_LOCAL, LATEST, TIERED, Brokers, Topic
 from support.web import Web, tool
@@ -50,41 +55,13 @@ def expected(kind: str, *more: int) -> list[bytes]:
     return [value(kind, number) for number in [*range(COUNT), *more] if number not in hidden]
 
 
-class Broker(Process):
-    """A node with a registry and a console. The one with the id 1 is the controller too."""
-
-    def __init__(self, directory: Path, id_: int, ports: list[int], settings: dict[str, Any]) -> None:
-        controller, self.port, web, console = ports
-        self.file, self.data = directory / f"{id_}.properties", directory / str(id_)
-        self.web, self.console = Web(web), Web(console)
-        self.settings = settings | {
-            "node.id": id_,
-            "process.roles": "broker" + ",controller" * (id_ == 1),
-            "controller.quorum.voters": f"1@127.0.0.1:{controller}",
-            "listeners": f"PLAINTEXT://127.0.0.1:{self.port}" + f",CONTROLLER://127.0.0.1:{controller}" * (id_ == 1),
-            "log.dirs": self.data,
-            "schema.registry.listener": f"127.0.0.1:{web}",
-            "console.listener": f"127.0.0.1:{console}",
-        }
-
-    def configure(self) -> None:
-        self.file.write_text("".join(f"{key}={value}\n" for key, value in self.settings.items()))
-
-    def start(self, command: list[str] | None = None) -> None:
-        self.spawn(command or [binary(), "server", str(self.file)], f"{self.file}.log")
-
-    def is_up(self) -> bool:
-        assert self.process.poll() is None, Path(f"{self.file}.log").read_text()
-        return listens(self.port)
-
-
-class Site(Brokers, ExitStack):
-    """A cluster with a bucket and master keys. It runs while it is entered."""
+class Site(Nodes, Brokers, ExitStack):
+    """A cluster with a bucket, master keys, registries and consoles. It runs while it is entered."""
 
     def __init__(self, directory: Path, count: int = 1, **more: Any) -> None:
         ExitStack.__init__(self)
         directory.mkdir()
-        self.directory, self.store, self.keys = directory, new_store(), directory / "keys"
+        self.store, self.keys = new_store(), directory / "keys"
         self.keys.write_text("".join(f"{kind} = {os.urandom(32).hex()}\n" for kind in KINDS))
         self.keys.chmod(0o600)
         self.factor = min(count, 2)
@@ -105,35 +82,23 @@ class Site(Brokers, ExitStack):
             "remote.fetch.max.wait.ms": 5,
         }
         settings |= {key.replace("_", "."): one for key, one in more.items()}
-        controller, *ports = free_ports(3 * count + 1)
-        self.nodes = {
-            id_: Broker(directory, id_, [controller, *ports[id_ - 1 :: count]], settings) for id_ in range(1, count + 1)
-        }
-        Brokers.__init__(self, {id_: node.port for id_, node in self.nodes.items()})
-        self.web, self.console = self.nodes[1].web, self.nodes[1].console
+        Nodes.__init__(self, directory, one_controller(count), settings)
+        self.cluster_id = "A" + base64.urlsafe_b64encode(os.urandom(15)).decode() + "Q"
+        self.webs = {id_: Web(port) for id_, port in self.open_http("schema.registry.listener").items()}
+        self.web, self.console = self.webs[1], Web(self.open_http("console.listener")[1])
 
     def __enter__(self) -> Self:
         with ExitStack() as undo:
             undo.enter_context(self.store).faults(delay=0.02)
-            cluster_id = "A" + base64.urlsafe_b64encode(os.urandom(15)).decode() + "Q"
-            for node in self.nodes.values():
-                node.configure()
-                done(tool("storage", "format", "-t", cluster_id, "-c", node.file))
-                undo.callback(node.end)
-            self.start()
+            undo.callback(self.end)
+            self.format().start()
             self.push(undo.pop_all())
         return self
 
-    def start(self) -> None:
-        for node in self.nodes.values():
-            node.start()
-        until("the brokers listen", lambda: all(node.is_up() for node in self.nodes.values()))
-        count = len(self.nodes)
-        until("the brokers serve", lambda: len(self.ask("Metadata", 9, {"topics": []})["brokers"]) == count)
-
-    def stop(self) -> None:
-        for node in reversed(self.nodes.values()):
-            node.stop()
+    def start(self, program: str = VLTAVA) -> Self:
+        super().start(program)
+        until("the brokers serve", lambda: len(self.ask("Metadata", 9, {"topics": []})["brokers"]) == len(self.ports))
+        return self
 
     def run(self, *arguments: str) -> str:
         """The output of a tool. `Refused` if it fails."""
@@ -231,7 +196,7 @@ class Site(Brokers, ExitStack):
     def places_of(self, kind: str) -> list[str]:
         """The files and objects that have a record of the topic in clear."""
         marker, found = f"{kind} record".encode(), []
-        for folder, _, names in (one for node in self.nodes.values() for one in os.walk(node.data)):
+        for folder, _, names in (one for node in self.servers.values() for one in os.walk(node.data)):
             for file in (Path(folder, name) for name in names):
                 try:
                     found += [str(file)] * (marker in file.read_bytes())
