@@ -10,7 +10,7 @@ from typing import Any
 
 from comparison.nodes import Sample, result
 from support import TOP
-from support.nodes import combined
+from support.nodes import combined, split
 
 Rows = Iterator[tuple[str, float]]
 MEASURES: dict[str, Callable[[Sample], Rows]] = {}

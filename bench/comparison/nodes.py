@@ -9,10 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from support import TOP, apache_kafka
-from support.node import (
-    KAFKA,
-    free_ports,
-)
+from support.node import KAFKA, free_ports
 from support.nodes import Nodes
 
 # As Kafka's start script has them. The tests' switches would turn the optimising compiler off.

@@ -14,15 +14,7 @@ from confluent_kafka import KafkaError, KafkaException, Producer
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewPartitions, NewTopic
 
 from support import apache_kafka
-from support.node import (
-    KAFKA,
-    VLTAVA,
-    Configured,
-    Node,
-    Server,
-    free_ports,
-    until,
-)
+from support.node import KAFKA, VLTAVA, Configured, Node, Server, free_ports, until
 from support.web import tool
 
 SAFE = "name NOT LIKE 'prod.%' OR (replicas >= 2 AND partitions <= 4 AND retention.ms <= 604800000)"

@@ -16,13 +16,7 @@ from drills.crash import Load
 from drills.crash_txn import client
 from support import apache_kafka
 from support.mixed_cluster import Relay
-from support.node import (
-    VLTAVA,
-    binary,
-    free_ports,
-    until,
-    write_properties,
-)
+from support.node import VLTAVA, binary, free_ports, until, write_properties
 from support.nodes import BOTH, Nodes
 
 TIMEOUT = 60

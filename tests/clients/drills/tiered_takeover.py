@@ -11,11 +11,7 @@ import tempfile
 from pathlib import Path
 
 from support import apache_kafka
-from support.node import (
-    KAFKA,
-    VLTAVA,
-    until,
-)
+from support.node import KAFKA, VLTAVA, until
 from support.nodes import Member, Nodes, one_controller
 from support.tiered_cluster import (
     BEGIN,

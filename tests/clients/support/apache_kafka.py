@@ -44,8 +44,8 @@ def dependency(artifact: str) -> str:
 
 @functools.cache
 def class_path(release: str = RELEASE, more: tuple[str, ...] = ()) -> str:
-    """The class path of a release's nodes, with `more` artifacts."""
-    artifacts = [f"org.apache.kafka:kafka_2.13:{release}", "org.slf4j:slf4j-simple:1.7.36", *more]
+    """The class path of a release's nodes, if one is named, with `more` artifacts."""
+    artifacts = [f"org.apache.kafka:kafka_2.13:{release}"] * bool(release) + ["org.slf4j:slf4j-simple:1.7.36", *more]
     jars = CACHE / f"kafka-{release}-{hashlib.sha256(' '.join(artifacts).encode()).hexdigest()[:8]}"
     if not jars.is_dir():
         CACHE.mkdir(parents=True, exist_ok=True)
@@ -71,10 +71,10 @@ class Jvm:
     more: tuple[str, ...] = ()
     switches: Sequence[str] = tuple(SWITCHES)
 
-    def command(self, main: str) -> list[str]:
+    def command(self, main: str, *options: str) -> list[str]:
         """The command that runs a class. KAFKA_LOG_LEVEL=info makes it say more on standard error."""
         level = f"-Dorg.slf4j.simpleLogger.defaultLogLevel={os.environ.get('KAFKA_LOG_LEVEL', 'warn')}"
-        return ["java", *self.switches, level, "-cp", class_path(self.release, self.more), main]
+        return ["java", *self.switches, level, "-cp", class_path(self.release, self.more), *options, main]
 
 
 def java(main: str, *arguments: str, release: str = RELEASE, more: tuple[str, ...] = ()) -> list[str]:

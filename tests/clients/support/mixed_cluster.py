@@ -13,12 +13,7 @@ from pathlib import Path
 from typing import Any, Self
 
 from support import TOP, apache_kafka
-from support.node import (
-    KAFKA,
-    binary,
-    until,
-    write_properties,
-)
+from support.node import KAFKA, binary, until, write_properties
 from support.nodes import Member, Nodes, combined, split
 
 PASSWORD = "changeit"

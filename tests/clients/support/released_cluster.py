@@ -11,11 +11,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Self
 
-from support.node import (
-    Node,
-    Server,
-    until,
-)
+from support.node import Node, Server, until
 from support.nodes import Nodes, combined
 from support.released_data import CENTURY_MS, INT_MAX, TOPIC, Client, records, send, settings_of
 from support.released_offers import Offers, fields_in

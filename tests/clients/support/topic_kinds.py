@@ -11,11 +11,7 @@ from typing import Any, Self
 
 from confluent_kafka import KafkaError, Producer
 
-from support.node import (
-    VLTAVA,
-    listens,
-    until,
-)
+from support.node import VLTAVA, listens, until
 from support.nodes import Nodes, one_controller
 from support.stores import new_store
 from support.tiered_cluster import BEGIN, EAGER, EARLIEST_LOCAL, LATEST, TIERED, Brokers, Topic
