@@ -1,6 +1,6 @@
 """The images of the tests, made of this machine's files.
 
-Arguments: `base`, or `vltava NAME BINARY`, or `kafka NAME JARS SCRIPTS`.
+Arguments: `base`, or `vltava NAME BINARY`, or `kafka NAME JARS SCRIPTS`, or `load ARCHIVE`.
 """
 
 import re
@@ -71,5 +71,7 @@ if __name__ == "__main__":
                 vltava(Path(work), name, binary)
             case ["kafka", name, jars, scripts]:
                 kafka(Path(work), name, jars, scripts)
+            case ["load", file]:
+                oci.load_archive(file)
             case _:
                 sys.exit(__doc__)

@@ -61,11 +61,15 @@ def load(name: str, present: list[str], new: list[str], **config: object) -> Non
                 tar.addfile(entry, io.BytesIO(data))
             for digest in new:
                 tar.add(STORE / digest, f"blobs/sha256/{digest}")
-        command = ["--namespace", "k8s.io", "images", "import", archive.name]
-        imports = [
-            subprocess.Popen([os.environ["CTR"], "--address", socket, *command], stdout=subprocess.DEVNULL)
-            for socket in state().glob("node?/containerd.sock")
-        ]
-        statuses = [process.wait() for process in imports]
+        load_archive(archive.name)
+
+
+def load_archive(file: str) -> None:
+    command = ["--namespace", "k8s.io", "images", "import", file]
+    imports = [
+        subprocess.Popen([os.environ["CTR"], "--address", socket, *command], stdout=subprocess.DEVNULL)
+        for socket in state().glob("node?/containerd.sock")
+    ]
+    statuses = [process.wait() for process in imports]
     if any(statuses):
-        raise SystemExit(f"{name} could not be loaded into every node")
+        raise SystemExit(f"the image in {file} could not be loaded into every node")

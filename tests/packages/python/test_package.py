@@ -17,7 +17,7 @@ from example_support import read_all, send
 
 def test_the_wheel_has_the_command_and_types() -> None:
     printed = subprocess.check_output([Path(sys.prefix, "bin/vltava"), "--version"], text=True)
-    assert printed.startswith(f"vltava {metadata.version('vltava')} ")
+    assert printed.startswith(f"vltava {metadata.version('vltava-broker')} ")
     assert resources.files("vltava").joinpath("py.typed").is_file()
 
 

@@ -10,7 +10,7 @@ def find_program() -> str | None:
     if named := os.environ.get("VLTAVA"):
         return named
     try:
-        files = metadata.files("vltava") or []
+        files = metadata.files("vltava-broker") or []
     except metadata.PackageNotFoundError:
         return None
     # The installer records where it has put the program, but `pip install --target` moves it afterwards.
