@@ -1,7 +1,7 @@
 //! Comparisons with Kafka: a list of its appends, a directory that it has written, and a directory for it to check.
 //!
-//! The tests are ignored unless their variables name the files: `VLTAVA_APPENDS` (a file of vectors, one JSON object
-//! a line), `VLTAVA_MADE` (a directory with `manifest.json` and `data/`), `VLTAVA_WRITE` (a directory to write to).
+//! Kafka 4.4.0 has made the files in `by_kafka`. `appends.jsonl` has batches, and the answer of its log to each.
+//! `directory.tar.gz` has a stopped node's logs in `data`, and what that node said about them in `manifest.json`.
 
 use std::path::PathBuf;
 
@@ -17,30 +17,16 @@ use vltava_protocol::types::Uuid;
 use vltava_protocol::wire::compression::Codec;
 use vltava_testing::bytes;
 
-fn variable(name: &str) -> PathBuf {
-    std::env::var_os(name).unwrap_or_else(|| panic!("{name} is not set")).into()
-}
-
 fn number(value: &Value, key: &str) -> i64 {
     value[key].as_i64().unwrap_or_else(|| panic!("{key} of {value}"))
 }
 
-/// Whether a test vector exercises the log itself, and not a check that runs before a batch reaches it.
-fn is_the_logs(step: &Value) -> bool {
-    let scenario = step["scenario"].as_str().unwrap();
-    let kinds = ["idempotent", "transaction", "marker of"];
-    kinds.iter().any(|kind| scenario.starts_with(kind)) && !scenario.contains("two batches")
-}
-
 #[test]
-#[ignore = "needs VLTAVA_APPENDS"]
 fn appends_have_the_same_results_as_in_kafka() {
-    let text = std::fs::read_to_string(variable("VLTAVA_APPENDS")).unwrap();
+    let text = include_str!("by_kafka/appends.jsonl");
     let mut log = open(&memory(), LogSettings::default());
     let mut steps = 0;
-    for step in
-        text.lines().map(|line| serde_json::from_str::<Value>(line).unwrap()).filter(is_the_logs)
-    {
+    for step in text.lines().map(|line| serde_json::from_str::<Value>(line).unwrap()) {
         if step["step"] == 0 {
             log = open(&memory(), LogSettings::default());
         }
@@ -169,23 +155,17 @@ fn check_counts(log: &Log, expected: &Value, what: &str) {
 }
 
 #[test]
-#[ignore = "needs VLTAVA_MADE"]
 fn a_directory_that_kafka_made_is_understood() {
-    let made = variable("VLTAVA_MADE");
-    let manifest: Value =
-        serde_json::from_slice(&std::fs::read(made.join("manifest.json")).unwrap()).unwrap();
+    let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/by_kafka/directory.tar.gz");
     for clean in [true, false] {
         let copy = tempfile::tempdir().unwrap();
         let data = copy.path().join("data");
-        assert!(
-            std::process::Command::new("cp")
-                .arg("-r")
-                .arg(made.join("data"))
-                .arg(&data)
-                .status()
-                .unwrap()
-                .success()
-        );
+        let tar =
+            std::process::Command::new("tar").args(["-xf", archive]).current_dir(&copy).status();
+        assert!(tar.unwrap().success());
+        let manifest: Value =
+            serde_json::from_slice(&std::fs::read(copy.path().join("manifest.json")).unwrap())
+                .unwrap();
         if !clean {
             std::fs::remove_file(data.join(".kafka_cleanshutdown")).unwrap();
             std::fs::remove_file(data.join("recovery-point-offset-checkpoint")).unwrap();
@@ -273,9 +253,9 @@ fn write_mixed(manager: &LogManager) -> Vec<(TopicPartition, Log)> {
 }
 
 #[test]
-#[ignore = "needs VLTAVA_WRITE"]
+#[ignore = "scripts/logs-drill runs it, and then Kafka's checks"]
 fn a_directory_for_kafka_to_check() {
-    let write = variable("VLTAVA_WRITE");
+    let write = PathBuf::from(std::env::var_os("VLTAVA_WRITE").expect("it names a folder"));
     let properties = crate::meta_properties::MetaProperties {
         version: 1,
         cluster_id: Some("C6sIt0qJS0Gj12MM8NLcZw".into()),
