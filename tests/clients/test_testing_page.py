@@ -20,6 +20,6 @@ def test_each_listing_is_part_of_the_file_that_is_linked_above_it() -> None:
         assert unindented(code) in unindented((TOP / link[1]).read_text()), f"{link[1]} differs from the page"
 
 
-def test_the_files_to_install_have_the_current_version() -> None:
-    versions = set(re.findall(r"vltava[a-z0-9-]*-(\d+\.\d+\.\d+)", PAGE))
-    assert versions == set(re.findall(r'^version = "(.*)"$', (TOP / "Cargo.toml").read_text(), re.MULTILINE))
+def test_the_files_to_install_fit_any_version() -> None:
+    files = re.findall(r"/tmp/packages/vltava\S+", PAGE)
+    assert files and all("*" in file and not re.search(r"\d\.\d", file) for file in files), files
