@@ -1,5 +1,6 @@
 """The measures. Each gives the rows of one table, and its docstring stands above that table."""
 
+import os
 import socket
 import statistics
 import subprocess
@@ -69,6 +70,29 @@ def one_node(nodes: Sample) -> Rows:
     yield from throughput(nodes, "consume", "drain", 1_000_000, t="plain")
     yield from throughput(nodes, "produce with zstd", "flood", 300_000, t="packed", codec="zstd")
     yield from latencies("to a consumer, 1,000/s", nodes.load("latency", t="single", n=5_000)["e2e"])
+
+
+@measure
+def catch_up(nodes: Sample) -> Rows:
+    """One node with 1,000 records/s to a consumer, while others read 1.5 GB that have left the page cache."""
+    start(nodes, 1)
+    nodes.load("flood", t="old", n=1_500_000, rate=0)
+    nodes.warm_up(lambda: nodes.load("flood", t="warm", n=10_000, rate=5_000, readers=1, linger=0))
+
+    def evict() -> None:
+        for segment in nodes.cluster.servers[1].data.glob("old-0/*.log"):
+            with segment.open() as file:
+                os.fsync(file)
+                os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+
+    evict()
+    yield from latencies("alone", nodes.load("latency", t="alone", n=5_000)["e2e"])
+    live, speeds = nodes.spawn("latency", t="beside", n=5_000), []
+    while live.poll() is None:
+        speeds.append(nodes.load("drain", t="old", n=1_500_000)["MB_s"])
+        evict()
+    yield from latencies("beside the old records", result(live)["e2e"])
+    yield "the old records, MB/s", statistics.median(speeds)
 
 
 @measure
