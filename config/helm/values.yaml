@@ -19,6 +19,7 @@ pools:
   broker: {roles: [broker], replicas: 0, firstId: 200}
 
 # Settings of all nodes, as in server.properties. A change restarts them one by one. Quote numbers above 2^53.
+# `log.flush.interval.messages: 1` syncs each record before it is acknowledged, for replicas that can all lose power.
 config: {}
 # Variables, volumes and mounts for the nodes, as in a pod. A setting can use a variable as ${env:NAME}.
 env: []
