@@ -479,7 +479,7 @@ def test_the_keyboard_is_enough(page: Browser) -> None:
     page.button("Delete").send_keys(Keys.ENTER)
     assert "Only if undo.window.ms is set can this be undone" in page.text("dialog")
     page.press(Keys.ESCAPE)
-    assert page.driver.find_elements(By.CSS_SELECTOR, "dialog") == []
+    until("the dialog is gone", lambda: page.driver.find_elements(By.CSS_SELECTOR, "dialog") == [])
     assert page.driver.switch_to.active_element.text == "Delete"
 
 
