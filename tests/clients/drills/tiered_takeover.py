@@ -63,7 +63,9 @@ class Records:
         assert self.plain.read() == values(0, self.count)
         assert self.transactions.read(isolation_level="read_committed") == self.committed
         assert self.transactions.read(isolation_level="read_uncommitted") == values(0, self.count)
-        assert [self.plain.offset(BEGIN + 1000 * at) for at in range(self.count)] == list(range(self.count))
+        for at in range(self.count):
+            found = self.plain.find(BEGIN + 1000 * at)
+            assert found["offset"] == at, (who, at, found)
         local = self.plain.offset(EARLIEST_LOCAL)
         print(f"{who} serves {self.plain.offset(LATEST)} records, {local} of them from copies, and all transactions")
 
