@@ -354,3 +354,27 @@ scripts!(
     single_voter serving_fetches observer strangers elections follower leader restarts resignation
     adding removing upgrading joining
 );
+
+/// A fetch is the only way to the new leader for a voter that keeps out of elections.
+#[test]
+fn a_voter_fetches_between_lost_elections_although_its_fetch_timeout_is_short() {
+    let settings = Settings { fetch_timeout_ms: 1_000, ..settings(1) };
+    let voters = VoterSet::fixed("CONTROLLER", [1, 2, 3].map(|id| (id, "localhost", 9093)));
+    let history = History::default().with_fixed(voters);
+    let state = ElectionState { epoch: 2, leader_id: Some(2), voted: None };
+    let mut machine = Machine::new(settings, history, state, Shape::default(), Random::new(1), 0);
+    let mut fetches = 0;
+    for _ in 0..40 {
+        let now = machine.next_wake().expect("a voter has a deadline");
+        match machine.step(Event::Tick, now).as_slice() {
+            [Effect::Fetch { .. }] => fetches += 1,
+            [Effect::RequestVotes { to, .. }] => {
+                for &voter in to {
+                    machine.step(Event::Voted { voter, epoch: 2, pre_vote: true, vote: None }, now);
+                }
+            }
+            other => panic!("unexpected effects: {other:?}"),
+        }
+    }
+    assert_eq!(fetches, 20);
+}

@@ -358,9 +358,10 @@ impl Machine {
         let Role::Prospective(role) = &self.role else { return Vec::new() };
         let role = role.clone();
         if let Some(leader_id) = role.leader_id {
-            let follower = role.to_follower(leader_id, now + self.settings.fetch_timeout_ms);
-            let effects = self.enter(Role::Follower(follower));
-            self.retry_at = Some(now + self.backoff(role.retries));
+            let timeout_ms = self.settings.fetch_timeout_ms;
+            let effects = self.enter(Role::Follower(role.to_follower(leader_id, now + timeout_ms)));
+            // The next election must leave time for a fetch, which may be the only way to hear of a new leader.
+            self.retry_at = Some(now + self.backoff(role.retries).min(timeout_ms / 2));
             return effects;
         }
         let election_at = now + self.election_timeout();
