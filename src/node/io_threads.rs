@@ -34,7 +34,7 @@ impl Threads {
             return given.clone();
         }
         let start = |number| {
-            let thread = self.start(&format!("serving-{number}"));
+            let thread = self.start_relayed(&format!("serving-{number}"));
             thread.spawn_fn(|| vltava_runtime::blocking::set_serving(true));
             thread
         };
@@ -50,8 +50,9 @@ impl Threads {
             .dirs()
             .iter()
             .filter(|dir| config.is_broker() && own.iter().any(|one| one == dir.path()));
-        let mut start =
-            |at| (0..each).map(|number| self.start(&format!("writer-{at}-{number}"))).collect();
+        let mut start = |at| {
+            (0..each).map(|number| self.start_relayed(&format!("writer-{at}-{number}"))).collect()
+        };
         Writers::new((0..dirs.count()).map(&mut start).collect())
     }
 
@@ -59,6 +60,15 @@ impl Threads {
     pub(super) fn quorum(&mut self, config: &Config, logs: &LogManager) -> Host {
         let device = logs.find_dir(&config.metadata_log_dir()).map(|at| logs.devices()[at].clone());
         Host { thread: self.given.is_none().then(|| self.start("quorum")), device }
+    }
+
+    /// A thread that records pass.
+    fn start_relayed(&mut self, name: &str) -> ArbiterHandle {
+        let thread = self.start(name);
+        if self.given.is_none() {
+            thread.spawn_fn(vltava_runtime::relay::start);
+        }
+        thread
     }
 
     /// A thread with a name for `top` and `perf`.

@@ -10,6 +10,9 @@ pub mod system;
 // Starts tasks on this thread.
 pub mod task;
 
+// Wakes the tasks of another thread in groups.
+pub mod relay;
+
 // Work that waits for disks, on threads of its own.
 pub mod blocking;
 

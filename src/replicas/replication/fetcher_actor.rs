@@ -41,6 +41,7 @@ use vltava_metrics::{FetcherCounts, Lag, Metrics};
 use vltava_protocol::clock::Clock;
 use vltava_protocol::error::{Error, ErrorCode};
 use vltava_protocol::types::{LeaderEpoch, Millis, TopicIdPartition};
+use vltava_runtime::relay::relayed;
 use vltava_runtime::supervision::DeathWatch;
 
 /// How often the metrics of the partitions are updated, at most.
@@ -229,7 +230,7 @@ impl Fetching {
     /// Starts the log jobs that the fetcher's state machine has queued.
     fn begin_work(&mut self) {
         for job in self.machine.take_jobs() {
-            self.working.spawn_local(work(self.spec.clone(), self.counts.clone(), job));
+            self.working.spawn_local(relayed(work(self.spec.clone(), self.counts.clone(), job)));
         }
         self.ask_targets();
         let astray = self.machine.take_astray();

@@ -10,6 +10,7 @@ use actix_rt::ArbiterHandle;
 
 use super::handle::{DeathWatch, Handle};
 use crate::device::Device;
+use crate::task;
 
 /// The reaction of a supervisor to the death of a child.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -225,14 +226,14 @@ where
     let run = move || {
         let actor = Context::with_receiver(receiver).into_future(make());
         match device {
-            Some(device) => actix_rt::spawn(device.pace(Box::new(actor))),
-            None => actix_rt::spawn(actor),
+            Some(device) => task::spawn(device.pace(Box::new(actor))),
+            None => task::spawn(actor),
         };
     };
     match thread {
         // An ended arbiter drops the closure and with it the `DeathWatch`, which reports the child's death.
         Some(arbiter) => drop(arbiter.spawn_fn(run)),
-        None => drop(actix_rt::spawn(async move { run() })),
+        None => drop(task::spawn(async move { run() })),
     }
     Addr::new(sender)
 }

@@ -1,0 +1,246 @@
+//! Wakes the tasks of another thread in groups. Carries no data: actors keep their mailboxes.
+//!
+//! Waking a thread costs two system calls and often a switch, after which it handles one partition and sleeps again. So
+//! a thread that has called [`start`] only lists the [`relayed`] tasks that it wakes elsewhere. When it has run its own
+//! ready tasks, it wakes each of their threads once. All other threads wake tasks at once.
+//!
+//! Each thread remembers for itself whom it must wake. So one that hangs in a disk holds back no other's wake-ups.
+
+use std::cell::RefCell;
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll, Wake, Waker};
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+/// After this time a busy thread wakes the others between two tasks.
+const DELAY_MAX: Duration = Duration::from_micros(250);
+
+thread_local! {
+    static RELAY: RefCell<Option<Relay>> = const { RefCell::new(None) };
+}
+
+/// The woken tasks of one thread. A task is listed once at most.
+#[derive(Default)]
+struct Inbox {
+    tasks: Mutex<Vec<Arc<Task>>>,
+    filled: Notify,
+}
+
+struct Task {
+    waker: Waker,
+    inbox: Arc<Inbox>,
+    is_listed: AtomicBool,
+}
+
+/// The state of one thread.
+struct Relay {
+    inbox: Arc<Inbox>,
+    /// The threads that this one has yet to wake.
+    due: Vec<Arc<Inbox>>,
+    due_since: Option<Instant>,
+    /// The task that wakes them.
+    sender: Option<Waker>,
+}
+
+impl Relay {
+    /// Lists a task of another thread. False for one of this thread.
+    fn list(&mut self, task: &Arc<Task>) -> bool {
+        if Arc::ptr_eq(&task.inbox, &self.inbox) {
+            return false;
+        }
+        let mut tasks = task.inbox.tasks.lock();
+        if !task.is_listed.swap(true, Ordering::AcqRel) {
+            tasks.push(task.clone());
+        }
+        drop(tasks);
+        if !self.due.iter().any(|due| Arc::ptr_eq(due, &task.inbox)) {
+            self.due.push(task.inbox.clone());
+        }
+        self.due_since.get_or_insert_with(Instant::now);
+        self.sender.take().into_iter().for_each(Waker::wake);
+        true
+    }
+
+    fn send(&mut self) {
+        self.due_since = None;
+        self.due.drain(..).for_each(|inbox| inbox.filled.notify_one());
+    }
+}
+
+fn with_relay<T>(work: impl FnOnce(&mut Relay) -> T) -> Option<T> {
+    RELAY.try_with(|relay| relay.borrow_mut().as_mut().map(work)).ok()?
+}
+
+impl Wake for Task {
+    fn wake(self: Arc<Self>) {
+        self.wake_by_ref();
+    }
+
+    fn wake_by_ref(self: &Arc<Self>) {
+        if with_relay(|relay| relay.list(self)) != Some(true) {
+            self.waker.wake_by_ref();
+        }
+    }
+}
+
+/// Ends the relay with its runtime, whose other tasks may still wake somebody when they are dropped.
+struct Ending;
+
+impl Drop for Ending {
+    fn drop(&mut self) {
+        if let Ok(Some(mut relay)) = RELAY.try_with(RefCell::take) {
+            relay.send();
+            // The tasks point back to the list.
+            drop(std::mem::take(&mut *relay.inbox.tasks.lock()));
+        }
+    }
+}
+
+/// Lets this thread, which must be an arbiter's, take part.
+pub fn start() {
+    let (inbox, ending) = (Arc::<Inbox>::default(), Ending);
+    RELAY.set(Some(Relay { inbox: inbox.clone(), due: Vec::new(), due_since: None, sender: None }));
+    // Tokio runs this task after the local ones that are ready, and before the thread sleeps.
+    tokio::spawn(poll_fn(|cx| {
+        with_relay(|relay| {
+            relay.send();
+            relay.sender = Some(cx.waker().clone());
+        });
+        Poll::<()>::Pending
+    }));
+    actix_rt::spawn(async move {
+        let (_ending, mut tasks) = (ending, Vec::new());
+        loop {
+            inbox.filled.notified().await;
+            std::mem::swap(&mut tasks, &mut inbox.tasks.lock());
+            for task in tasks.drain(..) {
+                task.is_listed.swap(false, Ordering::AcqRel);
+                task.waker.wake_by_ref();
+            }
+        }
+    });
+}
+
+/// A future whose wake-ups pass the relay of its thread, if that has one.
+pub struct Relayed<T> {
+    future: Pin<Box<dyn Future<Output = T>>>,
+    waker: Option<Waker>,
+}
+
+/// Wraps all that a local task does: the result keeps the first waker that it gets.
+pub fn relayed<T>(future: impl Future<Output = T> + 'static) -> Relayed<T> {
+    Relayed { future: Box::pin(future), waker: None }
+}
+
+impl<T> Future for Relayed<T> {
+    type Output = T;
+
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<T> {
+        let Self { future, waker } = self.get_mut();
+        let waker = waker.get_or_insert_with(|| waker_of(cx.waker().clone()));
+        let polled = future.as_mut().poll(&mut Context::from_waker(waker));
+        send_if_late();
+        polled
+    }
+}
+
+fn waker_of(waker: Waker) -> Waker {
+    match with_relay(|relay| relay.inbox.clone()) {
+        Some(inbox) => Arc::new(Task { waker, inbox, is_listed: AtomicBool::new(false) }).into(),
+        None => waker,
+    }
+}
+
+fn send_if_late() {
+    with_relay(|relay| {
+        if relay.due_since.is_some_and(|since| since.elapsed() > DELAY_MAX) {
+            relay.send();
+        }
+    });
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc;
+
+    use actix_rt::{Arbiter, System};
+    use tokio::sync::oneshot;
+
+    use super::*;
+    use crate::task::spawn;
+
+    fn thread() -> Arbiter {
+        let thread = Arbiter::new();
+        thread.spawn_fn(start);
+        thread
+    }
+
+    /// Starts a task on `thread`. Gives the way to wake it, and the channel that it then answers on.
+    async fn sleeper(thread: &Arbiter) -> (oneshot::Sender<()>, oneshot::Receiver<()>) {
+        let [(wake, woken), (sleep, sleeps), (end, ended)] = [(); 3].map(|()| oneshot::channel());
+        thread.spawn_fn(move || {
+            spawn(async move {
+                let mut woken = woken;
+                let polled = poll_fn(|cx| Poll::Ready(Pin::new(&mut woken).poll(cx))).await;
+                assert!(polled.is_pending());
+                sleep.send(()).unwrap();
+                let _ = woken.await;
+                end.send(()).unwrap();
+            });
+        });
+        sleeps.await.unwrap();
+        (wake, ended)
+    }
+
+    #[test]
+    fn the_tasks_of_another_thread_are_woken_together() {
+        System::new().block_on(async {
+            start();
+            let other = thread();
+            let (first, second) = (sleeper(&other).await, sleeper(&other).await);
+            assert!(first.0.send(()).is_ok() && second.0.send(()).is_ok());
+            let listed = |relay: &mut Relay| -> Vec<usize> {
+                relay.due.iter().map(|inbox| inbox.tasks.lock().len()).collect()
+            };
+            assert_eq!(with_relay(listed), Some(vec![2]));
+            assert_eq!((first.1.await, second.1.await), (Ok(()), Ok(())));
+        });
+    }
+
+    #[test]
+    fn a_thread_that_hangs_holds_back_no_wake_up_of_another() {
+        System::new().block_on(async {
+            start();
+            let (hanging, other) = (thread(), thread());
+            let (first, second) = (sleeper(&other).await, sleeper(&other).await);
+            let ((hang, hangs), (_release, released)) = (oneshot::channel(), mpsc::channel::<()>());
+            hanging.spawn_fn(move || {
+                first.0.send(()).unwrap();
+                hang.send(()).unwrap();
+                let _ = released.recv();
+            });
+            hangs.await.unwrap();
+            second.0.send(()).unwrap();
+            second.1.await.unwrap();
+        });
+    }
+
+    #[test]
+    fn a_thread_that_ends_wakes_those_who_wait_for_its_tasks() {
+        System::new().block_on(async {
+            let (ending, other) = (thread(), thread());
+            let (wake, ended) = sleeper(&other).await;
+            ending.spawn(async move {
+                let _dropped_at_the_end = wake;
+                Arbiter::current().stop();
+                std::future::pending::<()>().await;
+            });
+            ended.await.unwrap();
+        });
+    }
+}
