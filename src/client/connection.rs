@@ -7,6 +7,7 @@ use std::collections::HashMap;
 use std::io;
 use std::marker::PhantomData;
 use std::ops::Range;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -15,7 +16,7 @@ use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
-use tokio::task::JoinHandle;
+use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::{Instant, timeout};
 
 use crate::ClientError;
@@ -59,6 +60,9 @@ pub struct Settings {
     /// The envelope that a broker sends first when it connects on behalf of a client. The connection then has that
     /// client's rights.
     pub acts_for: Option<Arc<EnvelopeRequest>>,
+    /// Whether a local task of an arbiter opens and uses the connection. Then its own tasks are local too, which saves
+    /// a system call for each response.
+    pub is_local: bool,
 }
 
 impl Default for Settings {
@@ -73,6 +77,7 @@ impl Default for Settings {
             route: Route::default(),
             traffic: None,
             acts_for: None,
+            is_local: false,
         }
     }
 }
@@ -159,10 +164,11 @@ impl Connection {
         let waiting: Waiting = Arc::new(Mutex::new(Some(HashMap::new())));
         // The extra capacity is for requests that are sent without a permit.
         let (outgoing, frames) = mpsc::channel(settings.in_flight_max.max(1) * 2 + 8);
-        let tasks = [
-            tokio::spawn(write_frames(write, frames, Arc::clone(&waiting), counted.clone())),
-            tokio::spawn(read_frames(read, Arc::clone(&waiting), counted.clone())),
+        let tasks: [Pin<Box<dyn Future<Output = ()> + Send>>; 2] = [
+            Box::pin(write_frames(write, frames, Arc::clone(&waiting), counted.clone())),
+            Box::pin(read_frames(read, Arc::clone(&waiting), counted.clone())),
         ];
+        let tasks = tasks.map(if settings.is_local { spawn_local } else { tokio::spawn });
         let permits = Arc::new(Semaphore::new(settings.in_flight_max.max(1)));
         let mut connection = Self {
             settings,

@@ -256,6 +256,7 @@ impl Link {
                 ..Buffers::default()
             },
             route: self.route.clone(),
+            is_local: true,
             ..vltava_client::Settings::default()
         }
     }
