@@ -17,6 +17,8 @@ struct Records {
     deleted: Offset,
     /// The offsets of the records in an object that the object store has lost. They may be missing.
     excused: Range<Offset>,
+    /// The offsets at which a power failure has left a gap in a log.
+    gaps: BTreeSet<Offset>,
 }
 
 /// The records that clients know of, by partition.
@@ -101,7 +103,9 @@ impl Known {
     pub(super) fn check_gaps(&self, place: &TopicPartition, found: &BTreeMap<Offset, String>) {
         let expected = std::iter::once(0).chain(found.keys().map(|offset| offset + 1));
         let mut pairs = expected.map(|at| self.next_readable(place, at)).zip(found.keys());
-        if let Some((expected, offset)) = pairs.find(|(expected, offset)| expected < *offset) {
+        let is_allowed = |at| self.partitions.get(place).is_some_and(|all| all.gaps.contains(&at));
+        let gap = pairs.find(|(expected, offset)| expected < *offset && !is_allowed(*expected));
+        if let Some((expected, offset)) = gap {
             self.event_log.find(format!("{place} has a gap from {expected} to {offset}"));
         }
     }
@@ -126,6 +130,12 @@ impl Known {
     /// Allows these records to be missing, because the store is about to lose their object.
     pub(super) fn excuse(&mut self, place: &TopicPartition, offsets: Range<Offset>) {
         self.partitions.entry(place.clone()).or_default().excused = offsets;
+    }
+
+    /// Allows a gap from `offset` on: a log that has lost these records keeps its later ones. This excuses no record
+    /// that another disk had.
+    pub(super) fn allow_gap(&mut self, place: TopicPartition, offset: Offset) {
+        self.partitions.entry(place).or_default().gaps.insert(offset);
     }
 
     /// Whether a record was in the object that the store has lost.

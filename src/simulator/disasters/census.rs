@@ -8,6 +8,7 @@ use crate::clients::records;
 use crate::home::{DISKS, Home};
 use vltava_log::files::Files;
 use vltava_log::names::{self, Directory};
+use vltava_protocol::types::{Offset, TopicPartition};
 use vltava_protocol::wire::records::split;
 
 /// The records of the topic on some disks.
@@ -17,6 +18,8 @@ pub(super) struct Census {
     pub(super) in_logs: Values,
     /// The intact records of logs after that.
     pub(super) behind_damage: Values,
+    /// The first missing offset of each gap in those logs.
+    pub(super) gaps: Vec<(TopicPartition, Offset)>,
     /// The records in strays, and in other folders beside the logs.
     pub(super) aside: Values,
 }
@@ -25,28 +28,34 @@ impl Census {
     pub(super) fn of<'a>(homes: impl IntoIterator<Item = &'a Home>) -> Self {
         let mut census = Self::default();
         for (home, disk) in homes.into_iter().flat_map(|home| DISKS.map(|disk| (home, disk))) {
-            let mut next = (PathBuf::new(), 0);
+            let (mut last_folder, mut next, mut is_whole) = (PathBuf::new(), 0, true);
             for path in files_below(home.files(), Path::new(disk)) {
                 let (text, folder) = (path.to_string_lossy(), path.parent().unwrap_or(&path));
                 if !text.contains(TOPIC) || !text.ends_with(names::LOG) || text.contains("-delete")
                 {
                     continue;
                 }
-                if next.0 != folder {
-                    next = (folder.to_owned(), 0);
+                if last_folder != folder {
+                    (last_folder, next, is_whole) = (folder.to_owned(), 0, true);
                 }
                 let name = folder.strip_prefix(disk).unwrap_or(folder).to_string_lossy();
-                let is_log = !name.contains('/')
-                    && matches!(names::directory(&name), Directory::Partition(_));
-                for (offset, value) in intact(&home.files().read(&path).unwrap_or_default()) {
-                    if !is_log {
-                        census.aside.insert(value);
-                    } else if offset == next.1 {
-                        census.in_logs.insert(value);
-                        next.1 += 1;
-                    } else {
-                        census.behind_damage.insert(value);
+                let records = intact(&home.files().read(&path).unwrap_or_default());
+                let (false, Directory::Partition(place)) =
+                    (name.contains('/'), names::directory(&name))
+                else {
+                    census.aside.extend(records.into_iter().map(|(_, value)| value));
+                    continue;
+                };
+                for (offset, value) in records {
+                    if offset != next {
+                        census.gaps.push((place.clone(), next));
+                        is_whole = false;
                     }
+                    next = offset + 1;
+                    match is_whole {
+                        true => census.in_logs.insert(value),
+                        false => census.behind_damage.insert(value),
+                    };
                 }
             }
         }

@@ -59,7 +59,10 @@ impl Disaster {
     /// Frees the cluster from the records that the disks had `before`, and have lost. No broker runs.
     async fn count_losses(&mut self, before: &Values) {
         self.world.pass(LAST_RESPONSES).await;
-        let Census { in_logs, behind_damage, aside } = Census::of(&self.world.homes);
+        let Census { in_logs, behind_damage, gaps, aside } = Census::of(&self.world.homes);
+        for (place, offset) in gaps {
+            self.world.shared.known.borrow_mut().allow_gap(place, offset);
+        }
         self.lower(before, &in_logs, Duty::Keep);
         self.lower(before, &(&(&in_logs | &behind_damage) | &aside), Duty::Nothing);
     }

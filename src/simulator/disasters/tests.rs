@@ -3,6 +3,7 @@
 use super::Kind;
 use super::receipts::{Duty, Receipts, Values};
 use crate::event_log::EventLog;
+use crate::known::Known;
 use crate::tests::text;
 use crate::{Plan, find_planted, run_disaster};
 use vltava_protocol::types::TopicPartition;
@@ -38,6 +39,18 @@ fn a_record_that_a_disk_had_is_served_or_reported() {
     assert!(is_wrong(&one, Duty::Keep, None, &one, &none), "nobody is told");
     assert!(is_wrong(&one, Duty::Keep, None, &none, &none), "it is destroyed");
     assert!(is_wrong(&none, Duty::Nothing, None, &none, &none), "it was lost before the disaster");
+}
+
+#[test]
+fn a_gap_is_wrong_unless_a_power_failure_has_left_it() {
+    let is_wrong = |left_at| {
+        let (place, event_log) = (TopicPartition::new("t", 0), EventLog::new(false));
+        let mut known = Known::new(event_log.clone());
+        known.allow_gap(place.clone(), left_at);
+        known.check_gaps(&place, &[0, 1, 5].map(|offset| (offset, String::new())).into());
+        event_log.has_findings()
+    };
+    assert_eq!([1, 2, 3].map(is_wrong), [true, false, true]);
 }
 
 /// Plants a mistake, and runs the disasters of one kind among 300 seeds. The first finding of one must have one
