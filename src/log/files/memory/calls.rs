@@ -4,7 +4,7 @@ use std::io::{self, IoSlice};
 use std::path::Path;
 use std::sync::Arc;
 
-use super::names::{Name, Renaming, sync};
+use super::names::{Name, Renaming, sync, within};
 use super::{Call, Dirty, MemoryFile, MemoryFiles, Node, gone, write_into};
 use crate::files::{Entry, File, Files, Volume};
 use vltava_protocol::types::Millis;
@@ -190,7 +190,7 @@ impl Files for MemoryFiles {
         if state.names.get(dir) != Some(&Name::Dir) {
             return Err(io::ErrorKind::NotFound.into());
         }
-        let inside = state.names.iter().filter(|(path, _)| path.parent() == Some(dir));
+        let inside = within(&state.names, dir).filter(|(path, _)| path.parent() == Some(dir));
         Ok(inside
             .filter_map(|(path, name)| {
                 let is_dir = *name == Name::Dir;

@@ -65,7 +65,7 @@ pub(super) fn apply(names: &mut BTreeMap<PathBuf, Name>, renaming: &Renaming) {
             names.insert(path.clone(), *name);
         }
         Renaming::Move(from, to) => rename_all(names, from, to),
-        Renaming::Remove(path) => remove_all(names, path),
+        Renaming::Remove(path) => drop(remove_all(names, path)),
     }
 }
 
@@ -120,14 +120,21 @@ fn moved(path: &Path, from: &Path, to: &Path) -> PathBuf {
 }
 
 fn rename_all(names: &mut BTreeMap<PathBuf, Name>, from: &Path, to: &Path) {
-    let inside = names.range(from.to_owned()..).take_while(|(path, _)| path.starts_with(from));
-    let inside: Vec<(PathBuf, Name)> = inside.map(|(path, name)| (path.clone(), *name)).collect();
-    for (path, name) in inside {
-        names.remove(&path);
+    for (path, name) in remove_all(names, from) {
         names.insert(moved(&path, from, to), name);
     }
 }
 
-fn remove_all(names: &mut BTreeMap<PathBuf, Name>, path: &Path) {
-    names.retain(|name, _| !name.starts_with(path));
+/// Removes `top` and all below it, and returns them.
+fn remove_all(names: &mut BTreeMap<PathBuf, Name>, top: &Path) -> Vec<(PathBuf, Name)> {
+    let inside: Vec<_> = within(names, top).map(|(path, _)| path.clone()).collect();
+    inside.iter().filter_map(|path| names.remove_entry(path)).collect()
+}
+
+/// `top` and all below it.
+pub(super) fn within<'a>(
+    names: &'a BTreeMap<PathBuf, Name>,
+    top: &'a Path,
+) -> impl Iterator<Item = (&'a PathBuf, &'a Name)> {
+    names.range(top.to_owned()..).take_while(move |(path, _)| path.starts_with(top))
 }
