@@ -2,6 +2,7 @@
 
 import re
 import shutil
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from confluent_kafka import Producer
@@ -161,6 +162,25 @@ def test_a_voter_that_has_given_up_its_log_elects_nobody(tmp_path: Path) -> None
         until("it has tried again", lambda: site.log(1).count("standing for election") > attempts + 1)
         assert "has given up its metadata" in site.unready(2)
         site.start(0).ready()
+
+
+def test_a_new_leader_waits_for_a_late_voter_before_it_refuses_to_raise_kraft_version(tmp_path: Path) -> None:
+    settings = {"controller.quorum.fetch.timeout.ms": 30_000}
+    with Site(tmp_path, "ccc", settings=settings) as site, ThreadPoolExecutor() as pool:
+        site.start().ready()
+        controllers = ",".join(f"127.0.0.1:{ports[1]}" for ports in site.ports)
+
+        def leaders() -> list[int]:
+            return [node for node in site.running if "this node is the active controller" in site.log(node)]
+
+        [late] = leaders()
+        site.stop(late)
+        until("another leads", leaders)
+        command = f"vltava features --bootstrap-controller {controllers} upgrade --feature kraft.version=1"
+        raised = pool.submit(site.shell, late, command)
+        until("it waits", lambda: raised.done() or any("waiting for all voters" in site.log(one) for one in leaders()))
+        site.start(late)
+        assert "kraft.version was upgraded to 1" in raised.result()
 
 
 def test_an_old_voter_finds_a_recovered_one_at_its_new_address(tmp_path: Path) -> None:

@@ -1,9 +1,13 @@
 //! The APIs that check a permission for the cluster, and leave everything else to the active controller.
 
+use std::time::Duration;
+
 use crate::api::context::Call;
 use crate::api::forward;
 use crate::api::permissions::{self, Permission};
+use vltava_client::cluster::Pause;
 use vltava_controller::requests::Exchange;
+use vltava_metadata::features::KRAFT_VERSION;
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::wire::message::Request;
 use vltava_protocol::wire::messages::allocate_producer_ids::{
@@ -129,5 +133,28 @@ pub(crate) async fn update_features(
     call: Call,
     request: UpdateFeaturesRequest,
 ) -> Result<UpdateFeaturesResponse, ApiError> {
-    ask_if_allowed(&call, &permissions::UPDATE_FEATURES, &request, Some(request.timeout_ms)).await
+    call.check_whole(&permissions::UPDATE_FEATURES).await?;
+    let mut updates = request.feature_updates.iter();
+    if updates.any(|it| it.feature == KRAFT_VERSION && it.max_version_level == 1) {
+        until_voters_are_known(&call, request.timeout_ms).await;
+    }
+    let timeout_ms = Some(request.timeout_ms);
+    Ok(forward::ask(&call, request, timeout_ms).await?)
+}
+
+/// Gives a new leader of fixed voters time to learn their directories. Kafka's voters report theirs only after a fetch
+/// timeout.
+async fn until_voters_are_known(call: &Call, timeout_ms: i32) {
+    let (context, quorum) = (&call.context, &call.context.quorum);
+    let lacks_one = || {
+        let leads = quorum.leader_and_epoch().leader_id == Some(context.node_id);
+        leads && quorum.kraft_version() == 0 && quorum.check_upgrade(1).is_err()
+    };
+    if lacks_one() {
+        tracing::info!("waiting for all voters to report, before kraft.version is raised");
+        let report_ms = context.config.load().controller_quorum_fetch_timeout_ms();
+        let wait_ms = report_ms.saturating_mul(2).min(timeout_ms / 2);
+        let mut pause = Pause::until(Duration::from_millis(wait_ms.try_into().unwrap_or(0)));
+        while lacks_one() && pause.again().await {}
+    }
 }
