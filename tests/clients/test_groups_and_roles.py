@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from confluent_kafka import KafkaError, Producer
+from confluent_kafka import KafkaError, KafkaException, Producer
 
 from support import TOP
 from support.access import TOKENS, AccessNode, Console, token
@@ -73,7 +73,11 @@ def producer(node: AccessNode, user: str, groups: list[str], **more: Any) -> Pro
 def write(client: Producer, topic: str) -> int:
     """The error code of writing one record."""
     errors: list[KafkaError | None] = []
-    client.produce(topic, b"1", on_delivery=lambda error, _: errors.append(error))
+    try:
+        client.produce(topic, b"1", on_delivery=lambda error, _: errors.append(error))
+    except KafkaException as known:
+        # The producer's own thread may have learnt already that the topic is denied.
+        errors.append(known.args[0])
     assert client.flush(60) == 0
     return int(errors[0].code()) if errors[0] else 0
 
