@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from confluent_kafka import AcknowledgeType, KafkaError, ShareConsumer
+from confluent_kafka import AcknowledgeType, KafkaError, KafkaException, ShareConsumer
 
 from support.access import Console
 from support.masked_site import PERSON, SECRET, TAGGED, MaskedSite, person
@@ -258,9 +258,12 @@ def test_tags_cannot_be_taken_from_the_registry_without_the_right(site: MaskedSi
     for user, expected in (("bob", DENIED), ("ann", None)):
         errors: list[KafkaError | None] = []
         producer = site.producer(**site.login(user))
-        producer.produce(
-            "_schemas", None, '{"keytype":"NOOP","magic":0}', on_delivery=lambda it, _, to=errors: to.append(it)
-        )
+        try:
+            producer.produce(
+                "_schemas", None, '{"keytype":"NOOP","magic":0}', on_delivery=lambda it, _, to=errors: to.append(it)
+            )
+        except KafkaException as known:
+            errors.append(known.args[0])
         assert producer.flush(60) == 0 and [error and error.code() for error in errors] == [expected]
     cut = {"topics": [{"name": "_schemas", "partitions": [{"partition_index": 0, "offset": 1}]}], "timeout_ms": 1000}
     assert site.ask_as("bob", "DeleteRecords", 1, cut, 1)["topics"][0]["partitions"][0]["error_code"] == DENIED
