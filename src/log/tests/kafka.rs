@@ -187,6 +187,12 @@ fn a_directory_that_kafka_made_is_understood() {
             if topic.is_null() {
                 continue;
             }
+            if log.gap().is_some() {
+                // After a crash the gaps of compaction may be losses. The only replica accepts them, as here.
+                assert!(!clean && at.topic.contains("compact"), "{at} has a gap");
+                log.accept_gap();
+                log.set_high_watermark(log.log_end_offset());
+            }
             let id: Uuid = topic["id"].as_str().unwrap().parse().unwrap();
             assert_eq!(log.topic_id().unwrap(), Some(id));
             check_partition(

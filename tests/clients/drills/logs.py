@@ -12,6 +12,8 @@ from support import apache_kafka
 USUAL = re.compile(
     r"Dumping |Log starting offset|baseOffset: .* isvalid: true|\| |offset: |timestamp: |version: |producerId: "
 )
+# Kafka 4.4.0 takes the first offset of a segment for a gap, also in its own files.
+FIRST_OFFSET = re.compile(r"Non-consecutive offsets in .*/0*(\d+)\.log\n  -1 is followed by \1\n")
 
 
 def complaints(files: list[Path]) -> list[str]:
@@ -19,7 +21,8 @@ def complaints(files: list[Path]) -> list[str]:
     command = apache_kafka.java("org.apache.kafka.tools.DumpLogSegments", *options, more=JAVA_TOOLS)
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     assert done.returncode == 0 and done.stdout.count("Dumping ") == len(files), done.stderr
-    return [line for line in done.stdout.splitlines() if not USUAL.match(line)] + done.stderr.splitlines()
+    errors = FIRST_OFFSET.sub("", done.stderr).splitlines()
+    return [line for line in done.stdout.splitlines() if not USUAL.match(line)] + errors
 
 
 def main(folder: Path) -> None:
