@@ -7,11 +7,11 @@
 // The calls that differ between operating systems.
 pub mod system;
 
-// Starts tasks on this thread.
-pub mod task;
-
 // Wakes the tasks of another thread in groups.
 pub mod relay;
+
+// Starts tasks on this thread.
+pub mod task;
 
 // Work that waits for disks, on threads of its own.
 pub mod blocking;

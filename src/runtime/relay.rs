@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn a_thread_that_ends_wakes_those_who_wait_for_its_tasks() {
+    fn a_thread_that_ends_sends_its_last_wake_ups() {
         System::new().block_on(async {
             let (ending, other) = (thread(), thread());
             let (wake, ended) = sleeper(&other).await;

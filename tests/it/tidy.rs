@@ -157,6 +157,7 @@ fn only_the_clock_reads_real_time() {
     let outside = [
         "protocol/clock",
         "runtime/logging",
+        "runtime/relay",
         "client/producer",
         "cli",
         "tools",
