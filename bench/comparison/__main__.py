@@ -27,13 +27,16 @@ def cell(values: list[float]) -> str:
     return f"{number(statistics.median(values))} ({number(min(values))}–{number(max(values))})"
 
 
-def print_table(measure: str, sides: dict[str, str], blocks: int, settings: dict[str, str]) -> None:
+def print_table(measure: str, sides: dict[str, str], options: argparse.Namespace) -> None:
     rows: dict[str, dict[str, list[float]]] = defaultdict(lambda: {name: [] for name in sides})
     names = list(sides)
-    for block in range(blocks):
+    for block in range(options.blocks):
         first = block % len(names)
         for name in names[first:] + names[:first]:
-            with tempfile.TemporaryDirectory() as folder, closing(Sample(sides[name], Path(folder), settings)) as nodes:
+            with (
+                tempfile.TemporaryDirectory() as folder,
+                closing(Sample(sides[name], Path(folder), dict(options.set), options.warm_up)) as nodes,
+            ):
                 for row, value in MEASURES[measure](nodes):
                     rows[row][name].append(value)
                     print(f"{measure}, {name}: {row}: {number(value)}", file=sys.stderr)
@@ -55,6 +58,7 @@ def main() -> None:
     parser.add_argument("--only", action="append", choices=MEASURES, help="one measure; can be repeated")
     parser.add_argument("--set", action="append", type=pair, default=[], metavar="KEY=VALUE", help="for all nodes")
     parser.add_argument("--blocks", type=int, default=3, help="the samples of each program (default: 3)")
+    parser.add_argument("--warm-up", type=float, default=60, metavar="SECONDS", help="of Kafka's JVM (default: 60)")
     options = parser.parse_args()
     ours = os.environ.get("VLTAVA", str(TOP / "target/release/vltava"))
     sides = dict(options.sides) or {"Kafka": KAFKA, "Vltava": ours}
@@ -62,7 +66,7 @@ def main() -> None:
         if not os.access(program, os.X_OK):
             parser.error(f"{program} is no program: `cargo build --release` makes one")
     for measure in options.only or MEASURES:
-        print_table(measure, sides, options.blocks, dict(options.set))
+        print_table(measure, sides, options)
 
 
 main()

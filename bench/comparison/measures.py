@@ -131,7 +131,12 @@ def production(nodes: Sample) -> Rows:
 def narrow(nodes: Sample) -> Rows:
     """Three nodes and replicas, 3,000 records/s from ten producers with `linger.ms=5`, one consumer."""
     start(nodes, 3)
-    yield from steady(nodes, "24 partitions", 3_000, p=24, producers=10, readers=1)
+    options: dict[str, Any] = {"p": 24, "producers": 10, "readers": 1}
+    yield from steady(nodes, "24 partitions", 3_000, **options)
+    # Counting slows the calls down, so it has a load of its own.
+    counts = nodes.system_calls(lambda: nodes.load("flood", n=9_000, size=512, rate=3_000, rf=3, **options))
+    for name, count in zip(("system calls", "reads of files"), counts or (), strict=False):
+        yield f"{name} a record", count / 9_000
 
 
 @measure

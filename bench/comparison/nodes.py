@@ -2,6 +2,9 @@
 
 import json
 import os
+import re
+import shutil
+import signal
 import subprocess
 import time
 from collections.abc import Callable, Mapping
@@ -14,14 +17,14 @@ from support.nodes import Nodes
 
 # As Kafka's start script has them. The tests' switches would turn the optimising compiler off.
 JVM = ["-Xms1g", "-Xmx1g", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20", "-XX:InitiatingHeapOccupancyPercent=35"]
-JVM_WARM_UP_SECONDS = 60
 
 
 class Sample:
     """A cluster of one program. Brokers have the ids from 1 on."""
 
-    def __init__(self, program: str, folder: Path, settings: Mapping[str, object]) -> None:
+    def __init__(self, program: str, folder: Path, settings: Mapping[str, object], warm_up_seconds: float) -> None:
         self.program, self.folder, self.settings = program, folder, dict(settings)
+        self.warm_up_seconds = warm_up_seconds if program == KAFKA else 0
         self.cluster = Nodes(folder, {}, {})
         self.loads: list[subprocess.Popen[str]] = []
         # The port of the first broker behind its delay, if the brokers are apart.
@@ -76,14 +79,32 @@ class Sample:
         return result(self.spawn(verb, **options))
 
     def warm_up(self, work: Callable[[], object]) -> None:
-        """Does the work once, and for Kafka until its JVM has had time to compile."""
-        end = time.monotonic() + JVM_WARM_UP_SECONDS
+        """Does the work once, and for a new Kafka until its JVM has had time to compile."""
+        end, self.warm_up_seconds = time.monotonic() + self.warm_up_seconds, 0
         work()
-        while self.program == KAFKA and time.monotonic() < end:
+        while time.monotonic() < end:
             work()
 
     def cpu_seconds(self) -> float:
         return sum(node.cpu_seconds() for node in self.cluster.servers.values())
+
+    def system_calls(self, work: Callable[[], object]) -> list[int] | None:
+        """The nodes' system calls during the work, and their reads of files. None unless `perf` may count them."""
+        events = [
+            "raw_syscalls:sys_enter",
+            *(f"syscalls:sys_enter_{it}" for it in ("pread64", "preadv2", "sendfile64")),
+        ]
+        count = ["perf", "stat", "--field-separator=,", f"--event={','.join(events)}"]
+        if not shutil.which("perf") or subprocess.run([*count, "true"], capture_output=True, check=False).returncode:
+            return None
+        nodes = ",".join(str(node.process.pid) for node in self.cluster.servers.values())
+        with subprocess.Popen([*count, f"--pid={nodes}"], stderr=subprocess.PIPE, text=True) as perf:
+            try:
+                work()
+            finally:
+                perf.send_signal(signal.SIGINT)
+            calls, *reads = (int(it) for it in re.findall(r"^(\d+),", perf.communicate()[1], re.MULTILINE))
+        return [calls, sum(reads)]
 
     def memory_mib(self) -> float:
         sizes = (Path(f"/proc/{node.process.pid}/statm").read_text() for node in self.cluster.servers.values())
