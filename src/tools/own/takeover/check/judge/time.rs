@@ -11,7 +11,7 @@ use crate::own::command::counted;
 use crate::own::units::{size, span};
 use vltava_config::Config;
 
-/// The start-up time in microseconds, fixed and per partition, as measured in docs/performance.md.
+/// The start-up time in microseconds, fixed and per partition, as measured on two slow cores.
 const VLTAVA_START_US: (u64, u64) = (44_000, 26);
 const KAFKA_START_US: (u64, u64) = (6_429_000, 8_551);
 
