@@ -28,7 +28,7 @@ use vltava_protocol::types::Millis;
 const FLUSH_LOOK_MS: Millis = 10_000;
 
 /// The shortest time between two syncs of a busy journal. A fast disk would otherwise sync for nearly every record.
-const JOURNAL_PACE: Duration = Duration::from_micros(1_200);
+const JOURNAL_PACE: Duration = Duration::from_millis(2);
 
 impl PartitionActor {
     /// Publishes a group at once, or after a sync if one is due. No group overtakes one that waits for a sync.
