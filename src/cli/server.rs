@@ -69,7 +69,7 @@ pub(super) fn serve_with_advice(
         // Only warn: tracing variables are often set machine-wide, and a node works without traces.
         tracing::warn!("requests are not traced: {error}");
     }
-    let outcome = vltava_node::run(config, first, ready);
+    let outcome = vltava_node::run(config, first, Box::new(ready));
     #[cfg(feature = "otel")]
     vltava_observers::traces::stop();
     match outcome {

@@ -10,6 +10,7 @@ use super::help::STATUS;
 use super::{complain, say, tool};
 use vltava_config::Sources;
 use vltava_network::http::{Endpoint, Message, Response, Url};
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::types::{Address, host_port};
 
 /// The setting that enables a node's monitoring endpoint.
@@ -89,7 +90,7 @@ fn address(options: &Options) -> Result<String, String> {
     let variables = std::env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
     let file = options.config.as_deref();
-    let sources = Sources { file, variables: variables.collect(), overrides: Vec::new() };
+    let sources = Sources { file, variables: variables.collect_map(), overrides: Vec::new() };
     let settings = sources.settings_without_vault().map_err(|error| error.to_string())?;
     match (settings.get(KEY).filter(|address| !address.trim().is_empty()), file) {
         (Some(address), _) => reachable(address),

@@ -15,6 +15,7 @@ use crate::connection::{Connection, Settings};
 use crate::controllers;
 use crate::failure::ClientError;
 use vltava_protocol::backoff::Backoff;
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{
     Address, LeaderEpoch, NodeId, PartitionId, TopicPartition, Uuid, host_port, list_items,
@@ -366,7 +367,7 @@ impl Cluster {
             host: node.host.clone(),
             port: node.port,
         });
-        self.nodes = nodes.map(|node| (node.id, node)).collect();
+        self.nodes = nodes.map(|node| (node.id, node)).collect_map();
     }
 
     fn remember(&mut self, answer: &MetadataResponse) {
@@ -375,7 +376,7 @@ impl Cluster {
             host: broker.host.clone(),
             port: broker.port,
         });
-        self.nodes = nodes.map(|node| (node.id, node)).collect();
+        self.nodes = nodes.map(|node| (node.id, node)).collect_map();
         for topic in &answer.topics {
             let Some(name) = &topic.name else { continue };
             let known_id = self.topic_id(name);

@@ -100,6 +100,8 @@ impl Counted {
 /// The callers that wait for a response, by correlation id; none once the connection has ended.
 type Waiting = Arc<Mutex<Option<HashMap<i32, oneshot::Sender<Bytes>>>>>;
 
+type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+
 struct Outgoing {
     frame: Bytes,
     /// Signalled when the frame has been written to the socket.
@@ -147,7 +149,12 @@ impl Drop for Connection {
 
 impl Connection {
     /// Connects to `host:port`, and asks for the versions that the node supports. Works only within a tokio runtime.
-    pub async fn open(address: &str, settings: Settings) -> Result<Self, ClientError> {
+    pub fn open(address: &str, settings: Settings) -> Boxed<'_, Result<Self, ClientError>> {
+        // Each crate that awaits an `async fn` compiles it again, here with TLS and SASL.
+        Box::pin(Self::connect(address, settings))
+    }
+
+    async fn connect(address: &str, settings: Settings) -> Result<Self, ClientError> {
         let wait = Duration::from_millis(settings.connect_timeout_ms);
         let silent = || io::Error::new(io::ErrorKind::TimedOut, format!("{address}: no answer"));
         let (stream, attempt) =
@@ -164,7 +171,7 @@ impl Connection {
         let waiting: Waiting = Arc::new(Mutex::new(Some(HashMap::new())));
         // The extra capacity is for requests that are sent without a permit.
         let (outgoing, frames) = mpsc::channel(settings.in_flight_max.max(1) * 2 + 8);
-        let tasks: [Pin<Box<dyn Future<Output = ()> + Send>>; 2] = [
+        let tasks: [Boxed<'static, ()>; 2] = [
             Box::pin(write_frames(write, frames, Arc::clone(&waiting), counted.clone())),
             Box::pin(read_frames(read, Arc::clone(&waiting), counted.clone())),
         ];

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::partition::{Target, no_leader};
 use crate::{ClientError, Cluster};
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::types::{LeaderEpoch, Millis, NodeId, Offset, TopicPartition, by_topic};
 use vltava_protocol::wire::codec::UnknownTags;
 use vltava_protocol::wire::messages::list_offsets::{
@@ -215,7 +216,8 @@ pub async fn commit(
     committer: &Committer,
     offsets: &BTreeMap<TopicPartition, Offset>,
 ) -> Result<(), ClientError> {
-    let positions = offsets.iter().map(|(place, offset)| (place.clone(), (*offset, -1))).collect();
+    let positions =
+        offsets.iter().map(|(place, offset)| (place.clone(), (*offset, -1))).collect_map();
     commit_positions(cluster, group, committer, &positions).await
 }
 

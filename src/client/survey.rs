@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use crate::{ClientError, Connection, identity};
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::extensions::tag;
 use vltava_protocol::types::Millis;
 use vltava_protocol::wire::codec::UnknownTags;
@@ -31,7 +32,10 @@ impl Answer {
         let mut lines = std::str::from_utf8(bytes).ok()?.lines();
         let now = lines.next()?.parse().ok().filter(|now| (0..Millis::MAX / 4).contains(now))?;
         let pairs = lines.filter_map(|line| line.split_once('='));
-        Some(Self { now, settings: pairs.map(|(key, value)| (key.into(), value.into())).collect() })
+        Some(Self {
+            now,
+            settings: pairs.map(|(key, value)| (key.into(), value.into())).collect_map(),
+        })
     }
 }
 

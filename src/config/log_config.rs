@@ -13,6 +13,7 @@ use crate::keys::{self, Fallback, TOPIC, TopicSynonym, Unit, topic_synonyms};
 use crate::server::Config;
 use crate::tiered::RemoteConfig;
 use crate::value::{self, Value};
+use vltava_protocol::collect::CollectMap;
 
 /// The error message for an encrypted topic on a broker without master keys.
 pub const NO_MASTER_KEYS: &str = "encryption.key names a master key, and this broker has none: encryption.keys.location is not set";
@@ -164,7 +165,7 @@ impl LogConfig {
             Some((name.clone(), text))
         };
         let is_emptied = overrides.get("encryption.key").is_some_and(|name| name.trim().is_empty());
-        let overrides = overrides.iter().filter_map(usable).collect();
+        let overrides = overrides.iter().filter_map(usable).collect_map();
         let config = Self::from_values(&resolve(broker, &overrides)).unwrap_or_default();
         Self { encryption_off: config.encryption_off || is_emptied, ..config }
     }
@@ -246,7 +247,8 @@ impl Default for LogConfig {
             Fallback::Value(text) => value::parse(key, text).ok().map(|value| (key.name, value)),
             _ => None,
         });
-        Self::from_values(&values.collect()).expect("every default of the table is of its own type")
+        Self::from_values(&values.collect_map())
+            .expect("every default of the table is of its own type")
     }
 }
 

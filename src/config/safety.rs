@@ -8,6 +8,7 @@ use crate::keys::{self, Fallback, UpdateMode};
 use crate::server::Config;
 use crate::topic_rules::is_rule;
 use crate::value;
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::types::NodeId;
 
 const MIN_IN_SYNC: &str = "min.insync.replicas";
@@ -117,7 +118,7 @@ pub fn in_file(config: &Config) -> Settings {
     let all = config.originals().iter();
     let all = all.filter(|(key, _)| is_of_controllers(key) || OF_BROKERS.contains(&key.as_str()));
     let all = all.map(|(key, text)| (key.clone(), spelled(key, text)));
-    let mut all: Settings = all.filter(|(key, text)| text != default_of(key)).collect();
+    let mut all: Settings = all.filter(|(key, text)| text != default_of(key)).collect_map();
     for (key, unit_ms) in [("log.retention.minutes", 60_000), ("log.retention.hours", 3_600_000)] {
         if let Some(count) = all.remove(key).and_then(|text| text.parse::<i64>().ok()) {
             let ms = count.saturating_mul(unit_ms).max(-1);

@@ -19,6 +19,7 @@ use crate::listener::{
 };
 use crate::providers::{FROM_VAULT, without_secrets};
 use crate::value::{self, Value};
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::Error;
 use vltava_protocol::types::{Address, NodeId};
 
@@ -98,7 +99,7 @@ impl Config {
         V: Into<String>,
     {
         let originals: BTreeMap<String, String> =
-            settings.into_iter().map(|(name, value)| (name.into(), value.into())).collect();
+            settings.into_iter().map(|(name, value)| (name.into(), value.into())).collect_map();
         let zookeeper = keys::zookeeper_setting(originals.keys().map(String::as_str))
             .filter(|_| !originals.contains_key("process.roles"));
         let advice = zookeeper.map(|name| format!("{name} is set, but {}. ", keys::ZOOKEEPER_GONE));
@@ -280,7 +281,7 @@ impl Config {
         };
         let all = self.overlay.default.iter().chain(&self.overlay.broker);
         let ours = all.filter(|(name, _)| protects(name));
-        ours.map(|(name, text)| (name.clone(), text.clone())).collect()
+        ours.map(|(name, text)| (name.clone(), text.clone())).collect_map()
     }
 
     /// A setting of one listener, where it has one of its own.
@@ -515,7 +516,7 @@ fn usable(
             }
             problem.is_none()
         };
-        settings.into_iter().filter(usable).collect::<BTreeMap<_, _>>()
+        settings.into_iter().filter(usable).collect_map()
     };
     let mut overlay =
         Overlay { default: keep(overlay.default, false), broker: keep(overlay.broker, true) };

@@ -13,6 +13,7 @@ use crate::properties::parse_properties;
 use crate::providers::BrokenReference;
 use crate::server::{Config, Remarks, invalid_values};
 use crate::{environment, java_switches, providers};
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::Error;
 
 /// The name of the one `config` crate table that the file, the environment and the overrides all fill.
@@ -197,7 +198,7 @@ fn read(path: &Path) -> Result<BTreeMap<String, String>, Error> {
     let bytes = std::fs::read(path).map_err(Error::io(path.display()))?;
     let settings = parse_properties(&bytes)
         .map_err(|why| Error::Config(format!("{}: {why}", path.display())))?;
-    Ok(settings.into_iter().collect())
+    Ok(settings.into_iter().collect_map())
 }
 
 fn parse_overrides(overrides: &[String]) -> Result<BTreeMap<String, String>, Error> {

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use crate::log_config::LogConfig;
 use crate::server::Config;
+use vltava_protocol::collect::CollectMap;
 
 /// The value of `local.retention.…` that stands for `retention.…`.
 const AS_RETENTION: i64 = -2;
@@ -182,7 +183,7 @@ impl Config {
         let own = |(name, value): (&String, &String)| {
             Some((name.strip_prefix(prefix)?.to_owned(), value.clone()))
         };
-        self.originals().iter().filter_map(own).collect()
+        self.originals().iter().filter_map(own).collect_map()
     }
 
     /// Checks the brokers' topic defaults at startup. Kafka's messages use the topic keys' names here.

@@ -16,6 +16,7 @@ use crate::elections::{Election, NO_LEADER};
 use crate::machine::Machine;
 use vltava_metadata::support::RECOVERY;
 use vltava_metadata::topics::PartitionRegistration;
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::log_ends::{self, Holding, Report};
 use vltava_protocol::types::{Millis, NodeId, TopicIdPartition};
 use vltava_protocol::wire::messages::broker_heartbeat::BrokerHeartbeatRequest;
@@ -116,7 +117,7 @@ impl Machine {
         });
         let earlier = self.answers.0.get(&node).filter(|it| it.broker_epoch == broker_epoch);
         let heard = [earlier.map_or(now, |earlier| earlier.heard[0]), now];
-        self.answers.0.insert(node, Answer { broker_epoch, heard, report: report.collect() });
+        self.answers.0.insert(node, Answer { broker_epoch, heard, report: report.collect_map() });
     }
 
     /// Holds the elections that a broker's report makes possible.

@@ -1,7 +1,7 @@
 //! Maintains the duplicates of Vltava-only settings, stored in a form that Kafka's nodes preserve
 //! ([`vltava_metadata::own_settings`]). Pure.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 
 use vltava_metadata::configs::ResourceType;
 use vltava_metadata::own_settings::{
@@ -9,6 +9,7 @@ use vltava_metadata::own_settings::{
     own_keys,
 };
 use vltava_metadata::{Image, mirrors};
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::extensions::setting::UNDO;
 use vltava_protocol::types::TopicId;
 use vltava_protocol::wire::stored::metadata::{ConfigRecord, MetadataRecord};
@@ -97,7 +98,7 @@ pub(super) fn catch_up(image: &Image) -> Vec<VersionedRecord> {
     // The entries of mirrors and of undo are stored with the duplicates of Vltava-only settings, but are none.
     let is_duplicate = |name: &&String| !mirrors::is_in_use(image, name) && !name.starts_with(UNDO);
     let present = image.configs.copies().keys().filter(is_duplicate);
-    let mut wanted: BTreeMap<_, _> = present.map(|name| (name.clone(), None)).collect();
+    let mut wanted = present.map(|name| (name.clone(), None)).collect_map();
     for topic in image.topics.iter() {
         let own = image.configs.value(ResourceType::TOPIC, &topic.name, ENCRYPTION_KEY);
         if let (None, Some(former)) = (own, own_settings::former_master_key(image, &topic.name)) {

@@ -17,6 +17,7 @@ use crate::undo::Stamp;
 use crate::{names, topic_rules};
 use vltava_config::topic_rules::Topic;
 use vltava_metadata::placement;
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::types::{LeaderEpoch, METADATA_TOPIC, NodeId, PartitionId, TopicId};
 use vltava_protocol::undo::Source;
@@ -427,7 +428,7 @@ fn overrides(topic: &CreatableTopic) -> Result<BTreeMap<String, String>, ApiErro
         .configs
         .iter()
         .filter_map(|config| Some((config.name.clone(), config.value.clone()?)));
-    Ok(pairs.collect())
+    Ok(pairs.collect_map())
 }
 
 fn refused(name: &str, error: &ApiError) -> CreatableTopicResult {

@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::best_copy::{self, Candidate};
 use vltava_metadata::delta::NO_LEADER_CHANGE;
 use vltava_metadata::topics::{LeaderRecoveryState, PartitionRegistration};
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::types::{NONE, NodeId, TopicIdPartition, Uuid};
 use vltava_protocol::wire::stored::metadata::PartitionChangeRecord;
 use vltava_runtime::faults;
@@ -94,7 +95,7 @@ impl<'a> Change<'a> {
             recovery: partition.leader_recovery_state,
             incomplete: None,
             elr: partition.elr.clone(),
-            directories: directories.collect(),
+            directories: directories.collect_map(),
         }
     }
 

@@ -16,6 +16,7 @@ use vltava_metadata::MetadataVersion;
 use vltava_metadata::cluster::VersionRange;
 use vltava_metadata::configs::ResourceType;
 use vltava_metadata::features::{self, ELR_VERSION, Feature, KRAFT_VERSION, METADATA_VERSION};
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::types::NodeId;
 use vltava_protocol::wire::messages::update_features::{
@@ -55,7 +56,7 @@ impl Machine {
         version: i16,
     ) -> Decision<UpdateFeaturesResponse> {
         // Dependencies are checked against the final levels, independent of the order of the updates.
-        let mut proposed: BTreeMap<&str, i16> = self.image().features.iter().collect();
+        let mut proposed: BTreeMap<&str, i16> = self.image().features.iter().collect_map();
         proposed.extend(
             request
                 .feature_updates

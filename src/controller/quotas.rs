@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, HashSet};
 use crate::requests::{Decision, code_and_message};
 use vltava_metadata::Image;
 use vltava_metadata::quotas::QuotaEntity;
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::wire::messages::alter_client_quotas::{
     AlterClientQuotasRequest, AlterClientQuotasResponse, EntityData, EntryData, EntryDataResponse,
@@ -50,7 +51,7 @@ fn invalid(why: impl Into<String>) -> ApiError {
 }
 
 fn entity_of(parts: &[EntityData]) -> QuotaEntity {
-    parts.iter().map(|part| (part.entity_type.clone(), part.entity_name.clone())).collect()
+    parts.iter().map(|part| (part.entity_type.clone(), part.entity_name.clone())).collect_map()
 }
 
 /// Formats a quota entity as in Kafka's error messages.

@@ -4,6 +4,7 @@ use crate::machine::Machine;
 use vltava_metadata::Image;
 use vltava_metadata::configs::ConfigMap;
 use vltava_metadata::support::{self, Ability, Rule, Usage};
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::wire::stored::metadata::MetadataRecord;
 use vltava_raft::events::VersionedRecord;
@@ -72,5 +73,5 @@ pub(crate) fn check_change(
         MetadataRecord::Config(change) => Some((change.name.clone(), change.value.clone()?)),
         _ => None,
     });
-    check_new(image, &set.collect()).map(|()| records)
+    check_new(image, &set.collect_map()).map(|()| records)
 }

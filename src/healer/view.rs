@@ -9,6 +9,7 @@ use vltava_metadata::Image;
 use vltava_metadata::configs::ResourceType;
 use vltava_metadata::healer_journal::journal_of;
 use vltava_planner::layout::{Broker, Layout, Partition};
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::types::{NodeId, TopicPartition};
 
 const MIN_IN_SYNC: &str = "min.insync.replicas";
@@ -44,7 +45,7 @@ impl View {
         }
         view.add_partitions(image);
         let loads = reports.iter().filter_map(|(id, text)| Some((*id, Load::decode(text)?)));
-        view.loads = loads.collect();
+        view.loads = loads.collect_map();
         for (place, replica) in view.loads.values().flat_map(|load| &load.replicas) {
             if let Some(partition) = view.layout.partitions.get_mut(place) {
                 partition.bytes = partition.bytes.max(replica.bytes);
@@ -84,7 +85,7 @@ impl View {
                 partitions.push((place, partition));
             }
         }
-        self.layout.partitions = partitions.into_iter().collect();
+        self.layout.partitions = partitions.into_iter().collect_map();
     }
 
     pub(super) fn bytes(&self, place: &TopicPartition) -> u64 {

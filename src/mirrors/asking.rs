@@ -1,7 +1,5 @@
 //! A fetcher's requests to its source broker, other than the fetches of its session.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 
 use crate::checking::OFFSETS;
@@ -10,6 +8,7 @@ use crate::leading::Halt;
 use crate::retention::Retention;
 use vltava_client::partition::{NAMED_VERSION_MAX, Target};
 use vltava_client::{ClientError, Connection, fetch, offsets};
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{Millis, Offset};
 use vltava_protocol::wire::messages::fetch::FetchRequest;
@@ -89,7 +88,7 @@ pub(super) async fn batches(
 ) -> Result<(), ClientError> {
     let place =
         |it: &Wanted<'_>| (it.job.led.replica.name.topic.clone(), it.job.led.replica.id.partition);
-    let mut open: BTreeMap<_, _> = wanted.iter().map(place).zip(0..).collect();
+    let mut open = wanted.iter().map(place).zip(0..).collect_map();
     // Repeats the fetch for the remaining partitions. Each response has at least one batch, however large.
     while !open.is_empty() {
         let request = request(open.values().map(|at: &usize| &wanted[*at]));

@@ -22,6 +22,7 @@ use crate::starts::{Policies, Start};
 use crate::tombstones::Guard;
 use vltava_client::{ClientError, Connection};
 use vltava_log::Log;
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::mirrors::state::{Phase, Stored};
 use vltava_protocol::types::{LeaderEpoch, Millis, NONE, Offset, TopicId, TopicIdPartition};
@@ -178,9 +179,9 @@ impl Fetcher {
         }
         self.changed.extend(self.asked.keys().chain(self.slots.keys()));
         let each = || self.slots.iter().map(|(id, slot)| (&slot.job, id.topic_id));
-        self.by_id = each().map(|(job, ours)| (job.source_topic, ours)).collect();
+        self.by_id = each().map(|(job, ours)| (job.source_topic, ours)).collect_map();
         self.by_name =
-            each().map(|(job, ours)| (job.led.replica.name.topic.clone(), ours)).collect();
+            each().map(|(job, ours)| (job.led.replica.name.topic.clone(), ours)).collect_map();
         self.sweep_at = now;
     }
 

@@ -17,6 +17,7 @@ use vltava_client::offsets::{self, LATEST};
 use vltava_client::{ClientError, Cluster};
 use vltava_metadata::topics::TopicImage;
 use vltava_metadata::{Image, mirrors};
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::extensions::mirror_resource::REPORT;
 use vltava_protocol::mirrors::link::Link;
 use vltava_protocol::mirrors::state::{Mirror, Phase, Stop, plain_reason};
@@ -196,7 +197,7 @@ async fn send_steps(
 /// The source's end offsets for the topics whose partitions have all stopped, with one request to each of its brokers.
 async fn source_ends(source: &mut Cluster, topics: impl Iterator<Item = &Topic>) -> Ends {
     let places = topics.filter(|topic| topic.stops.is_some()).flat_map(Topic::places);
-    let times = places.map(|place| (place, LATEST)).collect();
+    let times = places.map(|place| (place, LATEST)).collect_map();
     offsets::list_offsets(source, &times, 0).await
 }
 

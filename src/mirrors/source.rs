@@ -14,6 +14,7 @@ use vltava_metadata::topics::TopicImage;
 use vltava_metadata::{Image, mirrors};
 use vltava_network::sasl::{self, Login, Mechanism};
 use vltava_network::tls;
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::mirrors::link::{BOOTSTRAP, Link};
 use vltava_protocol::mirrors::state::{Described, Mirror, Phase, Point, Stored, plain_reason};
@@ -232,7 +233,7 @@ impl Opened {
                 }
                 found => found?,
             };
-            self.mirrored = Some(all.into_iter().map(|one| (one.topic.clone(), one)).collect());
+            self.mirrored = Some(all.into_iter().map(|one| (one.topic.clone(), one)).collect_map());
         }
         Ok(self.mirrored.get_or_insert_default())
     }

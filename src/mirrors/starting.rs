@@ -13,6 +13,7 @@ use vltava_metadata::Image;
 use vltava_metadata::configs::ConfigMap;
 use vltava_metadata::masks::{self, MASKED_TAGS};
 use vltava_metadata::own_settings::ENCRYPTION_KEY;
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::ApiError;
 use vltava_protocol::mirrors::link::{Link, REMOTE_TOPICS, SCHEMAS, remote_kind};
 use vltava_requests::api::context::Context;
@@ -95,7 +96,7 @@ fn check_masks(
     incomplete: &Result<BTreeSet<String>, String>,
 ) -> Result<(), ApiError> {
     let settings: ConfigMap =
-        theirs.iter().map(|(key, it)| (key.clone(), it.value.clone())).collect();
+        theirs.iter().map(|(key, it)| (key.clone(), it.value.clone())).collect_map();
     let is_needed = |subject: &&String| {
         masks::depends_on(name, &settings, subject.rsplit(':').next().unwrap_or_default())
     };

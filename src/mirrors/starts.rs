@@ -18,6 +18,7 @@ use vltava_client::offsets::{self, EARLIEST, LATEST};
 use vltava_client::{ClientError, Cluster, Connection};
 use vltava_config::LogConfig;
 use vltava_metadata::{Image, mirrors};
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::mirrors::link::FOLLOW_LOSSES;
 use vltava_protocol::mirrors::state::Point;
@@ -228,7 +229,7 @@ pub(super) async fn plan_heads(
         }
     }
     let places = (0..).take(plan.keep.len()).map(|number| TopicPartition::new(name, number));
-    let times = places.map(|place| (place, EARLIEST)).collect();
+    let times = places.map(|place| (place, EARLIEST)).collect_map();
     let mut starts = offsets::list_offsets(source, &times, 0).await?;
     for (stored, place) in plan.keep.iter_mut().zip(times.keys()) {
         let missing =

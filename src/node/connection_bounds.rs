@@ -132,7 +132,7 @@ mod tests {
             let all = connection_bounds(&config).listeners.into_iter();
             let mut names: Vec<_> =
                 all.filter(|(_, bounds)| bounds.is_for_nodes).map(|(name, _)| name).collect();
-            names.sort();
+            names.sort_unstable();
             names
         };
         assert_eq!(for_nodes("IN://127.0.0.1:1,OUT://127.0.0.1:2,C://127.0.0.1:9"), ["C", "IN"]);

@@ -160,7 +160,7 @@ impl Running {
 pub fn run(
     config: Config,
     first: FirstStart,
-    ready: impl FnOnce(&Running) + 'static,
+    ready: Box<dyn FnOnce(&Running)>,
 ) -> Result<(), Error> {
     let notifier = Rc::new(Notifier::of_process());
     let outcome = actix_rt::System::new().block_on(live(config, first, ready, notifier.clone()));
@@ -174,7 +174,7 @@ pub fn run(
 async fn live(
     config: Config,
     first: FirstStart,
-    ready: impl FnOnce(&Running),
+    ready: Box<dyn FnOnce(&Running)>,
     notifier: Rc<Notifier>,
 ) -> Result<(), Error> {
     survive_large_files();

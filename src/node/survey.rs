@@ -15,6 +15,7 @@ use vltava_client::{Pool, survey};
 use vltava_config::dynamic::Settings;
 use vltava_config::{Config, safety};
 use vltava_metrics::Family;
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::types::{Millis, NodeId, host_port};
 use vltava_runtime::supervision::{Child, Handle, Task};
 use vltava_runtime::together::together;
@@ -94,7 +95,7 @@ fn peers(parts: &NodeParts) -> BTreeMap<NodeId, Peer> {
         let (address, is_alive) = (host_port(&at.host, at.port), image.cluster.is_alive(id));
         Some((id, Peer { address, is_voter: true, is_alive }))
     });
-    let mut peers: BTreeMap<_, _> = voting.collect();
+    let mut peers = voting.collect_map();
     let brokers = image.cluster.brokers.keys().copied();
     let mut brokers: Vec<_> = brokers.filter(|id| *id != me && !peers.contains_key(id)).collect();
     brokers.sort_by_key(|id| (!image.cluster.is_alive(*id), *id < me, *id));
@@ -118,7 +119,7 @@ async fn ask(parts: &NodeParts, pools: &[Arc<Pool>; 2], peers: &BTreeMap<NodeId,
         });
         Some((*id, heard))
     });
-    together(asking).await.into_iter().flatten().collect()
+    together(asking).await.into_iter().flatten().collect_map()
 }
 
 /// Publishes the node's notices, and logs the new ones.

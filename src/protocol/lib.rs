@@ -14,6 +14,9 @@
 // Random numbers, from the system and from seeds.
 pub mod random;
 
+// Collects pairs into a map with little machine code.
+pub mod collect;
+
 // Identifiers and the few values that all modules share.
 pub mod types;
 

@@ -8,6 +8,7 @@ use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::types::NodeId;
 
 /// With more nodes than this, those without a connection are forgotten. No cluster has as many.
@@ -75,7 +76,7 @@ impl Presence {
     pub fn links(&self) -> BTreeMap<NodeId, Link> {
         let nodes = self.0.lock();
         let link = |node: &Node| Link { is_lost: !node.is_connected(), returns: node.returns };
-        nodes.iter().map(|(id, node)| (*id, link(node))).collect()
+        nodes.iter().map(|(id, node)| (*id, link(node))).collect_map()
     }
 }
 

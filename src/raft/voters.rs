@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::types::{NodeId, Uuid};
 
@@ -89,7 +90,7 @@ impl fmt::Display for VoterSet {
 impl VoterSet {
     /// A set of these voters; of two with the same id the later one counts.
     pub(crate) fn new(voters: impl IntoIterator<Item = Voter>) -> Self {
-        Self(voters.into_iter().map(|voter| (voter.key.id, voter)).collect())
+        Self(voters.into_iter().map(|voter| (voter.key.id, voter)).collect_map())
     }
 
     /// The set of `controller.quorum.voters`: directories are unknown, and only `kraft.version` 0 is supported.

@@ -11,6 +11,7 @@ use vltava_config::{Config, java_switch};
 use vltava_network::ldap::{Directory, Member};
 use vltava_network::sasl::{self, Mechanism};
 use vltava_network::tls;
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::principal::Principal;
 use vltava_protocol::types::list_items;
 
@@ -90,7 +91,7 @@ pub fn directory_of(config: &Config) -> Result<Arc<Directory>, String> {
     let given = all
         .iter()
         .filter_map(|(key, text)| Some((key.strip_prefix("ldap.")?.to_owned(), text.clone())));
-    let given: BTreeMap<_, _> = given.collect();
+    let given = given.collect_map();
     for (key, text) in all {
         let own = key.strip_prefix("listener.name.").and_then(|rest| rest.split_once(".ldap."));
         if own.is_some_and(|(_, own)| given.get(own) != Some(text)) {
@@ -200,7 +201,7 @@ impl ListenerSecurity {
             server: sasl::Server::load(&mechanisms, &setting)?,
             frame_bytes_max: receive_bytes.and_then(|text| text.parse().ok()).unwrap_or(524_288),
             failure_delay: delay_ms.map_or(FAILURE_DELAY_DEFAULT, Duration::from_millis),
-            reauth_max_ms: mechanisms.iter().map(reauth_max_ms).collect(),
+            reauth_max_ms: mechanisms.iter().map(reauth_max_ms).collect_map(),
         })
     }
 }

@@ -27,6 +27,7 @@ use vltava_metadata::own_settings::{ENCRYPTION_KEY, former_master_key};
 use vltava_metrics::Metrics;
 use vltava_protocol::backoff::Backoff;
 use vltava_protocol::clock::Clock;
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::extensions::header::MASKED;
 use vltava_protocol::types::{NodeId, Offset, TopicIdPartition};
@@ -270,7 +271,7 @@ async fn originals(
 /// Stands for records that cannot be masked, so that nobody takes their dead letters for tombstones.
 fn unmaskable(GivenUp { first, last, .. }: GivenUp) -> Originals {
     let marked = Original { headers: vec![(MASKED, Bytes::from("value"))], ..Original::default() };
-    let records = (first..=last).map(|offset| (offset, marked.clone())).collect();
+    let records = (first..=last).map(|offset| (offset, marked.clone())).collect_map();
     Originals { records, last, ..Default::default() }
 }
 

@@ -6,6 +6,7 @@ use std::ops::Range;
 
 use crate::counts::Event;
 use crate::event_log::EventLog;
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::types::Offset;
 
 /// A record that was acknowledged. A tombstone has the empty value.
@@ -89,7 +90,7 @@ impl Ledger {
     /// The last offset of each key among `found`. Compaction never removes these records.
     pub(super) fn last_of_each_key(&self, found: &[(Offset, String)]) -> BTreeMap<u8, Offset> {
         let entries = found.iter().filter_map(|(offset, _)| self.entries.get(offset));
-        entries.map(|(entry, _)| (entry.key, entry.offset)).collect()
+        entries.map(|(entry, _)| (entry.key, entry.offset)).collect_map()
     }
 
     /// The offset after the last record that is known to be committed.

@@ -7,7 +7,7 @@ use vltava_protocol::types::TopicPartition;
 
 /// Sorts partitions in the order of a `HashMap`.
 pub(super) fn sort_as_hash_map(partitions: &mut [TopicPartition]) {
-    partitions.sort();
+    partitions.sort_unstable();
     sort(partitions, 16, hash_code);
 }
 

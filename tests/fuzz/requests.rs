@@ -96,9 +96,8 @@ fn node() -> &'static Node {
         format_if_new(&config, None, NOW).expect("the directory can be formatted");
         let (tell, told) = mpsc::channel();
         let serve = move || {
-            vltava_node::run(config, Default::default(), move |running| {
-                drop(tell.send(running.broker_address()))
-            })
+            let ready = move |node: &vltava_node::Running| drop(tell.send(node.broker_address()));
+            vltava_node::run(config, Default::default(), Box::new(ready))
         };
         std::thread::Builder::new().name("node".into()).spawn(serve).expect("a thread");
         let address = told.recv_timeout(START_TIME).expect("the node serves");

@@ -17,6 +17,7 @@ use vltava_config::container::Map;
 use vltava_config::{Config, parse_properties, strimzi};
 use vltava_network::kubernetes::{Api, Object};
 use vltava_node::joining::FirstStart;
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::Error;
 
 /// The file that tells the readiness probe that the node serves, with its port. It is in the temporary folder.
@@ -78,7 +79,7 @@ fn properties(path: &Path) -> Result<Map, Error> {
     Ok(pairs
         .map_err(|why| Error::Config(format!("{}: {why}", path.display())))?
         .into_iter()
-        .collect())
+        .collect_map())
 }
 
 /// Reads a Secret or a ConfigMap for a reference in a setting. `path` is `NAMESPACE/NAME`, or a name in the pod's own

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::offsets::list_offsets;
 use crate::{ClientError, Cluster};
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::types::{Millis, NodeId, Offset, TopicPartition, by_topic};
 use vltava_protocol::wire::messages::alter_partition_reassignments::{
     AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
@@ -125,9 +126,9 @@ pub async fn known_offsets(
     time: Millis,
     isolation_level: i8,
 ) -> Result<BTreeMap<TopicPartition, Offset>, ClientError> {
-    let times = partitions.into_iter().map(|place| (place, time)).collect();
+    let times = partitions.into_iter().map(|place| (place, time)).collect_map();
     let found = list_offsets(cluster, &times, isolation_level).await?;
-    Ok(found.into_iter().filter_map(|(place, offset)| Some((place, offset.ok()?))).collect())
+    Ok(found.into_iter().filter_map(|(place, offset)| Some((place, offset.ok()?))).collect_map())
 }
 
 /// The request to a leader that deletes the records before `offsets`.

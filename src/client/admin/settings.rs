@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use super::{Checked, only};
 use crate::{ClientError, Cluster};
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::wire::api_key::ApiKey;
 use vltava_protocol::wire::message::Request;
@@ -90,7 +91,7 @@ pub async fn values(
     keys: &[&str],
 ) -> Result<BTreeMap<String, Option<String>>, ClientError> {
     let found = describe(cluster, kind, name, Scope::Keys(keys)).await?;
-    Ok(found.into_iter().map(|setting| (setting.name, setting.value)).collect())
+    Ok(found.into_iter().map(|setting| (setting.name, setting.value)).collect_map())
 }
 
 /// The values of some settings of many topics. A topic that is missing, or hidden from the user, has none.
@@ -101,7 +102,10 @@ pub async fn of_topics(
 ) -> Result<BTreeMap<String, BTreeMap<String, String>>, ClientError> {
     let results = cluster.ask(&describe_request(TOPIC, topics, Scope::Keys(keys))).await?.results;
     let values = |all: Vec<Setting>| all.into_iter().filter_map(|it| Some((it.name, it.value?)));
-    Ok(results.into_iter().map(|it| (it.resource_name, values(it.configs).collect())).collect())
+    Ok(results
+        .into_iter()
+        .map(|it| (it.resource_name, values(it.configs).collect_map()))
+        .collect_map())
 }
 
 /// The names of the resources of one type that have settings.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::types::PartitionId;
 
 /// A member's sort key: static members come first, by instance id, because their member ids change with each restart
@@ -49,7 +50,7 @@ impl Assignor {
         partitions: &BTreeMap<String, i32>,
     ) -> Assigned {
         let mut assigned: Assigned =
-            subscriptions.keys().map(|member| (member.clone(), BTreeMap::new())).collect();
+            subscriptions.keys().map(|member| (member.clone(), BTreeMap::new())).collect_map();
         match self {
             Self::Range => range(subscriptions, partitions, &mut assigned),
             Self::RoundRobin => round_robin(subscriptions, partitions, &mut assigned),

@@ -12,6 +12,7 @@ use super::settings::Settings;
 use super::{RETRY, is_transient};
 use crate::offsets::{self, Committer, Positions};
 use crate::{ClientError, Cluster, Connection};
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::TopicPartition;
 use vltava_protocol::wire::message::Message;
@@ -264,7 +265,7 @@ impl ClassicMember {
         let counts = metadata.topics.into_iter().map(|topic| {
             (topic.name.unwrap_or_default(), i32::try_from(topic.partitions.len()).unwrap_or(0))
         });
-        Ok(counts.collect())
+        Ok(counts.collect_map())
     }
 
     pub(super) async fn commit(

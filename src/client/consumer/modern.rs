@@ -14,6 +14,7 @@ use super::settings::Settings;
 use super::{RETRY, is_transient};
 use crate::offsets::{self, Committer, Positions};
 use crate::{ClientError, Cluster};
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::types::{PartitionId, TopicPartition, Uuid};
 use vltava_protocol::wire::messages::consumer_group_heartbeat::{
@@ -256,7 +257,7 @@ impl ModernMember {
             let topics = assignment.topic_partitions.into_iter();
             let target =
                 topics.map(|topic| (topic.topic_id, topic.partitions.into_iter().collect()));
-            self.target = Some(target.collect());
+            self.target = Some(target.collect_map());
         }
     }
 }

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use super::{Action, Start, change_of, question, start_of};
 use crate::admin::settings::{Scope, alter_request, describe_request};
 use crate::{ClientError, Cluster, Connection};
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::extensions::mirror_resource::PREVIEW;
 use vltava_protocol::mirrors::state::Loss;
@@ -68,7 +69,7 @@ pub async fn preview(
         let losses = losses.and_then(|losses| whole(&topic, losses));
         (topic, losses)
     });
-    Ok(all.collect())
+    Ok(all.collect_map())
 }
 
 /// Requests a preview for each of `topics`, and returns the results in the same order.
@@ -120,7 +121,7 @@ async fn send(
             Err(error) => (Vec::new(), error),
         };
         let mut answers: BTreeMap<_, _> =
-            responses.into_iter().map(|one| (one.resource_name.clone(), one)).collect();
+            responses.into_iter().map(|one| (one.resource_name.clone(), one)).collect_map();
         for resource in request.resources {
             let result = match answers.remove(&resource.resource_name) {
                 Some(one) if count > 1 && one.error_message.as_deref() == Some(SEND_ALONE) => {

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use crate::admin::settings::{Scope, alter_request, describe_request};
 use crate::{ClientError, Cluster};
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::extensions::mirror_resource::{LINK, REPORT, TOPIC};
 use vltava_protocol::mirrors::link::Link;
@@ -221,7 +222,7 @@ pub async fn describe(
     let mut topics = stored(cluster, topic).await?;
     let request = question(TOPIC, topic.unwrap_or_default());
     let places: BTreeMap<_, _> =
-        topics.iter().map(|one| one.topic.clone()).zip(0_usize..).collect();
+        topics.iter().map(|one| one.topic.clone()).zip(0_usize..).collect_map();
     for id in cluster.node_ids().await? {
         let Ok(connection) = cluster.node(id).await else { continue };
         let Ok(seen) = connection.ask(&request).await.and_then(entries) else { continue };

@@ -1,7 +1,5 @@
 //! Plans the undoing of one act, carries the plan out, and checks the result.
 
-use std::collections::BTreeMap;
-
 use super::acts::{Entry, Kind, value};
 use super::restore::Restore;
 use super::{Survey, counted, reason, refusal};
@@ -10,6 +8,7 @@ use crate::admin::{acls, topics};
 use crate::offsets::{self, Committer};
 use crate::{ClientError, Cluster};
 use vltava_protocol::acl::Acl;
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::extensions::tag;
 use vltava_protocol::types::TopicPartition;
@@ -195,8 +194,8 @@ pub(super) async fn commit(
     all: &[Position],
     kind: Commit,
 ) -> Result<(), ClientError> {
-    let offsets = all.iter().map(|it| (place(it), (it.offset, it.leader_epoch))).collect();
-    let metadata: BTreeMap<_, _> = all.iter().map(|it| (place(it), it.metadata.clone())).collect();
+    let offsets = all.iter().map(|it| (place(it), (it.offset, it.leader_epoch))).collect_map();
+    let metadata = all.iter().map(|it| (place(it), it.metadata.clone())).collect_map();
     let (committer, mut tags) = (Committer::default(), UnknownTags::default());
     if kind != Commit::Ordinary {
         tags.push(tag::UNDO, &[]);

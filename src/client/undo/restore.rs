@@ -11,6 +11,7 @@ use crate::admin::{TIMEOUT_MS, acls, topics};
 use crate::cluster::Pause;
 use crate::offsets::{LATEST, list_offsets};
 use crate::{ClientError, Cluster};
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::extensions::setting::UNDO_SOURCE;
 use vltava_protocol::types::{LeaderEpoch, NodeId, Offset, PartitionId, TopicPartition};
@@ -285,7 +286,7 @@ impl Restore {
 
     async fn until_readable(&self, cluster: &mut Cluster) -> Result<(), ClientError> {
         let (times, mut pause) = (
-            self.ends.keys().map(|at| (at.clone(), LATEST)).collect(),
+            self.ends.keys().map(|at| (at.clone(), LATEST)).collect_map(),
             Pause::until(if self.request.is_some() {
                 READABLE_WITHIN
             } else {

@@ -18,6 +18,7 @@ mod tests;
 use std::collections::BTreeMap;
 
 use crate::{JAAS_FILE, parse_properties, settings_in_container};
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::types::list_items;
 
 /// Settings, or variables, by name.
@@ -167,7 +168,7 @@ pub fn start(image: Image, variables: &Map, read: Read<'_>, secret: &str) -> Res
     } else {
         let file = file.unwrap_or_default();
         let (named, warnings) = settings_in_container(variables, &file);
-        start.settings = file.into_iter().chain(named).collect();
+        start.settings = file.into_iter().chain(named).collect_map();
         start.warnings = warnings;
         fill(image, &mut start.settings)?;
         protection::add(image, variables, &mut start.settings, read)?;
@@ -301,7 +302,7 @@ fn mounted(image: Image, variables: &Map, read: Read<'_>) -> Result<Option<Map>,
     let path = format!("{folder}/server.properties");
     let Some(bytes) = read(&path) else { return Ok(None) };
     let settings = parse_properties(&bytes).map_err(|why| format!("{path}: {why}"))?;
-    Ok(Some(settings.into_iter().collect()))
+    Ok(Some(settings.into_iter().collect_map()))
 }
 
 /// Adds the settings that the images add, and says which variables are missing.

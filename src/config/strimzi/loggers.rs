@@ -2,6 +2,7 @@
 
 use crate::container::Map;
 use crate::parse_properties;
+use vltava_protocol::collect::CollectMap;
 
 /// The level that the file gives to each of `loggers`: its own, or that of the nearest package above it, or that of
 /// the logger `root`.
@@ -9,7 +10,7 @@ pub fn log_levels<'a>(
     file: &[u8],
     loggers: impl IntoIterator<Item = &'a str>,
 ) -> Result<Vec<(&'a str, &'static str)>, String> {
-    let file: Map = parse_properties(file)?.into_iter().collect();
+    let file: Map = parse_properties(file)?.into_iter().collect_map();
     // Without a level, Log4j's root logger has ERROR.
     let root = level(&file, "rootLogger")?.unwrap_or("ERROR");
     let mut named = Vec::new();

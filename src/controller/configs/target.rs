@@ -15,6 +15,7 @@ use vltava_metadata::configs::ResourceType;
 use vltava_metadata::features::ELR_VERSION;
 use vltava_metadata::masks::MASKED_TAGS;
 use vltava_metadata::{Image, own_settings};
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::types::NodeId;
 use vltava_protocol::wire::messages::alter_configs;
@@ -102,7 +103,7 @@ impl<'a> Target<'a> {
     /// are named: a client that does not know them must not uncover fields.
     pub(super) fn replacement(&self, configs: &[alter_configs::AlterableConfig]) -> Changes {
         let named: BTreeMap<&str, Option<String>> =
-            configs.iter().map(|change| (change.name.as_str(), change.value.clone())).collect();
+            configs.iter().map(|change| (change.name.as_str(), change.value.clone())).collect_map();
         let gone = self.current.keys().filter(|key| !named.contains_key(key.as_str()));
         let gone = gone.filter(|key| self.kind != ResourceType::TOPIC || *key != MASKED_TAGS);
         let gone: Vec<_> = gone.map(|key| (key.clone(), None)).collect();

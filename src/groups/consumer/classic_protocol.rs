@@ -9,6 +9,7 @@ use bytes::Bytes;
 use super::member::Owned;
 use crate::modern::assign::Target;
 use vltava_metadata::Image;
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::wire::codec::{DecodeError, Reader, Writer};
 use vltava_protocol::wire::message::Message;
 use vltava_protocol::wire::messages::consumer_group_heartbeat::TopicPartitions;
@@ -45,7 +46,7 @@ pub(super) fn assigned(assignment: ConsumerProtocolAssignment, epoch: i32, image
     let mut owned = Owned::new();
     for topic in assignment.assigned_partitions {
         if let Some(id) = image.topics.id(&topic.topic) {
-            owned.insert(id, topic.partitions.into_iter().map(|id| (id, epoch)).collect());
+            owned.insert(id, topic.partitions.into_iter().map(|id| (id, epoch)).collect_map());
         }
     }
     owned
@@ -90,5 +91,5 @@ pub(super) fn write_assignment(target: &Target, metadata: &Bytes, image: &Image)
 
 /// The partitions without their epochs.
 pub(super) fn target_of(owned: &Owned) -> Target {
-    owned.iter().map(|(topic, ids)| (*topic, ids.keys().copied().collect())).collect()
+    owned.iter().map(|(topic, ids)| (*topic, ids.keys().copied().collect())).collect_map()
 }

@@ -10,6 +10,7 @@ use crate::kind::GroupKind;
 use crate::modern::assign::Target;
 use crate::modern::member::MemberState;
 use crate::modern::records::{Change, change_records, group_records};
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::wire::stored::group::{
     ClassicMemberMetadata, ClassicProtocol as StoredProtocol,
     ConsumerGroupCurrentMemberAssignmentKey, ConsumerGroupCurrentMemberAssignmentValue,
@@ -108,7 +109,7 @@ fn write_target(target: &Target) -> ConsumerGroupTargetAssignmentMemberValue {
 
 fn read_target(value: ConsumerGroupTargetAssignmentMemberValue) -> Target {
     let topics = value.topic_partitions.into_iter();
-    topics.map(|topic| (topic.topic_id, topic.partitions.into_iter().collect())).collect()
+    topics.map(|topic| (topic.topic_id, topic.partitions.into_iter().collect())).collect_map()
 }
 
 fn write_current(current: &Current) -> ConsumerGroupCurrentMemberAssignmentValue {
@@ -149,7 +150,7 @@ fn read_owned(topics: Vec<TopicPartitions>, epoch: i32) -> Owned {
         let epochs = topic.assignment_epochs.unwrap_or_default();
         let since = |at: usize| epochs.get(at).copied().unwrap_or(epoch);
         let partitions: BTreeMap<i32, i32> =
-            topic.partitions.iter().enumerate().map(|(at, id)| (*id, since(at))).collect();
+            topic.partitions.iter().enumerate().map(|(at, id)| (*id, since(at))).collect_map();
         owned.insert(topic.topic_id, partitions);
     }
     owned

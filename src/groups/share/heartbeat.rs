@@ -21,6 +21,7 @@ use crate::modern::records::Change;
 use crate::modern::settings::RECENT_CHANGE_MS;
 use crate::step::Step;
 use vltava_metadata::Image;
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::ApiError;
 use vltava_protocol::types::{Millis, TopicId};
 use vltava_protocol::wire::messages::initialize_share_group_state::InitializeShareGroupStateRequest;
@@ -175,7 +176,7 @@ impl ShareGroup {
             };
             Some((topic.id, state.partitions.iter().copied().filter(is_free).collect()))
         };
-        self.own.topics.keys().filter_map(topic).collect()
+        self.own.topics.keys().filter_map(topic).collect_map()
     }
 
     /// Whether partitions can be assigned that the target assignment does not have.

@@ -7,6 +7,7 @@ use super::protocol::{Share, ShareGroup};
 use super::states::{Partitions, TopicState};
 use crate::machine::GroupMachine;
 use crate::step::Step;
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::types::{Millis, Offset, PartitionId, TopicId};
 use vltava_protocol::wire::messages::initialize_share_group_state::{
     InitializeShareGroupStateRequest, InitializeStateData, PartitionData,
@@ -50,7 +51,7 @@ impl ShareGroup {
             let is_waiting = |id| calls.awaits((topic.id, id), retry_ms, now);
             Some((topic.id, self.own.states.missing(topic, is_waiting)?))
         });
-        missing.collect()
+        missing.collect_map()
     }
 
     /// Whether the share coordinator was asked about one of these partitions in the group's present epoch. The next
@@ -72,9 +73,9 @@ impl ShareGroup {
             // Start at offset 0 for a new partition of a known topic, and for a repeated request, as Kafka does:
             // otherwise records written in the meantime would be skipped.
             let start = if self.own.states.has_begun(*id) { 0 } else { UNKNOWN_START };
-            (*id, topic.partitions.iter().map(|partition| (*partition, start)).collect())
+            (*id, topic.partitions.iter().map(|partition| (*partition, start)).collect_map())
         });
-        let starts = starts.collect();
+        let starts = starts.collect_map();
         Some(self.ask_for(stateless, starts, step))
     }
 
@@ -118,7 +119,7 @@ impl GroupMachine {
 }
 
 fn partitions_in(topics: &BTreeMap<TopicId, TopicState>) -> Partitions {
-    topics.iter().map(|(id, topic)| (*id, topic.partitions.clone())).collect()
+    topics.iter().map(|(id, topic)| (*id, topic.partitions.clone())).collect_map()
 }
 
 /// The request that initializes the state of partitions with these start offsets.

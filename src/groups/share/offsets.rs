@@ -9,6 +9,7 @@ use super::request::ShareReply;
 use super::states::{Partitions, TopicState};
 use crate::machine::{Group, GroupMachine};
 use crate::step::Step;
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::types::{Offset, PartitionId, TopicId};
 use vltava_protocol::wire::messages::alter_share_group_offsets::{
@@ -50,7 +51,7 @@ impl GroupMachine {
     pub(super) fn share_partitions(&self, group_id: &str) -> Partitions {
         let Some(Group::Share(group)) = self.groups.get(group_id) else { return Partitions::new() };
         let topics = group.own.states.initialized.iter();
-        topics.map(|(id, topic)| (*id, topic.partitions.clone())).collect()
+        topics.map(|(id, topic)| (*id, topic.partitions.clone())).collect_map()
     }
 
     /// Sets where a group begins to read. A group that does not exist is created.

@@ -9,6 +9,7 @@ use crate::kind::GroupKind;
 use crate::modern::assign::Target;
 use crate::modern::member::MemberState;
 use crate::modern::records::{Change, change_records, group_records};
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::types::TopicId;
 use vltava_protocol::wire::stored::group::{
     GroupKey, GroupValue, ShareGroupCurrentMemberAssignmentKey,
@@ -73,7 +74,7 @@ fn write_target(target: &Target) -> ShareGroupTargetAssignmentMemberValue {
 
 fn read_target(value: ShareGroupTargetAssignmentMemberValue) -> Target {
     let topics = value.topic_partitions.into_iter();
-    topics.map(|topic| (topic.topic_id, topic.partitions.into_iter().collect())).collect()
+    topics.map(|topic| (topic.topic_id, topic.partitions.into_iter().collect())).collect_map()
 }
 
 fn write_current(current: &Current) -> ShareGroupCurrentMemberAssignmentValue {
@@ -95,7 +96,7 @@ fn read_current(value: ShareGroupCurrentMemberAssignmentValue) -> Current {
     let topics = value.assigned_partitions.into_iter();
     let assigned = topics.map(|topic| (topic.topic_id, topic.partitions.into_iter().collect()));
     let (epoch, previous_epoch) = (value.member_epoch, value.previous_member_epoch);
-    Current { epoch, previous_epoch, assigned: assigned.collect(), ..Current::default() }
+    Current { epoch, previous_epoch, assigned: assigned.collect_map(), ..Current::default() }
 }
 
 /// Writes the partitions with state at the share coordinator.
@@ -129,12 +130,12 @@ pub(super) fn read_states(value: ShareGroupStatePartitionMetadataValue) -> State
             let partitions = topic.partitions.into_iter().collect();
             (topic.topic_id, TopicState { name: topic.topic_name, partitions })
         };
-        topics.into_iter().map(topic).collect()
+        topics.into_iter().map(topic).collect_map()
     };
     let deleting = value.deleting_topics.into_iter();
     States {
         initializing: read(value.initializing_topics),
         initialized: read(value.initialized_topics),
-        deleting: deleting.map(|topic| (topic.topic_id, topic.topic_name)).collect(),
+        deleting: deleting.map(|topic| (topic.topic_id, topic.topic_name)).collect_map(),
     }
 }

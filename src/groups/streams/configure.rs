@@ -9,6 +9,7 @@ use std::sync::Arc;
 use super::partitions;
 use super::topology::{Topology, input_topics};
 use vltava_metadata::Image;
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::ApiError;
 use vltava_protocol::types::PartitionId;
 use vltava_protocol::wire::messages::create_topics::{CreatableTopic, CreatableTopicConfig};
@@ -132,7 +133,7 @@ fn fit(topology: &Topology, image: &Image) -> Result<ConfiguredTopology, Failure
         };
         (id.clone(), configured)
     });
-    let subtopologies = configured.collect();
+    let subtopologies = configured.collect_map();
     let missing = missing_topics(topology, image, &internal)?;
     let problem = (!missing.is_empty()).then(|| {
         let names: Vec<&str> = missing.iter().map(|topic| topic.name.as_str()).collect();

@@ -9,6 +9,7 @@ use super::protocol::{Streams, StreamsGroup};
 use super::tasks::{TaskId, grouped};
 use super::topology::Topology;
 use crate::machine::GroupMachine;
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::wire::messages::streams_group_describe::{
     Assignment, DescribedGroup, Endpoint, KeyValue, Member as DescribedMember, Subtopology,
     TaskIds, TaskOffset, TopicInfo, Topology as DescribedTopology,
@@ -72,7 +73,7 @@ fn topology_of(topology: &Topology, configured: Option<&ConfiguredTopology>) -> 
     };
     let topics = |topics: &[StoredTopic]| -> Vec<TopicInfo> {
         let by_name: BTreeMap<&str, TopicInfo> =
-            topics.iter().map(|one| (one.name.as_str(), topic(one))).collect();
+            topics.iter().map(|one| (one.name.as_str(), topic(one))).collect_map();
         by_name.into_values().collect()
     };
     let subtopologies = topology.subtopologies.iter().map(|(id, subtopology)| Subtopology {

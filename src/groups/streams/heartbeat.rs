@@ -2,7 +2,6 @@
 //!
 //! The request is checked completely before anything is changed.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tracing::info;
@@ -23,6 +22,7 @@ use crate::modern::member::LEFT_TEMPORARILY;
 use crate::request::RequestContext;
 use crate::step::Step;
 use vltava_metadata::Image;
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::ApiError;
 use vltava_protocol::types::Millis;
 use vltava_protocol::wire::messages::create_topics::CreatableTopic;
@@ -302,9 +302,10 @@ fn updated(known: &Profile, heartbeat: &StreamsHeartbeat) -> Profile {
     let StreamsHeartbeat { request, context } = heartbeat;
     let endpoint = request.user_endpoint.as_ref().map(|one| (one.host.clone(), one.port));
     let keeps_endpoint = endpoint.is_none() && request.member_epoch != 0;
-    let tags = request.client_tags.as_ref().map(|tags| {
-        tags.iter().map(|tag| (tag.key.clone(), tag.value.clone())).collect::<BTreeMap<_, _>>()
-    });
+    let tags = request
+        .client_tags
+        .as_ref()
+        .map(|tags| tags.iter().map(|tag| (tag.key.clone(), tag.value.clone())).collect_map());
     let topology_epoch = request.topology.as_ref().map(|topology| topology.epoch);
     Profile {
         instance_id: match &request.instance_id {

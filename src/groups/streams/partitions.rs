@@ -9,6 +9,7 @@ use super::configure::{Failure, Problem};
 use super::topology::{Topology, copartitioned, input_topics, invalid};
 use crate::modern::java::grown_capacity;
 use vltava_metadata::Image;
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::java::{bucket, hash_code};
 use vltava_protocol::types::PartitionId;
 use vltava_protocol::wire::stored::group::{Subtopology, TopicInfo};
@@ -50,7 +51,8 @@ fn repartition_sources(topology: &Topology) -> impl Iterator<Item = &TopicInfo> 
 /// read another's output. A subtopology is done once the count of one of its inputs is known.
 fn repartition_topics(topology: &Topology, image: &Image) -> Result<Counts, Failure> {
     let fixed = repartition_sources(topology).filter(|topic| topic.partitions != 0);
-    let mut counts: Counts = fixed.map(|topic| (topic.name.clone(), topic.partitions)).collect();
+    let mut counts: Counts =
+        fixed.map(|topic| (topic.name.clone(), topic.partitions)).collect_map();
     let subtopologies = in_kafkas_order(topology);
     let mut readers: HashMap<&str, Vec<usize>> = HashMap::new();
     for (at, subtopology) in subtopologies.iter().enumerate() {

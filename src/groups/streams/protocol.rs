@@ -22,6 +22,7 @@ use crate::settings::GroupSettings;
 use crate::step::Step;
 use vltava_coordinator::StoredRecord;
 use vltava_metadata::Image;
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::types::Millis;
 use vltava_protocol::wire::stored::group::{
     GroupKey, GroupValue, LastAssignmentConfig, StreamsGroupMetadataValue,
@@ -190,7 +191,7 @@ impl Protocol for Streams {
                     (value.epoch, value.metadata_hash);
                 group.own.basis = Basis {
                     validated_topology_epoch: value.validated_topology_epoch,
-                    configs: configs.map(|one| (one.key.clone(), one.value.clone())).collect(),
+                    configs: configs.map(|one| (one.key.clone(), one.value.clone())).collect_map(),
                 };
                 (group.own.stored, group.changed_at) = (value, written);
             }

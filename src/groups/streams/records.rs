@@ -9,6 +9,7 @@ use super::tasks::{AssignedTasks, TaskId, TaskSet, Tasks, grouped, of_subtopolog
 use crate::kind::GroupKind;
 use crate::modern::member::MemberState;
 use crate::modern::records::{Change, change_records, group_records};
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::wire::stored::group::{
     Endpoint, GroupKey, GroupValue, KeyValue, StreamsGroupCurrentMemberAssignmentKey,
     StreamsGroupCurrentMemberAssignmentValue, StreamsGroupMemberMetadataKey,
@@ -73,7 +74,7 @@ fn read_member(value: StreamsGroupMemberMetadataValue) -> Arc<Profile> {
         topology_epoch: value.topology_epoch,
         process_id: value.process_id.into(),
         endpoint: value.user_endpoint.map(|endpoint| (endpoint.host, endpoint.port)),
-        client_tags: value.client_tags.into_iter().map(|tag| (tag.key, tag.value)).collect(),
+        client_tags: value.client_tags.into_iter().map(|tag| (tag.key, tag.value)).collect_map(),
     })
 }
 

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::wire::messages::streams_group_heartbeat as heartbeat;
 use vltava_protocol::wire::stored::group::{
@@ -25,7 +26,7 @@ impl Topology {
             epoch: value.epoch,
             subtopologies: subtopologies
                 .map(|subtopology| (subtopology.subtopology_id.as_str().into(), subtopology))
-                .collect(),
+                .collect_map(),
         }
     }
 

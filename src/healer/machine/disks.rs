@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::settings::Settings;
 use crate::view::View;
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::types::{NodeId, TopicPartition};
 
 /// A disk takes replicas only up to this many percent below the usage limit, and a disk above the limit is drained to
@@ -37,7 +38,7 @@ impl Disks {
         let disks = view.loads.iter().map(|(id, load)| {
             (*id, Disk { total: load.total, used: load.used, coming: 0, leaving: 0 })
         });
-        Self { disks: disks.collect(), limit: settings.disk_percent }
+        Self { disks: disks.collect_map(), limit: settings.disk_percent }
     }
 
     /// Updates the projected disk usage for a replica move.

@@ -19,6 +19,7 @@ use following::Progress;
 use memory::Memory;
 use shares::Shares;
 use traffic::Traffic;
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::healer::{Kind, Line, Status};
 use vltava_protocol::types::{Millis, NodeId, TopicPartition};
 
@@ -134,14 +135,14 @@ impl Healer {
         }
         let down = holders.iter().filter(|id| !layout.serves(**id));
         let since = |id: &NodeId| (*id, self.down_since.get(id).copied().unwrap_or(now));
-        self.down_since = down.map(since).collect();
+        self.down_since = down.map(since).collect_map();
         let gone = self.down_since.iter().filter(|(id, since)| {
             now - **since >= settings.gone_ms || view.journal.gone.contains(id)
         });
         self.gone = gone.map(|(id, _)| *id).collect();
         let offline = layout.partitions.values().flat_map(|partition| &partition.offline);
         let noticed = |id: &NodeId| (*id, self.failed_since.get(id).copied().unwrap_or(now));
-        self.failed_since = offline.filter(|id| layout.serves(**id)).map(noticed).collect();
+        self.failed_since = offline.filter(|id| layout.serves(**id)).map(noticed).collect_map();
 
         let takes = |id: &NodeId| layout.serves(*id) && !layout.cordoned.contains(id);
         // Read `filling` from the journal only on the first run: later it would re-add a broker that has enough.

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use crate::settings::Settings;
 use crate::view::View;
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::types::{NodeId, TopicPartition};
 
 /// Traffic differences between brokers below this, in bytes a second, are not worth a move.
@@ -24,7 +25,7 @@ impl<'a> Traffic<'a> {
         let layout = &view.layout;
         let ids = layout.brokers.keys().copied();
         let ids = ids.filter(|id| layout.serves(*id) && !layout.cordoned.contains(id));
-        let mut brokers: BTreeMap<NodeId, u64> = ids.map(|id| (id, 0)).collect();
+        let mut brokers: BTreeMap<NodeId, u64> = ids.map(|id| (id, 0)).collect_map();
         let mut partitions: BTreeMap<&TopicPartition, (u64, u64)> = BTreeMap::new();
         for (place, replica) in view.loads.values().flat_map(|load| &load.replicas) {
             if replica.rate_in + replica.rate_out > 0 {

@@ -9,6 +9,7 @@ use vltava_client::admin::settings::{self, BROKER};
 use vltava_client::{ClientError, Cluster};
 use vltava_metadata::quotas::QuotaEntity;
 use vltava_protocol::acl::Acl;
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::principal::{ROLE, is_group_or_role};
 
 const DENY: i8 = 2;
@@ -104,7 +105,7 @@ pub(super) async fn copy_quotas(round: &mut Round<'_>) -> Ended {
         quotas::describe(&mut round.source, &Default::default()).await.map_err(at_source)?;
     let (image, mut changes) = (round.context.image(), Vec::new());
     for quota in found {
-        let entity: QuotaEntity = quota.entity.into_iter().collect();
+        let entity: QuotaEntity = quota.entity.into_iter().collect_map();
         // IP quotas are skipped: the addresses belong to the source's network.
         if entity.contains_key("ip") {
             continue;
@@ -112,7 +113,7 @@ pub(super) async fn copy_quotas(round: &mut Round<'_>) -> Ended {
         round.outcome.seen += 1;
         let ours = image.client_quotas.get(&entity).map(|ours| &**ours);
         let values =
-            Vec::from_iter(machine::quota_changes(quota.values.into_iter().collect(), ours));
+            Vec::from_iter(machine::quota_changes(quota.values.into_iter().collect_map(), ours));
         if !values.is_empty() {
             changes.push(Quota { entity: entity.into_iter().collect(), values });
         }

@@ -7,6 +7,7 @@ use vltava_client::admin::groups;
 use vltava_client::cluster::Pause;
 use vltava_client::offsets::{self, Committed, Committer, Positions};
 use vltava_client::{ClientError, Cluster};
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::mirrors::link::Filter;
 use vltava_protocol::types::{NONE, OFFSETS_TOPIC, TopicPartition, host_port};
@@ -125,7 +126,7 @@ pub(super) async fn read(
         }
         (name.clone(), offsets)
     });
-    Ok(each.collect())
+    Ok(each.collect_map())
 }
 
 /// Reads the offsets of many groups, with one request per coordinator. Unreachable coordinators' groups are omitted.
@@ -186,7 +187,8 @@ pub(super) async fn write(
 ) -> Result<bool, ClientError> {
     let written = match kind {
         Kind::Share => {
-            let starts = offsets.iter().map(|(place, one)| (place.clone(), one.offset)).collect();
+            let starts =
+                offsets.iter().map(|(place, one)| (place.clone(), one.offset)).collect_map();
             let refused = groups::alter_share_offsets(cluster, name, &starts).await;
             refused.and_then(|all| all.into_iter().try_for_each(|(_, error)| Err(error)))
         }

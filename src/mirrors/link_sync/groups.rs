@@ -13,6 +13,7 @@ use crate::leading;
 use vltava_client::{Cluster, offsets};
 use vltava_metadata::topics::TopicImage;
 use vltava_metadata::{Image, mirrors};
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::extensions::mirror_resource::REPORT;
 use vltava_protocol::mirrors::link::Link;
 use vltava_protocol::mirrors::resource_with;
@@ -51,7 +52,7 @@ async fn keep_current(
 }
 
 fn by_name(topics: &[Mirrored]) -> BTreeMap<&str, &Mirrored> {
-    topics.iter().map(|one| (&*one.0.name, one)).collect()
+    topics.iter().map(|one| (&*one.0.name, one)).collect_map()
 }
 
 /// The generation of the mirror of the partition `place`.
@@ -139,8 +140,8 @@ async fn arrived(
             mirrors::cut(&image, topic.id, 0).is_none() || awaits_rewind(&image, topic)
         };
         let ready = some.iter().filter(|(topic, _)| is_ready(topic));
-        let stored: BTreeMap<_, _> = ready.flat_map(|(topic, _)| aligned(&image, topic)).collect();
-        let times = stored.keys().map(|place| (place.clone(), offsets::LATEST)).collect();
+        let stored = ready.flat_map(|(topic, _)| aligned(&image, topic)).collect_map();
+        let times = stored.keys().map(|place| (place.clone(), offsets::LATEST)).collect_map();
         let ends = offsets::list_offsets(&mut round.here, &times, READ_COMMITTED).await;
         let mut ends = ends.map_err(in_this_cluster)?;
         for (place, stored) in stored {

@@ -11,6 +11,7 @@ use vltava_client::admin::settings::{self, TOPIC};
 use vltava_config::NameStrategy;
 use vltava_metadata::masks::{self, MASKED_TAGS};
 use vltava_metadata::mirrors;
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::mirrors::link::ACCEPT_MASKED;
 use vltava_protocol::types::list_items;
 use vltava_requests::api::masks::{Doubt, Doubts};
@@ -55,7 +56,7 @@ pub(super) async fn settle(
         let checking = async {
             let theirs = theirs.map_err(at_source)?;
             let there = masks::strategies(
-                &theirs.iter().map(|(key, it)| (key.clone(), it.value.clone())).collect(),
+                &theirs.iter().map(|(key, it)| (key.clone(), it.value.clone())).collect_map(),
             );
             // Without masks or validation, a source has no reason to state its strategy.
             let is_stated = rules.copies_masks(&theirs) || there != [NameStrategy::Topic; 2];

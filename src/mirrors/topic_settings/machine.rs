@@ -11,6 +11,7 @@ use vltava_config::keys::{self, Mark};
 use vltava_config::{Config, validate_topic_values};
 use vltava_metadata::configs::ConfigMap;
 use vltava_metadata::masks::{self, MASKED_TAGS};
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::mirrors::link::{Filter, Link};
 use vltava_protocol::types::list_items;
 
@@ -100,7 +101,7 @@ pub(crate) struct Rules {
 impl Rules {
     pub(crate) fn new(config: &Config, link: &Link) -> Self {
         let entries = describe_topic(config, &ConfigMap::new()).into_iter();
-        let defaults = entries.filter_map(|entry| Some((entry.name, entry.value?))).collect();
+        let defaults = entries.filter_map(|entry| Some((entry.name, entry.value?))).collect_map();
         Self {
             defaults,
             filter: link.filter("topic.properties"),

@@ -14,6 +14,7 @@ use vltava_client::{ClientError, Cluster};
 use vltava_config::keys::{Mark, TOPIC, marked};
 use vltava_metadata::configs::ConfigMap;
 use vltava_metadata::own_settings::ENCRYPTION_KEY;
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::mirrors::link::REMOTE_SWITCHES;
 use vltava_protocol::wire::messages::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResult,
@@ -47,7 +48,7 @@ fn read(result: DescribeConfigsResult) -> Result<Theirs, ClientError> {
     let told = result.configs.into_iter().filter_map(|config| {
         Some((config.name, Setting { value: config.value?, origin: config.config_source }))
     });
-    let mut theirs = told.collect();
+    let mut theirs = told.collect_map();
     machine::modernize(&mut theirs);
     Ok(theirs)
 }

@@ -8,6 +8,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
 use super::url::{Url, unescaped};
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::types::{host_port, without_brackets};
 
 const SWITCHES: [&str; 7] = [
@@ -41,7 +42,7 @@ impl Proxies {
     ) -> Self {
         let switches = SWITCHES.into_iter().filter_map(|name| Some((name, switch(name)?)));
         let variables = VARIABLES.into_iter().filter_map(|name| Some((name, variable(name)?)));
-        Self(switches.chain(variables).collect())
+        Self(switches.chain(variables).collect_map())
     }
 
     /// Forgets the variables that name a proxy for `http:`.

@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use ring::digest::{SHA256, digest};
 
 use super::Lookup;
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::types::list_items;
 
 /// Every setting that this module reads.
@@ -42,7 +43,7 @@ pub(super) struct Settings(BTreeMap<&'static str, String>);
 
 impl Settings {
     pub(super) fn new(lookup: Lookup<'_>) -> Self {
-        Self(KEYS.iter().filter_map(|key| Some((*key, lookup(key)?))).collect())
+        Self(KEYS.iter().filter_map(|key| Some((*key, lookup(key)?))).collect_map())
     }
 
     /// The text of a setting; none if it is not set.

@@ -19,6 +19,7 @@ use tokio::time::{Instant, sleep};
 use session::{Answer, Session};
 use vltava_config::vault::{Failure, Settings};
 use vltava_protocol::backoff::Backoff;
+use vltava_protocol::collect::CollectMap;
 
 /// The pauses between attempts to read a secret.
 const BACKOFF: Backoff = Backoff::new(200, 2_000);
@@ -89,7 +90,7 @@ impl Vault {
         let values = values.ok_or_else(|| not_kv(&path))?;
         let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
         let given = values.iter().filter(|(_, value)| !value.is_null());
-        Ok(given.map(|(key, value)| (key.clone(), text(value))).collect())
+        Ok(given.map(|(key, value)| (key.clone(), text(value))).collect_map())
     }
 
     /// The secret's path in the API, and the answer there. `data` may also be the name of a folder.

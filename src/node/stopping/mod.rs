@@ -17,6 +17,7 @@ use vltava_client::Pool;
 use vltava_client::admin::quorum;
 use vltava_client::membership::{Answer, Stage};
 use vltava_metadata::Image;
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::types::{NodeId, host_port};
 use vltava_protocol::wire::api_key::ListenerKind;
 
@@ -98,7 +99,7 @@ async fn survey(parts: &NodeParts, controllers: &Arc<Pool>, brokers: &Arc<Pool>)
     let voting = voters.iter().filter_map(|voter| {
         voter.at(&listener).map(|at| (voter.key.id, host_port(&at.host, at.port)))
     });
-    let mut of_controllers: BTreeMap<_, _> = registered.chain(voting).collect();
+    let mut of_controllers = registered.chain(voting).collect_map();
     of_controllers.retain(|id, _| has_vote && *id != me);
     let listener = config.inter_broker_listener_name();
     let others = image.cluster.alive_brokers().filter(|one| config.is_broker() && one.id != me);
@@ -126,7 +127,7 @@ async fn survey(parts: &NodeParts, controllers: &Arc<Pool>, brokers: &Arc<Pool>)
 fn peers(parts: &NodeParts, answers: &Answers, counts: fn(&Answer) -> bool) -> Peers {
     let answers = answers.iter().filter_map(|(id, answer)| Some((*id, answer.as_ref().ok()?)));
     let answers = answers.filter(|(_, one)| one.cluster_id == parts.cluster_id && counts(one));
-    answers.map(|(id, answer)| (id, answer.report.stage.clone())).collect()
+    answers.map(|(id, answer)| (id, answer.report.stage.clone())).collect_map()
 }
 
 /// The voters that keep up with the leader, once this node has the metadata that the leader has committed.

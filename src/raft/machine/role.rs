@@ -20,6 +20,7 @@ use std::collections::BTreeMap;
 use crate::machine::leader::Leader;
 use crate::machine::shape::OffsetAndEpoch;
 use crate::voters::{ReplicaKey, VoterSet};
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::types::{LeaderEpoch, Millis, NodeId, Offset};
 
 /// The votes of one election.
@@ -33,7 +34,7 @@ impl Ballot {
             voters
                 .iter()
                 .map(|voter| (voter.key.id, (voter.key.id == own).then_some(true)))
-                .collect(),
+                .collect_map(),
         )
     }
 

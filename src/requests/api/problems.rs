@@ -10,6 +10,7 @@ use vltava_groups::request::GroupRequest;
 use vltava_log::kept::Kind;
 use vltava_log::log_dir::LogDir;
 use vltava_metadata::support;
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::types::{NONE, OFFSETS_TOPIC, SHARE_TOPIC, TRANSACTION_TOPIC};
 use vltava_replicas::partition::replica::Replica;
 use vltava_replicas::remote_log::SYSTEM_IS_OFF;
@@ -111,7 +112,7 @@ fn of_master_keys(context: &Context) -> Vec<String> {
     };
     let missing = context.partitions.all().into_iter().filter_map(|one| one.missing_key(logs));
     let mut lines: BTreeMap<_, _> =
-        missing.map(|name| (name.to_string(), Some(line(&name)))).collect();
+        missing.map(|name| (name.to_string(), Some(line(&name)))).collect_map();
     lines.extend(
         logs.master_keys().wrapped().iter().map(|key| (key.name.clone(), key.problem_line())),
     );

@@ -12,6 +12,7 @@ use vltava_config::Config;
 use vltava_config::topic_rules::{Topic, TopicRules};
 use vltava_controller::topic_rules::{check_new_topic, check_partition_count, check_reassignment};
 use vltava_metadata::{Image, mirrors};
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::ApiError;
 use vltava_protocol::wire::messages::alter_partition_reassignments::{
     AlterPartitionReassignmentsRequest, ReassignablePartitionResponse, ReassignableTopicResponse,
@@ -66,7 +67,8 @@ pub(super) async fn refuse_topics(
         };
         let settings =
             topic.configs.iter().filter_map(|it| Some((it.name.clone(), it.value.clone()?)));
-        let new = Topic { name: &topic.name, partitions, replicas, settings: &settings.collect() };
+        let new =
+            Topic { name: &topic.name, partitions, replicas, settings: &settings.collect_map() };
         // Clients rely on TOPIC_ALREADY_EXISTS for a topic that is older than the rule.
         if is_new(topic) { check_new_topic(&config, new) } else { Ok(()) }
     };

@@ -17,6 +17,7 @@ use super::state::SharePartition;
 use vltava_metadata::Image;
 use vltava_metadata::topics::PartitionRegistration;
 use vltava_protocol::backoff::Backoff;
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::java::partition_for;
 use vltava_protocol::types::{NodeId, PartitionId, SHARE_TOPIC, TopicId};
@@ -161,7 +162,8 @@ impl Network {
         let keyed = |(id, partitions): (TopicId, Vec<R::Partition>)| {
             partitions.into_iter().map(move |one| ((id, R::partition(&one)), one))
         };
-        let mut open: BTreeMap<Key, R::Partition> = topics.into_iter().flat_map(keyed).collect();
+        let mut open: BTreeMap<Key, R::Partition> =
+            topics.into_iter().flat_map(keyed).collect_map();
         let mut results: BTreeMap<Key, R::Result> = BTreeMap::new();
         let (deadline, mut backoff) = (Instant::now() + TRIES_MAX, BACKOFF);
         loop {

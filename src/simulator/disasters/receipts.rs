@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::counts::Event;
 use crate::event_log::EventLog;
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{Offset, TopicPartition};
 
@@ -85,7 +86,7 @@ impl Receipts {
         aside: &Values,
         reported: &Values,
     ) {
-        let offsets: BTreeMap<_, _> = served.iter().map(|(at, value)| (value, *at)).collect();
+        let offsets = served.iter().map(|(at, value)| (value, *at)).collect_map();
         for Receipt { value, offset, duty, .. } in self.all.iter().filter(|it| it.place == *place) {
             let outcome = match (offsets.get(value), duty) {
                 (Some(at), _) if offset.is_some_and(|it| it != *at) => Err("has another offset"),

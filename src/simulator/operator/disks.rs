@@ -19,6 +19,7 @@ use crate::world::World;
 use vltava_log::files::memory::MemoryFiles;
 use vltava_log::files::{Durability, Files, replace};
 use vltava_network::transport::memory::Network;
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::types::NodeId;
 use vltava_runtime::together::together;
 
@@ -45,7 +46,7 @@ impl World {
         self.event_log.note("all disks are copied");
         self.event_log.count(Event::DiskCopy, 1);
         self.operator.copies = Some(Copies {
-            disks: self.homes.iter().map(|home| (home.id, home.files().after_kill())).collect(),
+            disks: self.homes.iter().map(|home| (home.id, home.files().after_kill())).collect_map(),
             taken: Instant::now(),
             node_with_damage: self.node_with_damage.map(|node| self.homes[node].id),
         });

@@ -9,6 +9,7 @@ use vltava_client::admin::partitions::{Election, elect};
 use vltava_client::mirrors::{self, Action, Start};
 use vltava_client::requests::create;
 use vltava_metadata::configs::ResourceType;
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::mirrors::link::{BOOTSTRAP, FOLLOW_LOSSES, Link};
 use vltava_protocol::types::TopicPartition;
 
@@ -101,7 +102,7 @@ impl Regions {
             // A short interval, so that the mirror sync gets chances to change the retention.
             settings.push(("mirror.sync.interval.ms".into(), "5000".into()));
         }
-        Link { name: LINK.to_owned(), settings: settings.into_iter().collect() }
+        Link { name: LINK.to_owned(), settings: settings.into_iter().collect_map() }
     }
 }
 

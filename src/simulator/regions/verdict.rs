@@ -11,6 +11,7 @@ use crate::counts::Event;
 use crate::home::{DISKS, Home};
 use crate::world::World;
 use vltava_log::files::Files;
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::types::{Offset, PartitionId, TopicPartition};
 
 impl Regions {
@@ -35,7 +36,7 @@ impl Regions {
             for (node, view) in views(world, partition) {
                 let (end, book) = (view.last_stable_offset(), self.book.borrow());
                 let Some(found) = committed_records(&view, end) else { continue };
-                let found = found.into_iter().collect();
+                let found = found.into_iter().collect_map();
                 if let Some(difference) = book.difference(partition, &found, required..end) {
                     world.event_log.find(format!("on node {node}, {difference}"));
                 }

@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 use bytes::{Buf, BufMut};
 
 use vltava_log::reference::Needs;
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::types::{LeaderEpoch, NodeId, Offset, TopicIdPartition, Uuid};
 use vltava_protocol::wire::records::checksum;
 
@@ -76,7 +77,7 @@ impl Report {
         Some(Self {
             incarnation,
             stamp,
-            replicas: replicas.collect(),
+            replicas: replicas.collect_map(),
             needs: Needs::decode(needs)?,
         })
     }

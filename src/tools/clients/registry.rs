@@ -11,6 +11,7 @@ use super::client_config::{config_exception, is_known, with_references_resolved}
 use crate::options::Exception;
 use crate::tool::{Properties, property};
 use vltava_network::http::{Endpoint, Message, TIMEOUT, Url, unescaped};
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::types::list_items;
 use vltava_schemas::Format;
 use vltava_schemas::catalog::{self, Cache, Catalog, Refusal, Source};
@@ -118,7 +119,7 @@ impl Registry {
             .filter_map(|(name, value)| {
                 Some((name.strip_prefix(PREFIX)?.to_owned(), value.clone()))
             })
-            .collect();
+            .collect_map();
         let given = authorization(properties)?;
         let mut servers = Vec::new();
         for text in list_items(property(properties, URL).unwrap_or(DEFAULT_URL)) {

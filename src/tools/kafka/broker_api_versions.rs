@@ -8,6 +8,7 @@ use crate::help::commands::cluster::BROKER_API_VERSIONS;
 use crate::options::{Exception, Stop, Usage};
 use crate::{say, tool};
 use vltava_client::Cluster;
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::wire::api_key::{ApiKey, ListenerKind};
 
 const USAGE: Usage = Usage::new(&BROKER_API_VERSIONS);
@@ -39,7 +40,7 @@ pub(crate) async fn print(cluster: &mut Cluster, controllers: bool) -> Result<()
         match cluster.node(id).await {
             Ok(connection) => {
                 let offered = connection.versions().map(|(key, min, max)| (key, min..=max));
-                say(&format!("{head}(\n{}\n)\n", table(&offered.collect())));
+                say(&format!("{head}(\n{}\n)\n", table(&offered.collect_map())));
             }
             Err(error) => say(&format!("{head}ERROR: {}\n", Exception::from(error).line())),
         }
@@ -51,7 +52,7 @@ pub(crate) async fn print(cluster: &mut Cluster, controllers: bool) -> Result<()
 fn table(offered: &BTreeMap<i16, RangeInclusive<i16>>) -> String {
     let known = ApiKey::all().filter(|key| key.is_served_by(ListenerKind::Broker));
     let mut lines: BTreeMap<i16, String> =
-        known.map(|key| (key.code(), line(key, offered.get(&key.code())))).collect();
+        known.map(|key| (key.code(), line(key, offered.get(&key.code())))).collect_map();
     for (&code, versions) in offered {
         let text = shown(versions);
         lines.entry(code).or_insert_with(|| match ApiKey::from_code(code) {

@@ -22,6 +22,7 @@ use vltava_client::consumer::{Start, Subject};
 use vltava_client::offsets::{EARLIEST, LATEST, list_offsets};
 use vltava_client::producer::{Producer, Record};
 use vltava_protocol::clock::Clock;
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{Millis, NodeId, TopicPartition};
 use vltava_protocol::wire::messages::metadata::MetadataResponse;
@@ -237,7 +238,7 @@ async fn consume(
         return Err(runtime(format!("Expected at least one partition for topic {topic}")));
     }
     let at = |time: Millis| {
-        topic_partitions.iter().map(|topic_partition| (topic_partition.clone(), time)).collect()
+        topic_partitions.iter().map(|topic_partition| (topic_partition.clone(), time)).collect_map()
     };
     let times = offsets(&mut cluster, at(start.1));
     feature("offsetsForTimes", expected.offsets_for_times, times).await?;

@@ -12,6 +12,7 @@ use crate::{json, say, tool, user_file};
 use vltava_client::admin::{partitions, topics};
 use vltava_client::cluster::Pause;
 use vltava_client::{ClientError, Cluster};
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{NodeId, Offset, TopicPartition};
 
@@ -47,7 +48,7 @@ fn offsets(given: &Given) -> Result<BTreeMap<TopicPartition, Offset>, Exception>
     let listed = parse(&text)?;
     let twice = joined(duplicates(listed.iter().map(|(partition, _)| partition.to_string())));
     if twice.is_empty() {
-        return Ok(listed.into_iter().collect());
+        return Ok(listed.into_iter().collect_map());
     }
     Err(command_failed(format!("Offset json file contains duplicate topic partitions: {twice}")))
 }

@@ -1,8 +1,6 @@
 //! `kafka-log-dirs`: prints the replicas in the brokers' log directories as JSON, with Kafka's options, output and
 //! exit codes.
 
-use std::collections::BTreeMap;
-
 use serde_json::{Value, json};
 
 use crate::hash_order::sort_as_hash_map;
@@ -12,6 +10,7 @@ use crate::say;
 use crate::tool::{self, joined, terse};
 use vltava_client::Cluster;
 use vltava_client::admin::log_dirs;
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::java;
 use vltava_protocol::types::{NodeId, list_items};
@@ -74,7 +73,7 @@ fn brokers(asked: &[&str], existing: &[NodeId]) -> Result<Vec<NodeId>, Exception
 }
 
 fn directory(result: DescribeLogDirsResult, topics: &[&str]) -> Value {
-    let replicas: BTreeMap<_, _> = log_dirs::replicas(&result).collect();
+    let replicas = log_dirs::replicas(&result).collect_map();
     // Kafka sorts all replicas, and then drops the topics that were not asked for.
     let mut topic_partitions: Vec<_> = replicas.keys().cloned().collect();
     sort_as_hash_map(&mut topic_partitions);

@@ -19,6 +19,7 @@ use crate::say;
 use vltava_config::{Sources, master_key};
 use vltava_log::encryption::{KeyFile, MasterKeys};
 use vltava_network::vault::{Vault, unwrap_keys, wait_for};
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::random;
 
 type Settings = BTreeMap<String, String>;
@@ -27,8 +28,11 @@ type Settings = BTreeMap<String, String>;
 pub(crate) fn vault_settings(file: Option<&str>) -> Result<Settings, String> {
     let variables = std::env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
-    let sources =
-        Sources { file: file.map(Path::new), variables: variables.collect(), overrides: vec![] };
+    let sources = Sources {
+        file: file.map(Path::new),
+        variables: variables.collect_map(),
+        overrides: vec![],
+    };
     sources.settings_without_vault().map_err(|error| error.to_string())
 }
 

@@ -92,7 +92,7 @@ fn missing(name: &str, folder: &Path) -> String {
     let names =
         files.filter_map(|file| Some(file.file_name().to_str()?.strip_suffix(ENDING)?.to_owned()));
     let mut names: Vec<_> = names.collect();
-    names.sort();
+    names.sort_unstable();
     let found = match names.is_empty() {
         true => format!("no file NAME{ENDING}"),
         false => names.join(", "),

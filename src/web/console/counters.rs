@@ -11,6 +11,7 @@ use super::topics::offsets;
 use vltava_client::Cluster;
 use vltava_client::admin::groups::listed;
 use vltava_client::offsets::{EARLIEST, LATEST, in_group};
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::types::{Offset, PartitionId, TopicPartition};
 use vltava_protocol::wire::messages::offset_fetch::{OffsetFetchRequest, OffsetFetchRequestGroup};
 
@@ -53,7 +54,7 @@ pub(super) async fn committed(cluster: &mut Cluster) -> Result<Committed, Fault>
             for group in node.send(&request, version).await?.groups {
                 let each =
                     in_group(&group).filter_map(|(place, one)| Some((place, one.ok()?.offset)));
-                let known = each.filter(|(_, offset)| *offset >= 0).collect();
+                let known = each.filter(|(_, offset)| *offset >= 0).collect_map();
                 found.insert(group.group_id, known);
             }
         }
@@ -68,7 +69,7 @@ pub(super) async fn count(cluster: &mut Cluster) -> Result<Value, Fault> {
         let name = named(topic);
         topic.partitions.iter().map(move |one| TopicPartition::new(name, one.partition_index))
     });
-    let mut ends: Ends = places.map(|place| (place, None)).collect();
+    let mut ends: Ends = places.map(|place| (place, None)).collect_map();
     let known = offsets(cluster, ends.keys().cloned(), LATEST).await?;
     ends.extend(known.into_iter().map(|(place, end)| (place, Some(end))));
     let behind = behind(&ends, &committed).into_iter().cloned();
@@ -111,7 +112,7 @@ impl Counters {
             }
             (group.clone(), lags)
         });
-        Self { topics, groups: groups.collect() }
+        Self { topics, groups: groups.collect_map() }
     }
 
     pub(super) fn to_json(&self) -> Value {

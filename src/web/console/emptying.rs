@@ -9,6 +9,7 @@ use super::fault::{Fault, check};
 use super::topics::{CHANGE_MS, found};
 use vltava_client::Cluster;
 use vltava_client::admin::partitions::delete_records_request;
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{NodeId, Offset, TopicPartition};
 
@@ -65,7 +66,7 @@ async fn delete(
         Err(error) => return vec![Err(error.into()); ends.len()],
     };
     let results = topics.iter().flat_map(|topic| &topic.partitions);
-    let results: BTreeMap<_, _> = results.map(|one| (one.partition_index, one)).collect();
+    let results = results.map(|one| (one.partition_index, one)).collect_map();
     let outcome = |(place, end): &(TopicPartition, Offset)| {
         let result = results.get(&place.partition);
         result.map_or(Ok(()), |result| check(result.error_code, None))?;

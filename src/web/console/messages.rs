@@ -19,6 +19,7 @@ use super::topics::{found, offsets};
 use crate::local_registry::Schemas;
 use vltava_client::Cluster;
 use vltava_client::offsets::{EARLIEST, LATEST};
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::types::{Offset, PartitionId, TopicPartition};
 use vltava_protocol::wire::records::Record;
 use vltava_schemas::catalog::Part;
@@ -99,7 +100,7 @@ async fn bounds(cluster: &mut Cluster, asked: &Search) -> Result<Bounds, Fault> 
     let ends = offsets(cluster, places(), LATEST).await?;
     let both = places()
         .filter_map(|place| Some((place.partition, (*begins.get(&place)?, *ends.get(&place)?))));
-    let both: Bounds = both.collect();
+    let both: Bounds = both.collect_map();
     match both.is_empty() {
         true => Err(Fault::unknown("No partition of the topic can be read.")),
         false => Ok(both),
@@ -136,7 +137,7 @@ async fn start(
         Origin::Newest | Origin::Before => Direction::Back,
         _ => Direction::Forth,
     };
-    Ok((direction, bounds.iter().map(|(one, bounds)| (*one, edge(*one, *bounds))).collect()))
+    Ok((direction, bounds.iter().map(|(one, bounds)| (*one, edge(*one, *bounds))).collect_map()))
 }
 
 pub(super) async fn search(

@@ -10,6 +10,7 @@ use super::topics::{found, offsets};
 use vltava_client::Cluster;
 use vltava_client::admin::topics;
 use vltava_client::offsets::{Committer, EARLIEST, LATEST, commit, committed};
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::types::{Offset, PartitionId, TopicPartition};
 
 #[derive(Clone, Copy, Debug, Deserialize, PartialEq, Eq)]
@@ -84,7 +85,7 @@ pub(super) async fn reset(cluster: &mut Cluster, asked: &Asked) -> Result<Value,
             let offset = target(asked.to, asked.at, old, bounds, since.get(&place).copied());
             Some((place, offset))
         })
-        .collect();
+        .collect_map();
     if asked.apply && !new.is_empty() {
         commit(cluster, &asked.group, &Committer::default(), &new).await?;
     }

@@ -20,6 +20,7 @@ use crate::local_registry::{Local, Schemas};
 use vltava_client::consumer::{Chunk, Consumer, ConsumerError, Settings, Start, Subject};
 use vltava_client::offsets::{Committer, commit_with_metadata, committed};
 use vltava_client::{ClientError, Cluster};
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{Offset, TopicPartition};
 
@@ -186,7 +187,7 @@ impl Instance {
             (Some(consumer), Subject::Include(_)) => consumer.topics().to_vec(),
             _ => Vec::new(),
         };
-        topics.sort();
+        topics.sort_unstable();
         json!({"topics": topics})
     }
 
@@ -237,9 +238,9 @@ impl Instance {
                 let positions = offsets
                     .iter()
                     .map(|(place, offset, _)| (place.clone(), (*offset, -1)))
-                    .collect();
+                    .collect_map();
                 let metadata =
-                    offsets.into_iter().map(|(place, _, metadata)| (place, metadata)).collect();
+                    offsets.into_iter().map(|(place, _, metadata)| (place, metadata)).collect_map();
                 commit_with_metadata(
                     &mut self.cluster,
                     &self.group,

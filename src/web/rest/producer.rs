@@ -13,6 +13,7 @@ use vltava_client::consumer::is_transient;
 use vltava_client::partition::no_leader;
 use vltava_client::partitioner::partition_of;
 use vltava_client::{ClientError, Cluster, produce};
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::random;
 use vltava_protocol::types::{Millis, NodeId, Offset, PartitionId, TopicId, TopicPartition};
@@ -207,7 +208,7 @@ impl Producer {
                 }
             }
         }
-        lanes.into_iter().map(|(partition, (lane, _))| (partition, lane)).collect()
+        lanes.into_iter().map(|(partition, (lane, _))| (partition, lane)).collect_map()
     }
 }
 

@@ -13,6 +13,7 @@ use super::signed::{self, KEYS_URL};
 use crate::sasl::ALLOWED_URLS;
 use crate::sasl::jaas::Module;
 use vltava_config::java_switch;
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::types::Millis;
 
 /// The options that are followed, without `oauth.`, besides those of [`TLS`].
@@ -207,7 +208,7 @@ pub(super) fn load(module: &Module) -> Result<signed::Validator, String> {
         ("sasl.oauthbearer.allow.unverified.issuer", "true".to_owned()),
     ]);
     let tls = TLS.into_iter().filter_map(|key| Some((key.to_owned(), options.text(key)?)));
-    let module = Module { class: module.class.clone(), options: tls.collect() };
+    let module = Module { class: module.class.clone(), options: tls.collect_map() };
     let validator = signed::Validator::load(&module, &|_, key| settings.get(key).cloned())?;
     Ok(validator.with_rules(rules))
 }

@@ -11,6 +11,7 @@ use crate::object_store::backend::{Object, Page};
 use crate::object_store::http::{self, not_deleted, quoted};
 use crate::object_store::receipt::Receipt;
 use vltava_network::http::Response;
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::types::Millis;
 
 /// The codes of errors after which the same request may succeed.
@@ -191,5 +192,5 @@ pub(super) fn undeleted(text: &str) -> Result<BTreeMap<String, Error>, Error> {
         };
         Some((xml::text(entry, "Key")?, error))
     });
-    Ok(left.collect())
+    Ok(left.collect_map())
 }

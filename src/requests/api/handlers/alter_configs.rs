@@ -12,6 +12,7 @@ use vltava_config::Config;
 use vltava_config::dynamic::Settings;
 use vltava_controller::topic_rules::check_replacement_rules;
 use vltava_metadata::configs::ResourceType;
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::ApiError;
 use vltava_protocol::wire::messages::alter_configs::{
     AlterConfigsRequest, AlterConfigsResource, AlterConfigsResourceResponse, AlterConfigsResponse,
@@ -83,7 +84,7 @@ fn judge(
             if !name.is_empty() {
                 config_changes::check_node(config, name)?;
             }
-            let settings: Settings = pairs().map(change).collect();
+            let settings: Settings = pairs().map(change).collect_map();
             config_changes::validate_dynamic_settings(config, &settings, !name.is_empty()).map(Some)
         }
         other => config_changes::check_type(other).map(|()| None),

@@ -31,6 +31,7 @@ use vltava_client::{ClientError, Cluster, Route, Security};
 use vltava_config::keys::{Fallback, Kind, Validator};
 use vltava_config::{SecurityProtocol, Value, parse_value, resolve_references};
 use vltava_network::transport::Buffers;
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::types::NodeId;
 
 const LOGGER: &str = "org.apache.kafka.common.config.AbstractConfig";
@@ -316,7 +317,7 @@ pub(crate) fn check_value(name: &str, text: &str) -> Result<(), String> {
 
 /// Checks that TLS and the login can be set up.
 pub(crate) fn check_security(properties: &Properties) -> Result<(), String> {
-    let given: BTreeMap<_, _> = properties.iter().cloned().collect();
+    let given = properties.iter().cloned().collect_map();
     let protocol = security::check(&given).map_err(|thrown| thrown.message)?;
     let setting = |name: &str| {
         let Some(key) = KEYS.iter().find(|key| key.name == name) else {
@@ -338,12 +339,12 @@ pub(crate) fn accept<'a>(names: impl Iterator<Item = &'a String>) {
 pub(super) fn with_references_resolved(
     properties: &Properties,
 ) -> Result<BTreeMap<String, String>, Exception> {
-    let mut given: BTreeMap<_, _> = properties.iter().cloned().collect();
+    let mut given = properties.iter().cloned().collect_map();
     if given.get("config.providers").is_some_and(|names| !names.trim().is_empty()) {
         let text = |text: std::ffi::OsString| text.to_string_lossy().into_owned();
         let variables = std::env::vars_os().map(|(name, value)| (text(name), text(value)));
         for warning in
-            resolve_references(&mut given, &variables.collect()).map_err(config_exception)?
+            resolve_references(&mut given, &variables.collect_map()).map_err(config_exception)?
         {
             log_warning(&warning, LOGGER);
         }

@@ -28,6 +28,7 @@ use session::{Sent, Session};
 use settings::Settings;
 use vltava_client::consumer::{CLOSE_WAIT, Chunk, RETRY, is_fenced, is_transient};
 use vltava_client::{ClientError, Cluster};
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{NodeId, Offset, PartitionId, TopicIdPartition, TopicPartition};
 use vltava_protocol::wire::messages::share_acknowledge::ShareAcknowledgeRequest;
@@ -254,7 +255,7 @@ impl ShareConsumer {
     /// leaders.
     async fn start_fetches(&mut self) -> Result<(), ClientError> {
         let mut wanted: BTreeMap<NodeId, BTreeSet<TopicIdPartition>> =
-            self.sessions.keys().map(|node| (*node, BTreeSet::new())).collect();
+            self.sessions.keys().map(|node| (*node, BTreeSet::new())).collect_map();
         for place in self.member.assigned() {
             match self.leader(place) {
                 Some(leader) => drop(wanted.entry(leader).or_default().insert(*place)),

@@ -6,6 +6,7 @@ use std::fmt;
 use crate::options::{Exception, Given, Stop};
 use vltava_client::admin::acls::{self, Filter};
 use vltava_protocol::acl::{Acl, ROLES};
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::principal::ROLE;
 use vltava_security::presets::{self, Preset};
 use vltava_security::vocabulary::{
@@ -138,7 +139,7 @@ pub(super) fn to_remove(given: &Given) -> Result<BTreeMap<Resource, BTreeSet<Ent
         let operations: Vec<_> = named.iter().map(|name| operation(name)).collect();
         check_operations(&resources, &operations)?;
         let entries = entries(given, &operations)?;
-        plan = resources.into_iter().map(|resource| (resource, entries.clone())).collect();
+        plan = resources.into_iter().map(|resource| (resource, entries.clone())).collect_map();
     }
     Ok(plan)
 }
@@ -187,7 +188,7 @@ fn of_roles(
     if resources.iter().any(|one| one.name == ROLES) {
         return Err(Stop::Usage("--role needs a name.".to_owned()));
     }
-    Ok(resources.into_iter().map(|resource| (resource, members.clone())).collect())
+    Ok(resources.into_iter().map(|resource| (resource, members.clone())).collect_map())
 }
 
 /// The operation with this name on command lines, in any case.

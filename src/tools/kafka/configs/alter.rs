@@ -1,7 +1,5 @@
 //! `--alter`: sets and deletes single settings (KIP-339).
 
-use std::collections::BTreeMap;
-
 use super::options::{Kind, Options};
 use super::{describe, users};
 use crate::options::Exception;
@@ -9,6 +7,7 @@ use crate::say;
 use crate::tool::{self, Properties};
 use vltava_client::admin::settings;
 use vltava_client::{ClientError, Cluster};
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::java;
 
@@ -69,7 +68,7 @@ fn completed(kind: Kind, entity: &str) {
 
 /// Keeps only the last value of each key: a broker refuses a request that names a key twice.
 fn last_of_each(added: Properties) -> Properties {
-    added.into_iter().collect::<BTreeMap<_, _>>().into_iter().collect()
+    added.into_iter().collect_map().into_iter().collect()
 }
 
 /// Checks the keys before they are sent, because brokers keep settings that they do not know. Loggers of inner classes

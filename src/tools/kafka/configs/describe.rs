@@ -107,7 +107,7 @@ async fn entities(cluster: &mut Cluster, kind: Kind) -> Result<Vec<String>, Exce
         let answer = cluster.ask(&ListGroupsRequest::default()).await?;
         names.extend(answer.groups.into_iter().map(|group| group.group_id));
     }
-    names.sort();
+    names.sort_unstable();
     names.dedup();
     Ok(names)
 }

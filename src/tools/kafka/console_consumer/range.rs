@@ -18,6 +18,7 @@ use vltava_client::consumer::{Reset, Start, Subject};
 use vltava_client::offsets::{self, EARLIEST, LATEST};
 use vltava_client::{ClientError, Cluster};
 use vltava_protocol::clock::Clock;
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{Millis, Offset, TopicPartition};
 
@@ -106,7 +107,7 @@ impl Range {
             (Some(since), _) => at(since).await?,
             (None, Subject::Partition(_, _, Start::Time(time))) => at(*time).await?,
             (None, Subject::Partition(_, _, Start::At(offset))) => {
-                places.iter().map(|place| (place.clone(), *offset)).collect()
+                places.iter().map(|place| (place.clone(), *offset)).collect_map()
             }
             (None, _) => match settings.reset {
                 Some(Reset::Latest) => ends.clone(),
@@ -180,7 +181,7 @@ async fn offsets_at(
     time: Millis,
     isolation: i8,
 ) -> Result<Offsets, ClientError> {
-    let times = places.iter().map(|place| (place.clone(), time)).collect();
+    let times = places.iter().map(|place| (place.clone(), time)).collect_map();
     let mut topics: Vec<_> = places.iter().map(|place| place.topic.clone()).collect();
     topics.dedup();
     let attempt = async |cluster: &mut Cluster| {
@@ -223,7 +224,7 @@ async fn tails(
         let back = |(place, end): (&TopicPartition, &Offset)| {
             (place.clone(), end.saturating_sub(step).max(first(place)))
         };
-        let starts: Offsets = open.iter().map(back).collect();
+        let starts: Offsets = open.iter().map(back).collect_map();
         seek(&mut consumer, &starts).await?;
         let window = Window { ends: Some(Ends::new(open)), ..Window::default() };
         for (place, mut earlier) in read(&mut consumer, &window, count).await? {

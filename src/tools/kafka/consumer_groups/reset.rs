@@ -15,6 +15,7 @@ use crate::{say, time};
 use vltava_client::Cluster;
 use vltava_client::offsets::{Committer, commit, committed};
 use vltava_protocol::clock::Clock;
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::java;
 use vltava_protocol::types::{Millis, Offset, TopicPartition};
@@ -61,7 +62,7 @@ pub(super) async fn reset(cluster: &mut Cluster, given: &Given) -> Result<(), Fa
                     false => BTreeMap::new(),
                 };
                 let current = current.into_iter().map(|(place, known)| (place, known.offset));
-                plan(cluster, given, partitions, &current.collect()).await?
+                plan(cluster, given, partitions, &current.collect_map()).await?
             }
         };
         planned.insert(group.clone(), offsets);
@@ -93,7 +94,7 @@ pub(crate) async fn plan(
         return Ok(end_offsets(cluster, &partitions).await?);
     }
     if let Some(offset) = given.number::<Offset>("to-offset")? {
-        let wanted = partitions.into_iter().map(|partition| (partition, offset)).collect();
+        let wanted = partitions.into_iter().map(|partition| (partition, offset)).collect_map();
         return within_range(cluster, wanted).await;
     }
     if let Some(text) = given.value("to-datetime")? {

@@ -12,6 +12,7 @@ use vltava_client::admin::partitions::known_offsets;
 use vltava_client::admin::topics;
 use vltava_client::cluster::Pause;
 use vltava_client::offsets::{EARLIEST, LATEST, committed, list_offsets};
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::java;
 use vltava_protocol::types::{Millis, PartitionId, TopicPartition};
@@ -168,7 +169,7 @@ pub(super) async fn offsets_at(
     time: Millis,
 ) -> Result<Offsets, Exception> {
     let mut times: BTreeMap<_, _> =
-        partitions.iter().map(|partition| (partition.clone(), time)).collect();
+        partitions.iter().map(|partition| (partition.clone(), time)).collect_map();
     let mut offsets = Offsets::new();
     let mut pause = Pause::until(cluster.deadline());
     for tries in 1.. {

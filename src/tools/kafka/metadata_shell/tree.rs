@@ -15,6 +15,7 @@ use vltava_metadata::features::METADATA_VERSION;
 use vltava_metadata::quotas::{QuotaEntity, QuotaMap};
 use vltava_metadata::topics::{LeaderRecoveryState, PartitionRegistration, TopicImage};
 use vltava_network::sasl::scram::Mechanism;
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::types::Uuid;
 use vltava_quotas::keys;
 
@@ -27,7 +28,7 @@ pub(super) enum Node {
 
 impl Node {
     fn directory<N: Into<String>>(children: impl IntoIterator<Item = (N, Self)>) -> Self {
-        Self::Directory(children.into_iter().map(|(name, node)| (name.into(), node)).collect())
+        Self::Directory(children.into_iter().map(|(name, node)| (name.into(), node)).collect_map())
     }
 
     fn file(text: impl ToString) -> Self {
@@ -182,7 +183,7 @@ fn supported(features: &SupportedFeatures) -> String {
         .iter()
         .map(|(name, range)| format!("{name}: {}-{}", range.min, range.max))
         .collect();
-    all.sort();
+    all.sort_unstable();
     format!("{{{}}}", all.join(", "))
 }
 

@@ -10,6 +10,7 @@ use crate::{say, tool, user_file};
 use vltava_client::admin::partitions::{self, Refused};
 use vltava_client::admin::{TIMEOUT_MS, log_dirs};
 use vltava_client::{ClientError, Cluster};
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{NodeId, TopicPartition};
 
@@ -203,7 +204,7 @@ pub(super) async fn cancel(cluster: &mut Cluster, given: &Given) -> Result<(), E
     let back = |replica: &(TopicPartition, NodeId)| {
         Some((replica.clone(), replica_dirs.current.get(replica)?.clone()))
     };
-    let back: LogDirs = dirs.keys().filter(moving).filter_map(back).collect();
+    let back: LogDirs = dirs.keys().filter(moving).filter_map(back).collect_map();
     if back.is_empty() {
         // Kafka's tool prints no newline here either.
         say("None of the specified partition moves are active.");

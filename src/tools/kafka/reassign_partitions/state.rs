@@ -8,6 +8,7 @@ use crate::tool::{exception_class, refused};
 use vltava_client::admin::partitions::{self, Moving};
 use vltava_client::admin::{TIMEOUT_MS, log_dirs};
 use vltava_client::{ClientError, Cluster};
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{NodeId, TopicPartition};
 
@@ -15,7 +16,7 @@ use vltava_protocol::types::{NodeId, TopicPartition};
 pub(crate) async fn ongoing(
     cluster: &mut Cluster,
 ) -> Result<BTreeMap<TopicPartition, Moving>, Exception> {
-    Ok(partitions::reassignments(cluster, TIMEOUT_MS).await?.into_iter().collect())
+    Ok(partitions::reassignments(cluster, TIMEOUT_MS).await?.into_iter().collect_map())
 }
 
 /// The replicas of all partitions of `topics`, which must exist.

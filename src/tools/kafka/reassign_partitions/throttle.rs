@@ -10,6 +10,7 @@ use vltava_client::admin::Checked;
 use vltava_client::admin::partitions::Moving;
 use vltava_client::admin::settings::{self, BROKER, TOPIC, alter_request, change};
 use vltava_client::{ClientError, Cluster};
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::types::{NodeId, TopicPartition};
 use vltava_protocol::wire::messages::incremental_alter_configs::AlterConfigsResource;
 
@@ -33,7 +34,7 @@ pub(crate) fn moves(
         let all = moving.replicas.iter().copied();
         (partition.clone(), (all.filter(|node| !adding.contains(node)).collect(), adding))
     };
-    let mut moves: Moves = ongoing.iter().map(split).collect();
+    let mut moves: Moves = ongoing.iter().map(split).collect_map();
     for (partition, target) in proposed {
         let now = || current.get(partition).into_iter().flatten().copied().collect();
         let sources = moves.remove(partition).map_or_else(now, |(sources, _)| sources);

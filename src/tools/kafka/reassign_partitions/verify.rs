@@ -6,6 +6,7 @@ use super::{Assignment, LogDirs, files, state, throttle};
 use crate::options::{Exception, Given};
 use crate::{say, user_file};
 use vltava_client::Cluster;
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::types::NodeId;
 
 pub(super) async fn verify(cluster: &mut Cluster, given: &Given) -> Result<(), Exception> {
@@ -27,7 +28,7 @@ async fn partitions(cluster: &mut Cluster, target: &Assignment) -> Result<bool, 
         .iter()
         .filter(|(p, _)| !ongoing.contains_key(p))
         .map(|(p, r)| (p.clone(), r.clone()))
-        .collect();
+        .collect_map();
     let current = state::assignment_now(cluster, &still).await?;
     let mut lines = "Status of partition reassignment:\n".to_owned();
     for (partition, wanted) in target {

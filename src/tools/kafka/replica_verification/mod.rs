@@ -16,6 +16,7 @@ use compare::{CompareError, Copy, compare};
 use vltava_client::offsets::list_offsets;
 use vltava_client::{ClientError, Cluster, fetch};
 use vltava_protocol::clock::Clock;
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::types::{Millis, NodeId, Offset, TopicPartition};
 use vltava_protocol::wire::messages::fetch::{FetchRequest, FetchResponse, ReplicaState};
 
@@ -83,7 +84,7 @@ async fn verify(options: &Options) -> Result<(), Exception> {
     let mut cluster = tool::cluster(&options.brokers, &options.properties, "replica-verification")?;
     let replicas = replicas(&mut cluster, options).await?;
     let partitions = replicas.values().flatten();
-    let times = partitions.map(|partition| (partition.clone(), options.time)).collect();
+    let times = partitions.map(|partition| (partition.clone(), options.time)).collect_map();
     let mut positions = BTreeMap::new();
     for (partition, offset) in list_offsets(&mut cluster, &times, 0).await? {
         positions.insert(partition, offset?);

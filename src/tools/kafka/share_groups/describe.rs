@@ -19,7 +19,7 @@ use vltava_protocol::wire::messages::share_group_describe::{
 
 pub(super) async fn describe(cluster: &mut Cluster, given: &Given) -> Result<(), Failure> {
     let mut names = SHARE.selected(cluster, given).await?;
-    names.sort();
+    names.sort_unstable();
     let mut groups = Vec::new();
     for name in names {
         let found = describe_group(cluster, &name).await;
@@ -92,7 +92,7 @@ fn assigned(assignment: &Assignment) -> String {
         format!("{}:{}", topic.topic_name, joined(partitions))
     });
     let mut topics: Vec<_> = topics.collect();
-    topics.sort();
+    topics.sort_unstable();
     topics.join(";")
 }
 

@@ -13,6 +13,7 @@ use crate::options::{Exception, Given};
 use crate::{say, tool};
 use vltava_client::admin::groups::{self, ask_group};
 use vltava_client::{ClientError, Cluster};
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{Offset, TopicPartition};
 use vltava_protocol::wire::messages::delete_share_group_offsets::{
@@ -84,7 +85,7 @@ pub(super) async fn reset(cluster: &mut Cluster, given: &Given) -> Result<(), Fa
             };
             let current =
                 current.into_iter().filter_map(|(place, position)| Some((place, position?.start)));
-            plan(cluster, given, partitions, &current.collect()).await?
+            plan(cluster, given, partitions, &current.collect_map()).await?
         }
     };
     if given.has("execute") {
@@ -104,7 +105,7 @@ pub(super) async fn reset(cluster: &mut Cluster, given: &Given) -> Result<(), Fa
 
 async fn alter(cluster: &mut Cluster, group: &str, offsets: &Offsets) -> Result<(), Exception> {
     let failed = BTreeMap::from_iter(groups::alter_share_offsets(cluster, group, offsets).await?);
-    let places: Offsets = failed.keys().map(|place| (place.clone(), 0)).collect();
+    let places: Offsets = failed.keys().map(|place| (place.clone(), 0)).collect_map();
     let Some(error) = failed.into_values().next() else { return Ok(()) };
     let places: Vec<_> = in_order(&places).map(|(place, _)| place.to_string()).collect();
     let mut thrown = Exception::from(error);
@@ -116,7 +117,7 @@ async fn alter(cluster: &mut Cluster, group: &str, offsets: &Offsets) -> Result<
 pub(super) async fn delete(cluster: &mut Cluster, given: &Given) -> Result<(), Failure> {
     let group = given.value("group")?.unwrap_or_default();
     let mut topics: BTreeMap<&str, Option<ClientError>> =
-        given.values("topic").into_iter().map(|topic| (topic, None)).collect();
+        given.values("topic").into_iter().map(|topic| (topic, None)).collect_map();
     let topic = |topic: &&str| DeleteShareGroupOffsetsRequestTopic {
         topic_name: (*topic).to_owned(),
         ..Default::default()

@@ -16,6 +16,7 @@ use crate::options::{Exception, Given, Stop};
 use crate::say;
 use vltava_client::offsets::{Committer, commit, committed};
 use vltava_client::{ClientError, Cluster, admin};
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{Offset, PartitionId, TopicPartition};
 use vltava_protocol::wire::messages::streams_group_describe::{DescribedGroup, Subtopology};
@@ -66,7 +67,7 @@ pub(super) async fn lags(
         let epoch = known.map(|known| i64::from(known.leader_epoch)).filter(|epoch| *epoch >= 0);
         (place, Lag { current, epoch, end, lag: end.saturating_sub(begin) })
     };
-    Ok(places.into_iter().map(lag).collect())
+    Ok(places.into_iter().map(lag).collect_map())
 }
 
 /// The committed offsets of a group in the input topics of its topology.
@@ -81,7 +82,7 @@ async fn inputs(cluster: &mut Cluster, group: &str) -> Result<Offsets, ClientErr
 
 async fn offsets_of(cluster: &mut Cluster, group: &str) -> Result<Offsets, ClientError> {
     let committed = committed(cluster, group, None).await?;
-    Ok(committed.into_iter().map(|(place, known)| (place, known.offset)).collect())
+    Ok(committed.into_iter().map(|(place, known)| (place, known.offset)).collect_map())
 }
 
 pub(super) async fn reset(cluster: &mut Cluster, given: &Given) -> Result<(), Failure> {

@@ -9,6 +9,7 @@ use crate::say;
 use crate::tool::{self, terse};
 use vltava_client::{ClientError, Cluster};
 use vltava_protocol::clock::Clock;
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{NodeId, TopicPartition};
 use vltava_protocol::wire::messages::describe_producers::ProducerState;
@@ -108,7 +109,7 @@ async fn hanging(cluster: &mut Cluster, open: Vec<Open>) -> Result<Vec<Open>, Ex
         failed(format!("Failed to list transactions for {} producers", ids.len()), error)
     })?;
     let names: BTreeMap<i64, String> =
-        listed.into_iter().map(|(_, one)| (one.producer_id, one.transactional_id)).collect();
+        listed.into_iter().map(|(_, one)| (one.producer_id, one.transactional_id)).collect_map();
     let mut expected: BTreeMap<i64, BTreeSet<TopicPartition>> = BTreeMap::new();
     for (producer_id, name) in &names {
         match description(cluster, name).await {

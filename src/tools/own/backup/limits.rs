@@ -8,6 +8,7 @@ use super::leaders::at_leader;
 use super::manifest::Topic;
 use vltava_client::admin::settings::{self, Scope, TOPIC};
 use vltava_client::{ClientError, Cluster};
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::types::{Millis, TopicPartition};
 
@@ -62,7 +63,8 @@ impl<'a> Limits<'a> {
         keeps_retention: bool,
     ) -> Self {
         let guards = topic.configs.iter().filter(|(name, _)| is_guard(name));
-        let afterwards = guards.map(|(name, value)| (name.clone(), Some(value.clone()))).collect();
+        let afterwards =
+            guards.map(|(name, value)| (name.clone(), Some(value.clone()))).collect_map();
         let (due, raised) = Default::default();
         let mut limits = Self { topic, keeps_retention, present, due, afterwards, raised };
         for (name, value) in &topic.inherited {
@@ -158,7 +160,7 @@ pub(super) async fn present(
         let request = settings::describe_request(TOPIC, [&at.topic], Scope::All);
         let found = settings::described(leader.ask(&request).await?)?;
         let values = found.into_iter().filter_map(|one| Some((one.name, one.value?)));
-        let values: BTreeMap<_, _> = values.collect();
+        let values = values.collect_map();
         match awaited.iter().find(|(name, value)| values.get(*name) != value.as_ref()) {
             None => Ok(values),
             Some((name, _)) => {

@@ -26,6 +26,7 @@ use vltava_config::master_key;
 use vltava_log::encryption::MasterKeys;
 use vltava_metadata::masks::tags_in;
 use vltava_metadata::own_settings::ENCRYPTION_KEY;
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{Millis, OFFSETS_TOPIC, TopicPartition, is_internal_topic};
 use vltava_protocol::wire::messages::metadata::MetadataResponseTopic;
@@ -401,7 +402,7 @@ async fn quotas(cluster: &mut Cluster) -> Result<Vec<Quota>, ClientError> {
     let found = admin::quotas::describe(cluster, &Default::default()).await?;
     let quotas = found.into_iter().map(|quota| Quota {
         entity: quota.entity,
-        values: quota.values.into_iter().map(|(key, value)| (key, Some(value))).collect(),
+        values: quota.values.into_iter().map(|(key, value)| (key, Some(value))).collect_map(),
     });
     Ok(quotas.collect())
 }

@@ -7,6 +7,7 @@ use vltava_client::admin::log_dirs;
 use vltava_client::admin::settings::{self, BROKER};
 use vltava_client::{ClientError, Cluster};
 use vltava_planner::layout::{Broker, Layout, Partition};
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::types::{NodeId, TopicPartition};
 
 /// The broker's setting that keeps new replicas away (KIP-1066), and its value for all log directories.
@@ -90,9 +91,9 @@ impl From<&Seen> for Layout {
         let voters = seen.quorum.iter().flat_map(|quorum| &quorum.current_voters);
         let voters = voters.map(|voter| (voter.replica_id, !silent.contains(&voter.replica_id)));
         Self {
-            brokers: brokers.collect(),
-            partitions: partitions.collect(),
-            voters: voters.collect(),
+            brokers: brokers.collect_map(),
+            partitions: partitions.collect_map(),
+            voters: voters.collect_map(),
             cordoned: BTreeSet::new(),
             room: BTreeMap::new(),
         }

@@ -17,6 +17,7 @@ use vltava_client::admin::partitions::{self, Election, Moving};
 use vltava_client::admin::settings::{self, BROKER, alter_request};
 use vltava_client::admin::{self, Checked};
 use vltava_planner::layout::{Assignment, Layout, Partition};
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{NodeId, TopicPartition};
 
@@ -83,7 +84,7 @@ async fn carry_out_stage(
         let now = |place: &TopicPartition| {
             Some((place.clone(), layout.partitions.get(place)?.replicas.clone()))
         };
-        let current = targets.keys().filter_map(now).collect();
+        let current = targets.keys().filter_map(now).collect_map();
         let moves = throttle::moves(&Ongoing::new(), &current, targets);
         throttle::between_brokers(cluster, &moves, rate).await?;
     }

@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 
 use vltava_planner::Plan;
 use vltava_planner::layout::{Assignment, Layout};
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::types::{Millis, NodeId};
 
 /// The data that a plan moves.
@@ -54,7 +55,7 @@ pub(crate) struct Load {
 /// The loads of all brokers before a plan and after it.
 pub(crate) fn loads(layout: &Layout, targets: &Assignment) -> BTreeMap<NodeId, (Load, Load)> {
     let mut loads: BTreeMap<NodeId, (Load, Load)> =
-        layout.brokers.keys().map(|id| (*id, Default::default())).collect();
+        layout.brokers.keys().map(|id| (*id, Default::default())).collect_map();
     for (place, partition) in &layout.partitions {
         let after = targets.get(place).unwrap_or(&partition.replicas);
         let mut add = |replicas: &[NodeId], side: fn(&mut (Load, Load)) -> &mut Load| {

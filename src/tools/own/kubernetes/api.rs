@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use super::{ensure, until};
 use crate::own::command::Failure;
 use vltava_network::kubernetes::Api;
+use vltava_protocol::collect::CollectMap;
 
 /// A kind of object: the path of its API group, and its plural name.
 pub(super) type Kind = (&'static str, &'static str);
@@ -36,7 +37,7 @@ impl Kubernetes {
     pub(super) fn of_pod() -> Result<Self, Failure> {
         let variables = std::env::vars_os()
             .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
-        let api = Api::of_pod(&variables.collect()).map_err(Failure::new)?;
+        let api = Api::of_pod(&variables.collect_map()).map_err(Failure::new)?;
         let unknown = || Failure::new("this command runs in a pod, with a service account");
         Ok(Self { namespace: api.namespace().ok_or_else(unknown)?.to_owned(), api })
     }

@@ -6,6 +6,7 @@ use super::plan::{Plan, Pool, Settings};
 use vltava_config::container::{self, Image};
 use vltava_config::{Config, keys, parse_value};
 use vltava_objects::archive;
+use vltava_protocol::collect::CollectMap;
 
 /// The beginning of a reference, which only a node can resolve.
 const REFERENCE: &str = "${";
@@ -119,6 +120,6 @@ fn earlier_file(plan: &Plan, pool: &Pool) -> String {
          default.replication.factor={}\nmin.insync.replicas={}\n{}",
         brokers.min(3),
         usual_min_in_sync(brokers),
-        container::properties(&plan.settings.iter().cloned().collect())
+        container::properties(&plan.settings.iter().cloned().collect_map())
     )
 }

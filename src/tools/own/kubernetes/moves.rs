@@ -15,6 +15,7 @@ use vltava_client::Cluster;
 use vltava_client::admin::partitions::Moving;
 use vltava_client::admin::{self, settings};
 use vltava_planner::layout::{Assignment, Layout};
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::types::NodeId;
 
 /// The settings of brokers and of topics that moves change.
@@ -42,7 +43,7 @@ pub(super) async fn final_layout(cluster: &mut Cluster) -> Result<Layout, Failur
     };
     let targets =
         state::ongoing(cluster).await?.into_iter().map(|(place, moving)| (place, target(moving)));
-    Ok(moved(look::layout_with_sizes(cluster).await?, targets.collect()))
+    Ok(moved(look::layout_with_sizes(cluster).await?, targets.collect_map()))
 }
 
 /// A layout after some moves.

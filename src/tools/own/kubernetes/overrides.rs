@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::plan::Settings;
 use vltava_config::{Config, LogConfig, keys, parse_value};
+use vltava_protocol::collect::CollectMap;
 
 /// The settings that protect records, or say where they are.
 const LASTING: [&str; 4] =
@@ -48,7 +49,7 @@ impl Change {
         let untouched = now.clone().into_iter().filter(|(key, _)| !self.values.contains_key(key));
         untouched
             .chain(self.values.clone().into_iter().filter_map(|(key, value)| Some((key, value?))))
-            .collect()
+            .collect_map()
     }
 }
 

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::types::NodeId;
 
 pub(super) type Ids = BTreeSet<NodeId>;
@@ -154,7 +155,7 @@ impl Pool {
 
 impl Plan {
     pub(super) fn members(&self) -> Members {
-        self.pools.iter().flat_map(Pool::members).collect()
+        self.pools.iter().flat_map(Pool::members).collect_map()
     }
 
     pub(super) fn broker_ids(&self) -> Ids {

@@ -15,6 +15,7 @@ use vltava_client::{ClientError, Cluster};
 use vltava_config::describe::ConfigSource;
 use vltava_config::topic_rules::{self, TopicRules};
 use vltava_config::{Config, Overlay, dynamic, validate_topic_values};
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::ErrorCode;
 
 pub(super) const MIN_IN_SYNC: &str = "min.insync.replicas";
@@ -83,7 +84,7 @@ impl Present {
         let defaults = self.config(job, Known::of_brokers(&job.plan).as_ref(), "log.");
         let (recorded, none) = (job.record().topics, Settings::new());
         let wanted: BTreeMap<_, _> =
-            job.plan.topics.iter().map(|topic| (&topic.name, &topic.config)).collect();
+            job.plan.topics.iter().map(|topic| (&topic.name, &topic.config)).collect_map();
         let change = |name: &String| {
             let (now, wanted) = (self.own.get(name), wanted.get(name).copied());
             let first = |now| Overrides::of_existing(now, wanted.unwrap_or(&none));
@@ -104,13 +105,13 @@ impl Present {
             .collect::<BTreeSet<_>>()
             .into_iter()
             .map(change)
-            .collect()
+            .collect_map()
     }
 }
 
 fn with_source(all: Vec<settings::Setting>, source: ConfigSource) -> Settings {
     let own = all.into_iter().filter(|setting| setting.config_source == source.code());
-    own.filter_map(|setting| Some((setting.name, setting.value?))).collect()
+    own.filter_map(|setting| Some((setting.name, setting.value?))).collect_map()
 }
 
 /// The dynamic settings of one broker, or without an id those of all.
@@ -147,7 +148,7 @@ pub(super) async fn check(job: &Job, cluster: Option<&mut Cluster>) -> Result<()
     };
     let (changes, none) = (present.changes(job), Settings::new());
     let mut names: BTreeMap<_, _> =
-        present.sizes.keys().map(|name| (name.replace('.', "_"), name.clone())).collect();
+        present.sizes.keys().map(|name| (name.replace('.', "_"), name.clone())).collect_map();
     let mut check = |Topic { name, partitions, replicas, config: given }: &Topic| {
         validate_topic_values(given)?;
         if let Some(other) =
@@ -231,7 +232,7 @@ pub(super) async fn apply(
     let present = cluster.retry(async |cluster| Present::read(job, cluster).await).await?;
     let changes = present.changes(job);
     let mut recorded: BTreeMap<_, _> =
-        changes.iter().map(|(name, it)| (name.clone(), it.during.clone())).collect();
+        changes.iter().map(|(name, it)| (name.clone(), it.during.clone())).collect_map();
     job.note(|record| record.topics.clone_from(&recorded)).await?;
     let mut outcomes = Vec::new();
     for (name, change) in changes.into_iter().filter(|(name, _)| present.sizes.contains_key(name)) {

@@ -14,6 +14,7 @@ use vltava_client::Cluster;
 use vltava_client::admin::{acls, users};
 use vltava_network::sasl::scram::Mechanism;
 use vltava_protocol::acl::Acl;
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::ErrorCode;
 use vltava_security::vocabulary::{Operation, PatternType, PermissionType, ResourceType};
 
@@ -25,7 +26,7 @@ pub(super) async fn apply(job: &Job, cluster: &mut Cluster) -> Result<(), Failur
     let Some(users) = &job.plan.users else { return Ok(()) };
     let with_rules = |user: &User| (user.name.clone(), user.acls.iter().cloned().collect());
     let (wanted, applied): (Users, _) =
-        (users.iter().map(with_rules).collect(), job.record().users);
+        (users.iter().map(with_rules).collect_map(), job.record().users);
     // Recorded first, so that the next run knows of all that this one may have made before it failed.
     let mut both = applied.clone();
     for (user, rules) in &wanted {

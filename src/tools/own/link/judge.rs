@@ -13,6 +13,7 @@ use crate::own::takeover::check::report::{Findings, Level, some};
 use crate::own::units;
 use vltava_config::master_key;
 use vltava_metadata::masks::{strategies, tags_in};
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::mirrors::link::{Filter, remote_kind};
 use vltava_protocol::mirrors::state::{Described, Phase, State};
 use vltava_protocol::types::Millis;
@@ -431,7 +432,7 @@ fn registries(notes: &mut Notes, source: &Side, destination: &Side) {
 /// Compares the schemas. Records name their schema by id, so an id must mean the same on both sides.
 fn schemas(notes: &mut Notes, theirs: &Schemas, ours: &Schemas) {
     let texts: BTreeMap<_, _> =
-        ours.iter().map(|((subject, _), (id, text))| ((context(subject), *id), text)).collect();
+        ours.iter().map(|((subject, _), (id, text))| ((context(subject), *id), text)).collect_map();
     for (key, (id, text)) in theirs {
         let (subject, version) = key;
         let cause = match (texts.get(&(context(subject), *id)), ours.get(key)) {

@@ -9,6 +9,7 @@ use vltava_client::admin::groups::every_group;
 use vltava_client::offsets::committed;
 use vltava_client::{ClientError, Cluster, admin};
 use vltava_protocol::clock::Clock;
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::mirrors::link::REMOTE_SWITCHES;
 use vltava_protocol::types::{Millis, Offset, TopicPartition};
 use vltava_security::vocabulary::{Operation, ResourceType, spelled};
@@ -141,7 +142,7 @@ async fn groups(cluster: &mut Cluster) -> Result<Groups, ClientError> {
     for group in every_group(cluster).await? {
         if !group.group_type.eq_ignore_ascii_case("share") {
             let offsets = committed(cluster, &group.group_id, None).await?.into_iter();
-            groups.insert(group.group_id, offsets.map(|(at, it)| (at, it.offset)).collect());
+            groups.insert(group.group_id, offsets.map(|(at, it)| (at, it.offset)).collect_map());
         }
     }
     Ok(groups)
@@ -174,7 +175,7 @@ async fn quotas(cluster: &mut Cluster) -> Result<Names, ClientError> {
             .iter()
             .map(|(kind, name)| format!("{kind} {}", name.as_deref().unwrap_or("(default)")));
         let mut parts: Vec<_> = parts.collect();
-        parts.sort();
+        parts.sort_unstable();
         let who = parts.join(" ");
         names.extend(quota.values.iter().map(|(key, value)| format!("{who} {key}={value}")));
     }
@@ -206,5 +207,5 @@ pub(super) fn schemas(versions: &[Value]) -> Schemas {
         let text: String = one["schema"].as_str()?.split_whitespace().collect();
         Some((key, (one["id"].as_i64()?, text)))
     };
-    versions.iter().filter_map(version).collect()
+    versions.iter().filter_map(version).collect_map()
 }

@@ -21,6 +21,7 @@ use crate::help::commands::copies::CLUSTER_MIRRORS as TOOL;
 use crate::tool::{self, IncludeList, Properties};
 use vltava_client::Cluster;
 use vltava_client::mirrors::{self, Action, many};
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::mirrors::link::{BOOTSTRAP, Link};
 use vltava_protocol::mirrors::state::{Described, Phase};
 
@@ -106,7 +107,7 @@ async fn act(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
         "resume" => return change(parsed, cluster, Action::Resume, "resumed").await,
         "recover" => return recover::recover(parsed, cluster).await,
         "create" => {
-            let settings = properties(parsed, "mirror-config")?.into_iter().collect();
+            let settings = properties(parsed, "mirror-config")?.into_iter().collect_map();
             mirrors::create(cluster, &Link { name: name.to_owned(), settings }).await?;
             warn_of_first_round(cluster, name).await;
             "created"
@@ -156,7 +157,7 @@ pub(super) fn properties(parsed: &Parsed, option: &str) -> Result<Properties, Fa
 
 fn changes(parsed: &Parsed) -> Result<BTreeMap<String, Option<String>>, Failure> {
     let set = properties(parsed, "mirror-config")?.into_iter();
-    let mut changes: BTreeMap<_, _> = set.map(|(key, value)| (key, Some(value))).collect();
+    let mut changes = set.map(|(key, value)| (key, Some(value))).collect_map();
     for key in parsed
         .values("delete-config")
         .iter()

@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 
 use crate::own::units;
 use crate::tool;
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::mirrors::link::{BOOTSTRAP, Link, is_secret};
 use vltava_protocol::mirrors::link_sync::SyncStatus;
 use vltava_protocol::mirrors::state::{Aside, Described, Phase, State, Status};
@@ -75,7 +76,8 @@ pub(super) fn list_json(links: &[Link], topics: &[Described]) -> Value {
 /// A link's settings; secrets have no value.
 fn settings(link: &Link) -> BTreeMap<&str, Option<&str>> {
     let all = link.settings.iter();
-    all.map(|(key, value)| (key.as_str(), (!is_secret(key)).then_some(value.as_str()))).collect()
+    all.map(|(key, value)| (key.as_str(), (!is_secret(key)).then_some(value.as_str())))
+        .collect_map()
 }
 
 /// Formats the results of a link's latest sync runs, below a heading.

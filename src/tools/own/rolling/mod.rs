@@ -19,6 +19,7 @@ use order::Member;
 use vltava_client::admin::quorum;
 use vltava_client::{ClientError, Cluster};
 use vltava_planner::layout::Layout;
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::types::{NodeId, host_port};
 use vltava_protocol::wire::messages::describe_quorum::Node;
 
@@ -62,5 +63,5 @@ async fn controllers(
         let address = host_port(&listener.host, listener.port);
         Some((node.node_id, (listener.host, address)))
     };
-    Ok(nodes.filter_map(endpoint).collect())
+    Ok(nodes.filter_map(endpoint).collect_map())
 }

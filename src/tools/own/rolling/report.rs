@@ -11,6 +11,7 @@ use crate::own::command::{FAILED, Failure, list};
 use crate::own::units;
 use crate::say;
 use vltava_planner::layout::Layout;
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::types::NodeId;
 
 /// The most lines printed for each node about what its stop would break.
@@ -26,7 +27,7 @@ impl Harm {
             let harm: Vec<_> = harm.iter().map(ToString::to_string).collect();
             (!harm.is_empty()).then_some((member.id, harm))
         };
-        Self(members.iter().filter_map(of).collect())
+        Self(members.iter().filter_map(of).collect_map())
     }
 
     /// Fails if stopping any node would break something, unless the operator has `accepted` that.

@@ -10,6 +10,7 @@ use serde_json::{Map, Value, json};
 use super::{Outcome, Run, optional, plain, read};
 use crate::complain;
 use crate::own::command::{Failure, counted};
+use vltava_protocol::collect::CollectMap;
 use vltava_schemas::catalog::{Refusal, Source as _, escaped, referred_subject};
 
 /// The version of the file format.
@@ -174,7 +175,7 @@ impl Run<'_> {
             return Err(Failure::new(format!("{file} is from a later release")));
         }
         let there: BTreeMap<_, _> =
-            self.versions().await?.0.into_iter().map(|one| (one.key(), one)).collect();
+            self.versions().await?.0.into_iter().map(|one| (one.key(), one)).collect_map();
         let mut missing = in_order(&export.versions);
         for one in &missing {
             if let Some(other) = there.get(&one.key()).filter(|other| other.id != one.id) {

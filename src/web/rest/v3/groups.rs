@@ -12,6 +12,7 @@ use vltava_client::Cluster;
 use vltava_client::admin::groups::{self, Member};
 use vltava_client::admin::topics;
 use vltava_client::offsets::{LATEST, committed, list_offsets};
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::types::{NodeId, Offset, TopicPartition};
 use vltava_protocol::wire::messages::list_groups::ListedGroup;
 
@@ -176,7 +177,7 @@ impl Group {
             .keys()
             .filter(|place| cluster.has(place))
             .map(|place| (place.clone(), LATEST))
-            .collect();
+            .collect_map();
         let mut lags = Lags::new();
         for (place, end) in list_offsets(cluster, &times, 0).await? {
             let end = end?;

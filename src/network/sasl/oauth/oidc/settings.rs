@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use crate::dependency::Secret;
 use crate::http::{Endpoint, Url};
 use vltava_config::Config;
+use vltava_protocol::collect::CollectMap;
 
 const ISSUER: &str = "console.oidc.issuer.url";
 const DOCUMENT: &str = "/.well-known/openid-configuration";
@@ -107,7 +108,7 @@ fn tls(config: &Config) -> BTreeMap<String, String> {
         ("ssl.truststore.type", config.console_oidc_truststore_type()),
     ];
     let set = store.into_iter().filter(|(_, value)| !value.is_empty());
-    set.map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
+    set.map(|(key, value)| (key.to_owned(), value.to_owned())).collect_map()
 }
 
 fn parameter(pair: &str) -> Result<(String, String), String> {

@@ -44,6 +44,7 @@ use vltava_log::names::Directory;
 use vltava_metadata::masks::MASKED_TAGS;
 use vltava_objects::archive::{self, Archive, Dependencies, Settings};
 use vltava_protocol::clock::Clock;
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::Error;
 use vltava_protocol::types::{PartitionId, TopicId, TopicPartition};
 
@@ -108,7 +109,7 @@ fn settings_in(file: &str) -> Result<BTreeMap<String, String>, Failure> {
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
     let sources = Sources {
         file: Some(Path::new(file)),
-        variables: variables.collect(),
+        variables: variables.collect_map(),
         overrides: Vec::new(),
     };
     Ok(sources.settings().map_err(failed)?.0)
@@ -151,7 +152,7 @@ fn open(settings: &BTreeMap<String, String>) -> Result<Archive, Failure> {
         .filter_map(|(key, value)| Some((key.strip_prefix(prefix)?.to_owned(), value.clone())));
     // Without master keys, each remote segment of an encrypted topic reports the key that it needs.
     let masters = master_keys(settings).unwrap_or_default();
-    let settings = Settings::parse(class, prefix, &own.collect()).map_err(Failure::new)?;
+    let settings = Settings::parse(class, prefix, &own.collect_map()).map_err(Failure::new)?;
     // Use no cache directory: the configured one may belong to a running node.
     let dependencies =
         Dependencies { files: Arc::new(Disk), cache_dir: None, clock: Clock::System, store: None };
@@ -280,7 +281,10 @@ async fn make(
         name: name.clone(),
         // A second replica would be empty, and if it became leader the filled one would be truncated.
         replication_factor: 1,
-        configs: configs.clone().map(|(key, value)| (key.to_owned(), value.to_owned())).collect(),
+        configs: configs
+            .clone()
+            .map(|(key, value)| (key.to_owned(), value.to_owned()))
+            .collect_map(),
         partitions: vec![
             Partition::default();
             partitions.last().map_or(1, |last| *last as usize + 1)

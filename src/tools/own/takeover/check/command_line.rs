@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use vltava_protocol::collect::CollectMap;
+
 /// Kafka's main class.
 const MAIN: &str = "kafka.Kafka";
 
@@ -61,7 +63,7 @@ impl CommandLine {
     /// The system properties, `-DNAME=VALUE`.
     pub(crate) fn switches(&self) -> BTreeMap<&str, &str> {
         let all = self.options.iter().filter_map(|option| option.strip_prefix("-D"));
-        all.map(|switch| switch.split_once('=').unwrap_or((switch, ""))).collect()
+        all.map(|switch| switch.split_once('=').unwrap_or((switch, ""))).collect_map()
     }
 
     /// The agents, each with its file and its options.

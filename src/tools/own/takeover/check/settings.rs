@@ -19,6 +19,7 @@ use vltava_config::{
 };
 use vltava_metadata::Image;
 use vltava_metadata::configs::ResourceType;
+use vltava_protocol::collect::CollectMap;
 
 /// Configuration values by setting name.
 pub(crate) type Settings = BTreeMap<String, String>;
@@ -58,7 +59,7 @@ impl Written {
         })?;
         // Errors are ignored here: the configuration loader reports a mistake in the file.
         let mut settings: Settings =
-            parse_properties(&bytes).unwrap_or_default().into_iter().collect();
+            parse_properties(&bytes).unwrap_or_default().into_iter().collect_map();
         for text in overrides {
             let wrong = || Failure::misread(format!("--override {text}: it should be key=value"));
             let (name, value) = text.split_once('=').ok_or_else(wrong)?;
@@ -97,7 +98,7 @@ fn own_variables() -> Settings {
     let text = |(name, value): (std::ffi::OsString, std::ffi::OsString)| {
         Some((name.into_string().ok()?, value.into_string().ok()?))
     };
-    std::env::vars_os().filter_map(text).collect()
+    std::env::vars_os().filter_map(text).collect_map()
 }
 
 /// Loads the configuration, and reports each mistake in it.

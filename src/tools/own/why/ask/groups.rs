@@ -15,6 +15,7 @@ use vltava_client::admin::partitions::known_offsets;
 use vltava_client::admin::topics;
 use vltava_client::offsets::{EARLIEST, LATEST, committed};
 use vltava_protocol::clock::Clock;
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::types::{Millis, TopicPartition};
 
 /// Answers `why group` from the group's state and its latest generations.
@@ -71,7 +72,7 @@ pub(in crate::own::why) async fn lag(
         };
         Some((place.clone(), reading))
     };
-    let partitions: BTreeMap<_, _> = places.iter().filter_map(reading).collect();
+    let partitions = places.iter().filter_map(reading).collect_map();
     Ok(lag::explain(&Facts {
         group: name.to_owned(),
         members: found.members.len(),

@@ -11,6 +11,7 @@ use vltava_client::admin::groups::{Group, Member};
 use vltava_client::consumer::Chunk;
 use vltava_client::offsets::{LATEST, list_offset};
 use vltava_client::{ClientError, Cluster, fetch};
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::java::partition_for;
 use vltava_protocol::types::{Millis, OFFSETS_TOPIC, Offset, TopicPartition};
 use vltava_protocol::wire::messages::fetch::FetchRequest;
@@ -65,7 +66,7 @@ pub(super) async fn read(
         next = after;
     }
     let present = group.members.iter().map(|member| (member.id.clone(), client(member)));
-    Ok(generations(events, present.collect()))
+    Ok(generations(events, present.collect_map()))
 }
 
 fn client(member: &Member) -> Client {
@@ -105,7 +106,7 @@ fn event(group: &str, key: Bytes, value: Option<Bytes>) -> Option<Event> {
                 };
                 (member.member_id, client)
             });
-            Some(Event::Generation(members.collect()))
+            Some(Event::Generation(members.collect_map()))
         }
         (GroupKey::ConsumerGroupMetadata(key), Some(_)) if key.group_id == group => {
             Some(Event::Epoch)

@@ -16,6 +16,7 @@ use vltava_client::offsets::{self, LATEST};
 use vltava_client::{ClientError, Cluster, problems};
 use vltava_planner::layout::{Layout, Partition};
 use vltava_protocol::clock::Clock;
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::extensions::tag;
 use vltava_protocol::log_ends::{self, Holding};
 use vltava_protocol::types::{Millis, NodeId, Offset, TopicPartition, list_items};
@@ -168,7 +169,7 @@ async fn ends(
         let asked = async { cluster.node(*id).await?.ask(&request).await };
         let Ok::<_, ClientError>(answer) = asked.await else { continue };
         let found = offsets::listed(answer).filter_map(|(place, end)| Some((place, end.ok()?)));
-        ends.insert(*id, found.collect());
+        ends.insert(*id, found.collect_map());
     }
     ends
 }

@@ -12,6 +12,7 @@ use vltava_config::keys::{Kind, find_setting, listener_key};
 use vltava_config::{
     Config, parse_list, parse_properties, parse_value, resolve_references, strimzi,
 };
+use vltava_protocol::collect::CollectMap;
 
 const DAY_MS: i64 = 86_400_000;
 /// A certificate that expires within this many days is due for renewal.
@@ -295,7 +296,7 @@ pub(crate) fn read_otherwise(
         );
     }
     let read = |bytes: &[u8]| -> Settings {
-        parse_properties(bytes).unwrap_or_default().into_iter().collect()
+        parse_properties(bytes).unwrap_or_default().into_iter().collect_map()
     };
     let ours = read(bytes);
     let mut theirs = read(bytes.iter().copied().map(char::from).collect::<String>().as_bytes());

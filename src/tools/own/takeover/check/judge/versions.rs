@@ -11,6 +11,7 @@ use crate::own::command::list;
 use vltava_metadata::features::{
     self, ELR_VERSION, Feature, METADATA_VERSION, MetadataVersion, SHARE_VERSION,
 };
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::types::NodeId;
 use vltava_protocol::wire::api_key::ApiKey;
 
@@ -30,7 +31,7 @@ fn release(level: i16) -> &'static str {
 }
 
 pub(super) fn way_in(facts: &Facts, findings: &mut Findings) {
-    let supported: BTreeMap<_, _> = features::supported().collect();
+    let supported = features::supported().collect_map();
     for (name, level) in facts.features.iter().filter(|(_, level)| **level > 0) {
         let (cause, next) = match supported.get(name.as_str()) {
             Some(range) if range.contains(*level) => continue,

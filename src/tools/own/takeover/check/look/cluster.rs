@@ -19,6 +19,7 @@ use vltava_metadata::features::METADATA_VERSION;
 use vltava_metadata::own_settings::{ENCRYPTION_KEY, former_master_key};
 use vltava_planner::layout::Layout;
 use vltava_protocol::acl::Acl;
+use vltava_protocol::collect::CollectMap;
 use vltava_protocol::mirrors::state::Phase;
 use vltava_protocol::principal::is_group_or_role;
 use vltava_protocol::types::{NodeId, TopicPartition, Uuid, host_port};
@@ -90,21 +91,25 @@ impl Facts {
             .chain(brokers)
             .filter_map(|(id, known)| Some((id, known.get(METADATA_VERSION)?.max)));
         let mut facts = Self {
-            features: image.features.iter().map(|(name, level)| (name.to_owned(), level)).collect(),
-            releases: releases.collect(),
+            features: image
+                .features
+                .iter()
+                .map(|(name, level)| (name.to_owned(), level))
+                .collect_map(),
+            releases: releases.collect_map(),
             is_migrating: UNFINISHED.contains(&stored.migration)
                 || serving().any(|it| it.is_migrating_zk_broker),
-            topics: of_kind(ResourceType::TOPIC).collect(),
-            groups: of_kind(ResourceType::GROUP).collect(),
+            topics: of_kind(ResourceType::TOPIC).collect_map(),
+            groups: of_kind(ResourceType::GROUP).collect_map(),
             dynamic: of_kind(ResourceType::BROKER)
                 .map(|(id, map)| (id.parse().ok(), map))
-                .collect(),
+                .collect_map(),
             directories: image
                 .cluster
                 .brokers
                 .values()
                 .map(|it| (it.id, it.log_dirs.clone()))
-                .collect(),
+                .collect_map(),
             group_acls: of_groups(image.acls.by_id().values().map(|acl| &**acl)),
             ..Self::default()
         };
@@ -289,7 +294,7 @@ async fn ask_versions(
     ClientError::check(answer.error_code, None)?;
     facts
         .apis
-        .insert(name, connection.versions().map(|(api, min, max)| (api, (min, max))).collect());
+        .insert(name, connection.versions().map(|(api, min, max)| (api, (min, max))).collect_map());
     facts.is_migrating |= answer.zk_migration_ready;
     facts
         .features
@@ -375,8 +380,8 @@ async fn ask_broker(
             .entry(None)
             .or_default()
             .extend(values(&result, Source::DynamicDefaultBroker));
-        facts.files.insert(id, values(&result, Source::StaticBroker).collect());
-        facts.defaults.insert(id, values(&result, Source::Default).collect());
+        facts.files.insert(id, values(&result, Source::StaticBroker).collect_map());
+        facts.defaults.insert(id, values(&result, Source::Default).collect_map());
     }
     ClientError::check(dirs.error_code, None)
 }

@@ -9,6 +9,7 @@ use rustix::process::{Flock, FlockType, fcntl_getlk};
 use super::super::command_line::{CommandLine, words};
 use crate::own::command::Failure;
 use vltava_log::log_dir::LOCK;
+use vltava_protocol::collect::CollectMap;
 
 /// The process of a running node. Its optional fields can be read only by root and by the process's user.
 #[derive(Debug, Default)]
@@ -97,7 +98,7 @@ fn read(pid: u32) -> Option<Process> {
     let arguments: Vec<String> = strings(pid, "cmdline")?.into_iter().flat_map(expand).collect();
     let variables: Option<BTreeMap<_, _>> = strings(pid, "environ").map(|all| {
         let pairs = all.iter().filter_map(|pair| pair.split_once('='));
-        pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
+        pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect_map()
     });
     let sockets = sockets(pid);
     let tables = text("net/tcp") + &text("net/tcp6");
