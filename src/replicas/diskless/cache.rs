@@ -1,7 +1,8 @@
 //! Whole shared objects in memory, and the downloads that bring them. The oldest entry leaves first. Time is passed in.
 //!
 //! A downloaded object stays for a minimum time, even under memory pressure. Otherwise many readers could evict each
-//! other's objects before any has taken its records.
+//! other's objects before any has taken its records. A needed object that finds no room is downloaded next:
+//! otherwise smaller ones, such as those that its own reader wants ahead, could take each bit of room that gets free.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -16,6 +17,8 @@ use vltava_objects::archive::Error;
 const DOWNLOADS_MAX: usize = 32;
 /// The least time in the cache for a downloaded object.
 const KEPT: Duration = Duration::from_millis(250);
+/// How long an object stays next after its reader has last looked for it.
+const NEXT: Duration = Duration::from_millis(500);
 /// How long readers get the error of a download, before it is tried again.
 const FAILED: Duration = Duration::from_secs(1);
 /// The memory of an entry besides its bytes, roughly.
@@ -42,6 +45,8 @@ pub(super) struct Cache {
     order: VecDeque<(ObjectId, Instant)>,
     /// The memory reserved for each object that is being downloaded.
     loading: BTreeMap<ObjectId, usize>,
+    /// The object that waits for room, and until when no other download begins.
+    next: Option<(ObjectId, Instant)>,
     failed: BTreeMap<ObjectId, (Error, Instant)>,
 }
 
@@ -59,8 +64,13 @@ impl Cache {
         self.objects.get(&object).cloned()
     }
 
-    /// Looks for an object of `size` bytes.
-    pub(super) fn look(&mut self, object: ObjectId, size: usize, now: Instant) -> Looked {
+    /// Looks for an object of `size` bytes. `is_needed`: its reader gets nothing without it, and is not reading ahead.
+    pub(super) fn look(
+        &mut self,
+        (object, size): (ObjectId, usize),
+        is_needed: bool,
+        now: Instant,
+    ) -> Looked {
         if let Some(bytes) = self.peek(object) {
             return Looked::Here(bytes);
         }
@@ -68,9 +78,16 @@ impl Cache {
             return Looked::Failed(error.clone());
         }
         let is_free = self.loading.len() < DOWNLOADS_MAX && !self.loading.contains_key(&object);
-        if !is_free || !self.reserve(size + ENTRY_COST, now) {
+        if !is_free || self.next.is_some_and(|(next, until)| next != object && now < until) {
             return Looked::Later;
         }
+        if !self.reserve(size + ENTRY_COST, now) {
+            if is_needed {
+                self.next = Some((object, now + NEXT));
+            }
+            return Looked::Later;
+        }
+        self.next = None;
         self.loading.insert(object, size + ENTRY_COST);
         Looked::Download
     }

@@ -131,7 +131,8 @@ impl Diskless {
         if awaited.contains(&object) {
             return Ok(());
         }
-        let looked = self.cache.lock().look(object, size as usize, Instant::now());
+        let is_needed = out.is_empty() && awaited.is_empty();
+        let looked = self.cache.lock().look((object, size as usize), is_needed, Instant::now());
         match looked {
             Looked::Here(_) if !awaited.is_empty() => {}
             Looked::Here(bytes) => {

@@ -18,6 +18,10 @@ fn header(sequence: i32) -> BatchHeader {
     BatchHeader::parse(&builder.build()).unwrap().unwrap()
 }
 
+const fn object(number: u64) -> ObjectId {
+    ObjectId { node: 1, run: Uuid::ONE, number }
+}
+
 #[test]
 fn a_gap_begins_at_the_first_lost_batch_and_does_not_last_for_ever() {
     let (mut gaps, id, now) =
@@ -33,16 +37,47 @@ fn a_gap_begins_at_the_first_lost_batch_and_does_not_last_for_ever() {
 
 #[test]
 fn the_cache_downloads_once_and_keeps_a_download_for_its_reader() {
-    let object = |number| ObjectId { node: 1, run: Uuid::ONE, number };
     let (mut cache, now, bytes) = (Cache::new(2_000), Instant::now(), Bytes::from(vec![0; 1_000]));
-    assert_eq!(cache.look(object(0), 1_000, now), Looked::Download);
-    assert_eq!(cache.look(object(0), 1_000, now), Looked::Later);
+    assert_eq!(cache.look((object(0), 1_000), true, now), Looked::Download);
+    assert_eq!(cache.look((object(0), 1_000), true, now), Looked::Later);
     cache.downloaded(object(0), Ok(bytes.clone()), now);
-    assert_eq!(cache.look(object(1), 1_000, now), Looked::Later);
-    assert_eq!(cache.look(object(0), 1_000, now), Looked::Here(bytes));
+    assert_eq!(cache.look((object(1), 1_000), true, now), Looked::Later);
+    assert_eq!(cache.look((object(0), 1_000), true, now), Looked::Here(bytes));
 
     let (later, away) = (now + Duration::from_secs(1), archive::Error::Unavailable("away".into()));
-    assert_eq!(cache.look(object(1), 1_000, later), Looked::Download);
+    assert_eq!(cache.look((object(1), 1_000), true, later), Looked::Download);
     cache.downloaded(object(1), Err(away.clone()), later);
-    assert_eq!((cache.look(object(1), 1_000, later), cache.bytes()), (Looked::Failed(away), 0));
+    assert_eq!(
+        (cache.look((object(1), 1_000), true, later), cache.bytes()),
+        (Looked::Failed(away), 0)
+    );
+}
+
+#[test]
+fn small_downloads_do_not_keep_a_large_object_out_for_ever() {
+    let (mut cache, start) = (Cache::new(2_000), Instant::now());
+    let mut look = |number, size, is_needed, ms| {
+        let now = start + Duration::from_millis(ms);
+        let looked = cache.look((object(number), size), is_needed, now);
+        if looked == Looked::Download {
+            cache.downloaded(object(number), Ok(vec![0; size].into()), now);
+        }
+        assert!(cache.bytes() <= 2_000);
+        looked
+    };
+    // Whenever one of these may be evicted, the other is too new.
+    assert_eq!([look(1, 500, true, 0), look(2, 500, true, 100)], [const { Looked::Download }; 2]);
+    let served = (100..2_000).step_by(50).find(|&ms| {
+        let large = look(0, 1_700, true, ms);
+        let _ahead = [look(1, 500, false, ms), look(2, 500, false, ms)];
+        matches!(large, Looked::Here(_))
+    });
+    assert_eq!(served, Some(400));
+
+    // Reading ahead holds nobody up. A reader that has left does so only for a while.
+    assert_eq!(look(1, 500, false, 450), Looked::Later);
+    assert_eq!(look(2, 500, true, 600), Looked::Download);
+    assert_eq!(look(3, 1_700, true, 650), Looked::Later);
+    assert_eq!(look(1, 500, true, 700), Looked::Later);
+    assert_eq!(look(1, 500, true, 1_150), Looked::Download);
 }
