@@ -20,6 +20,15 @@ impl Log {
         self.view.set_final_gap(if first < end { first..end } else { 0..0 });
     }
 
+    /// The [`Log::gap`], if it looks like the lost end of a closed segment. A log that is or was compacted has other
+    /// causes for its gaps, and shows the first one inside a segment.
+    pub fn lost_tail(&self) -> Option<Offset> {
+        let (gap, segments) =
+            (self.gap().filter(|_| !self.settings.compact)?, self.view.segments());
+        let segment = segments.iter().rfind(|segment| segment.base_offset() <= gap)?;
+        (segment.read_next_offset().ok()? <= gap).then_some(gap)
+    }
+
     /// Moves the end of the log to `offset` without records, to match the log that this one replicates.
     pub fn skip_to(&mut self, offset: Offset, now: Millis) -> Result<(), Error> {
         self.check_usable()?;

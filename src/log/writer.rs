@@ -231,7 +231,7 @@ impl Log {
     /// The offset from which records may be missing since a crash, although later ones exist. After a power loss a file
     /// may have its name and none of its bytes, or a later write and not an earlier one. Compacted logs have such gaps
     /// too, so the log keeps the later records. A follower fetches everything from there again; a leader has no source
-    /// for them.
+    /// for them. See also [`Log::lost_tail`].
     pub const fn gap(&self) -> Option<Offset> {
         self.gap
     }

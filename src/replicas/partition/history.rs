@@ -40,6 +40,8 @@ pub(crate) enum Cut {
     Refetch,
     /// The leader's log starts after the records. It has deleted them, unless it never had them.
     Passed,
+    /// A crash has taken the records before them.
+    Orphaned,
 }
 
 impl History {

@@ -6,13 +6,16 @@ use std::time::Duration;
 
 use super::actor::{LogClosed, MAILBOX, OpenLog, PartitionActor, PartitionSpec};
 use super::directories::start_late;
+use super::history::Cut;
 use super::manager_actor::PartitionManager;
 use super::mover_actor::Resume;
 use super::replica::Replica;
 use super::undo::Undo;
 use super::writers::Writers;
+use vltava_log::Log;
 use vltava_log::manager::LogManager;
 use vltava_protocol::error::{Error, ErrorCode};
+use vltava_protocol::types::{Millis, Offset};
 use vltava_runtime::supervision::{AddChild, Child, Intensity};
 
 /// How long closing a log may take, including the wait for its permit. Kafka has no limit; a disk that takes longer
@@ -108,6 +111,8 @@ impl PartitionManager {
             }
             if replica.is_alone() {
                 log.accept_gap();
+            } else if is_first && !is_adopted {
+                cut_at_lost_tail(replica, &mut log, now)?;
             }
             replica.history.lock().is_adopted |= is_adopted && log.size() > 0;
             logs.note_folders(replica.log_dir(), &replica.name);
@@ -124,6 +129,27 @@ impl PartitionManager {
             Some(_) => logs.note(replica.log_dir(), &replica.name, || log.offsets()),
         })
     }
+}
+
+/// Ends a log where a crash has taken the last batches of a closed segment, and sets the later records aside, as after
+/// a torn batch. Otherwise this replica could be elected with its gap, and no comparison of epochs would find that a
+/// follower has the missing records.
+fn cut_at_lost_tail(replica: &Replica, log: &mut Log, now: Millis) -> Result<(), Error> {
+    let settings = replica.settings();
+    // A mirror has a gap where its source had deleted records.
+    let own_from = settings.mirrored_ends.as_ref().and_then(|ends| ends.get(&replica.id.partition));
+    let is_own = |gap: &Offset| !settings.is_mirrored && own_from.is_none_or(|from| gap >= from);
+    let Some(gap) = log.lost_tail().filter(is_own) else { return Ok(()) };
+    let cut = |log: &mut Log| log.truncate_to(gap, now);
+    match replica.history().keeping(log, (gap, Cut::Orphaned), now, cut) {
+        Err(error) if log.is_failed() => return Err(error),
+        // The log must open all the same: on a full disk it could otherwise free no space.
+        Err(error) => {
+            tracing::warn!(partition = %replica.name, %error, gap, "the log keeps its gap")
+        }
+        Ok(_) => {}
+    }
+    Ok(())
 }
 
 /// Takes back the stray of a new replica. True if there is one.

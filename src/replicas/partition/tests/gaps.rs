@@ -1,6 +1,44 @@
-//! Moves of logs that may lack records since a power loss.
+//! Logs that may lack records since a power loss: their start, and their moves.
 
+use super::lost::{changed, started};
 use super::*;
+use vltava_metadata::configs::ResourceType;
+use vltava_metadata::topics::DIRECTORY_UNASSIGNED;
+
+/// Starts a replica after a crash that has left its first segment with only the batches `kept` of four. The second
+/// segment has two more. Returns the end of the log, and whether records were set aside.
+async fn start_with(kept: [usize; 2], replicas: &[i32], policy: &str) -> (Offset, bool) {
+    let files = MemoryFiles::new();
+    let (Fixture { replica, .. }, mut log) = Fixture::with_records(files.clone(), 4);
+    log.roll(None, NOW).unwrap();
+    write(&mut log, 2, 4);
+    let (files, path) = (files.after_kill(), Path::new("/one/t-0/00000000000000000000.log"));
+    let whole = files.read(path).unwrap();
+    let batches: Vec<_> = whole.chunks(whole.len() / 4).collect();
+    let file = files.open(path).unwrap();
+    file.truncate(0).unwrap();
+    file.write_at(&kept.map(|at| batches[at]).concat(), 0).unwrap();
+    let mut image = changed(&replica, |partition| {
+        (partition.replicas, partition.isr, partition.leader) = (replicas.to_vec(), vec![], -1);
+        partition.directories = vec![DIRECTORY_UNASSIGNED; replicas.len()];
+        partition.leader_epoch = 3;
+    });
+    image.configs.set(ResourceType::TOPIC, "t", "cleanup.policy", Some(policy));
+    let (found, _top) = started(Arc::new(log_manager(files.clone())), image, &replica).await;
+    let end = found.with_log(|log| log.log_end_offset()).await.unwrap();
+    let folders = files.list(Path::new("/one/t-0")).unwrap();
+    (end, folders.iter().any(|entry| entry.name.starts_with("aside.")))
+}
+
+#[test]
+fn a_replica_ends_where_a_segment_has_lost_its_last_batches() {
+    System::new().block_on(async {
+        assert_eq!(start_with([0, 1], &[1, 2], "delete").await, (2, true));
+        assert_eq!(start_with([0, 1], &[1], "delete").await, (6, false), "no other replica");
+        assert_eq!(start_with([0, 1], &[1, 2], "compact").await, (6, false));
+        assert_eq!(start_with([0, 2], &[1, 2], "delete").await, (6, false), "once compacted");
+    });
+}
 
 #[test]
 fn a_log_with_a_gap_moves_when_a_leader_has_answered() {
