@@ -116,7 +116,7 @@ impl SnapshotBackup {
         let config = config.cache_capacity(CACHE_BYTES).flush_every_ms(None);
         for _ in 1..LOCK_TRIES_MAX {
             match config.open() {
-                Err(error) if is_locked(&error) => std::thread::sleep(LOCK_RETRY_AFTER),
+                Err(error) if may_be_locked(&error) => std::thread::sleep(LOCK_RETRY_AFTER),
                 opened => return opened,
             }
         }
@@ -146,9 +146,10 @@ impl SnapshotBackup {
     }
 }
 
-/// Whether another process or thread has locked the database. Any other error means that the files are unusable.
-fn is_locked(error: &sled::Error) -> bool {
-    matches!(error, sled::Error::Io(error) if error.to_string().contains("could not acquire lock"))
+/// Whether another process or thread may have locked the database. sled reports that with a kind of error that the
+/// operating system never gives.
+fn may_be_locked(error: &sled::Error) -> bool {
+    matches!(error, sled::Error::Io(error) if error.kind() == std::io::ErrorKind::Other)
 }
 
 fn piece_key(offset: i64, piece: u32) -> [u8; 12] {
@@ -274,4 +275,17 @@ fn parse_entry(entry: &[u8]) -> Option<(u8, SnapshotId, u32, u32)> {
     let (pieces, crc) = rest.split_first_chunk()?;
     let id = SnapshotId { offset: i64::from_be_bytes(*offset), epoch: i32::from_be_bytes(*epoch) };
     Some((format, id, u32::from_be_bytes(*pieces), u32::from_be_bytes(crc.try_into().ok()?)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lock_is_told_from_an_error_of_the_system() {
+        let dir = tempfile::tempdir().unwrap();
+        let _open = sled::open(dir.path()).unwrap();
+        assert!(may_be_locked(&sled::open(dir.path()).unwrap_err()));
+        assert!(!may_be_locked(&sled::open(dir.path().join("db")).unwrap_err()));
+    }
 }
