@@ -151,6 +151,8 @@ async fn needs_of(replica: &Replica) -> Option<((LeaderEpoch, Offset), Needs)> {
     let (epoch, committed, segments) = seen.await.ok()?;
     let spared = usize::from(faults::is_planted("needed-object-swept"));
     let reading = spawn_blocking(move || -> Result<Needs, Error> {
+        // The objects of deleted segments may go after this report, so those segments must never come back.
+        segments.first().map_or(Ok(()), |first| first.sync_directory())?;
         let mut needs = Needs::default();
         for segment in segments.iter().rev().skip(spared) {
             segment.add_needs(&mut needs)?;
@@ -163,5 +165,42 @@ async fn needs_of(replica: &Replica) -> Option<((LeaderEpoch, Offset), Needs)> {
             tracing::warn!(partition = %replica.name, %error, "the references of a log cannot be read");
             None
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::*;
+    use vltava_log::append::pending;
+    use vltava_log::files::Files;
+    use vltava_log::files::memory::MemoryFiles;
+    use vltava_log::producers::Origin;
+    use vltava_protocol::wire::records::BatchBuilder;
+    use vltava_replicas::partition::testing::{replica, running_on};
+
+    #[test]
+    fn a_segment_that_a_report_leaves_out_does_not_come_back() {
+        actix::System::new().block_on(async {
+            let files = MemoryFiles::new();
+            let (replica, _top) = running_on(files.clone(), replica()).await;
+            let deleted = replica.with_log(|log| {
+                let mut batch = BatchBuilder::new();
+                batch.append(0, None, None);
+                log.append_as_leader(&mut pending([batch.build()], Origin::Client), 0, 0)?;
+                log.skip_to(5, 0)?;
+                log.flush(5, 0)?;
+                log.set_high_watermark(5);
+                log.delete_records(5)?;
+                log.retain(0)
+            });
+            assert_eq!(deleted.await.unwrap().unwrap().segments, 1);
+            let path = Path::new("/one/t-0/00000000000000000000.log");
+            let can_return = || (0..32).any(|seed| files.after_power_loss(seed).len(path).is_ok());
+            assert!(can_return());
+            needs_of(&replica).await.unwrap();
+            assert!(!can_return());
+        });
     }
 }

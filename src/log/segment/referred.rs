@@ -39,6 +39,11 @@ impl Segment {
         Ok(())
     }
 
+    /// Syncs the directory of the segment's log, so that no power loss brings back segments that it has deleted.
+    pub fn sync_directory(&self) -> Result<(), Error> {
+        Ok(self.place().files.fsync_dir(&self.place().dir())?)
+    }
+
     fn sum_up(self: &Arc<Self>, sum: &mut Referred) -> Result<(), Error> {
         let size = self.size();
         if sum.position == size {

@@ -97,7 +97,7 @@ pub async fn running() -> (Arc<Replica>, actix::Addr<Supervisor>) {
 }
 
 /// Like `running`, for a given replica on given files.
-pub(super) async fn running_on(
+pub async fn running_on(
     files: MemoryFiles,
     replica: Arc<Replica>,
 ) -> (Arc<Replica>, actix::Addr<Supervisor>) {
