@@ -339,7 +339,10 @@ fn finish(
     future: &mut FutureLog,
     now: Millis,
 ) -> Result<bool, Error> {
-    if future.truncations != source.truncations() {
+    // The shared objects of segments that the source has deleted may be gone, and the copy could never upload them.
+    let first = |log: &Log| log.view().segments().first().map(|first| first.base_offset());
+    let has_stale_references = source.settings().diskless && first(&future.log) < first(source);
+    if future.truncations != source.truncations() || has_stale_references {
         future.truncations = source.truncations();
         future.log.truncate_fully_and_start_at(source.log_start_offset(), now)?;
         return Ok(false);

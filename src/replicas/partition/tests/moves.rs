@@ -161,3 +161,25 @@ fn a_log_takes_no_records_while_its_copy_may_have_its_name() {
     }
     assert!(offline > 0, "the copy has always got its name back");
 }
+
+#[test]
+fn the_copy_of_a_diskless_log_keeps_nothing_that_the_log_has_deleted() {
+    let fixture = Fixture::new(MemoryFiles::new());
+    let mut settings = ReplicaSettings::clone(&fixture.replica.settings());
+    Arc::make_mut(&mut settings.log).diskless = true;
+    fixture.replica.set_settings(settings);
+    let mut log = fixture.open();
+    write(&mut log, 3, 0);
+    log.roll(None, NOW).unwrap();
+    write(&mut log, 3, 3);
+    let moving = fixture.begin_move();
+    let mut future = fixture.copied(&moving);
+    log.delete_records(3).unwrap();
+    assert_eq!(log.retain(NOW).unwrap().segments, 1);
+    fixture.catch_up(&mut future);
+    let (log, outcome) = swap(&fixture.logs, &moving, log, future, NOW).unwrap();
+    let Swapped::NotYet(mut future) = outcome else { panic!("the copy must begin again") };
+    fixture.catch_up(&mut future);
+    let log = fixture.take_over(&moving, log, *future);
+    assert_eq!(log.view().segments()[0].base_offset(), 3);
+}
