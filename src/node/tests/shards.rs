@@ -177,6 +177,18 @@ fn shards_outlive_their_manager() {
     });
 }
 
+/// A shard loads with the newest metadata, while older images may still wait for the manager.
+#[test]
+fn an_image_from_before_a_topic_deletes_none_of_its_offsets() {
+    run(async |node, _| {
+        let mut older = node.parts.image.load().as_ref().clone();
+        older.topics.remove(older.topics.id("topic").expect("it was made"));
+        node.parts.features.groups.ask(ImageChanged(Arc::new(older))).await.expect("it is there");
+        assert_eq!(offset_now(&node).await, 7);
+        node.stop().await;
+    });
+}
+
 /// One metadata update may both delete a topic and create its successor.
 #[test]
 fn a_recreated_topic_has_new_shards() {

@@ -56,8 +56,9 @@ impl<M: Machine> Message for Ask<M> {
     type Result = ();
 }
 
-/// The cluster's metadata has changed.
-pub struct ImageChanged(pub Arc<Image>);
+/// The cluster's metadata has changed. It brings no image: the shard may have loaded with a newer one, and would take
+/// the topics that were created in between for deleted.
+pub struct ImageChanged;
 
 vltava_runtime::without_reply!(ImageChanged);
 
@@ -510,8 +511,8 @@ impl<M: Machine> Handler<Ask<M>> for Shard<M> {
 impl<M: Machine> Handler<ImageChanged> for Shard<M> {
     type Result = ();
 
-    fn handle(&mut self, ImageChanged(image): ImageChanged, ctx: &mut Context<Self>) {
-        self.take_image(&image, ctx);
+    fn handle(&mut self, _: ImageChanged, ctx: &mut Context<Self>) {
+        self.take_image(&self.spec.image.load_full(), ctx);
     }
 }
 

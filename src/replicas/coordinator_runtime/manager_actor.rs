@@ -127,7 +127,7 @@ impl<M: Machine> ShardManager<M> {
         let handles = self.led.iter().map(|(partition, led)| (*partition, led.shard.clone()));
         let partitions = topic.map_or(0, |topic| topic.partitions.len());
         self.spec.shards.lead(partitions, handles.collect());
-        self.spec.shards.image_changed(image);
+        self.spec.shards.image_changed();
     }
 
     /// Whether the metadata has the registration of this process. Before that it may be stale, and name this node as

@@ -12,7 +12,6 @@ use tokio::sync::{oneshot, watch};
 use super::actor::{Ask, ImageChanged, Shard};
 use super::transactional::{End, EndTransaction};
 use vltava_coordinator::Machine;
-use vltava_metadata::Image;
 use vltava_metrics::ShardMetrics;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::java::partition_for;
@@ -192,10 +191,10 @@ impl<M: Machine> Shards<M> {
         answers
     }
 
-    /// Passes new metadata to every shard.
-    pub(crate) fn image_changed(&self, image: &Arc<Image>) {
+    /// Has every shard look at the metadata.
+    pub(crate) fn image_changed(&self) {
         for shard in self.state.load().led.values() {
-            if shard.handle.try_send(ImageChanged(image.clone())).is_err() {
+            if shard.handle.try_send(ImageChanged).is_err() {
                 tracing::debug!(
                     "a coordinator shard missed a metadata update; it will get the next one"
                 );
