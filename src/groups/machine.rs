@@ -28,7 +28,6 @@ use vltava_metrics::GroupMetrics;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{Millis, OFFSETS_TOPIC, Offset, Uuid};
 use vltava_protocol::undo::How;
-use vltava_protocol::wire::messages::offset_delete::OffsetDeleteResponse;
 
 /// A source of sixteen random bytes.
 pub type Randomness = Box<dyn FnMut() -> [u8; 16] + Send>;
@@ -233,7 +232,7 @@ impl Machine for GroupMachine {
     type Timer = Timer;
 
     fn surveys(request: &GroupRequest) -> bool {
-        matches!(request, GroupRequest::Survey)
+        matches!(request, GroupRequest::Survey | GroupRequest::HasApplied(_))
     }
 
     fn writes(request: &GroupRequest) -> bool {
@@ -297,6 +296,9 @@ impl Machine for GroupMachine {
             GroupRequest::ExpireSessions(group) => self.expire_sessions(&group, &mut step),
             GroupRequest::List(request) => GroupReply::List(self.list(&request)),
             GroupRequest::Survey => GroupReply::Survey(self.survey()),
+            GroupRequest::HasApplied(offset) => GroupReply::HasApplied(
+                self.image.provenance.offset >= offset && self.deleted_topics.is_empty(),
+            ),
             GroupRequest::Describe { group_ids, version } => GroupReply::Describe(
                 group_ids.iter().map(|group| self.describe(group, version)).collect(),
             ),
@@ -306,12 +308,8 @@ impl Machine for GroupMachine {
             GroupRequest::FetchOffsets { request, require_stable } => {
                 GroupReply::FetchOffsets(self.fetch_offsets(&request, require_stable))
             }
-            GroupRequest::DeleteOffsets(request) if request.group_id.is_empty() => {
-                let error_code = ErrorCode::InvalidGroupId.code();
-                GroupReply::DeleteOffsets(OffsetDeleteResponse {
-                    error_code,
-                    ..OffsetDeleteResponse::default()
-                })
+            GroupRequest::DeleteOffsets(ref asked) if asked.group_id.is_empty() => {
+                request.refused(ErrorCode::InvalidGroupId)
             }
             GroupRequest::DeleteOffsets(request) => {
                 GroupReply::DeleteOffsets(self.delete_offsets(&request, &mut step))

@@ -87,6 +87,8 @@ pub enum GroupRequest {
     List(Arc<Filters>),
     /// The state of every group in this shard, for metrics.
     Survey,
+    /// Whether the shard has removed the offsets of all topics that were deleted up to this offset of the metadata.
+    HasApplied(Offset),
     /// Describe classic groups.
     Describe {
         /// The ids of the groups, which all belong to this shard.
@@ -170,6 +172,8 @@ pub enum GroupReply {
     List(ListGroupsResponse),
     /// To [`GroupRequest::Survey`], one for each group.
     Survey(Vec<Surveyed>),
+    /// To [`GroupRequest::HasApplied`].
+    HasApplied(bool),
     /// To [`GroupRequest::Describe`], one for each group.
     Describe(Vec<DescribedGroup>),
     /// To [`GroupRequest::Delete`], one for each group.
@@ -242,6 +246,7 @@ impl GroupRequest {
             }
             Self::ExpireSessions(_) => GroupReply::ExpireSessions(code),
             Self::Survey => GroupReply::Survey(Vec::new()),
+            Self::HasApplied(_) => GroupReply::HasApplied(false),
             Self::Describe { group_ids, .. } => {
                 let describe = |group_id: &String| DescribedGroup {
                     error_code,

@@ -222,6 +222,9 @@ pub struct Holdings {
     pub orders: Vec<String>,
     /// The offset of its metadata.
     pub offset: Offset,
+    /// Whether it is still putting something into its folders.
+    #[serde(default)]
+    pub is_keeping: bool,
     /// The acts in its metadata, by their keys.
     pub acts: BTreeMap<String, Act>,
     /// Its folders.

@@ -114,6 +114,17 @@ def test_a_group_with_members_goes_on_where_it_was(nodes: Cluster) -> None:
         assert message.value() == value(4)
 
 
+def test_a_group_that_nobody_has_asked_for_since_a_restart_gets_its_offsets_back(tmp_path: Path) -> None:
+    with running(tmp_path, 1) as nodes:
+        topic = nodes.create([1], settings=SMALL).produce(0, 6)
+        commit(topic, "nightly", 4)
+        nodes.servers[1].stop()
+        nodes.start()
+        delete(topic)
+        undo(nodes, act(nodes, topic.name, "deleted, with 6 records"), "--execute")
+        assert committed(topic, "nightly") == [4]
+
+
 def test_deleted_records_return_with_the_outcome_of_their_transaction(nodes: Cluster) -> None:
     topic = nodes.create([1, 2], settings=SMALL).produce(0, 3)
     topic.delete_records(1)

@@ -4,7 +4,7 @@
 //!
 //! 1. The controller stores the act beside the deletion (`controller::undo`). Each broker keeps its log, and each
 //!    coordinator a note with the offsets of its groups (`log::undo`, `groups::losses`).
-//! 2. [`Survey::take`] asks all brokers, and `acts` makes one list of their answers.
+//! 2. [`Survey::take`] asks all brokers until they have done that, and `acts` makes one list of their answers.
 //! 3. [`Plan::of`] chooses the best log of each partition, and has the controller check the new topic.
 //! 4. [`Plan::execute`] commits the offsets, and then creates a topic with a new id, whose [`Source`] names the logs.
 //!    Only the replica with the best log is in sync. The others begin with their own, and compare them as followers do.
@@ -20,6 +20,7 @@ mod purge;
 mod restore;
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use serde_json::{Value, json};
 
@@ -27,12 +28,16 @@ pub use acts::Entry;
 pub use plan::Plan;
 pub use purge::purge;
 
+use crate::cluster::Pause;
 use crate::{ClientError, Cluster};
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::extensions::tag;
-use vltava_protocol::types::{Millis, NodeId};
+use vltava_protocol::types::{Millis, NodeId, Offset};
 use vltava_protocol::undo::{Held, Holdings, Topic, decode};
 use vltava_protocol::wire::messages::describe_log_dirs::DescribeLogDirsRequest;
+
+/// The longest wait for brokers that are still carrying out an act.
+const CARRIED_OUT_WITHIN: Duration = Duration::from_secs(10);
 
 /// The answers of all brokers.
 #[derive(Debug, Default)]
@@ -47,8 +52,27 @@ pub struct Survey {
 }
 
 impl Survey {
-    /// Asks all brokers; with a topic's name, for the traces of its deleted records too.
+    /// Asks all brokers; with a topic's name, for the traces of its deleted records too. Waits for those that have
+    /// not carried out all acts yet, or names them in `gaps`.
     pub async fn take(cluster: &mut Cluster, traced: Option<&str>) -> Result<Self, ClientError> {
+        let (mut pause, mut first) = (Pause::until(CARRIED_OUT_WITHIN), None);
+        loop {
+            let mut survey = Self::ask(cluster, traced).await?;
+            let late = survey.late(*first.get_or_insert(survey.newest().offset));
+            if late.is_empty() || !pause.again().await {
+                survey.gaps.extend(late);
+                return Ok(survey);
+            }
+        }
+    }
+
+    /// A line for each broker whose folders may lack something of the acts up to this offset of the metadata.
+    fn late(&self, offset: Offset) -> Vec<String> {
+        let late = self.brokers.iter().filter(|(_, it)| it.is_keeping || it.offset < offset);
+        late.map(|(id, _)| format!("broker {id} has not caught up with the deletions")).collect()
+    }
+
+    async fn ask(cluster: &mut Cluster, traced: Option<&str>) -> Result<Self, ClientError> {
         let mut brokers = match cluster.describe(false, true).await {
             Err(ClientError::Unsupported(_)) => cluster.describe(false, false).await?.brokers,
             described => described?.brokers,
@@ -157,4 +181,20 @@ pub fn reason(error: &ClientError) -> String {
 fn counted<N: std::fmt::Display>(count: N, noun: &str) -> String {
     let count = count.to_string();
     format!("{count} {noun}{}", if count == "1" { "" } else { "s" })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_broker_is_late_until_it_has_the_metadata_and_has_filled_its_folders() {
+        let answer = |offset, is_keeping| Holdings { offset, is_keeping, ..Holdings::default() };
+        let brokers = [(1, answer(9, false)), (2, answer(8, false)), (3, answer(10, true))].into();
+        let late = Survey { brokers, ..Survey::default() }.late(9);
+        assert_eq!(
+            late,
+            [2, 3].map(|id| format!("broker {id} has not caught up with the deletions"))
+        );
+    }
 }

@@ -23,6 +23,8 @@ pub struct Plan {
     pub lines: Vec<String>,
     /// The reasons why the result may be incomplete or unwanted. A person must accept them.
     pub doubts: Vec<String>,
+    /// The id of the act, and the name under which its records return.
+    asked: (String, Option<String>),
     settings: Option<AlterConfigsResource>,
     acls: Vec<Acl>,
     offsets: Option<(String, Vec<Position>)>,
@@ -37,7 +39,8 @@ impl Plan {
         entry: &Entry,
         name: Option<&str>,
     ) -> Result<Self, ClientError> {
-        let mut plan = Self::default();
+        let mut plan =
+            Self { asked: (entry.id.clone(), name.map(str::to_owned)), ..Self::default() };
         match (&entry.kind, name) {
             (Kind::Topic(lost) | Kind::Records(lost), _) => {
                 plan.restore(cluster, survey, lost, name).await?
@@ -149,10 +152,13 @@ impl Plan {
         Ok(())
     }
 
-    /// Carries the plan out. Success means that the cluster has shown the result.
-    pub async fn execute(&self, cluster: &mut Cluster) -> Result<(), ClientError> {
+    /// Carries the plan out. Success means that the cluster has shown the result. Returns the steps that have
+    /// changed because a setting went on deleting.
+    pub async fn execute(&self, cluster: &mut Cluster) -> Result<Vec<String>, ClientError> {
+        let mut later = None;
         if let Some(change) = &self.settings {
             settings::alter(cluster, change.clone()).await?;
+            later = self.again(cluster).await?;
         }
         if !self.acls.is_empty() {
             cluster.call(&acls::create_request(self.acls.iter().cloned())).await?;
@@ -167,10 +173,24 @@ impl Plan {
                 },
             )?;
         }
-        for topic in &self.topics {
+        let last = later.as_ref().unwrap_or(self);
+        for topic in &last.topics {
             topic.execute(cluster).await?;
         }
-        Ok(())
+        Ok(last.lines.iter().filter(|line| !self.lines.contains(line)).cloned().collect())
+    }
+
+    /// The plan once the setting is back: until then, it may have deleted more.
+    async fn again(&self, cluster: &mut Cluster) -> Result<Option<Self>, ClientError> {
+        let ((id, name), survey) = (&self.asked, Survey::take(cluster, None).await?);
+        let Some(entry) = survey.entries().into_iter().find(|it| it.id == *id) else {
+            return Ok(None);
+        };
+        let plan = Self::of(cluster, &survey, &entry, name.as_deref()).await?;
+        match plan.doubts.iter().find(|doubt| !self.doubts.contains(doubt)) {
+            Some(doubt) => Err(refusal(format!("the setting is back, but {doubt}: try again"))),
+            None => Ok(Some(plan)),
+        }
     }
 }
 

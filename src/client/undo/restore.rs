@@ -140,7 +140,8 @@ async fn checked_request(
 ) -> Result<CreateTopicsRequest, ClientError> {
     let Lost { topic, since, copies, .. } = lost;
     if copies.is_empty() && topic.obstacle.is_none() {
-        return Err(refusal(format!("no broker that answers has a copy of {}", topic.name)));
+        let none = format!("no broker that answers has a copy of {}", topic.name);
+        return Err(refusal(survey.gaps.iter().fold(none, |text, gap| text + "; " + gap)));
     }
     let epochs = copies.values().flatten().filter_map(|(_, held)| held.epoch);
     let epoch = epochs.max().unwrap_or(0).saturating_add(EPOCH_MARGIN);

@@ -11,6 +11,7 @@ use crate::format::{Request as Format, standalone};
 use crate::parts::Environment;
 use vltava_client::{Connection, Settings};
 use vltava_config::Config;
+use vltava_log::files::Files;
 use vltava_log::files::memory::MemoryFiles;
 use vltava_metrics::Metrics;
 use vltava_protocol::clock::Clock;
@@ -53,10 +54,15 @@ pub(super) fn config(extra: &[(&str, &str)]) -> Config {
 /// New files in memory, formatted for a cluster of one.
 pub(super) fn formatted(config: &Config) -> MemoryFiles {
     let files = MemoryFiles::new();
+    format(config, &files);
+    files
+}
+
+/// Formats the log directories for a cluster of one.
+pub(super) fn format(config: &Config, files: &dyn Files) {
     let mut request = Format::new(config, Uuid::random().to_string(), 1);
     request.initial_voters = Some(standalone(config).expect("a controller can stand alone"));
-    request.run(&files, &mut std::io::sink()).expect("memory can be formatted");
-    files
+    request.run(files, &mut std::io::sink()).expect("the directories can be formatted");
 }
 
 pub(super) fn environment(files: &MemoryFiles) -> Environment {

@@ -36,6 +36,7 @@ mod split;
 mod strays;
 mod tiering;
 mod tree;
+mod undo;
 mod vulnerabilities;
 mod wide;
 

@@ -54,8 +54,9 @@ fn keeper(parts: &NodeParts) -> Keep {
                 "lost offsets cannot be kept for undo: too many wait for the disk"
             );
         };
+        let guards = (place, table.keeping());
         task::spawn(async move {
-            let (_permits, device) = ((place, turn.acquire().await), replica.device().clone());
+            let (_guards, device) = ((guards, turn.acquire().await), replica.device().clone());
             if let Ok(Err(error)) =
                 device.run(move || keep_offsets(&logs, &replica, lost, now)).await
             {

@@ -143,7 +143,7 @@ pub(super) async fn remove_replica(
     undo: Undo,
     supervisor: Addr<Supervisor>,
     replica: Arc<Replica>,
-    mut ticket: Ticket,
+    (mut ticket, keeping): (Ticket, Arc<()>),
     fate: Fate,
 ) {
     let logs = undo.logs.clone();
@@ -177,7 +177,7 @@ pub(super) async fn remove_replica(
         _ => false,
     };
     // The next replica of this name may start.
-    drop(ticket);
+    drop((ticket, keeping));
     match renamed {
         Ok(_) if kept => {}
         Ok(path) if fate == Fate::Kept => {

@@ -279,7 +279,9 @@ impl PartitionManager {
         let strays =
             strays.into_iter().map(|(name, at)| (self.spec.names.lock().join(&name), name, at));
         let (strays, undo) = (strays.collect::<Vec<_>>(), self.undo());
+        let keeping = self.spec.table.keeping();
         task::spawn(async move {
+            let _keeping = keeping;
             for (mut ticket, name, log_dir) in strays {
                 ticket.comes().await;
                 let undo = undo.clone();
@@ -457,8 +459,8 @@ impl PartitionManager {
         // Wake waiting fetches even on a follower, because consumers may read from it too.
         replica.shared_view().waiters().wake_all();
         let Some(supervisor) = self.watch.supervisor() else { return };
-        let ticket = self.spec.names.lock().join(&replica.name);
-        task::spawn(remove_replica(self.undo(), supervisor, replica.clone(), ticket, fate));
+        let guards = (self.spec.names.lock().join(&replica.name), self.spec.table.keeping());
+        task::spawn(remove_replica(self.undo(), supervisor, replica.clone(), guards, fate));
     }
 }
 

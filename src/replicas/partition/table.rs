@@ -94,6 +94,8 @@ pub struct PartitionTable {
     loaded_offset: AtomicI64,
     /// See [`PartitionTable::log_failures`].
     log_failures: AtomicU64,
+    /// See [`PartitionTable::keeping`].
+    keeping: Arc<()>,
     tier: Option<Arc<Tier>>,
     deletions: Arc<Deletions>,
 }
@@ -190,6 +192,16 @@ impl PartitionTable {
     pub async fn until_applied(&self, offset: Offset) {
         // The channel cannot close: the sender is in `self`.
         let _ = self.applied_offset.subscribe().wait_for(|applied| *applied >= offset).await;
+    }
+
+    /// A token to hold during background work that keeps something for `vltava undo`.
+    pub fn keeping(&self) -> Arc<()> {
+        self.keeping.clone()
+    }
+
+    /// Whether all that must be kept of the deletions up to this offset of the metadata is in its folders.
+    pub fn has_kept(&self, offset: Offset) -> bool {
+        *self.applied_offset.borrow() >= offset && Arc::strong_count(&self.keeping) == 1
     }
 
     /// Records the offset of metadata loaded from a snapshot, before the replicas apply it.

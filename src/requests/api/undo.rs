@@ -1,12 +1,14 @@
 //! The parts of requests that serve `vltava undo`. They need the right to alter the cluster.
 
-use super::context::Call;
+use super::context::{Call, Context};
 use super::permissions;
 use vltava_groups::losses::Sender;
-use vltava_groups::request::GroupRequest;
+use vltava_groups::request::{GroupReply, GroupRequest};
+use vltava_metadata::Image;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::extensions::setting::UNDO_SOURCE;
 use vltava_protocol::extensions::tag;
+use vltava_protocol::types::OFFSETS_TOPIC;
 use vltava_protocol::undo::{Holdings, Source, decode, encode};
 use vltava_protocol::wire::codec::UnknownTags;
 use vltava_protocol::wire::messages::create_topics::{CreatableTopicResult, CreateTopicsRequest};
@@ -22,16 +24,33 @@ pub(super) async fn list(
     call.check_cluster(&permissions::UNDO_LIST).await?;
     let Some(logs) = &context.logs else { return Ok(()) };
     let topic = std::str::from_utf8(topic).ok().filter(|topic| !topic.is_empty());
-    let (found, config) = (
-        holdings((&context.partitions, logs), &context.image(), topic).await,
-        context.config.load_full(),
-    );
+    let shown = *context.shown.borrow();
+    let (image, config) = (context.image(), context.config.load_full());
     let (window_ms, orders) = (config.undo_window_ms(), config.undo_purge_orders().to_vec());
-    answer.push(
-        tag::UNDO,
-        encode(&Holdings { now: context.clock.now(), window_ms, orders, ..found }).as_bytes(),
-    );
+    // A purge reads the disks themselves, and needs no offsets.
+    let is_keeping = window_ms > 0 && topic.is_none() && !has_kept(context, &image).await;
+    let found = holdings((&context.partitions, logs), &image, topic).await;
+    let (now, offset) = (context.clock.now(), shown.max(image.provenance.offset));
+    let all = Holdings { now, window_ms, orders, offset, is_keeping, ..found };
+    answer.push(tag::UNDO, encode(&all).as_bytes());
     Ok(())
+}
+
+/// Whether the logs and the offsets of the topics that `image` has deleted are in their folders. The question makes
+/// idle coordinators load, and only then do they find such offsets.
+async fn has_kept(context: &Context, image: &Image) -> bool {
+    let (offset, mut answers) = (image.provenance.offset, Vec::new());
+    if let Some(topic) = image.topics.by_name(OFFSETS_TOPIC) {
+        for (partition, _) in topic.partitions.iter().filter(|(_, it)| it.leader == context.node_id)
+        {
+            answers.push(context.groups.send(partition, GroupRequest::HasApplied(offset)));
+        }
+    }
+    for answer in answers {
+        let Ok(answer) = answer else { return false };
+        let Ok(GroupReply::HasApplied(true)) = answer.await else { return false };
+    }
+    context.partitions.has_kept(offset)
 }
 
 /// Removes the topics that would begin with kept records which the caller may not restore, and returns their results.

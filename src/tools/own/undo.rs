@@ -119,7 +119,9 @@ async fn take_back(cluster: &mut Cluster, wanted: &str, parsed: &Parsed) -> Resu
         line(&format!("Nothing has changed. {options} this."));
         return Ok(if parsed.has("execute") { FAILED } else { 0 });
     }
-    plan.execute(cluster).await.map_err(failure)?;
+    for step in plan.execute(cluster).await.map_err(failure)? {
+        line(&format!("  Changed since the plan: {step}"));
+    }
     line("Done.");
     Ok(0)
 }

@@ -26,11 +26,12 @@ pub(super) async fn undo(cluster: &mut Cluster, asked: &Asked) -> Result<Value, 
     let entry = survey.entries().into_iter().find(|entry| entry.id == asked.id);
     let entry = entry.ok_or_else(|| Fault::unknown("The act is no longer in the list."))?;
     let plan = Plan::of(cluster, &survey, &entry, asked.name.as_deref()).await?;
-    let steps = Vec::from_iter(plan.lines.iter().cloned().chain(plan.acls().iter().map(in_words)));
-    let shown = json!({"steps": steps, "warnings": plan.doubts});
-    let is_confirmed = asked.confirmed.as_ref() == Some(&shown);
+    let mut steps =
+        Vec::from_iter(plan.lines.iter().cloned().chain(plan.acls().iter().map(in_words)));
+    let shown = |steps: &[String]| json!({"steps": steps, "warnings": plan.doubts});
+    let is_confirmed = asked.confirmed == Some(shown(&steps));
     if is_confirmed {
-        plan.execute(cluster).await?;
+        steps.extend(plan.execute(cluster).await?);
     }
-    Ok(json!({"plan": shown, "done": is_confirmed}))
+    Ok(json!({"plan": shown(&steps), "done": is_confirmed}))
 }

@@ -23,7 +23,7 @@ pub async fn holdings(
     traced: Option<&str>,
 ) -> Holdings {
     let acts = undo::acts(image, "").map(|(key, act)| (key.clone(), act)).collect();
-    let mut all = Holdings { offset: image.provenance.offset, acts, ..Holdings::default() };
+    let mut all = Holdings { acts, ..Holdings::default() };
     for (log_dir, device) in logs.devices().iter().enumerate() {
         let mut replicas =
             table.filtered(|replica| replica.log_dir() == log_dir && !replica.is_offline());

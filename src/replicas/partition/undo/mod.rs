@@ -114,6 +114,8 @@ impl Undo {
         let whole = Whole { topic_id, epoch, is_complete, delay_ms, ..Whole::default() };
         let now = self.table.deletions().stamp(&self.clock);
         let note = move |log: &mut Log| {
+            #[cfg(debug_assertions)]
+            vltava_runtime::faults::pass("keep", &log.topic_partition().topic);
             let (partition, records) =
                 (log.topic_partition(), log.log_end_offset() - log.log_start_offset());
             if records > 0 {
