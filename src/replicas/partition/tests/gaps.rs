@@ -3,11 +3,26 @@
 use super::lost::{changed, started};
 use super::*;
 use vltava_metadata::configs::ResourceType;
+use vltava_metadata::delta::Delta;
+use vltava_metadata::mirrors::topic_key;
+use vltava_metadata::own_settings;
 use vltava_metadata::topics::DIRECTORY_UNASSIGNED;
+use vltava_protocol::mirrors::state::Mirror;
+use vltava_protocol::wire::stored::metadata::MetadataRecord;
+
+/// The circumstances of a start.
+#[derive(Clone, Copy, PartialEq)]
+enum Case {
+    Usual,
+    Alone,
+    Compacted,
+    Mirrored,
+    DiskFull,
+}
 
 /// Starts a replica after a crash that has left its first segment with only the batches `kept` of four. The second
 /// segment has two more. Returns the end of the log, and whether records were set aside.
-async fn start_with(kept: [usize; 2], replicas: &[i32], policy: &str) -> (Offset, bool) {
+async fn start_with(kept: [usize; 2], case: Case) -> (Offset, bool) {
     let files = MemoryFiles::new();
     let (Fixture { replica, .. }, mut log) = Fixture::with_records(files.clone(), 4);
     log.roll(None, NOW).unwrap();
@@ -18,12 +33,25 @@ async fn start_with(kept: [usize; 2], replicas: &[i32], policy: &str) -> (Offset
     let file = files.open(path).unwrap();
     file.truncate(0).unwrap();
     file.write_at(&kept.map(|at| batches[at]).concat(), 0).unwrap();
+    let replicas: &[i32] = if case == Case::Alone { &[1] } else { &[1, 2] };
     let mut image = changed(&replica, |partition| {
         (partition.replicas, partition.isr, partition.leader) = (replicas.to_vec(), vec![], -1);
         partition.directories = vec![DIRECTORY_UNASSIGNED; replicas.len()];
         partition.leader_epoch = 3;
     });
-    image.configs.set(ResourceType::TOPIC, "t", "cleanup.policy", Some(policy));
+    match case {
+        Case::Compacted => {
+            image.configs.set(ResourceType::TOPIC, "t", "cleanup.policy", Some("compact"))
+        }
+        Case::Mirrored => {
+            let (key, mirror) = (topic_key(replica.id.topic_id), Mirror::default().encode());
+            let mut delta = Delta::new(&image);
+            delta.replay(&MetadataRecord::Config(own_settings::record(key, Some(mirror)))).unwrap();
+            image = delta.apply(image.provenance).0;
+        }
+        Case::DiskFull => files.fill_under(Some(Path::new("/one/t-0"))),
+        Case::Usual | Case::Alone => {}
+    }
     let (found, _top) = started(Arc::new(log_manager(files.clone())), image, &replica).await;
     let end = found.with_log(|log| log.log_end_offset()).await.unwrap();
     let folders = files.list(Path::new("/one/t-0")).unwrap();
@@ -33,10 +61,16 @@ async fn start_with(kept: [usize; 2], replicas: &[i32], policy: &str) -> (Offset
 #[test]
 fn a_replica_ends_where_a_segment_has_lost_its_last_batches() {
     System::new().block_on(async {
-        assert_eq!(start_with([0, 1], &[1, 2], "delete").await, (2, true));
-        assert_eq!(start_with([0, 1], &[1], "delete").await, (6, false), "no other replica");
-        assert_eq!(start_with([0, 1], &[1, 2], "compact").await, (6, false));
-        assert_eq!(start_with([0, 2], &[1, 2], "delete").await, (6, false), "once compacted");
+        assert_eq!(start_with([0, 1], Case::Usual).await, (2, true));
+        assert_eq!(start_with([0, 2], Case::Usual).await, (6, false), "once compacted");
+        assert_eq!(start_with([0, 1], Case::Alone).await, (6, false));
+        assert_eq!(start_with([0, 1], Case::Compacted).await, (6, false));
+        assert_eq!(start_with([0, 1], Case::Mirrored).await, (6, false));
+        assert_eq!(
+            start_with([0, 1], Case::DiskFull).await,
+            (6, false),
+            "it opens, and loses nothing"
+        );
     });
 }
 
