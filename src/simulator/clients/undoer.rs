@@ -85,7 +85,6 @@ async fn one_round(client: &mut Client, name: &str) -> Option<()> {
             _ => break,
         }
     }
-    client.pause(3_000).await;
     undo(client, &format!("topic {name}: deleted")).await?;
     check(client, name, start, &living, Event::UndoneTopic).await;
     Some(())
