@@ -20,6 +20,7 @@ mod purge;
 mod restore;
 
 use std::collections::BTreeMap;
+use std::pin::Pin;
 use std::time::Duration;
 
 use serde_json::{Value, json};
@@ -39,6 +40,9 @@ use vltava_protocol::wire::messages::describe_log_dirs::DescribeLogDirsRequest;
 /// The longest wait for brokers that are still carrying out an act.
 const CARRIED_OUT_WITHIN: Duration = Duration::from_secs(10);
 
+/// A future in a box is compiled here, and not once more in each crate that awaits it.
+type Pending<'a, T> = Pin<Box<dyn Future<Output = Result<T, ClientError>> + 'a>>;
+
 /// The answers of all brokers.
 #[derive(Debug, Default)]
 pub struct Survey {
@@ -54,16 +58,18 @@ pub struct Survey {
 impl Survey {
     /// Asks all brokers; with a topic's name, for the traces of its deleted records too. Waits for those that have
     /// not carried out all acts yet, or names them in `gaps`.
-    pub async fn take(cluster: &mut Cluster, traced: Option<&str>) -> Result<Self, ClientError> {
-        let (mut pause, mut first) = (Pause::until(CARRIED_OUT_WITHIN), None);
-        loop {
-            let mut survey = Self::ask(cluster, traced).await?;
-            let late = survey.late(*first.get_or_insert(survey.newest().offset));
-            if late.is_empty() || !pause.again().await {
-                survey.gaps.extend(late);
-                return Ok(survey);
+    pub fn take<'a>(cluster: &'a mut Cluster, traced: Option<&'a str>) -> Pending<'a, Self> {
+        Box::pin(async move {
+            let (mut pause, mut first) = (Pause::until(CARRIED_OUT_WITHIN), None);
+            loop {
+                let mut survey = Self::ask(cluster, traced).await?;
+                let late = survey.late(*first.get_or_insert(survey.newest().offset));
+                if late.is_empty() || !pause.again().await {
+                    survey.gaps.extend(late);
+                    return Ok(survey);
+                }
             }
-        }
+        })
     }
 
     /// A line for each broker whose folders may lack something of the acts up to this offset of the metadata.

@@ -2,7 +2,7 @@
 
 use super::acts::{Entry, Kind, value};
 use super::restore::Restore;
-use super::{Survey, counted, reason, refusal};
+use super::{Pending, Survey, counted, reason, refusal};
 use crate::admin::settings::{self, Scope};
 use crate::admin::{acls, topics};
 use crate::offsets::{self, Committer};
@@ -33,7 +33,16 @@ pub struct Plan {
 
 impl Plan {
     /// The plan for an act. Its records return under `name`, if that is given. Changes nothing.
-    pub async fn of(
+    pub fn of<'a>(
+        cluster: &'a mut Cluster,
+        survey: &'a Survey,
+        entry: &'a Entry,
+        name: Option<&'a str>,
+    ) -> Pending<'a, Self> {
+        Box::pin(Self::make(cluster, survey, entry, name))
+    }
+
+    async fn make(
         cluster: &mut Cluster,
         survey: &Survey,
         entry: &Entry,
@@ -154,7 +163,11 @@ impl Plan {
 
     /// Carries the plan out. Success means that the cluster has shown the result. Returns the steps that have
     /// changed because a setting went on deleting.
-    pub async fn execute(&self, cluster: &mut Cluster) -> Result<Vec<String>, ClientError> {
+    pub fn execute<'a>(&'a self, cluster: &'a mut Cluster) -> Pending<'a, Vec<String>> {
+        Box::pin(self.carry_out(cluster))
+    }
+
+    async fn carry_out(&self, cluster: &mut Cluster) -> Result<Vec<String>, ClientError> {
         let mut later = None;
         if let Some(change) = &self.settings {
             settings::alter(cluster, change.clone()).await?;

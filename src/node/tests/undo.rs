@@ -1,6 +1,5 @@
 //! `vltava undo` right after an act, while the broker is still carrying it out.
 
-use std::pin::pin;
 use std::time::Duration;
 
 use super::harness::{Node, config, format, run, with_node};
@@ -29,7 +28,7 @@ fn the_list_waits_for_the_log_of_a_topic_that_is_being_deleted() {
         let held = hold("keep", "just-deleted");
         topics::delete(&mut cluster, vec!["just-deleted".into()], 60_000).await.expect("deleted");
         held.reached().await;
-        let mut taking = pin!(Survey::take(&mut cluster, None));
+        let mut taking = Survey::take(&mut cluster, None);
         let early = tokio::time::timeout(Duration::from_millis(500), &mut taking).await;
         drop(held);
         assert!(early.is_err(), "{early:?}");
