@@ -247,13 +247,46 @@ fn find(nodes: &mut [Node], id: NodeId) -> Result<&mut Node, Error> {
     node.ok_or_else(|| Error::Config(format!("there is no node {id}; the cluster has {all}")))
 }
 
-/// Whether `metadata` has all `running` brokers, each in sync wherever one of them leads.
+/// Whether `metadata` has all `running` brokers, each in sync wherever one of them leads or is about to.
 fn is_settled(metadata: &MetadataResponse, running: &[NodeId]) -> bool {
     let is_in_sync = |partition: &MetadataResponsePartition| {
+        // After a crash of all replicas, the controller compares their logs before it elects one.
+        if partition.leader_id < 0 && partition.offline_replicas.is_empty() {
+            return !partition.replica_nodes.iter().all(|id| running.contains(id));
+        }
         let mut replicas = partition.replica_nodes.iter().filter(|id| running.contains(id));
         !running.contains(&partition.leader_id)
             || replicas.all(|id| partition.isr_nodes.contains(id))
     };
     running.iter().all(|id| metadata.brokers.iter().any(|broker| broker.node_id == *id))
         && metadata.topics.iter().flat_map(|topic| &topic.partitions).all(is_in_sync)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use vltava_protocol::wire::messages::metadata::{
+        MetadataResponseBroker, MetadataResponseTopic,
+    };
+
+    #[test]
+    fn a_partition_without_a_leader_is_awaited_once_all_its_replicas_are_back() {
+        let with = |running: &[NodeId], offline_replicas| {
+            let (leader_id, replica_nodes) = (-1, vec![1, 2]);
+            let partitions = vec![MetadataResponsePartition {
+                leader_id,
+                replica_nodes,
+                offline_replicas,
+                ..Default::default()
+            }];
+            let topics = vec![MetadataResponseTopic { partitions, ..Default::default() }];
+            let brokers = [1, 2]
+                .map(|node_id| MetadataResponseBroker { node_id, ..Default::default() })
+                .into();
+            is_settled(&MetadataResponse { brokers, topics, ..Default::default() }, running)
+        };
+        assert!(!with(&[1, 2], vec![]));
+        assert!(with(&[1], vec![]), "the other node may have more records");
+        assert!(with(&[1, 2], vec![2]), "the other node's disk has failed");
+    }
 }
