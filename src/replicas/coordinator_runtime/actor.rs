@@ -248,7 +248,7 @@ impl<M: Machine> Shard<M> {
         let now = self.spec.now();
         if let ShardPhase::Ready(machine) = &mut self.phase {
             let decision = machine.image_changed(image, now);
-            self.carry_out(decision, ctx);
+            self.carry_out(decision, now, ctx);
         }
     }
 
@@ -289,18 +289,24 @@ impl<M: Machine> Shard<M> {
         if is_survey {
             return self.answer(decision.replies);
         }
-        self.carry_out(decision, ctx);
+        self.carry_out(decision, now, ctx);
     }
 
-    pub(super) fn carry_out(&mut self, decision: Decision<M>, ctx: &mut Context<Self>) {
+    /// Carries out a decision that the machine has made at the time `now`.
+    pub(super) fn carry_out(
+        &mut self,
+        decision: Decision<M>,
+        now: Millis,
+        ctx: &mut Context<Self>,
+    ) {
         let Decision { records, replies, timers, transaction, redundant_before } = decision;
         debug_assert!(
             replies.iter().all(|(ticket, _)| self.waiting.contains_key(ticket)),
             "{}: a request would get a second reply",
             self.spec.replica.name
         );
-        // Convert timers from wall-clock time to monotonic time: the wall clock may jump before they are due.
-        let ahead_ms = self.spec.now() - self.spec.clock.monotonic();
+        // Convert timers from wall-clock time to monotonic time: the wall clock may have jumped since, or may yet.
+        let ahead_ms = now - self.spec.clock.monotonic();
         for (timer, at) in timers {
             self.timers.set(timer, at.map(|at| at.saturating_sub(ahead_ms)));
         }
@@ -455,7 +461,7 @@ impl<M: Machine> Shard<M> {
             for at in decision.timers.iter_mut().filter_map(|(_, at)| at.as_mut()) {
                 *at = at.saturating_add(now - time);
             }
-            self.carry_out(decision, ctx);
+            self.carry_out(decision, now, ctx);
         }
         if !self.is_waiting {
             self.set_alarm(ctx);

@@ -66,6 +66,60 @@ fn a_shard_that_has_failed_does_nothing_more() {
     assert_eq!(fired.load(Ordering::Relaxed), 1);
 }
 
+/// A machine with a timer every 50 ms. The wall clock is set back while that fires.
+struct SetBack(Clock);
+
+impl Machine for SetBack {
+    type Request = ();
+    type Reply = ();
+    type Timer = ();
+
+    fn decide(&mut self, _: Ticket, (): (), _: Millis) -> Decision<Self> {
+        Decision::default()
+    }
+
+    fn fire(&mut self, (): (), now: Millis) -> Decision<Self> {
+        self.0.set_by(-60_000);
+        Decision { timers: vec![((), Some(now + 50))], ..Decision::default() }
+    }
+
+    fn apply(&mut self, _: Offset, _: Millis, _: &StoredRecord) {}
+
+    fn loaded(&mut self, _: &Image, _: Millis) -> Decision<Self> {
+        Decision::default()
+    }
+
+    fn image_changed(&mut self, _: &Arc<Image>, _: Millis) -> Decision<Self> {
+        Decision::default()
+    }
+
+    fn refused((): &(), _: ErrorCode) {}
+}
+
+#[test]
+fn a_jump_of_the_clock_during_a_decision_moves_no_timer() {
+    let clock = Clock::manual(0);
+    actix_rt::System::new().block_on(async {
+        let spec = ShardSpec {
+            leader_epoch: -1,
+            replica: crate::partition::testing::replica(),
+            machine: Arc::new(|_| SetBack(Clock::System)),
+            image: Arc::default(),
+            clock: clock.clone(),
+            deletions: Arc::default(),
+            metrics: Arc::default(),
+        };
+        Shard::create(|ctx| {
+            let mut shard = Shard::new(spec, DeathWatch::nobody());
+            shard.phase = ShardPhase::Ready(SetBack(clock));
+            shard.timers.set((), Some(0));
+            shard.ring(ctx);
+            assert_eq!(shard.timers.earliest(), Some(50));
+            shard
+        });
+    });
+}
+
 /// A machine that writes in transactions and has a timer that is due at once, which writes too.
 struct Hasty;
 

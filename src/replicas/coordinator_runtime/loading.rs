@@ -93,13 +93,14 @@ impl<M: Machine> Shard<M> {
         (since, seen): (&Arc<Image>, &Arc<Image>),
         ctx: &mut Context<Self>,
     ) {
-        let decision = machine.loaded(since, self.spec.now());
+        let now = self.spec.now();
+        let decision = machine.loaded(since, now);
         let Some(waiting) = self.end_load(ShardPhase::Ready(machine), ctx) else { return };
         tracing::info!(partition = %self.spec.replica.name, end, "coordinator shard loaded");
         self.standing = Some(self.spec.metrics.count_shard(ShardState::Active));
         self.next_offset = end;
         self.committed = end;
-        self.carry_out(decision, ctx);
+        self.carry_out(decision, now, ctx);
         // The shard ignored new metadata while it loaded.
         let image = self.spec.image.load_full();
         if !Arc::ptr_eq(&image, seen) {
