@@ -735,6 +735,7 @@ SECTIONS { .text.hot : {
 *(.text._RNvNtCs*_13vltava_client8identity6is_own)
 *(.text._RNvNtCs*_13vltava_config4keys8position)
 *(.text._RNvNtCs*_14vltava_runtime5relay12send_if_late)
+*(.text._RNvNtCs*_14vltava_runtime5relay14before_copying)
 *(.text._RNvNtCs*_14vltava_runtime5relay8waker_of)
 *(.text._RNvNtCs*_14vltava_runtime8blocking5start)
 *(.text._RNvNtCs*_15vltava_metadata5masks11settings_of)

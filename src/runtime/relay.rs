@@ -19,6 +19,8 @@ use tokio::sync::Notify;
 
 /// After this time a busy thread wakes the others between two tasks.
 const DELAY_MAX: Duration = Duration::from_micros(250);
+/// Copying this many bytes takes several times as long as waking a thread.
+const LONG_COPY_BYTES: usize = 128 << 10;
 
 thread_local! {
     static RELAY: RefCell<Option<Relay>> = const { RefCell::new(None) };
@@ -156,6 +158,15 @@ fn waker_of(waker: Waker) -> Waker {
     }
 }
 
+/// Wakes the other threads now if this one is about to copy so many bytes that they should work meanwhile.
+///
+/// A task may handle megabytes before it yields. Without this, the threads would take turns.
+pub fn before_copying(bytes: usize) {
+    if bytes >= LONG_COPY_BYTES {
+        with_relay(Relay::send);
+    }
+}
+
 fn send_if_late() {
     with_relay(|relay| {
         if relay.due_since.is_some_and(|since| since.elapsed() > DELAY_MAX) {
@@ -209,6 +220,23 @@ mod tests {
             };
             assert_eq!(with_relay(listed), Some(vec![2]));
             assert_eq!((first.1.await, second.1.await), (Ok(()), Ok(())));
+        });
+    }
+
+    #[test]
+    fn another_thread_works_during_a_long_copy() {
+        System::new().block_on(async {
+            start();
+            let other = thread();
+            let (wake, ended) = sleeper(&other).await;
+            wake.send(()).unwrap();
+            before_copying(LONG_COPY_BYTES - 1);
+            assert_eq!(with_relay(|relay| relay.due.len()), Some(1));
+            before_copying(LONG_COPY_BYTES);
+            // This thread does not yield again.
+            let (tell, told) = mpsc::channel();
+            std::thread::spawn(move || tell.send(ended.blocking_recv()));
+            assert_eq!(told.recv_timeout(Duration::from_secs(10)), Ok(Ok(())));
         });
     }
 

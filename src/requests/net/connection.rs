@@ -37,6 +37,7 @@ use crate::api::time_slice::TIME_SLICE_MAX;
 use crate::api::{self, Refusal, share_end};
 use vltava_metrics::ApiSlot;
 use vltava_network::transport::Stream;
+use vltava_runtime::relay::before_copying;
 
 /// The most requests in flight on one connection. Kafka's clients have five.
 const IN_FLIGHT_MAX: usize = 64;
@@ -246,6 +247,7 @@ impl Connection {
             }
             let unsent = self.output.queued_bytes();
             if !self.output.is_empty() {
+                before_copying(unsent);
                 if let Poll::Ready(Err(error)) = self.output.poll_flush(&mut self.stream, cx) {
                     return Err(Closed::Io(error));
                 }
@@ -473,6 +475,7 @@ impl Connection {
             self.last_active = Instant::now();
             return Ok(false);
         }
+        before_copying(room);
         let read =
             self.input.poll_read(&mut self.stream, &mut self.share, cx).map_err(Closed::Io)?;
         match read {

@@ -41,6 +41,7 @@ use vltava_metrics::Metrics;
 use vltava_protocol::clock::Clock;
 use vltava_protocol::error::{Error, ErrorCode};
 use vltava_protocol::types::{Millis, Offset};
+use vltava_runtime::relay::before_copying;
 use vltava_runtime::supervision::{DeathWatch, Port};
 
 /// The size of the mailbox. Appends wait in the `inbox` instead.
@@ -239,8 +240,7 @@ impl PartitionActor {
                 Admission::Waits(question) => questions.extend(question),
             }
         }
-        // Clear the verified transactions before the write: if the log rejects the batch, the producer's retry must be
-        // verified again.
+        // Cleared before the write: if the log rejects the batch, the producer's retry must be verified again.
         self.verifying.written();
         #[cfg(debug_assertions)]
         vltava_runtime::faults::pass("append", &self.spec.replica.name.topic);
@@ -250,6 +250,7 @@ impl PartitionActor {
                 true => self.spec.table.deletions().stamp(&self.spec.clock),
                 false => now,
             };
+            before_copying(group.iter().map(|append| append.records.len()).sum());
             let written = log.append_as_leader(&mut group, epoch, time);
             if let Err(error) = written {
                 log_failed_write(&mut self.failed_write_at, log, &error);
