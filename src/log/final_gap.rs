@@ -21,10 +21,10 @@ impl Log {
     }
 
     /// The [`Log::gap`], if it looks like the lost end of a closed segment. A log that is or was compacted has other
-    /// causes for its gaps, and shows the first one inside a segment.
+    /// causes for its gaps.
     pub fn lost_tail(&self) -> Option<Offset> {
-        let (gap, segments) =
-            (self.gap().filter(|_| !self.settings.compact)?, self.view.segments());
+        let gap = self.gap().filter(|_| !self.settings.compact && !self.was_compacted)?;
+        let segments = self.view.segments();
         let segment = segments.iter().rfind(|segment| segment.base_offset() <= gap)?;
         (segment.read_next_offset().ok()? <= gap).then_some(gap)
     }

@@ -150,7 +150,9 @@ impl Log {
         if self.should_roll(&size, header.base_offset, now) {
             self.commit_buffer(now)?;
             self.buffer.clear();
-            self.roll(Some(header.base_offset), now)?;
+            // Offsets that the leader has skipped belong to the new segment. Between two, they look like lost records.
+            let is_far = header.last_offset() - self.log_end_offset() > Offset::from(i32::MAX);
+            self.roll(is_far.then_some(header.base_offset), now)?;
             self.begin_buffer()?;
             self.buffer.next_offset = header.base_offset;
         }

@@ -59,8 +59,8 @@
 //! * *High watermark*: set by the log's owner. Only a truncation moves it back.
 //! * *Last stable offset*: the first offset of the oldest transaction without a committed marker.
 //! * *Recovery point*: all records below it are synced. A check after a crash begins there; it has no other meaning.
-//! * Segments are in order and never overlap. Offsets may be missing in them and between them, after a compaction or if
-//!   a leader's batches had gaps.
+//! * Segments are in order and never overlap. Offsets may be missing in them, after a compaction or if a leader's
+//!   batches had gaps. Appends leave none between two segments, where recovery takes them for lost records.
 //! * Epochs and their first offsets both grow.
 //! * After an error with an unknown effect on the disk, the log is unusable until it is opened again. So there is only
 //!   one way to recover, the same as after a crash. A full disk is no such error: the log stays open, and repeats the

@@ -67,6 +67,7 @@ fn fill(place: &Arc<Place>, dir: &Path, options: &OpenOptions) -> Result<Loaded,
         producers: Producers::default(),
         snapshots: Default::default(),
         gap: None,
+        was_compacted: false,
         new_dir: true,
         topic_id: owner.topic_id,
     })

@@ -42,6 +42,7 @@ use crate::txn_index::AbortedTxn;
 use crate::{OpenOptions, making, names, old_format, tidy};
 use vltava_protocol::error::Error;
 use vltava_protocol::types::{METADATA_TOPIC, Millis, NONE, Offset, TopicId, TopicPartition};
+use vltava_runtime::faults;
 
 /// The state of a log that recovery has read from its directory.
 pub(super) struct Loaded {
@@ -57,6 +58,8 @@ pub(super) struct Loaded {
     pub(super) snapshots: BTreeSet<Offset>,
     /// The offset from which records may be missing after a crash; see [`Log::gap`](crate::Log::gap).
     pub(super) gap: Option<Offset>,
+    /// Whether batches within a segment skip offsets before `gap`, although compaction is off.
+    pub(super) was_compacted: bool,
     /// Whether the directory was created just now.
     pub(super) new_dir: bool,
     /// The topic id of the directory, if it was read.
@@ -81,16 +84,16 @@ pub(super) fn load(
         snapshots: found.snapshots,
         epochs,
         gap: None,
+        was_compacted: false,
     };
     loading.rebuild_missing(&found.unindexed)?;
     let before = loading.epochs.clone();
     let recovered = loading.recover()?;
     // The checkpointed start of the log may be above its end after a power loss.
     let (log_end_offset, producers) = loading.settle_start(recovered)?;
-    let Loading { segments, mut snapshots, mut epochs, gap, .. } = loading;
+    let Loading { segments, mut snapshots, mut epochs, gap, was_compacted, .. } = loading;
     let first = segments.first().expect("`settle_start` leaves at least one segment").base_offset();
-    let has_copies =
-        settings.tier.is_some() && !vltava_runtime::faults::is_planted("start-raised-to-local");
+    let has_copies = settings.tier.is_some() && !faults::is_planted("start-raised-to-local");
     let log_start_offset = options.log_start_offset.max(if has_copies { 0 } else { first });
     // Epochs and snapshots are written before the records are synced, and may be ahead of them.
     epochs.truncate_from_end(log_end_offset);
@@ -129,6 +132,7 @@ pub(super) fn load(
         producers,
         snapshots,
         gap: gap.filter(|gap| *gap < log_end_offset),
+        was_compacted,
         new_dir: false,
         topic_id: None,
     })
@@ -173,6 +177,7 @@ struct Loading<'a> {
     epochs: Epochs,
     /// The offset of the first gap in the checked records.
     gap: Option<Offset>,
+    was_compacted: bool,
 }
 
 /// The offset after the last valid batch; and the producers, if all batches since their snapshot were read.
@@ -181,8 +186,10 @@ type Recovered = (Offset, Option<Producers>);
 /// The result of checking a segment.
 struct Checked {
     next_offset: Offset,
-    /// The offset at which records may be missing between two batches.
-    gap: Option<Offset>,
+    /// Whether any batch skips offsets.
+    has_skips: bool,
+    /// The first offset that the last batch skips.
+    last_skip: Option<Offset>,
     /// The transactions that the valid batches abort.
     aborted: Vec<AbortedTxn>,
     /// The reason why the valid batches end before the file does.
@@ -357,7 +364,11 @@ impl Loading<'_> {
                 or_later(segment.store_indexes())?;
             }
             (position, offset) = (0, checked.next_offset);
-            self.gap = self.gap.or(checked.gap);
+            self.was_compacted |= checked.has_skips && self.gap.is_none();
+            // No checksum covers a batch's offset: only what follows it shows that no bit has flipped.
+            let next = self.segments.get(at + 1).filter(|_| checked.bad.is_none());
+            let is_confirmed = next.is_some_and(|next| next.base_offset() == offset);
+            self.gap = self.gap.or(checked.last_skip.filter(|_| !is_confirmed));
             let Some(why) = checked.bad else {
                 at += 1;
                 continue;
@@ -425,7 +436,8 @@ impl Loading<'_> {
         let mut since_index = 0;
         let mut scanner = Scanner::batches(&*file, position, segment.size(), next_offset);
         let mut end = position;
-        let (mut last_epoch, mut gap, mut aborted) = (NONE, None, Vec::new());
+        let (mut last_epoch, mut aborted) = (NONE, Vec::new());
+        let (mut has_skips, mut last_skip) = (false, None);
         let bad = loop {
             let (found, marker) = match self.next_valid_batch(&mut scanner, segment.base_offset()) {
                 Ok(Some(found)) => found,
@@ -450,10 +462,10 @@ impl Loading<'_> {
                 ));
             }
             last_epoch = header.partition_leader_epoch;
-            // A gap means a half-undone truncation, or that only later writes reached the disk. Compaction leaves gaps
-            // as well.
+            // A lost write leaves invalid bytes, so skipped offsets are those of a compaction or a mirror's source.
             if !self.settings.compact {
-                gap = gap.or_else(|| self.missing(next_offset, header.base_offset));
+                last_skip = self.missing(next_offset, header.base_offset);
+                has_skips |= last_skip.is_some();
             }
             if header.has_producer_id() {
                 let ended = producers.replay(header, marker);
@@ -475,7 +487,7 @@ impl Loading<'_> {
         segment.set_newest(newest);
         segment.set_size(end);
         segment.verified().note(position, end);
-        Ok(Checked { next_offset, gap, aborted, bad })
+        Ok(Checked { next_offset, has_skips, last_skip, aborted, bad })
     }
 
     /// The next batch with a correct crc, and its marker if it is one.

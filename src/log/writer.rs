@@ -94,7 +94,8 @@ pub struct Log {
     pub(super) epochs_stored: bool,
     /// Whether compacted or repaired segments are about to replace others.
     pub(super) replacing: bool,
-    /// Whether a compaction has begun since the log was opened. It may still be writing.
+    /// Whether a compaction has begun since the log was opened, and may still be writing; or recovery has found the
+    /// skipped offsets of an earlier one.
     pub(super) was_compacted: bool,
     /// The damaged segments that are being repaired.
     pub(super) repairs: Repairs,
@@ -166,7 +167,7 @@ impl Log {
             topic_id: loaded.topic_id,
             epochs_stored: loaded.epochs_stored,
             replacing: false,
-            was_compacted: false,
+            was_compacted: loaded.was_compacted,
             repairs: Repairs::default(),
             truncations_before_cleaning: 0,
             rewritten_failures: 0,
@@ -229,9 +230,9 @@ impl Log {
     }
 
     /// The offset from which records may be missing since a crash, although later ones exist. After a power loss a file
-    /// may have its name and none of its bytes, or a later write and not an earlier one. Compacted logs have such gaps
-    /// too, so the log keeps the later records. A follower fetches everything from there again; a leader has no source
-    /// for them. See also [`Log::lost_tail`].
+    /// may have its name and only some of its bytes. Compaction can end a segment early too, so the log keeps the later
+    /// records. A follower fetches everything from there again; a leader has no source for them. See also
+    /// [`Log::lost_tail`].
     pub const fn gap(&self) -> Option<Offset> {
         self.gap
     }

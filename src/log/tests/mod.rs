@@ -27,6 +27,7 @@ mod damage;
 mod diskless;
 mod encryption;
 mod failures;
+mod gaps;
 mod indexes;
 mod interrupted;
 mod journal;
