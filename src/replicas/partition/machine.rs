@@ -215,6 +215,31 @@ impl Machine {
         self.isr.clone_from(&partition.isr);
         self.leaving.clear();
         self.forget_outsiders();
+        self.assert_invariants();
+    }
+
+    /// Checks, in debug builds, what must hold between two calls.
+    fn assert_invariants(&self) {
+        if !cfg!(debug_assertions) {
+            return;
+        }
+        if !self.leads() {
+            let is_idle = self.proposed.is_none() && self.begun.is_none();
+            return assert!(is_idle, "a replica that does not lead has a leader's state: {self:?}");
+        }
+        let is_follower = |id: &NodeId| self.followers.iter().any(|follower| follower.id == *id);
+        let leaders = self.isr.iter().filter(|id| !is_follower(id)).count();
+        assert_eq!(leaders, 1, "the in-sync set must have the leader, and only replicas: {self:?}");
+        if let Some(proposed) = &self.proposed {
+            assert!(
+                proposed.is_sorted_by(|one, next| one.0 < next.0),
+                "a replica is proposed twice"
+            );
+            assert!(
+                proposed.iter().any(|(id, _)| !is_follower(id)),
+                "the leader proposes to leave"
+            );
+        }
     }
 
     /// Stops waiting for replicas that are not in sync, until they fetch again: the controller has removed or refused
@@ -238,6 +263,7 @@ impl Machine {
     /// Records the log's offsets when this node becomes the leader. From here on, only the leader writes to the log.
     pub fn begin(&mut self, high_watermark: Offset, epoch_start: Offset) {
         self.begun = Some(Begun { high_watermark, epoch_start });
+        self.assert_invariants();
     }
 
     /// Records a follower's fetch. True if there is a new proposal.
@@ -300,7 +326,9 @@ impl Machine {
             let follower = self.followers.iter().find(|follower| follower.id == id);
             (id, follower.map_or(NONE.into(), |follower| follower.broker_epoch))
         };
+        debug_assert!(self.proposed.is_none(), "the last proposal may still take effect");
         self.proposed = Some(isr.into_iter().map(epoch).collect());
+        self.assert_invariants();
     }
 
     /// The proposal that waits for the controller's answer.
@@ -371,7 +399,9 @@ impl Machine {
     /// Moves the high watermark as far as the replicas allow, and gives it. `written` is the end of the records that
     /// this leader has written, and synced if the topic asks for that. None while the epoch has not begun.
     pub fn commit(&mut self, written: Offset, now: Millis, limits: Limits) -> Option<Offset> {
+        self.assert_invariants();
         let end = self.replicated(written, now, limits);
+        debug_assert!(end.is_none_or(|end| end <= written), "unwritten records are committed");
         let begun = self.begun.as_mut()?;
         begun.high_watermark = begun.high_watermark.max(end.unwrap_or(UNKNOWN));
         Some(begun.high_watermark)

@@ -197,6 +197,30 @@ impl Machine {
         self.changed.insert(id);
     }
 
+    /// Checks, in debug builds, that all that is counted by phases agrees with the partitions.
+    fn assert_invariants(&self) {
+        if !cfg!(debug_assertions) {
+            return;
+        }
+        let (mut rounds, mut writing) = (Vec::new(), BTreeMap::new());
+        let (mut ready, mut delayed) = (0, BTreeSet::new());
+        for (id, partition) in &self.partitions {
+            match partition.phase {
+                Phase::Busy(round) => rounds.push(round),
+                Phase::Writing(round) => {
+                    rounds.push(round);
+                    *writing.entry(round).or_default() += 1;
+                }
+                Phase::Ready => ready += 1,
+                Phase::Delayed(until) => drop(delayed.insert((until, *id))),
+                Phase::Moved | Phase::Outdated => {}
+            }
+        }
+        let awaited = rounds.iter().filter(|round| **round == self.round).count();
+        assert_eq!((self.busy, self.awaited, self.ready), (rounds.len(), awaited, ready));
+        assert_eq!((&self.writing, &self.delayed), (&writing, &delayed));
+    }
+
     fn begin_job(&mut self, round: Round) {
         self.busy += 1;
         self.awaited += usize::from(round == self.round);
@@ -322,6 +346,7 @@ impl Machine {
 
     /// Builds the session part of the next fetch request.
     pub(crate) fn request(&mut self) -> Outline {
+        self.assert_invariants();
         if std::mem::take(&mut self.awaited) > 0 {
             self.late_since = self.busy_since;
         }

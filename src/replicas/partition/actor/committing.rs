@@ -51,6 +51,18 @@ impl Uncommitted {
         }
     }
 
+    /// Checks, in debug builds, what must hold after each group of appends to a log that ends at `log_end`.
+    fn assert_invariants(&self, log_end: Offset) {
+        if cfg!(debug_assertions) {
+            assert!(self.written <= log_end, "offset {} is not in the log", self.written);
+            // A repeated batch has the offsets of its first attempt.
+            let new = self.waiting.iter().map(|it| it.appended).filter(|it| !it.duplicate);
+            assert!(new.is_sorted_by_key(|it| it.last_offset), "waiting appends are out of order");
+            let last = self.waiting.back().map(|it| it.appended.last_offset);
+            assert!(last < Some(log_end), "an append waits for offset {last:?}, beyond the log");
+        }
+    }
+
     /// Answers the appends below `high_watermark`. They are in the log for good, but if too few replicas are in sync
     /// the producer gets an error that says so.
     fn answer(&mut self, high_watermark: Offset, has_enough: bool) {
@@ -132,6 +144,7 @@ impl PartitionActor {
                     _ => answer.send(),
                 }
             }
+            self.uncommitted.assert_invariants(log.log_end_offset());
             self.commit(ctx);
         }
         self.check_log(ctx);
