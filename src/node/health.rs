@@ -16,7 +16,7 @@ use crate::parts::NodeParts;
 use vltava_broker::lifecycle::State;
 use vltava_metadata::Image;
 use vltava_protocol::types::{NodeId, TopicIdPartition};
-use vltava_replicas::partition::fitness::all_stand_aside;
+use vltava_replicas::partition::fitness::all_yield;
 use vltava_requests::api::problems;
 use vltava_requests::net::metrics_actor::Checks;
 
@@ -110,7 +110,7 @@ pub(super) fn lagging(
                 && !state.is_in_sync(node_id)
                 && !state.adding_replicas.contains(&node_id);
             let id = TopicIdPartition { topic_id: topic.id, partition };
-            if lags && !(all_stand_aside(state) && lacks_key(id)) {
+            if lags && !(all_yield(state) && lacks_key(id)) {
                 count += 1;
                 if count <= NAMED_MAX {
                     names.push(format!("{}-{partition}", topic.name));

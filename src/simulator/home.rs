@@ -292,7 +292,7 @@ impl Home {
     pub(super) fn has_offline_replicas(&self) -> bool {
         let node = self.node.as_ref();
         node.is_some_and(|node| {
-            node.replicas().all().iter().any(|it| it.is_offline() && !it.is_homeless())
+            node.replicas().all().iter().any(|it| it.is_offline() && !it.status().lacks_log())
         })
     }
 

@@ -14,6 +14,7 @@ use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::NodeId;
 use vltava_protocol::wire::messages::delete_topics::DeleteTopicsRequest;
 use vltava_protocol::wire::messages::metadata::MetadataRequest;
+use vltava_replicas::partition::status::Status;
 use vltava_runtime::device::{Fault, Health};
 use vltava_testing::until;
 
@@ -148,7 +149,7 @@ fn a_leader_whose_disk_is_full_hands_over() {
         files.fill_under(None);
         until(|| {
             in_sync(&other, 0) == [2, 3]
-                && replica(&full, "t", 0).is_some_and(|one| !one.stands_aside())
+                && replica(&full, "t", 0).is_some_and(|one| one.status() == Status::Serving)
         })
         .await;
         for node in [full, other, controller] {

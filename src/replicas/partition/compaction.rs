@@ -132,7 +132,7 @@ impl Compaction {
         // Report damage, because no consumer may ever read it and the log would grow for ever. But only if another
         // replica can supply the records: otherwise the leader would resign after each compaction attempt.
         if let (Err(Early::Failed(error)), Some(offset)) = (&done, damaged_at.get())
-            && self.replica.may_recopy()
+            && self.replica.standing().may_recopy
             // A truncation during the compaction looks like damage.
             && self.replica.with_log(|log| log.truncations()).await == Ok(truncations)
         {

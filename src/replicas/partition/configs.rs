@@ -75,7 +75,7 @@ impl PartitionManager {
                 let id = &replica.id;
                 if let Some(partition) = image.topics.partition_by_id(id.topic_id, id.partition) {
                     // `min.insync.replicas` decides whether a damaged replica may fetch its records again.
-                    replica.update_isr(self.spec.node_id, partition);
+                    replica.update_standing(self.spec.node_id, partition);
                 }
             }
         }

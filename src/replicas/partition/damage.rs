@@ -7,14 +7,13 @@
 //!
 //! Where that is impossible, because the topic is compacted or the leader's records do not fit, it deletes the damaged
 //! segment and all later ones, and fetches them again ([`Cure::Recopy`]). That deletes intact records too, so
-//! [`OTHERS_MIN`] others must be in sync meanwhile: one of them may be damaged at another place, where this log has the
+//! two others must be in sync meanwhile: one of them may be damaged at another place, where this log has the
 //! last intact copy of a batch.
 //!
 //! Both repair methods need `min.insync.replicas` other replicas in sync, or writers would stall. With fewer, a repair
 //! ends, a leader only lets another one lead, and the log stays as it is. The log of a replica that is in sync or an
 //! eligible leader (KIP-966) is never truncated: it may be elected, and consumers would lose committed records.
 
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use actix::{Context, Handler};
@@ -22,11 +21,10 @@ use tokio::time::Instant;
 
 use super::actor::PartitionActor;
 use super::replica::Replica;
-use super::reports::Placed;
+use super::status::Occasion;
 use vltava_log::lookup::SearchError;
-use vltava_metadata::topics::{DIRECTORY_LOST, DIRECTORY_MIGRATING, PartitionRegistration};
 use vltava_protocol::error::{Error, ErrorCode};
-use vltava_protocol::types::{LeaderEpoch, Millis, NodeId, Offset};
+use vltava_protocol::types::{LeaderEpoch, Millis, Offset};
 
 /// How long a replica that resigns sends readers to the leader or the next one. After that they get the damage as an
 /// error: the controller knows no directories (before metadata version 3.7), or has refused.
@@ -38,9 +36,6 @@ const SILENCE_MAX_MS: Millis = 2_000;
 /// How long a leader keeps leading with damaged records after the only other in-sync replica could not repair them.
 /// Otherwise two replicas with the same damage would lead alternately, each alone in the in-sync set.
 const UNREPAIRED: Duration = Duration::from_secs(300);
-
-/// How many other replicas must be in sync, at least, while one deletes records and fetches them again.
-const OTHERS_MIN: usize = 2;
 
 /// How a follower with damaged records is restored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -77,37 +72,14 @@ impl Damage {
 }
 
 impl Replica {
-    /// Updates the replica's in-sync state from newer metadata.
-    pub(super) fn update_isr(&self, me: NodeId, partition: &PartitionRegistration) {
-        // Kafka caps the setting at the number of replicas.
-        let isr_min = self.settings().replication.isr_min.min(partition.replicas.len());
-        let others = partition.isr.iter().filter(|id| **id != me).count();
-        // Before metadata version 3.7 the controller knows no directories, and cannot be told of a damaged replica.
-        let can_resign = partition.directory(me) != Some(DIRECTORY_MIGRATING);
-        let may_leave = |others_min: usize| can_resign && others >= isr_min.max(others_min);
-        self.may_be_elected.store(partition.is_complete(me), Ordering::Release);
-        self.may_repair.store(may_leave(1), Ordering::Release);
-        self.may_recopy.store(may_leave(OTHERS_MIN), Ordering::Release);
-    }
-
-    /// Whether this replica has all committed records by the metadata, so that the controller may elect it.
-    pub(crate) fn may_be_elected(&self) -> bool {
-        self.may_be_elected.load(Ordering::Acquire)
-    }
-
-    /// Whether enough others are in sync that this replica may delete damaged records and fetch them again.
-    pub(super) fn may_recopy(&self) -> bool {
-        self.may_recopy.load(Ordering::Acquire)
-    }
-
     /// The repair method for this damage; none if too few other replicas are in sync.
     fn cure(&self, damage: &Damage) -> Option<Cure> {
         let is_repairable = !self.settings().log.compact
             && damage.unrepaired.is_none_or(|(epoch, _)| epoch != self.leader_epoch())
-            && self.may_repair.load(Ordering::Acquire);
+            && self.standing().may_repair;
         match is_repairable {
             true => Some(Cure::Repair(damage.from)),
-            false => self.may_recopy().then_some(Cure::Recopy(damage.from)),
+            false => self.standing().may_recopy.then_some(Cure::Recopy(damage.from)),
         }
     }
 
@@ -163,7 +135,7 @@ impl Replica {
             unrepaired: damage.and_then(|known| known.unrepaired),
         };
         let may_resign = match leads {
-            true => has_others && (self.may_recopy() || !known.is_unrepaired()),
+            true => has_others && (self.standing().may_recopy || !known.is_unrepaired()),
             false => self.cure(&known).is_some(),
         };
         if known.resigned_at.is_none() && may_resign && self.actor().try_send(Resign).is_ok() {
@@ -240,9 +212,7 @@ impl Handler<Resign> for PartitionActor {
         tracing::warn!(partition = %replica.name, "damaged records: the replica leaves the in-sync set");
         // Makes the fetcher check for damage before it fetches again.
         self.spec.table.count_log_failure();
-        // The manager reports the true directory again as soon as the metadata shows `DIRECTORY_LOST`.
-        if self.spec.placed.try_send(Placed { id: replica.id, directory: DIRECTORY_LOST }).is_err()
-        {
+        if !self.spec.reporter.report(replica, Occasion::Resignation) {
             replica.resign_later();
         }
     }
@@ -259,8 +229,9 @@ mod tests {
     use super::super::testing::{replica, running};
     use super::*;
     use vltava_config::{Config, LogConfig};
-    use vltava_metadata::topics::DIRECTORY_UNASSIGNED;
+    use vltava_metadata::topics::{DIRECTORY_UNASSIGNED, PartitionRegistration};
     use vltava_protocol::clock::Clock;
+    use vltava_protocol::types::NodeId;
 
     /// Tells the replica of node 1 which node leads, and which replicas are in sync.
     fn lead(replica: &Replica, leader: NodeId, leader_epoch: LeaderEpoch, isr: &[NodeId]) {

@@ -24,6 +24,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::replica::Replica;
+use super::status::Cause;
 use vltava_log::manager::LogManager;
 use vltava_log::view::PartitionView;
 use vltava_log::{Log, OpenOptions, Owner, names};
@@ -395,7 +396,7 @@ fn exchange_names(
     if let Err(error) = undone.and_then(|()| rename(logs, copy, &moving.name)) {
         // The metadata names the future log's directory, so the next start would use the unfinished copy.
         tracing::error!(partition = %name, %error, "an unfinished copy may have the partition's directory name: taking the replica offline");
-        moving.replica.set_offline();
+        moving.replica.set_offline(Cause::LogFailing);
     }
     Err(error)
 }

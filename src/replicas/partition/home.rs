@@ -32,7 +32,7 @@ pub(super) enum Home {
 /// The prefix of each [`unknown_directory`].
 const UNKNOWN: &[u8] = b"vltava";
 
-/// The placeholder directory id stored in the metadata for a replica in [`Home::Unknown`], or one that stands aside. No
+/// The placeholder directory id stored in the metadata for a replica in [`Home::Unknown`], or one that yields. No
 /// directory has it, so the replica counts as offline. Unlike `LOST`, it does not tell later starts that a log existed:
 /// they would wait for ever for one never created. It is derived from the node's directory ids, so it changes with any
 /// disk.
@@ -49,6 +49,17 @@ pub(super) fn is_unknown_directory(directory: Uuid) -> bool {
     directory.as_bytes().starts_with(UNKNOWN)
 }
 
+/// The index of the log directory with this id, if it works.
+pub(super) fn working_dir(logs: &LogManager, directory: Uuid) -> Option<usize> {
+    let found = (0..logs.dirs().len()).find(|at| logs.directory_id(*at) == Some(directory));
+    found.filter(|at| logs.is_working(*at))
+}
+
+/// Whether a log directory of the configuration has failed. Records that are missing may be there.
+pub(super) fn misses_directories(logs: &LogManager) -> bool {
+    logs.dirs().iter().any(LogDir::is_offline)
+}
+
 impl PartitionManager {
     /// The log directory of a replica that has no actor yet.
     pub(super) fn home(
@@ -59,7 +70,7 @@ impl PartitionManager {
     ) -> Home {
         let directory = registration.directory(self.spec.node_id);
         let named = directory.filter(|directory| !is_reserved(directory));
-        let working = named.and_then(|named| self.working_dir(named));
+        let working = named.and_then(|named| working_dir(&self.spec.logs, named));
         let usual = working.map_or(Home::Any, Home::Named);
         // A log that was found counts wherever it is: a move was interrupted, or an operator has moved it.
         if self.has_found(name, id) {
@@ -78,7 +89,7 @@ impl PartitionManager {
         if is_directory_gone || is_old && self.has_trace_of_log(name, id, registration) {
             return Home::Missing;
         }
-        match is_old && self.misses_directories() {
+        match is_old && misses_directories(&self.spec.logs) {
             // The replica is from before the metadata recorded log directories.
             true if directory == Some(DIRECTORY_MIGRATING) => Home::Missing,
             true => Home::Unknown,
@@ -103,15 +114,8 @@ impl PartitionManager {
                 && matches!(self.home(&replica.name, id, registration), Home::Named(_) | Home::Any)
         };
         !registration.adding_replicas.contains(&self.spec.node_id)
-            && (!self.misses_directories() || is_being_restored())
+            && (!misses_directories(&self.spec.logs) || is_being_restored())
             && !self.replaced.contains(&id)
-    }
-
-    /// The index of the log directory with this id, if it works.
-    pub(super) fn working_dir(&self, directory: Uuid) -> Option<usize> {
-        let logs = &self.spec.logs;
-        let found = (0..logs.dirs().len()).find(|at| logs.directory_id(*at) == Some(directory));
-        found.filter(|at| logs.is_working(*at))
     }
 
     /// Whether an earlier process has left a trace of a log that was not found, whatever directory the metadata names.
@@ -146,17 +150,12 @@ impl PartitionManager {
         !self.spec.logs.is_of_another(log_dir, name, id.topic_id)
     }
 
-    /// Whether a log directory of the configuration has failed. Records that are missing may be there.
-    pub(super) fn misses_directories(&self) -> bool {
-        self.spec.logs.dirs().iter().any(LogDir::is_offline)
-    }
-
     /// Whether a replica may begin with an empty log, and copy its records from the leader.
     pub(super) fn may_copy(&self, image: &Image, registration: &PartitionRegistration) -> bool {
         // An older image may not know that this replica was in sync when the node stopped. And while nobody leads, the
         // controller may fall back on the last leader, even if it is neither in sync nor eligible.
         self.is_registered_in(image)
-            && !self.misses_directories()
+            && !misses_directories(&self.spec.logs)
             && registration.leader().is_some()
             && !registration.is_complete(self.spec.node_id)
     }
@@ -173,11 +172,10 @@ impl PartitionManager {
         // metadata version 3.7, the metadata has no directories and never shows the loss.
         let directory = registration.directory(self.spec.node_id);
         let is_known = matches!(directory, Some(DIRECTORY_LOST | DIRECTORY_MIGRATING));
+        let status = replica.status();
         let is_unusable =
-            replica.is_log_unusable() && !self.replaced.contains(&replica.id) && is_known;
-        replica.is_offline()
-            && (is_unusable || replica.is_homeless())
-            && self.may_copy(image, registration)
+            status.has_unusable_log() && !self.replaced.contains(&replica.id) && is_known;
+        (is_unusable || status.lacks_log()) && self.may_copy(image, registration)
     }
 
     /// Whether the image includes the registration of this process, and so all earlier decisions about this node.

@@ -21,9 +21,8 @@ impl Replica {
         self.machine.lock().update(me, now, partition);
         let is_alone = partition.replicas == [me];
         let was_alone = self.is_alone.swap(is_alone, Ordering::SeqCst);
-        self.update_isr(me, partition);
+        self.update_standing(me, partition);
         self.history.lock().update(me, partition);
-        self.fitness.update(me, partition);
         self.set_leadership(partition.leader, partition.leader == me, partition.leader_epoch);
         self.shared_view().waiters().changed();
         // Recheck the high watermark: pending appends may be waiting for replicas that were removed.

@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::home::misses_directories;
 use super::replica::Replica;
+use super::status::{Cause, Status};
 use super::table::PartitionTable;
 use vltava_log::Log;
-use vltava_log::log_dir::LogDir;
 use vltava_log::manager::LogManager;
 use vltava_protocol::log_ends::{Holding, LogEnd, Report};
 use vltava_protocol::types::{LeaderEpoch, NONE};
@@ -66,10 +67,10 @@ impl Surveyor {
         // Asked in the partition's actor, behind the last append of an earlier epoch.
         let asked =
             replica.device().unless_stuck(replica.with_log(move |log| end_of(log, epoch))).await;
-        let is_missing = replica.is_homeless() && !self.logs.dirs().iter().any(LogDir::is_offline);
+        let status = replica.status();
+        let is_missing = status.lacks_log() && !misses_directories(&self.logs);
         // An unusable log that is known to be the best must not be passed over without an operator.
-        let is_useless =
-            replica.is_log_unusable() && !replica.may_be_elected() && !replica.is_ahead();
+        let is_useless = status == Status::Offline(Cause::Unusable) && !replica.may_be_elected();
         let holding = match asked {
             Ok(Ok(end)) if !replica.is_offline() => match replica.obstacle(&self.table, &self.logs)
             {

@@ -35,15 +35,16 @@ use tokio::task::JoinHandle;
 
 use super::configs::opening_max;
 use super::directories::{Fate, make_dirs, remove_deleted, remove_replica};
-use super::home::Home;
+use super::home::{Home, misses_directories};
 use super::kept::Review;
 use super::mover_actor::Mover;
 use super::name_queue::NameQueue;
 use super::opening::Opening;
 use super::places::Places;
 use super::replica::Replica;
-use super::reports::Placed;
+use super::reports::{Placed, Reporter};
 use super::settings::TopicSettings;
+use super::status::Cause;
 use super::table::PartitionTable;
 use super::undo::Limit;
 use super::upkeep_actor::ROOM_EVERY;
@@ -123,8 +124,7 @@ pub struct PartitionManager {
     /// The partitions whose replica was replaced because its log was unusable. That is done once for each: if the new
     /// log fails too, the cause is not the log.
     pub(super) replaced: HashSet<TopicIdPartition>,
-    /// The replicas that have started with [`Home::Unknown`].
-    pub(super) unknown: HashSet<TopicIdPartition>,
+    pub(super) reporter: Arc<Reporter>,
     /// The number of log failures at the manager's last check.
     log_failures: u64,
     /// The topic metadata at the last log directory check, if all replicas were online and in the right directory.
@@ -137,8 +137,10 @@ impl PartitionManager {
     pub fn new(spec: ManagerSpec, watch: DeathWatch) -> Self {
         let dirs = spec.logs.dirs().len();
         let config = spec.config.load_full();
+        let ManagerSpec { node_id, table, logs, placed, .. } = spec.clone();
         Self {
             spec,
+            reporter: Arc::new(Reporter { node_id, table, logs, placed }),
             opening: Opening::new(dirs, opening_max(&config)),
             closing: Opening::new(dirs, opening_max(&config)),
             places: Places::new(dirs),
@@ -150,7 +152,6 @@ impl PartitionManager {
             started: Vec::new(),
             late: Vec::new(),
             replaced: HashSet::new(),
-            unknown: HashSet::new(),
             log_failures: 0,
             agreed: None,
             watch,
@@ -340,12 +341,13 @@ impl PartitionManager {
             if let Some(lost) =
                 known.take_if(|replica| self.is_replaceable(replica, image, registration))
             {
-                if lost.is_log_unusable() {
+                let is_unusable = lost.status().has_unusable_log();
+                if is_unusable {
                     tracing::warn!(partition = %lost.name, "the replica's log is unusable: fetching its records from other replicas");
                     self.replaced.insert(id);
                 }
                 // An unclean election may have made this the only log with some records.
-                self.remove(&lost, if lost.is_log_unusable() { Fate::Kept } else { Fate::Deleted });
+                self.remove(&lost, if is_unusable { Fate::Kept } else { Fate::Deleted });
             }
             let replica = known.unwrap_or_else(|| {
                 let settings =
@@ -359,7 +361,7 @@ impl PartitionManager {
                 replica
             });
             replica.update(self.spec.node_id, self.spec.clock.monotonic(), registration);
-            self.report_directory(&replica, registration);
+            self.reporter.compare(&replica, registration);
             self.agreed = None;
         }
         self.start_replicas(started);
@@ -368,8 +370,8 @@ impl PartitionManager {
     /// Gives a new replica its log directory, or takes it offline if its log is missing.
     fn settle(&mut self, replica: &Replica, image: &Image, registration: &PartitionRegistration) {
         // With `unclean.leader.election.enable`, a replica may even lead without its records.
-        let gives_up =
-            replica.settings().config.unclean_leader_election_enable && !self.misses_directories();
+        let gives_up = replica.settings().config.unclean_leader_election_enable
+            && !misses_directories(&self.spec.logs);
         let (name, id) = (&replica.name, replica.id);
         let wants_stray = self.wants_stray(replica, image, registration);
         replica.takes_stray.store(wants_stray, Ordering::Release);
@@ -388,8 +390,8 @@ impl PartitionManager {
             Home::Missing if gives_up || self.may_copy(image, registration) => None,
             Home::Missing | Home::Unknown => {
                 tracing::error!(partition = %replica.name, "the replica's log is missing: it stays offline until another replica leads; see docs/recovery.md");
-                replica.set_homeless();
-                self.unknown.extend((home == Home::Unknown).then_some(replica.id));
+                let cause = if home == Home::Unknown { Cause::Unlocated } else { Cause::Missing };
+                replica.set_offline(cause);
                 Some(0)
             }
         };
@@ -448,7 +450,6 @@ impl PartitionManager {
     /// Removes a replica from the table, ends its actor, and renames its directory.
     fn remove(&mut self, replica: &Arc<Replica>, fate: Fate) {
         self.spec.table.change(|table| table.remove(replica));
-        self.unknown.remove(&replica.id);
         // A later topic of the same name may use another log directory.
         let copy = self.places.forget(&replica.name, replica.log_dir());
         self.remove_dirs(copy.into_iter().filter(|_| fate != Fate::Kept).collect());

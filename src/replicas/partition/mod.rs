@@ -6,7 +6,8 @@
 //! # In which order to read
 //!
 //! 1. [`replica`] is a partition as the rest of the node sees it: its view, the address of its actor, its leadership.
-//!    [`table`] has all replicas.
+//!    [`table`] has all replicas. [`status`] says why a replica is offline or does not lead, and `standing` what the
+//!    other replicas allow it to do.
 //! 2. `actor` is the writer. Its part `lifecycle` opens and closes the log, `syncing` waits for syncs, `committing` for
 //!    other replicas. [`append`] is the type of an append, `inbox` the queue in front of the actor, `verifying` holds
 //!    appends that wait for a transaction coordinator.
@@ -15,7 +16,7 @@
 //!    lets another one lead, and repairs them. `deletion` waits until the followers have deleted records.
 //! 4. [`manager_actor`] applies the metadata to the replicas; `starting` starts their actors, and `configs` changes
 //!    their settings. `places` chooses their log directories, `home` decides what happens if one is missing,
-//!    [`reports`] what the controller must know of them, and `directories` creates and removes the partitions' own.
+//!    [`reports`] tells the controller of them, and `directories` creates and removes the partitions' own.
 //! 5. Three actors work on all partitions: [`upkeep_actor`] (retention, syncs, checkpoints; scheduled by `upkeep`),
 //!    [`cleaner_actor`] (`cleaner` picks the logs, `compaction` compacts one), [`mover_actor`] (moves to other log
 //!    directories; [`future_log`] is the copy). [`expiry`] runs retention and compaction when a test asks for it.
@@ -82,7 +83,9 @@ mod purge;
 pub mod replica;
 pub mod reports;
 pub(crate) mod settings;
+mod standing;
 mod starting;
+pub mod status;
 pub mod table;
 pub mod testing;
 #[cfg(test)]

@@ -25,7 +25,7 @@ use tokio::sync::{Semaphore, SemaphorePermit, oneshot};
 use super::directories::until_removable;
 use super::future_log::{self, FutureLog, Move, Swapped};
 use super::replica::Replica;
-use super::reports::{Announce, Placed, directory_to_report};
+use super::reports::{Announce, Placed, directory_to_announce};
 use super::table::PartitionTable;
 use super::throttle::Throttle;
 use vltava_config::{Config, paths};
@@ -337,7 +337,7 @@ impl Copying {
         let (spec, replica) = (&self.spec, &self.moving.replica);
         while self.moving.was_announced()
             && self.has_replica()
-            && let Some(directory) = directory_to_report(&spec.table, &spec.logs, replica)
+            && let Some(directory) = directory_to_announce(&spec.table, &spec.logs, replica)
         {
             if replica.is_offline() {
                 tokio::time::sleep(BACKOFF).await;

@@ -23,9 +23,12 @@ use super::fitness::Fitness;
 use super::history::History;
 use super::machine::Machine;
 use super::settings::ReplicaSettings;
+use super::standing::Standing;
+use super::status::{Cause, Status};
 use vltava_log::view::{FetchData, PartitionView, ReadRange};
 use vltava_log::waiters::Waiters;
 use vltava_log::{Log, Owner};
+use vltava_metadata::topics::PartitionRegistration;
 use vltava_metrics::{PartitionCounts, TopicCounts};
 use vltava_protocol::error::{Error, ErrorCode};
 use vltava_protocol::types::{LeaderEpoch, NONE, NodeId, Offset, TopicIdPartition, TopicPartition};
@@ -69,19 +72,8 @@ pub struct Replica {
     is_published: AtomicBool,
     /// The log corruption that readers have found.
     pub(super) damage: Mutex<Option<Damage>>,
-    /// See [`Replica::may_be_elected`].
-    pub(super) may_be_elected: AtomicBool,
-    /// Whether enough other replicas are in sync for this one to stay out of the in-sync set while its damaged segments
-    /// are repaired.
-    pub(super) may_repair: AtomicBool,
-    /// See [`Replica::may_recopy`].
-    pub(super) may_recopy: AtomicBool,
-    /// Whether the log has failed so that only a copy of another replica's log can restore it.
-    is_log_unusable: AtomicBool,
-    /// Whether the node has started without the log, which may have had records.
-    is_homeless: AtomicBool,
-    /// Whether the log has a later leader epoch than the metadata.
-    pub(super) is_ahead: AtomicBool,
+    status: Mutex<Status>,
+    standing: Mutex<Standing>,
     /// Whether a stray of the partition is to become the log, when that is first opened.
     pub(super) takes_stray: AtomicBool,
     pub(super) history: Mutex<History>,
@@ -120,12 +112,8 @@ impl Replica {
             commit_due: Arc::default(),
             is_published: AtomicBool::new(false),
             damage: Mutex::default(),
-            may_be_elected: AtomicBool::new(true),
-            may_repair: AtomicBool::new(false),
-            may_recopy: AtomicBool::new(false),
-            is_log_unusable: AtomicBool::new(false),
-            is_homeless: AtomicBool::new(false),
-            is_ahead: AtomicBool::new(false),
+            status: Mutex::default(),
+            standing: Mutex::default(),
             takes_stray: AtomicBool::new(false),
             history: Mutex::default(),
             fitness: Fitness::default(),
@@ -197,36 +185,39 @@ impl Replica {
         self.view.waiters().changed();
     }
 
-    /// Takes the replica offline after its log has failed for good.
-    pub(super) fn set_offline(&self) {
-        self.set_open(false);
+    /// What the replica can do.
+    pub fn status(&self) -> Status {
+        *self.status.lock()
+    }
+
+    /// Takes the replica offline for good.
+    pub(super) fn set_offline(&self, cause: Cause) {
+        let mut status = self.status.lock();
+        *status = Status::Offline(cause).max(*status);
         self.view.set_offline(true);
+        drop(status);
+        self.set_open(false);
     }
 
-    /// Marks the log as permanently unusable. When others have all records, the manager replaces this replica by a new
-    /// one, which copies them.
-    pub(super) fn set_log_unusable(&self) {
-        self.is_log_unusable.store(true, Ordering::Release);
+    /// Makes a replica that is online yield, or serve again. True if that changes its status.
+    pub(super) fn set_yielding(&self, yields: bool) -> bool {
+        let wanted = if yields { Status::Yielding } else { Status::Serving };
+        let mut status = self.status.lock();
+        !matches!(*status, Status::Offline(_)) && std::mem::replace(&mut *status, wanted) != wanted
     }
 
-    pub(super) fn is_log_unusable(&self) -> bool {
-        self.is_log_unusable.load(Ordering::Acquire)
+    /// Applies newer metadata or settings to the replica of node `me`.
+    pub(super) fn update_standing(&self, me: NodeId, partition: &PartitionRegistration) {
+        *self.standing.lock() = Standing::of(me, partition, self.settings().replication.isr_min);
     }
 
-    /// Takes a new replica offline because its log is missing. No empty one is made in its place.
-    pub(super) fn set_homeless(&self) {
-        self.is_homeless.store(true, Ordering::Release);
-        self.set_offline();
+    pub(super) fn standing(&self) -> Standing {
+        *self.standing.lock()
     }
 
-    /// Whether the replica is offline because its log is missing.
-    pub fn is_homeless(&self) -> bool {
-        self.is_homeless.load(Ordering::Acquire)
-    }
-
-    /// Whether the replica is offline because the metadata is older than its log.
-    pub fn is_ahead(&self) -> bool {
-        self.is_ahead.load(Ordering::Acquire)
+    /// Whether this replica has all committed records by the metadata, so that the controller may elect it.
+    pub(crate) fn may_be_elected(&self) -> bool {
+        !self.standing().is_incomplete
     }
 
     /// The facts by which a cut of the log is judged.
@@ -307,7 +298,7 @@ impl Replica {
         Owner { topic_id: Some(self.id.topic_id), leader_epoch, is_alone: self.is_alone() }
     }
 
-    /// Whether its log has failed.
+    /// Whether its status is offline. Takes no lock.
     pub fn is_offline(&self) -> bool {
         self.view.is_offline()
     }

@@ -1,19 +1,23 @@
-//! Decides which log directory the controller must know for each replica of this node (KIP-858).
+//! Tells the controller of the [status](super::status) of this node's replicas, by their log directories (KIP-858).
 //!
 //! The controller elects a replica only while its directory works, and the next start looks for the records there. So
 //! no report may get lost: the manager compares the metadata with the replicas after each change and every few seconds,
 //! and reports each difference again. `broker::assignments_actor` sends the reports.
 
+use std::sync::Arc;
+
 use tokio::sync::oneshot;
 
-use super::home::{is_unknown_directory, unknown_directory};
+use super::home::{misses_directories, unknown_directory, working_dir};
 use super::manager_actor::PartitionManager;
 use super::replica::Replica;
+use super::status::{self, Facts, Occasion, Status};
 use super::table::PartitionTable;
 use vltava_log::manager::LogManager;
 use vltava_metadata::Image;
-use vltava_metadata::topics::{DIRECTORY_LOST, PartitionRegistration, is_reserved};
-use vltava_protocol::types::{TopicIdPartition, Uuid};
+use vltava_metadata::topics::PartitionRegistration;
+use vltava_protocol::types::{NodeId, TopicIdPartition, Uuid};
+use vltava_runtime::supervision::Port;
 
 /// The log directory of a replica, for the controller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,19 +40,75 @@ pub struct Announce {
 
 vltava_runtime::without_reply!(Placed, Announce);
 
-/// The directory id that the metadata must have for an online replica: its future log's in the last phase of a move,
-/// else its own, or a placeholder while it stands aside. None if the directory has no id.
-pub(super) fn directory_to_report(
+/// The one place that turns the status of replicas into reports.
+pub(super) struct Reporter {
+    pub(super) node_id: NodeId,
+    pub(super) table: Arc<PartitionTable>,
+    pub(super) logs: Arc<LogManager>,
+    pub(super) placed: Port<Placed>,
+}
+
+impl Reporter {
+    /// Reports a replica, if the occasion calls for it. False if the queue is full: a later comparison then finds any
+    /// difference again, but a resignation must be repeated.
+    pub(super) fn report(&self, replica: &Replica, occasion: Occasion) -> bool {
+        let (image, id) = (self.table.image.load(), replica.id);
+        let partition = image.topics.partition_by_id(id.topic_id, id.partition);
+        let directory = self.directory(replica, occasion, partition);
+        directory.is_none_or(|directory| self.send(replica, directory))
+    }
+
+    /// Reports a replica whose status differs from `partition` in the metadata. True if it differs.
+    pub(super) fn compare(&self, replica: &Replica, partition: &PartitionRegistration) -> bool {
+        let directory = self.directory(replica, Occasion::Comparison, Some(partition));
+        directory.map(|directory| self.send(replica, directory)).is_some()
+    }
+
+    fn send(&self, replica: &Replica, directory: Uuid) -> bool {
+        self.placed.try_send(Placed { id: replica.id, directory }).is_ok()
+    }
+
+    fn directory(
+        &self,
+        replica: &Replica,
+        occasion: Occasion,
+        partition: Option<&PartitionRegistration>,
+    ) -> Option<Uuid> {
+        let (me, logs, status) = (self.node_id, &*self.logs, replica.status());
+        let named = partition.and_then(|it| it.directory(me)).unwrap_or(Uuid::ZERO);
+        let own = own_directory(&self.table, logs, replica);
+        // Nearly all comparisons end here, before the dearer facts.
+        if (status, occasion, own) == (Status::Serving, Occasion::Comparison, Some(named)) {
+            return None;
+        }
+        let facts = Facts {
+            named,
+            named_works: working_dir(logs, named).is_some(),
+            own,
+            own_works: logs.is_working(replica.log_dir()),
+            all_work: !misses_directories(logs),
+            placeholder: unknown_directory(logs),
+            is_alone: replica.is_alone(),
+            is_eligible_beside_leader: partition.is_some_and(|it| it.is_eligible_beside_leader(me)),
+        };
+        status::report(status, occasion, &facts)
+    }
+}
+
+/// The id of a replica's log directory, or of its future log's in the last phase of a move.
+fn own_directory(table: &PartitionTable, logs: &LogManager, replica: &Replica) -> Option<Uuid> {
+    let moving = table.moving(&replica.id).filter(|it| it.is_announced() && !replica.is_offline());
+    let target = moving.map(|moving| moving.to).filter(|to| logs.is_working(*to));
+    logs.directory_id(target.unwrap_or(replica.log_dir()))
+}
+
+/// The directory that the metadata must have for a replica that is online, for the [`Announce`] of a move.
+pub(super) fn directory_to_announce(
     table: &PartitionTable,
     logs: &LogManager,
     replica: &Replica,
 ) -> Option<Uuid> {
-    if replica.stands_aside() {
-        return Some(unknown_directory(logs));
-    }
-    let target = table.moving(&replica.id).filter(|moving| moving.is_announced());
-    let target = target.map(|moving| moving.to).filter(|to| logs.is_working(*to));
-    logs.directory_id(target.unwrap_or(replica.log_dir()))
+    status::wanted(replica.status(), own_directory(table, logs, replica), unknown_directory(logs))
 }
 
 impl PartitionManager {
@@ -56,66 +116,17 @@ impl PartitionManager {
     pub(super) fn report_directories(&mut self, image: &Image) {
         let table = &self.spec.table;
         // Only these, or a move, can make a replica's directory differ from unchanged metadata.
-        let may_differ = |replica: &Replica| replica.is_offline() || replica.stands_aside();
+        let may_differ = |replica: &Replica| replica.status() != Status::Serving;
         let mut agrees = table.move_count() == 0 && table.filtered(may_differ).is_empty();
         if agrees && self.agreed.as_ref().is_some_and(|topics| topics.is_same(&image.topics)) {
             return;
         }
         for replica in table.all() {
             let id = replica.id;
-            if let Some(registration) = image.topics.partition_by_id(id.topic_id, id.partition) {
-                agrees &= !self.report_directory(&replica, registration);
+            if let Some(partition) = image.topics.partition_by_id(id.topic_id, id.partition) {
+                agrees &= !self.reporter.compare(&replica, partition);
             }
         }
         self.agreed = agrees.then(|| image.topics.clone());
-    }
-
-    /// Reports the log directory of a replica, or its loss, unless the metadata has that. True if it reports.
-    pub(super) fn report_directory(
-        &self,
-        replica: &Replica,
-        registration: &PartitionRegistration,
-    ) -> bool {
-        let named = registration.directory(self.spec.node_id);
-        let directory = match replica.is_offline() {
-            true => self.must_report_loss(replica, registration).then(|| self.lost_in(replica)),
-            false => directory_to_report(&self.spec.table, &self.spec.logs, replica)
-                .filter(|directory| named != Some(*directory)),
-        };
-        if let Some(directory) = directory {
-            // If the queue is full, the next comparison finds the difference again.
-            let _ = self.spec.placed.try_send(Placed { id: replica.id, directory });
-        }
-        directory.is_some()
-    }
-
-    /// The directory to report for an offline replica. `LOST` says that there was a log, and later starts wait for it.
-    /// But the log may never have been created, and then the replica must resume when its disks are back.
-    fn lost_in(&self, replica: &Replica) -> Uuid {
-        let (logs, at) = (&self.spec.logs, replica.log_dir());
-        if self.unknown.contains(&replica.id) {
-            return unknown_directory(logs);
-        }
-        let is_disk_failure =
-            !replica.is_homeless() && !replica.is_log_unusable() && !logs.is_working(at);
-        logs.directory_id(at).filter(|_| is_disk_failure).unwrap_or(DIRECTORY_LOST)
-    }
-
-    /// Whether the controller has to act on an offline replica. It learns of failed directories by heartbeats.
-    fn must_report_loss(&self, replica: &Replica, registration: &PartitionRegistration) -> bool {
-        let me = self.spec.node_id;
-        let Some(named) = registration.directory(me).filter(|_| !replica.is_alone()) else {
-            return false;
-        };
-        let is_for_good =
-            replica.is_log_unusable() || replica.is_homeless() && !self.misses_directories();
-        let counts_as_working = is_reserved(&named) || self.working_dir(named).is_some();
-        // All disks work and one was replaced, so the log of unknown location now counts as lost.
-        let is_known_now = is_for_good && is_unknown_directory(named);
-        // The first loss report takes the replica out of the ISR, perhaps into the eligible leader set, where it cannot
-        // be replaced. So report again.
-        is_for_good && registration.is_eligible_beside_leader(me)
-            || named != DIRECTORY_LOST
-                && (counts_as_working || is_known_now || replica.is_log_unusable())
     }
 }

@@ -10,6 +10,7 @@ use super::history::Cut;
 use super::manager_actor::PartitionManager;
 use super::mover_actor::Resume;
 use super::replica::Replica;
+use super::status::Cause;
 use super::undo::Undo;
 use super::writers::Writers;
 use vltava_log::Log;
@@ -37,7 +38,7 @@ impl PartitionManager {
                 opening: self.opening.clone(),
                 closing: self.closing.clone(),
                 closed: closed.clone(),
-                placed: self.spec.placed.clone(),
+                reporter: self.reporter.clone(),
                 metrics: self.spec.metrics.clone(),
                 clock: self.spec.clock.clone(),
             };
@@ -178,7 +179,7 @@ fn check_epoch(logs: &LogManager, replica: &Replica) -> Result<(), Error> {
         && stored > replica.leader_epoch()
         && !logs.is_of_another(log_dir, name, replica.id.topic_id)
     {
-        replica.is_ahead.store(true, Ordering::Release);
+        replica.set_offline(Cause::NewerThanMetadata);
         let known = replica.leader_epoch();
         return Err(Error::Corrupt(format!(
             "the metadata is older than the log of {name}: its leader epoch is {known}, and the log has {stored}"
@@ -198,7 +199,7 @@ pub(super) fn child(spec: PartitionSpec, writers: &Writers) -> Child {
         .intensity(Intensity::per_minute(3))
         .on_give_up(move |name| {
             tracing::error!(partition = name, "the partition keeps failing and goes offline");
-            lost.go_offline();
+            lost.go_offline(Cause::LogFailing);
         })
         .together()
         .stop_within(CLOSING_MAX)

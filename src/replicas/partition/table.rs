@@ -17,6 +17,7 @@ use tokio::sync::watch;
 use super::future_log::Move;
 use super::places::PreferredDirs;
 use super::replica::Replica;
+use super::status::Cause;
 use crate::deletions::Deletions;
 use crate::diskless::Diskless;
 use crate::remote_log::Tier;
@@ -182,7 +183,7 @@ impl PartitionTable {
         for replica in self.replicas.load().by_id.values() {
             if !replica.is_offline() && has_failed(replica.log_dir()) {
                 tracing::error!(partition = %replica.name, "the replica is offline because its log directory has failed");
-                replica.set_offline();
+                replica.set_offline(Cause::DirectoryFailed);
             }
         }
         self.count_log_failure();

@@ -12,6 +12,7 @@ use super::actor::PartitionSpec;
 use super::machine::Progress;
 use super::opening::Opening;
 use super::replica::Replica;
+use super::reports::Reporter;
 use super::settings::ReplicaSettings;
 use super::starting::child;
 use super::writers::Writers;
@@ -85,7 +86,12 @@ pub(super) fn spec(
         opening: turns.clone(),
         closing: turns.clone(),
         closed: Arc::new(closed),
-        placed: Port::from_fn(|_| Ok(())),
+        reporter: Arc::new(Reporter {
+            node_id: 1,
+            table: Arc::default(),
+            logs: logs.clone(),
+            placed: Port::from_fn(|_| Ok(())),
+        }),
         metrics: Metrics::new(),
         clock: Clock::System,
     }

@@ -18,6 +18,7 @@ use super::opening::Opening;
 use super::replica::Replica;
 use super::settings::ReplicaSettings;
 use super::starting::child;
+use super::status::Cause;
 use super::table::PartitionTable;
 use super::testing::*;
 use super::writers::Writers;

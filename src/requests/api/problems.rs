@@ -13,6 +13,7 @@ use vltava_metadata::support;
 use vltava_protocol::collect::CollectMap;
 use vltava_protocol::types::{NONE, OFFSETS_TOPIC, SHARE_TOPIC, TRANSACTION_TOPIC};
 use vltava_replicas::partition::replica::Replica;
+use vltava_replicas::partition::status::{Cause, Status};
 use vltava_replicas::remote_log::SYSTEM_IS_OFF;
 use vltava_runtime::device::Health;
 use vltava_runtime::together::together;
@@ -66,15 +67,17 @@ pub(super) fn notices(context: &Context) -> Vec<String> {
     let mut lines = context.notices.lock().clone();
     lines.extend(of_kept(context, Kind::Stray, "stray logs are set aside"));
     lines.extend(of_kept(context, Kind::Damaged, "records behind a damaged batch are set aside"));
-    let mut aside: BTreeMap<_, Vec<_>> = BTreeMap::new();
-    for replica in context.partitions.all().into_iter().filter(|one| one.stands_aside()) {
+    let mut yielding: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for replica in
+        context.partitions.all().into_iter().filter(|one| one.status() == Status::Yielding)
+    {
         if let Some(cause) =
             context.logs.as_ref().and_then(|logs| replica.obstacle(&context.partitions, logs))
         {
-            aside.entry(cause).or_default().push(replica.name.to_string());
+            yielding.entry(cause).or_default().push(replica.name.to_string());
         }
     }
-    for (cause, names) in aside {
+    for (cause, names) in yielding {
         lines.push(format!(
             "{} replicas do not lead, because {}: {}",
             names.len(),
@@ -166,12 +169,12 @@ fn of_offline_logs(context: &Context) -> Vec<String> {
         // A partition without other replicas keeps its leader when its log fails.
         line(&|one| one.leader() == context.node_id, "that this node leads are offline", ""),
         line(
-            &|one| one.is_homeless() && [NONE, context.node_id].contains(&one.leader()),
+            &|one| one.status().lacks_log() && [NONE, context.node_id].contains(&one.leader()),
             "are missing, and no other replica leads",
             ". Bring back the disk, or the brokers of the other replicas; docs/recovery.md says how to give the records up",
         ),
         line(
-            &Replica::is_ahead,
+            &|one| one.status() == Status::Offline(Cause::NewerThanMetadata),
             "are newer than the metadata, and stay offline",
             ". The controllers run on an old copy: see docs/recovery.md",
         ),

@@ -6,6 +6,7 @@ use actix::{ActorContext, AsyncContext, Context, Handler};
 use tokio::sync::oneshot;
 
 use super::{PartitionActor, PartitionSpec, SHORTAGE_RETRY, State};
+use crate::partition::status::Cause;
 use vltava_log::Log;
 use vltava_protocol::error::{Error, ErrorCode};
 use vltava_protocol::types::Offset;
@@ -49,11 +50,10 @@ impl PartitionActor {
                     actor.spec.replica.note_failed_write();
                     // The first message after the backoff opens the log again.
                     ctx.run_later(SHORTAGE_RETRY, |actor, _| actor.state = State::AtRest);
+                } else if error.code() == ErrorCode::CorruptMessage {
+                    actor.spec.go_offline(Cause::Unusable);
                 } else {
-                    if error.code() == ErrorCode::CorruptMessage {
-                        actor.spec.replica.set_log_unusable();
-                    }
-                    actor.spec.go_offline();
+                    actor.spec.go_offline(Cause::LogFailing);
                 }
             }
             Err(panicked) => {
@@ -76,8 +76,7 @@ impl PartitionActor {
             tracing::error!(partition = %self.spec.replica.name, end = log.log_end_offset(),
                 "the log lacks records that other replicas rely on: the replica goes offline so that it cannot lead");
             self.state = State::Failed(ErrorCode::KafkaStorageError);
-            self.spec.replica.set_log_unusable();
-            return self.spec.go_offline();
+            return self.spec.go_offline(Cause::Unusable);
         }
         self.has_failed_to_open = false;
         self.spec.replica.set_open(true);

@@ -29,20 +29,20 @@ use tokio::sync::oneshot;
 use super::append::{Acks, Append, AppendResult};
 use super::opening::Opening;
 use super::replica::Replica;
-use super::reports::Placed;
+use super::reports::Reporter;
+use super::status::{Cause, Occasion};
 use super::table::PartitionTable;
 use committing::Uncommitted;
 use inbox::Notice;
 use verifying::{Admission, VerificationRequest, Verifying};
 use vltava_log::Log;
 use vltava_log::append::{Appended, PendingAppend};
-use vltava_metadata::topics::DIRECTORY_LOST;
 use vltava_metrics::Metrics;
 use vltava_protocol::clock::Clock;
 use vltava_protocol::error::{Error, ErrorCode};
 use vltava_protocol::types::{Millis, Offset};
 use vltava_runtime::relay::before_copying;
-use vltava_runtime::supervision::{DeathWatch, Port};
+use vltava_runtime::supervision::DeathWatch;
 
 /// The size of the mailbox. Appends wait in the `inbox` instead.
 pub(super) const MAILBOX: usize = 8192;
@@ -73,8 +73,8 @@ pub(super) struct PartitionSpec {
     pub(super) closing: Arc<Opening>,
     /// Records the offsets of a closed log for the next start.
     pub(super) closed: LogClosed,
-    /// Tells the controller of a replica that is lost.
-    pub(super) placed: Port<Placed>,
+    /// Tells the controller of the replica's status.
+    pub(super) reporter: Arc<Reporter>,
     /// Counts syncs.
     pub(super) metrics: Arc<Metrics>,
     pub(super) clock: Clock,
@@ -82,13 +82,10 @@ pub(super) struct PartitionSpec {
 
 impl PartitionSpec {
     /// Takes the replica offline after its log has failed for good. The controller lets another one lead.
-    pub(super) fn go_offline(&self) {
-        self.replica.set_offline();
+    pub(super) fn go_offline(&self, cause: Cause) {
+        self.replica.set_offline(cause);
         self.table.count_log_failure();
-        if !self.replica.is_alone() {
-            // If the queue is full, the replica manager reports the lost replica instead.
-            let _ = self.placed.try_send(Placed { id: self.replica.id, directory: DIRECTORY_LOST });
-        }
+        self.reporter.report(&self.replica, Occasion::Comparison);
     }
 }
 

@@ -16,8 +16,6 @@
 pub mod actor;
 mod machine;
 
-use std::sync::atomic::Ordering;
-
 use super::replica::Replica;
 use vltava_runtime::device::Health;
 
@@ -28,7 +26,7 @@ impl Replica {
         match self.device().health() {
             Health::Healthy => false,
             Health::Hung => true,
-            Health::Recovering => !self.may_be_elected() && self.may_repair.load(Ordering::Acquire),
+            Health::Recovering => !self.may_be_elected() && self.standing().may_repair,
         }
     }
 }

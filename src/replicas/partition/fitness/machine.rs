@@ -1,4 +1,4 @@
-//! Decides when a replica with an obstacle stands aside. Pure.
+//! Decides when a replica with an obstacle yields. Pure.
 //!
 //! The last replica that could lead never does. Followers go first: if all brokers share the cause, the leader then
 //! sees that nobody is better off, and stays.
@@ -62,7 +62,7 @@ pub(super) struct Facts {
     pub(super) obstacle: Obstacle,
     pub(super) lasted: Duration,
     pub(super) role: Role,
-    pub(super) stands_aside: bool,
+    pub(super) yields: bool,
     /// Whether the metadata shows another replica with all committed records that could lead.
     pub(super) has_successor: bool,
     /// Whether a write has failed just now.
@@ -75,14 +75,14 @@ pub(super) struct Facts {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Step {
     /// Leave the in-sync set, and ask not to be elected.
-    Aside,
+    Yield,
     /// Be electable again.
     Back,
 }
 
 /// The next step. `hears_others` tells whether another replica in sync still fetches from this leader.
 pub(super) fn decide(facts: Facts, hears_others: impl FnOnce() -> bool) -> Option<Step> {
-    let Facts { obstacle, lasted, role, stands_aside, .. } = facts;
+    let Facts { obstacle, lasted, role, yields, .. } = facts;
     let delay = match (obstacle, role) {
         (Obstacle::Disk, _) => FETCHES_END,
         // Deleting a large topic takes seconds on all brokers.
@@ -91,14 +91,14 @@ pub(super) fn decide(facts: Facts, hears_others: impl FnOnce() -> bool) -> Optio
         _ => FETCHES_END,
     };
     let steps = match role {
-        Role::Leaderless => return (stands_aside && obstacle.is_partial()).then_some(Step::Back),
+        Role::Leaderless => return (yields && obstacle.is_partial()).then_some(Step::Back),
         _ if lasted < delay || !facts.has_successor => false,
         Role::Leader => hears_others() || lasted >= facts.patience.max(OTHERS_NOTICE),
         // One that has rejoined leaves again only if producers would wait for it.
-        Role::InSync => !stands_aside || !obstacle.is_partial() || facts.fails_now,
-        Role::OutOfSync => !stands_aside,
+        Role::InSync => !yields || !obstacle.is_partial() || facts.fails_now,
+        Role::OutOfSync => !yields,
     };
-    steps.then_some(Step::Aside)
+    steps.then_some(Step::Yield)
 }
 
 #[cfg(test)]
@@ -109,7 +109,7 @@ mod tests {
         obstacle: Obstacle::Key,
         lasted: Duration::ZERO,
         role: Role::Leader,
-        stands_aside: false,
+        yields: false,
         has_successor: true,
         fails_now: false,
         patience: Duration::from_secs(9),
@@ -126,24 +126,24 @@ mod tests {
     fn followers_go_first_and_the_last_replica_stays() {
         assert_eq!(
             first_step(Facts { role: Role::InSync, ..LEADER }, false),
-            Some((1, Step::Aside))
+            Some((1, Step::Yield))
         );
         assert_eq!(
             first_step(Facts { role: Role::OutOfSync, ..LEADER }, false),
-            Some((1, Step::Aside))
+            Some((1, Step::Yield))
         );
-        assert_eq!(first_step(LEADER, true), Some((3, Step::Aside)));
-        assert_eq!(first_step(LEADER, false), Some((9, Step::Aside)));
+        assert_eq!(first_step(LEADER, true), Some((3, Step::Yield)));
+        assert_eq!(first_step(LEADER, false), Some((9, Step::Yield)));
         assert_eq!(first_step(Facts { has_successor: false, ..LEADER }, true), None);
     }
 
     #[test]
     fn a_replica_that_can_do_a_part_stays_in_sync_and_leads_if_no_other_does() {
-        let aside =
-            Facts { obstacle: Obstacle::Writes, stands_aside: true, role: Role::InSync, ..LEADER };
-        assert_eq!(first_step(aside, true), None);
-        assert_eq!(first_step(Facts { fails_now: true, ..aside }, true), Some((1, Step::Aside)));
-        let leaderless = Facts { role: Role::Leaderless, ..aside };
+        let yielding =
+            Facts { obstacle: Obstacle::Writes, yields: true, role: Role::InSync, ..LEADER };
+        assert_eq!(first_step(yielding, true), None);
+        assert_eq!(first_step(Facts { fails_now: true, ..yielding }, true), Some((1, Step::Yield)));
+        let leaderless = Facts { role: Role::Leaderless, ..yielding };
         assert_eq!(first_step(leaderless, true), Some((0, Step::Back)));
         assert_eq!(first_step(Facts { obstacle: Obstacle::Key, ..leaderless }, true), None);
     }

@@ -1,6 +1,6 @@
 //! A replica that cannot serve does not lead: one mechanism for every [`Obstacle`].
 //!
-//! Such a replica *stands aside*. It reports a placeholder as its log directory, for as long as the cause lasts. The
+//! Such a replica *yields*. It reports a placeholder as its log directory, for as long as the cause lasts. The
 //! controller, Kafka's too, takes it out of the in-sync set, and does not elect it. No record is touched. When the
 //! cause ends, the replica reports its true directory, and rejoins like any follower.
 //!
@@ -23,7 +23,7 @@ use super::home::is_unknown_directory;
 use super::replica::Replica;
 use super::table::PartitionTable;
 use vltava_log::manager::LogManager;
-use vltava_metadata::topics::{DIRECTORY_MIGRATING, PartitionRegistration};
+use vltava_metadata::topics::PartitionRegistration;
 use vltava_protocol::error::{Error, ErrorCode};
 use vltava_protocol::types::{NodeId, Offset};
 
@@ -37,36 +37,26 @@ const FAILING_MAX: Duration = Duration::from_secs(60);
 pub(super) struct Fitness {
     /// Whether the replica's actor waits until an earlier replica of the same name has left its disk.
     pub(super) is_waiting: AtomicBool,
-    stands_aside: AtomicBool,
     /// Whether the node's log has a line about records whose master key is missing.
     has_logged: AtomicBool,
-    /// Whether another replica is in sync, and does not stand aside.
-    has_successor: AtomicBool,
     /// The log's end when writes began to fail, and the times of the first and the last failure.
     failing: Mutex<Option<Box<(Offset, Instant, Instant)>>>,
 }
 
 impl Fitness {
-    /// Applies newer metadata.
-    pub(super) fn update(&self, me: NodeId, partition: &PartitionRegistration) {
-        let has_successor = partition.directory(me) != Some(DIRECTORY_MIGRATING)
-            && partition.isr.iter().any(|id| *id != me && !has_placeholder(partition, *id));
-        self.has_successor.store(has_successor, Ordering::Release);
-    }
-
     /// Whether a write has failed within the last `period`.
     fn has_failed_within(&self, period: Duration) -> bool {
         self.failing.lock().as_deref().is_some_and(|(_, _, last)| last.elapsed() < period)
     }
 }
 
-/// Whether the metadata shows that a replica stands aside, or does not know its directory.
+/// Whether the metadata shows that a replica yields, or does not know its directory.
 pub fn has_placeholder(partition: &PartitionRegistration, node: NodeId) -> bool {
     partition.directory(node).is_some_and(is_unknown_directory)
 }
 
-/// Whether all followers of a partition stand aside, which suggests a cause that all brokers share.
-pub fn all_stand_aside(partition: &PartitionRegistration) -> bool {
+/// Whether all followers of a partition yield, which suggests a cause that all brokers share.
+pub fn all_yield(partition: &PartitionRegistration) -> bool {
     partition.replicas.iter().all(|id| *id == partition.leader || has_placeholder(partition, *id))
 }
 
@@ -95,11 +85,6 @@ impl Replica {
         }
     }
 
-    /// Whether the replica has asked not to be elected.
-    pub fn stands_aside(&self) -> bool {
-        self.fitness.stands_aside.load(Ordering::Acquire)
-    }
-
     /// The topic's master key, if this node lacks it.
     pub fn missing_key(&self, logs: &LogManager) -> Option<Arc<str>> {
         self.settings().log.encryption_key.clone().filter(|name| !logs.master_keys().has(name))
@@ -123,7 +108,7 @@ impl Replica {
     /// have the key.
     pub(super) fn report_locked(&self, error: &Error) -> ErrorCode {
         self.device().flag();
-        if self.fitness.has_successor.load(Ordering::Acquire) {
+        if self.standing().has_successor {
             return ErrorCode::NotLeaderOrFollower;
         }
         if !self.fitness.has_logged.swap(true, Ordering::AcqRel) {

@@ -4,16 +4,16 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use super::FAILING_MIN;
 use super::machine::{FETCHES_END, Facts, Obstacle, Role, Step, decide};
-use super::{FAILING_MIN, has_placeholder};
 use crate::partition::disk_health::actor::DiskWatchSpec;
 use crate::partition::replica::Replica;
-use crate::partition::reports::{Placed, directory_to_report};
+use crate::partition::reports::Reporter;
+use crate::partition::status::{Occasion, Status};
 use vltava_metadata::Image;
-use vltava_metadata::topics::{DIRECTORY_LOST, DIRECTORY_MIGRATING, PartitionRegistration};
+use vltava_metadata::topics::{DIRECTORY_MIGRATING, PartitionRegistration};
 use vltava_protocol::types::{Millis, NodeId, TopicIdPartition};
 use vltava_runtime::device::Health;
 
@@ -44,8 +44,9 @@ impl Watch {
             image.topics.is_same(&before.topics) && image.configs.is_same(&before.configs);
         let obstacle = |replica: &Replica| replica.obstacle(&spec.table, &spec.logs);
         if suspect.count() > 0 || !is_same || keys != keys_before {
-            let is_troubled =
-                |one: &Replica| one.stands_aside() || !one.is_alone() && obstacle(one).is_some();
+            let is_troubled = |one: &Replica| {
+                one.status() == Status::Yielding || !one.is_alone() && obstacle(one).is_some()
+            };
             for replica in spec.table.filtered(is_troubled) {
                 self.troubled.entry(replica.id).or_default();
             }
@@ -81,7 +82,7 @@ impl Trouble {
             obstacle,
             lasted: self.lasted,
             role: role(partition, me),
-            stands_aside: replica.stands_aside(),
+            yields: replica.status() == Status::Yielding,
             has_successor: has_successor(image, partition, me),
             fails_now: replica.fitness.has_failed_within(FAILING_MIN),
             patience: Duration::from_millis(patience_ms.unsigned_abs().into()),
@@ -89,23 +90,16 @@ impl Trouble {
         let recently = self.lasted.saturating_sub(FETCHES_END).min(FETCHES_END * 2);
         let since = spec.clock.monotonic() - recently.as_millis() as Millis;
         match decide(facts, || replica.hears_others(since)) {
-            Some(Step::Aside) if self.reported_in != Some(partition.partition_epoch) => {
-                if !replica.fitness.stands_aside.swap(true, Ordering::AcqRel) {
+            Some(Step::Yield) if self.reported_in != Some(partition.partition_epoch) => {
+                if replica.set_yielding(true) {
                     tracing::warn!(partition = %replica.name, cause = obstacle.text(), "the replica cannot serve, and leaves the leadership to others");
                 }
-                // The controller acts only on a change. The manager then reports the placeholder again.
-                let directory = match has_placeholder(partition, me) {
-                    true => Some(DIRECTORY_LOST),
-                    false => directory_to_report(&spec.table, &spec.logs, replica),
-                };
-                if directory.is_some_and(|directory| {
-                    spec.placed.try_send(Placed { id: replica.id, directory }).is_ok()
-                }) {
+                if reporter(spec).report(replica, Occasion::Resignation) {
                     self.reported_in = Some(partition.partition_epoch);
                 }
             }
             Some(Step::Back) => step_back(spec, replica),
-            Some(Step::Aside) | None => {}
+            Some(Step::Yield) | None => {}
         }
         if facts.role == Role::Leaderless {
             // After the election the followers must go first again.
@@ -115,12 +109,17 @@ impl Trouble {
 }
 
 fn step_back(spec: &DiskWatchSpec, replica: &Replica) {
-    if replica.fitness.stands_aside.swap(false, Ordering::AcqRel)
-        && !replica.is_offline()
-        && let Some(directory) = directory_to_report(&spec.table, &spec.logs, replica)
-    {
-        // If the queue is full, the manager's next comparison finds the difference.
-        let _ = spec.placed.try_send(Placed { id: replica.id, directory });
+    if replica.set_yielding(false) {
+        reporter(spec).report(replica, Occasion::Return);
+    }
+}
+
+fn reporter(spec: &DiskWatchSpec) -> Reporter {
+    Reporter {
+        node_id: spec.config.load().node_id(),
+        table: spec.table.clone(),
+        logs: spec.logs.clone(),
+        placed: spec.placed.clone(),
     }
 }
 

@@ -123,7 +123,7 @@ fn a_replica_does_not_restart_in_another_directory_when_its_own_fails() {
         let mut manager =
             PartitionManager::new(manager_spec(&table, logs.clone()), DeathWatch::nobody());
         logs.dirs()[0].set_offline(&"a test");
-        replica.set_offline();
+        replica.set_offline(Cause::DirectoryFailed);
         let image = changed(&replica, |one| one.directories[0] = Uuid::from_bytes([9; 16]));
         manager.apply_image(Arc::new(image));
         assert!(table.get(&replica.id).is_some_and(|kept| Arc::ptr_eq(&kept, &replica)));
@@ -143,7 +143,7 @@ fn a_new_minimum_of_replicas_in_sync_counts_for_a_damaged_one() {
             let key = "min.insync.replicas";
             image.configs.set(ResourceType::TOPIC, "t", key, Some(minimum));
             manager.apply_image(Arc::new(image.clone()));
-            assert_eq!(replica.may_recopy(), may_recopy, "{minimum}");
+            assert_eq!(replica.standing().may_recopy, may_recopy, "{minimum}");
         }
     });
 }
@@ -155,8 +155,7 @@ fn a_log_that_has_failed_is_kept_until_somebody_leads_and_the_controller_knows_o
         for (leader, directory, left) in cases {
             let replica = replica();
             let table = table_with(&replica);
-            replica.set_log_unusable();
-            replica.set_offline();
+            replica.set_offline(Cause::Unusable);
             let image = changed(&replica, |partition| {
                 (partition.leader, partition.directories[0]) = (leader, directory);
             });
@@ -174,8 +173,7 @@ fn a_log_that_fails_when_the_metadata_has_it_as_lost_already_is_copied_too() {
         let mut manager = manager(&table);
         manager.apply_image(Arc::new(image(&replica)));
         table.change(|table| table.insert(replica.clone()));
-        replica.set_log_unusable();
-        replica.set_offline();
+        replica.set_offline(Cause::Unusable);
         manager.replace_failed();
         assert_eq!(table.len(), 1, "nobody has told of a failure");
         table.count_log_failure();

@@ -106,8 +106,7 @@ fn a_loss_is_reported_until_the_replica_is_neither_in_sync_nor_eligible() {
             (partition.directories[0], partition.leader, partition.elr) = (directory, leader, elr);
             replica.update(1, 0, partition);
         });
-        replica.set_log_unusable();
-        replica.set_offline();
+        replica.set_offline(Cause::Unusable);
         System::new().block_on(async {
             let spec = ManagerSpec { placed, ..manager_spec(&table, Arc::new(logs)) };
             PartitionManager::new(spec, DeathWatch::nobody()).report_directories(&image);
@@ -136,8 +135,7 @@ fn a_replica_that_agreed_with_the_metadata_is_reported_when_either_changes() {
             manager.report_directories(image);
         }
         assert!(manager.agreed.is_some(), "idle replicas are not compared again");
-        replica.set_log_unusable();
-        replica.set_offline();
+        replica.set_offline(Cause::Unusable);
         manager.report_directories(&right);
     });
     assert_eq!(*reports.lock(), [own, own, DIRECTORY_LOST]);
@@ -196,7 +194,7 @@ fn a_new_replica_on_a_disk_that_fails_is_reported_with_that_disk() {
     let image = complete(&replica);
     replica.update(1, 0, image.topics.partition_by_id(replica.id.topic_id, 0).unwrap());
     logs.dirs()[0].set_offline(&"a test");
-    replica.set_offline();
+    replica.set_offline(Cause::DirectoryFailed);
     System::new().block_on(async {
         let spec = ManagerSpec { placed, ..manager_spec(&table, Arc::new(logs)) };
         PartitionManager::new(spec, DeathWatch::nobody()).report_directories(&image);

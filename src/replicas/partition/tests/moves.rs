@@ -30,7 +30,7 @@ fn a_move_that_fails_releases_its_permit() {
         for replica in [&down, &failed] {
             table.change(|table| table.insert(replica.clone()));
         }
-        failed.set_offline();
+        failed.set_offline(Cause::DirectoryFailed);
         for replica in [&down, &failed, &deleted] {
             let left = format!("{}-future", replica.name);
             files.create_dir(&Path::new("/two").join(&left)).unwrap();

@@ -131,7 +131,7 @@ async fn until_gone(
     deadline: Instant,
 ) -> Result<Offset, ErrorCode> {
     replica.store_start(call.context.logs.as_ref().ok_or(ErrorCode::NotLeaderOrFollower)?).await?;
-    // A replica that stands aside outside of the in-sync set may not fetch, so it counts as down.
+    // A replica that yields outside of the in-sync set may not fetch, so it counts as down.
     let is_alive = |node| {
         let image = call.context.image();
         let partition = image.topics.partition_by_id(replica.id.topic_id, replica.id.partition);

@@ -1,0 +1,41 @@
+//! A replica's standing among the other replicas of its partition, by the newest metadata. Pure.
+
+use vltava_metadata::topics::{DIRECTORY_MIGRATING, PartitionRegistration};
+use vltava_protocol::types::NodeId;
+
+use super::fitness::has_placeholder;
+
+/// How many other replicas must be in sync, at least, while one deletes records and fetches them again.
+const OTHERS_MIN: usize = 2;
+
+/// What the other replicas allow this one to do.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Standing {
+    /// Whether the replica may lack committed records, so that the controller does not elect it.
+    pub(super) is_incomplete: bool,
+    /// Whether enough others are in sync for it to stay out of the in-sync set while it is repaired.
+    pub(super) may_repair: bool,
+    /// Whether enough others are in sync for it to delete damaged records and fetch them again.
+    pub(super) may_recopy: bool,
+    /// Whether another replica is in sync, and does not yield.
+    pub(super) has_successor: bool,
+}
+
+impl Standing {
+    /// The standing of the replica on node `me`, in a topic whose `min.insync.replicas` is `isr_min`.
+    pub(super) fn of(me: NodeId, partition: &PartitionRegistration, isr_min: usize) -> Self {
+        // Kafka caps the setting at the number of replicas.
+        let isr_min = isr_min.min(partition.replicas.len());
+        let others = || partition.isr.iter().copied().filter(|id| *id != me);
+        // Before metadata version 3.7 the controller knows no directories, and cannot be told of a replica's status.
+        let can_resign = partition.directory(me) != Some(DIRECTORY_MIGRATING);
+        let may_leave =
+            |others_min: usize| can_resign && others().count() >= isr_min.max(others_min);
+        Self {
+            is_incomplete: !partition.is_complete(me),
+            may_repair: may_leave(1),
+            may_recopy: may_leave(OTHERS_MIN),
+            has_successor: can_resign && others().any(|id| !has_placeholder(partition, id)),
+        }
+    }
+}
