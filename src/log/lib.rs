@@ -87,7 +87,6 @@
 //! * `manager/checkpoints.rs` writes checkpoints.
 
 pub mod append;
-pub mod aside;
 pub mod cache;
 pub mod checkpoint;
 mod checkpointed_offsets;
@@ -126,7 +125,6 @@ mod recovery;
 pub mod reference;
 mod repair;
 mod replace;
-mod rescue;
 mod reserve;
 pub mod retention;
 mod rewrite;

@@ -2,7 +2,7 @@
 //!
 //! After a clean stop nothing is checked: the end of the log is read, and the last producers' snapshot. After any other
 //! stop the records above the recovery point are checked: the log ends at the first damaged batch, and everything after
-//! it is removed, or kept beside the log if it is intact (`rescue`). Indexes, leader epochs and producers are rebuilt
+//! it is removed, or kept beside the log if it is intact (`kept`). Indexes, leader epochs and producers are rebuilt
 //! for that part only.
 //!
 //! ```text
@@ -29,11 +29,10 @@ use crate::encryption::{is_encrypted, key_id};
 use crate::epoch_recovery::{read_epochs, with_earlier_epochs};
 use crate::epochs::Epochs;
 use crate::files::{Durability, remove_if_there, replace};
-use crate::kept::Kind;
+use crate::kept::{Kind, rescue};
 use crate::open::or_later;
 use crate::producers::{Marker, Producers, marker, snapshot};
 use crate::rebuild::rebuild_producers;
-use crate::rescue::rescue;
 use crate::rewrite::rewrite;
 use crate::scan::{Bad, Found, Scanner};
 use crate::segment::{Newest, Place, Segment};

@@ -13,6 +13,7 @@ use std::collections::BTreeSet;
 use std::io;
 
 use crate::files::remove_if_there;
+use crate::kept::{UNFINISHED, remove_folder};
 use crate::names::{
     self, CLEANED, DELETED, ENCRYPTION_KEYS, INDEX, LEADER_EPOCHS, LOG, SEGMENT_SUFFIXES, SNAPSHOT,
     SWAP, TIME_INDEX, leading_offset,
@@ -73,6 +74,9 @@ pub(super) fn tidy(place: &Place) -> Result<Option<Found>, Error> {
 fn list(place: &Place) -> Result<BTreeSet<String>, Error> {
     let dir = place.dir();
     let entries = place.files.list(&dir).map_err(Error::io(dir.display()))?;
+    if entries.iter().any(|entry| entry.name == UNFINISHED) {
+        remove_folder(&*place.files, &dir.join(UNFINISHED)).map_err(Error::io(dir.display()))?;
+    }
     Ok(entries.into_iter().filter(|entry| !entry.is_dir).map(|entry| entry.name).collect())
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use tokio::task::{AbortHandle, JoinSet};
 
-use crate::{Mirrors, cutting, dispatching, link_coordinator, settling};
+use crate::{Mirrors, dispatching, link_coordinator, settling};
 use vltava_metadata::mirrors;
 use vltava_protocol::mirrors::link::Link;
 use vltava_requests::api::context::Context;
@@ -24,7 +24,6 @@ pub async fn run(context: Arc<Context>) {
     let (mut shown, mut tasks) = (context.shown.subscribe(), JoinSet::new());
     let mut running: BTreeMap<String, (Link, [AbortHandle; 2])> = BTreeMap::new();
     tasks.spawn_local(settling::run(context.clone()));
-    tasks.spawn_local(cutting::remove_expired(context.clone()));
     loop {
         follow(&context, &mut running, &mut tasks);
         tokio::select! {

@@ -1,20 +1,14 @@
 //! A truncation that an operator or the link's settings have allowed: its extent, and the backup of the removed
 //! records, which is kept for a day.
 
-use std::sync::Arc;
-use std::time::Duration;
-
 use crate::leading::{Halt, Led};
 use crate::machine;
 use vltava_log::Log;
-use vltava_log::aside::KEPT_MS;
-use vltava_metadata::{Image, mirrors};
+use vltava_log::kept::{KEPT_MS, Kind};
+use vltava_metadata::Image;
 use vltava_protocol::mirrors::state::{Aside, Loss, Point};
-use vltava_protocol::types::{Millis, Offset, TopicIdPartition};
+use vltava_protocol::types::{Offset, TopicIdPartition};
 use vltava_requests::api::context::Context;
-
-/// The shortest and the longest interval between checks for expired backups of truncated records.
-const CHECK_INTERVALS_MS: [Millis; 2] = [1_000, 3_600_000];
 
 /// The extent of a truncation of a mirrored log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,17 +62,21 @@ pub(super) async fn begin(context: &Context, led: &Led, cut: Cut) -> Result<(), 
         return Ok(());
     }
     let (broker, now) = (context.node_id, context.partitions.deletions().stamp(&context.clock));
-    let cutting = led.with_log_aside(move |led, log| {
+    let logs = context.logs.clone();
+    let cutting = led.with_log_blocking(move |led, log| {
         if cut.head > log.view().high_watermark() {
             return Err(Halt::Problem(
                 "Waiting until enough replicas have the partition's records.".into(),
             ));
         }
-        let folder = log.keep_aside(cut.head, cut.tail, now).map_err(|error| {
+        let folder = log.keep_outside(cut.head, cut.tail, Kind::Mirror, now).map_err(|error| {
             Halt::Problem(format!(
                 "Nothing is truncated until the records can be backed up: {error}"
             ))
         })?;
+        if let Some(logs) = logs {
+            logs.note_folders(led.replica.log_dir(), &led.replica.name);
+        }
         log.delete_records(cut.head)?;
         let mut progress = led.progress.lock();
         progress.cut += cut.loss.total();
@@ -93,37 +91,10 @@ pub(super) async fn begin(context: &Context, led: &Led, cut: Cut) -> Result<(), 
     cutting.await
 }
 
-/// Removes backups of truncated records after a day, also for topics whose mirrors are stopped.
-pub(super) async fn remove_expired(context: Arc<Context>) {
-    let Some(logs) = context.logs.clone() else { return };
-    loop {
-        let pause_ms = context.config.load().log_retention_check_interval_ms();
-        let pause_ms = pause_ms.clamp(CHECK_INTERVALS_MS[0], CHECK_INTERVALS_MS[1]);
-        tokio::time::sleep(Duration::from_millis(pause_ms.unsigned_abs())).await;
-        let Some(now) = context.partitions.deletions().expiry_time(&context.clock) else {
-            continue;
-        };
-        let (image, logs) = (context.image(), logs.clone());
-        let ids = mirrors::mirrors(&image).flat_map(|(topic, _)| topic.registrations());
-        let replicas: Vec<_> = ids.filter_map(|(id, _)| context.partitions.get(&id)).collect();
-        if replicas.is_empty() {
-            continue;
-        }
-        let removing = vltava_runtime::blocking::spawn_blocking(move || {
-            for replica in replicas.iter().filter(|replica| !replica.is_offline()) {
-                if let Err(error) = logs.remove_expired_cuts(replica.log_dir(), &replica.name, now)
-                {
-                    tracing::warn!(partition = %replica.name, %error, "cannot remove the expired backup of truncated records; will retry");
-                }
-            }
-        });
-        let _ = removing.await;
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::path::Path;
+    use std::sync::Arc;
 
     use super::*;
     use vltava_log::OpenOptions;

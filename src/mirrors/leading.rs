@@ -167,13 +167,13 @@ impl Led {
     }
 
     /// Like `with_log`, for work that waits for the disk.
-    pub(super) async fn with_log_aside<T: Send + 'static>(
+    pub(super) async fn with_log_blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Self, &mut Log) -> Result<T, Halt> + Send + 'static,
     ) -> Result<T, Halt> {
         let led = self.clone();
         let checked = move |log: &mut Log| led.check(log).and_then(|()| work(&led, log));
-        self.replica.with_log_aside(checked).await?
+        self.replica.with_log_blocking(checked).await?
     }
 
     /// Like `with_log`, for work that appends. It waits for the disk only if the topic's settings require flushes.
@@ -182,14 +182,14 @@ impl Led {
         work: impl FnOnce(&Self, &mut Log) -> Result<T, Halt> + Send + 'static,
     ) -> Result<T, Halt> {
         let is_synced = self.replica.settings().log.syncs_records();
-        if is_synced { self.with_log_aside(work).await } else { self.with_log(work).await }
+        if is_synced { self.with_log_blocking(work).await } else { self.with_log(work).await }
     }
 
     /// Moves the log's end to `offset`. If that is beyond its end, the log restarts there, empty. The work continues in
     /// the next leader epoch.
     pub(super) async fn move_end(&self, context: &Context, offset: Offset) -> Halt {
         let (logs, now) = (context.logs.clone(), context.clock.now());
-        let moving = self.with_log_aside(move |led, log| {
+        let moving = self.with_log_blocking(move |led, log| {
             led.progress.lock().cut_in = Some(led.leader_epoch);
             move_end(log, offset, now)?;
             // If a new leader epoch has begun meanwhile, followers may have reported their old log ends in it.

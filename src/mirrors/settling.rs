@@ -108,7 +108,7 @@ async fn seal(context: &Context, led: &Led) -> Result<Halt, Halt> {
     let stop = led.appending(move |led, log| write_markers(led, log, now)).await?;
     // Flushes the log. Otherwise a power failure could bring the source's producers back, in a topic that accepts
     // writes.
-    led.with_log_aside(move |_, log| {
+    led.with_log_blocking(move |_, log| {
         log.flush(log.log_end_offset(), now)?;
         Ok(())
     })

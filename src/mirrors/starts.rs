@@ -249,7 +249,7 @@ async fn skip(
 ) -> Result<(), Halt> {
     let now = context.clock.now();
     if offsets.is_empty() {
-        return job.led.with_log_aside(move |_, log| Ok(log.skip_to(offsets.start, now)?)).await;
+        return job.led.with_log_blocking(move |_, log| Ok(log.skip_to(offsets.start, now)?)).await;
     }
     // Fetches the first batch after the gap, which may begin before the source's log start offset.
     let batch = asking::batch(connection, job, offsets.start).await?;

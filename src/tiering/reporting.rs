@@ -71,7 +71,8 @@ impl Tiering {
         for replica in self.node.table.all().iter().filter(|replica| replica.is_diskless()) {
             let view = replica.open_view();
             if view.is_some_and(|view| view.recovery_point() < view.log_end_offset()) {
-                let synced = replica.with_log_aside(move |log| log.flush(Offset::MAX, now)).await;
+                let synced =
+                    replica.with_log_blocking(move |log| log.flush(Offset::MAX, now)).await;
                 is_synced &= matches!(synced, Ok(Ok(())));
             }
         }

@@ -53,7 +53,7 @@ impl LogManager {
 
     /// Rewrites the checkpoint files without a deleted log, before another log gets its name. One write covers all logs
     /// deleted so far.
-    pub(super) fn write_off(&self, dir: &LogDir, at: &TopicPartition) -> Result<(), Error> {
+    pub(crate) fn write_off(&self, dir: &LogDir, at: &TopicPartition) -> Result<(), Error> {
         if !dir.checkpointed.lock().has_trace(at) {
             return Ok(());
         }

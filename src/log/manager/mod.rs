@@ -23,7 +23,6 @@
 //! opening a log concerns its partition alone.
 
 mod checkpoints;
-mod keeping;
 
 use std::collections::BTreeSet;
 use std::io;
@@ -35,6 +34,7 @@ use crate::encryption::MasterKeys;
 use crate::files::watched::{Failures, WatchedFiles};
 use crate::files::{Durability, Files, remove_if_there, replace};
 use crate::journal::Journal;
+use crate::kept::KeptList;
 use crate::log_dir::{self, CLEAN_SHUTDOWN, LogDir};
 use crate::names::{self, Directory};
 use crate::settings::LogSettings;
@@ -70,7 +70,7 @@ pub struct LogManager {
     failures: Arc<Failures>,
     /// The incarnation id of this process.
     incarnation: Uuid,
-    kept: parking_lot::Mutex<keeping::KeptList>,
+    pub(crate) kept: parking_lot::Mutex<KeptList>,
 }
 
 impl LogManager {
@@ -185,6 +185,10 @@ impl LogManager {
     /// The limits for open files and loaded indexes.
     pub const fn cache(&self) -> &Arc<Cache> {
         &self.cache
+    }
+
+    pub(crate) const fn incarnation(&self) -> Uuid {
+        self.incarnation
     }
 
     /// The master keys for encrypted topics.

@@ -3,9 +3,9 @@
 use std::fs;
 
 use super::*;
-use crate::aside::{KEPT_MS, remove_expired};
 use crate::data_keys::KeyReader;
 use crate::files::disk::Disk;
+use crate::kept::Kind;
 
 /// Twelve batches of two records, three in each segment.
 fn fill(log: &mut Log) {
@@ -27,20 +27,17 @@ fn first_offsets(bytes: &[u8]) -> Vec<Offset> {
 }
 
 #[test]
-fn records_cut_from_both_ends_are_kept_for_a_day_even_after_a_power_loss() {
+fn records_cut_from_both_ends_are_kept_even_after_a_power_loss() {
     let (files, mut log) = new_log(small());
     fill(&mut log);
     log.delete_records(2).unwrap();
-    assert_eq!(log.keep_aside(2, 24, NOW).unwrap(), None);
-    let folder = log.keep_aside(7, 16, NOW).unwrap().unwrap();
+    assert_eq!(log.keep_outside(2, 24, Kind::Mirror, NOW).unwrap(), None);
+    let folder = log.keep_outside(7, 16, Kind::Mirror, NOW).unwrap().unwrap();
     log.truncate_to(16, NOW).unwrap();
     for seed in 0..20 {
         let files = files.after_power_loss(seed);
         drop(open(&files, small()));
-        remove_expired(&files, dir(), NOW + KEPT_MS).unwrap();
         assert_eq!(first_offsets(&stored(&files, &folder)), [2, 4, 6, 16, 18, 20, 22]);
-        remove_expired(&files, dir(), NOW + KEPT_MS + 1).unwrap();
-        assert!(files.list(&folder).is_err());
     }
 }
 
@@ -49,10 +46,10 @@ fn a_full_disk_leaves_no_partial_copy() {
     let (files, mut log) = new_log(small());
     fill(&mut log);
     files.set_capacity(Some(files.used() + 1_500));
-    assert!(log.keep_aside(0, 0, NOW).unwrap_err().is_disk_full());
+    assert!(log.keep_outside(0, 0, Kind::Mirror, NOW).unwrap_err().is_disk_full());
     assert!(files.list(dir()).unwrap().iter().all(|entry| !entry.is_dir));
     files.set_capacity(None);
-    let folder = log.keep_aside(0, 0, NOW).unwrap().unwrap();
+    let folder = log.keep_outside(0, 0, Kind::Mirror, NOW).unwrap().unwrap();
     assert_eq!(first_offsets(&stored(&files, &folder)).len(), 12);
 }
 
@@ -68,7 +65,7 @@ fn encrypted_records_stay_encrypted_and_no_later_write_reaches_them() {
         let path = root.path().join("t-0");
         let mut log = Log::open(Arc::new(Disk), &path, at, settings, &options).unwrap();
         fill(&mut log);
-        let folder = log.keep_aside(0, tail, NOW).unwrap().unwrap();
+        let folder = log.keep_outside(0, tail, Kind::Mirror, NOW).unwrap().unwrap();
         match tail {
             0 => log.truncate_fully_and_start_at(0, NOW).unwrap(),
             _ => assert!(log.truncate_to(tail, NOW).unwrap()),

@@ -20,10 +20,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::files::{Durability, Files, remove_if_there, replace};
-use crate::kept::Kind;
+use crate::kept::{Kind, remove_folder};
 use crate::producers::snapshot;
 use crate::segment::Segment;
-use crate::{Log, aside, data_keys, names};
+use crate::{Log, data_keys, names};
 use vltava_protocol::error::Error;
 use vltava_protocol::types::{Millis, Offset};
 use vltava_protocol::undo::{Cause, Note, decode, encode};
@@ -61,7 +61,7 @@ pub fn remove(files: &dyn Files, folder: &Path) -> io::Result<()> {
         remove_if_there(files, &folder.join(NOTE))?;
         files.fsync_dir(folder)?;
     }
-    aside::remove_folder(files, folder)
+    remove_folder(files, folder)
 }
 
 /// The folders in a partition's directory, the oldest first.

@@ -14,7 +14,6 @@ use super::name_queue::Ticket;
 use super::opening::Opening;
 use super::replica::Replica;
 use super::undo::Undo;
-use vltava_log::kept::Kind;
 use vltava_log::manager::LogManager;
 use vltava_log::names;
 use vltava_protocol::error::{Error, ErrorCode};
@@ -62,37 +61,6 @@ pub(super) fn set_aside(logs: &LogManager, log_dir: usize, name: &TopicPartition
     }
 }
 
-/// Moves the subfolders of a partition's directory into a stray directory before the replica leaves that disk. They
-/// hold records that were cut, and no other replica has them. Those that were never committed, or were
-/// deleted, go with the log.
-pub(super) fn spare_folders(
-    logs: &LogManager,
-    log_dir: usize,
-    name: &TopicPartition,
-) -> std::io::Result<()> {
-    let (files, Some(parent)) = (logs.files(), logs.dirs().get(log_dir)) else { return Ok(()) };
-    let dir = parent.path().join(names::partition(name));
-    let mut folders = match files.list(&dir) {
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
-        entries => entries?,
-    };
-    let goes =
-        |name: &str| [Kind::Tail, Kind::Undo].iter().any(|kind| name.starts_with(kind.name()));
-    folders.retain(|entry| entry.is_dir && !goes(&entry.name));
-    if folders.is_empty() {
-        return Ok(());
-    }
-    let stray = dir.with_file_name(names::stray(name, Uuid::random()));
-    files.create_dir(&stray)?;
-    files.fsync_dir(parent.path())?;
-    for folder in folders {
-        files.rename(&dir.join(&folder.name), &stray.join(&folder.name))?;
-    }
-    tracing::warn!(partition = %name, path = %stray.display(), "records that were truncated from this replica are kept in this directory");
-    logs.note_stray(log_dir, stray.clone());
-    files.fsync_dir(&stray)
-}
-
 /// Starts a replica when the actors and directories of earlier ones with the same name are gone.
 pub(super) fn start_late(
     supervisor: Addr<Supervisor>,
@@ -116,7 +84,7 @@ pub(super) fn start_late(
 pub(super) enum Fate {
     /// The records are deleted after `file.delete.delay.ms`.
     Deleted,
-    /// The records are deleted too, but the topic continues on other nodes: see [`spare_folders`].
+    /// The records are deleted too, but the topic continues on other nodes: see [`LogManager::spare_folders`].
     Moved,
     /// The records are kept in a [renamed directory](set_aside).
     Kept,
@@ -128,7 +96,7 @@ async fn prepare_removal(undo: &Undo, replica: &Arc<Replica>, fate: Fate) -> Fat
         Fate::Deleted => undo.note_deletion(replica).await,
         Fate::Moved => {
             let (logs, own) = (undo.logs.clone(), replica.clone());
-            let sparing = move || spare_folders(&logs, own.log_dir(), &own.name);
+            let sparing = move || logs.spare_folders(own.log_dir(), &own.name);
             let is_spared = matches!(replica.device().run_to_end(sparing).await, Ok(Ok(())));
             return if is_spared { Fate::Deleted } else { Fate::Kept };
         }

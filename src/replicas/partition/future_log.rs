@@ -381,7 +381,7 @@ fn exchange_names(
 ) -> Result<(), Error> {
     let name = &moving.replica.name;
     let (own, given_up) = (names::partition(name), names::deleted(name, Uuid::random()));
-    super::directories::spare_folders(logs, moving.replica.log_dir(), name)?;
+    logs.spare_folders(moving.replica.log_dir(), name)?;
     let exchanged = rename(logs, copy, &own).and_then(|()| rename(logs, source, &given_up));
     let Err(error) = exchanged else { return Ok(()) };
     let mut undone = Ok(());

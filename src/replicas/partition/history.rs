@@ -98,7 +98,7 @@ impl History {
             return cut(log);
         }
         let ((kind, from), end) = (self.judge(log, offset, why), log.log_end_offset());
-        let folder = match log.keep_from(from, kind, now) {
+        let folder = match log.keep_outside(Offset::MIN, from, kind, now) {
             // A full disk must not keep the replica out of sync for records that were never committed.
             Err(error) if kind == Kind::Tail && error.is_disk_full() => None,
             kept => kept?,

@@ -228,9 +228,11 @@ impl PartitionManager {
         let supervisor = self.watch.supervisor().filter(|_| !started.is_empty());
         let Some(supervisor) = supervisor else { return table.set_applied_offset(offset) };
         let late = std::mem::take(&mut self.late);
-        let is_new =
-            |replica: &Arc<Replica>| !replica.is_offline() && !self.places.has_found(&replica.name);
-        let new = started.into_iter().filter(is_new);
+        // A stopped mirror may have kept records that must expire. They are found when its log is opened.
+        let is_wanted = |replica: &Arc<Replica>| {
+            !self.places.has_found(&replica.name) || replica.settings().mirrored_ends.is_some()
+        };
+        let new = started.into_iter().filter(|replica| !replica.is_offline() && is_wanted(replica));
         let dirs = make_dirs(self.opening.clone(), new.collect());
         task::spawn(async move {
             let all_late = async {

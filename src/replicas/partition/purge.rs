@@ -116,7 +116,7 @@ async fn erase_in_log(spec: &CleanerSpec, replica: &Arc<Replica>) -> Result<(), 
         }
         has_deleted(log.view())
     };
-    if replica.with_log_aside(erase).await?? {
+    if replica.with_log_blocking(erase).await?? {
         let (spec, replica, wanted) =
             (spec.clone(), replica.clone(), Arc::new(AtomicBool::new(true)));
         Compaction { spec, replica, candidate: Candidate::default(), wanted, taken }

@@ -429,7 +429,7 @@ impl Replica {
     ///
     /// # Errors
     /// `NOT_LEADER_OR_FOLLOWER` while the actor is down or the log cannot be opened.
-    pub async fn with_log_aside<T: Send + 'static>(
+    pub async fn with_log_blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce(&mut Log) -> T + Send + 'static,
     ) -> Result<T, ErrorCode> {

@@ -86,7 +86,7 @@ impl Running {
 impl Remote {
     async fn repair(&self, offset: Offset) -> Result<(), Error> {
         let in_the_way = || Error::from(ErrorCode::OperationNotAttempted);
-        let begun = self.replica.with_log_aside(move |log| log.begin_repair(offset)).await??;
+        let begun = self.replica.with_log_blocking(move |log| log.begin_repair(offset)).await??;
         let mut repairing = begun.ok_or_else(in_the_way)?;
         let (mut records, mut asked) = (Bytes::new(), None);
         loop {
@@ -105,6 +105,6 @@ impl Remote {
         }
         let now = self.tier.clock.now();
         let finish = move |log: &mut Log| log.finish_repair(repairing, now);
-        self.replica.with_log_aside(finish).await??.then_some(()).ok_or_else(in_the_way)
+        self.replica.with_log_blocking(finish).await??.then_some(()).ok_or_else(in_the_way)
     }
 }

@@ -437,7 +437,7 @@ async fn change_log(
         Ok((position, has_deleted, DueSync::begin(log, now)))
     };
     let changed = match is_aside {
-        true => replica.with_log_aside(work).await,
+        true => replica.with_log_blocking(work).await,
         false => replica.with_log(work).await,
     };
     let (position, has_deleted, sync) = changed.map_err(Failure::Refused)??;

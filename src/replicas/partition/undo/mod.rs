@@ -125,8 +125,11 @@ impl Undo {
                 tracing::warn!(%partition, %error, "a deleted topic's records cannot be kept");
             }
         };
-        let noted =
-            if stays { replica.with_log_aside(note).await } else { replica.with_log(note).await };
+        let noted = if stays {
+            replica.with_log_blocking(note).await
+        } else {
+            replica.with_log(note).await
+        };
         if let Some(code) = noted.err().filter(|_| stays) {
             tracing::warn!(partition = %replica.name, %code, "a deleted topic's records cannot be kept");
         }

@@ -116,7 +116,7 @@ async fn delete(call: &Call, id: TopicIdPartition, offset: Offset) -> Result<Del
     };
     let waits = replica.settings().log.undo.is_some();
     let deleted = if waits {
-        replica.with_log_aside(delete).await?
+        replica.with_log_blocking(delete).await?
     } else {
         replica.with_log(delete).await?
     };

@@ -6,10 +6,9 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::LogManager;
-use crate::aside::remove_folder;
+use super::{Kept, Kind, remove_folder};
 use crate::files::Files;
-use crate::kept::{Kept, Kind};
+use crate::manager::LogManager;
 use crate::names::{self, Directory};
 use crate::view::LogOffsets;
 use crate::{epochs, partition_metadata};
@@ -17,7 +16,7 @@ use vltava_protocol::error::Error;
 use vltava_protocol::types::{LeaderEpoch, TopicId, TopicPartition, Uuid};
 
 /// The folders of each partition, under the name that a stray of it would have.
-pub(super) type KeptList = BTreeMap<String, Vec<Kept>>;
+pub(crate) type KeptList = BTreeMap<String, Vec<Kept>>;
 
 fn key(at: &TopicPartition) -> String {
     names::stray(at, Uuid::ZERO)
@@ -59,10 +58,11 @@ impl LogManager {
     /// Adds the folders in a partition's directory to the list.
     pub fn note_folders(&self, log_dir: usize, at: &TopicPartition) {
         let Some(dir) = self.partition_path(log_dir, at) else { return };
-        for entry in self.files.list(&dir).unwrap_or_default().into_iter().filter(|it| it.is_dir) {
+        for entry in self.files().list(&dir).unwrap_or_default().into_iter().filter(|it| it.is_dir)
+        {
             let Some((kind, since)) = Kind::of_folder(&entry.name) else { continue };
             let (path, partition) = (dir.join(entry.name), at.clone());
-            let bytes = size(&*self.files, &path, 0);
+            let bytes = size(&**self.files(), &path, 0);
             self.list_kept(Kept {
                 kind,
                 log_dir,
@@ -80,8 +80,8 @@ impl LogManager {
     pub fn note_stray(&self, log_dir: usize, path: PathBuf) {
         let name = path.file_name().map(|name| names::directory(&name.to_string_lossy()));
         let Some(Directory::Stray(partition)) = name else { return };
-        let topic_id = partition_metadata::read(&*self.files, &path).ok().flatten();
-        let (kind, bytes) = (Kind::Stray, size(&*self.files, &path, 1));
+        let topic_id = partition_metadata::read(&**self.files(), &path).ok().flatten();
+        let (kind, bytes) = (Kind::Stray, size(&**self.files(), &path, 1));
         self.list_kept(Kept {
             kind,
             log_dir,
@@ -94,10 +94,35 @@ impl LogManager {
         });
     }
 
+    /// Moves the folders of a partition's directory into a stray before the replica leaves that disk: no other replica
+    /// has their records. Those that were never committed, or were deleted, go with the log.
+    pub fn spare_folders(&self, log_dir: usize, at: &TopicPartition) -> io::Result<()> {
+        let (files, dir) = (self.files(), self.path_of(log_dir, at)?);
+        let mut folders = match files.list(&dir) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+            entries => entries?,
+        };
+        let goes =
+            |name: &str| [Kind::Tail, Kind::Undo].iter().any(|kind| name.starts_with(kind.name()));
+        folders.retain(|entry| entry.is_dir && !goes(&entry.name));
+        if folders.is_empty() {
+            return Ok(());
+        }
+        let stray = dir.with_file_name(names::stray(at, Uuid::random()));
+        files.create_dir(&stray)?;
+        files.fsync_dir(self.dirs()[log_dir].path())?;
+        for folder in folders {
+            files.rename(&dir.join(&folder.name), &stray.join(&folder.name))?;
+        }
+        tracing::warn!(partition = %at, path = %stray.display(), "records that were truncated from this replica are kept in this directory");
+        self.note_stray(log_dir, stray.clone());
+        files.fsync_dir(&stray)
+    }
+
     /// Whether a folder still exists. One that an operator has removed leaves the list.
     pub fn confirm_kept(&self, kept: &Kept) -> bool {
         let is_gone =
-            self.files.list(&kept.path).is_err_and(|it| it.kind() == io::ErrorKind::NotFound);
+            self.files().list(&kept.path).is_err_and(|it| it.kind() == io::ErrorKind::NotFound);
         if is_gone {
             self.unlist_kept(&kept.partition, |one| one.path == kept.path);
         }
@@ -108,7 +133,7 @@ impl LogManager {
     pub fn remove_kept(&self, kept: &Kept) -> io::Result<()> {
         match kept.kind {
             Kind::Undo => self.erase(kept.log_dir, &kept.path)?,
-            _ => remove_folder(&*self.files, &kept.path)?,
+            _ => remove_folder(&**self.files(), &kept.path)?,
         }
         self.unlist_kept(&kept.partition, |one| one.path == kept.path);
         Ok(())
@@ -116,8 +141,8 @@ impl LogManager {
 
     /// Removes a folder that may have a note, unless it is being restored.
     pub fn erase(&self, log_dir: usize, folder: &Path) -> io::Result<()> {
-        let _alone = self.dirs[log_dir].undoing.lock();
-        crate::undo::remove(&*self.files, folder)
+        let _alone = self.dirs()[log_dir].undoing.lock();
+        crate::undo::remove(&**self.files(), folder)
     }
 
     /// The kept log of a deleted topic.
@@ -128,11 +153,7 @@ impl LogManager {
     }
 
     pub(crate) fn size_of(&self, dir: &Path, depth: u8) -> u64 {
-        size(&*self.files, dir, depth)
-    }
-
-    pub(crate) const fn incarnation(&self) -> Uuid {
-        self.incarnation
+        size(&**self.files(), dir, depth)
     }
 
     /// The path of a partition in a log directory, whether it exists or not.
@@ -142,7 +163,7 @@ impl LogManager {
 
     /// The checkpointed offsets of a log.
     pub(crate) fn offsets_at_rest(&self, log_dir: usize, at: &TopicPartition) -> LogOffsets {
-        let known = self.dirs[log_dir].checkpointed.lock().known(at);
+        let known = self.dirs()[log_dir].checkpointed.lock().known(at);
         let (recovery_point, high_watermark) = (known.recovery_point, known.high_watermark);
         LogOffsets {
             recovery_point,
@@ -153,7 +174,7 @@ impl LogManager {
 
     /// Has a log checked like one that was not closed: the last clean stop says nothing about it.
     pub(crate) fn doubt(&self, log_dir: usize, at: &TopicPartition) {
-        self.dirs[log_dir].checkpointed.lock().opened(at);
+        self.dirs()[log_dir].checkpointed.lock().opened(at);
     }
 
     /// Gives a folder of a log directory the name of a partition.
@@ -163,14 +184,14 @@ impl LogManager {
         folder: &Path,
         at: &TopicPartition,
     ) -> Result<(), Error> {
-        let dir = &self.dirs[log_dir];
+        let dir = &self.dirs()[log_dir];
         self.forget(log_dir, at);
         self.write_off(dir, at)?;
         self.doubt(log_dir, at);
-        self.files
+        self.files()
             .rename(folder, &self.path_of(log_dir, at)?)
             .map_err(Error::io(folder.display()))?;
-        Ok(self.files.fsync_dir(&dir.path)?)
+        Ok(self.files().fsync_dir(&dir.path)?)
     }
 
     /// The best stray of a partition, by last leader epoch and size. Uses the disk only if there is one.
@@ -192,14 +213,14 @@ impl LogManager {
     }
 
     fn last_epoch_in(&self, dir: &Path) -> Option<LeaderEpoch> {
-        Some(epochs::read(&*self.files, dir).ok()?.entries().last()?.epoch)
+        Some(epochs::read(&**self.files(), dir).ok()?.entries().last()?.epoch)
     }
 
     /// Makes a stray the log of its partition again. False if a log with that name has ever had a record.
     pub fn take_back(&self, stray: &Kept, at: &TopicPartition) -> Result<bool, Error> {
-        let dir = &self.dirs[stray.log_dir];
+        let dir = &self.dirs()[stray.log_dir];
         let path = dir.path.join(names::partition(at));
-        match self.files.list(&path) {
+        match self.files().list(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             entries => {
                 let is_later =
@@ -219,7 +240,7 @@ impl LogManager {
 
     /// Whether a log has no checkpointed high watermark, although no crash explains that: it was put there.
     pub fn is_unlisted(&self, log_dir: usize, at: &TopicPartition) -> bool {
-        self.dirs.get(log_dir).is_some_and(|dir| dir.clean_shutdown)
+        self.dirs().get(log_dir).is_some_and(|dir| dir.clean_shutdown)
             && self.high_watermark_at_rest(log_dir, at).is_none()
     }
 }

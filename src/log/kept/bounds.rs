@@ -1,0 +1,124 @@
+//! Decides which kept records must go. Pure.
+
+use super::{KEPT_MS, Kept, Kind};
+use vltava_protocol::types::Millis;
+
+/// The bounds for the folders of one log directory.
+#[derive(Clone, Copy, Debug)]
+pub struct Bounds {
+    /// The time; none while nothing may expire.
+    pub now: Option<Millis>,
+    /// `log.aside.retention.ms`.
+    pub retention_ms: Millis,
+    /// `log.aside.reserved.bytes`.
+    pub reserved_bytes: u64,
+    /// Whether the disk is nearly full.
+    pub is_short: bool,
+    /// Whether the disk takes no records.
+    pub is_full: bool,
+    /// `undo.window.ms`.
+    pub window_ms: Millis,
+    /// The room that deleted records must give up.
+    pub lacking_bytes: u64,
+}
+
+impl Bounds {
+    /// The folders that must go now. Deleted records make room, the oldest first. Records that may have been committed
+    /// give way only to a full disk, only beyond their reserve, and one folder at a time, when nothing else is left.
+    pub fn exceeded<'a>(&self, all: &'a [Kept]) -> Vec<&'a Kept> {
+        let is_older = |one: &Kept, limit_ms: Millis| {
+            limit_ms >= 0 && self.now.is_some_and(|now| now.saturating_sub(one.since) > limit_ms)
+        };
+        let is_due = |one: &&Kept| match one.kind {
+            Kind::Aside => is_older(one, self.retention_ms),
+            Kind::Tail => {
+                self.is_short
+                    || self.is_full
+                    || is_older(one, KEPT_MS)
+                    || is_older(one, self.retention_ms)
+            }
+            Kind::Undo => {
+                is_older(one, one.whole.as_ref().map_or(0, |it| it.delay_ms).max(self.window_ms))
+            }
+            Kind::Mirror => is_older(one, KEPT_MS),
+            Kind::Damaged | Kind::Stray => false,
+        };
+        let (mut due, mut others): (Vec<_>, Vec<_>) = all.iter().partition(is_due);
+        others.retain(|one| one.kind == Kind::Undo && one.bytes > 0);
+        others.sort_by_key(|one| one.since);
+        let mut freed: u64 = due.iter().map(|one| one.bytes).sum();
+        for oldest in others {
+            if freed < self.lacking_bytes {
+                freed += oldest.bytes;
+                due.push(oldest);
+            }
+        }
+        let aside = || all.iter().filter(|one| one.kind == Kind::Aside);
+        if due.is_empty()
+            && self.is_full
+            && aside().map(|one| one.bytes).sum::<u64>() > self.reserved_bytes
+        {
+            due.extend(aside().max_by_key(|one| one.bytes));
+        }
+        due
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::PathBuf;
+
+    use super::*;
+    use vltava_protocol::types::TopicPartition;
+
+    #[test]
+    fn committed_records_go_only_when_they_are_old_or_fill_the_disk() {
+        let kept = |kind, bytes| Kept {
+            kind,
+            bytes,
+            log_dir: 0,
+            path: PathBuf::new(),
+            partition: TopicPartition::new("t", 0),
+            topic_id: None,
+            since: 0,
+            whole: None,
+        };
+        let all = [
+            kept(Kind::Tail, 1),
+            kept(Kind::Aside, 2),
+            kept(Kind::Aside, 30),
+            kept(Kind::Stray, 400),
+        ];
+        let gone =
+            |bounds: Bounds, all| Vec::from_iter(bounds.exceeded(all).iter().map(|one| one.bytes));
+        let usual = Bounds {
+            now: Some(1),
+            retention_ms: 7 * KEPT_MS,
+            reserved_bytes: 10,
+            is_short: false,
+            is_full: false,
+            window_ms: 5,
+            lacking_bytes: 0,
+        };
+        assert!(
+            gone(usual, &all).is_empty()
+                && gone(Bounds { now: None, retention_ms: 0, ..usual }, &all).is_empty()
+        );
+        assert_eq!(gone(Bounds { now: Some(2 * KEPT_MS), ..usual }, &all), [1]);
+        assert_eq!(gone(Bounds { now: Some(8 * KEPT_MS), ..usual }, &all), [1, 2, 30]);
+        assert_eq!(gone(Bounds { now: Some(8 * KEPT_MS), retention_ms: -1, ..usual }, &all), [1]);
+        assert!(gone(Bounds { is_short: true, ..usual }, &all[1..]).is_empty());
+        let deleted = [(0, 7), (-2, 8), (-1, 9), (-3, 0)]
+            .map(|(since, bytes)| Kept { since, ..kept(Kind::Undo, bytes) });
+        assert_eq!(gone(Bounds { now: Some(4), ..usual }, &deleted), [8, 0]);
+        assert_eq!(gone(Bounds { lacking_bytes: 9, ..usual }, &deleted), [8, 9]);
+        let cut = [kept(Kind::Mirror, 6)];
+        assert!(gone(Bounds { now: Some(KEPT_MS), is_full: true, ..usual }, &cut).is_empty());
+        assert_eq!(gone(Bounds { now: Some(KEPT_MS + 1), ..usual }, &cut), [6]);
+        let full = Bounds { is_full: true, ..usual };
+        assert_eq!(
+            [gone(full, &all), gone(full, &all[1..]), gone(full, &all[1..2])],
+            [vec![1], vec![30], vec![]]
+        );
+    }
+}

@@ -1,0 +1,117 @@
+//! Keeps the records that are cut from a log. Segments that are removed whole are hard-linked, which takes neither time
+//! nor space. On a file system without hard links they are copied.
+
+use std::io;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use super::{Kind, folder};
+use crate::files::{File, Files, read_exact_at};
+use crate::segment::Segment;
+use crate::{Log, names};
+use vltava_protocol::error::Error;
+use vltava_protocol::types::{Millis, Offset};
+
+const CHUNK: u64 = 1 << 20;
+
+/// A run of whole batches within one segment.
+struct Piece {
+    segment: Arc<Segment>,
+    first_offset: Offset,
+    bytes: Range<u64>,
+    /// Whether these batches fill a whole file that the log never writes to again, so it can be hard-linked.
+    may_link: bool,
+}
+
+impl Piece {
+    /// The piece of `segment` that covers `offsets`. The segment ends at `next`.
+    fn of(segment: &Arc<Segment>, next: Offset, offsets: &Range<Offset>) -> Result<Self, Error> {
+        let (mut first_offset, size) = (segment.base_offset(), segment.size());
+        let mut bytes = 0..size;
+        if offsets.start > first_offset {
+            let found = segment.locate(offsets.start, size)?;
+            bytes.start = found.map_or(size, |found| found.position);
+            first_offset = found.map_or(first_offset, |found| found.header.base_offset);
+        }
+        if offsets.end < next
+            && let Some(found) = segment.locate(offsets.end, size)?
+        {
+            let is_split = found.header.base_offset < offsets.end;
+            bytes.end = if is_split { found.end() } else { found.position };
+        }
+        Ok(Self { segment: segment.clone(), first_offset, bytes, may_link: false })
+    }
+
+    fn store(&self, files: &dyn Files, folder: &Path) -> io::Result<Arc<dyn File>> {
+        let path = folder.join(names::file(self.first_offset, names::LOG));
+        if self.may_link && files.link(&self.segment.path(names::LOG), &path).is_ok() {
+            return self.segment.file();
+        }
+        let size = self.bytes.end - self.bytes.start;
+        // Check free space before copying: a failed copy would fill the disk for all other partitions.
+        if files.volume(folder).is_some_and(|volume| volume.free < size + size / 4) {
+            let text = format!("the disk has no room for {size} bytes");
+            return Err(io::Error::new(io::ErrorKind::StorageFull, text));
+        }
+        let (from, to, mut buffer) = (self.segment.file()?, files.create(&path)?, Vec::new());
+        for done in (0..size).step_by(CHUNK as usize) {
+            buffer.resize((size - done).min(CHUNK) as usize, 0);
+            read_exact_at(&*from, &mut buffer, self.bytes.start + done)?;
+            to.write_at(&buffer, done)?;
+        }
+        Ok(to)
+    }
+}
+
+impl Log {
+    /// Keeps the records before `head` and those from `tail` on, which the caller is about to remove. Returns their
+    /// folder; none if there are no such records. The log does not change. Waits for the disk.
+    pub fn keep_outside(
+        &self,
+        head: Offset,
+        tail: Offset,
+        kind: Kind,
+        now: Millis,
+    ) -> Result<Option<PathBuf>, Error> {
+        self.check_usable()?;
+        let pieces = self.pieces(head, tail, kind)?;
+        if pieces.is_empty() {
+            return Ok(None);
+        }
+        let made = folder::make(&self.place, kind, now, |folder, sync| {
+            pieces.iter().try_for_each(|piece| sync(&*piece.store(&*self.place.files, folder)?))
+        });
+        made.map(Some).map_err(Error::io(self.dir().display()))
+    }
+
+    /// Removes a folder of [`Log::keep_outside`], because the cut has not happened.
+    pub fn drop_folder(&self, folder: &Path) -> io::Result<()> {
+        folder::remove_folder(&*self.place.files, folder)
+    }
+
+    fn pieces(&self, head: Offset, tail: Offset, kind: Kind) -> Result<Vec<Piece>, Error> {
+        let (start, end) = (self.log_start_offset(), self.log_end_offset());
+        let parts =
+            if head >= tail { [start..end, 0..0] } else { [start..head, tail.max(start)..end] };
+        // A truncation empties the segment in place in which it begins. Only a mirror always begins a new log instead.
+        let all_leave = kind == Kind::Mirror && tail <= start;
+        let (segments, mut pieces) = (self.view.segments(), Vec::new());
+        for (at, segment) in segments.iter().enumerate() {
+            let base = segment.base_offset();
+            let next = segments.get(at + 1).map(|it| it.base_offset());
+            let leaves = all_leave || base > tail.max(start) || next.is_some_and(|it| it <= head);
+            let next = next.unwrap_or(end);
+            for offsets in parts.iter().filter(|it| it.start.max(base) < it.end.min(next)) {
+                let piece = match Piece::of(segment, next, offsets) {
+                    // Damage hides the position, so the whole segment is kept.
+                    Err(Error::Corrupt(_)) => Piece::of(segment, next, &(base..next))?,
+                    piece => piece?,
+                };
+                let may_link = leaves && piece.bytes == (0..segment.size());
+                pieces.extend((!piece.bytes.is_empty()).then_some(Piece { may_link, ..piece }));
+            }
+        }
+        Ok(pieces)
+    }
+}

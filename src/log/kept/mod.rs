@@ -1,0 +1,148 @@
+//! The records that a node keeps outside of its logs, as segments that `dump-log` can read.
+//!
+//! ```text
+//! orders-0/
+//!   aside.1767225600000/             the kind, and the time of the cut
+//!     00000000000000004711.log       batches as they were stored, so encrypted ones stay encrypted
+//!     encryption-keys
+//! ```
+//!
+//! | [`Kind`] | made by | synced | removed | if the replica leaves its disk |
+//! |---|---|---|---|---|
+//! | `Aside` | `cutting`, `rescue` | yes | when the log has them again; by age; for room | moves into a stray |
+//! | `Tail` | `cutting` | no | after a day; for room | goes |
+//! | `Mirror` | `cutting` | yes | after a day | moves into a stray |
+//! | `Damaged` | `rescue` | yes | by an operator | moves into a stray |
+//! | `Stray` | the rename of a log | yes | by an operator | stays |
+//! | `Undo` | [`crate::undo`] | yes | after `undo.window.ms`; for room | goes |
+//!
+//! Neither Kafka nor Vltava looks into the subfolders of a partition's directory at the start, and they are deleted
+//! with it. `folder` makes them, `bounds` has the rules for removing them, and `list` knows those of a node.
+
+mod bounds;
+mod cutting;
+mod folder;
+mod list;
+mod rescue;
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+pub use bounds::Bounds;
+pub(crate) use folder::{UNFINISHED, remove_folder};
+pub(crate) use list::KeptList;
+pub(crate) use rescue::rescue;
+
+use crate::files::Files;
+use crate::names;
+use crate::salvage::intact_batches;
+use crate::view::PartitionView;
+use vltava_protocol::types::{Millis, TopicId, TopicPartition};
+use vltava_protocol::undo::Whole;
+use vltava_protocol::wire::records::BatchHeader;
+
+/// How long the records of a mirror's cut, or of an ordinary one, are kept.
+pub const KEPT_MS: Millis = 24 * 60 * 60 * 1_000;
+/// A batch size above this in a header is treated as damage.
+const BATCH_BYTES_MAX: usize = 256 << 20;
+
+/// The reason why records are kept.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Kind {
+    /// They were cut, and may have been committed.
+    Aside,
+    /// They were cut after a clean change of leader, so only `acks=1` can have acknowledged them.
+    Tail,
+    /// A mirror has cut them with permission.
+    Mirror,
+    /// They followed a damaged batch in the only replica. Only an operator removes them.
+    Damaged,
+    /// They are a whole log that no replica uses. Only an operator removes them.
+    Stray,
+    /// They were deleted, and [`crate::undo`] can bring them back.
+    Undo,
+}
+
+impl Kind {
+    const ALL: [Self; 6] =
+        [Self::Aside, Self::Tail, Self::Mirror, Self::Damaged, Self::Stray, Self::Undo];
+
+    /// The name in folders and metrics.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Aside => "aside",
+            Self::Tail => "tail",
+            Self::Mirror => "cut",
+            Self::Damaged => "damaged",
+            Self::Stray => "stray",
+            Self::Undo => "undo",
+        }
+    }
+
+    /// The kind and the time in the name of a folder in a partition's directory.
+    pub fn of_folder(name: &str) -> Option<(Self, Millis)> {
+        let (kind, time) = name.split_once('.')?;
+        Some((Self::ALL.into_iter().find(|one| one.name() == kind)?, time.parse().ok()?))
+    }
+
+    /// A path in `dir` for a new folder.
+    pub(crate) fn free_folder(self, files: &dyn Files, dir: &Path, now: Millis) -> PathBuf {
+        let mut folders = (now..).map(|time| dir.join(format!("{}.{time}", self.name())));
+        folders.find(|folder| files.list(folder).is_err()).expect("the range has no end")
+    }
+}
+
+/// One folder with records.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Kept {
+    /// The reason.
+    pub kind: Kind,
+    /// The index of its log directory.
+    pub log_dir: usize,
+    /// The folder.
+    pub path: PathBuf,
+    /// The partition. In a stray, a long name of a topic is shortened.
+    pub partition: TopicPartition,
+    /// The topic of a stray that is a whole log.
+    pub topic_id: Option<TopicId>,
+    /// The time of the cut; 0 for a stray.
+    pub since: Millis,
+    /// The size of its records.
+    pub bytes: u64,
+    /// The state of a deleted topic's log.
+    pub whole: Option<Whole>,
+}
+
+impl Kept {
+    /// Whether the log has committed every intact batch of this folder. Batches with the same offsets and the same
+    /// leader epoch are the same. Reads the whole folder.
+    pub fn is_back_in(
+        &self,
+        files: &dyn Files,
+        log: &PartitionView,
+        is_compacted: bool,
+    ) -> io::Result<bool> {
+        let (segments, epochs, committed) = (log.segments(), log.epochs(), log.high_watermark());
+        let has = |kept: &BatchHeader| {
+            let (offset, epoch) = (kept.last_offset(), kept.partition_leader_epoch);
+            let after = segments.partition_point(|one| one.base_offset() <= offset);
+            let found =
+                segments[..after].last().and_then(|it| it.locate(offset, it.size()).ok()?);
+            let is_same = match found.filter(|found| found.header.base_offset <= offset) {
+                Some(found) => found.header.partition_leader_epoch == epoch,
+                None => is_compacted && epochs.epoch_for_offset(offset) == Some(epoch),
+            };
+            is_same && offset < committed
+        };
+        let mut has_all = true;
+        for entry in files.list(&self.path)? {
+            if has_all && entry.name.ends_with(names::LOG) {
+                let file = files.open(&self.path.join(&entry.name))?;
+                intact_batches(&*file, BATCH_BYTES_MAX, |batch| {
+                    has_all = has_all && has(batch.header())
+                })?;
+            }
+        }
+        Ok(has_all)
+    }
+}

@@ -1,0 +1,56 @@
+//! Keeps the intact records after a damaged batch, when recovery truncates a log.
+//!
+//! A torn end has no records after it. A flipped bit may have days of records after it, and this log may be their only
+//! copy. They go into a folder of the partition's directory.
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use super::{BATCH_BYTES_MAX, Kind, folder};
+use crate::names;
+use crate::salvage::intact_batches;
+use crate::segment::{Place, Segment};
+use vltava_protocol::types::{Millis, Offset};
+
+/// Copies the valid batches of `damaged` from `offset` on, and moves the `later` segments' records. Returns their
+/// folder when it is durable; none if there are no such records.
+pub(crate) fn rescue(
+    place: &Place,
+    damaged: &Arc<Segment>,
+    offset: Offset,
+    later: &[Arc<Segment>],
+    kind: Kind,
+    now: Millis,
+) -> io::Result<Option<PathBuf>> {
+    let (files, dir) = (&*place.files, place.dir());
+    let source = files.open(&damaged.path(names::LOG))?;
+    let mut first = None;
+    intact_batches(&*source, BATCH_BYTES_MAX, |batch| {
+        first = first.or(Some(batch.header().base_offset).filter(|base| *base >= offset));
+    })?;
+    let later: Vec<_> = later.iter().filter(|segment| segment.size() > 0).collect();
+    if first.is_none() && later.is_empty() {
+        return Ok(None);
+    }
+    let folder = folder::make(place, kind, now, |folder, sync| {
+        let Some(first) = first else { return Ok(()) };
+        let copy = files.create(&folder.join(names::file(first, names::LOG)))?;
+        let (mut written, mut len) = (Ok(()), 0);
+        intact_batches(&*source, BATCH_BYTES_MAX, |batch| {
+            if written.is_ok() && batch.header().base_offset >= offset {
+                written = copy.write_at(batch.bytes(), len);
+                len += batch.bytes().len() as u64;
+            }
+        })?;
+        written.and_then(|()| sync(&*copy))
+    })?;
+    // Only now, because an unfinished folder is removed.
+    for segment in later {
+        segment.close_file();
+        let name = names::file(segment.base_offset(), names::LOG);
+        files.rename(&dir.join(&name), &folder.join(&name))?;
+    }
+    files.fsync_dir(&folder)?;
+    Ok(Some(folder))
+}
