@@ -48,7 +48,8 @@ pub trait File: Send + Sync + fmt::Debug {
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize>;
 
     /// As [`File::read_at`], without waiting for the disk. Errors: `WouldBlock` if some of the bytes are not in the
-    /// page cache; `Unsupported` if the file system cannot tell.
+    /// page cache; `Unsupported` if the file system cannot tell. On some kernels a short read is no proof of the file's
+    /// end: `watched` checks that.
     fn read_cached_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
         self.read_at(buffer, position)
     }

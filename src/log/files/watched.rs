@@ -23,6 +23,7 @@ use vltava_protocol::error::{is_disk_full, is_shortage};
 use vltava_protocol::types::Millis;
 use vltava_runtime::blocking::is_serving;
 use vltava_runtime::device::{Call, Device, Running};
+use vltava_runtime::faults;
 
 /// If the file system cannot tell what is cached, this many bytes before the end of the last write are assumed to be.
 const RECENT_BYTES: u64 = 16 << 20;
@@ -302,6 +303,11 @@ impl File for WatchedFile {
         self.heed(match self.file.read_cached_at(buffer, position) {
             Err(error) if error.kind() == io::ErrorKind::Unsupported && is_recent => {
                 self.file.read_at(buffer, position)
+            }
+            // Linux 5.9 and 5.10 may return nothing in the middle of a file.
+            Ok(read) if read < buffer.len() && !faults::is_planted("short-read-is-end") => {
+                let is_end = self.file.len().is_ok_and(|len| position + read as u64 >= len);
+                if is_end { Ok(read) } else { Err(io::ErrorKind::WouldBlock.into()) }
             }
             read => read,
         })

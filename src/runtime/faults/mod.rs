@@ -14,7 +14,7 @@ pub use points::{Held, hold, pass, plant};
 /// Every deliberate bug that tests can enable. Those that begin with `mirror-` need a run with two clusters, and
 /// those with `disaster-` one with a disaster.
 #[cfg(any(debug_assertions, feature = "faults"))]
-pub const PLANTED: [&str; 44] = [
+pub const PLANTED: [&str; 48] = [
     "acknowledged-before-replicated",
     "no-deduplication-after-election",
     "high-watermark-ahead",
@@ -42,6 +42,10 @@ pub const PLANTED: [&str; 44] = [
     "sent-counts-as-written",
     "uncommitted-from-memory",
     "journal-not-synced",
+    "stale-bytes-beat-journal",
+    "short-read-is-end",
+    "snapshot-has-one-batch",
+    "tombstones-go-by-time",
     "disaster-last-leader-leads",
     "disaster-first-replica-leads",
     "disaster-cut-keeps-nothing",
