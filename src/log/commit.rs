@@ -106,7 +106,7 @@ impl Log {
         // Truncating the partial write restores the file. After any other error, or if the truncation fails as well,
         // the file's content is unknown.
         let restored = file.truncate(position);
-        // A power failure could bring the partial write back, and the journal overwrites nothing. This forces a sync.
+        // A power failure could bring the partial write back, behind the journal's last entry. This forces a sync.
         self.unsynced.names_changed();
         if restored.is_ok() && (is_disk_full(&error) || is_too_large(&error)) {
             return Ok(Err(error));

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use crate::checkpointed_offsets::CheckpointedOffsets;
 use crate::files::watched::Failures;
 use crate::files::{File, Files};
-use crate::journal::{self, Journal};
+use crate::journal::Journal;
 use crate::meta_properties::MetaProperties;
 use crate::room::Room;
 use crate::{directory_ids, failed_sync};
@@ -76,7 +76,7 @@ impl LogDir {
         self.previous_broker_epoch
     }
 
-    /// The directory's journal; none if the node uses none.
+    /// The directory's journal; none if the directory could not be opened.
     pub fn journal(&self) -> Option<&Journal> {
         self.journal.as_deref()
     }
@@ -118,10 +118,11 @@ impl LogDir {
 
 /// Opens the directory `path` with the index `at`, and creates it if it does not exist.
 pub(super) fn open(
-    files: &dyn Files,
+    shared: &Arc<dyn Files>,
     path: &Path,
     (at, failures): (usize, &Arc<Failures>),
 ) -> Result<LogDir, Error> {
+    let files = &**shared;
     files.create_dir(path).map_err(Error::io(path.display()))?;
     let lock = files.lock(&path.join(LOCK)).map_err(Error::io(path.display()))?;
     let lock = lock.ok_or_else(|| {
@@ -137,7 +138,7 @@ pub(super) fn open(
         Err(error) => return Err(Error::io(marker.display())(error)),
     };
     let properties = MetaProperties::read(files, path)?;
-    journal::replay(files, path, clean.is_some())?;
+    let journal = Journal::open(shared.clone(), path, clean.is_some())?;
     let checkpointed = CheckpointedOffsets::read(files, path)?;
     Ok(LogDir {
         path: path.to_owned(),
@@ -151,7 +152,7 @@ pub(super) fn open(
         checkpointed: Mutex::new(checkpointed),
         writing: Mutex::default(),
         undoing: Mutex::default(),
-        journal: None,
+        journal: Some(Arc::new(journal)),
         _lock: Some(lock),
     })
 }

@@ -49,6 +49,11 @@ impl MetaProperties {
         Ok(Self::read_marked(files, dir)?.map(|(properties, _)| properties))
     }
 
+    /// Whether the log directory `dir` is marked as having a journal; none if it is not formatted.
+    pub(crate) fn has_journal(files: &dyn Files, dir: &Path) -> Result<Option<bool>, Error> {
+        Ok(Self::read_marked(files, dir)?.map(|(_, is_marked)| is_marked))
+    }
+
     /// Like `read`, with whether the file is marked for a journal.
     fn read_marked(files: &dyn Files, dir: &Path) -> Result<Option<(Self, bool)>, Error> {
         let path = dir.join(META_PROPERTIES);

@@ -9,6 +9,7 @@ use crate::data_keys::DataKeys;
 use crate::encryption::MasterKeys;
 use crate::files::Files;
 use crate::flush::Unsynced;
+use crate::journal::Mending;
 use crate::recovery::{self, Loaded};
 use crate::segment::Place;
 use crate::settings::LogSettings;
@@ -38,6 +39,8 @@ pub struct OpenOptions {
     pub cache: Arc<Cache>,
     /// The master keys for encrypted records.
     pub master_keys: MasterKeys,
+    /// The entries of a damaged journal for the log.
+    pub mending: Mending,
     /// The current time.
     pub now: Millis,
 }

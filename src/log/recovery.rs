@@ -343,6 +343,9 @@ impl Loading<'_> {
                 self.gap = self.gap.or(self.missing(offset, segment.base_offset()));
                 segment.clear_indexes();
             }
+            let mended =
+                self.options.mending.mend(&segment, (position, offset), &self.options.owner);
+            mended.map_err(Error::io(segment.path(names::LOG).display()))?;
             let size = segment.size();
             // An earlier process may have written the transaction index without syncing it.
             segment.doubt_aborted();

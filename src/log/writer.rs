@@ -89,7 +89,7 @@ pub struct Log {
     /// The last entries that the log has added to it.
     pub(super) run: Option<Arc<Run>>,
     /// The topic id in `partition.metadata`, once it was read.
-    topic_id: Option<TopicId>,
+    pub(super) topic_id: Option<TopicId>,
     /// Whether `leader-epoch-checkpoint` matches the epochs in memory.
     pub(super) epochs_stored: bool,
     /// Whether compacted or repaired segments are about to replace others.

@@ -1,80 +1,191 @@
 //! The bytes of a journal file. Pure.
 //!
 //! ```text
-//! file     header │ frame… │ zeros
+//! file     header │ zeros │ the header again, at byte 512 │ entry… │ zeros
 //! header   "vltava journal\n" │ version u8 │ generation u64 │ salt u64 │ crc u32
-//! frame    salt u64 │ length u32 │ crc u32 │ entry…                      all that one sync has made durable
-//! entry    length u16 │ "orders-0/00….log" │ position u64 │ length u32 │ bytes of that file
+//! entry    salt u64 │ frame u32 │ length of the name u16 │ length of the bytes u32 │ crc of the bytes u32
+//!          │ topic id │ end offset i64 │ position u64 │ "orders-0/00….log" │ crc of all this u32 │ bytes of that file
 //! ```
 //!
 //! An entry without bytes is a release: the file was synced, and its earlier entries are void. The salt is random, so
-//! neither the frames of an earlier generation nor the contents of records can pass for a frame.
+//! neither the entries of an earlier generation nor the contents of records can pass for an entry.
+//!
+//! A frame is all that one sync has made durable, and each entry has the position of its frame. A crash tears only the
+//! last frame, so a defect before that is damage.
+//!
+//! Release 0.2.0 wrote version 1, which is still read. It has one header, one checksum for a frame, and no topic ids:
+//!
+//! ```text
+//! frame    salt u64 │ length u32 │ crc u32 │ entry…
+//! entry    length u16 │ "orders-0/00….log" │ position u64 │ length u32 │ bytes of that file
+//! ```
 
+use vltava_protocol::types::{Offset, TopicId, Uuid};
 use vltava_protocol::wire::records::checksum;
 
 const MAGIC: &[u8] = b"vltava journal\n";
-const VERSION: u8 = 1;
-pub(super) const HEADER_BYTES: usize = MAGIC.len() + 21;
-pub(super) const FRAME_HEAD_BYTES: usize = 16;
+const VERSION: u8 = 2;
+const HEADER_BYTES: usize = MAGIC.len() + 21;
+/// The second header has a sector of its own.
+const SECOND_HEADER_AT: usize = 512;
+/// The position of the first entry.
+pub(super) const ENTRIES_AT: usize = SECOND_HEADER_AT + HEADER_BYTES;
+/// The bytes of an entry before its name.
+const FIXED_BYTES: usize = 54;
 
 /// The beginning of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Header {
+    version: u8,
     /// Orders the two files.
     pub(super) generation: u64,
-    pub(super) salt: [u8; 8],
+    salt: [u8; 8],
+}
+
+/// The contents of a file.
+#[derive(Debug, Default)]
+pub(super) struct Contents<'a> {
+    /// The intact entries, in order.
+    pub(super) entries: Vec<Entry<'a>>,
+    /// The number of those that precede a torn one. Nobody was told of the others.
+    pub(super) before_tear: Option<usize>,
+    /// The entries of which only the bytes are damaged.
+    pub(super) damaged: Vec<Entry<'a>>,
+    /// The size of all damage.
+    pub(super) damaged_bytes: usize,
+    /// The position after which the file has only zeros, and no entry.
+    pub(super) end: usize,
+}
+
+/// Entries that share a checksum.
+struct Piece<'a> {
+    frame: usize,
+    len: usize,
+    entries: Vec<Entry<'a>>,
+    is_intact: bool,
 }
 
 impl Header {
+    pub(super) const fn new(generation: u64, salt: [u8; 8]) -> Self {
+        Self { version: VERSION, generation, salt }
+    }
+
+    /// All bytes before the first entry.
     pub(super) fn encode(self) -> Vec<u8> {
-        let mut bytes = [MAGIC, &[VERSION], &self.generation.to_be_bytes(), &self.salt].concat();
-        bytes.extend(checksum(&bytes).to_be_bytes());
-        bytes
+        let mut one = [MAGIC, &[self.version], &self.generation.to_be_bytes(), &self.salt].concat();
+        one.extend(checksum(&one).to_be_bytes());
+        [&one[..], &[0; SECOND_HEADER_AT - HEADER_BYTES], &one].concat()
     }
 
-    /// None if the header is missing or damaged. The error is a version that this release does not know.
-    pub(super) fn decode(file: &[u8]) -> Option<Result<Self, u8>> {
-        let (body, crc) = file.get(..HEADER_BYTES)?.split_last_chunk()?;
-        let rest =
-            &mut body.strip_prefix(MAGIC).filter(|_| checksum(body).to_be_bytes() == *crc)?;
-        let ([version], generation) = (take(rest)?, u64::from_be_bytes(take(rest)?));
-        let header = Self { generation, salt: take(rest)? };
-        Some(if version == VERSION { Ok(header) } else { Err(version) })
-    }
-
-    /// The bytes before the entries of a frame.
-    pub(super) fn frame_head(self, entries: &[u8]) -> Vec<u8> {
-        let len = entries.len() as u32;
-        [&self.salt[..], &len.to_be_bytes(), &checksum(entries).to_be_bytes()].concat()
-    }
-
-    /// The entries of the frame at the beginning of `bytes`.
-    fn frame(self, bytes: &[u8]) -> Option<&[u8]> {
-        let rest = &mut bytes.strip_prefix(&self.salt)?;
-        let (len, crc) = (u32::from_be_bytes(take(rest)?), u32::from_be_bytes(take(rest)?));
-        rest.get(..len as usize).filter(|entries| len > 0 && checksum(entries) == crc)
-    }
-
-    /// Shows the entries of all intact frames. False if one lies behind damage: a crash tears only the last frame.
-    pub(super) fn read<'a>(self, file: &'a [u8], mut see: impl FnMut(Entry<'a>)) -> bool {
-        let (mut at, mut expected, mut is_whole) = (HEADER_BYTES, HEADER_BYTES, true);
-        let end = used_bytes(file);
-        while at < end {
-            let Some(mut entries) = self.frame(&file[at..]) else {
-                at += 1;
-                continue;
-            };
-            is_whole &= at == expected;
-            at += FRAME_HEAD_BYTES + entries.len();
-            expected = at;
-            std::iter::from_fn(|| Entry::decode(&mut entries)).for_each(&mut see);
+    /// The newer of a file's intact headers. The error is a version that this release does not know.
+    pub(super) fn decode(file: &[u8]) -> Result<Option<Self>, u8> {
+        let at = |position: usize| {
+            let (body, crc) = file.get(position..position + HEADER_BYTES)?.split_last_chunk()?;
+            let rest =
+                &mut body.strip_prefix(MAGIC).filter(|_| checksum(body).to_be_bytes() == *crc)?;
+            let ([version], generation) = (take(rest)?, u64::from_be_bytes(take(rest)?));
+            Some(Self { version, generation, salt: take(rest)? })
+        };
+        let header = match at(0) {
+            // Version 1 may have a record in the place of the second header.
+            Some(first) if first.version == 1 => Some(first),
+            first => first.into_iter().chain(at(SECOND_HEADER_AT)).max_by_key(|it| it.generation),
+        };
+        match header {
+            Some(header) if !(1..=VERSION).contains(&header.version) => Err(header.version),
+            header => Ok(header),
         }
-        is_whole
+    }
+
+    /// Completes encoded entries, which become the frame at `position`.
+    pub(super) fn seal(self, mut entries: &mut [u8], position: u64) {
+        while let Some((name_len, len)) = lengths(entries) {
+            let (head, rest) = entries.split_at_mut(FIXED_BYTES + name_len);
+            head[..8].copy_from_slice(&self.salt);
+            head[8..12].copy_from_slice(&(position as u32).to_be_bytes());
+            rest[..4].copy_from_slice(&checksum(head).to_be_bytes());
+            entries = &mut rest[4 + len..];
+        }
+    }
+
+    /// Finds the entries of a file, also those behind damage.
+    pub(super) fn read(self, file: &[u8]) -> Contents<'_> {
+        let first = if self.version == 1 { HEADER_BYTES } else { ENTRIES_AT };
+        let (used, mut at, mut pieces) = (used_bytes(file), first, Vec::new());
+        while at < used {
+            let piece = file[at..].strip_prefix(&self.salt).and_then(|rest| match self.version {
+                1 => frame_of_version_1(rest, at),
+                _ => entry_at(&file[at..]),
+            });
+            let len = piece.as_ref().map_or(1, |piece| piece.len);
+            pieces.extend(piece.map(|piece| (at, piece)));
+            at += len;
+        }
+        let last_frame = pieces.last().map_or(first, |(_, piece)| piece.frame);
+        let mut contents = Contents { end: at.min(file.len()), ..Contents::default() };
+        let mut expected = first;
+        for (at, piece) in pieces {
+            let defect = expected..if piece.is_intact { at } else { at + piece.len };
+            contents.damaged_bytes += (defect.start..defect.end.min(last_frame)).len();
+            if !defect.is_empty() && defect.end > last_frame {
+                contents.before_tear.get_or_insert(contents.entries.len());
+            }
+            match piece.is_intact {
+                true => contents.entries.extend(piece.entries),
+                false if at < last_frame => contents.damaged.extend(piece.entries),
+                false => {}
+            }
+            expected = at + piece.len;
+        }
+        contents
     }
 }
 
+/// The lengths of the name and of the bytes in the entry at the beginning of `bytes`.
+fn lengths(bytes: &[u8]) -> Option<(usize, usize)> {
+    let rest = &mut bytes.get(12..)?;
+    Some((u16::from_be_bytes(take(rest)?).into(), u32::from_be_bytes(take(rest)?) as usize))
+}
+
+/// The entry at the beginning of `bytes`; none unless its head is intact.
+fn entry_at(bytes: &[u8]) -> Option<Piece<'_>> {
+    let (name_len, len) = lengths(bytes)?;
+    let (head, mut body) = bytes.split_at_checked(FIXED_BYTES + name_len)?;
+    take(&mut body).filter(|crc| *crc == checksum(head).to_be_bytes())?;
+    let body = &body[..len.min(body.len())];
+    let frame = u32::from_be_bytes(take(&mut &head[8..])?) as usize;
+    let rest = &mut &head[18..];
+    let is_intact = take(rest)? == checksum(body).to_be_bytes();
+    let topic_id = Uuid::from_bytes(take(rest)?);
+    let end_offset = Offset::from_be_bytes(take(rest)?);
+    let position = u64::from_be_bytes(take(rest)?);
+    let name = std::str::from_utf8(rest).ok()?;
+    let entry = Entry { name, topic_id, position, end_offset, bytes: body };
+    Some(Piece { frame, len: head.len() + 4 + len, entries: vec![entry], is_intact })
+}
+
+/// The intact frame at the position `frame`, given the bytes after its salt.
+fn frame_of_version_1(mut rest: &[u8], frame: usize) -> Option<Piece<'_>> {
+    let len = u32::from_be_bytes(take(&mut rest)?) as usize;
+    let crc = u32::from_be_bytes(take(&mut rest)?);
+    let rest = &mut rest.get(..len).filter(|entries| len > 0 && checksum(entries) == crc)?;
+    let next = || {
+        let len = u16::from_be_bytes(take(rest)?);
+        let name = std::str::from_utf8(rest.split_off(..usize::from(len))?).ok()?;
+        let position = u64::from_be_bytes(take(rest)?);
+        let len = u32::from_be_bytes(take(rest)?);
+        Some(Entry { position, bytes: rest.split_off(..len as usize)?, ..Entry::release(name) })
+    };
+    Some(Piece {
+        frame,
+        len: 16 + len,
+        entries: std::iter::from_fn(next).collect(),
+        is_intact: true,
+    })
+}
+
 /// The length of a file without the zeros at its end.
-pub(super) fn used_bytes(mut file: &[u8]) -> usize {
+fn used_bytes(mut file: &[u8]) -> usize {
     while let Some(rest) = file.strip_suffix(&[0; 4096]).or_else(|| file.strip_suffix(&[0])) {
         file = rest;
     }
@@ -86,33 +197,36 @@ pub(super) fn used_bytes(mut file: &[u8]) -> usize {
 pub(super) struct Entry<'a> {
     /// The segment's path within the log directory.
     pub(super) name: &'a str,
+    /// Zero if it is not known.
+    pub(super) topic_id: TopicId,
     pub(super) position: u64,
+    /// The offset after the last record.
+    pub(super) end_offset: Offset,
     pub(super) bytes: &'a [u8],
 }
 
 impl<'a> Entry<'a> {
     pub(super) const fn release(name: &'a str) -> Self {
-        Self { name, position: 0, bytes: &[] }
+        Self { name, topic_id: Uuid::ZERO, position: 0, end_offset: 0, bytes: &[] }
     }
 
-    /// The room that it needs in a frame of its own.
+    /// The room that it needs in a file.
     pub(super) const fn room(&self) -> u64 {
-        (FRAME_HEAD_BYTES + 14 + self.name.len() + self.bytes.len()) as u64
+        (FIXED_BYTES + self.name.len() + 4 + self.bytes.len()) as u64
     }
 
+    /// Appends the entry, with zeros for the fields of [`Header::seal`].
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
+        out.extend([0; 12]);
         out.extend((self.name.len() as u16).to_be_bytes());
-        out.extend_from_slice(self.name.as_bytes());
-        out.extend(self.position.to_be_bytes());
         out.extend((self.bytes.len() as u32).to_be_bytes());
+        out.extend(checksum(self.bytes).to_be_bytes());
+        out.extend_from_slice(self.topic_id.as_bytes());
+        out.extend(self.end_offset.to_be_bytes());
+        out.extend(self.position.to_be_bytes());
+        out.extend_from_slice(self.name.as_bytes());
+        out.extend([0; 4]);
         out.extend_from_slice(self.bytes);
-    }
-
-    fn decode(rest: &mut &'a [u8]) -> Option<Self> {
-        let len = u16::from_be_bytes(take(rest)?);
-        let name = std::str::from_utf8(rest.split_off(..usize::from(len))?).ok()?;
-        let (position, len) = (u64::from_be_bytes(take(rest)?), u32::from_be_bytes(take(rest)?));
-        Some(Self { name, position, bytes: rest.split_off(..len as usize)? })
     }
 }
 

@@ -1,11 +1,11 @@
 //! One of the journal's two files. It has all its blocks before it is used, so a sync changes no metadata of the file
 //! system, and needs no room.
 
-use std::io::{self, IoSlice};
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use super::format::{HEADER_BYTES, Header};
+use super::format::{ENTRIES_AT, Header};
 use crate::files::{File, Files};
 use vltava_protocol::random::entropy;
 use vltava_runtime::faults;
@@ -30,7 +30,7 @@ impl Half {
         size: u64,
         generation: u64,
     ) -> io::Result<Self> {
-        let header = Header { generation, salt: [0; 8] };
+        let header = Header::new(generation, [0; 8]);
         let mut half = Self { file: files.create(path)?, header, end: 0, zeros_from: size };
         half.erase(generation).map(|()| half)
     }
@@ -38,10 +38,10 @@ impl Half {
     /// Voids all entries at once by a new header, and then overwrites them.
     pub(super) fn erase(&mut self, generation: u64) -> io::Result<()> {
         let random = entropy();
-        self.header = Header { generation, salt: std::array::from_fn(|at| random[at]) };
+        self.header = Header::new(generation, std::array::from_fn(|at| random[at]));
         self.file.write_at(&self.header.encode(), 0)?;
         self.file.fdatasync()?;
-        self.end = HEADER_BYTES as u64;
+        self.end = ENTRIES_AT as u64;
         for at in (self.end..self.zeros_from).step_by(ZEROS.len()) {
             self.file.write_at(&ZEROS[..ZEROS.len().min((self.zeros_from - at) as usize)], at)?;
         }
@@ -51,11 +51,11 @@ impl Half {
     }
 
     /// Makes entries durable. After an error the next frame takes the same place, so no hole is left before it.
-    pub(super) fn append(&mut self, entries: &[u8]) -> io::Result<()> {
-        let head = self.header.frame_head(entries);
-        let end = self.end + (head.len() + entries.len()) as u64;
+    pub(super) fn append(&mut self, entries: &mut [u8]) -> io::Result<()> {
+        self.header.seal(entries, self.end);
+        let end = self.end + entries.len() as u64;
         self.zeros_from = self.zeros_from.max(end);
-        self.file.pwritev(&mut [IoSlice::new(&head), IoSlice::new(entries)], self.end)?;
+        self.file.write_at(entries, self.end)?;
         if !faults::is_planted("journal-not-synced") {
             self.file.fdatasync()?;
         }

@@ -2,7 +2,7 @@
 //!
 //! Records are written to their segments as always, and only those are read. Where `flush.messages=1` asks for a sync,
 //! the same bytes also go into the journal, which is synced in their place. After a crash `replay` writes them into the
-//! segments again, before any log is opened.
+//! segments again (`leftover`, `filling`), before each log is opened. So it is a write-ahead log that nobody else reads.
 //!
 //! The folder `journal` has two files (`half`, `format`). Entries go to one of them, while the segments of the other
 //! are synced and it is erased. The folder appears with the first use, and goes at a clean stop. Meanwhile a mark in
@@ -17,8 +17,10 @@
 //! * The recovery point counts only what the segments have.
 //! * Appends never need the journal: while it is full or failing, logs sync their own files.
 
+mod filling;
 mod format;
 mod half;
+mod leftover;
 mod replay;
 mod run;
 
@@ -28,23 +30,28 @@ use std::ops::Bound;
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::task::{Context, Poll, Waker};
 
 use parking_lot::Mutex;
 
-pub(crate) use replay::replay;
+pub use filling::Mending;
+pub use replay::Replay;
 pub(crate) use run::Run;
 
 use crate::files::Files;
+use crate::kept::remove_folder;
 use crate::meta_properties::MetaProperties;
 use crate::view::End;
-use format::{Entry, HEADER_BYTES};
+use format::{ENTRIES_AT, Entry};
 use half::Half;
+use vltava_protocol::error::Error;
 use vltava_protocol::types::Offset;
 
 /// The journal's folder in a log directory.
 pub const FOLDER: &str = "journal";
+/// The names of its two files.
+const HALVES: [&str; 2] = ["0", "1"];
 /// The beginning of the names of journal files that could not be replayed completely.
 pub const KEPT: &str = "journal.kept.";
 /// More bytes than this are not written twice: their segment is synced.
@@ -55,14 +62,18 @@ const FREE_SHARE: u64 = 32;
 /// After entries have met at one commit, so many commits wait for more.
 const GATHERING_COMMITS: u8 = 8;
 
+/// The most segments that are synced at once.
+const SYNCS_MAX: usize = 16;
+
 type Runs = BTreeMap<PathBuf, Arc<Run>>;
 
 /// The journal of one log directory. Its locks are taken in the order of its fields.
 pub struct Journal {
     files: Arc<dyn Files>,
     dir: PathBuf,
-    /// The size of both files together.
-    bytes_max: u64,
+    /// The size of both files together; 0 if logs do not use the journal.
+    bytes_max: AtomicU64,
+    replay: Replay,
     /// The file that takes no entries. Locked during a renewal.
     other: Mutex<Option<Half>>,
     /// The file that takes entries. Locked during a commit.
@@ -109,12 +120,58 @@ impl State {
 
     /// The runs of the file `path`, or of the files in that directory; older ones first.
     fn under(&self, path: &Path) -> Vec<Arc<Run>> {
-        let each = self.older.iter().chain([&self.runs]).flat_map(|runs| {
-            let later = runs.range::<Path, _>((Bound::Included(path), Bound::Unbounded));
-            later.take_while(|(known, _)| known.starts_with(path))
-        });
+        let each = self.older.iter().chain([&self.runs]).flat_map(|runs| under(runs, path));
         each.map(|(_, run)| run.clone()).collect()
     }
+
+    /// Checks, in debug builds, what must hold whenever the state is unlocked.
+    fn assert_invariants(&self) {
+        debug_assert!(self.committed <= self.added, "more entries are durable than were added");
+        debug_assert!(
+            self.entries.is_empty() || self.committed < self.added,
+            "an entry is not counted"
+        );
+        debug_assert!(self.ends.is_empty() || !self.entries.is_empty(), "records lack their entry");
+        debug_assert!(self.used <= self.size || self.size == 0, "the entries do not fit the file");
+        let first = self.waiting.keys().next();
+        debug_assert!(first.is_none_or(|it| *it > self.committed), "a durable entry is waited for");
+    }
+}
+
+/// The values for the file `path`, or for the files in that directory.
+fn under<'a, T>(
+    all: &'a BTreeMap<PathBuf, T>,
+    path: &'a Path,
+) -> impl Iterator<Item = (&'a PathBuf, &'a T)> {
+    let later = all.range::<Path, _>((Bound::Included(path), Bound::Unbounded));
+    later.take_while(move |(known, _)| known.starts_with(path))
+}
+
+/// Calls `sync` for all segments, several at once: the file system then serves many with one flush of the disk. Returns
+/// one of the errors.
+fn in_parallel<T: Sync>(
+    files: &dyn Files,
+    segments: &[T],
+    sync: impl Fn(&T) -> io::Result<()> + Sync,
+) -> io::Result<()> {
+    let (next, result) = (AtomicUsize::new(0), Mutex::new(Ok(())));
+    let work = || {
+        while let Some(segment) = segments.get(next.fetch_add(1, Ordering::Relaxed)) {
+            if let Err(error) = sync(segment) {
+                *result.lock() = Err(error);
+            }
+        }
+    };
+    // A simulation must stay in its thread.
+    let threads = if files.is_disk() { segments.len().min(SYNCS_MAX) } else { 1 };
+    std::thread::scope(|scope| {
+        for _ in 1..threads {
+            // If the system has no further thread, the others do its part.
+            let _ = std::thread::Builder::new().name("journal".into()).spawn_scoped(scope, work);
+        }
+        work();
+    });
+    result.into_inner()
 }
 
 impl std::fmt::Debug for Journal {
@@ -124,10 +181,25 @@ impl std::fmt::Debug for Journal {
 }
 
 impl Journal {
-    /// The journal of the log directory `dir`, which has none yet.
-    pub(crate) fn new(files: Arc<dyn Files>, dir: PathBuf, bytes_max: u64) -> Arc<Self> {
-        let (other, current, state, has_job) = Default::default();
-        Arc::new(Self { files, dir, bytes_max, other, current, state, has_job })
+    /// The journal of the log directory `dir`, with what the last process has left. Logs do not use it yet.
+    pub(crate) fn open(files: Arc<dyn Files>, dir: &Path, was_clean: bool) -> Result<Self, Error> {
+        let replay = Replay::read(files.clone(), dir, was_clean)?;
+        let (bytes_max, other, current, state, has_job) = Default::default();
+        Ok(Self { files, dir: dir.to_owned(), bytes_max, replay, other, current, state, has_job })
+    }
+
+    /// Lets logs use the journal, unless `bytes_max` is 0.
+    pub(crate) fn allow(&self, bytes_max: u64) {
+        self.bytes_max.store(bytes_max, Ordering::Relaxed);
+    }
+
+    fn size_max(&self) -> u64 {
+        self.bytes_max.load(Ordering::Relaxed)
+    }
+
+    /// The replay of the last process's journal.
+    pub const fn replay(&self) -> &Replay {
+        &self.replay
     }
 
     /// Adds the bytes of a segment before `end` to its run, or to a new one.
@@ -141,7 +213,13 @@ impl Journal {
         let mut state = self.state.lock();
         let known = known.filter(|run| run.generation == state.generation);
         let run = known.cloned().unwrap_or_else(|| Arc::new(new(state.generation)));
-        let entry = Entry { name: &run.name, position: end.position - bytes.len() as u64, bytes };
+        let entry = Entry {
+            name: &run.name,
+            topic_id: run.topic_id,
+            position: end.position - bytes.len() as u64,
+            end_offset: end.offset,
+            bytes,
+        };
         let used =
             state.used + entry.room() + known.map_or(Entry::release(&run.name).room(), |_| 0);
         state.wants_renewal |= used > state.size / 4 * 3;
@@ -155,6 +233,7 @@ impl Journal {
         state.push(entry);
         state.ends.push((run.clone(), end.offset));
         *run.end.lock() = end;
+        state.assert_invariants();
         Some((run, Ticket { journal: self.clone(), number: state.added }))
     }
 
@@ -177,7 +256,7 @@ impl Journal {
         let (mut entries, added) = (std::mem::take(&mut state.entries), state.added);
         let ends = std::mem::take(&mut state.ends);
         drop(state);
-        let written = half.append(&entries);
+        let written = half.append(&mut entries);
         let mut state = self.state.lock();
         state.is_failing = written.is_err();
         let mut later = BTreeMap::new();
@@ -193,6 +272,7 @@ impl Journal {
             state.entries = entries;
         }
         let woken = std::mem::replace(&mut state.waiting, later);
+        state.assert_invariants();
         drop(state);
         woken.into_values().for_each(Waker::wake);
         written
@@ -200,6 +280,12 @@ impl Journal {
 
     /// Syncs the segment `path`, or those in that directory, and durably voids their entries.
     pub(crate) fn release(&self, path: &Path) -> io::Result<()> {
+        self.replay.release(path)?;
+        self.release_own(path)
+    }
+
+    /// Like [`Journal::release`], for the entries of this process.
+    pub(crate) fn release_own(&self, path: &Path) -> io::Result<()> {
         let runs = self.state.lock().under(path);
         if runs.is_empty() {
             return Ok(());
@@ -227,14 +313,16 @@ impl Journal {
             Some(other) => {
                 self.erase(other).and_then(|()| self.turn(other)).and_then(|()| self.erase(other))
             }
-            None => self.create().map(|created| *other = created),
+            None => {
+                self.replay.finish().and_then(|()| self.create()).map(|created| *other = created)
+            }
         };
         self.state.lock().is_paused = renewed.is_err();
         renewed
     }
 
     /// Like [`Journal::renew`], for a caller that can go on after an error.
-    pub(crate) fn renew_or_warn(&self) {
+    pub fn renew_or_warn(&self) {
         if let Err(error) = self.renew() {
             tracing::warn!(path = %self.dir.display(), %error, "cannot make room in the journal; logs sync their own files until it works");
         }
@@ -249,18 +337,18 @@ impl Journal {
         drop(state);
         let (files, folder) = (&*self.files, self.dir.join(FOLDER));
         let share = files.volume(&self.dir).map_or(u64::MAX, |volume| volume.free / FREE_SHARE);
-        let size = self.bytes_max.min(share) / 2;
-        if size < self.bytes_max.min(ENTRY_BYTES_MAX as u64) / 2 {
+        let size = self.size_max().min(share) / 2;
+        if size < (self.size_max().min(ENTRY_BYTES_MAX as u64) / 2).max(ENTRIES_AT as u64) {
             return Err(io::ErrorKind::StorageFull.into());
         }
         files.create_dir(&folder)?;
-        let first = Half::create(files, &folder.join("0"), size, 0)?;
-        let second = Half::create(files, &folder.join("1"), size, 1)?;
+        let first = Half::create(files, &folder.join(HALVES[0]), size, 0)?;
+        let second = Half::create(files, &folder.join(HALVES[1]), size, 1)?;
         files.fsync_dir(&folder).and_then(|()| files.fsync_dir(&self.dir))?;
         MetaProperties::mark_journal(files, &self.dir, true)?;
         *self.current.lock() = Some(first);
         let mut state = self.state.lock();
-        (state.size, state.used, state.wants_renewal) = (size, HEADER_BYTES as u64, false);
+        (state.size, state.used, state.wants_renewal) = (size, ENTRIES_AT as u64, false);
         Ok(Some(second))
     }
 
@@ -273,13 +361,14 @@ impl Journal {
         let mut state = self.state.lock();
         (state.size, state.wants_renewal) = (size, false);
         committed?;
-        if let Some(current) = current.as_mut().filter(|_| state.used > HEADER_BYTES as u64) {
+        if let Some(current) = current.as_mut().filter(|_| state.used > ENTRIES_AT as u64) {
             std::mem::swap(current, other);
             let runs = std::mem::take(&mut state.runs);
             let releases: u64 = runs.values().map(|run| Entry::release(&run.name).room()).sum();
-            (state.older, state.used) = (Some(runs), HEADER_BYTES as u64 + releases);
+            (state.older, state.used) = (Some(runs), ENTRIES_AT as u64 + releases);
             state.generation += 1;
         }
+        state.assert_invariants();
         Ok(())
     }
 
@@ -289,7 +378,7 @@ impl Journal {
             return Ok(());
         };
         drop(state);
-        runs.values().try_for_each(|run| run.settle())?;
+        in_parallel(&*self.files, &Vec::from_iter(runs.values()), |run| run.settle())?;
         other.erase(generation + 1)?;
         self.state.lock().older = None;
         Ok(())
@@ -299,13 +388,16 @@ impl Journal {
     pub(crate) fn close(&self) -> io::Result<()> {
         self.state.lock().is_closed = true;
         self.renew()?;
-        match self.files.list(&self.dir.join(FOLDER)) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-            _ => {
-                MetaProperties::mark_journal(&*self.files, &self.dir, false)?;
-                replay::remove_folder(&*self.files, &self.dir)
-            }
+        // NFS and FUSE keep a removed file under another name while it is open.
+        self.other.lock().take();
+        self.current.lock().take();
+        let (files, folder) = (&*self.files, self.dir.join(FOLDER));
+        if files.list(&folder).is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {
+            return Ok(());
         }
+        MetaProperties::mark_journal(files, &self.dir, false)?;
+        remove_folder(files, &folder)?;
+        files.fsync_dir(&self.dir)
     }
 }
 

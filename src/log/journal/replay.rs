@@ -1,110 +1,240 @@
-//! Writes the entries of a journal into their segments after a crash, and removes the journal.
+//! The replay of the journal that the last process has left: one log at a time, when it is opened.
 //!
-//! A replay only fills in what a crash can have lost: bytes that are missing or zero. If a segment has other bytes,
-//! another program has used the directory since. Then the segment stays as it is, and the journal's files are kept.
-//! Its batches for that segment are also kept as a file that `dump-log` reads.
+//! The node does not wait for it, and a log that cannot be replayed holds up no other. The old files stay until all
+//! their entries are synced in segments; meanwhile the directory gets no new journal. An interrupted replay can be
+//! repeated, because a segment is released here too before it is cut, renamed or removed.
+//!
+//! | the journal | its entries |
+//! |---|---|
+//! | is whole | overwrite the segment |
+//! | is damaged | continue the segment's valid batches ([`Mending`]) |
+//! | has no mark in `meta.properties`, so another program may have run | are only compared |
+//!
+//! Records may be lost if the journal is damaged or missing, or an entry does not fit its segment. Then files named
+//! [`KEPT`] stay in the log directory, and are a problem of the cluster until an operator removes them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
-use super::format::{Entry, HEADER_BYTES, Header, used_bytes};
-use super::{FOLDER, KEPT};
-use crate::files::{Durability, Files, replace};
+use parking_lot::Mutex;
+
+use super::filling::{Mending, fill};
+use super::leftover::{Leftover, RELEASED, Writes};
+use super::{FOLDER, HALVES, KEPT, in_parallel, under};
+use crate::files::{Durability, Files, remove_if_there, replace};
+use crate::kept::remove_folder;
 use crate::meta_properties::MetaProperties;
-use crate::names::{self, Directory};
-use vltava_protocol::error::Error;
+use crate::names;
+use vltava_protocol::error::{Error, is_disk_full};
 use vltava_protocol::wire::records::checksum;
 
-/// Replays the journal of the log directory `dir`, if it has one. With `is_stale` it is only compared: a program that
-/// does not know journals has stopped cleanly there. An interrupted replay can be repeated.
-pub(crate) fn replay(files: &dyn Files, dir: &Path, is_stale: bool) -> Result<(), Error> {
-    let folder = dir.join(FOLDER);
-    let mut halves = Vec::new();
-    for path in ["0", "1"].map(|name| folder.join(name)) {
-        let bytes = match files.read(&path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
-            read => read.map_err(Error::io(path.display()))?,
+/// The size of the damage if a whole file is gone.
+const MISSING: u64 = u64::MAX;
+
+/// The entries of a segment; none once they are synced there. Locked while they are written.
+type Pending = Arc<Mutex<Option<Writes>>>;
+
+/// The replay in one log directory. Its locks are taken in the order of its fields.
+#[derive(Debug)]
+pub struct Replay {
+    files: Arc<dyn Files>,
+    dir: PathBuf,
+    /// Whether no other program can have used the directory since the journal was written.
+    is_trusted: bool,
+    damaged_bytes: u64,
+    /// The old files; none when they are gone.
+    old: Mutex<Option<OldFiles>>,
+    /// The segments that the old files have entries for. Never held while the disk is waited for.
+    segments: Mutex<BTreeMap<PathBuf, Pending>>,
+    /// The files that stand for a loss. The journal's folder does so until its files are kept.
+    losses: Mutex<BTreeSet<PathBuf>>,
+}
+
+#[derive(Debug)]
+struct OldFiles {
+    halves: Vec<(PathBuf, u32)>,
+    released: BTreeSet<String>,
+}
+
+impl Replay {
+    /// Reads the journal of the log directory `dir`, if it has one. `was_clean`: the last stop was clean.
+    pub(crate) fn read(files: Arc<dyn Files>, dir: &Path, was_clean: bool) -> Result<Self, Error> {
+        let mark = MetaProperties::has_journal(&*files, dir)?;
+        let is_marked = mark == Some(true);
+        let Leftover { halves, segments, released, mut damaged_bytes } =
+            Leftover::read(&*files, dir, is_marked)?;
+        if is_marked && halves.len() < HALVES.len() {
+            damaged_bytes = MISSING;
+        }
+        let entries = files.list(dir).map_err(Error::io(dir.display()))?;
+        let is_there = is_marked || entries.iter().any(|entry| entry.name == FOLDER);
+        let kept = entries.iter().filter(|entry| entry.name.starts_with(KEPT));
+        let pending = |(name, writes)| (dir.join(name), Arc::new(Mutex::new(Some(writes))));
+        let replay = Self {
+            losses: Mutex::new(kept.map(|entry| dir.join(&entry.name)).collect()),
+            segments: Mutex::new(segments.into_iter().map(pending).collect()),
+            old: Mutex::new(is_there.then_some(OldFiles { halves, released })),
+            is_trusted: mark.unwrap_or(!was_clean),
+            dir: dir.to_owned(),
+            damaged_bytes,
+            files,
         };
-        let header = Header::decode(&bytes).transpose().map_err(|version| {
-            let path = path.display();
-            Error::Config(format!(
-                "{path} has version {version}: start and stop the release that wrote it"
-            ))
-        })?;
-        halves.push((header, path, bytes));
+        if damaged_bytes > 0 {
+            replay.note_loss(&dir.join(FOLDER), "it is damaged or missing");
+        }
+        Ok(replay)
     }
-    // The older file also goes first: its entries must not outlive their releases.
-    halves.sort_by_key(|(header, ..)| header.map(|header| header.generation));
-    let (mut segments, mut is_complete) = (BTreeMap::<_, Vec<_>>::new(), true);
-    for (header, _, bytes) in &halves {
-        is_complete &= match header {
-            Some(header) => header.read(bytes, |entry| match entry.bytes {
-                [] => drop(segments.remove(entry.name)),
-                _ => segments.entry(entry.name).or_default().push(entry),
-            }),
-            None => used_bytes(bytes) <= HEADER_BYTES,
-        };
+
+    /// The files that stand for records that may be lost. Never waits for the disk.
+    pub fn losses(&self) -> Vec<PathBuf> {
+        self.losses.lock().iter().cloned().collect()
     }
-    for (name, entries) in &segments {
-        let path = dir.join(name);
-        if !(is_segment(name)
-            && fill(files, &path, entries, is_stale).map_err(Error::io(path.display()))?)
-        {
-            let batches = Vec::from_iter(entries.iter().map(|entry| entry.bytes)).concat();
-            let kept = dir.join(format!("{KEPT}{:08x}.log", checksum(&batches)));
-            replace(files, &kept, &batches, Durability::All)?;
-            tracing::error!(path = %path.display(), kept = %kept.display(), "a segment was changed or removed after its journal was written");
-            is_complete = false;
+
+    /// Forgets the [`Replay::losses`] whose files an operator has removed.
+    pub fn confirm_losses(&self) {
+        for path in self.losses().iter().filter(|path| !path.ends_with(FOLDER)) {
+            if self.files.len(path).is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {
+                self.losses.lock().remove(path);
+            }
         }
     }
-    for (_, _, bytes) in
-        halves.iter().filter(|(.., bytes)| !is_complete && used_bytes(bytes) > HEADER_BYTES)
-    {
-        let kept = dir.join(format!("{KEPT}{:08x}", checksum(bytes)));
-        replace(files, &kept, bytes, Durability::All)?;
-        tracing::error!(path = %kept.display(), "the journal could not be replayed completely, and is kept; see docs/recovery.md");
-    }
-    for (_, path, _) in &halves {
-        files.remove(path).and_then(|()| files.fsync_dir(&folder))?;
-    }
-    MetaProperties::mark_journal(files, dir, false)?;
-    if files.list(&folder).is_ok_and(|left| left.is_empty()) {
-        tracing::info!(path = %dir.display(), segments = segments.len(), "replayed the journal");
-        remove_folder(files, dir)?;
-    }
-    Ok(())
-}
 
-pub(super) fn remove_folder(files: &dyn Files, dir: &Path) -> io::Result<()> {
-    files.remove_dir(&dir.join(FOLDER)).and_then(|()| files.fsync_dir(dir))
-}
+    fn note_loss(&self, path: &Path, why: &str) {
+        tracing::error!(path = %path.display(), why, "the journal could not be replayed completely, and is kept; see docs/recovery.md");
+        self.losses.lock().insert(self.dir.join(FOLDER));
+    }
 
-fn is_segment(name: &str) -> bool {
-    name.split_once('/').is_some_and(|(dir, file)| {
-        matches!(names::directory(dir), Directory::Partition(_))
-            && names::offset(file, names::LOG).is_some()
-    })
-}
+    /// Whether the entries can be written only by the recovery of their logs.
+    pub(crate) const fn needs_recovery(&self) -> bool {
+        self.is_trusted && self.damaged_bytes > 0
+    }
 
-/// Makes the entries of one segment durable there, up to the first that does not fit it. True if all do.
-fn fill(files: &dyn Files, path: &Path, entries: &[Entry<'_>], is_stale: bool) -> io::Result<bool> {
-    let file = match files.open(path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
-        opened => opened?,
-    };
-    let (mut len, mut fits) = (file.len()?, true);
-    for &Entry { position, bytes, .. } in entries {
-        let mut found = vec![0; bytes.len()];
-        let read = file.read_at(&mut found, position.min(len))?;
-        let is_lost = || found.iter().zip(bytes).all(|(found, byte)| found == byte || *found == 0);
-        fits = position <= len && (found[..read] == *bytes || !is_stale && is_lost());
-        if !fits {
-            break;
+    /// Whether the old files have entries for the log in `dir`. Never waits for the disk.
+    pub(crate) fn has_entries(&self, dir: &Path) -> bool {
+        !self.under(dir).is_empty()
+    }
+
+    fn under(&self, path: &Path) -> Vec<(PathBuf, Pending)> {
+        let segments = self.segments.lock();
+        under(&segments, path).map(|(path, pending)| (path.clone(), pending.clone())).collect()
+    }
+
+    /// Replays the log in `dir`, and opens it with `open`, which gets the entries that only its recovery can write.
+    pub(crate) fn opening<T>(
+        &self,
+        dir: &Path,
+        open: impl FnOnce(Mending) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        let own = self.under(dir);
+        let mut mending = Mending { damaged_bytes: self.damaged_bytes, ..Mending::default() };
+        for (path, pending) in &own {
+            if self.needs_recovery() {
+                let name = path.file_name().unwrap_or_default().to_string_lossy();
+                mending
+                    .segments
+                    .extend(names::offset(&name, names::LOG).zip(pending.lock().clone()));
+            } else {
+                self.fill(path, pending).map_err(Error::io(path.display()))?;
+            }
         }
-        // Equal bytes too: after a failed sync only the page cache may have them.
-        file.write_at(bytes, position)?;
-        len = len.max(position + bytes.len() as u64);
+        let opened = open(mending)?;
+        own.iter().for_each(|(_, pending)| *pending.lock() = None);
+        Ok(opened)
     }
-    file.fdatasync().map(|()| fits)
+
+    /// Makes the entries of one segment durable there, unless they are.
+    fn fill(&self, path: &Path, pending: &Pending) -> io::Result<()> {
+        let mut pending = pending.lock();
+        let Some(writes) = &*pending else { return Ok(()) };
+        if self.needs_recovery() {
+            return Err(io::Error::other(format!("{} must be opened first", path.display())));
+        }
+        if !fill(&*self.files, path, &writes.intact, self.is_trusted)? {
+            self.give_up(
+                path,
+                writes,
+                "a segment was changed or removed after its journal was written",
+            );
+        }
+        *pending = None;
+        Ok(())
+    }
+
+    /// Keeps batches that are not in their segment, as a file that `dump-log` reads.
+    fn give_up(&self, path: &Path, writes: &Writes, why: &str) {
+        self.note_loss(path, why);
+        let batches = Vec::from_iter(writes.intact.iter().map(|write| &write.bytes[..])).concat();
+        let kept = self.dir.join(format!("{KEPT}{:08x}.log", checksum(&batches)));
+        // Without room for this copy, the journal's own files still have the batches.
+        if replace(&*self.files, &kept, &batches, Durability::All).is_ok() {
+            tracing::error!(path = %path.display(), kept = %kept.display(), "the journal's batches for a segment are kept");
+            self.losses.lock().insert(kept);
+        }
+    }
+
+    /// Replays the segment `path`, or those in that directory, and durably voids their entries.
+    pub(super) fn release(&self, path: &Path) -> io::Result<()> {
+        let own = self.under(path);
+        if own.is_empty() {
+            return Ok(());
+        }
+        for (path, pending) in &own {
+            match self.fill(path, pending) {
+                // A topic must be deletable, above all on a full disk.
+                Err(error) if self.needs_recovery() || is_disk_full(&error) => {
+                    if let Some(writes) = pending.lock().take() {
+                        self.give_up(path, &writes, "a log was removed before its replay");
+                    }
+                }
+                filled => filled?,
+            }
+        }
+        let mut old = self.old.lock();
+        let Some(OldFiles { released, .. }) = &mut *old else { return Ok(()) };
+        let names = own.iter().filter_map(|(path, _)| path.strip_prefix(&self.dir).ok());
+        released.extend(names.map(|name| name.display().to_string()));
+        let text = Vec::from_iter(released.iter().map(String::as_str)).join("\n");
+        let file = self.dir.join(FOLDER).join(RELEASED);
+        replace(&*self.files, &file, text.as_bytes(), Durability::All)?;
+        let mut segments = self.segments.lock();
+        own.iter().for_each(|(path, _)| drop(segments.remove(path)));
+        Ok(())
+    }
+
+    /// Replays the logs that nobody has opened, and removes the old files, or keeps them after a loss.
+    pub(super) fn finish(&self) -> io::Result<()> {
+        let left = self.under(&self.dir);
+        in_parallel(&*self.files, &left, |(path, pending)| self.fill(path, pending))?;
+        let mut old = self.old.lock();
+        let Some(OldFiles { halves, .. }) = &mut *old else { return Ok(()) };
+        let (files, folder) = (&*self.files, self.dir.join(FOLDER));
+        let has_loss = self.losses.lock().contains(&folder);
+        if self.damaged_bytes == MISSING {
+            let note = self.dir.join(format!("{KEPT}missing"));
+            replace(files, &note, b"A file of the journal was missing.\n", Durability::All)?;
+            self.losses.lock().insert(note);
+        }
+        MetaProperties::mark_journal(files, &self.dir, false)?;
+        // The older file goes first: its entries must not outlive their releases.
+        while let Some((path, crc)) = halves.first() {
+            if has_loss {
+                let kept = self.dir.join(format!("{KEPT}{crc:08x}"));
+                files.rename(path, &kept)?;
+                self.losses.lock().insert(kept);
+            } else {
+                remove_if_there(files, path)?;
+            }
+            halves.remove(0);
+            files.fsync_dir(&folder)?;
+        }
+        remove_folder(files, &folder)?;
+        files.fsync_dir(&self.dir)?;
+        tracing::info!(path = %self.dir.display(), segments = left.len(), "replayed the journal");
+        *old = None;
+        self.segments.lock().clear();
+        self.losses.lock().remove(&folder);
+        Ok(())
+    }
 }

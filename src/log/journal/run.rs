@@ -14,7 +14,7 @@ use crate::segment::Segment;
 use crate::view::{End, PartitionView};
 use crate::{Log, names};
 use vltava_protocol::error::Error;
-use vltava_protocol::types::Offset;
+use vltava_protocol::types::{Offset, TopicId, Uuid};
 
 /// The entries of one segment in one generation of the journal.
 #[derive(Debug)]
@@ -22,6 +22,7 @@ pub(crate) struct Run {
     pub(super) path: PathBuf,
     /// The path within the log directory.
     pub(super) name: String,
+    pub(super) topic_id: TopicId,
     pub(super) generation: u64,
     pub(crate) segment: Arc<Segment>,
     view: Arc<PartitionView>,
@@ -75,7 +76,7 @@ impl Run {
 impl Log {
     /// Whether the log's syncs may go through the journal.
     pub(crate) fn uses_journal(&self) -> bool {
-        self.settings.syncs_each() && self.journal.is_some()
+        self.settings.syncs_each() && self.journal.as_ref().is_some_and(|it| it.size_max() > 0)
     }
 
     /// The journal's next job: see [`super::Journal::next_job`]. Due after each call of [`Log::journal`].
@@ -131,6 +132,7 @@ impl Log {
         Run {
             path: self.dir().join(&file),
             name: format!("{}/{file}", names::partition(&self.topic_partition)),
+            topic_id: self.topic_id.unwrap_or(Uuid::ZERO),
             generation,
             segment: self.active.segment.clone(),
             view: self.view.clone(),

@@ -24,11 +24,7 @@ impl LogManager {
             Err(error) if error.is_shortage() => {
                 tracing::warn!(path = %dir.path.display(), name, %error, "cannot write a checkpoint file; will retry");
             }
-            Err(error) => return dir.set_offline(&error),
-        }
-        // So recovery points move on, and no deleted record stays in an idle journal.
-        if let Some(journal) = dir.journal().filter(|_| name == checkpoint::RECOVERY_POINTS) {
-            journal.renew_or_warn();
+            Err(error) => dir.set_offline(&error),
         }
     }
 

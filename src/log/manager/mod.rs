@@ -5,7 +5,7 @@
 //!
 //! # Lifecycle
 //!
-//! 1. [`LogManager::open`] takes the locks, replays the journals, and reads the checkpoints and the markers of a
+//! 1. [`LogManager::open`] takes the locks, and reads the journals, the checkpoints and the markers of a
 //!    clean stop. [`LogManager::begin`] removes the markers durably, so that a later crash is noticed.
 //! 2. [`LogManager::discover`] lists the partitions by the names of their directories.
 //! 3. [`LogManager::open_log`] opens a log when its partition is first used. The clean shutdown marker only covers the
@@ -23,6 +23,7 @@
 //! opening a log concerns its partition alone.
 
 mod checkpoints;
+mod opening;
 
 use std::collections::BTreeSet;
 use std::io;
@@ -37,17 +38,11 @@ use crate::journal::Journal;
 use crate::kept::KeptList;
 use crate::log_dir::{self, CLEAN_SHUTDOWN, LogDir};
 use crate::names::{self, Directory};
-use crate::settings::LogSettings;
-use crate::view::{LogOffsets, PartitionView};
-use crate::{Log, OpenOptions, Owner, checkpoint, directory_ids, failed_sync, partition_metadata};
+use crate::view::LogOffsets;
+use crate::{checkpoint, directory_ids, failed_sync, partition_metadata};
 use vltava_protocol::error::{Error, is_shortage};
-use vltava_protocol::types::{
-    METADATA_TOPIC, Millis, Offset, REMOTE_LOG_TOPIC, TopicId, TopicPartition, Uuid,
-};
+use vltava_protocol::types::{METADATA_TOPIC, Offset, TopicId, TopicPartition, Uuid};
 use vltava_runtime::device::Device;
-
-/// Nobody has asked for the syncs of these topics, so they must not leave a journal in Kafka's way.
-const ALWAYS_SYNCED: [&str; 2] = [REMOTE_LOG_TOPIC, "_schemas"];
 
 /// A subdirectory found in a log directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -82,7 +77,7 @@ impl LogManager {
         let files: Arc<dyn Files> = Arc::new(WatchedFiles::new(files, failures.clone()));
         let mut dirs = Vec::with_capacity(paths.len());
         for (at, path) in paths.iter().enumerate() {
-            match log_dir::open(&*files, path, (at, &failures)) {
+            match log_dir::open(&files, path, (at, &failures)) {
                 Ok(dir) => dirs.push(dir),
                 // A resource shortage fails the start, rather than starting without the directory's partitions.
                 Err(error) if error.is_shortage() => return Err(error),
@@ -96,6 +91,8 @@ impl LogManager {
         if dirs.iter().all(LogDir::is_offline) {
             return Err(Error::Config("none of the log directories (log.dirs) can be used".into()));
         }
+        let journal = |dir: &LogDir| dir.journal.as_ref().map(Arc::downgrade).unwrap_or_default();
+        failures.journals.get_or_init(|| dirs.iter().map(journal).collect());
         let (cache, master_keys) = (Cache::new(limits), MasterKeys::default());
         let (incarnation, kept) = (Uuid::random(), Default::default());
         Ok(Self { files, cache, master_keys, dirs, failures, incarnation, kept })
@@ -107,12 +104,8 @@ impl LogManager {
     }
 
     /// Gives each log directory a journal of up to `bytes_max` bytes, unless that is 0.
-    pub fn with_journals(mut self, bytes_max: u64) -> Self {
-        let each = self.dirs.iter_mut().filter(|_| bytes_max > 0).map(|dir| {
-            let journal = Journal::new(self.files.clone(), dir.path.clone(), bytes_max);
-            Arc::downgrade(dir.journal.insert(journal))
-        });
-        self.failures.journals.get_or_init(|| each.collect());
+    pub fn with_journals(self, bytes_max: u64) -> Self {
+        self.dirs.iter().filter_map(LogDir::journal).for_each(|journal| journal.allow(bytes_max));
         self
     }
 
@@ -245,75 +238,6 @@ impl LogManager {
     /// The path of a partition in a log directory, whether it exists or not.
     pub(crate) fn partition_path(&self, log_dir: usize, at: &TopicPartition) -> Option<PathBuf> {
         Some(self.dirs.get(log_dir)?.path.join(names::partition(at)))
-    }
-
-    /// Opens a partition's log in a log directory, or creates it, with the offsets of the checkpoints. Until the log is
-    /// [closed](Self::closed), the directory's stop is not clean.
-    pub fn open_log(
-        &self,
-        log_dir: usize,
-        view: Arc<PartitionView>,
-        settings: Arc<LogSettings>,
-        owner: Owner,
-        now: Millis,
-    ) -> Result<Log, Error> {
-        let at = view.topic_partition().clone();
-        let dir = self.dirs.get(log_dir).filter(|dir| !dir.is_offline());
-        let dir = dir.ok_or_else(|| {
-            Error::Io(io::Error::other(format!("the log directory of {at} is offline")))
-        })?;
-        self.write_off(dir, &at)?;
-        let mut checkpointed = dir.checkpointed.lock();
-        if checkpointed.over {
-            return Err(Error::Io(io::Error::other(format!(
-                "cannot open {at}: the node is shutting down"
-            ))));
-        }
-        let known = checkpointed.known(&at);
-        checkpointed.opened(&at);
-        drop(checkpointed);
-        let options = OpenOptions {
-            clean_shutdown: dir.clean_shutdown && !known.used,
-            reopened: known.used || dir.had_failed_sync,
-            recovery_point: known.recovery_point,
-            log_start_offset: known.log_start_offset,
-            high_watermark: known.high_watermark,
-            owner,
-            incarnation: self.incarnation,
-            cache: self.cache.clone(),
-            master_keys: self.master_keys.clone(),
-            now,
-        };
-        let path = dir.path.join(names::partition(&at));
-        // A log that has failed may have left entries, and the recovery may cut their records.
-        dir.journal().map_or(Ok(()), |journal| journal.release(&path))?;
-        let mut log = Log::open_for(view, self.files.clone(), &path, settings, &options)?;
-        log.journal = dir.journal.clone().filter(|_| !ALWAYS_SYNCED.contains(&&*at.topic));
-        // The log may end before its checkpointed recovery point, if a truncation was not checkpointed.
-        crate::open::or_later(self.truncated(log_dir, &at, log.offsets()))?;
-        Ok(log)
-    }
-
-    /// Opens a log in a directory that does not have its partition's name, or creates it. Every batch is checked.
-    pub fn open_aside(
-        &self,
-        log_dir: usize,
-        name: &str,
-        view: Arc<PartitionView>,
-        settings: Arc<LogSettings>,
-        options: OpenOptions,
-    ) -> Result<Log, Error> {
-        let dir = self.dirs.get(log_dir).filter(|dir| !dir.is_offline());
-        let offline = || Error::Io(io::Error::other(format!("the directory of {name} is offline")));
-        let dir = dir.ok_or_else(offline)?;
-        let options = OpenOptions {
-            incarnation: self.incarnation,
-            cache: self.cache.clone(),
-            master_keys: self.master_keys.clone(),
-            ..options
-        };
-        let path = dir.path.join(name);
-        Log::open_for(view, self.files.clone(), &path, settings, &options)
     }
 
     /// The index of the log directory that is configured as `path`.
@@ -492,6 +416,9 @@ impl LogManager {
     /// Whether a partition's directory has records, or files that wait for their removal. Opens no file.
     pub fn has_records(&self, log_dir: usize, at: &TopicPartition) -> io::Result<bool> {
         let Some(path) = self.partition_path(log_dir, at) else { return Ok(false) };
+        if self.dirs[log_dir].journal().is_some_and(|it| it.replay().has_entries(&path)) {
+            return Ok(true);
+        }
         for entry in self.files.list(&path)? {
             let waits = entry.name.ends_with(names::DELETED);
             if waits

@@ -165,6 +165,13 @@ impl Upkeep {
                 logs.write_checkpoint(log_dir, name);
                 // If no log is compacted, nothing else removes deleted logs from the cleaner's checkpoint.
                 logs.write_checkpoint(log_dir, CLEANER_OFFSETS);
+                // So recovery points move on, and no deleted record stays in an idle journal.
+                let journal = logs.dirs()[log_dir].journal();
+                if let Some(journal) =
+                    journal.filter(|_| name == RECOVERY_POINTS && logs.is_working(log_dir))
+                {
+                    journal.renew_or_warn();
+                }
             });
         }
     }
