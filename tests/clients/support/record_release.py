@@ -9,7 +9,7 @@ import time
 from contextlib import closing
 from pathlib import Path
 
-from support import released_cluster, released_commands, released_data, released_offers, released_saved
+from support import released_cluster, released_commands, released_data, released_killed, released_offers, released_saved
 from support.released_cluster import DataCluster
 from support.released_data import DataNode
 from support.released_offers import RELEASES, Controller, Offers, lines_of
@@ -79,6 +79,9 @@ def record(release: Path, checkout: Path, folder: Path) -> None:
     released_saved.write(folder / "saved")
     pack(folder / "saved", released_saved.PARTS, release / released_saved.ARCHIVE)
     released_saved.check(release, folder / "saved-again")
+    released_killed.write(folder / "killed")
+    pack(folder / "killed", released_killed.PARTS, release / released_killed.ARCHIVE)
+    released_killed.check(release, folder / "killed-again")
     released_data.write(folder / "written")
     pack(folder / "written", ["data", "backup"], release / "data.tar.xz")
     released_cluster.write(folder / "cluster")
