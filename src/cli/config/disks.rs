@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use super::Findings;
-use super::host::{Host, Volume};
+use super::host::{Host, Lack, Volume};
 use vltava_config::Config;
 use vltava_log::files::Files;
 use vltava_log::files::disk::Disk;
@@ -148,6 +148,26 @@ fn volumes(directories: &[PathBuf], machine: &dyn Host, findings: &mut Findings)
             );
         }
         volume_itself(directory, &volume, findings);
+        // A directory that is read-only or full has been reported.
+        for lack in machine.try_volume(place).unwrap_or_default() {
+            let next = "use a local volume with ext4, XFS or btrfs, unless you can do without that";
+            findings
+                .warning(format!("log.dirs: the volume of {shown} {}", consequence(lack)), next);
+        }
+    }
+}
+
+const fn consequence(lack: Lack) -> &'static str {
+    match lack {
+        Lack::HardLinks => {
+            "has no hard links, so `vltava undo` can bring back deleted topics, but no deleted records"
+        }
+        Lack::Case => {
+            "ignores case, so of two topics whose names differ only by case the second stays offline"
+        }
+        Lack::RemovingOpenFiles => {
+            "cannot remove a file that is open, so deleted records may free their room minutes later"
+        }
     }
 }
 

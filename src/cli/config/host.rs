@@ -1,4 +1,4 @@
-//! The facts about a machine that the checks need. Changes nothing, and opens no connections.
+//! The facts about a machine that the checks need. Leaves nothing behind, and opens no connections.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
@@ -25,6 +25,16 @@ pub(super) struct Volume {
     pub(super) free_bytes: u64,
 }
 
+/// Something that most file systems do, and the one under a directory does not.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Lack {
+    HardLinks,
+    /// It takes names that differ by case for the same.
+    Case,
+    /// A file that is removed while it is open keeps a hidden name, or cannot be read any more.
+    RemovingOpenFiles,
+}
+
 /// A machine on which a node is about to start.
 pub(super) trait Host {
     /// The addresses of a host; none if its name is unknown here.
@@ -40,6 +50,8 @@ pub(super) trait Host {
     fn is_clock_set(&self) -> Option<bool>;
     /// The file system of an existing directory.
     fn volume(&self, directory: &Path) -> io::Result<Volume>;
+    /// Finds out what the volume lacks, with a file that it creates in `directory` and removes.
+    fn try_volume(&self, directory: &Path) -> io::Result<Vec<Lack>>;
     /// Whether this user may write to an existing directory.
     fn may_write(&self, directory: &Path) -> bool;
     /// Whether a process holds the lock file `path`.
@@ -90,6 +102,29 @@ impl Host for System {
             bytes: space.f_blocks.saturating_mul(space.f_frsize),
             free_bytes: space.f_bavail.saturating_mul(space.f_frsize),
         })
+    }
+
+    fn try_volume(&self, directory: &Path) -> io::Result<Vec<Lack>> {
+        let name = format!(".vltava-check-{}", std::process::id());
+        let (path, link) = (directory.join(&name), directory.join(format!("{name}-link")));
+        let hidden = || {
+            let is_hidden =
+                |name: &str| name.starts_with(".nfs") || name.starts_with(".fuse_hidden");
+            Disk.list(directory).map(|all| all.iter().filter(|it| is_hidden(&it.name)).count())
+        };
+        let (hidden_before, file) = (hidden()?, Disk.create(&path)?);
+        let written = file.write_at(&[1], 0);
+        let has_links = Disk.link(&path, &link).and_then(|()| Disk.remove(&link)).is_ok();
+        let ignores_case = directory.join(name.to_uppercase()).exists();
+        Disk.remove(&path).and(written)?;
+        let is_readable =
+            file.len().is_ok() && file.read_at(&mut [0], 0).is_ok_and(|read| read == 1);
+        let lacks = [
+            (!has_links).then_some(Lack::HardLinks),
+            ignores_case.then_some(Lack::Case),
+            (!is_readable || hidden()? > hidden_before).then_some(Lack::RemovingOpenFiles),
+        ];
+        Ok(lacks.into_iter().flatten().collect())
     }
 
     fn may_write(&self, directory: &Path) -> bool {

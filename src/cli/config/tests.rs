@@ -4,7 +4,7 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
-use super::host::{Host, Volume};
+use super::host::{Host, Lack, Volume};
 use super::*;
 use vltava_log::files::disk::Disk;
 use vltava_log::meta_properties::MetaProperties;
@@ -21,6 +21,7 @@ struct Fake {
     kind: FileSystem,
     free_bytes: u64,
     is_locked: bool,
+    lacks: &'static [Lack],
 }
 
 impl Default for Fake {
@@ -33,6 +34,7 @@ impl Default for Fake {
             kind: FileSystem::Disk,
             free_bytes: 1 << 40,
             is_locked: false,
+            lacks: &[],
         }
     }
 }
@@ -68,6 +70,10 @@ impl Host for Fake {
 
     fn volume(&self, _: &Path) -> io::Result<Volume> {
         Ok(Volume { kind: self.kind, device: 1, bytes: 1 << 41, free_bytes: self.free_bytes })
+    }
+
+    fn try_volume(&self, _: &Path) -> io::Result<Vec<Lack>> {
+        Ok(self.lacks.to_vec())
     }
 
     fn may_write(&self, _: &Path) -> bool {
@@ -195,6 +201,8 @@ fn a_machine_that_is_not_ready_is_found_out() {
     check(Fake { open_files_max: 1024, ..usual() }, Level::Warning, "may open 1024 files");
     check(Fake { kind: FileSystem::Memory, ..usual() }, Level::Warning, "is in memory");
     check(Fake { free_bytes: 5 << 20, ..usual() }, Level::Warning, "5 of 2097152 MiB");
+    check(Fake { lacks: &[Lack::HardLinks], ..usual() }, Level::Warning, "has no hard links");
+    check(Fake { lacks: &[Lack::Case], ..usual() }, Level::Warning, "ignores case");
     let hour = 3_600_000;
     let behind = Fake { now: Clock::System.now() - hour, ..usual() };
     check(behind, Level::Warning, "s behind");
