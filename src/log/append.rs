@@ -319,6 +319,9 @@ impl Log {
             if !header.has_producer_id() {
                 continue;
             }
+            if append.origin == Origin::Client {
+                self.recall_batches(header);
+            }
             match self.stage(append, header, batch) {
                 Ok(Staged::Fresh) => {}
                 Ok(Staged::Duplicate(known)) => {

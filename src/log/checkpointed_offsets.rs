@@ -89,8 +89,8 @@ pub(super) struct CheckpointedOffsets {
 }
 
 impl CheckpointedOffsets {
-    /// Reads the files in `dir`, for logs that still exist. A damaged file counts as empty, which costs time and loses
-    /// nothing.
+    /// Reads the files in `dir`, for logs that still exist. A damaged file counts as empty: the logs are then checked
+    /// or compacted from their beginnings.
     pub(super) fn read(files: &dyn Files, dir: &Path) -> Result<Self, Error> {
         let mut checkpointed = Self::default();
         for (file, name) in FILES.into_iter().enumerate() {

@@ -23,7 +23,8 @@
 //!
 //! The log directory above has four checkpoint files for all partitions ([`checkpoint`]), the lock, `meta.properties`,
 //! `.reserve` ([`room`]), `.probe` for testing whether the disk responds, `.directory-ids` on a node with several,
-//! `.sync-failed` after a failed sync, a [`journal`], and after a clean stop `.kafka_cleanshutdown` ([`manager`]).
+//! `.producer-ids`, `.sync-failed` after a failed sync, a [`journal`], and after a clean stop
+//! `.kafka_cleanshutdown` ([`manager`]).
 //!
 //! # In which order to read
 //!
@@ -140,6 +141,7 @@ mod truncate;
 mod trust;
 pub mod txn_index;
 pub mod undo;
+pub mod used_producer_ids;
 mod verify;
 pub mod view;
 pub mod waiters;

@@ -29,6 +29,8 @@ pub struct OpenOptions {
     pub recovery_point: Offset,
     /// The log start offset. Unless the log is tiered, it is raised to the first segment's base offset.
     pub log_start_offset: Offset,
+    /// All records below this offset were compacted, by the cleaner's checkpoint.
+    pub cleaned: Offset,
     /// The high watermark in the checkpoint file.
     pub high_watermark: Offset,
     /// The log's topic id, leader epoch and replication according to the metadata.

@@ -6,29 +6,31 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use crate::files::remove_if_there;
-use crate::names;
 use crate::producers::{Producers, is_expired, marker, snapshot};
 use crate::scan::{Bad, Scanner};
 use crate::segment::{Place, Segment};
+use crate::{Log, names};
 use vltava_protocol::error::Error;
 use vltava_protocol::types::{Millis, Offset};
+use vltava_protocol::wire::records::BatchHeader;
+use vltava_runtime::faults;
 
-/// The producers at the end of `range`: from the newest snapshot in it, and the batches after that. Removes damaged
-/// snapshots.
+/// The producers at the offset `end`: from the newest snapshot before it, and the batches after that. Those before the
+/// log's start count too, because their producers may still repeat them. Removes damaged snapshots.
 pub(super) fn rebuild_producers(
     place: &Place,
     segments: &[Arc<Segment>],
     snapshots: &mut BTreeSet<Offset>,
-    range: Range<Offset>,
+    end: Offset,
     expiration_ms: Millis,
     now: Millis,
 ) -> Result<Producers, Error> {
     let mut producers = Producers::default();
-    let mut from = range.start;
+    let mut from = 0;
     // Records may already be old when they are written, so producers that wrote to the last segments do not expire.
     let recent =
         segments.get(segments.len().saturating_sub(2)).map(|segment| segment.base_offset());
-    while let Some(offset) = snapshots.range(..=range.end).next_back().copied() {
+    while let Some(offset) = snapshots.range(..=end).next_back().copied() {
         let path = place.dir().join(names::file(offset, names::SNAPSHOT));
         let decoded = match place.files.read(&path) {
             Ok(bytes) => snapshot::decode(&bytes),
@@ -56,11 +58,33 @@ pub(super) fn rebuild_producers(
             }
         }
     }
-    let first = segments.partition_point(|segment| segment.base_offset() <= from).saturating_sub(1);
-    for segment in segments.iter().skip(first).filter(|segment| segment.base_offset() < range.end) {
-        replay(segment, from..range.end, &mut producers)?;
-    }
+    replay_all(segments, from..end, &mut producers)?;
     Ok(producers)
+}
+
+fn replay_all(
+    segments: &[Arc<Segment>],
+    range: Range<Offset>,
+    producers: &mut Producers,
+) -> Result<(), Error> {
+    let first = segments.partition_point(|it| it.base_offset() <= range.start).saturating_sub(1);
+    let mut within = segments.iter().skip(first).filter(|it| it.base_offset() < range.end);
+    within.try_for_each(|segment| replay(segment, range.clone(), producers))
+}
+
+impl Log {
+    /// Reads a producer's earlier batches from the log, if `header` may repeat one that a snapshot has left out.
+    pub(super) fn recall_batches(&mut self, header: &BatchHeader) {
+        let range = self.producers.to_recall(header);
+        let Some(range) = range.filter(|_| !faults::is_planted("snapshot-has-one-batch")) else {
+            return;
+        };
+        let mut earlier = Producers::default();
+        if let Err(error) = replay_all(&self.view.segments(), range, &mut earlier) {
+            tracing::warn!(partition = %self.topic_partition, %error, "cannot read the earlier batches of a producer");
+        }
+        self.producers.recall(header.producer_id, &earlier);
+    }
 }
 
 /// Adds the batches of one segment to the producers, by their headers.
@@ -72,7 +96,10 @@ fn replay(
     if range.is_empty() {
         return Ok(());
     }
-    let Some(first) = segment.locate(range.start, segment.size())? else { return Ok(()) };
+    let Some(first) = segment.locate(range.start.max(segment.base_offset()), segment.size())?
+    else {
+        return Ok(());
+    };
     let file = segment.file()?;
     let mut scanner =
         Scanner::headers(&*file, first.position, segment.size(), segment.base_offset());

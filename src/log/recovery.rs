@@ -106,9 +106,8 @@ pub(super) fn load(
         // A clean stop writes a snapshot if there are producers.
         None if options.clean_shutdown && snapshots.is_empty() => Producers::default(),
         None => {
-            let range = log_start_offset..log_end_offset;
-            let expiration_ms = settings.producer_id_expiration_ms;
-            rebuild_producers(place, &segments, &mut snapshots, range, expiration_ms, options.now)?
+            let (expiration_ms, now) = (settings.producer_id_expiration_ms, options.now);
+            rebuild_producers(place, &segments, &mut snapshots, log_end_offset, expiration_ms, now)?
         }
     };
     // Recovery does not raise the recovery point, because the records may only be in the page cache. The next flush
@@ -231,9 +230,9 @@ impl Loading<'_> {
             return Ok(());
         }
         let (place, snapshots) = (self.place, &mut self.snapshots);
-        let (range, now) = (first..offset, self.options.now);
+        let now = self.options.now;
         let producers =
-            match rebuild_producers(place, &self.segments, snapshots, range, Millis::MAX, now) {
+            match rebuild_producers(place, &self.segments, snapshots, offset, Millis::MAX, now) {
                 // A damaged batch prevents the snapshot; readers will report the damage.
                 Err(Error::Corrupt(_)) => return Ok(()),
                 producers => producers?,
@@ -274,15 +273,13 @@ impl Loading<'_> {
             self.complete_indexes(at - 1, recovery_point)?;
         }
         let (position, offset) = trusted_start(&first, recovery_point)?;
-        // `segments[0]` exists: `recover` returns early for a log without segments.
-        let start = self.options.log_start_offset.max(self.segments[0].base_offset());
         let (expiration_ms, now) = (self.settings.producer_id_expiration_ms, self.options.now);
         // Up to `offset` the producers come from the snapshots and the batches, and after that from the check.
         let mut producers = rebuild_producers(
             self.place,
             &self.segments,
             &mut self.snapshots,
-            start..offset,
+            offset,
             expiration_ms,
             now,
         )?;
@@ -376,23 +373,30 @@ impl Loading<'_> {
                 continue;
             };
             tracing::warn!(path = %segment.path(names::LOG).display(), offset, %why, "recovery found a damaged batch: truncating the log there");
-            self.rescue_behind(at, offset)?;
-            let kept = segment.size();
-            // Truncate the segment and sync it, like any truncation.
-            segment.cut(kept, true)?;
-            if offset <= self.options.recovery_point {
-                or_later(segment.sync_aborted().map_err(Error::from))?;
-            }
-            segment.verified().cut(kept);
-            tracing::info!(bytes = size - kept, "truncated the damaged end of the log");
-            let gone = self.segments.split_off(at + 1);
-            self.remove(&gone)?;
-            if !gone.is_empty() {
-                or_later(self.place.files.fsync_dir(&self.place.dir()).map_err(Error::from))?;
-            }
+            self.end_at_damage(at, offset, size)?;
             break;
         }
         Ok(offset)
+    }
+
+    /// Ends the log at the damaged batch at `offset` in the segment `at`, whose file has `size` bytes.
+    fn end_at_damage(&mut self, at: usize, offset: Offset, size: u64) -> Result<(), Error> {
+        let segment = self.segments[at].clone();
+        self.rescue_behind(at, offset)?;
+        let kept = segment.size();
+        // Truncate the segment and sync it, like any truncation.
+        segment.cut(kept, true)?;
+        if offset <= self.options.recovery_point {
+            or_later(segment.sync_aborted().map_err(Error::from))?;
+        }
+        segment.verified().cut(kept);
+        tracing::info!(bytes = size - kept, "truncated the damaged end of the log");
+        let gone = self.segments.split_off(at + 1);
+        self.remove(&gone)?;
+        if !gone.is_empty() {
+            or_later(self.place.files.fsync_dir(&self.place.dir()).map_err(Error::from))?;
+        }
+        Ok(())
     }
 
     /// Keeps the intact records after the damage at `offset` in the segment `at`.
@@ -415,9 +419,10 @@ impl Loading<'_> {
     }
 
     /// The first offset that is missing between records that end at `end` and others that begin at `next`. Those below
-    /// the start of the log were deleted.
+    /// the start of the log were deleted, and compaction takes only records that are synced.
     fn missing(&self, end: Offset, next: Offset) -> Option<Offset> {
-        Some(end.max(self.options.log_start_offset)).filter(|end| *end < next)
+        Some(end.max(self.options.log_start_offset).max(self.options.cleaned))
+            .filter(|end| *end < next)
     }
 
     /// Reads the batches of `segment` from `position` on, with offsets of at least `offset`. Adds them to the indexes,

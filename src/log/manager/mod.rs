@@ -464,6 +464,7 @@ impl LogManager {
     ) -> Result<PathBuf, Error> {
         let path = self.partition_path(log_dir, at);
         let path = path.ok_or_else(|| Error::Io(io::ErrorKind::NotFound.into()))?;
+        self.check_own_name(log_dir, at)?;
         let target = path.with_file_name(named(at));
         let renamed = self.files.rename(&path, &target);
         let synced = renamed.and_then(|()| match target.parent() {

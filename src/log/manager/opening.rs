@@ -1,10 +1,13 @@
 //! Opens the logs of the log directories, with their checkpoints and their entries in the journal.
 
 use std::io;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use super::LogManager;
+use crate::files::Entry;
 use crate::journal::Mending;
+use crate::log_dir::LOCK;
 use crate::open::or_later;
 use crate::settings::LogSettings;
 use crate::view::PartitionView;
@@ -51,6 +54,7 @@ impl LogManager {
             reopened: known.used || dir.had_failed_sync,
             recovery_point: known.recovery_point,
             log_start_offset: known.log_start_offset,
+            cleaned: self.cleaned(log_dir, &at).unwrap_or(0),
             high_watermark: known.high_watermark,
             owner,
             incarnation: self.incarnation,
@@ -99,6 +103,12 @@ impl LogManager {
         Log::open_for(view, self.files.clone(), &path, settings, &options)
     }
 
+    /// The files that stand for records which a journal may have lost. Never waits for a disk.
+    pub fn journal_losses(&self) -> Vec<PathBuf> {
+        let journals = self.dirs.iter().filter_map(|dir| dir.journal());
+        journals.flat_map(|journal| journal.replay().losses()).collect()
+    }
+
     /// Whether a damaged journal waits for the opening of this log. Never waits for the disk.
     pub fn awaits_opening(&self, log_dir: usize, at: &TopicPartition) -> bool {
         let replay = self.dirs.get(log_dir).and_then(|dir| dir.journal()).map(|it| it.replay());
@@ -106,15 +116,21 @@ impl LogManager {
         replay.zip(path).is_some_and(|(it, path)| it.needs_recovery() && it.has_entries(&path))
     }
 
-    /// The directory of another partition that has this partition's name too, on a volume that ignores case.
-    pub fn namesake(&self, log_dir: usize, at: &TopicPartition) -> Option<String> {
+    /// Fails if another partition's directory has this partition's name too, on a volume that ignores case.
+    pub fn check_own_name(&self, log_dir: usize, at: &TopicPartition) -> Result<(), Error> {
+        let Some(dir) = self.dirs.get(log_dir) else { return Ok(()) };
+        if self.files.len(&dir.path.join(LOCK.to_uppercase())).is_err() {
+            return Ok(());
+        }
         let own = names::partition(at);
-        self.files.list(&self.partition_path(log_dir, at)?).ok()?;
-        let entries = self.files.list(&self.dirs[log_dir].path).ok()?;
-        let alike =
-            entries.into_iter().map(|it| it.name).filter(|it| it.eq_ignore_ascii_case(&own));
-        let mut alike = Vec::from_iter(alike);
-        if alike.contains(&own) { None } else { alike.pop() }
+        let entries = self.files.list(&dir.path).map_err(Error::io(dir.path.display()))?;
+        match entries.iter().find(|it| it.name != own && it.name.eq_ignore_ascii_case(&own)) {
+            Some(Entry { name, .. }) => Err(Error::Config(format!(
+                "{} ignores case, so {own} cannot be stored beside {name}",
+                dir.path.display()
+            ))),
+            None => Ok(()),
+        }
     }
 }
 

@@ -53,6 +53,8 @@ pub struct ProducerEntry {
     batches: [AppendedBatch; BATCHES_MAX],
     /// The number of entries of `batches` that are in use.
     count: u8,
+    /// Whether the log may have earlier batches than `batches`, because these come from a snapshot.
+    pub(super) may_lack_batches: bool,
 }
 
 impl Default for ProducerEntry {
@@ -64,6 +66,7 @@ impl Default for ProducerEntry {
             txn_first_offset: None,
             batches: [AppendedBatch::default(); BATCHES_MAX],
             count: 0,
+            may_lack_batches: false,
         }
     }
 }
@@ -120,6 +123,7 @@ impl ProducerEntry {
         let gone = self.batches().iter().take_while(|batch| batch.last_offset < offset).count();
         self.batches.rotate_left(gone);
         self.count -= gone as u8;
+        self.may_lack_batches = false;
         gone == 0 || self.count > 0 || self.txn_first_offset.is_some()
     }
 
@@ -131,6 +135,23 @@ impl ProducerEntry {
         }
         self.batches[usize::from(self.count)] = batch;
         self.count += 1;
+    }
+
+    /// Adds the batches of an earlier state of the producer, as far as there is room.
+    pub(super) fn remember_earlier(&mut self, earlier: &Self) {
+        if earlier.epoch == self.epoch {
+            let later = std::mem::replace(&mut self.batches, earlier.batches);
+            let count = std::mem::replace(&mut self.count, earlier.count);
+            later[..usize::from(count)].iter().for_each(|batch| self.remember(*batch));
+        }
+    }
+
+    /// The oldest known batch, if `header` may repeat one before it that a snapshot has left out.
+    pub(super) fn first_after(&self, header: &BatchHeader) -> Option<AppendedBatch> {
+        let has_room = usize::from(self.count) < BATCHES_MAX;
+        let first = self.batches().first().filter(|_| self.may_lack_batches && has_room)?;
+        let is_earlier = (0..first.first_sequence()).contains(&header.base_sequence);
+        (header.producer_epoch == self.epoch && is_earlier).then_some(*first)
     }
 
     /// Adds a batch of records with the offsets in `header`. Errors, which do not occur for batches that are read from

@@ -24,6 +24,7 @@
 //! lowest first offset in both sets. A producer with an open transaction is never removed.
 
 use std::collections::{BTreeMap, HashMap};
+use std::ops::Range;
 
 use crate::encryption::{control_batch, is_encrypted};
 use vltava_protocol::error::{ApiError, ErrorCode};
@@ -42,6 +43,9 @@ pub use verification::{Beginning, Guard, VerificationGuard, Verifications};
 
 /// The number of batches that are kept for each producer: the most that it may have in flight.
 const BATCHES_MAX: usize = 5;
+
+/// How far before a producer's newest batch the others are looked for, once, after a snapshot of Kafka.
+const RECALLED_OFFSETS: Offset = 100_000;
 
 /// The most expired producers whose next sequence number is remembered. The others need one retry to go on.
 const EXPIRED_MAX: usize = 128;
@@ -340,6 +344,23 @@ impl Producers {
         };
         self.stage(&candidate).ok()?;
         self.keep().pop()
+    }
+
+    /// The offsets in which to look for the batch that `header` may repeat, if the producer's state comes from a
+    /// snapshot that has only its newest batch.
+    pub(crate) fn to_recall(&self, header: &BatchHeader) -> Option<Range<Offset>> {
+        let id = header.producer_id;
+        let first = self.staged.get(&id).or_else(|| self.entries.get(&id))?.first_after(header)?;
+        Some(first.first_offset() - RECALLED_OFFSETS..first.first_offset())
+    }
+
+    /// Gives the producer `id` the batches that it has in `earlier`, the state after the offsets of
+    /// [`Producers::to_recall`].
+    pub(crate) fn recall(&mut self, id: i64, earlier: &Self) {
+        for entry in self.staged.get_mut(&id).into_iter().chain(self.entries.get_mut(&id)) {
+            entry.remember_earlier(&earlier.get(id).copied().unwrap_or_default());
+            entry.may_lack_batches = false;
+        }
     }
 
     /// Adds a producer from a snapshot.

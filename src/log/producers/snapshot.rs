@@ -6,13 +6,16 @@
 //! │ coordinator epoch i32 │ first offset of the open transaction i64, or −1
 //! ```
 //!
-//! Only the newest batch of each producer is kept. A torn file is recognized by its crc, and an older snapshot is used
-//! instead.
+//! Kafka writes one entry for a producer, with its newest batch. We write one for each of its last five batches, the
+//! newest last. Kafka and earlier releases read that too, and keep the last entry.
+//!
+//! A torn file is recognized by its crc, and an older snapshot is used instead.
 
 use bytes::{Buf, TryGetError};
 
 use super::entry::{AppendedBatch, ProducerEntry};
 use vltava_protocol::wire::records::checksum;
+use vltava_runtime::faults;
 
 const VERSION: i16 = 1;
 /// The position of the first byte that the snapshot's crc covers.
@@ -21,23 +24,30 @@ const ENTRY_SIZE: usize = 46;
 
 /// Encodes these producers.
 pub fn encode<'a>(producers: impl ExactSizeIterator<Item = (i64, &'a ProducerEntry)>) -> Vec<u8> {
-    let count = i32::try_from(producers.len()).expect("there is no memory for more producers");
     let mut bytes = Vec::with_capacity(ENTRIES_AT + 4 + producers.len() * ENTRY_SIZE);
     bytes.extend(VERSION.to_be_bytes());
-    bytes.extend([0; 4]);
-    bytes.extend(count.to_be_bytes());
+    bytes.extend([0; 8]);
     for (id, entry) in producers {
         let none = AppendedBatch { last_sequence: -1, last_offset: -1, ..AppendedBatch::default() };
-        let last = entry.last_batch().unwrap_or(&none);
-        bytes.extend(id.to_be_bytes());
-        bytes.extend(entry.epoch.to_be_bytes());
-        bytes.extend(last.last_sequence.to_be_bytes());
-        bytes.extend(last.last_offset.to_be_bytes());
-        bytes.extend(last.offset_delta.to_be_bytes());
-        bytes.extend(entry.last_timestamp.to_be_bytes());
-        bytes.extend(entry.coordinator_epoch.to_be_bytes());
-        bytes.extend(entry.txn_first_offset.unwrap_or(-1).to_be_bytes());
+        let (last, earlier) = entry.batches().split_last().unwrap_or((&none, &[]));
+        let earlier = if faults::is_planted("snapshot-has-one-batch") { &[] } else { earlier };
+        // Kafka leaves out expired entries, so none may be younger than the last.
+        let earlier =
+            earlier.iter().map(|batch| (batch, batch.timestamp.min(entry.last_timestamp)));
+        for (batch, timestamp) in earlier.chain([(last, entry.last_timestamp)]) {
+            bytes.extend(id.to_be_bytes());
+            bytes.extend(entry.epoch.to_be_bytes());
+            bytes.extend(batch.last_sequence.to_be_bytes());
+            bytes.extend(batch.last_offset.to_be_bytes());
+            bytes.extend(batch.offset_delta.to_be_bytes());
+            bytes.extend(timestamp.to_be_bytes());
+            bytes.extend(entry.coordinator_epoch.to_be_bytes());
+            bytes.extend(entry.txn_first_offset.unwrap_or(-1).to_be_bytes());
+        }
     }
+    let count =
+        i32::try_from(bytes.len() / ENTRY_SIZE).expect("there is no memory for more entries");
+    bytes[ENTRIES_AT..ENTRIES_AT + 4].copy_from_slice(&count.to_be_bytes());
     let crc = checksum(&bytes[ENTRIES_AT..]);
     bytes[2..ENTRIES_AT].copy_from_slice(&crc.to_be_bytes());
     bytes
@@ -60,9 +70,15 @@ pub fn decode(bytes: &[u8]) -> Result<Vec<(i64, ProducerEntry)>, String> {
     if head.len() != count.saturating_mul(ENTRY_SIZE) {
         return Err(format!("{} bytes for {count} producers", head.len()));
     }
-    head.chunks_exact(ENTRY_SIZE)
-        .map(|chunk| entry(chunk).map_err(|_| "cut short".into()))
-        .collect()
+    let mut producers: Vec<(i64, ProducerEntry)> = Vec::new();
+    for chunk in head.chunks_exact(ENTRY_SIZE) {
+        let (id, mut entry) = entry(chunk).map_err(|_| "cut short")?;
+        if let Some((_, earlier)) = producers.pop_if(|(known, _)| *known == id) {
+            entry.remember_earlier(&earlier);
+        }
+        producers.push((id, entry));
+    }
+    Ok(producers)
 }
 
 fn entry(mut fields: &[u8]) -> Result<(i64, ProducerEntry), TryGetError> {
@@ -81,6 +97,7 @@ fn entry(mut fields: &[u8]) -> Result<(i64, ProducerEntry), TryGetError> {
             offset_delta,
             timestamp: entry.last_timestamp,
         });
+        entry.may_lack_batches = true;
     }
     Ok((id, entry))
 }

@@ -129,7 +129,10 @@ fn snapshots_survive_a_round_trip_and_damage_is_detected() {
     let bytes = snapshot::encode(producers.active());
     assert_eq!(bytes.len(), 10 + 20 * 46);
     let mut again = Producers::default();
-    snapshot::decode(&bytes).unwrap().into_iter().for_each(|(id, entry)| again.load(id, entry));
+    for (id, mut entry) in snapshot::decode(&bytes).unwrap() {
+        assert!(std::mem::take(&mut entry.may_lack_batches));
+        again.load(id, entry);
+    }
     assert_eq!(again.entries, producers.entries);
     assert_eq!(again.first_unstable_offset(), Some(0));
     for at in 0..bytes.len() {

@@ -36,6 +36,7 @@ mod manager;
 mod model;
 mod recent;
 mod repairing;
+mod repeated;
 mod shortage;
 mod stable;
 mod tiered;

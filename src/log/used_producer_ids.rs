@@ -1,0 +1,39 @@
+//! `.producer-ids`: the lowest producer id that the cluster had not handed out, as far as this node has seen.
+//!
+//! The metadata has the same number, but may be put back from an old copy. A new producer would then get the id of one
+//! that the logs know, and its first batches would pass for repetitions.
+
+use std::path::PathBuf;
+
+use crate::files::{Durability, replace};
+use crate::manager::LogManager;
+
+/// The name of the file, in each log directory.
+pub const FILE: &str = ".producer-ids";
+
+impl LogManager {
+    /// The highest number in the files, and the file that has it. A damaged file counts as missing. Reads the disks.
+    pub fn used_producer_ids(&self) -> Option<(i64, PathBuf)> {
+        (0..self.dirs().len()).filter_map(|log_dir| self.used_producer_ids_in(log_dir)).max()
+    }
+
+    fn used_producer_ids_in(&self, log_dir: usize) -> Option<(i64, PathBuf)> {
+        let dir = &self.dirs()[log_dir];
+        let is_usable = !dir.is_offline() && !dir.device().is_stuck();
+        let path = is_usable.then(|| dir.path().join(FILE))?;
+        let text = String::from_utf8(self.files().read(&path).ok()?).ok()?;
+        Some((text.trim().parse().ok()?, path))
+    }
+
+    /// Raises the number in the file of a log directory. Waits for the disk.
+    pub fn note_used_producer_ids(&self, log_dir: usize, next: i64) {
+        let dir = &self.dirs()[log_dir];
+        let _writing = dir.writing.lock();
+        if self.used_producer_ids_in(log_dir).is_none_or(|(known, _)| known < next) {
+            let (path, text) = (dir.path().join(FILE), format!("{next}\n"));
+            if let Err(error) = replace(&**self.files(), &path, text.as_bytes(), Durability::All) {
+                tracing::warn!(path = %path.display(), %error, "cannot store the producer ids in use");
+            }
+        }
+    }
+}
