@@ -3,8 +3,8 @@
 //! ```text
 //! file     header │ zeros │ the header again, at byte 512 │ entry… │ zeros
 //! header   "vltava journal\n" │ version u8 │ generation u64 │ salt u64 │ crc u32
-//! entry    salt u64 │ frame u32 │ length of the name u16 │ length of the bytes u32 │ crc of the bytes u32
-//!          │ topic id │ end offset i64 │ position u64 │ "orders-0/00….log" │ crc of all this u32 │ bytes of that file
+//! entry    salt u64 │ frame u32 │ crc of the bytes u32 │ topic id │ end offset i64 │ place │ crc of these u32 │ bytes
+//! place    length u16 │ "orders-0/00….log" │ position in that file u64 │ length of the bytes u32
 //! ```
 //!
 //! An entry without bytes is a release: the file was synced, and its earlier entries are void. The salt is random, so
@@ -17,7 +17,7 @@
 //!
 //! ```text
 //! frame    salt u64 │ length u32 │ crc u32 │ entry…
-//! entry    length u16 │ "orders-0/00….log" │ position u64 │ length u32 │ bytes of that file
+//! entry    place │ bytes
 //! ```
 
 use vltava_protocol::types::{Offset, TopicId, Uuid};
@@ -30,8 +30,10 @@ const HEADER_BYTES: usize = MAGIC.len() + 21;
 const SECOND_HEADER_AT: usize = 512;
 /// The position of the first entry.
 pub(super) const ENTRIES_AT: usize = SECOND_HEADER_AT + HEADER_BYTES;
-/// The bytes of an entry before its name.
-const FIXED_BYTES: usize = 54;
+/// The position of the place in an entry.
+const PLACE_AT: usize = 40;
+/// The size of an entry without its name and its bytes.
+const FIXED_BYTES: usize = PLACE_AT + 18;
 
 /// The beginning of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -99,8 +101,8 @@ impl Header {
 
     /// Completes encoded entries, which become the frame at `position`.
     pub(super) fn seal(self, mut entries: &mut [u8], position: u64) {
-        while let Some((name_len, len)) = lengths(entries) {
-            let (head, rest) = entries.split_at_mut(FIXED_BYTES + name_len);
+        while let Some((head_len, len)) = lengths(entries) {
+            let (head, rest) = entries.split_at_mut(head_len);
             head[..8].copy_from_slice(&self.salt);
             head[8..12].copy_from_slice(&(position as u32).to_be_bytes());
             rest[..4].copy_from_slice(&checksum(head).to_be_bytes());
@@ -141,26 +143,31 @@ impl Header {
     }
 }
 
-/// The lengths of the name and of the bytes in the entry at the beginning of `bytes`.
+/// Takes a place: the name of a segment, a position in it, and a length.
+fn place<'a>(rest: &mut &'a [u8]) -> Option<(&'a str, u64, usize)> {
+    let len = u16::from_be_bytes(take(rest)?);
+    let name = std::str::from_utf8(rest.split_off(..usize::from(len))?).ok()?;
+    Some((name, u64::from_be_bytes(take(rest)?), u32::from_be_bytes(take(rest)?) as usize))
+}
+
+/// The lengths of the head, without its checksum, and of the bytes in the entry at the beginning of `bytes`.
 fn lengths(bytes: &[u8]) -> Option<(usize, usize)> {
-    let rest = &mut bytes.get(12..)?;
-    Some((u16::from_be_bytes(take(rest)?).into(), u32::from_be_bytes(take(rest)?) as usize))
+    let rest = &mut bytes.get(PLACE_AT..)?;
+    let (.., len) = place(rest)?;
+    Some((bytes.len() - rest.len(), len))
 }
 
 /// The entry at the beginning of `bytes`; none unless its head is intact.
 fn entry_at(bytes: &[u8]) -> Option<Piece<'_>> {
-    let (name_len, len) = lengths(bytes)?;
-    let (head, mut body) = bytes.split_at_checked(FIXED_BYTES + name_len)?;
+    let (head, mut body) = bytes.split_at(lengths(bytes)?.0);
     take(&mut body).filter(|crc| *crc == checksum(head).to_be_bytes())?;
-    let body = &body[..len.min(body.len())];
-    let frame = u32::from_be_bytes(take(&mut &head[8..])?) as usize;
-    let rest = &mut &head[18..];
-    let is_intact = take(rest)? == checksum(body).to_be_bytes();
+    let rest = &mut &head[8..];
+    let (frame, crc) = (u32::from_be_bytes(take(rest)?) as usize, u32::from_be_bytes(take(rest)?));
     let topic_id = Uuid::from_bytes(take(rest)?);
     let end_offset = Offset::from_be_bytes(take(rest)?);
-    let position = u64::from_be_bytes(take(rest)?);
-    let name = std::str::from_utf8(rest).ok()?;
-    let entry = Entry { name, topic_id, position, end_offset, bytes: body };
+    let (name, position, len) = place(rest)?;
+    let entry = Entry { name, topic_id, position, end_offset, bytes: &body[..len.min(body.len())] };
+    let is_intact = crc == checksum(entry.bytes);
     Some(Piece { frame, len: head.len() + 4 + len, entries: vec![entry], is_intact })
 }
 
@@ -170,11 +177,8 @@ fn frame_of_version_1(mut rest: &[u8], frame: usize) -> Option<Piece<'_>> {
     let crc = u32::from_be_bytes(take(&mut rest)?);
     let rest = &mut rest.get(..len).filter(|entries| len > 0 && checksum(entries) == crc)?;
     let next = || {
-        let len = u16::from_be_bytes(take(rest)?);
-        let name = std::str::from_utf8(rest.split_off(..usize::from(len))?).ok()?;
-        let position = u64::from_be_bytes(take(rest)?);
-        let len = u32::from_be_bytes(take(rest)?);
-        Some(Entry { position, bytes: rest.split_off(..len as usize)?, ..Entry::release(name) })
+        let (name, position, len) = place(rest)?;
+        Some(Entry { position, bytes: rest.split_off(..len)?, ..Entry::release(name) })
     };
     Some(Piece {
         frame,
@@ -212,19 +216,19 @@ impl<'a> Entry<'a> {
 
     /// The room that it needs in a file.
     pub(super) const fn room(&self) -> u64 {
-        (FIXED_BYTES + self.name.len() + 4 + self.bytes.len()) as u64
+        (FIXED_BYTES + self.name.len() + self.bytes.len()) as u64
     }
 
     /// Appends the entry, with zeros for the fields of [`Header::seal`].
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
         out.extend([0; 12]);
-        out.extend((self.name.len() as u16).to_be_bytes());
-        out.extend((self.bytes.len() as u32).to_be_bytes());
         out.extend(checksum(self.bytes).to_be_bytes());
         out.extend_from_slice(self.topic_id.as_bytes());
         out.extend(self.end_offset.to_be_bytes());
-        out.extend(self.position.to_be_bytes());
+        out.extend((self.name.len() as u16).to_be_bytes());
         out.extend_from_slice(self.name.as_bytes());
+        out.extend(self.position.to_be_bytes());
+        out.extend((self.bytes.len() as u32).to_be_bytes());
         out.extend([0; 4]);
         out.extend_from_slice(self.bytes);
     }

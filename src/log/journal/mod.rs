@@ -2,7 +2,7 @@
 //!
 //! Records are written to their segments as always, and only those are read. Where `flush.messages=1` asks for a sync,
 //! the same bytes also go into the journal, which is synced in their place. After a crash `replay` writes them into the
-//! segments again (`leftover`, `filling`), before each log is opened. So it is a write-ahead log that nobody else reads.
+//! segments again (`leftover`, `filling`), before each log is opened. It is a write-ahead log that nobody else reads.
 //!
 //! The folder `journal` has two files (`half`, `format`). Entries go to one of them, while the segments of the other
 //! are synced and it is erased. The folder appears with the first use, and goes at a clean stop. Meanwhile a mark in

@@ -88,11 +88,11 @@ impl Replay {
     }
 
     /// The files that stand for records that may be lost. Never waits for the disk.
-    pub fn losses(&self) -> Vec<PathBuf> {
+    pub(crate) fn losses(&self) -> Vec<PathBuf> {
         self.losses.lock().iter().cloned().collect()
     }
 
-    /// Forgets the [`Replay::losses`] whose files an operator has removed.
+    /// Forgets the losses whose files an operator has removed.
     pub fn confirm_losses(&self) {
         for path in self.losses().iter().filter(|path| !path.ends_with(FOLDER)) {
             if self.files.len(path).is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {

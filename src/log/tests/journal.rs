@@ -6,10 +6,11 @@ use std::task::{Context, Poll, Waker};
 
 use super::*;
 use crate::cache::Limits;
-use crate::journal::{KEPT, Ticket};
+use crate::journal::Ticket;
 use crate::manager::LogManager;
 use crate::meta_properties::MetaProperties;
 use crate::view::PartitionView;
+use vltava_protocol::types::Uuid;
 
 const SEGMENT: &str = "/logs/t-0/00000000000000000000.log";
 const FIRST: &str = "/logs/journal/0";
@@ -36,10 +37,20 @@ fn start(files: &MemoryFiles) -> LogManager {
     logs.unwrap().with_master_keys(MasterKeys::of(master_keys())).with_journals(400_000)
 }
 
-fn open_log(logs: &LogManager, partition: i32) -> Log {
+fn try_open(logs: &LogManager, partition: i32, owner: Owner) -> Result<Log, Error> {
     let view = PartitionView::new(TopicPartition::new("t", partition));
     let settings = LogSettings { flush_messages: 1, segment_bytes: 1 << 20, ..small() };
-    logs.open_log(0, view, Arc::new(settings), Owner::default(), NOW).unwrap()
+    logs.open_log(0, view, Arc::new(settings), owner, NOW)
+}
+
+fn open_log(logs: &LogManager, partition: i32) -> Log {
+    try_open(logs, partition, Owner::default()).unwrap()
+}
+
+/// Ends the replay, as a node does once its logs are open. Returns whether it has reported a loss.
+fn has_loss(logs: &LogManager) -> bool {
+    logs.dirs()[0].journal().unwrap().renew().unwrap();
+    !logs.journal_losses().is_empty()
 }
 
 fn write(log: &mut Log) -> bool {
@@ -73,10 +84,18 @@ fn crashed(files: &MemoryFiles) -> MemoryFiles {
     left.after_power_loss(0)
 }
 
-/// The log's end at the next start, and whether that has kept a journal.
+/// The log's end at the next start, and whether that has reported a loss.
 fn restarted(files: &MemoryFiles) -> (Offset, bool) {
-    let end = open_log(&start(files), 0).log_end_offset();
-    (end, files.list(Path::new("/logs")).unwrap().iter().any(|it| it.name.starts_with(KEPT)))
+    let logs = start(files);
+    (open_log(&logs, 0).log_end_offset(), has_loss(&logs))
+}
+
+/// Flips a bit in the records of the journal's entry number `entry`.
+fn damage_entry(files: &MemoryFiles, entry: usize) {
+    let bytes = files.read(Path::new(FIRST)).unwrap();
+    let values = bytes.windows(100).enumerate().filter(|(_, it)| *it == [b'v'; 100]);
+    let at = values.map(|(at, _)| at).nth(entry).unwrap();
+    files.flip_bit(Path::new(FIRST), at as u64 * 8).unwrap();
 }
 
 fn has_values(files: &MemoryFiles) -> bool {
@@ -133,7 +152,7 @@ fn an_interrupted_replay_can_be_repeated() {
     let (files, _logs, _log) = setup();
     let left = crashed(&files);
     left.keep_deaths();
-    start(&left);
+    restarted(&left);
     for (at, death) in (0..).zip(left.take_deaths()) {
         assert_eq!(restarted(&death.after_power_loss(at)), (4, false), "at {at}");
     }
@@ -142,9 +161,7 @@ fn an_interrupted_replay_can_be_repeated() {
 #[test]
 fn earlier_releases_cannot_start_while_only_the_journal_has_a_record() {
     let (files, top) = (memory(), Path::new("/logs"));
-    let (cluster_id, node_id) = (Some("c".to_owned()), Some(1));
-    let properties = MetaProperties { version: 1, cluster_id, node_id, directory_id: None };
-    properties.write(&files, top).unwrap();
+    let properties = format(&files);
     let stored = |files: &MemoryFiles| files.read(&top.join("meta.properties")).unwrap();
     let (released, logs) = (stored(&files), start(&files));
     let _log = journaled(&logs, 0);
@@ -154,7 +171,7 @@ fn earlier_releases_cannot_start_while_only_the_journal_has_a_record() {
     properties.write(&left, top).unwrap();
     assert!(String::from_utf8(stored(&left)).unwrap().contains("\nversion=1001\n"));
     left.keep_deaths();
-    start(&left);
+    restarted(&left);
     assert_eq!(stored(&left), released);
     for (at, death) in (0..).zip(left.take_deaths()) {
         let left = death.after_power_loss(at);
@@ -186,8 +203,7 @@ fn a_failing_journal_promises_nothing_and_allows_no_cut() {
     assert!(!write(&mut log) && log.is_flush_due(NOW));
     assert!(log.truncate_to(3, NOW).is_err() && log.truncate_to(3, NOW).is_err());
     files.fill_at_sync_under(None);
-    logs.write_checkpoints();
-    assert!(write(&mut log));
+    assert!(!has_loss(&logs) && write(&mut log));
     assert_eq!(restarted(&crashed(&files)), (6, false));
 }
 
@@ -222,9 +238,18 @@ fn an_encrypted_topic_has_nothing_in_clear_there() {
     encrypt(None);
 }
 
+/// Gives the log directory a `meta.properties` without the journal's mark.
+fn format(files: &MemoryFiles) -> MetaProperties {
+    let (cluster_id, node_id) = (Some("c".to_owned()), Some(1));
+    let properties = MetaProperties { version: 1, cluster_id, node_id, directory_id: None };
+    properties.write(files, Path::new("/logs")).unwrap();
+    properties
+}
+
 #[test]
 fn records_that_another_program_has_written_are_not_overwritten() {
     let left = crashed(&setup().0);
+    format(&left);
     append(&mut open(&left, small()), batch(7, 10, NOW)).unwrap();
     assert_eq!(restarted(&left), (9, true));
 
@@ -234,16 +259,113 @@ fn records_that_another_program_has_written_are_not_overwritten() {
 }
 
 #[test]
-fn a_damaged_journal_is_kept_and_an_unknown_one_refused() {
-    for byte in [20, 100] {
-        let left = crashed(&setup().0);
-        left.flip_bit(Path::new(FIRST), byte * 8).unwrap();
-        assert_eq!(restarted(&left), (2, true));
-    }
+fn an_intact_entry_wins_over_stale_bytes() {
     let left = crashed(&setup().0);
-    let mut header = [&b"vltava journal\n\x02"[..], &[0; 16]].concat();
+    let segment = left.open(Path::new(SEGMENT)).unwrap();
+    segment.write_at(&[0xa5; 5_000], segment.len().unwrap()).unwrap();
+    assert_eq!(restarted(&left), (4, false));
+}
+
+#[test]
+fn a_damaged_entry_costs_only_itself() {
+    let files = memory();
+    let logs = start(&files);
+    let mut both = [journaled(&logs, 0), journaled(&logs, 1)];
+    // Two renewals, so that the first file is the current one again, and empty.
+    assert!(!has_loss(&logs) && both.iter_mut().all(write) && !has_loss(&logs));
+    assert!([0, 0, 1, 0, 1].into_iter().all(|at| write(&mut both[at])));
+    files.lose_unsynced(Path::new("/logs/t-1/00000000000000000000.log")).unwrap();
+    for is_alone in [true, false] {
+        let left = crashed(&files);
+        damage_entry(&left, 1);
+        let logs = start(&left);
+        let open = |at| try_open(&logs, at, Owner { is_alone, ..Owner::default() }).unwrap();
+        let bases = |log: Log| Vec::from_iter(offsets(&log, 0).into_iter().map(|it| it.0));
+        // A replica that has others ends before the loss, and fetches the rest.
+        let expected: &[_] = if is_alone { &[0, 1, 2, 3, 4, 5, 7] } else { &[0, 1, 2, 3, 4, 5] };
+        assert_eq!(bases(open(0)), expected);
+        assert_eq!(bases(open(1)), [0, 1, 2, 3, 4, 5, 6]);
+        assert!(has_loss(&logs) && has_loss(&start(&left)), "it is reported after each start");
+    }
+}
+
+#[test]
+fn the_only_replica_does_not_give_out_a_lost_offset_again() {
+    let (files, logs, _log) = setup();
+    let _later = journaled(&logs, 1);
+    let left = crashed(&files);
+    damage_entry(&left, 1);
+    let owner = Owner { is_alone: true, ..Owner::default() };
+    let mut log = try_open(&start(&left), 0, owner).unwrap();
+    assert_eq!(append(&mut log, batch(1, 10, NOW)).unwrap().base_offset, 4);
+    assert_eq!(offsets(&log, 2), [(2, 2), (4, 4)]);
+}
+
+#[test]
+fn entries_do_not_go_into_another_topic_of_the_same_name() {
+    let of = |id| Owner { topic_id: Some(Uuid::from_bytes([id; 16])), ..Owner::default() };
+    let files = memory();
+    let logs = start(&files);
+    let _first = journaled(&logs, 1);
+    let mut log = try_open(&logs, 0, of(1)).unwrap();
+    for _ in 0..2 {
+        write(&mut log);
+        log.flush(Offset::MAX, NOW).unwrap();
+    }
+    assert!(write(&mut log));
+    let left = crashed(&files);
+    left.rename(dir(), Path::new("/elsewhere")).unwrap();
+    drop(open_with(&left, small(), &OpenOptions { owner: of(2), ..OpenOptions::default() }));
+    let logs = start(&left);
+    assert_eq!(try_open(&logs, 0, of(2)).unwrap().log_end_offset(), 0);
+    assert!(has_loss(&logs));
+}
+
+#[test]
+fn a_log_that_cannot_be_replayed_holds_up_no_other_and_loses_nothing() {
+    let (files, logs, _log) = setup();
+    let _other = journaled(&logs, 1);
+    let left = crashed(&files);
+    left.fill_under(Some(dir()));
+    let logs = start(&left);
+    assert!(try_open(&logs, 0, Owner::default()).is_err());
+    assert_eq!(open_log(&logs, 1).log_end_offset(), 4);
+    assert!(logs.dirs()[0].journal().unwrap().renew().is_err());
+    left.fill_under(None);
+    assert_eq!(restarted(&left.after_power_loss(0)), (4, false));
+    assert_eq!((open_log(&logs, 0).log_end_offset(), has_loss(&logs)), (4, false));
+}
+
+#[test]
+fn records_that_are_cut_after_their_replay_do_not_return() {
+    let left = crashed(&setup().0);
+    open_log(&start(&left), 0).truncate_to(3, NOW).unwrap();
+    assert_eq!(restarted(&left.after_power_loss(0)), (3, false));
+}
+
+#[test]
+fn a_missing_journal_is_a_loss_until_its_note_is_removed() {
+    let files = memory();
+    format(&files);
+    let logs = start(&files);
+    let _log = journaled(&logs, 0);
+    let left = crashed(&files);
+    left.rename(Path::new("/logs/journal"), Path::new("/elsewhere")).unwrap();
+    assert_eq!([restarted(&left), restarted(&left)], [(2, true); 2]);
+    left.remove(Path::new("/logs/journal.kept.missing")).unwrap();
+    assert_eq!(restarted(&left), (2, false));
+}
+
+#[test]
+fn a_damaged_header_costs_nothing_and_an_unknown_version_is_refused() {
+    let left = crashed(&setup().0);
+    left.flip_bit(Path::new(FIRST), 20 * 8).unwrap();
+    assert_eq!(restarted(&left), (4, false));
+
+    let left = crashed(&setup().0);
+    let mut header = [&b"vltava journal\n\x03"[..], &[1; 16]].concat();
     header.extend(vltava_protocol::wire::records::checksum(&header).to_be_bytes());
     left.open(Path::new(FIRST)).unwrap().write_at(&header, 0).unwrap();
     let refused = LogManager::open(Arc::new(left), &["/logs".into()], Limits::default());
-    assert!(refused.unwrap_err().to_string().contains("has version 2"));
+    assert!(refused.unwrap_err().to_string().contains("has version 3"));
 }
