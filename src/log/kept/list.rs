@@ -119,12 +119,13 @@ impl LogManager {
         files.fsync_dir(&stray)
     }
 
-    /// Whether a folder still exists. One that an operator has removed leaves the list.
+    /// Whether a folder still exists. One that an operator has removed or renamed leaves the list.
     pub fn confirm_kept(&self, kept: &Kept) -> bool {
         let is_gone =
             self.files().list(&kept.path).is_err_and(|it| it.kind() == io::ErrorKind::NotFound);
         if is_gone {
             self.unlist_kept(&kept.partition, |one| one.path == kept.path);
+            self.note_folders(kept.log_dir, &kept.partition);
         }
         !is_gone
     }
