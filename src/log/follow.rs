@@ -38,6 +38,9 @@ impl Log {
         now: Millis,
     ) -> Result<Option<Appended>, Error> {
         self.check_usable()?;
+        if self.active.segment.size() == 0 && self.size() == 0 {
+            self.first_copy = Some((leader_epoch_max, now));
+        }
         self.buffer = self.place.cache.take_buffer();
         // If a batch is refused, the collected ones are dropped, except for those that a roll has written already.
         // These are in the log, in order, and the leader continues after them.
@@ -67,6 +70,20 @@ impl Log {
     /// The epoch of the leader that has sent the last batches since the log was opened; −1 if none has.
     pub const fn followed_epoch(&self) -> LeaderEpoch {
         self.followed_epoch
+    }
+
+    /// The leader epoch and the time of the first append to the empty log, unless it was cut or opened since.
+    pub const fn first_copy(&self) -> Option<(LeaderEpoch, Millis)> {
+        self.first_copy
+    }
+
+    /// The greatest age that a leader's record after the end of this log can have. Timestamps may be ahead of the
+    /// leader's clock as far as the topic allows.
+    pub fn age_of_next(&self, now: Millis) -> Millis {
+        let segments = self.view.segments();
+        let last = segments.iter().rfind(|segment| segment.size() > 0);
+        let newest = last.and_then(|last| last.newest().ok()).map_or(0, |it| it.timestamp);
+        now.saturating_sub(newest).saturating_add(self.settings.timestamp_after_max_ms)
     }
 
     /// Adopts the leader epochs of the log that this one is a complete copy of. The batches of a compacted log do not

@@ -33,15 +33,11 @@ impl Log {
         self.stop_repair();
         (self.was_compacted, self.replacing) = (true, false);
         self.truncations_before_cleaning = self.truncations;
-        let last = |entry: &crate::producers::ProducerEntry| crate::cleaner::LastRecord {
-            data_offset: entry.last_batch().map(|batch| batch.last_offset),
-            epoch: entry.epoch,
-        };
         Ok(Basis {
             place: self.place.clone(),
             view: self.view.clone(),
             settings: self.settings.clone(),
-            producers: self.producers.active().map(|(id, entry)| (id, last(entry))).collect(),
+            producers: self.producers.active().map(|(id, entry)| (id, *entry)).collect(),
             damaged_at: Arc::default(),
         })
     }

@@ -50,6 +50,8 @@ pub struct LogSettings {
     pub preallocate: bool,
     /// `message.timestamp.type` is `LogAppendTime`.
     pub log_append_time: bool,
+    /// `message.timestamp.after.max.ms`; 0 with `LogAppendTime`.
+    pub timestamp_after_max_ms: Millis,
     /// `producer.id.expiration.ms`: when an idle producer expires.
     pub producer_id_expiration_ms: Millis,
     /// `encryption.key`: the name of the master key; none if the setting names none.
@@ -100,6 +102,7 @@ impl Default for LogSettings {
             max_message_bytes: 1_048_588,
             preallocate: false,
             log_append_time: false,
+            timestamp_after_max_ms: 60 * 60 * 1_000,
             producer_id_expiration_ms: DAY_MS,
             encryption_key: None,
             encryption_off: false,

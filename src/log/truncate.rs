@@ -118,15 +118,15 @@ impl Log {
         end: Offset,
         now: Millis,
     ) -> Result<Producers, Error> {
-        let range = end.min(self.log_start_offset())..end;
         let expiration_ms = self.settings.producer_id_expiration_ms;
         let (place, snapshots) = (&self.place, &mut self.snapshots);
-        rebuild_producers(place, segments, snapshots, range, expiration_ms, now)
+        rebuild_producers(place, segments, snapshots, end, expiration_ms, now)
     }
 
     /// Adapts everything but the segments and snapshots to the new end at `offset`.
     fn reload(&mut self, offset: Offset, producers: Producers) -> Result<(), Error> {
         self.truncations += 1;
+        self.first_copy = None;
         self.gap = self.gap.filter(|gap| *gap < offset);
         let copied = self.view.highest_remote_offset();
         self.view.set_highest_remote_offset(copied.map(|last| last.min(offset - 1)));
@@ -201,6 +201,7 @@ impl Log {
         self.view.set_log_start_offset(log_start);
         self.publish_end(offset);
         self.truncations += 1;
+        self.first_copy = None;
         self.gap = None;
         self.view.set_final_gap(0..0);
         self.view.set_recovery_point(self.recovery_point().min(offset));

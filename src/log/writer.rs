@@ -70,6 +70,8 @@ pub struct Log {
     pub(super) latest_epoch: LeaderEpoch,
     /// See [`Log::followed_epoch`].
     pub(super) followed_epoch: LeaderEpoch,
+    /// See [`Log::first_copy`].
+    pub(super) first_copy: Option<(LeaderEpoch, Millis)>,
     /// Files that are renamed to `.deleted`, and not removed yet. If the process dies, the next one removes them when
     /// it opens the log.
     pub(super) deletions: Vec<Deletion>,
@@ -155,6 +157,7 @@ impl Log {
             gap: loaded.gap,
             latest_epoch,
             followed_epoch: NONE,
+            first_copy: None,
             deletions: Vec::new(),
             buffer: WriteBuffer::default(),
             unflushed: 0,

@@ -179,8 +179,19 @@ pub const STREAM: Ability = Ability {
     remedy: "nothing",
 };
 
+/// The comparison of replicas, and the wait of compaction for those that lag.
+pub const COMPARISON: Ability = Ability {
+    name: "comparison",
+    feature: feature::COMPARISON,
+    lacked_by: "Apache Kafka, or Vltava up to 0.2.0",
+    usage: Usage::Automatic,
+    rule: Rule::FallsBack,
+    harm: "is not compared with other replicas, removes tombstones that they lack, and may miss tombstones itself",
+    remedy: "nothing",
+};
+
 /// All abilities.
-pub const ALL: [&Ability; 10] = [
+pub const ALL: [&Ability; 11] = [
     &ENCRYPTION,
     &MIRRORS,
     &VALIDATION,
@@ -191,6 +202,7 @@ pub const ALL: [&Ability; 10] = [
     &RECOVERY,
     &UNDO,
     &STREAM,
+    &COMPARISON,
 ];
 
 /// The features in the registration of a node with these settings: Kafka's, and ours.
@@ -200,6 +212,7 @@ pub fn registered(config: &Config) -> impl Iterator<Item = (&'static str, Versio
         (feature::RECOVERY, true),
         (feature::UNDO, true),
         (feature::STREAM, true),
+        (feature::COMPARISON, true),
         (feature::GROUPS, config.authorizer_groups_enable()),
         (feature::MASKS, config.has_authorizer()),
     ];

@@ -87,15 +87,6 @@ fn check(header: &BatchHeader, at: Point, source_end: Offset) -> Result<(), Flaw
     Ok(())
 }
 
-/// Whether the batches fetched from offset `end` have offset gaps, within or before them, left by compaction.
-pub(super) fn has_gaps(records: &[u8], mut end: Offset) -> bool {
-    split(records).map_while(Result::ok).any(|batch| {
-        let header = batch.header();
-        let expected = std::mem::replace(&mut end, behind(header));
-        header.base_offset > expected || header.records_count <= header.last_offset_delta
-    })
-}
-
 /// The offset after a batch whose header is not validated yet.
 pub(super) fn behind(header: &BatchHeader) -> Offset {
     header.base_offset.saturating_add(Offset::from(header.last_offset_delta) + 1)
@@ -186,6 +177,7 @@ mod tests {
     use super::*;
     use vltava_protocol::types::LeaderEpoch;
     use vltava_protocol::wire::records::{BatchBuilder, RecordHeader};
+    use vltava_replicas::tombstones::has_gaps;
 
     const AT: Point = Point { offset: 10, epoch: 5 };
 

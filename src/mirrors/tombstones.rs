@@ -1,25 +1,21 @@
 //! Fails a compacted partition that may have missed a tombstone, or the marker of a transaction.
 //!
-//! The source keeps both for at least `delete.retention.ms`, and leaves a gap in the offsets when it removes them. So a
-//! gap is harmless unless the partition has been behind for longer than that. After a missed tombstone its key would
-//! stay for ever; after a missed abort marker, the producer's next marker would commit the aborted records.
+//! [`vltava_replicas::tombstones`] has the rule. This file knows how long a mirror has been behind.
 
 use tokio::time::{Duration, Instant};
 
 use crate::asking;
-use crate::checking::has_gaps;
 use crate::leading::{Halt, Led};
 use crate::retention::Retention;
 use vltava_client::Connection;
 use vltava_protocol::mirrors::link::FOLLOW_LOSSES;
 use vltava_protocol::mirrors::state::Point;
 use vltava_protocol::types::{Millis, Offset};
+use vltava_replicas::tombstones::{has_gaps, outlasts};
 use vltava_requests::api::context::Context;
 
 /// The least time between two reports of [`CaughtUp`]. Each raises the partition's leader epoch.
 const REPORT_MIN_MS: Millis = 300_000;
-/// The time that the initial mirroring may always take. No reader could meet a `delete.retention.ms` near zero.
-const FIRST_COPY_MS: Millis = 10_000;
 /// How long the source's settings are cached.
 const KNOWN: Duration = Duration::from_secs(10);
 
@@ -127,8 +123,9 @@ impl Guard {
             }
         };
         let behind_ms = now.saturating_sub(led.progress.lock().caught_up.at.unwrap_or(0));
-        let limit_ms = theirs.tombstones_ms.max(if self.is_first_copy { FIRST_COPY_MS } else { 0 });
-        if behind_ms <= limit_ms || !(ours.compacts || theirs.compacts) {
+        if !outlasts(behind_ms, theirs.tombstones_ms, self.is_first_copy)
+            || !(ours.compacts || theirs.compacts)
+        {
             return Ok(());
         }
         let hint = if self.is_first_copy { " Raise that setting for the first copy." } else { "" };

@@ -49,6 +49,11 @@ pub mod tag {
     pub const UNDO: u32 = 30_380;
     /// In a follower's Fetch, and in the partitions of its response: the leader sends ahead ([`crate::stream`]).
     pub const STREAM: u32 = 30_390;
+    /// In the partitions of a response to a follower that lags: the offset from which on the leader has all tombstones
+    /// and markers. It removes none until the follower is in sync (`replicas::tombstones`).
+    pub const COMPLETE_FROM: u32 = 30_391;
+    /// In DescribeLogDirs: a question for the comparison of replicas, and its answer ([`crate::comparison`]).
+    pub const COMPARISON: u32 = 30_392;
 }
 
 /// Supported features in the registrations of nodes. They are never finalized. A controller of Kafka stores them too,
@@ -62,6 +67,8 @@ pub mod feature {
     pub const UNDO: &str = "vltava.undo";
     /// The broker sends records to followers before they ask ([`crate::stream`]).
     pub const STREAM: &str = "vltava.stream";
+    /// The broker keeps tombstones for replicas that lag, and compares replicas ([`crate::comparison`]).
+    pub const COMPARISON: &str = "vltava.comparison";
     /// The node applies ACLs for groups and roles (`security::groups`).
     pub const GROUPS: &str = "vltava.authorizer.groups";
     /// The node has an authorizer, and applies `masked.tags` (`api::masks`).

@@ -3,6 +3,9 @@
 // Whether the broker may delete by itself, and by which time.
 pub mod deletions;
 
+// Whether a copy of a compacted log may have missed a tombstone or a marker.
+pub mod tombstones;
+
 // Diskless topics: collects batches into shared objects, and resolves the references to them.
 pub mod diskless;
 
@@ -20,3 +23,5 @@ pub mod replication;
 
 // The runtime of all coordinators.
 pub mod coordinator_runtime;
+
+// Compares the replicas of a partition with each other.

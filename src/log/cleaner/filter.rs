@@ -15,8 +15,7 @@ use vltava_protocol::wire::records::{Batch, BatchBuilder, Record, RecordsError, 
 /// The result for one batch.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Kept {
-    /// Whether to keep the batch header even without records: for its producer's last sequence number, or to mark the
-    /// end of the compacted range.
+    /// The batch is kept as it is.
     Whole,
     /// A rebuilt batch that replaces the original.
     Other(Bytes),
@@ -29,11 +28,12 @@ pub(super) enum Kept {
 pub(super) struct Verdict {
     /// Whether all records of the batch are removed.
     pub(super) discard: bool,
-    /// Its header stays even without records: for its producer's last sequence number, or as the end of the compacted
-    /// part.
+    /// Its header stays even without records: for its producer's sequence numbers, or as the end of a segment.
     pub(super) keep_head: bool,
     /// Whether the batch is the marker of a transaction with no records left, so its delete horizon starts now.
     pub(super) idle_marker: bool,
+    /// Whether its tombstones go.
+    pub(super) expired: bool,
 }
 
 /// The rules for keeping records, for all batches of one compaction run.
@@ -67,8 +67,8 @@ impl Rules<'_> {
         if verdict.discard {
             return Ok(nothing());
         }
-        let expired = header.delete_horizon_ms().is_some_and(|horizon| self.now >= horizon);
-        let keeps = |record: &Record<'_>| header.is_control() || self.keeps(record, expired);
+        let keeps =
+            |record: &Record<'_>| header.is_control() || self.keeps(record, verdict.expired);
         let (mut kept, mut seen, mut tombstones) = (0, 0, false);
         each(batch, |record| {
             seen += 1;

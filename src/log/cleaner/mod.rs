@@ -30,9 +30,10 @@
 //!   that slow readers see it. The deadline is stored in the batch (its delete horizon, KIP-534), and so does not
 //!   depend on how often compaction runs.
 //! * A transaction marker stays as long as any record of its transaction, and then as long as a tombstone.
-//! * The last batch of each active producer stays, without records if necessary: it has the last sequence number
-//!   (KIP-98), which a start without a snapshot needs.
-//! * The batch before the first uncleanable offset stays too, so that the segment's end does not change.
+//! * Neither goes while the caller says that a replica may lack it ([`Work::hold_tombstones`]).
+//! * The last batches of each active producer stay, without records if necessary: they have the sequence numbers
+//!   (KIP-98) that a new replica, or a start without a snapshot, needs to recognize a retry.
+//! * The last batch of each new segment stays too. So it ends where the next begins, and a gap there proves a loss.
 
 mod erasing;
 mod filter;
@@ -47,11 +48,13 @@ mod work;
 
 pub use erasing::{erase_deleted, has_deleted};
 pub use inlining::Inlining;
+pub(super) use offset_map::OffsetMap;
 pub(super) use output::Output;
 pub use output::Replacement;
 pub use plan::{Candidate, candidate};
+pub(super) use records::each;
+pub(super) use work::remove_leftovers;
 pub use work::{Basis, Limits, Stats, Work};
-pub(super) use work::{LastRecord, remove_leftovers};
 
 use std::io;
 

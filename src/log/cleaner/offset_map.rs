@@ -15,7 +15,7 @@ use vltava_protocol::types::{NONE, Offset};
 const SLOT_BYTES: u64 = 24;
 
 /// A map from keys to their last offsets.
-pub(super) struct OffsetMap {
+pub(crate) struct OffsetMap {
     /// The two halves of the digest, and the offset plus one: zero marks an empty slot.
     slots: Vec<[u64; 3]>,
     len: usize,
@@ -31,7 +31,7 @@ pub(super) struct OffsetMap {
 impl OffsetMap {
     /// A map that takes at most `bytes_max` of memory, has at most `load_factor` of its slots in use, and has no more
     /// slots than `keys_max` keys need.
-    pub(super) fn new(keys_max: u64, bytes_max: u64, load_factor: f64) -> Self {
+    pub(crate) fn new(keys_max: u64, bytes_max: u64, load_factor: f64) -> Self {
         let load_factor = load_factor.clamp(0.01, 0.99);
         let needed = (keys_max as f64 / load_factor).ceil() as u64 + 2;
         let slots = usize::try_from(needed.min(bytes_max / SLOT_BYTES).max(2)).unwrap_or(2);
@@ -55,7 +55,7 @@ impl OffsetMap {
     }
 
     /// Sets the last offset of `key`. False if the map is full.
-    pub(super) fn put(&mut self, key: &[u8], offset: Offset) -> bool {
+    pub(crate) fn put(&mut self, key: &[u8], offset: Offset) -> bool {
         if self.len >= self.len_max {
             return false;
         }
@@ -71,23 +71,23 @@ impl OffsetMap {
     }
 
     /// The last offset of the key.
-    pub(super) fn get(&self, key: &[u8]) -> Option<Offset> {
+    pub(crate) fn get(&self, key: &[u8]) -> Option<Offset> {
         let (at, _) = self.find(key);
         self.slots[at][2].checked_sub(1).map(|offset| offset as Offset)
     }
 
     /// The offset up to which all records have been added to the map; −1 at first.
-    pub(super) const fn latest(&self) -> Offset {
+    pub(crate) const fn latest(&self) -> Offset {
         self.latest
     }
 
     /// Records that all offsets up to `offset` were seen.
-    pub(super) fn seen(&mut self, offset: Offset) {
+    pub(crate) fn seen(&mut self, offset: Offset) {
         self.latest = self.latest.max(offset);
     }
 
     /// The share of slots in use, from 0 to 1.
-    pub(super) fn utilization(&self) -> f64 {
+    pub(crate) fn utilization(&self) -> f64 {
         self.len as f64 / self.slots.len() as f64
     }
 }

@@ -4,7 +4,7 @@ use vltava_protocol::wire::compression::Codec;
 use vltava_protocol::wire::records::{Batch, ControlType, Record, RecordsError};
 
 /// Calls `see` with each record until it returns false.
-pub(super) fn each(
+pub(crate) fn each(
     batch: &Batch<'_>,
     mut see: impl FnMut(&Record<'_>) -> bool,
 ) -> Result<(), RecordsError> {

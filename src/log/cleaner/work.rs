@@ -14,6 +14,7 @@ use super::records::{control_type, each};
 use super::transactions::Transactions;
 use super::{Candidate, Pace, stopped};
 use crate::names::{self, CLEANED, INDEX, LOG, SWAP, TIME_INDEX};
+use crate::producers::{AppendedBatch, ProducerEntry};
 use crate::scan::Scanner;
 use crate::segment::{Place, Segment};
 use crate::settings::LogSettings;
@@ -23,21 +24,13 @@ use vltava_protocol::types::{Millis, Offset};
 use vltava_protocol::wire::records::{Batch, BatchHeader};
 use vltava_runtime::faults;
 
-/// The last records of a producer.
-#[derive(Clone, Copy, Debug)]
-pub(in super::super) struct LastRecord {
-    /// The last offset of the producer's last data batch, if known.
-    pub(in super::super) data_offset: Option<Offset>,
-    pub(in super::super) epoch: i16,
-}
-
 /// The snapshot of a log's state that a compaction works from.
 #[derive(Debug)]
 pub struct Basis {
     pub(in super::super) place: Arc<Place>,
     pub(in super::super) view: Arc<PartitionView>,
     pub(in super::super) settings: Arc<LogSettings>,
-    pub(in super::super) producers: HashMap<i64, LastRecord>,
+    pub(in super::super) producers: HashMap<i64, ProducerEntry>,
     /// See [`Basis::damaged_at`].
     pub(in super::super) damaged_at: Arc<OnceLock<Offset>>,
 }
@@ -71,6 +64,8 @@ pub struct Stats {
     pub segments: usize,
     /// The fraction of the offset map's slots that was in use, from 0 to 1.
     pub map_utilization: f64,
+    /// The number of batches whose tombstones or markers were old enough to go.
+    pub expired_batches: u64,
 }
 
 /// A compaction under way.
@@ -85,6 +80,7 @@ pub struct Work {
     now: Millis,
     /// How long after `now` the retention of tombstones begins.
     delay_ms: Millis,
+    holds_tombstones: bool,
     stats: Stats,
 }
 
@@ -113,8 +109,10 @@ impl Work {
             transactions,
             now,
             delay_ms: 0,
+            holds_tombstones: false,
             stats: Stats::default(),
         };
+        work.basis.view.raise_compacted_end(end);
         work.build_map(from, pace)?;
         work.stats.map_utilization = work.map.utilization();
         work.plan_groups()?;
@@ -124,6 +122,11 @@ impl Work {
     /// Lets the retention of new tombstones begin at `time`, if that is later than the time at which old ones expire.
     pub fn keep_tombstones_from(&mut self, time: Millis) {
         self.delay_ms = time.saturating_sub(self.now).max(0);
+    }
+
+    /// Keeps all tombstones and markers from now on, whatever their age.
+    pub const fn hold_tombstones(&mut self) {
+        self.holds_tombstones = true;
     }
 
     /// All records below this offset are compacted when the work is done.
@@ -226,8 +229,9 @@ impl Work {
         let master = self.basis.place.master_for_copies(&self.basis.settings)?;
         let mut output =
             Output::create(&self.basis.place, first.base_offset(), interval, master.as_ref())?;
-        let cleaned =
-            segments.iter().try_for_each(|segment| self.clean_into(segment, &mut output, pace));
+        let cleaned = segments.iter().try_for_each(|segment| {
+            self.clean_into(segment, Arc::ptr_eq(segment, last), &mut output, pace)
+        });
         if let Err(error) = cleaned.and_then(|()| output.finish(modified)) {
             output.discard();
             return Err(error);
@@ -240,18 +244,27 @@ impl Work {
     fn clean_into(
         &mut self,
         segment: &Arc<Segment>,
+        is_last: bool,
         output: &mut Output,
         pace: Pace<'_>,
     ) -> Result<(), Error> {
-        let Self { basis, map, transactions, stats, now, delay_ms, first_uncleanable, .. } = self;
+        let Self { basis, map, transactions, stats, now, delay_ms, holds_tombstones, .. } = self;
         let delete_retention_ms = basis.settings.delete_retention_ms.saturating_add(*delay_ms);
         let rules = Rules { map, now: *now, delete_retention_ms };
         let mut written = 0;
-        let read = &mut stats.read_bytes;
+        let end = is_last.then(|| segment.read_next_offset()).transpose();
+        let end = end.map_err(|error| note_damage(&basis.damaged_at, segment, error))?;
         walk(segment, 0, &basis.damaged_at, &mut |bytes| pace(bytes), |batch| {
             let header = batch.header();
-            *read += batch.bytes().len() as u64;
-            let verdict = judge(basis, transactions, batch, *now, *first_uncleanable, output)?;
+            stats.read_bytes += batch.bytes().len() as u64;
+            let is_due = header.delete_horizon_ms().is_some_and(|horizon| horizon <= *now);
+            stats.expired_batches += u64::from(is_due);
+            let expired = is_due && !*holds_tombstones;
+            if expired {
+                basis.view.raise_complete_from(header.next_offset());
+            }
+            let mut verdict = judge(basis, transactions, batch, expired, output)?;
+            verdict.keep_head |= Some(header.next_offset()) == end;
             match rules.filter(batch, verdict)? {
                 Kept::Whole => {
                     output.push(header, batch.bytes())?;
@@ -275,29 +288,33 @@ fn judge(
     basis: &Basis,
     transactions: &mut Transactions,
     batch: &Batch<'_>,
-    now: Millis,
-    first_uncleanable: Offset,
+    expired: bool,
     output: &Output,
 ) -> Result<Verdict, Fault> {
     let header = batch.header();
-    // If the producer's last data batch is unknown, its marker of the current epoch is kept instead.
-    let is_last =
-        basis.producers.get(&header.producer_id).is_some_and(|last| match last.data_offset {
-            Some(offset) => header.last_offset() == offset,
-            None => header.is_control() && header.producer_epoch == last.epoch,
-        });
-    let keep_head =
-        header.has_producer_id() && is_last || header.next_offset() == first_uncleanable;
+    let is_batch = |known: &AppendedBatch| known.last_offset == header.last_offset();
+    let is_needed = |producer: &ProducerEntry| match producer.batches() {
+        // If the producer's last data batch is unknown, its marker of the current epoch is kept instead.
+        [] => header.is_control() && header.producer_epoch == producer.epoch,
+        // The batches of a transaction that has ended are not repeated.
+        [.., last] if header.is_transactional() => is_batch(last),
+        batches => batches.iter().any(is_batch),
+    };
+    let keep_head = basis.producers.get(&header.producer_id).is_some_and(is_needed);
     if !header.is_control() {
         let discard = transactions.is_aborted(header);
-        return Ok(Verdict { discard, keep_head, idle_marker: false });
+        return Ok(Verdict { discard, keep_head, idle_marker: false, expired });
     }
     let control = transactions.control(header, control_type(batch)?);
     if let Some(aborted) = control.aborted {
         output.aborted(aborted).map_err(Error::from)?;
     }
-    let expired = header.delete_horizon_ms().is_some_and(|horizon| horizon <= now);
-    Ok(Verdict { discard: control.discard && expired, keep_head, idle_marker: control.discard })
+    Ok(Verdict {
+        discard: control.discard && expired,
+        keep_head,
+        idle_marker: control.discard,
+        expired,
+    })
 }
 
 /// An error in a batch, or in its processing.

@@ -109,6 +109,8 @@ pub struct PartitionView {
     first_unstable_offset: AtomicI64,
     log_end_offset: AtomicI64,
     recovery_point: AtomicI64,
+    complete_from: AtomicI64,
+    compacted_end: AtomicI64,
     /// The range of offsets without records at the end of the log, as of its opening or last truncation.
     final_gap: (AtomicI64, AtomicI64),
     /// The leader epoch, shifted left by one, and whether this node leads in the lowest bit: both change at once.
@@ -137,6 +139,8 @@ impl PartitionView {
             first_unstable_offset: AtomicI64::new(Offset::MAX),
             log_end_offset: AtomicI64::new(0),
             recovery_point: AtomicI64::new(0),
+            complete_from: AtomicI64::new(0),
+            compacted_end: AtomicI64::new(0),
             final_gap: Default::default(),
             leadership: AtomicI64::new(pack(false, NONE)),
             offline: AtomicBool::new(false),
@@ -165,6 +169,26 @@ impl PartitionView {
         let first =
             if self.is_tiered() { self.first_base_offset.load(Ordering::SeqCst) } else { 0 };
         first.max(self.log_start_offset())
+    }
+
+    /// The offset from which on the log is known to have all tombstones and markers that were ever written. Nothing is
+    /// known of the records that it had when it was opened.
+    pub fn complete_from(&self) -> Offset {
+        self.complete_from.load(Ordering::SeqCst)
+    }
+
+    /// Records that a tombstone or a marker before `offset` is about to go, or may never have arrived.
+    pub fn raise_complete_from(&self, offset: Offset) {
+        self.complete_from.fetch_max(offset, Ordering::SeqCst);
+    }
+
+    /// No compaction by this process has removed a record because of one at this offset or later.
+    pub(crate) fn compacted_end(&self) -> Offset {
+        self.compacted_end.load(Ordering::SeqCst)
+    }
+
+    pub(crate) fn raise_compacted_end(&self, offset: Offset) {
+        self.compacted_end.fetch_max(offset, Ordering::SeqCst);
     }
 
     /// Whether the log has `remote.storage.enable`.
@@ -398,6 +422,7 @@ impl PartitionView {
         let mut ends = self.ends.lock();
         *ends = Ends { now: end, ..Ends::default() };
         self.set_final_gap(0..0);
+        self.complete_from.store(end.offset, Ordering::SeqCst);
         self.set_segments(segments);
         self.log_end_offset.store(end.offset, Ordering::SeqCst);
         drop(ends);

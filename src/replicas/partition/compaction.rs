@@ -2,6 +2,9 @@
 //!
 //! The blocking pool reads and writes at the configured rate; the partition's own actor only replaces the finished
 //! segments. `log::cleaner` decides which records are kept.
+//!
+//! No tombstone and no marker goes while another replica is out of sync: it may have older records of that key or
+//! transaction, and would never learn their fate. `crate::tombstones` has the other half of this guard.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -113,7 +116,7 @@ impl Compaction {
             let basis = self.replica.with_log(Log::prepare_cleaning).await??;
             self.note_synced().await?;
             match vltava_runtime::blocking::spawn_blocking(move || erase_deleted(&basis)).await?? {
-                Some(replacement) => self.replace(Arc::new(replacement)).await,
+                Some(replacement) => self.replace(Arc::new(replacement), false).await,
                 None => Ok(()),
             }
         };
@@ -167,7 +170,7 @@ impl Compaction {
             }
             let replacement =
                 vltava_runtime::blocking::spawn_blocking(move || inlining.finish()).await??;
-            self.replace(Arc::new(replacement)).await?;
+            self.replace(Arc::new(replacement), false).await?;
         }
     }
 
@@ -194,17 +197,23 @@ impl Compaction {
         .await??;
         work.keep_tombstones_from(stamp);
         loop {
-            let mut pace = self.pace();
+            let holds = must_hold(&self.replica);
+            if holds {
+                work.hold_tombstones();
+            }
+            let (mut pace, expired) = (self.pace(), work.stats().expired_batches);
             let (back, made) = vltava_runtime::blocking::spawn_blocking(move || {
                 let made = work.next(&mut |bytes| pace.take(bytes));
                 (work, made)
             })
             .await?;
             work = back;
-            match made? {
-                Some(replacement) => self.replace(Arc::new(replacement)).await?,
-                None => break,
+            let Some(replacement) = made? else { break };
+            let has_expired = work.stats().expired_batches > expired;
+            if has_expired && holds {
+                self.spec.table.note_held_tombstones(self.replica.id);
             }
+            self.replace(Arc::new(replacement), has_expired && !holds).await?;
         }
         let (logs, replica, end) = (self.spec.logs.clone(), self.replica.clone(), work.end());
         // Record the cleaned offset in the log's own actor, so that it is not set for another log of the same name, or
@@ -236,8 +245,9 @@ impl Compaction {
             .await?)
     }
 
-    /// Puts a finished segment in place of the old ones. The names are synced on the blocking pool.
-    async fn replace(&self, replacement: Arc<Replacement>) -> Result<(), Early> {
+    /// Puts a finished segment in place of the old ones. The names are synced on the blocking pool. `has_removed`:
+    /// whether it lacks tombstones or markers.
+    async fn replace(&self, replacement: Arc<Replacement>, has_removed: bool) -> Result<(), Early> {
         let new = replacement.clone();
         let marked = self.replica.with_log(move |log| log.begin_replacing(&new)).await;
         if !matches!(marked, Ok(Ok(true))) {
@@ -252,11 +262,12 @@ impl Compaction {
             return Err(error);
         }
         let (new, now) = (replacement.clone(), self.spec.clock.now());
-        let (table, id) = (self.spec.table.clone(), self.replica.id);
+        let (table, replica) = (self.spec.table.clone(), self.replica.clone());
         let finish = move |log: &mut Log| {
             // Check for a move to another log directory inside the log's actor. The mover also messages that actor
             // before it copies, so either the move or the compaction sees the other.
-            if table.moving(&id).is_some() {
+            // And a new replica may have begun to copy the old segments meanwhile.
+            if table.moving(&replica.id).is_some() || has_removed && must_hold(&replica) {
                 log.abandon_replacing(&new);
                 return Ok(false);
             }
@@ -277,6 +288,11 @@ impl Compaction {
             passed: 0,
         }
     }
+}
+
+/// Whether the log must keep its tombstones and markers for another replica.
+fn must_hold(replica: &Replica) -> bool {
+    replica.standing().has_lagging && !vltava_runtime::faults::is_planted("tombstones-go-by-time")
 }
 
 async fn sync_names(replacement: Arc<Replacement>) -> Result<(), Early> {

@@ -25,6 +25,7 @@ use tokio::sync::Notify;
 
 use super::replica::Replica;
 use super::status::Cause;
+use crate::tombstones::outlasts;
 use vltava_log::manager::LogManager;
 use vltava_log::view::PartitionView;
 use vltava_log::{Log, OpenOptions, Owner, names};
@@ -203,7 +204,16 @@ pub(super) fn open(
         log.truncate_to(gap, now)?;
     }
     let source = moving.replica.shared_view();
-    if !is_part(&log, source)? {
+    // The log may have been compacted while the copy's disk was away.
+    let settings = log.settings();
+    let may_miss_tombstones = moving.resumed
+        && !is_reopened
+        && log.size() > 0
+        && (settings.compact
+            || logs.cleaned(moving.replica.log_dir(), &moving.replica.name).is_some())
+        && log.log_end_offset() < source.complete_from()
+        && outlasts(log.age_of_next(now), settings.delete_retention_ms, false);
+    if may_miss_tombstones || !is_part(&log, source)? {
         tracing::warn!(partition = %moving.replica.name, "an unfinished copy of a moving replica differs from its log: copying again");
         log.truncate_fully_and_start_at(source.log_start_offset(), now)?;
     }

@@ -40,6 +40,8 @@ pub(crate) enum Cut {
     Refetch,
     /// The leader's log starts after the records. It has deleted them, unless it never had them.
     Passed,
+    /// The leader has had the same records, and sends again those that compaction has left.
+    Compacted,
     /// A crash has taken the records before them.
     Orphaned,
 }
@@ -75,6 +77,7 @@ impl History {
                 (Kind::Tail, log.log_end_offset())
             }
             Cut::Refetch if is_clean || self.has_matched => (Kind::Tail, offset.max(committed)),
+            Cut::Compacted => (Kind::Tail, offset.max(committed)),
             Cut::Diverged if (is_clean || is_eligible) && offset >= committed => {
                 (Kind::Tail, offset)
             }

@@ -204,6 +204,10 @@ fn log_settings(config: &LogConfig, broker: &Config) -> LogSettings {
         max_message_bytes: unsigned(config.max_message_bytes),
         preallocate: config.preallocate,
         log_append_time: config.message_timestamp_type == TimestampType::LogAppendTime,
+        timestamp_after_max_ms: match config.message_timestamp_type {
+            TimestampType::LogAppendTime => 0,
+            _ => config.message_timestamp_after_max_ms,
+        },
         producer_id_expiration_ms: i64::from(broker.producer_id_expiration_ms()),
         encryption_key: config.encryption_key.clone(),
         encryption_off: config.encryption_off,

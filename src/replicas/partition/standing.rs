@@ -8,7 +8,7 @@ use super::fitness::has_placeholder;
 /// How many other replicas must be in sync, at least, while one deletes records and fetches them again.
 const OTHERS_MIN: usize = 2;
 
-/// What the other replicas allow this one to do.
+/// The things that the other replicas allow this one to do.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Standing {
     /// Whether the replica may lack committed records, so that the controller does not elect it.
@@ -19,6 +19,8 @@ pub(super) struct Standing {
     pub(super) may_recopy: bool,
     /// Whether another replica is in sync, and does not yield.
     pub(super) has_successor: bool,
+    /// Whether another replica is out of sync, and so may lack committed records.
+    pub(super) has_lagging: bool,
 }
 
 impl Standing {
@@ -35,6 +37,10 @@ impl Standing {
             is_incomplete: !partition.is_complete(me),
             may_repair: may_leave(1),
             may_recopy: may_leave(OTHERS_MIN),
+            has_lagging: partition
+                .replicas
+                .iter()
+                .any(|id| *id != me && !partition.is_in_sync(*id)),
             has_successor: can_resign && others().any(|id| !has_placeholder(partition, id)),
         }
     }

@@ -3,7 +3,7 @@
 //! It is a persistent map behind an atomic pointer: a look-up takes no lock and never waits for a change, and a change
 //! copies a few nodes of the map.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasherDefault, Hasher, RandomState};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
@@ -21,7 +21,7 @@ use super::status::Cause;
 use crate::deletions::Deletions;
 use crate::diskless::Diskless;
 use crate::remote_log::Tier;
-use vltava_protocol::types::{Offset, TopicIdPartition, TopicPartition};
+use vltava_protocol::types::{NodeId, Offset, TopicIdPartition, TopicPartition};
 
 /// A fast hash for topic ids. These are random, and come from the controller, so no client can produce collisions.
 #[derive(Default)]
@@ -95,6 +95,8 @@ pub struct PartitionTable {
     loaded_offset: AtomicI64,
     /// See [`PartitionTable::log_failures`].
     log_failures: AtomicU64,
+    /// The replicas whose compaction has kept old tombstones or markers for another replica.
+    held: Mutex<BTreeSet<TopicIdPartition>>,
     /// See [`PartitionTable::keeping`].
     keeping: Arc<()>,
     tier: Option<Arc<Tier>>,
@@ -165,6 +167,26 @@ impl PartitionTable {
     /// The move of a replica, if there is one.
     pub fn moving(&self, id: &TopicIdPartition) -> Option<Arc<Move>> {
         self.moves.lock().get(id).cloned()
+    }
+
+    pub(super) fn note_held_tombstones(&self, id: TopicIdPartition) {
+        self.held.lock().insert(id);
+    }
+
+    /// The partitions that this node leads and whose compaction waits, by the broker that it waits for.
+    pub fn awaited_by_compaction(&self) -> BTreeMap<NodeId, Vec<TopicPartition>> {
+        let (image, mut awaited) = (self.image.load(), BTreeMap::<_, Vec<_>>::new());
+        self.held.lock().retain(|id| {
+            let partition = image.topics.partition_by_id(id.topic_id, id.partition);
+            let Some((replica, partition)) = self.get(id).zip(partition) else { return false };
+            for node in &partition.replicas {
+                if replica.leads() && !partition.is_in_sync(*node) {
+                    awaited.entry(*node).or_default().push(replica.name.clone());
+                }
+            }
+            replica.standing().has_lagging
+        });
+        awaited
     }
 
     /// How often logs have failed. After each failure, a follower's log may lack records that its leader counts on.

@@ -9,6 +9,7 @@ use bytes::Bytes;
 
 use super::position::{Beginning, EpochEnd, LeaderOffsets, LeaderRange, Position, Task};
 use crate::partition::history::{Cut, History};
+use crate::tombstones::{Gap, has_gaps};
 use vltava_log::Log;
 use vltava_log::epochs::Epochs;
 use vltava_protocol::error::{ApiError, Error, ErrorCode};
@@ -93,10 +94,18 @@ pub(crate) fn carry_out(
             if is_expected && has_unproven_tail(log, &records, leader, leader_epoch, history) {
                 return cut_unproven_tail(log, history, now);
             }
+            let skips = is_expected && has_gaps(&records, before.end);
+            let gap = skips.then(|| gap_after(log, leader, leader_epoch, now));
+            if gap.is_some_and(|gap| log.size() > 0 && gap.is_harmful()) {
+                return copy_anew(log, history, now);
+            }
             if is_expected && !records.is_empty() {
                 // If the append fails, still adopt the leader's log start: on a full disk only deletion frees space.
-                append(log, &records, leader_epoch, now)
-                    .inspect_err(|_| drop(adopt_start(log, leader.start)))?;
+                let appended = append(log, &records, leader_epoch, now);
+                if gap.is_some_and(|gap| !gap.is_vouched_for()) {
+                    log.view().raise_complete_from(log.log_end_offset());
+                }
+                appended.inspect_err(|_| drop(adopt_start(log, leader.start)))?;
                 if log.log_end_offset() == before.end {
                     return Err(without_effect("no record was appended"));
                 }
@@ -202,6 +211,33 @@ fn cut_unproven_tail(log: &mut Log, history: History, now: Millis) -> Result<Pos
         Err(Error::Corrupt(_)) if !log.is_failed() => cut_last_segment(log, history, now),
         done => done.map(|()| position(log)),
     }
+}
+
+/// The facts about a gap after the end of the log.
+fn gap_after(log: &Log, leader: LeaderOffsets, leader_epoch: LeaderEpoch, now: Millis) -> Gap {
+    let first_copy = log.first_copy().filter(|(epoch, _)| *epoch == leader_epoch);
+    Gap {
+        end: log.log_end_offset(),
+        complete_from: leader.complete_from,
+        high_watermark: leader.high_watermark,
+        copied_ms: first_copy.map(|(_, began)| now - began),
+        age_ms: log.age_of_next(now),
+        delete_retention_ms: log.settings().delete_retention_ms,
+    }
+}
+
+/// Empties a log that may have missed a tombstone or a marker. The leader sends all that is left of it again.
+fn copy_anew(log: &mut Log, history: History, now: Millis) -> Result<Position, Error> {
+    if history.is_complete {
+        // It may be elected. But it lacks committed records, so the metadata is about to change.
+        return Err(without_effect("the replica is in sync, and may have missed tombstones"));
+    }
+    let start = log.log_start_offset();
+    tracing::warn!(partition = %log.topic_partition(), end = log.log_end_offset(),
+        "the leader may have removed tombstones or markers that this replica has not seen: copying the log anew. If this repeats, raise delete.retention.ms");
+    let all = (start, Cut::Compacted);
+    history.keeping(log, all, now, |log| log.truncate_fully_and_start_at(start, now))?;
+    Ok(position(log))
 }
 
 /// Goes on with the repair of a damaged segment. Nothing is cut: an error ends the repair, and the next fetch compares

@@ -460,8 +460,7 @@ impl Machine {
         if diverging.epoch >= 0 {
             return self.hand_out(id, Task::Truncate(diverging), now);
         }
-        let leader =
-            LeaderOffsets { start: data.log_start_offset, high_watermark: data.high_watermark };
+        let leader = LeaderOffsets::of(&data);
         let (after, records) = (partition.position, data.records.unwrap_or_default());
         partition.lag = Some((leader.high_watermark - after.end).max(0));
         // Only a replica that lags can be throttled.

@@ -12,7 +12,8 @@
 //! 2. [`machine`]: the partitions of one fetcher, their errors and backoffs. [`session`] tracks the leader's fetch
 //!    session, [`position`] has the offset and task types, [`messages`] the requests.
 //! 3. [`follower_log`]: appends, truncations and offsets in a follower's log. [`quota`]: the rate of throttled
-//!    replicas. `tiered`: a follower whose next records are in remote storage.
+//!    replicas. `tiered`: a follower whose next records are in remote storage. [`crate::tombstones`]: one that
+//!    compaction has overtaken.
 //! 4. [`fetcher_actor`] fetches from one leader, over its [`link`], and [`manager_actor`] starts and stops the
 //!    fetchers.
 //! 5. [`pace`] and `machine::stream`: on a long link the leader sends records before they are asked for.
@@ -25,7 +26,8 @@
 //!   there, by the epoch of the last record (KIP-595).
 //! * A log is only truncated because the leader's log differs, or because it is damaged, cannot be repaired, and others
 //!   have the records. The uncommitted end of a compacted log is also truncated if others have committed more without
-//!   it. A log restarts empty only at a leader's log start, or after a remote segment.
+//!   it. A log restarts empty only at a leader's log start, after a remote segment, or if it may have missed a
+//!   tombstone.
 //! * Each fetch tells the leader which records this node has, and brings the replica in sync. So after any failure of a
 //!   log or a log directory the logs are asked again where they end.
 //! * The high watermark of a follower never goes back, except with the log's end.

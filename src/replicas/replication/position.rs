@@ -6,7 +6,9 @@ use bytes::Bytes;
 
 use vltava_log::epochs::Epochs;
 use vltava_protocol::error::ErrorCode;
+use vltava_protocol::extensions::tag;
 use vltava_protocol::types::{LeaderEpoch, NONE, Offset, TopicIdPartition};
+use vltava_protocol::wire::messages::fetch::PartitionData;
 
 /// A partition that another broker leads.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -59,6 +61,22 @@ pub(super) struct LeaderOffsets {
     pub start: Offset,
     /// The leader's high watermark.
     pub high_watermark: Offset,
+    /// The offset from which on the leader has all tombstones and markers. Kafka does not tell, and our leaders do only
+    /// if the follower lags.
+    pub complete_from: Option<Offset>,
+}
+
+impl LeaderOffsets {
+    /// The offsets in a partition of a response.
+    pub(super) fn of(data: &PartitionData) -> Self {
+        let complete_from =
+            data.unknown_tags.get(tag::COMPLETE_FROM).and_then(|it| it.try_into().ok());
+        Self {
+            start: data.log_start_offset,
+            high_watermark: data.high_watermark,
+            complete_from: complete_from.map(Offset::from_be_bytes),
+        }
+    }
 }
 
 /// The end of an epoch in the leader's log: the logs differ after it.

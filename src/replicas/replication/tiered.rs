@@ -185,8 +185,11 @@ async fn try_next_task(spec: &FetcherSpec, moved: &Moved, target: Target) -> Res
     if after.is_doubtful && replica.with_log(|log| log.repair_offset().is_some()).await? {
         let remote = Remote::new(&spec.table, &replica, &replica.view().await?)?;
         let records = remote.batches((after.end, Offset::MAX), REPAIR_BYTES).await?;
-        let leader =
-            LeaderOffsets { start: target.log_start, high_watermark: after.high_watermark };
+        let leader = LeaderOffsets {
+            start: target.log_start,
+            high_watermark: after.high_watermark,
+            complete_from: None,
+        };
         return Ok(Task::Append { after, records, leader });
     }
     if target.at.start_offset <= target.log_start.max(after.end) {

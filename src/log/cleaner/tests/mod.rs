@@ -21,6 +21,7 @@ use vltava_protocol::types::{Millis, Offset};
 use vltava_protocol::wire::compression::Codec;
 use vltava_protocol::wire::records::{BatchBuilder, ControlType, NO_TIMESTAMP, split};
 
+
 type Key = Vec<u8>;
 
 fn settings() -> LogSettings {
@@ -177,6 +178,15 @@ const LIMITS: Limits = Limits { map_bytes: 24 * 64, load_factor: 0.9 };
 
 /// Compacts as much as possible, and gives the end of the compacted part.
 fn clean(log: &mut Log, from: Offset, now: Millis) -> Result<Option<Offset>, Error> {
+    clean_with(log, from, now, |_| ())
+}
+
+fn clean_with(
+    log: &mut Log,
+    from: Offset,
+    now: Millis,
+    prepare: fn(&mut Work),
+) -> Result<Option<Offset>, Error> {
     let candidate = candidate(log.view(), log.settings(), Some(from), now)?;
     if candidate.cleanable_bytes == 0 {
         return Ok(None);
@@ -184,6 +194,7 @@ fn clean(log: &mut Log, from: Offset, now: Millis) -> Result<Option<Offset>, Err
     let basis = log.prepare_cleaning()?;
     let pace = &mut |_| true;
     let mut work = Work::begin(basis, &candidate, LIMITS, now, pace)?;
+    prepare(&mut work);
     while let Some(replacement) = work.next(pace)? {
         assert!(log.begin_replacing(&replacement)?);
         if let Err(error) = replacement.sync_names() {

@@ -133,7 +133,10 @@ fn topic(rope: &mut Rope, topic: &TopicRef) -> Result<(), EncodeError> {
 /// Encodes a partition with empty records, then replaces those by the real length and the records. They are at the end,
 /// or before the number of tagged fields, which `data` never has beside records.
 fn partition(rope: &mut Rope, read: Read) -> Result<(), EncodeError> {
-    let sent = read.sent;
+    let tags = [
+        read.sent.map(|sent| (tag::STREAM, sent.encode())),
+        read.complete_from.map(|offset| (tag::COMPLETE_FROM, offset.to_be_bytes().to_vec())),
+    ];
     let (data, slices) = read.into_parts();
     // Loaded before the length is written, so that a read error becomes the partition's error.
     let (data, slices) = match rope.load(&slices) {
@@ -160,14 +163,15 @@ fn partition(rope: &mut Rope, read: Read) -> Result<(), EncodeError> {
     let written = rope.writer.len();
     rope.writer.buffer().truncate(written - tail);
     rope.records(slices);
-    let Some(sent) = sent else {
-        rope.no_tags();
+    if !rope.flexible {
         return Ok(());
-    };
-    rope.writer.tag_count(1)?;
-    rope.writer.tagged(tag::STREAM, |writer| {
-        writer.put(&sent.encode());
-        Ok(())
+    }
+    rope.writer.tag_count(tags.iter().flatten().count())?;
+    tags.iter().flatten().try_for_each(|(tag, bytes)| {
+        rope.writer.tagged(*tag, |writer| {
+            writer.put(bytes);
+            Ok(())
+        })
     })
 }
 

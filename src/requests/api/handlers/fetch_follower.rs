@@ -7,6 +7,7 @@ use crate::api::context::Call;
 use crate::api::fetch_session::Wanted;
 use vltava_broker::in_sync_actor::Propose;
 use vltava_client::identity;
+use vltava_log::view::PartitionView;
 use vltava_metadata::support;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{LeaderEpoch, Millis, NONE, NodeId, Offset};
@@ -73,6 +74,21 @@ impl Follower {
     /// Whether this follower is in the partition's in-sync set.
     pub(in crate::api) fn is_in_sync(&self, replica: &Replica) -> bool {
         replica.is_in_sync(self.id)
+    }
+
+    /// The offset from which on the log has all tombstones and markers, if the follower at `from` needs to know. Called
+    /// after the records were read, since compaction raises it before it replaces them.
+    pub(super) fn complete_from(
+        &self,
+        replica: &Replica,
+        view: &PartitionView,
+        from: Offset,
+    ) -> Option<Offset> {
+        // A follower counts as in sync before the gap at the end of a log, so it must not cut its own because of that.
+        if view.behind_gap(from) > from {
+            return Some(from);
+        }
+        (from < view.high_watermark() || !self.is_in_sync(replica)).then(|| view.complete_from())
     }
 
     /// Whether the leader needs no further progress report from this follower until the partition changes.

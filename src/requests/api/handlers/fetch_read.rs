@@ -135,6 +135,8 @@ pub(in crate::api) struct Read {
     pub(super) topic: TopicId,
     /// In a stream: the position after the records.
     pub(super) sent: Option<Sent>,
+    /// For a follower that lags: see [`PartitionView::complete_from`].
+    pub(super) complete_from: Option<Offset>,
 }
 
 impl Read {
@@ -160,6 +162,7 @@ impl Read {
             source: Source::Local,
             topic: TopicId::ZERO,
             sent: None,
+            complete_from: None,
         }
     }
 
@@ -408,8 +411,10 @@ async fn try_read(
     let rest = if found.is_empty() && !is_cut { Rest::Nothing } else { Rest::Unknown };
     let gap_end = if found.is_empty() { found.next_offset } else { NONE.into() };
     let sent = limits.streams().then(|| sent(&view, found.next_offset));
+    let complete_from = limits.follower.filter(|_| !found.is_empty());
+    let complete_from = complete_from.and_then(|it| it.complete_from(replica, &view, from));
     let (slices, end) = (found.slices, Some(up_to));
-    let empty = Read { sent, ..Read::without_records(data) };
+    let empty = Read { sent, complete_from, ..Read::without_records(data) };
     Ok(Read { slices, counted, is_behind, gap_end, leader_epoch, end, traffic, rest, ..empty })
 }
 
