@@ -97,7 +97,7 @@ impl PartitionManager {
             let mut log = match open(view.clone(), settings.clone()) {
                 Err(Error::Api(error)) if error.code == ErrorCode::InconsistentTopicId => {
                     // The directory belongs to a deleted topic of the same name.
-                    undo.retire(replica.log_dir(), &replica.name);
+                    undo.make_way(replica)?;
                     open(view, settings)?
                 }
                 opened => opened?,
@@ -161,7 +161,7 @@ fn take_stray(undo: &Undo, replica: &Replica) -> Result<bool, Error> {
     let mut is_taken = false;
     if let Some(stray) = wanted.flatten().filter(|stray| stray.log_dir == log_dir) {
         if logs.is_of_another(log_dir, name, topic_id) {
-            undo.retire(log_dir, name);
+            undo.make_way(replica)?;
         }
         is_taken = logs.take_back(&stray, name)?;
     }

@@ -14,7 +14,7 @@ use vltava_protocol::types::Uuid;
 
 use super::home::is_unknown_directory;
 
-/// What a replica can do.
+/// How far a replica can serve.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Status {
     /// It may lead and follow.
@@ -33,6 +33,8 @@ pub enum Cause {
     DirectoryFailed,
     /// Its log keeps failing, for a reason that a restart may end.
     LogFailing,
+    /// The volume ignores case, and another topic's directory has its name.
+    NameTaken,
     /// The node has started without its log, which may have had records.
     Missing,
     /// Nothing shows that it ever had a log, but one may be in a directory that has failed.
@@ -66,7 +68,7 @@ pub(super) enum Occasion {
     Resignation,
 }
 
-/// What a report depends on, besides the status.
+/// The facts that a report depends on, besides the status.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Facts {
     /// The replica's directory in the metadata.

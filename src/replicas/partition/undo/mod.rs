@@ -16,6 +16,7 @@ pub use holdings::{holdings, keep_offsets};
 use super::directories::set_aside;
 use super::manager_actor::PartitionManager;
 use super::replica::Replica;
+use super::status::Cause;
 use super::table::PartitionTable;
 use vltava_config::Config;
 use vltava_log::kept::Kept;
@@ -169,6 +170,16 @@ impl Undo {
         }
     }
 
+    /// Retires the directory of another topic that has a replica's name, unless it only seems to have it. Waits for the
+    /// disk.
+    pub(super) fn make_way(&self, replica: &Replica) -> Result<(), Error> {
+        let checked = self.logs.check_own_name(replica.log_dir(), &replica.name);
+        if matches!(checked, Err(Error::Config(_))) {
+            replica.set_offline(Cause::NameTaken);
+        }
+        checked.map(|()| self.retire(replica.log_dir(), &replica.name))
+    }
+
     /// The kept log with which a new replica begins.
     pub(super) fn whole_for(&self, replica: &Replica) -> Option<Kept> {
         let source = undo::source(&self.table.image.load(), replica.id.topic_id)
@@ -184,7 +195,7 @@ impl Undo {
             (&self.logs, replica.log_dir(), &replica.name, replica.id.topic_id);
         let Some(source) = undo::source(&self.table.image.load(), id) else { return Ok(None) };
         if logs.is_of_another(log_dir, name, id) {
-            self.retire(log_dir, name);
+            self.make_way(replica)?;
         }
         // Only the first replica is in sync before its log exists. After a crash it is not, but nobody else has led.
         let (history, is_new) = (replica.history(), replica.leader_epoch() - 1 <= source.epoch);
