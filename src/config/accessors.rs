@@ -203,6 +203,7 @@ accessors! {
     pub log_dir_response_timeout_ms: i32 = "log.dir.response.timeout.ms";
     pub log_journal_bytes: i32 = "log.journal.bytes";
     pub num_io_threads: i32 = "num.io.threads";
+    pub replica_comparison_interval_ms: i64 = "replica.comparison.interval.ms";
     pub replica_stream_min_round_trip_ms: i32 = "replica.stream.min.round.trip.ms";
     pub num_replica_fetchers: i32 = "num.replica.fetchers";
     pub num_replica_alter_log_dirs_threads: maybe_i32 = "num.replica.alter.log.dirs.threads";

@@ -95,6 +95,7 @@ pub mod cleaner;
 mod commit;
 pub mod copy;
 pub mod data_keys;
+pub mod digest;
 mod directory_ids;
 mod encrypting;
 pub mod encryption;

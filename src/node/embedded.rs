@@ -14,6 +14,7 @@ use vltava_metadata::Image;
 use vltava_protocol::error::Error;
 use vltava_protocol::types::{Offset, Uuid};
 use vltava_raft::Quorum;
+use vltava_replicas::comparison::Comparer;
 use vltava_replicas::partition::table::PartitionTable;
 use vltava_runtime::device::{Fault, Health};
 use vltava_runtime::supervision::{End, Stop, Supervisor};
@@ -94,6 +95,11 @@ impl Node {
     /// The node's replicas.
     pub fn replicas(&self) -> &PartitionTable {
         &self.parts.table
+    }
+
+    /// The node's part in the comparison of replicas.
+    pub fn comparer(&self) -> &Arc<Comparer> {
+        self.parts.context.comparer.as_ref().expect("a node has log directories")
     }
 
     /// Whether one of the node's log directories has failed.

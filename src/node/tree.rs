@@ -158,6 +158,7 @@ fn broker(_: &Shape<'_>) -> Vec<Entry> {
                 added("<leader>-<n>", SHARD_RESTARTS, "replication: copies one leader's records"),
             ]
         }),
+        actor("comparison", "comparison: finds replicas that differ", replicas::comparison),
         actor("mirrors", "mirrors: copies topics from other clusters", mirrors::actor),
         actor("in-sync", "broker: tells which replicas are in sync", broker::in_sync),
         supervisor("groups", "", 10, |_| {

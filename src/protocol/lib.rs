@@ -70,3 +70,6 @@ pub mod undo;
 
 // The fields of streamed replication.
 pub mod stream;
+
+// The questions and answers by which replicas are compared.
+pub mod comparison;

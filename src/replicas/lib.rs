@@ -25,3 +25,4 @@ pub mod replication;
 pub mod coordinator_runtime;
 
 // Compares the replicas of a partition with each other.
+pub mod comparison;

@@ -133,6 +133,9 @@ pub static OWN: &[Key] = keys! {
         "The URL of the rule in Open Policy Agent that decides, if authorizer.class.name names its plug-in.";
     "remote.log.orphan.sweep.interval.ms": Long = "86400000", AtLeast(-1), Low, ReadOnly,
         "How often a leader looks for leftovers of unfinished uploads in remote storage. -1: never.";
+    "replica.comparison.interval.ms": Long = "86400000", AtLeast(-1), Low, ClusterWide,
+        "The pause between two rounds in which a broker compares the replicas of the partitions that it leads. -1: \
+         they are compared only on request.";
     "replica.page.cache.bytes": Long = "67108864", AtLeast(-1), Low, ClusterWide,
         "Total bytes of recent data that a broker's follower replicas keep in the page cache. -1: no limit, as in Kafka.";
     "replica.stream.min.round.trip.ms": Int = "3", AtLeast(-1), Low, ClusterWide,

@@ -39,7 +39,7 @@ impl Segment {
             }
             // The name of a removed segment's file may belong to its compacted successor.
             let _renaming = self.renaming.lock();
-            let path = (!self.deleted.load(Ordering::Acquire)).then(|| self.path(names::TXN_INDEX));
+            let path = (!self.is_deleted()).then(|| self.path(names::TXN_INDEX));
             self.aborted.correct(&*self.place.files, path.as_deref(), truncations, &evidence);
         }
     }

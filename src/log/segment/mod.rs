@@ -216,10 +216,15 @@ impl Segment {
         &self.verified
     }
 
+    /// Whether the segment has left its log.
+    pub(crate) fn is_deleted(&self) -> bool {
+        self.deleted.load(Ordering::Acquire)
+    }
+
     /// The current path of the segment's file with `suffix`.
     pub(crate) fn path(&self, suffix: &str) -> PathBuf {
         let mut name = names::file(self.base_offset, suffix);
-        if self.deleted.load(Ordering::Acquire) {
+        if self.is_deleted() {
             name.push_str(names::DELETED);
         }
         self.place.dir().join(name)
@@ -240,12 +245,12 @@ impl Segment {
 
     /// Opens the file by its present name. The cleaner may give the name to another file, but only after this segment
     /// was marked as deleted: a file that was opened before the mark is the right one.
-    fn open_file(&self) -> io::Result<Arc<dyn File>> {
+    pub(crate) fn open_file(&self) -> io::Result<Arc<dyn File>> {
         loop {
-            let deleted = self.deleted.load(Ordering::Acquire);
+            let deleted = self.is_deleted();
             let path = self.path(names::LOG);
             let opened = self.place.files.open(&path);
-            if self.deleted.load(Ordering::Acquire) != deleted || self.path(names::LOG) != path {
+            if self.is_deleted() != deleted || self.path(names::LOG) != path {
                 continue;
             }
             match opened {

@@ -160,7 +160,7 @@ impl Segment {
     pub(crate) fn mark_deleted(&self) -> io::Result<Vec<PathBuf>> {
         let mut renamed = Vec::new();
         let _renaming = self.renaming.lock();
-        if self.deleted.load(Ordering::Acquire) {
+        if self.is_deleted() {
             return Ok(renamed);
         }
         let dir = self.place.dir();

@@ -1,4 +1,6 @@
-//! The records that a broker keeps outside of its logs.
+//! The records that a broker keeps outside of its logs, may have lost, or has otherwise than other brokers.
+
+use std::collections::BTreeSet;
 
 use crate::parts::NodeParts;
 use vltava_log::kept::Kind;
@@ -13,9 +15,35 @@ pub(super) fn families(parts: &NodeParts) -> Vec<Family> {
         let bytes: u64 = all.iter().filter(|one| one.kind == kind).map(|one| one.bytes).sum();
         Sample::of("kind", kind.name(), bytes as f64)
     };
-    vec![Family::gauges(
-        "vltava_log_set_aside_bytes",
-        "Records that are kept outside of the logs: cut though perhaps committed (aside), cut after a clean change of leader (tail), behind a damaged batch (damaged), in a log that no replica uses (stray), or deleted, while vltava undo can bring them back (undo).",
-        [Kind::Aside, Kind::Tail, Kind::Damaged, Kind::Stray, Kind::Undo].map(sample),
-    )]
+    let comparer = parts.context.comparer.iter();
+    let counts = comparer.clone().flat_map(|it| it.counts());
+    let awaited = parts.table.awaited_by_compaction();
+    let waiting = BTreeSet::from_iter(awaited.values().flatten()).len();
+    vec![
+        Family::gauge(
+            "vltava_journal_losses",
+            "Files of journals that could not be replayed completely, so that acknowledged records may be lost. They stay until an operator removes them.",
+            parts.logs.journal_losses().len() as f64,
+        ),
+        Family::gauge(
+            "vltava_replica_differences",
+            "Partitions in which this broker has found that replicas in sync have different records.",
+            comparer.map(|it| it.findings().len()).sum::<usize>() as f64,
+        ),
+        Family::counters(
+            "vltava_replica_comparisons_total",
+            "Comparisons of the replicas of a partition by this broker, by result: equal, different or unknown.",
+            counts.map(|(result, count)| Sample::of("result", result, count as f64)),
+        ),
+        Family::gauge(
+            "vltava_compaction_waiting_partitions",
+            "Partitions that this broker leads, in which compaction keeps old tombstones or markers for a replica that is out of sync.",
+            waiting as f64,
+        ),
+        Family::gauges(
+            "vltava_log_set_aside_bytes",
+            "Records that are kept outside of the logs: cut though perhaps committed (aside), cut after a clean change of leader (tail), behind a damaged batch (damaged), in a log that no replica uses (stray), or deleted, while vltava undo can bring them back (undo).",
+            [Kind::Aside, Kind::Tail, Kind::Damaged, Kind::Stray, Kind::Undo].map(sample),
+        ),
+    ]
 }

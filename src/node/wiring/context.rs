@@ -22,6 +22,7 @@ use vltava_protocol::error::Error;
 use vltava_protocol::types::Uuid;
 use vltava_quotas::{Quotas, SharedLimits};
 use vltava_raft::Quorum;
+use vltava_replicas::comparison::Comparer;
 use vltava_replicas::coordinator_runtime::broker_batches::BrokerBatches;
 use vltava_replicas::coordinator_runtime::shards::Shards;
 use vltava_replicas::deletions::Deletions;
@@ -29,6 +30,7 @@ use vltava_replicas::partition::table::PartitionTable;
 use vltava_requests::api::context::Context;
 use vltava_requests::api::fetch_session::FetchSessions;
 use vltava_requests::api::policy::Policy;
+use vltava_requests::api::producer_ids::ProducerIds;
 use vltava_requests::api::schemas;
 use vltava_runtime::supervision::Handle;
 use vltava_security::authorizer::Authorizer;
@@ -61,6 +63,12 @@ pub(crate) fn build(
             stage: Mutex::default(),
             clock: clock.clone(),
             shown: Arc::new(watch::Sender::new(-1)),
+            comparer: Some(Comparer::new(
+                config.node_id(),
+                partitions.clone(),
+                logs.clone(),
+                to_brokers(),
+            )),
             partitions,
             logs: Some(logs.clone()),
             mover: Handle::default(),
@@ -77,7 +85,7 @@ pub(crate) fn build(
             share_partitions,
             share_persister,
             share_coordinator,
-            producer_ids: Default::default(),
+            producer_ids: ProducerIds::new(logs),
             refused_batches: Default::default(),
             notices: Mutex::default(),
             metrics,

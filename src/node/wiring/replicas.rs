@@ -11,7 +11,7 @@ use vltava_replicas::partition::mover_actor::{Mover, MoverSpec};
 use vltava_replicas::partition::upkeep_actor::{Upkeep, UpkeepSpec};
 use vltava_replicas::partition::writers::Writers;
 use vltava_replicas::replication::manager_actor::{FetcherManager, ManagerSpec as FetchersSpec};
-use vltava_runtime::supervision::{Child, Handle};
+use vltava_runtime::supervision::{Child, Handle, Task};
 
 pub(crate) struct Parts {
     pub(crate) manager: Handle<PartitionManager>,
@@ -113,4 +113,11 @@ pub(crate) fn mover(parts: &Arc<NodeParts>, name: &str) -> Child {
     };
     // A large mailbox, because after a start all interrupted log directory moves arrive at once.
     child(name, 65_536, &parts.context.mover, spec, Mover::new)
+}
+
+pub(crate) fn comparison(parts: &Arc<NodeParts>, name: &str) -> Child {
+    let comparer = parts.context.comparer.clone().expect("a broker has log directories");
+    child(name, 16, &Handle::default(), comparer, |comparer, watch| {
+        Task::new(comparer.run_rounds(), watch)
+    })
 }

@@ -72,6 +72,11 @@ impl Damage {
 }
 
 impl Replica {
+    /// Whether a reader has met damage that is not repaired yet.
+    pub fn has_damage(&self) -> bool {
+        self.damage.lock().is_some()
+    }
+
     /// The repair method for this damage; none if too few other replicas are in sync.
     fn cure(&self, damage: &Damage) -> Option<Cure> {
         let is_repairable = !self.settings().log.compact
@@ -85,7 +90,7 @@ impl Replica {
 
     /// Whether damaged records could be repaired now. Otherwise a leader that resigns because of them only lets another
     /// one lead.
-    pub(super) fn is_curable(&self) -> bool {
+    pub(crate) fn is_curable(&self) -> bool {
         let (epoch, resigned_at, unrepaired) = (self.leader_epoch(), None, None);
         self.cure(&Damage { from: 0, epoch, resigned_at, unrepaired }).is_some()
     }

@@ -44,9 +44,12 @@ impl Review {
             *searched = (now, window_ms);
         }
         let all = self.spec.logs.kept();
+        let has_losses = !self.spec.logs.journal_losses().is_empty();
         for (log_dir, device) in self.spec.logs.devices().iter().cloned().enumerate() {
-            let has_work =
-                searches || window_ms > 0 || all.iter().any(|kept| kept.log_dir == log_dir);
+            let has_work = searches
+                || has_losses
+                || window_ms > 0
+                || all.iter().any(|kept| kept.log_dir == log_dir);
             if has_work && self.spec.logs.is_working(log_dir) {
                 let review = self.clone();
                 task::spawn(async move { device.run(move || review.run(log_dir, searches)).await });
@@ -64,6 +67,9 @@ impl Review {
     fn run(&self, log_dir: usize, searches: bool) {
         let Some(mut rounds) = self.rounds[log_dir].try_lock() else { return };
         let (logs, bounds) = (&self.spec.logs, self.bounds(log_dir));
+        if let Some(journal) = logs.dirs()[log_dir].journal() {
+            journal.replay().confirm_losses();
+        }
         // A log adds deleted records to its folders without telling anybody.
         if searches || bounds.window_ms > 0 && bounds.lacking_bytes > 0 {
             for replica in self.spec.table.filtered(|replica| replica.log_dir() == log_dir) {

@@ -201,8 +201,21 @@ impl PartitionManager {
         if before.topics.is_empty() {
             self.remove_orphans(&image);
         }
+        if image.next_producer_id > before.next_producer_id {
+            self.note_producer_ids(image.next_producer_id);
+        }
         self.set_strays_aside(&image);
         self.publish_applied_offset(image.provenance.offset);
+    }
+
+    fn note_producer_ids(&self, next: i64) {
+        for (log_dir, device) in self.spec.logs.devices().iter().cloned().enumerate() {
+            let logs = self.spec.logs.clone();
+            if logs.is_working(log_dir) {
+                let note = move || logs.note_used_producer_ids(log_dir, next);
+                task::spawn(async move { device.run(note).await });
+            }
+        }
     }
 
     fn apply_topics(&mut self, before: &Image, image: &Image) {
@@ -230,7 +243,9 @@ impl PartitionManager {
         let late = std::mem::take(&mut self.late);
         // A stopped mirror may have kept records that must expire. They are found when its log is opened.
         let is_wanted = |replica: &Arc<Replica>| {
-            !self.places.has_found(&replica.name) || replica.settings().mirrored_ends.is_some()
+            !self.places.has_found(&replica.name)
+                || replica.settings().mirrored_ends.is_some()
+                || self.spec.logs.awaits_opening(replica.log_dir(), &replica.name)
         };
         let new = started.into_iter().filter(|replica| !replica.is_offline() && is_wanted(replica));
         let dirs = make_dirs(self.opening.clone(), new.collect());

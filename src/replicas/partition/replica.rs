@@ -185,7 +185,7 @@ impl Replica {
         self.view.waiters().changed();
     }
 
-    /// What the replica can do.
+    /// The replica's status.
     pub fn status(&self) -> Status {
         *self.status.lock()
     }

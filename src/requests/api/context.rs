@@ -54,6 +54,7 @@ use vltava_protocol::wire::messages::incremental_alter_configs::{
 use vltava_protocol::wire::messages::write_txn_markers::WritableTxnMarker;
 use vltava_quotas::Quotas;
 use vltava_raft::Quorum;
+use vltava_replicas::comparison::Comparer;
 use vltava_replicas::coordinator_runtime::broker_batches::BrokerBatches;
 use vltava_replicas::coordinator_runtime::peers::Peers;
 use vltava_replicas::coordinator_runtime::shards::Shards;
@@ -331,6 +332,8 @@ pub struct Context {
     pub partitions: Arc<PartitionTable>,
     /// The log directories; none on a node that is not a broker.
     pub logs: Option<Arc<LogManager>>,
+    /// Compares replicas; none without log directories.
+    pub comparer: Option<Arc<Comparer>>,
     /// Moves replicas between the log directories.
     pub mover: Handle<Mover>,
     /// Proposes in-sync sets to the controller.

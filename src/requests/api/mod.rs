@@ -85,7 +85,7 @@ mod only_vltava;
 mod outdated;
 pub mod permissions;
 pub mod policy;
-pub(crate) mod producer_ids;
+pub mod producer_ids;
 mod quorum;
 pub(crate) mod refused_batches;
 mod rope;

@@ -53,13 +53,28 @@ pub(super) fn beside_log_dirs(context: &Context) -> Vec<String> {
     problems
 }
 
-/// The records that were cut from this node's logs, and may have been acknowledged.
+/// The records of this node that may have been acknowledged, and that consumers may not get.
 pub(super) fn losses(context: &Context) -> Vec<String> {
-    Vec::from_iter(of_kept(
-        context,
-        Kind::Aside,
-        "records that may have been acknowledged are set aside",
-    ))
+    let cut = "records that may have been acknowledged are set aside";
+    let mut lines = Vec::from_iter(of_kept(context, Kind::Aside, cut));
+    let files = context.logs.as_ref().map(|logs| logs.journal_losses()).unwrap_or_default();
+    if !files.is_empty() {
+        lines.push(format!(
+            "the journal could not be replayed completely, so acknowledged records may be lost, and their offsets used again (docs/recovery.md): {}",
+            some(files.iter().map(|path| path.display().to_string()).collect())
+        ));
+    }
+    let findings = context.comparer.as_ref().map(|it| it.findings()).unwrap_or_default();
+    lines.extend(findings.iter().take(NAMED_MAX).map(|found| {
+        format!("the replicas of {} differ (docs/recovery.md): {}", found.name, found.difference)
+    }));
+    if findings.len() > NAMED_MAX {
+        let more = findings.len() - NAMED_MAX;
+        lines.push(format!(
+            "the replicas of {more} more partitions differ: `vltava replica-verification --compare` lists them"
+        ));
+    }
+    lines
 }
 
 /// The things that an operator should know, although the node works.
@@ -83,6 +98,13 @@ pub(super) fn notices(context: &Context) -> Vec<String> {
             names.len(),
             cause.text(),
             some(names)
+        ));
+    }
+    for (broker, partitions) in context.partitions.awaited_by_compaction() {
+        lines.push(format!(
+            "compaction keeps the tombstones and transaction markers of {} partitions until broker {broker} is in sync: {}",
+            partitions.len(),
+            some(partitions.iter().map(ToString::to_string).collect())
         ));
     }
     lines.extend(support::warnings(&context.image(), &context.config.load()));
@@ -177,6 +199,11 @@ fn of_offline_logs(context: &Context) -> Vec<String> {
             &|one| one.status() == Status::Offline(Cause::NewerThanMetadata),
             "are newer than the metadata, and stay offline",
             ". The controllers run on an old copy: see docs/recovery.md",
+        ),
+        line(
+            &|one| one.status() == Status::Offline(Cause::NameTaken),
+            "stay offline, because the volume ignores case, and another topic has the same name in other letters",
+            ". Delete one of the topics, or move it to other brokers",
         ),
     ];
     lines.into_iter().flatten().collect()

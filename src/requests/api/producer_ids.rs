@@ -3,32 +3,58 @@
 //! The lock is held while the controller is asked, so that all callers wait for the same block. Kafka's
 //! RPCProducerIdManager fetches the next block early, and answers COORDINATOR_LOAD_IN_PROGRESS if it is late; here that
 //! error means that the controller gives no ids. The rest of a block is lost when the node stops.
+//!
+//! Controllers that run on old metadata assign blocks a second time. So a process skips the ids that its disks have
+//! seen in use before its start ([`vltava_log::used_producer_ids`]).
+
+use std::ops::Range;
+use std::path::PathBuf;
 
 use tokio::sync::Mutex;
 
 use super::context::Context;
+use vltava_log::manager::LogManager;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::wire::messages::allocate_producer_ids::AllocateProducerIdsRequest;
 
 /// The time limit for the controller.
 const ALLOCATE_TIMEOUT_MS: i64 = 30_000;
 
+/// The most blocks that are skipped for one request.
+const SKIPPED_MAX: usize = 100;
+
 /// The unused producer ids of this node's current block.
 #[derive(Debug, Default)]
-pub struct ProducerIds(Mutex<std::ops::Range<i64>>);
+pub struct ProducerIds {
+    block: Mutex<Range<i64>>,
+    /// The lowest id that was not in use at the start, and the file that says so.
+    used: Option<(i64, PathBuf)>,
+}
 
 impl ProducerIds {
+    /// The ids of a node with these log directories. Reads the disks.
+    pub fn new(logs: &LogManager) -> Self {
+        Self { block: Mutex::default(), used: logs.used_producer_ids() }
+    }
+
     /// A producer id that no other producer of the cluster has.
     pub(crate) async fn next(&self, context: &Context) -> Result<i64, ErrorCode> {
-        let mut block = self.0.lock().await;
-        if block.is_empty() {
+        let mut block = self.block.lock().await;
+        let (lowest, file) = self.used.clone().unwrap_or_default();
+        for _ in 0..=SKIPPED_MAX {
+            if let Some(id) = block.next() {
+                return Ok(id);
+            }
             *block = allocate(context).await?;
+            block.start = block.start.max(lowest);
         }
-        block.next().ok_or(ErrorCode::CoordinatorLoadInProgress)
+        tracing::error!(offered = block.end, lowest, file = %file.display(),
+            "the controllers offer producer ids that were used before, so they run on old metadata: see docs/recovery.md");
+        Err(ErrorCode::CoordinatorLoadInProgress)
     }
 }
 
-async fn allocate(context: &Context) -> Result<std::ops::Range<i64>, ErrorCode> {
+async fn allocate(context: &Context) -> Result<Range<i64>, ErrorCode> {
     let broker_epoch =
         context.image().cluster.broker(context.node_id).map_or(-1, |broker| broker.epoch);
     let request = AllocateProducerIdsRequest {

@@ -21,6 +21,7 @@ use vltava_protocol::types::{Millis, Offset};
 use vltava_protocol::wire::compression::Codec;
 use vltava_protocol::wire::records::{BatchBuilder, ControlType, NO_TIMESTAMP, split};
 
+mod replicas;
 
 type Key = Vec<u8>;
 

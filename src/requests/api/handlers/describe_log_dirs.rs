@@ -4,6 +4,8 @@
 //! A replica that is being moved is listed twice: in its current directory, and with `is_future_key` in the new one,
 //! with the number of missing records. KAFKA_STORAGE_ERROR: the directory is offline. A full directory has no
 //! usable bytes, whatever is left of its reserve.
+//!
+//! A request with a question of [`vltava_protocol::comparison`] gets only the answer to that.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::path::Path;
@@ -14,6 +16,7 @@ use crate::api::{permissions, problems, undo};
 use vltava_client::problems::{attach, attach_notices, attach_services};
 use vltava_log::log_dir::LogDir;
 use vltava_log::manager::LogManager;
+use vltava_protocol::comparison::{Question, Subject};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::extensions::tag;
 use vltava_protocol::log_ends::{self, Report};
@@ -30,6 +33,15 @@ pub(crate) async fn handle(
     call: Call,
     request: DescribeLogDirsRequest,
 ) -> Result<DescribeLogDirsResponse, ErrorCode> {
+    if let Some((question, comparer)) = Question::of(&request).zip(call.context.comparer.as_ref()) {
+        // A digest of few offsets would let its reader guess the records.
+        let needed = match question.subject {
+            Subject::Verdict => &permissions::COMPARE_REPLICAS,
+            Subject::Extent | Subject::Digest(_) => &permissions::DIGEST_REPLICA,
+        };
+        call.check_cluster(needed).await?;
+        return Ok(comparer.answer(question).await.response());
+    }
     call.check_cluster(&permissions::DESCRIBE_LOG_DIRS).await?;
     let mut response = DescribeLogDirsResponse::default();
     let Some(logs) = &call.context.logs else { return Ok(response) };

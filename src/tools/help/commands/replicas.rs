@@ -91,6 +91,8 @@ pub(crate) const REPLICA_VERIFICATION: Program = Program::new("vltava replica-ve
     "Compares the checksums of all replicas and reports their greatest lag, until Ctrl-C.")
     .joptsimple()
     .examples(&[
+        ("Find out whether all replicas are equal",
+            "vltava replica-verification --broker-list localhost:9092 --compare"),
         ("Watch new records", "vltava replica-verification --broker-list localhost:9092"),
         ("Compare a topic from its start",
             "vltava replica-verification --broker-list localhost:9092 --topics-include orders --time -2"),
@@ -101,6 +103,12 @@ pub(crate) const REPLICA_VERIFICATION: Program = Program::new("vltava replica-ve
             opt("--topics-include REGEX", "Topics whose whole name matches. (default: .*)"),
             opt("--time MS",
                 "Where to begin: milliseconds since 1970, -2 for the start, -1 for the end. (default: -1)"),
+        ]),
+        ("Comparing once", &[
+            opt("--compare",
+                "Have the brokers compare all committed records now, by digests. Of the other options only \
+                 --topics-include counts. Ends with 0 if all replicas are equal, 1 if some differ, 2 if some could not \
+                 be compared.").newer(),
         ]),
         ("Pace", &[
             opt("--fetch-size BYTES", "How much of a partition is fetched at once. (default: 1048576)"),

@@ -4,6 +4,7 @@
 //! Like Kafka's tool it fetches with the replica id of a debugging consumer, so that followers answer too.
 
 mod compare;
+mod digests;
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -34,7 +35,7 @@ pub(crate) fn run(args: &[String]) -> i32 {
         Err(stop) => return tool::stopped(stop, &USAGE, |thrown| failed(&thrown)),
     };
     match tool::run(verify(&options)) {
-        Ok(()) => 0,
+        Ok(code) => code,
         Err(thrown) if tool::is_terse(&thrown) => 1,
         Err(thrown) => failed(&thrown),
     }
@@ -54,6 +55,8 @@ struct Options {
     max_wait_ms: i32,
     time: Millis,
     report_interval: Duration,
+    /// Whether the brokers compare the replicas, once.
+    compares: bool,
 }
 
 fn options(args: &[String]) -> Result<Options, Stop> {
@@ -67,6 +70,7 @@ fn options(args: &[String]) -> Result<Options, Stop> {
         fetch_bytes: given.number("fetch-size")?.unwrap_or(1_048_576),
         max_wait_ms: given.number("max-wait-ms")?.unwrap_or(1_000),
         time: given.number("time")?.unwrap_or(-1),
+        compares: given.has("compare"),
         report_interval: Duration::from_millis(u64::try_from(interval).unwrap_or(0)),
     })
 }
@@ -79,9 +83,13 @@ fn now() -> String {
 /// The partitions to verify, by the brokers with their replicas.
 type Replicas = BTreeMap<NodeId, Vec<TopicPartition>>;
 
-/// Verifies until an error occurs. An error that was already printed is returned as a terse exception.
-async fn verify(options: &Options) -> Result<(), Exception> {
+/// Verifies until an error occurs, or once with `--compare`. An error that was already printed is returned as a
+/// terse exception.
+async fn verify(options: &Options) -> Result<i32, Exception> {
     let mut cluster = tool::cluster(&options.brokers, &options.properties, "replica-verification")?;
+    if options.compares {
+        return digests::compare(&mut cluster, &options.topics).await;
+    }
     let replicas = replicas(&mut cluster, options).await?;
     let partitions = replicas.values().flatten();
     let times = partitions.map(|partition| (partition.clone(), options.time)).collect_map();

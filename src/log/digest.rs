@@ -1,0 +1,211 @@
+//! Computes a digest of a log's records, by which replicas are compared. It works in small steps, changes nothing, and
+//! leaves the page cache as it has found it.
+//!
+//! A digest covers either the batches as they were written, or what a reader of committed records ends up with in a
+//! compacted log: the last value of each key, with its offset. That is the same however far a replica is compacted.
+//! Encryption, and where a diskless batch is stored, make no difference.
+
+use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::num::NonZeroU64;
+use std::sync::Arc;
+
+use twox_hash::XxHash3_64;
+
+use crate::cleaner::{OffsetMap, each};
+use crate::files::File;
+use crate::reference::Reference;
+use crate::scan::{Bad, Scanner};
+use crate::segment::Segment;
+use crate::view::PartitionView;
+use vltava_protocol::comparison::{Answer, Keys, PARTS, Scope};
+use vltava_protocol::error::Error;
+use vltava_protocol::types::Offset;
+use vltava_protocol::wire::records::{Batch, BatchHeader, Record};
+use vltava_runtime::system::{Advice, system};
+
+/// The bytes that one step reads, unless a batch is larger.
+const STEP_BYTES: u64 = 1 << 20;
+/// The most memory for the keys of the part of a log that is not compacted.
+const KEYS_BYTES_MAX: u64 = 48 << 20;
+/// The largest page of any platform.
+const PAGE_BYTES: u64 = 64 << 10;
+
+/// A digest that is being computed.
+pub struct Digest {
+    scope: Scope,
+    view: Arc<PartitionView>,
+    /// The first offsets of the aborted transactions, by their producers and last offsets.
+    aborted: BTreeMap<(i64, Offset), Offset>,
+    /// The last offset of each key that may have several records.
+    latest: OffsetMap,
+    /// Whether `latest` is being filled. The sums follow in a second pass.
+    is_mapping: bool,
+    /// The first offset that this pass has not read.
+    next: Offset,
+    sums: Vec<u64>,
+}
+
+impl Digest {
+    /// Begins a digest of a log whose records below `cleaned` are compacted. Reads the disk.
+    pub fn begin(view: Arc<PartitionView>, scope: Scope, cleaned: Offset) -> Result<Self, Error> {
+        let aborted = view.aborted_transactions(scope.from, scope.to.max(scope.stable))?;
+        view.raise_compacted_end(cleaned);
+        let dirty = cleaned.max(scope.from);
+        let keys_max = scope.keys.map_or(0, |_| scope.stable.saturating_sub(dirty).max(0));
+        Ok(Self {
+            scope,
+            view,
+            aborted: BTreeMap::from_iter(
+                aborted.iter().map(|it| ((it.producer_id, it.last_offset), it.first_offset)),
+            ),
+            latest: OffsetMap::new(keys_max.unsigned_abs(), KEYS_BYTES_MAX, 0.9),
+            is_mapping: scope.keys.is_some(),
+            next: if scope.keys.is_some() { dirty } else { scope.from },
+            sums: vec![0; PARTS],
+        })
+    }
+
+    /// Reads the next batches. Returns the answer, or [`Answer::Pending`]. Reads the disk.
+    pub fn step(&mut self) -> Result<Answer, Error> {
+        let end = if self.is_mapping { self.scope.stable } else { self.scope.to };
+        // A digest may take hours, and the files of replaced segments do not stay that long.
+        let segments = self.view.segments().to_vec();
+        if self.is_overtaken() {
+            return Ok(overtaken());
+        }
+        let at = segments.partition_point(|it| it.base_offset() <= self.next).saturating_sub(1);
+        let Some(segment) = segments.get(at).filter(|_| self.next < end) else {
+            if !std::mem::take(&mut self.is_mapping) {
+                return Ok(Answer::Digest(std::mem::take(&mut self.sums)));
+            }
+            self.next = self.scope.from;
+            return Ok(Answer::Pending);
+        };
+        let before = self.next;
+        let answer = match self.read(segment, end) {
+            Err(_) if segment.is_deleted() => overtaken(),
+            Err(Error::Corrupt(_)) => Answer::Damaged(self.next),
+            answer => answer?,
+        };
+        if self.next == before {
+            self.next = segments.get(at + 1).map_or(end, |later| later.base_offset());
+        }
+        Ok(answer)
+    }
+
+    /// Whether records that count may be gone. Compaction within the scope removes none of the last values of keys.
+    fn is_overtaken(&self) -> bool {
+        let Scope { from, stable, keys, .. } = self.scope;
+        self.view.compacted_end() > keys.map_or(from, |_| stable)
+            || self.view.local_start_offset() > if self.is_mapping { from } else { self.next }
+    }
+
+    fn read(&mut self, segment: &Arc<Segment>, end: Offset) -> Result<Answer, Error> {
+        let size = segment.size();
+        // A handle of its own, so that the kernel's read-ahead for consumers stays as it is.
+        let file = segment.open_file()?;
+        let advise = |from: u64, to: u64, advice| {
+            file.as_std().map(|it| system().advise(it, from, NonZeroU64::new(to - from), advice))
+        };
+        advise(0, 0, Advice::Random);
+        let from = self.next.max(segment.base_offset());
+        let Some(first) = segment.locate(from, size)? else { return Ok(Answer::Pending) };
+        let stop = size.min(first.position + STEP_BYTES);
+        let was_cold = is_cold(&*file, first.position, stop);
+        let mut scanner =
+            Scanner::batches(&*file, first.position, size, segment.base_offset()).stopping_at(stop);
+        let (mut answer, mut buffer) = (Answer::Pending, Vec::new());
+        while answer == Answer::Pending && self.next < end && scanner.position() < stop {
+            let position = scanner.position();
+            let corrupt = |bad: Bad| segment.corrupt(position, &bad);
+            let Some(found) = scanner.next_header().map_err(corrupt)? else { break };
+            let batch = scanner.batch(&found).map_err(corrupt)?;
+            batch.check_crc().map_err(|error| corrupt(error.into()))?;
+            answer = self.add(&segment.place().plain(batch, &mut buffer)?)?;
+            self.next = found.header.next_offset();
+        }
+        if was_cold {
+            let from = first.position / PAGE_BYTES * PAGE_BYTES;
+            advise(from, scanner.position().max(stop) + PAGE_BYTES, Advice::DontNeed);
+        }
+        Ok(answer)
+    }
+
+    fn add(&mut self, batch: &Batch<'_>) -> Result<Answer, Error> {
+        let (header, reference) = (batch.header(), Reference::of(batch)?);
+        let is_aborted = self.is_aborted(header);
+        let Some(keys) = self.scope.keys else {
+            let crc = reference.map_or(header.crc, |real| real.crc);
+            let epoch = header.partition_leader_epoch;
+            let fields = [header.last_offset(), epoch.into(), crc.into(), is_aborted.into()];
+            self.count(
+                header.base_offset,
+                XxHash3_64::oneshot(fields.map(i64::to_be_bytes).as_flattened()),
+            );
+            return Ok(Answer::Pending);
+        };
+        if reference.is_some() {
+            return Ok(Answer::Unknown("compacted diskless topics cannot be compared yet".into()));
+        }
+        let mut has_room = true;
+        if !header.is_control() && !is_aborted {
+            each(batch, |record| {
+                has_room = self.add_record(record, keys);
+                has_room
+            })?;
+        }
+        Ok(if has_room { Answer::Pending } else { Answer::TooManyKeys })
+    }
+
+    /// False if there is no memory for the record's key.
+    fn add_record(&mut self, record: &Record<'_>, keys: Keys) -> bool {
+        let key_hash = XxHash3_64::oneshot(record.key.unwrap_or_default());
+        if key_hash.checked_rem(keys.shares) != Some(keys.share)
+            || record.offset >= self.scope.stable
+        {
+            return true;
+        }
+        let counts = match record.key {
+            Some(key) if self.is_mapping => return self.latest.put(key, record.offset),
+            Some(key) => {
+                record.value.is_some() && self.latest.get(key).is_none_or(|it| it <= record.offset)
+            }
+            None => keys.with_keyless && !self.is_mapping,
+        };
+        if counts {
+            let headers = record.headers.flat_map(|it| [it.key, it.value.unwrap_or_default()]);
+            let fields = record.value.into_iter().chain(headers);
+            self.count(record.offset, fields.fold(key_hash, XxHash3_64::oneshot_with_seed));
+        }
+        true
+    }
+
+    fn is_aborted(&self, header: &BatchHeader) -> bool {
+        let (id, offset) = (header.producer_id, header.base_offset);
+        let next = self.aborted.range((id, offset)..=(id, Offset::MAX)).next();
+        // A marker is left out: a replica that lacks the records of its transaction has no entry for it.
+        header.is_transactional()
+            && !header.is_control()
+            && next.is_some_and(|(_, first)| *first <= offset)
+    }
+
+    fn count(&mut self, offset: Offset, hash: u64) {
+        if (self.scope.from..self.scope.to).contains(&offset) {
+            let part =
+                &mut self.sums[((offset - self.scope.from) / self.scope.part_len()) as usize];
+            *part = part.wrapping_add(XxHash3_64::oneshot_with_seed(hash, &offset.to_be_bytes()));
+        }
+    }
+}
+
+fn overtaken() -> Answer {
+    Answer::Unknown("retention or compaction has changed its log meanwhile".into())
+}
+
+/// Whether the file system says that the bytes from `from` to `to` are not in the page cache, by two samples.
+fn is_cold(file: &dyn File, from: u64, to: u64) -> bool {
+    [from.midpoint(to), to.saturating_sub(1)].into_iter().any(|at| {
+        file.read_cached_at(&mut [0], at).is_err_and(|it| it.kind() == ErrorKind::WouldBlock)
+    })
+}

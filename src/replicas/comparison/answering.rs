@@ -1,0 +1,87 @@
+//! A replica's side of a comparison: its offsets, and digests of its records at a pace that nobody notices.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use super::Comparer;
+use crate::partition::replica::Replica;
+use vltava_log::digest::Digest;
+use vltava_protocol::comparison::{Answer, Extent, Scope};
+use vltava_protocol::error::{Error, ErrorCode};
+
+/// In the background, each step is followed by a pause this many times as long.
+const PAUSE_FACTOR: u32 = 250;
+/// The longest such pause: a step may have waited for a disk that hung.
+const PAUSE_MAX: Duration = Duration::from_secs(30);
+/// How long a follower may take to learn the high watermark, and how often it looks.
+const COMMITTED_WITHIN: Duration = Duration::from_secs(5);
+const LOOK_EVERY: Duration = Duration::from_millis(50);
+
+impl Comparer {
+    pub(super) async fn extent(&self, replica: &Replica) -> Result<Answer, Error> {
+        let view = replica.device().unless_stuck(replica.view()).await??;
+        if replica.leads() && !replica.knows_committed() {
+            return Ok(Answer::Unknown("it has only just begun to lead".into()));
+        }
+        Ok(Answer::Extent(Extent {
+            start: view.local_start_offset(),
+            stable: view.last_stable_offset(),
+            committed: view.high_watermark(),
+            bytes: view.size(),
+            was_compacted: self.logs.cleaned(replica.log_dir(), &replica.name).is_some(),
+        }))
+    }
+
+    pub(super) async fn digest(
+        &self,
+        replica: &Arc<Replica>,
+        scope: Scope,
+    ) -> Result<Answer, Error> {
+        if !(0 <= scope.from && scope.from <= scope.to && scope.to <= scope.stable) {
+            return Err(ErrorCode::InvalidRequest.into());
+        }
+        let permits = if scope.is_urgent { &self.urgent } else { &self.background };
+        let _permit = permits.acquire().await;
+        let device = replica.device();
+        let state = replica.with_log(|log| (log.view().clone(), log.truncations()));
+        let (view, truncations) = device.unless_stuck(state).await??;
+        let deadline = Instant::now() + COMMITTED_WITHIN;
+        while view.high_watermark() < scope.committed {
+            if Instant::now() >= deadline {
+                return Ok(Answer::Unknown("its replica lags".into()));
+            }
+            sleep(LOOK_EVERY).await;
+        }
+        // In the actor, which moves the high watermark and the last stable offset one after the other.
+        let stable =
+            device.unless_stuck(replica.with_log(|log| log.view().last_stable_offset())).await??;
+        if stable < scope.stable {
+            return Ok(Answer::OpenTransaction(stable));
+        }
+        let cleaned = self.logs.cleaned(replica.log_dir(), &replica.name).unwrap_or(0);
+        let mut digest = device.run(move || Digest::begin(view, scope, cleaned)).await??;
+        let mut answer = Answer::Pending;
+        while answer == Answer::Pending {
+            let began = Instant::now();
+            let stepped;
+            (stepped, digest) = device.run(move || (digest.step(), digest)).await?;
+            answer = stepped?;
+            if !scope.is_urgent {
+                sleep((began.elapsed() * PAUSE_FACTOR).min(PAUSE_MAX)).await;
+            }
+        }
+        // A truncation meanwhile looks like damage, or like other records.
+        if device.unless_stuck(replica.with_log(|log| log.truncations())).await?? != truncations {
+            return Ok(Answer::Unknown("its log was cut meanwhile".into()));
+        }
+        if let Answer::Damaged(offset) = answer
+            && replica.is_curable()
+        {
+            let error = Error::Corrupt(format!("the batch at offset {offset} is damaged"));
+            replica.report_damage(offset, &error);
+        }
+        Ok(answer)
+    }
+}

@@ -1,0 +1,169 @@
+//! Compares the replicas of a partition with each other: slowly in the background, and at once for
+//! `vltava replica-verification --compare`.
+//!
+//! One broker, usually the leader, asks all replicas in sync for digests of the same offsets ([`vltava_log::digest`]).
+//! If they differ, it asks for narrower ranges until it has the first and the last offset. No record is sent.
+//!
+//! 1. `machine` decides which digests to ask for, and what the answers mean. `comparing` asks.
+//! 2. `answering` is a replica's side.
+//! 3. `rounds` is the work in the background.
+//!
+//! # What must stay true
+//!
+//! * A difference changes no log. Only a batch with a wrong checksum is reported for repair, as by any reader.
+//! * A difference counts only if it was seen twice, and the partition's leader and in-sync set have not changed.
+//! * An answer that is missing makes the result unknown, never equal.
+
+mod answering;
+mod comparing;
+mod machine;
+mod rounds;
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::{Semaphore, watch};
+use tokio::time::{Instant, timeout};
+
+use crate::coordinator_runtime::peers::Peers;
+use crate::partition::table::PartitionTable;
+use vltava_log::manager::LogManager;
+use vltava_protocol::comparison::{Answer, Difference, Question, Subject};
+use vltava_protocol::types::{NodeId, TopicIdPartition, TopicPartition};
+use vltava_runtime::task;
+
+/// The most questions that a broker works on, of tools and of brokers each.
+const JOBS_MAX: usize = 16;
+/// How many urgent digests are computed at a time.
+const URGENT_MAX: usize = 2;
+/// How long a question waits for its answer, before that is [`Answer::Pending`].
+const ANSWER_WITHIN: Duration = Duration::from_millis(500);
+/// Work is given up if its question is not repeated within this time.
+const FORGOTTEN_AFTER: Duration = Duration::from_secs(30);
+
+/// The work on one question.
+struct Job {
+    answer: watch::Receiver<Answer>,
+    asked_at: Instant,
+}
+
+/// A difference that this broker has found.
+#[derive(Clone, Debug)]
+pub struct Finding {
+    /// The partition.
+    pub name: TopicPartition,
+    /// The difference.
+    pub difference: Difference,
+    /// The partition's epoch at the last comparison. A repair changes it.
+    partition_epoch: i32,
+}
+
+/// One broker's part in the comparison of replicas.
+pub struct Comparer {
+    node_id: NodeId,
+    table: Arc<PartitionTable>,
+    logs: Arc<LogManager>,
+    peers: Peers,
+    jobs: Mutex<HashMap<Question, Job>>,
+    /// The permit for a digest in the background. There is one, so that their pace limits the whole node.
+    background: Semaphore,
+    urgent: Semaphore,
+    findings: Mutex<BTreeMap<TopicIdPartition, Finding>>,
+    /// The number of comparisons that have ended as equal, different and unknown.
+    counts: Mutex<[u64; 3]>,
+}
+
+impl Comparer {
+    /// The comparer of the broker `node_id`, which reaches the others through `peers`.
+    pub fn new(
+        node_id: NodeId,
+        table: Arc<PartitionTable>,
+        logs: Arc<LogManager>,
+        peers: Peers,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            node_id,
+            table,
+            logs,
+            peers,
+            jobs: Mutex::default(),
+            background: Semaphore::new(1),
+            urgent: Semaphore::new(URGENT_MAX),
+            findings: Mutex::default(),
+            counts: Mutex::default(),
+        })
+    }
+
+    /// The differences that this broker has found, and that no later comparison has cleared.
+    pub fn findings(&self) -> Vec<Finding> {
+        let mut findings = self.findings.lock();
+        findings.retain(|id, _| self.table.get(id).is_some());
+        findings.values().cloned().collect()
+    }
+
+    /// The number of this broker's comparisons with each result.
+    pub fn counts(&self) -> [(&'static str, u64); 3] {
+        let [equal, different, unknown] = *self.counts.lock();
+        [("equal", equal), ("different", different), ("unknown", unknown)]
+    }
+
+    /// Answers a question, or begins the work for it.
+    pub async fn answer(self: &Arc<Self>, question: Question) -> Answer {
+        let Some(mut answer) = self.job_for(question) else {
+            return Answer::Unknown("it has too many comparisons under way".into());
+        };
+        let ended = timeout(ANSWER_WITHIN, answer.changed()).await;
+        let Ok(ended) = ended else { return Answer::Pending };
+        self.jobs.lock().remove(&question);
+        match ended {
+            Ok(()) => answer.borrow().clone(),
+            Err(_) => Answer::Unknown("its work has ended early".into()),
+        }
+    }
+
+    fn job_for(self: &Arc<Self>, question: Question) -> Option<watch::Receiver<Answer>> {
+        let mut jobs = self.jobs.lock();
+        jobs.retain(|_, job| job.asked_at.elapsed() < FORGOTTEN_AFTER);
+        if let Some(job) = jobs.get_mut(&question) {
+            job.asked_at = Instant::now();
+            return Some(job.answer.clone());
+        }
+        let is_of_tool = |one: &Question| one.subject == Subject::Verdict;
+        if jobs.keys().filter(|one| is_of_tool(one) == is_of_tool(&question)).count() >= JOBS_MAX {
+            return None;
+        }
+        let (sender, answer) = watch::channel(Answer::Pending);
+        jobs.insert(question, Job { answer: answer.clone(), asked_at: Instant::now() });
+        let comparer = self.clone();
+        task::spawn(async move {
+            tokio::select! {
+                biased;
+                found = comparer.work(question) => drop(sender.send(found)),
+                () = comparer.until_forgotten(question) => {}
+            }
+        });
+        Some(answer)
+    }
+
+    async fn until_forgotten(&self, question: Question) {
+        let is_asked = |job: &Job| job.asked_at.elapsed() < FORGOTTEN_AFTER;
+        while self.jobs.lock().get(&question).is_some_and(is_asked) {
+            tokio::time::sleep(FORGOTTEN_AFTER).await;
+        }
+    }
+
+    async fn work(self: &Arc<Self>, question: Question) -> Answer {
+        let id = TopicIdPartition { topic_id: question.topic_id, partition: question.partition };
+        let Some(replica) = self.table.get(&id) else {
+            return Answer::Unknown("it has no replica of the partition".into());
+        };
+        let answer = match question.subject {
+            Subject::Verdict => Ok(Box::pin(self.compare(&replica, true)).await),
+            Subject::Extent => self.extent(&replica).await,
+            Subject::Digest(scope) => self.digest(&replica, scope).await,
+        };
+        answer.unwrap_or_else(|error| Answer::Unknown(format!("its log cannot be read: {error}")))
+    }
+}

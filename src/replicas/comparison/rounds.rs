@@ -1,0 +1,66 @@
+//! The comparison in the background: a broker goes through the partitions that it leads, one after the other.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use super::Comparer;
+use vltava_protocol::random::entropy;
+
+/// The first round begins this long after the start, when the node has caught up.
+const FIRST_AFTER: Duration = Duration::from_secs(10 * 60);
+/// How often the setting and the known differences are looked at between two rounds.
+const LOOK_EVERY: Duration = Duration::from_secs(5);
+/// The pause before each partition, which limits the questions about small ones.
+const PAUSE: Duration = Duration::from_millis(250);
+
+impl Comparer {
+    /// The work of the actor. Never returns.
+    pub async fn run_rounds(self: Arc<Self>) {
+        let (mut since, mut wait_max) = (Instant::now(), FIRST_AFTER);
+        loop {
+            sleep(LOOK_EVERY).await;
+            self.look_again().await;
+            if self.interval().is_none_or(|interval| since.elapsed() < interval.min(wait_max)) {
+                continue;
+            }
+            let mut led = self.table.filtered(|replica| replica.leads() && !replica.is_alone());
+            led.sort_unstable_by_key(|replica| replica.id);
+            // A node that restarts more often than a round takes still gets to all partitions.
+            let first =
+                usize::from(u16::from_be_bytes([entropy()[0], entropy()[1]])) % led.len().max(1);
+            // Only the ids, or a deleted replica would keep its files open for the whole round.
+            let mut led = Vec::from_iter(led.into_iter().map(|replica| replica.id));
+            led.rotate_left(first);
+            for id in led {
+                sleep(PAUSE).await;
+                if let Some(replica) = self.table.get(&id).filter(|_| self.interval().is_some()) {
+                    self.compare(&replica, false).await;
+                }
+                self.look_again().await;
+            }
+            (since, wait_max) = (Instant::now(), Duration::MAX);
+        }
+    }
+
+    /// `replica.comparison.interval.ms`; none if there are no rounds.
+    fn interval(&self) -> Option<Duration> {
+        let interval_ms = self.peers.config.load().replica_comparison_interval_ms();
+        u64::try_from(interval_ms).ok().map(Duration::from_millis)
+    }
+
+    /// Compares the partitions with a known difference again whose replicas have changed, and are all in sync. This
+    /// broker may not lead them any more.
+    async fn look_again(self: &Arc<Self>) {
+        let findings = self.findings.lock().clone();
+        for (id, known) in findings {
+            let has_changed = self.registration(id).is_some_and(|now| {
+                now.partition_epoch != known.partition_epoch && now.isr.len() == now.replicas.len()
+            });
+            if let Some(replica) = self.table.get(&id).filter(|_| has_changed) {
+                self.compare(&replica, false).await;
+            }
+        }
+    }
+}
