@@ -55,7 +55,7 @@ impl World {
     }
 
     /// Ends the present faults, and chooses a node that may lose records.
-    async fn choose_for_power_failure(&mut self) -> Option<usize> {
+    pub(super) async fn choose_for_power_failure(&mut self) -> Option<usize> {
         let node = self.node_with_damage.unwrap_or_else(|| self.random.below(self.homes.len()));
         (self.gather().await && self.may_die(node) && self.may_lose(node)).then_some(node)
     }

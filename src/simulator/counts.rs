@@ -31,6 +31,12 @@ pub(super) enum Event {
     PowerFailureInCompaction,
     PowerFailureAfterCleanStart,
     Audit,
+    LongAbsence,
+    SlowMove,
+    RepeatedBatches,
+    DamagedCheckpoint,
+    EqualReplicas,
+    UncomparedReplicas,
     Copy,
     LocalDeletion,
     StoreFault,
@@ -99,8 +105,12 @@ pub(super) enum Event {
     SetAside,
 }
 
-const TEXTS: [(Event, &str); 61] = [
+const TEXTS: [(Event, &str); 67] = [
     (Event::PowerFailure, "power failures"),
+    (Event::RepeatedBatches, "restarts with five batches under way"),
+    (Event::EqualReplicas, "replicas: partitions that the brokers found equal"),
+    (Event::UncomparedReplicas, "replicas: partitions that they could not compare"),
+    (Event::DamagedCheckpoint, "disks: starts with damaged checkpoints"),
     (Event::HungDisk, "disks: hangs"),
     (Event::HandOver, "disks: leaderships moved away from a hung disk"),
     (Event::SlowDisk, "disks: slow periods"),
@@ -121,6 +131,8 @@ const TEXTS: [(Event, &str); 61] = [
     (Event::CompactedRecord, "compaction: committed records removed"),
     (Event::PowerFailureInCompaction, "compaction: power failures during compaction"),
     (Event::PowerFailureAfterCleanStart, "compaction: power failures soon after a clean start"),
+    (Event::LongAbsence, "compaction: absences longer than delete.retention.ms"),
+    (Event::SlowMove, "compaction: moves longer than delete.retention.ms"),
     (Event::Audit, "compaction: replicas checked directly"),
     (Event::Copy, "tiered storage: remote segments at the end"),
     (Event::LocalDeletion, "tiered storage: local log starts that moved past uploaded records"),

@@ -63,6 +63,10 @@ pub(super) enum Step {
     SlowDisk,
     Rot,
     SetClock,
+    RestartWithBatchesUnderWay,
+    DamageCheckpoints,
+    StayAway,
+    MoveSlowly,
     FailShareLeader,
     MoveWithoutController,
     DieInMove,
@@ -89,6 +93,9 @@ impl Step {
         match self {
             Self::BackUpSlowly => Some((3, Event::SlowBackup)),
             Self::RunOldCluster => Some((16, Event::OldCluster)),
+            Self::RestartWithBatchesUnderWay => Some((4, Event::RepeatedBatches)),
+            Self::StayAway => Some((10, Event::LongAbsence)),
+            Self::MoveSlowly => Some((10, Event::SlowMove)),
             Self::AddBroker => Some((4, Event::NewBroker)),
             Self::LoseBroker => Some((12, Event::BrokerLoss)),
             _ => None,
@@ -97,7 +104,7 @@ impl Step {
 }
 
 /// The fault steps that every simulation may take, with their weights.
-const COMMON: [(Step, usize); 19] = [
+const COMMON: [(Step, usize); 21] = [
     (Step::Wait, 25),
     (Step::Flap, 1),
     (Step::StrandController, 1),
@@ -117,6 +124,8 @@ const COMMON: [(Step, usize); 19] = [
     (Step::SlowDisk, 2),
     (Step::Rot, 1),
     (Step::SetClock, 1),
+    (Step::RestartWithBatchesUnderWay, 1),
+    (Step::DamageCheckpoints, 2),
 ];
 /// The fault steps of a single-node simulation, with their weights. They replace `COMMON`.
 const SINGLE_NODE: [(Step, usize); 8] = [
@@ -137,8 +146,12 @@ const WITH_DIRECTORIES: [(Step, usize); 5] = [
     (Step::StartWithoutDisk, 2),
     (Step::ReturnDisks, 12),
 ];
-const WITH_COMPACTION: [(Step, usize); 2] =
-    [(Step::LosePowerInCompaction, 3), (Step::LosePowerAfterCleanStart, 2)];
+const WITH_COMPACTION: [(Step, usize); 4] = [
+    (Step::LosePowerInCompaction, 3),
+    (Step::LosePowerAfterCleanStart, 2),
+    (Step::StayAway, 3),
+    (Step::MoveSlowly, 2),
+];
 const WITH_TIERING: [(Step, usize); 1] = [(Step::InjectStoreFault, 11)];
 const WITH_LOST_OBJECT: [(Step, usize); 1] = [(Step::LoseObject, 8)];
 const WITH_BACKUPS: [(Step, usize); 1] = [(Step::BackUp, 6)];

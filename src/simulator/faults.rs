@@ -47,6 +47,10 @@ impl World {
             Step::SlowDisk => self.slow_disk().await,
             Step::Rot => self.rot().await,
             Step::SetClock => self.set_clock(),
+            Step::RestartWithBatchesUnderWay => self.restart_with_batches_under_way().await,
+            Step::DamageCheckpoints => self.damage_checkpoints(),
+            Step::StayAway => self.stay_away().await,
+            Step::MoveSlowly => self.move_slowly().await,
             Step::FailShareLeader => self.fail_share_leader().await,
             Step::MoveWithoutController => self.move_without_controller().await,
             Step::DieInMove => self.die_in_move().await,
@@ -242,6 +246,7 @@ impl World {
             let id = self.homes[node].id;
             self.event_log.note(format!("node {id} restarts, with a damaged {}", path.display()));
             self.node_with_damage = Some(node);
+            self.homes[node].has_rotted = true;
         }
         self.start(node);
         if self.random.below(2) == 0 {

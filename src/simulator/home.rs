@@ -14,7 +14,7 @@ use crate::course::Features;
 use crate::{deliveries, tiering};
 use vltava_config::Config;
 use vltava_log::files::Files;
-use vltava_log::files::memory::MemoryFiles;
+use vltava_log::files::memory::{MemoryFiles, Quirks};
 use vltava_metadata::features::ELR_VERSION;
 use vltava_network::transport::Transport;
 use vltava_network::transport::memory::Network;
@@ -71,6 +71,8 @@ pub(super) struct Site {
     pub(super) is_durable: bool,
     /// Bit `id` says whether that node has its leaders stream to it.
     streaming: usize,
+    /// How the file systems and kernels of the machines behave.
+    quirks: Quirks,
     pub(super) features: Features,
     /// The node with the only replica of [`PLUMS`]. It never gets a new disk.
     pub(super) sole_keeper: Option<NodeId>,
@@ -80,11 +82,11 @@ pub(super) struct Site {
 
 impl fmt::Display for Site {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { voters, has_elr, is_durable, features, .. } = self;
+        let Self { voters, has_elr, is_durable, quirks, features, .. } = self;
         write!(
             f,
             "a new cluster: voters {voters:?}, eligible replicas {has_elr}, synced {is_durable}, \
-             {features:?}"
+             {quirks:?}, {features:?}"
         )
     }
 }
@@ -113,6 +115,11 @@ impl Site {
             has_elr: !is_durable || random.below(4) > 0,
             is_durable,
             streaming: [0, usize::MAX, random.below(256)][random.below(3)],
+            quirks: Quirks {
+                has_links: random.below(4) > 0,
+                reads_short: random.below(3) == 0,
+                leaves_stale_bytes: random.below(3) == 0,
+            },
             features,
             sole_keeper: features.directories.then(|| 1 + random.below(NODES as usize) as NodeId),
             defaults: vec![("log.retention.ms", "-1")],
@@ -159,6 +166,8 @@ pub(super) struct Home {
     store: Memory,
     /// Whether a disk error has hit the current process, or is planted for it.
     pub(super) has_bad_disk: bool,
+    /// Whether a bit of its records was ever flipped.
+    pub(super) has_rotted: bool,
     /// The log directory whose disk fails at everything, also for later processes.
     dead_disk: Option<&'static str>,
     /// Whether a disk hangs or is slow for the present process.
@@ -172,7 +181,7 @@ impl Home {
     /// A machine with formatted directories. Its clock gains `gain` milliseconds in a million.
     pub(super) fn new(id: NodeId, site: &Site, gain: i64, store: &Memory) -> Self {
         let config = config(id, site);
-        let files = MemoryFiles::new();
+        let files = MemoryFiles::with(site.quirks);
         let home = Self {
             id,
             ip: site.ip_of(id),
@@ -182,6 +191,7 @@ impl Home {
             files,
             store: store.apart(),
             has_bad_disk: false,
+            has_rotted: false,
             dead_disk: None,
             has_disk_fault: Cell::new(false),
             is_audit_due: false,
@@ -275,6 +285,12 @@ impl Home {
     pub(super) fn put_back(&mut self, network: &Network, copy: &MemoryFiles) {
         self.end(copy.after_kill());
         network.kill(self.ip);
+    }
+
+    /// Like `put_back`, for the log directories alone.
+    pub(super) fn put_back_logs(&mut self, network: &Network, copy: &MemoryFiles) {
+        self.erase(network, self.site.disks());
+        self.site.disks().iter().for_each(|disk| self.files.copy_from(copy, Path::new(disk)));
     }
 
     /// Keeps the files `left` for the next process, and makes all file operations of the current one fail.
@@ -498,6 +514,7 @@ const SETTINGS: &[(&str, &str)] = &[
     ("log.cleaner.backoff.ms", "3000"),
     ("log.cleaner.min.cleanable.ratio", "0.01"),
     ("log.cleaner.delete.retention.ms", "5000"),
+    ("replica.comparison.interval.ms", "20000"),
     ("replica.lag.time.max.ms", "5000"),
     ("replica.socket.timeout.ms", "5000"),
     ("request.timeout.ms", "5000"),

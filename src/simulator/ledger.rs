@@ -1,5 +1,6 @@
 //! The values that a reader of committed records may find in the compacted topic: none of a transaction that is open or
-//! aborted, and every committed one unless its key has a later value.
+//! aborted, and every committed one unless its key has a later one. A tombstone may go too, but only with all earlier
+//! values of its key.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -65,7 +66,8 @@ impl Ledger {
     /// Checks the records that `reader` has found in the offsets `range`.
     pub(super) fn check(&mut self, reader: &str, range: Range<Offset>, found: &[(Offset, String)]) {
         found.iter().for_each(|(offset, value)| self.see(reader, *offset, value));
-        let is_replaced = |entry: &&Entry| self.latest[&entry.key] > entry.offset;
+        let is_replaced =
+            |entry: &&Entry| self.latest[&entry.key] > entry.offset || entry.value.is_empty();
         if let Some(entry) = self.absent(range, found).find(|entry| !is_replaced(entry)) {
             self.report_loss(reader, entry);
         }
@@ -76,7 +78,14 @@ impl Ledger {
     pub(super) fn check_whole(&mut self, reader: &str, end: Offset, found: &[(Offset, String)]) {
         found.iter().for_each(|(offset, value)| self.see(reader, *offset, value));
         let last = self.last_of_each_key(found);
-        let is_lost = |entry: &&Entry| last.get(&entry.key).is_none_or(|last| *last < entry.offset);
+        let is_deleted = |entry: &Entry| {
+            let mut later = self.entries.range(entry.offset..).map(|(_, (later, _))| later);
+            later.any(|later| later.key == entry.key && later.value.is_empty())
+        };
+        let is_lost = |entry: &&Entry| match last.get(&entry.key) {
+            Some(last) => *last < entry.offset,
+            None => !is_deleted(entry),
+        };
         if let Some(entry) = self.absent(0..end, found).filter(is_lost).last() {
             self.report_loss(reader, entry);
         }
@@ -87,8 +96,14 @@ impl Ledger {
         self.event_log.count(Event::CompactedRecord, self.absent(0..Offset::MAX, found).count());
     }
 
-    /// The last offset of each key among `found`. Compaction never removes these records.
-    pub(super) fn last_of_each_key(&self, found: &[(Offset, String)]) -> BTreeMap<u8, Offset> {
+    /// The offsets of the records among `found` that compaction never removes.
+    pub(super) fn last_values(&self, found: &[(Offset, String)]) -> Vec<Offset> {
+        let last = self.last_of_each_key(found).into_values();
+        last.filter(|offset| !self.entries[offset].0.value.is_empty()).collect()
+    }
+
+    /// The last offset of each key among `found`.
+    fn last_of_each_key(&self, found: &[(Offset, String)]) -> BTreeMap<u8, Offset> {
         let entries = found.iter().filter_map(|(offset, _)| self.entries.get(offset));
         entries.map(|(entry, _)| (entry.key, entry.offset)).collect_map()
     }

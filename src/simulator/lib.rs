@@ -8,7 +8,8 @@
 //!    `course`: the steps, and whether there are a share group, two log directories, a compacted topic, tiered
 //!    storage, and the tasks of an `operator`.
 //! 2. [`world`] starts three nodes and the clients, and takes the steps: `faults` breaks things and brings them back,
-//!    and `aimed`, `directories` and `compaction` wait for the moments at which that hurts most.
+//!    and `aimed`, `directories` and `compaction` wait for the moments at which that hurts most. `absences` has
+//!    the faults that take long.
 //! 3. After each step, `replicas` and `metadata` inspect the nodes, and `tiering` the object store. `known`, `ledger`
 //!    and `deliveries` record what clients were told.
 //! 4. `healing` ends all faults. The cluster must serve every client again within bounded time.
@@ -24,7 +25,8 @@
 //!   Committed metadata never changes, and a topic whose creation was acknowledged is there.
 //! * The offsets that a coordinator gives never go back, unless it is cut off and does not know of its successor. A
 //!   transaction takes effect once, or not at all, and nobody sees its records before it ends.
-//! * A compacted topic has the last committed value of each key, on every replica, and shows no aborted one.
+//! * A compacted topic has the last committed value of each key, on every replica, and shows no aborted one and
+//!   no deleted one. The brokers' own comparison finds no difference, and no intact log counts as damaged.
 //! * A share group gets each committed record until it is accepted, rejected or at the delivery limit, and no aborted
 //!   one. Once an acceptance is confirmed, only a leader that does not know of its successor delivers the record again.
 //! * A record of a tiered topic leaves a disk only if a complete remote segment has it, and leaves the log only by
@@ -51,6 +53,7 @@
 //! not, nor does the order in which tokio wakes the tasks that wait for one value. Where a run depends on them, a seed
 //! may need several attempts.
 
+mod absences;
 mod aimed;
 mod clients;
 mod compaction;

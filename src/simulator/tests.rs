@@ -254,6 +254,20 @@ fn planted_journal_without_syncs_is_found() {
 }
 
 #[test]
+fn planted_snapshot_with_one_batch_is_found() {
+    let features = Features { single_node: true, ..Features::default() };
+    let round = &[Step::Wait, Step::RestartWithBatchesUnderWay];
+    must_find("snapshot-has-one-batch", features, round, "repeater");
+}
+
+#[test]
+fn planted_tombstones_that_go_by_time_are_found() {
+    let features = Features { compaction: true, ..Features::default() };
+    let round = &[Step::StayAway, Step::Wait, Step::Wait, Step::Wait, Step::Wait, Step::Wait];
+    must_find("tombstones-go-by-time", features, round, "ledger");
+}
+
+#[test]
 #[ignore = "takes minutes: each mistake needs up to a thousand runs"]
 fn planted_mistakes_are_found() {
     for planted in PLANTED {

@@ -30,6 +30,7 @@ impl World {
                 _ => {}
             }
         }
+        self.compare_replicas().await;
         if input != output {
             let at = input.iter().zip(&output).take_while(|(one, other)| one == other).count();
             self.event_log.find(format!(
@@ -68,7 +69,7 @@ impl World {
                 (self.shared.ledger.borrow_mut(), Vec::from_iter(found.clone()));
             ledger.check_whole("the last reader", Offset::MAX, &found);
             ledger.count_compacted(&found);
-            return ledger.last_of_each_key(&found).into_values().collect();
+            return ledger.last_values(&found);
         }
         let mut known = self.shared.known.borrow_mut();
         for (offset, value) in found {
@@ -86,8 +87,13 @@ impl World {
     pub(super) async fn check_copies(&self, place: &TopicPartition) {
         let (first, end) = (self.shared.known.borrow().deleted(place), self.known_end(place));
         for home in &self.homes {
-            let replica = home.node.as_ref().and_then(|node| node.replicas().find(place));
-            let Some(replica) = replica.filter(|it| it.is_in_sync(home.id)) else { continue };
+            let Some(node) = &home.node else { continue };
+            let image = node.image();
+            let partition = image.topics.partition(&place.topic, place.partition);
+            let is_in_sync = partition.is_some_and(|it| it.is_in_sync(home.id));
+            let Some(replica) = node.replicas().find(place).filter(|_| is_in_sync) else {
+                continue;
+            };
             // The healer may just have moved the replica away.
             let Ok(view) = replica.view().await else { continue };
             let (id, start, last) = (home.id, view.log_start_offset(), view.log_end_offset());

@@ -201,6 +201,7 @@ impl World {
         }
         self.replicas.check(&self.homes);
         self.metadata.check(&self.homes);
+        self.check_alarms();
         self.shared.deliveries.borrow_mut().check(|place| self.metadata.leader(place));
         if self.site.features.tiering {
             self.bucket.check(&self.homes, &self.replicas, &self.shared.known.borrow(), false);

@@ -12,6 +12,7 @@ pub(super) mod pipeliner;
 mod producer;
 mod reader;
 pub(super) mod records;
+pub(super) mod repeater;
 pub(super) mod topics;
 mod transactions;
 mod tuner;

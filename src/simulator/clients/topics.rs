@@ -94,8 +94,7 @@ fn creation(
         LEDGER => &[
             ("cleanup.policy", "compact"),
             ("segment.ms", *client.random.one(&["1500", "4000", "12000"])),
-            // Keeps tombstones and markers for a day: as in Kafka, a replica that is away for longer misses them.
-            ("delete.retention.ms", "86400000"),
+            ("delete.retention.ms", *client.random.one(&["3000", "3000", "86400000"])),
         ],
         PLUMS => &[("flush.messages", "1"), ("min.insync.replicas", "1")],
         _ => &[],

@@ -32,6 +32,7 @@ impl Disaster {
             self.receipts.borrow().compare(&place, &served, &aside, &reported);
             world.compare(&place, &served);
         }
+        world.compare_replicas().await;
         self.world.replicas.ignore(None);
         self.world.replicas.check_again(&self.world.homes);
         self.is_sound()

@@ -21,6 +21,16 @@ impl File for MemoryFile {
         Ok(read)
     }
 
+    fn read_cached_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
+        let mut state = self.state.lock();
+        state.cached_reads += 1;
+        if state.quirks.reads_short && state.cached_reads.is_multiple_of(17) {
+            return Ok(0);
+        }
+        drop(state);
+        self.read_at(buffer, position)
+    }
+
     fn pwritev(&self, slices: &mut [IoSlice<'_>], position: u64) -> io::Result<()> {
         let mut state = self.state.lock();
         state.check_node(self.node)?;
@@ -154,6 +164,18 @@ impl Files for MemoryFiles {
         }
         state.spring(Call::Rename, from);
         state.rename(Call::Rename, Renaming::Move(from.to_owned(), to.to_owned()))
+    }
+
+    fn link(&self, from: &Path, to: &Path) -> io::Result<()> {
+        let mut state = self.0.lock();
+        let node = state.file(from)?;
+        if !state.quirks.has_links {
+            return Err(io::ErrorKind::Unsupported.into());
+        }
+        if state.names.contains_key(to) {
+            return Err(io::ErrorKind::AlreadyExists.into());
+        }
+        state.rename(Call::Create, Renaming::Put(to.to_owned(), Name::File(node)))
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {

@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use names::{Name, Renaming, apply};
+use names::{Name, Renaming, apply, within};
 
 use super::File;
 use vltava_protocol::random::Random;
@@ -46,6 +46,18 @@ pub enum Call {
     Remove,
     /// Listing a directory.
     List,
+}
+
+/// The ways in which file systems and kernels differ.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Quirks {
+    /// Whether files can have hard links.
+    pub has_links: bool,
+    /// Whether a read from the page cache sometimes returns nothing in the middle of a file, as on Linux 5.10.
+    pub reads_short: bool,
+    /// Whether a power loss may leave a file with its new size, and the former content of its new blocks, as on ext4
+    /// with `data=writeback`.
+    pub leaves_stale_bytes: bool,
 }
 
 /// An unsynced change of content.
@@ -85,6 +97,9 @@ struct Trap {
 
 #[derive(Clone, Debug, Default)]
 struct State {
+    quirks: Quirks,
+    /// The number of reads from the page cache.
+    cached_reads: u64,
     nodes: HashMap<u64, Node>,
     names: BTreeMap<PathBuf, Name>,
     durable_names: BTreeMap<PathBuf, Name>,
@@ -177,6 +192,7 @@ impl State {
             renamings: self.renamings.clone(),
             next_node: self.next_node,
             now: self.now,
+            quirks: self.quirks,
             ..Self::default()
         }
     }
@@ -258,6 +274,29 @@ impl MemoryFiles {
     /// An empty file system.
     pub fn new() -> Self {
         Self::default()
+    }
+
+    /// An empty file system with these quirks.
+    pub fn with(quirks: Quirks) -> Self {
+        Self(Arc::new(Mutex::new(State { quirks, ..State::default() })))
+    }
+
+    /// Durably adds the directory `dir` of `other`, with its content.
+    pub fn copy_from(&self, other: &Self, dir: &Path) {
+        let (other, state) = (other.0.lock(), &mut *self.0.lock());
+        let first = state.next_node;
+        state.next_node += other.next_node;
+        for (path, name) in within(&other.names, dir) {
+            let name = match *name {
+                Name::Dir => Name::Dir,
+                Name::File(node) => {
+                    state.nodes.extend(other.nodes.get(&node).map(|it| (first + node, it.clone())));
+                    Name::File(first + node)
+                }
+            };
+            state.names.insert(path.clone(), name);
+            state.durable_names.insert(path.clone(), name);
+        }
     }
 
     /// The number of changes (writes, creations, renames, syncs …) so far.
@@ -440,6 +479,13 @@ impl MemoryFiles {
                 // A change is lost (0), torn (1) or whole.
                 let fate =
                     last.map_or_else(|| random.below(3), |last| (last + 1).saturating_sub(at));
+                if let Dirty::Write { position, bytes } = dirty
+                    && old.quirks.leaves_stale_bytes
+                    && !is_ordered
+                    && data.len() < position + bytes.len()
+                {
+                    data.resize(position + bytes.len(), 0xa5);
+                }
                 match (fate, dirty) {
                     (0, _) => {}
                     (1, Dirty::Write { position, bytes }) => {
@@ -470,6 +516,7 @@ impl MemoryFiles {
             durable_names,
             next_node: old.next_node,
             now: old.now,
+            quirks: old.quirks,
             ..State::default()
         };
         Self(Arc::new(Mutex::new(state)))

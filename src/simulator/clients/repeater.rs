@@ -1,0 +1,38 @@
+//! An idempotent producer that has not got the answers for five batches, and sends them again after a restart of the
+//! brokers. Each must be recognized.
+
+use bytes::Bytes;
+
+use super::producer::new_producer;
+use super::{Client, records};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::TopicPartition;
+
+/// Batches that are in the log, each with its value.
+pub(crate) struct Sent(Vec<(String, Bytes)>);
+
+/// Writes five batches of a new producer.
+pub(crate) async fn send(client: &mut Client) -> Option<Sent> {
+    let (id, now) = (new_producer(client).await?, client.clock.now());
+    let batch = |sequence| {
+        let value = format!("repeater-{id}/{sequence}");
+        let bytes = records::write(&[], [&value], (id, 0, sequence), false, now);
+        (value, bytes)
+    };
+    let sent = Sent((0..5).map(batch).collect());
+    deliver(client, &sent).await;
+    Some(sent)
+}
+
+/// Sends the batches, perhaps again. Then they must get the offsets that they have.
+pub(crate) async fn deliver(client: &mut Client, Sent(batches): &Sent) {
+    let place = TopicPartition::new("apples", 0);
+    for (value, bytes) in batches {
+        match client.deliver(&place, bytes.clone(), ErrorCode::is_retriable).await {
+            Ok(offset) => {
+                client.shared.known.borrow_mut().learn(&place, offset, value, "acknowledged")
+            }
+            Err(code) => client.shared.event_log.find(format!("{value} is refused with {code:?}")),
+        }
+    }
+}
