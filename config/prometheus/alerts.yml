@@ -142,6 +142,20 @@ groups:
           summary: "{{ $labels.instance }} has cut records that may have been acknowledged"
           description: "No consumer gets them. vltava cluster status names their folders, and docs/recovery.md says how to read them before they expire."
 
+      - alert: VltavaJournalLostRecords
+        expr: vltava_journal_losses > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} could not replay its journal completely"
+          description: "Partitions with one replica may have lost acknowledged records. See 'A journal is kept' in docs/recovery.md."
+
+      - alert: VltavaReplicasDiffer
+        expr: vltava_replica_differences > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has found partitions whose replicas have different records"
+          description: "Consumers get other records after a change of leader. vltava cluster status names the offsets and the brokers. See 'Replicas differ' in docs/recovery.md."
+
       - alert: VltavaStrayLogs
         expr: vltava_log_set_aside_bytes{kind="stray"} > 0
         for: 5m

@@ -156,6 +156,20 @@ tests:
           - {labels: '{alertname="VltavaRecordsAreSetAside", instance="a"}', value: 1}
           - {labels: '{alertname="VltavaStrayLogs", instance="b"}', value: 1}
 
+  - name: a journal that has lost records, and replicas that differ
+    interval: 1m
+    input_series:
+      - {series: 'vltava_journal_losses{instance="a"}', values: "2x5"}
+      - {series: 'vltava_journal_losses{instance="fine"}', values: "0x5"}
+      - {series: 'vltava_replica_differences{instance="b"}', values: "1x5"}
+      - {series: 'vltava_replica_differences{instance="fine"}', values: "0x5"}
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing", alertname=~"Vltava(Journal|ReplicasDiffer).*"})
+        eval_time: 4m
+        exp_samples:
+          - {labels: '{alertname="VltavaJournalLostRecords", instance="a"}', value: 1}
+          - {labels: '{alertname="VltavaReplicasDiffer", instance="b"}', value: 1}
+
   - name: a master key that is missing, one that Vault does not confirm, and one that is fine
     interval: 1m
     input_series:
