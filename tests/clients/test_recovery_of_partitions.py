@@ -7,11 +7,13 @@ import shutil
 from pathlib import Path
 
 from drills.diskless import is_shared
+from drills.mirror_cluster import batches_of
 from drills.takeover_load import read_all
-from support.node import until
+from support.node import stored_records, until
 from support.recipes import Site, recipes
 from support.stores import new_store
 from support.tiered_cluster import replicated
+from test_equal_replicas import with_checksum
 from test_recovery import write
 
 FIRST = f"orders-0/{0:020}.log"
@@ -174,3 +176,25 @@ def test_a_broker_without_its_key_hands_over_and_keeps_its_log(tmp_path: Path) -
         shows(site, ": well", "cluster status")
         assert count(site) == 190
         assert not any("damaged" in site.log(broker) for broker in keys)
+
+
+def test_a_replica_that_differs_is_copied_anew_and_both_copies_are_kept(tmp_path: Path) -> None:
+    with Site(tmp_path, "cbbb") as site:
+        create(site.start().ready(), "1:2:3")
+        site.stop(1)
+        batches = batches_of((site.data(1) / FIRST).read_bytes())
+        (site.data(1) / FIRST).write_bytes(b"".join(with_checksum(one.data[:-3] + b"??\0") for one in batches))
+        shows(site.start(1).ready(), r"Isr: \d,\d,\d")
+        site.tool("leader-election --election-type preferred --all-topic-partitions")
+        read, lead, replace, compare = recipes()["Replicas differ"]
+        assert "between broker 1 and brokers 2, 3" in site.shell(0, compare, 1)
+        shows(site, "(?s): degraded.*orders-0", "cluster status")
+        assert "??" in site.follow(read, [1]) and "??" not in site.follow(read, [2])
+        site.follow(lead)
+        shows(site, "Leader: 2")
+        (site.folder(1) / "tmp").mkdir()
+        site.follow(replace, [1])
+        shows(site.ready(), r"Isr: \d,\d,\d")
+        assert "1 equal, 0 different" in site.follow(compare)
+        shows(site, ": well", "cluster status")
+        assert count(site) == 100 and b"??" in stored_records(site.folder(1) / "tmp")

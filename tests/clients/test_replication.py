@@ -14,6 +14,7 @@ from support.web import tool
 
 PLAIN = {"retention.ms": -1}
 STREAMED = "vltava_replica_streamed_fetches_total"
+LOSSES = "vltava_journal_losses"
 
 
 @pytest.fixture
@@ -28,6 +29,10 @@ def nodes(tmp_path: Path) -> Iterator[Cluster]:
 def until_streamed(nodes: Cluster, broker: int) -> None:
     before = nodes.metric(broker, STREAMED)
     until(f"broker {broker} gets a stream", lambda: nodes.metric(broker, STREAMED) > before + 1)
+
+
+def status(nodes: Cluster) -> str:
+    return tool("cluster", "status", "-b", nodes.address).stdout
 
 
 def journal(nodes: Cluster, broker: int) -> bytes:
@@ -97,16 +102,37 @@ def test_the_journal_restores_a_segment_and_is_an_obstacle_for_kafka_until_a_cle
     assert "version=1" in identity.read_text().splitlines()
 
 
-def test_records_of_a_journal_that_does_not_fit_can_be_read(nodes: Cluster) -> None:
+def test_the_journal_wins_over_stale_bytes(nodes: Cluster) -> None:
     topic, server = nodes.create([2], settings=PLAIN), nodes.servers[2]
+    count = fill_journal(nodes, topic, 2)
+    server.kill()
+    [segment] = nodes.segments(topic, 2)
+    segment.write_bytes(segment.read_bytes()[:-10] + b"?" * 4000)
+    server.start()
+    nodes.until_up(2)
+    topic.until_led_by(2)
+    assert topic.read() == values(0, count)
+    assert nodes.metric(2, LOSSES) == 0
+
+
+def test_records_of_a_journal_that_does_not_fit_are_reported_and_can_be_read(nodes: Cluster) -> None:
+    topic, server = nodes.create([2], settings=PLAIN).produce(0, 1), nodes.servers[2]
     last = value(fill_journal(nodes, topic, 2) - 1)
     server.kill()
     [segment] = nodes.segments(topic, 2)
-    segment.write_bytes(segment.read_bytes()[:-10] + b"?" * 10)
+    segment.write_bytes(b"")
+    # The first checkpoint ends the replay.
+    server.settings["log.initial.task.delay.ms"] = 0
+    server.configure()
     server.start()
     until("the journal is replayed", lambda: list(nodes.directory.glob("2/*/journal.kept.????????")))
     [kept] = nodes.directory.glob("2/*/journal.kept.*.log")
     assert last.decode() in tool("dump-log", "--print-data-log", "--files", str(kept)).stdout
+    until("the loss is shown", lambda: "the journal could not be replayed completely" in status(nodes))
+    assert nodes.metric(2, LOSSES) > 0
+    for file in nodes.directory.glob("2/*/journal.kept.*"):
+        file.unlink()
+    until("the alarm ends", lambda: ": well" in status(nodes) and nodes.metric(2, LOSSES) == 0)
 
 
 def test_a_purge_reaches_the_journals(nodes: Cluster) -> None:
