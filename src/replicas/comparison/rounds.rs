@@ -7,6 +7,7 @@ use tokio::time::{Instant, sleep};
 
 use super::Comparer;
 use vltava_protocol::random::entropy;
+use vltava_protocol::types::TopicIdPartition;
 
 /// The first round begins this long after the start, when the node has caught up.
 const FIRST_AFTER: Duration = Duration::from_secs(10 * 60);
@@ -36,11 +37,22 @@ impl Comparer {
             for id in led {
                 sleep(PAUSE).await;
                 if let Some(replica) = self.table.get(&id).filter(|_| self.interval().is_some()) {
-                    self.compare(&replica, false).await;
+                    tokio::select! {
+                        biased;
+                        _ = self.compare(&replica, false) => {}
+                        () = self.until_unwanted(id) => {}
+                    }
                 }
                 self.look_again().await;
             }
             (since, wait_max) = (Instant::now(), Duration::MAX);
+        }
+    }
+
+    /// Waits until the rounds are switched off, or the replica has left this broker: one comparison may take hours.
+    async fn until_unwanted(&self, id: TopicIdPartition) {
+        while self.interval().is_some() && self.table.get(&id).is_some() {
+            sleep(LOOK_EVERY).await;
         }
     }
 
