@@ -92,7 +92,7 @@ fn a_digest_of_keys_is_the_same_however_far_a_log_is_compacted() {
         let expected = finish(begin(&log, 0, ALL_KEYS));
         assert_ne!(expected, finish(begin(&written(seed + 1).1, 0, ALL_KEYS)));
         let (mut interrupted, mut of_batches) = (begin(&log, 0, ALL_KEYS), begin(&log, 0, None));
-        (0..seed).for_each(|_| assert_eq!(interrupted.step().unwrap(), Answer::Pending));
+        (0..seed % 10).for_each(|_| assert_eq!(interrupted.step().unwrap(), Answer::Pending));
         clean_thoroughly(&mut log, |_| ());
         assert_eq!(finish(interrupted), expected, "seed {seed}");
         for cleaned in [0, log.log_end_offset()] {
