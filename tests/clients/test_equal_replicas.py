@@ -179,6 +179,16 @@ def test_a_missing_marker_is_found(nodes: Cluster, settings: dict[str, Any]) -> 
     assert code == 1 and "between broker 3 and brokers 1, 2" in said, said
 
 
+def test_a_comparison_on_request_needs_alter_on_the_cluster(tmp_path: Path) -> None:
+    settings = {"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer"}
+    with running(tmp_path, 2, **settings, **{"allow.everyone.if.no.acl.found": "true"}) as nodes:
+        topic = nodes.create([1, 2], settings=PLAIN).produce(0, 1)
+        until_equal(nodes, topic)
+        rights = ["--cluster", "--allow-principal", "User:*", "--operation", "ClusterAction", "--operation", "Describe"]
+        assert tool("acls", "-b", nodes.address, "--add", *rights).returncode == 0
+        until("it is refused", lambda: "needs the permission Alter on the cluster" in compare(nodes, topic)[1])
+
+
 def test_tiered_encrypted_and_moving_replicas_raise_no_alarm(tmp_path: Path) -> None:
     (keys := tmp_path / "keys").write_text(tool("master-keys", "new", "one").stdout)
     keys.chmod(0o600)
