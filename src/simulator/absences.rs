@@ -62,7 +62,8 @@ impl World {
         self.event_log.note(format!("node {id} copies {place} slowly"));
         throttle(&mut client, "20").await;
         if between_disks {
-            mover::ask(self.shared.clone(), id, *self.random.one(&DISKS), vec![place]).await;
+            let disk = *self.random.one(&DISKS);
+            mover::ask(self.shared.clone(), id, disk, vec![place]).await;
         } else {
             let all = Vec::from_iter(1..=NODES);
             self.reassign(&mut client, all.iter().copied().filter(|it| *it != id).collect()).await;
