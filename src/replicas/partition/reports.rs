@@ -1,4 +1,4 @@
-//! Tells the controller of the [status](super::status) of this node's replicas, by their log directories (KIP-858).
+//! Tells the controller of the [status] of this node's replicas, by their log directories (KIP-858).
 //!
 //! The controller elects a replica only while its directory works, and the next start looks for the records there. So
 //! no report may get lost: the manager compares the metadata with the replicas after each change and every few seconds,
