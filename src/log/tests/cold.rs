@@ -3,6 +3,10 @@
 use std::time::{Duration, Instant};
 
 use super::*;
+use crate::cache::Limits;
+use crate::files::memory::Quirks;
+use crate::files::page_cache::cached_only;
+use crate::manager::LogManager;
 use crate::names;
 
 const BATCHES: i64 = 12;
@@ -219,4 +223,20 @@ fn a_repair_is_abandoned_after_errors_but_not_for_waiting() {
     assert!(goes_on(30), "they came before the repair");
     assert!((0..100).all(|_| goes_on(31)), "a quota may hold the records back for long");
     assert!(!goes_on(40));
+}
+
+#[test]
+fn a_short_read_from_the_page_cache_is_a_miss_and_not_the_end_of_the_file() {
+    let early_ends = |planted| {
+        vltava_runtime::faults::plant_here(planted);
+        let files = MemoryFiles::with(Quirks { reads_short: true, ..Quirks::default() });
+        files.create_dir(Path::new("/logs")).unwrap();
+        let logs = LogManager::open(Arc::new(files), &["/logs".into()], Limits::default()).unwrap();
+        let file = logs.files().create(Path::new("/logs/records")).unwrap();
+        file.write_at(&[1; 100], 0).unwrap();
+        let reads = (0..100).filter_map(|at| cached_only(|| file.read_at(&mut [0], at)));
+        reads.filter(|read| matches!(read, Ok(0))).count()
+    };
+    assert!(early_ends(Some("short-read-is-end")) > 0, "no read was short");
+    assert_eq!(early_ends(None), 0);
 }
