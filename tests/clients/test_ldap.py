@@ -124,6 +124,15 @@ def test_known_users_go_on_in_an_outage_and_no_stranger_comes_in(tmp_path: Path,
         assert "-secret" not in log_of(node)
 
 
+def test_a_server_that_lacks_the_users_is_not_the_last_word(tmp_path: Path, directory: Directory) -> None:
+    with Directory(tmp_path / "first") as first:
+        first.change(user("alice").partition(",")[2], "changetype: modrdn", "newrdn: ou=later", "deleteoldrdn: 1")
+        urls = {"ldap.java.naming.provider.url": f"ldap://127.0.0.1:{first.port} ldap://127.0.0.1:{directory.port}"}
+        with node_of(tmp_path, directory.settings() | urls) as node:
+            allow(node, "staff")
+            assert status(node, "alice:alice-secret") == 200
+
+
 def test_a_cut_list_and_an_old_answer_let_nobody_in(tmp_path: Path, directory: Directory) -> None:
     with node_of(tmp_path, directory.settings("limited") | QUICK | {"ldap.retry.timeout.ms": 3000}) as node:
         allow(node, "many-1")

@@ -171,15 +171,20 @@ impl Directory {
 
     /// Finds a user, on the `open` connection or else on any server. Leaves the connection there if it is still usable.
     async fn look_up(&self, open: &mut Option<Connection>, name: &str) -> Result<Answer, Trouble> {
-        let mut attempts = self.servers.attempts(&self.settings);
+        let (mut attempts, mut unusable) = (self.servers.attempts(&self.settings), None);
         loop {
             let mut connection = match open.take() {
                 Some(connection) => connection,
-                None => attempts.for_searches().await?,
+                None => match (attempts.for_searches().await, &unusable) {
+                    (Err(_), Some(why)) => return Err(attempts.give_up(String::clone(why))),
+                    (connection, _) => connection?,
+                },
             };
             let found = lookup::user(&mut connection, &self.settings, name).await;
             match found.inspect_err(|trouble| self.servers.dependency.failed(trouble.text())) {
                 Err(Trouble::Outage(why)) => attempts.errors.push(why),
+                // It may be this server alone: one that is being filled again lacks the base.
+                Err(Trouble::Unusable(why)) => unusable = Some(why),
                 outcome => {
                     *open = outcome.is_ok().then_some(connection);
                     return outcome;

@@ -89,6 +89,12 @@ impl Attempts<'_> {
         }
     }
 
+    /// Ends a question that no server has answered usably. The next one starts where this one did.
+    pub(super) fn give_up(&self, why: String) -> Trouble {
+        self.servers.preferred.store(self.first, Ordering::Relaxed);
+        Trouble::Unusable(why)
+    }
+
     /// Connects to the next server that answers, and binds for searches.
     pub(super) async fn for_searches(&mut self) -> Result<Connection, Trouble> {
         let Some((name, secret)) = &self.settings.account else { return self.connect(None).await };
