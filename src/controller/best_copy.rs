@@ -62,7 +62,8 @@ pub(crate) struct Candidate {
 
 /// The leader by the table in this file's header; none while the election must wait.
 pub(crate) fn choose(all: &[Candidate], election: Election) -> Option<NodeId> {
-    let end = |one: &Candidate| one.holding?.end();
+    let own_end = |one: &Candidate| one.holding?.end();
+    let end = |one: &Candidate| Some(own_end(one)?.among(all.iter().filter_map(own_end)));
     let can_serve = |one: &Candidate| matches!(one.holding, Some(Holding::Log(_)));
     let serving: Vec<_> = all.iter().filter(|one| one.may_lead).collect();
     // Of equal copies the first in the list wins, which is the preferred leader.

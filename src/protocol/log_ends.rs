@@ -21,6 +21,15 @@ pub struct LogEnd {
     pub offset: Offset,
 }
 
+impl LogEnd {
+    /// The end by which this log is compared with `others`. A log that retention has emptied may have lost its epochs
+    /// in a crash. All before its end was committed, so it is as good as any copy that ends no later.
+    pub fn among(self, others: impl Iterator<Item = Self>) -> Self {
+        let shorter = others.filter(|other| self.epoch == NONE && other.offset <= self.offset);
+        Self { epoch: shorter.map(|other| other.epoch).fold(self.epoch, LeaderEpoch::max), ..self }
+    }
+}
+
 /// The records that a replica has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Holding {

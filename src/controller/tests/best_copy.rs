@@ -68,6 +68,9 @@ fn the_latest_epoch_wins_and_then_the_longest_log() {
         (log(0, 500), log(0, 1_000), 2),
         (log(0, 1_000), log(1, 500), 2),
         (log(0, 9), log(0, 9), 1),
+        // Retention has emptied the second log, and a crash has taken its epochs.
+        (log(3, 1), log(NONE, 4), 2),
+        (log(0, 5), log(NONE, 4), 1),
         (unserved(9), log(0, 9), 2),
         (unserved(10), log(0, 9), 1),
         (Holding::Nothing, log(0, 9), 2),
