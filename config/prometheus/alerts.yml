@@ -156,6 +156,14 @@ groups:
           summary: "{{ $labels.instance }} has found partitions whose replicas have different records"
           description: "Consumers get other records after a change of leader. vltava cluster status names the offsets and the brokers. See 'Replicas differ' in docs/recovery.md."
 
+      - alert: VltavaMaskedReadersWait
+        expr: vltava_masked_reader_waiting_offset
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "Readers of masked fields wait in partition {{ $labels.partition }} of {{ $labels.topic }}"
+          description: "A record there names a schema that the registry lacks. vltava cluster status has the offset and the reason. See docs/masked-fields.md."
+
       - alert: VltavaStrayLogs
         expr: vltava_log_set_aside_bytes{kind="stray"} > 0
         for: 5m

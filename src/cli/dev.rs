@@ -26,6 +26,8 @@ const REGISTRY_PORT: u16 = 8081;
 const CONSOLE_PORT_FILE: &str = "console.port";
 /// The line that is printed after Ctrl-C. With thousands of partitions a shutdown takes seconds.
 pub(super) const STOPPING: &str = "stopping: the logs are being closed, which may take a while\n";
+/// A new cluster keeps what is deleted for six hours.
+pub(super) const UNDO: &str = "undo.initial.window.ms=21600000";
 /// The filters of the log with `--log`, and without it.
 const LOG: &str = "info,sled=warn,actix=warn";
 const PROBLEMS: &str = "warn";
@@ -143,6 +145,7 @@ fn prepare(options: &Options) -> Result<(Config, Option<PathBuf>), Error> {
         ),
         format!("console.listener=127.0.0.1:{console}"),
         format!("schema.registry.listener=127.0.0.1:{registry}"),
+        UNDO.to_owned(),
     ];
     let (mut users, mut client, mut secured) = (Vec::new(), None, Vec::new());
     if options.secure {

@@ -234,6 +234,7 @@ fn settings(id: u16, (broker, controller): (u16, u16), nodes: u16) -> Vec<String
         "controller.listener.names=CONTROLLER".to_owned(),
         format!("default.replication.factor={factor}"),
         format!("min.insync.replicas={min_isr}"),
+        dev::UNDO.to_owned(),
     ];
     own.into_iter().chain(dev::coordinator_settings(factor, min_isr)).collect()
 }

@@ -28,6 +28,7 @@ use vltava_protocol::wire::messages::find_coordinator::FindCoordinatorRequest;
 use vltava_protocol::wire::messages::metadata::{
     MetadataRequest, MetadataRequestTopic, MetadataResponse,
 };
+use vltava_runtime::together::together;
 
 const BACKOFF: Backoff = Backoff::new(100, 1_000);
 /// How long a connection attempt runs before another node is tried in parallel. Most logins finish sooner, so a wrong
@@ -76,7 +77,7 @@ pub struct Cluster {
     /// The nodes of the latest metadata.
     nodes: BTreeMap<NodeId, Node>,
     /// The open connections, keyed by address because a bootstrap server is also a node.
-    connections: HashMap<String, Arc<Connection>>,
+    connections: BTreeMap<String, Arc<Connection>>,
     /// The leaders in the latest metadata of each partition; −1 without a leader.
     leaders: HashMap<TopicPartition, NodeId>,
     /// The highest leader epoch that metadata has named for each partition.
@@ -106,7 +107,7 @@ impl Cluster {
             settings,
             deadline,
             nodes: BTreeMap::new(),
-            connections: HashMap::new(),
+            connections: BTreeMap::new(),
             leaders: HashMap::new(),
             leader_epochs: HashMap::new(),
             topic_ids: HashMap::new(),
@@ -147,6 +148,11 @@ impl Cluster {
     /// timed out on it.
     fn connected(&self, address: &str) -> Option<&Arc<Connection>> {
         self.connections.get(address).filter(|known| known.is_open() && !known.is_late())
+    }
+
+    /// Whether there is an open connection to a node of the latest metadata.
+    pub(crate) fn is_connected(&self, id: NodeId) -> bool {
+        self.nodes.get(&id).is_some_and(|node| self.connected(&node.address()).is_some())
     }
 
     /// A connection to `address`, which need not be known from metadata.
@@ -268,6 +274,40 @@ impl Cluster {
         self.connect(&address).await
     }
 
+    /// Sends a request to these nodes of the latest metadata, all at once. Each has `limit` to connect and to answer.
+    /// The connections to those that fail are closed, so that later requests go to the others.
+    pub async fn ask_each<R: Request>(
+        &mut self,
+        ids: &[NodeId],
+        request: &R,
+        limit: Duration,
+    ) -> Vec<(NodeId, Result<R::Response, ClientError>)> {
+        let asking = ids.iter().map(|id| {
+            let address = self.nodes.get(id).map(Node::address).unwrap_or_default();
+            let known = self.connections.remove(&address);
+            let known = known.filter(|known| known.is_open() && !known.is_late());
+            let settings = self.settings.clone();
+            timeout(limit, async move {
+                let connection = match known {
+                    Some(known) => known,
+                    None => Arc::new(Connection::open(&address, settings).await?),
+                };
+                Ok((connection.ask(request).await?, address, connection))
+            })
+        });
+        let outcomes = together(asking).await;
+        let mut answers = Vec::new();
+        for (id, outcome) in ids.iter().zip(outcomes) {
+            let late = |_| Err(ClientError::Timeout(format!("no answer in {} s", limit.as_secs())));
+            let answer = outcome.unwrap_or_else(late).map(|(answer, address, connection)| {
+                self.connections.insert(address, connection);
+                answer
+            });
+            answers.push((*id, answer));
+        }
+        answers
+    }
+
     /// The brokers in the latest metadata.
     pub fn nodes(&self) -> impl Iterator<Item = &Node> {
         self.nodes.values()
@@ -324,7 +364,6 @@ impl Cluster {
         topics: Option<&[String]>,
         allow_auto_topic_creation: bool,
     ) -> Result<MetadataResponse, ClientError> {
-        let is_whole = topics.is_none();
         let topics = topics.map(|topics| {
             let named = |name: &String| MetadataRequestTopic {
                 name: Some(name.clone()),
@@ -333,8 +372,16 @@ impl Cluster {
             topics.iter().map(named).collect()
         });
         let request = MetadataRequest { topics, allow_auto_topic_creation, ..Default::default() };
-        let answer = self.ask(&request).await?;
-        if is_whole {
+        self.ask_metadata(&request).await
+    }
+
+    /// As [`Cluster::metadata`], for any such request.
+    pub(crate) async fn ask_metadata(
+        &mut self,
+        request: &MetadataRequest,
+    ) -> Result<MetadataResponse, ClientError> {
+        let answer = self.ask(request).await?;
+        if request.topics.is_none() {
             // The console runs for years, so entries of deleted topics must not pile up.
             self.leaders.clear();
             self.leader_epochs.clear();
@@ -359,6 +406,14 @@ impl Cluster {
         let answer = self.call(&request).await?;
         self.remember_nodes(&answer);
         Ok(answer)
+    }
+
+    /// The cluster and all of its registered brokers. Kafka 3.9 does not name those that are fenced.
+    pub async fn registered(&mut self) -> Result<DescribeClusterResponse, ClientError> {
+        match self.describe(false, true).await {
+            Err(ClientError::Unsupported(_)) => self.describe(false, false).await,
+            described => described,
+        }
     }
 
     pub(super) fn remember_nodes(&mut self, answer: &DescribeClusterResponse) {

@@ -22,6 +22,7 @@
 //! * `security.rs`: its TLS and login.
 //! * `cluster.rs` finds leaders and coordinators, and retries.
 //! * `admin/`: typed administration, a file for each subject, such as `admin/topics.rs`.
+//! * `health/` surveys a cluster, and judges it.
 //! * `undo/` plans an undo.
 
 pub mod admin;
@@ -32,6 +33,7 @@ mod controllers;
 mod failure;
 pub mod fetch;
 pub mod healer;
+pub mod health;
 pub mod identity;
 pub mod internal_topic;
 pub mod membership;

@@ -196,6 +196,7 @@ accessors! {
     pub request_timeout_ms: i32 = "request.timeout.ms";
     pub num_network_threads: i32 = "num.network.threads";
     pub serving_threads: i32 = "serving.threads";
+    pub undo_initial_window_ms: i64 = "undo.initial.window.ms";
     pub undo_window_ms: i64 = "undo.window.ms";
     pub undo_purge_orders: list = "undo.purge.orders";
     pub log_aside_reserved_bytes: i64 = "log.aside.reserved.bytes";

@@ -15,6 +15,9 @@ const MIN_IN_SYNC: &str = "min.insync.replicas";
 const FACTOR: &str = "default.replication.factor";
 const PARTITIONS: &str = "num.partitions";
 
+/// The setting that pauses all deletions.
+pub const PAUSED: &str = "deletions.paused";
+
 /// The settings that the active controller applies, besides the rules for topics.
 const OF_CONTROLLERS: &[&str] = &[
     FACTOR,

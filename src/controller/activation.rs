@@ -4,12 +4,12 @@
 //! If the metadata version has transactions (KIP-868, 3.6), the first records form one: if the controller dies in
 //! between, its successor aborts it, and nothing remains.
 
-use vltava_metadata::configs::ResourceType;
+use vltava_config::Config;
 use vltava_metadata::features::{ELR_VERSION, METADATA_VERSION};
-use vltava_metadata::{Image, MetadataVersion};
+use vltava_metadata::{Image, MetadataVersion, own_settings};
+use vltava_protocol::undo::WINDOW;
 use vltava_protocol::wire::stored::metadata::{
-    AbortTransactionRecord, BeginTransactionRecord, ConfigRecord, EndTransactionRecord,
-    MetadataRecord,
+    AbortTransactionRecord, BeginTransactionRecord, EndTransactionRecord, MetadataRecord,
 };
 use vltava_raft::events::VersionedRecord;
 
@@ -19,12 +19,12 @@ const BOOTSTRAP: &str = "Bootstrap records";
 
 /// The first records of an active controller, given the state `image`.
 ///
-/// `bootstrap` are the records that the cluster was formatted with, `isr_min` is `min.insync.replicas` in this node's
-/// configuration file, and `open_transaction` says that the log ends within a metadata transaction.
+/// `bootstrap` are the records that the cluster was formatted with, `config` has the settings that a new cluster
+/// stores, and `open_transaction` says that the log ends within a metadata transaction.
 pub(crate) fn records(
     image: &Image,
     bootstrap: &[VersionedRecord],
-    isr_min: i32,
+    config: &Config,
     open_transaction: bool,
 ) -> Vec<VersionedRecord> {
     let mut records = Vec::new();
@@ -45,16 +45,16 @@ pub(crate) fn records(
         records.push((MetadataRecord::BeginTransaction(begin), 0));
     }
     records.extend_from_slice(bootstrap);
+    let setting = |name: &str, value: String| {
+        (MetadataRecord::Config(own_settings::record(name.to_owned(), Some(value))), 0)
+    };
     if level(bootstrap, ELR_VERSION) > 0 {
         // Eligible leader replicas need one `min.insync.replicas` for the whole cluster. From now on the value in the
         // brokers' files is ignored.
-        let config = ConfigRecord {
-            resource_type: ResourceType::BROKER.0,
-            name: "min.insync.replicas".to_owned(),
-            value: Some(isr_min.to_string()),
-            ..Default::default()
-        };
-        records.push((MetadataRecord::Config(config), 0));
+        records.push(setting("min.insync.replicas", config.min_insync_replicas().to_string()));
+    }
+    if config.undo_initial_window_ms() > 0 && !config.originals().contains_key(WINDOW) {
+        records.push(setting(WINDOW, config.undo_initial_window_ms().to_string()));
     }
     if transaction {
         records.push((MetadataRecord::EndTransaction(EndTransactionRecord::default()), 0));

@@ -19,13 +19,16 @@ use vltava_config::topic_rules::Topic;
 use vltava_metadata::placement;
 use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::{ApiError, ErrorCode};
+use vltava_protocol::extensions::setting::UNDO_SOURCE;
 use vltava_protocol::types::{LeaderEpoch, METADATA_TOPIC, NodeId, PartitionId, TopicId};
 use vltava_protocol::undo::Source;
 use vltava_protocol::wire::messages::create_topics::{
     CreatableTopic, CreatableTopicConfigs, CreatableTopicResult, CreateTopicsRequest,
     CreateTopicsResponse,
 };
-use vltava_protocol::wire::stored::metadata::{MetadataRecord, PartitionRecord, TopicRecord};
+use vltava_protocol::wire::stored::metadata::{
+    MetadataRecord, PartitionRecord, RemoveTopicRecord, TopicRecord,
+};
 use vltava_quotas::Permits;
 use vltava_raft::events::VersionedRecord;
 
@@ -122,12 +125,19 @@ impl Machine {
         shown: &mut DefaultConfigsCache,
     ) -> Result<(CreatableTopicResult, Vec<VersionedRecord>), ApiError> {
         // The quota comes last, so that a topic that is refused for another reason costs the client nothing.
-        self.check_name(&topic.name)?;
+        let is_restored = stamp.is_some() && topic.configs.iter().any(|it| it.name == UNDO_SOURCE);
+        if !is_restored {
+            self.check_name(&topic.name)?;
+        }
         let mut overrides = overrides(topic)?;
         let source = match stamp {
-            Some(_) => self.take_source(&topic.name, &mut overrides)?,
+            Some(stamp) => self.take_source(&topic.name, &mut overrides, stamp)?,
             None => None,
         };
+        let namesake = source.as_ref().and_then(|source| source.namesake);
+        if is_restored && namesake.is_none() {
+            self.check_name(&topic.name)?;
+        }
         let config_records = self.topic_config_records(&topic.name, &overrides)?;
         let mut partitions = self.new_partitions(topic)?;
         debug_assert!(!partitions.is_empty(), "{} would have no partitions", topic.name);
@@ -148,7 +158,10 @@ impl Machine {
         let configs = shown.of(&overrides, || self.effective_topic_configs(&overrides));
         let result = created(topic, topic_id, configs, &partitions);
         let topic_record = TopicRecord { name: topic.name.clone(), topic_id, ..Default::default() };
-        let mut records = vec![(MetadataRecord::Topic(topic_record), 0)];
+        let removal = |topic_id| RemoveTopicRecord { topic_id, ..Default::default() };
+        let mut records =
+            Vec::from_iter(namesake.map(|id| (MetadataRecord::RemoveTopic(removal(id)), 0)));
+        records.push((MetadataRecord::Topic(topic_record), 0));
         records.extend(config_records);
         records.extend(
             (0..).zip(&partitions).map(|(index, new)| self.partition_record(topic_id, index, new)),
@@ -161,7 +174,7 @@ impl Machine {
 
     /// Checks that no topic has this name, nor one that differs only in `.` and `_`, which are the same in names of
     /// metrics.
-    fn check_name(&self, name: &str) -> Result<(), ApiError> {
+    pub(crate) fn check_name(&self, name: &str) -> Result<(), ApiError> {
         if self.topic(name).is_some() {
             return Err(ApiError::new(
                 ErrorCode::TopicAlreadyExists,

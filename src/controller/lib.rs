@@ -65,7 +65,7 @@
 //!
 //! * `masks.rs` guards masked tags.
 //! * `mirrors.rs`: the phases of mirrored topics.
-//! * `undo.rs` records destructive acts.
+//! * `undo/` records destructive acts, and lets deleted topics return.
 
 pub mod actor;
 pub mod client;

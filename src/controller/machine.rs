@@ -203,9 +203,13 @@ impl Machine {
 
     /// The first records of an active controller; `bootstrap` if the log is empty.
     pub(crate) fn activation_records(&self, bootstrap: &[VersionedRecord]) -> Vec<VersionedRecord> {
-        let isr_min = self.settings.config.min_insync_replicas();
         let committed = self.transaction.as_ref().unwrap_or(self.image());
-        let first = activation::records(committed, bootstrap, isr_min, self.transaction.is_some());
+        let first = activation::records(
+            committed,
+            bootstrap,
+            &self.settings.config,
+            self.transaction.is_some(),
+        );
         [first, copies::catch_up(committed)].concat()
     }
 
@@ -218,7 +222,7 @@ impl Machine {
     ) -> Decision<ControllerReply> {
         let decision = self.decide_by_kind(request, context, now);
         let deletes_by_name = matches!(request, ControllerRequest::IncrementalAlterConfigs(_));
-        let acts = self.record_acts(&decision.records, context, now);
+        let acts = self.record_acts(request, &decision.records, context, now);
         let mut records = copies::with_copies(self.image(), decision.records, deletes_by_name);
         records.extend(acts);
         Decision { records, ..decision }

@@ -139,6 +139,8 @@ impl GroupMachine {
                 return partition_response(partition, None, ErrorCode::UnstableOffsetCommit);
             }
             let found = offsets.and_then(|topics| topics.get(topic)?.get(&partition));
+            let deleted = self.deleted_topics.get(topic);
+            let found = found.filter(|known| !deleted.is_some_and(|it| it.takes(known.topic_id)));
             partition_response(
                 partition,
                 found.filter(|known| is_same_topic(known.topic_id, topic_id)),

@@ -31,7 +31,7 @@ use crate::offsets::Committed;
 use crate::records;
 use crate::step::Step;
 use vltava_metadata::Image;
-use vltava_protocol::types::{Millis, OFFSETS_TOPIC, TopicId};
+use vltava_protocol::types::{Millis, OFFSETS_TOPIC, PartitionId, TopicId};
 use vltava_protocol::undo::How;
 
 /// The pause between two batches of tombstones. The partition writes them on the same thread, which serves connections
@@ -56,12 +56,14 @@ pub(super) struct DeletedTopic {
     /// Whether the shard has seen the deletion. Then offsets without a topic id belong to the deleted topic; otherwise
     /// they may belong to the current one.
     was_seen: bool,
+    /// Whether its offsets were handed on for `vltava undo`.
+    is_noted: bool,
 }
 
 impl DeletedTopic {
     /// Whether an offset that was committed for this topic id belongs to the deleted topic. The id is zero if it is not
     /// known.
-    fn takes(self, committed_for: TopicId) -> bool {
+    pub(super) fn takes(self, committed_for: TopicId) -> bool {
         match self.id_now {
             Some(_) if committed_for.is_zero() => self.was_seen,
             id_now => id_now != Some(committed_for),
@@ -123,9 +125,11 @@ impl GroupMachine {
         let gone = self.offsets.topics().filter_map(|topic| {
             let id_now = topics.id(topic);
             let is_gone = before.topics.id(topic).is_some_and(|id| id_now != Some(id));
-            is_gone.then(|| (topic.clone(), DeletedTopic { id_now, was_seen: true }))
+            is_gone
+                .then(|| (topic.clone(), DeletedTopic { id_now, was_seen: true, is_noted: false }))
         });
         self.deleted_topics.extend(gone);
+        self.deleted_topics.iter_mut().for_each(|(topic, what)| what.id_now = topics.id(topic));
     }
 
     /// Finds deleted topics with offsets after loading: they were deleted while the shard did not run.
@@ -135,7 +139,8 @@ impl GroupMachine {
         if topics.id(OFFSETS_TOPIC).is_none() {
             return;
         }
-        let gone = |topic| DeletedTopic { id_now: topics.id(topic), was_seen: false };
+        let gone =
+            |topic| DeletedTopic { id_now: topics.id(topic), was_seen: false, is_noted: false };
         let unknown = self.offsets.topics().filter(|topic| topics.id(topic).is_none());
         let committed = self.offsets.groups().flat_map(|(_, topics)| topics);
         let replaced = committed.filter(|(topic, partitions)| {
@@ -145,8 +150,12 @@ impl GroupMachine {
         self.deleted_topics.extend(all.map(|topic| (topic.clone(), gone(topic))));
     }
 
-    /// Writes tombstones for the offsets of a deleted topic.
-    fn expire_topic(&self, topic: &str, what: DeletedTopic, step: &mut Step) {
+    /// The groups and partitions that have offsets of a deleted topic.
+    fn offsets_of<'a>(
+        &'a self,
+        topic: &'a str,
+        what: DeletedTopic,
+    ) -> BTreeSet<(&'a Arc<str>, PartitionId)> {
         let mut gone = BTreeSet::new();
         if what.takes(TopicId::ZERO) {
             // Pending offsets are removed too, however their transaction ends.
@@ -157,7 +166,12 @@ impl GroupMachine {
             let old = old.filter(|(_, committed)| what.takes(committed.topic_id));
             gone.extend(old.map(|(partition, _)| (group_id, *partition)));
         }
-        for (group_id, partition) in gone {
+        gone
+    }
+
+    /// Writes tombstones for the offsets of a deleted topic.
+    fn expire_topic(&self, topic: &str, what: DeletedTopic, step: &mut Step) {
+        for (group_id, partition) in self.offsets_of(topic, what) {
             if step.is_full() {
                 return;
             }
@@ -175,7 +189,23 @@ impl GroupMachine {
 
     /// Writes tombstones for the offsets of deleted topics, as many as one batch holds.
     pub(super) fn expire_deleted_topics(&mut self, step: &mut Step) {
-        let before = step.out.records.len();
+        let mut lost = Vec::new();
+        for (topic, what) in self.deleted_topics.iter().filter(|(_, what)| !what.is_noted) {
+            let places = self.offsets_of(topic, *what).into_iter();
+            lost.extend(
+                places.map(|(group, partition)| {
+                    (group.to_string(), topic.to_string(), partition, None)
+                }),
+            );
+        }
+        self.deleted_topics.values_mut().for_each(|what| what.is_noted = true);
+        let noting = self.report_changes(lost, How::WithTopic, &Sender::default());
+        self.noting.push(noting);
+        self.noting.retain(|note| note.strong_count() > 0);
+        // Otherwise a crash could leave neither the offsets nor the note on them.
+        if !self.noting.is_empty() {
+            return step.wake(Timer::DeletedTopics, PAUSE_MS);
+        }
         while let Some((topic, what)) = self.deleted_topics.pop_first() {
             self.expire_topic(&topic, what, step);
             if step.is_full() {
@@ -184,7 +214,6 @@ impl GroupMachine {
                 break;
             }
         }
-        self.report(&step.out.records[before..], How::WithTopic, &Sender::default());
     }
 }
 

@@ -72,6 +72,7 @@ mod rebalance;
 mod records;
 mod replay;
 pub mod request;
+mod restoring;
 pub mod settings;
 pub mod share;
 mod step;

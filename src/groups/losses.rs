@@ -1,23 +1,22 @@
-//! Logs the offsets that a decision destroys, hands them on for `vltava undo`, and takes back those of a topic that
-//! returns.
+//! Logs the offsets that a decision destroys, and hands them on for `vltava undo`.
 //!
 //! On the wire, a reset is a commit like that of a consumer without membership. It counts as a reset if it comes from
 //! an admin client, moves an offset back, or replaces one from the time when the group had members.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
-use crate::commit::write_offsets;
 use crate::machine::{Group, GroupMachine};
 use crate::offsets::Committed;
 use crate::records::{self, Entry};
 use crate::request::{GroupReply, GroupRequest};
 use vltava_coordinator::{Decision, Machine, StoredRecord, Ticket};
-use vltava_protocol::types::{Millis, Offset};
-use vltava_protocol::undo::{How, LostOffsets, Position};
+use vltava_protocol::types::{Millis, Offset, PartitionId};
+use vltava_protocol::undo::{How, LostOffsets, Position, Restoring};
 
-/// Takes the offsets that one decision destroys. It must not wait.
-pub type Keep = Arc<dyn Fn(Vec<LostOffsets>) + Send + Sync>;
+/// Takes a group of the shard, and the offsets that one decision destroys. It must not wait. Its result lives
+/// until they are on the disk.
+pub type Keep = Arc<dyn Fn(&str, Vec<LostOffsets>) -> Weak<()> + Send + Sync>;
 
 /// The sender of a request that may destroy offsets.
 #[derive(Clone, Debug, Default)]
@@ -28,6 +27,10 @@ pub struct Sender {
     pub is_admin: bool,
     /// Whether it commits for a topic that is being restored, and may not exist yet.
     pub restores: bool,
+    /// The details of that; none from the tool of 0.2.0.
+    pub restoring: Option<Restoring>,
+    /// The id of the act that the request takes back.
+    pub undoes: Option<String>,
 }
 
 impl GroupMachine {
@@ -46,21 +49,13 @@ impl GroupMachine {
     ) -> Decision<Self> {
         let how = match request {
             // Members may be there, but they cannot have read the topic unless they have committed for its id.
-            GroupRequest::CommitOffsets { mut request, .. }
+            GroupRequest::CommitOffsets { request, .. }
                 if sender.restores
                     && records::is_writable(&request.group_id)
                     && !matches!(self.groups.get(&*request.group_id), Some(Group::Share(_))) =>
             {
-                for topic in &mut request.topics {
-                    let id = self.image.topics.id(&topic.name);
-                    topic.partitions.retain(|it| {
-                        let known =
-                            self.offsets.get(&request.group_id, &topic.name, it.partition_index);
-                        known.is_none_or(|known| Some(known.topic_id) != id)
-                    });
-                }
                 let mut step = self.step(now);
-                let response = write_offsets(&request.group_id, &request, None, &mut step);
+                let response = self.restore_offsets(request, sender.restoring, &mut step);
                 step.reply(ticket, GroupReply::CommitOffsets(response));
                 return step.out;
             }
@@ -74,13 +69,31 @@ impl GroupMachine {
 
     /// Reports the offsets that `records` will replace.
     pub(super) fn report(&self, records: &[StoredRecord], how: How, sender: &Sender) {
+        let changes = records.iter().filter_map(|record| match records::parse(record).ok()? {
+            Entry::Offset { group, topic, partition, value } => {
+                Some((group, topic, partition, value.map(|value| value.at(0).offset)))
+            }
+            _ => None,
+        });
+        self.report_changes(changes.collect(), how, sender);
+    }
+
+    /// Reports the offsets of these groups, topics and partitions, each with the one that replaces it.
+    pub(super) fn report_changes(
+        &self,
+        changes: Vec<(String, String, PartitionId, Option<Offset>)>,
+        how: How,
+        sender: &Sender,
+    ) -> Weak<()> {
         let mut groups = BTreeMap::<String, (bool, Vec<Position>)>::new();
-        for entry in records.iter().filter_map(|record| records::parse(record).ok()) {
-            let Entry::Offset { group, topic, partition, value } = entry else { continue };
-            let after = value.map(|value| value.at(0).offset);
+        for (group, topic, partition, after) in changes {
             let known = self.offsets.get(&group, &topic, partition);
+            // A step of undo always leaves a note, by which its act is known as undone.
+            let none = sender.undoes.as_ref().map(|_| Committed::now(-1, -1, None, 0));
+            let known = known.or(none.as_ref());
             let Some(known) = known.filter(|known| Some(known.offset) != after) else { continue };
-            let is_loss = sender.is_admin || !self.is_progress(&group, known, after);
+            let is_loss =
+                sender.is_admin || none.is_some() || !self.is_progress(&group, known, after);
             let Committed { offset, leader_epoch, topic_id, .. } = *known;
             let (counts, positions) = groups.entry(group).or_default();
             *counts |= is_loss;
@@ -105,11 +118,10 @@ impl GroupMachine {
             let skipped = (how == How::Reset).then_some(records);
             let topic = positions.first().map(|first| first.topic.as_str());
             tracing::info!(who, group, topic, partitions, skipped, "offsets are {}", how.words());
-            all.push(LostOffsets { group, how, who, positions });
+            all.push(LostOffsets { group, how, who, positions, undoes: sender.undoes.clone() });
         }
-        if let Some(keep) = self.keep.as_ref().filter(|_| !all.is_empty()) {
-            keep(all);
-        }
+        let group = all.first().map(|it| it.group.clone());
+        self.keep.as_ref().zip(group).map_or_else(Weak::new, |(keep, group)| keep(&group, all))
     }
 
     /// Whether a commit looks like the next one of a consumer without membership.

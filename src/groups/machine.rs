@@ -4,7 +4,7 @@
 //! a committed snapshot changes nothing. A new shard loads the snapshots. Offsets change only by their records.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use tracing::info;
 
@@ -17,6 +17,7 @@ use crate::member_count::MemberCount;
 use crate::modern::any::ModernGroup;
 use crate::offsets::{Offsets, ProducerId};
 use crate::request::{GroupReply, GroupRequest};
+use crate::restoring::Ahead;
 use crate::settings::GroupSettings;
 use crate::share::protocol::ShareGroup;
 use crate::step::Step;
@@ -160,6 +161,9 @@ pub struct GroupMachine {
     pub(super) deleted_topics: BTreeMap<Arc<str>, DeletedTopic>,
     member_count: MemberCount,
     pub(super) keep: Option<Keep>,
+    /// The notes on the offsets of deleted topics that are not on the disk yet.
+    pub(super) noting: Vec<Weak<()>>,
+    pub(super) ahead: Vec<Ahead>,
 }
 
 impl GroupMachine {
@@ -177,6 +181,8 @@ impl GroupMachine {
             deleted_topics: BTreeMap::new(),
             member_count: MemberCount::default(),
             keep: None,
+            noting: Vec::new(),
+            ahead: Vec::new(),
         }
     }
 
@@ -409,6 +415,7 @@ impl Machine for GroupMachine {
         self.find_topics_deleted_before();
         self.find_deleted_topics(since);
         self.expire_deleted_topics(&mut step);
+        self.topics_restored(since, &mut step);
         step.out
     }
 
@@ -427,6 +434,7 @@ impl Machine for GroupMachine {
             group.topics_changed(&before, image, &mut step);
         }
         self.expire_deleted_topics(&mut step);
+        self.topics_restored(&before, &mut step);
         step.out
     }
 

@@ -352,6 +352,7 @@ impl Log {
             verification_guard: append.verification_guard,
             origin: append.origin,
             may_overtake: append.may_overtake,
+            restored_end: self.restored_end(),
         })
     }
 

@@ -17,6 +17,7 @@
 //!   leader-epoch-checkpoint          the first offset of each leader epoch
 //!   encryption-keys                  the data keys of encrypted segments; missing if there are none
 //!   partition.metadata               the topic's id
+//!   abandoned                        the records are of a history that the node has given up; see `abandoned`
 //!   aside.1767225600000/             records that were cut from the log; `kept` has the kinds of such folders
 //!   undo.1767225600000/              deleted records that can return, with the note `undo`; see the module `undo`
 //! ```
@@ -87,6 +88,7 @@
 //! * `room.rs` decides that a disk is full, `files/watched.rs` that it is broken.
 //! * `manager/checkpoints.rs` writes checkpoints.
 
+pub mod abandoned;
 pub mod append;
 pub mod cache;
 pub mod checkpoint;

@@ -62,6 +62,8 @@ pub struct Log {
     pub(super) view: Arc<PartitionView>,
     pub(super) active: Active,
     pub(super) producers: Producers,
+    /// Whether the log has the mark of [`crate::abandoned`].
+    pub(super) is_abandoned: bool,
     /// Counts truncations: a sync that was prepared before one does not cover the records after it.
     pub(super) truncations: u64,
     /// See [`Log::gap`].
@@ -159,6 +161,7 @@ impl Log {
             followed_epoch: NONE,
             first_copy: None,
             deletions: Vec::new(),
+            is_abandoned: false,
             buffer: WriteBuffer::default(),
             unflushed: 0,
             growth: Growth::default(),

@@ -2,8 +2,9 @@
 
 use crate::configs::{ConfigMap, ResourceType};
 use crate::image::Image;
+use crate::undo;
 use vltava_config::NameStrategy;
-use vltava_protocol::types::list_items;
+use vltava_protocol::types::{Millis, list_items};
 
 /// The setting of topics that names the tags whose fields only some may read.
 pub const MASKED_TAGS: &str = "masked.tags";
@@ -24,6 +25,23 @@ pub fn masked_topics(image: &Image) -> impl Iterator<Item = (&str, &ConfigMap)> 
     let all = image.configs.of_kind(ResourceType::TOPIC);
     all.map(|(name, settings)| (&**name, &**settings))
         .filter(|(_, settings)| tags_in(settings).next().is_some())
+}
+
+/// The masked topics, and the deleted ones that were masked and can still return: those deleted from `since` on.
+pub fn guarded_topics(image: &Image, since: Millis) -> Vec<(String, ConfigMap)> {
+    let mut all = Vec::from_iter(
+        masked_topics(image).map(|(name, settings)| (name.to_owned(), settings.clone())),
+    );
+    for (topic, act) in undo::deleted_with(image, MASKED_TAGS) {
+        let can_return = topic.obstacle.is_none() && act.time >= since;
+        let is_back = || {
+            undo::sources(image).any(|source| source.topic_id == topic.id && source.since.is_none())
+        };
+        if can_return && tags_in(&topic.settings).next().is_some() && !is_back() {
+            all.push((topic.name, topic.settings));
+        }
+    }
+    all
 }
 
 /// Whether a change of this setting can uncover fields: it names the tags, or the subjects that have them.

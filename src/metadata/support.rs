@@ -158,7 +158,8 @@ pub const RECOVERY: Ability = Ability {
     remedy: "nothing",
 };
 
-const UNDO: Ability = Ability {
+/// Keeping what is deleted.
+pub const UNDO: Ability = Ability {
     name: "undo",
     feature: feature::UNDO,
     lacked_by: "Apache Kafka, or Vltava up to 568dc3d6",

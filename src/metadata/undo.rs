@@ -7,6 +7,8 @@
 //! vltava.undo:source:<topic id>            the kept records with which this topic has begun
 //! ```
 
+use std::collections::BTreeSet;
+
 use crate::configs::ResourceType;
 use crate::image::Image;
 use crate::mirrors;
@@ -46,12 +48,54 @@ pub fn deleted(image: &Image, id: TopicId) -> Option<(Topic, Act)> {
     Some((topic.clone(), act))
 }
 
+/// The deleted topics that had a setting, each with its act.
+pub fn deleted_with<'a>(image: &'a Image, setting: &'a str) -> impl Iterator<Item = (Topic, Act)> {
+    // Most acts need not be decoded.
+    let named = image
+        .configs
+        .copies()
+        .iter()
+        .filter(move |(key, value)| key.starts_with(UNDO) && value.contains(setting));
+    named.filter_map(|(key, _)| {
+        deleted(image, key.rsplit(':').next()?.parse().ok()?).filter(|_| key.contains(":topic:"))
+    })
+}
+
 /// The kept records with which a topic begins.
 pub fn source(image: &Image, id: TopicId) -> Option<Source> {
     match act(image, &source_key(id))?.change {
         Change::Restored(_, source) => Some(source),
         _ => None,
     }
+}
+
+/// All topics that have begun with kept records, also deleted ones, each with its source.
+pub fn sources(image: &Image) -> impl Iterator<Item = Source> {
+    acts(image, "source").filter_map(|(_, act)| match act.change {
+        Change::Restored(_, source) => Some(source),
+        _ => None,
+    })
+}
+
+/// The topics that have begun with a deleted topic's records since the image `before`, each with its source.
+pub fn restored_since<'a>(before: &Image, image: &'a Image) -> Vec<(&'a TopicImage, Source)> {
+    let prefix = format!("{UNDO}source:");
+    let keys = image.configs.copies().range(prefix.clone()..);
+    let ids = keys.map_while(|(key, _)| key.strip_prefix(&prefix)?.parse::<TopicId>().ok());
+    let new = ids.filter(|id| before.topics.by_id(*id).is_none());
+    let each = new.filter_map(|id| Some((&**image.topics.by_id(id)?, source(image, id)?)));
+    each.filter(|(_, source)| source.since.is_none()).collect()
+}
+
+/// The topics that have given way to a restored one, and have not returned under their new name yet. Nobody has asked
+/// for their deletion, so their records stay.
+pub fn displaced(image: &Image) -> BTreeSet<TopicId> {
+    let all = Vec::from_iter(sources(image));
+    let mut ids = BTreeSet::from_iter(all.iter().filter_map(|source| source.namesake));
+    for source in all.iter().filter(|source| source.since.is_none()) {
+        ids.remove(&source.topic_id);
+    }
+    ids
 }
 
 /// The kind of a topic for which nothing is kept.

@@ -126,6 +126,7 @@ mod tests {
             let new = split(&new).next().unwrap().unwrap();
             let candidate = Candidate {
                 may_overtake: false,
+                restored_end: 0,
                 header: new.header(),
                 marker: None,
                 transaction_version: 0,

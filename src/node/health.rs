@@ -92,7 +92,7 @@ pub(super) fn unready(parts: &NodeParts) -> Vec<String> {
     if parts.quorum.is_joining() {
         causes.push("the controller is not a voter yet".to_owned());
     }
-    causes.extend(problems::all(&parts.context));
+    causes.extend(problems::unready(&parts.context).into_iter().map(|problem| problem.text));
     causes
 }
 

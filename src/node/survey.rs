@@ -13,6 +13,7 @@ use crate::parts::NodeParts;
 use crate::wiring::child;
 use vltava_client::{Pool, survey};
 use vltava_config::dynamic::Settings;
+use vltava_config::safety::PAUSED;
 use vltava_config::{Config, safety};
 use vltava_metrics::Family;
 use vltava_protocol::collect::CollectMap;
@@ -28,7 +29,6 @@ const ASK_EVERY: Duration = Duration::from_secs(5);
 const BROKERS_MAX: usize = 4;
 /// A clock that is further from the agreed time is reported. It is well above the timeout of a question.
 const SKEW_MAX_MS: Millis = 60_000;
-const PAUSED: &str = "deletions.paused";
 
 /// A node to ask.
 #[derive(PartialEq, Eq)]

@@ -19,6 +19,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::parts::NodeParts;
+use crate::recover::rivals;
 use crate::wiring::{
     audit, broker, console, controller, groups, healer, listeners, master_keys, metrics, mirrors,
     publisher, quorum, registry, replicas, share, strimzi, tiering, transactions,
@@ -95,6 +96,9 @@ fn children(shape: &Shape<'_>) -> Vec<Entry> {
     }
     if config.is_broker() {
         all.push(supervisor("broker", "", 3, broker));
+    }
+    if config.is_controller() && config.controller_quorum_bootstrap_servers().len() > 1 {
+        all.push(actor("rivals", "node: looks for a second quorum of this cluster", rivals::actor));
     }
     all.push(actor("survey", "node: compares clocks and safety settings", crate::survey::actor));
     if strimzi::checks_free_space(config) {

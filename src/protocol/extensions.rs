@@ -7,13 +7,15 @@
 
 /// Tagged fields. Kafka counts its own up from 0, and skips those that it does not know.
 pub mod tag {
-    /// In responses to DescribeLogDirs and DescribeQuorum: a node's problems (`client::problems`).
+    /// In DescribeLogDirs and DescribeQuorum: asks for a node's problems, and returns them ([`crate::problems`]).
+    pub const REPORT: u32 = 30_352;
+    /// In the responses to requests without `REPORT`: the texts of a node's failures.
     pub const PROBLEMS: u32 = 30_303;
     /// Empty, in ApiVersions responses and in registrations: the node runs Vltava (`client::identity`).
     pub const VLTAVA: u32 = 30_304;
     /// Empty, in ApiVersions responses: the broker can serve diskless topics.
     pub const SERVES_DISKLESS: u32 = 30_305;
-    /// In responses to DescribeLogDirs: lines that are no failure. Earlier tools take any line of `PROBLEMS` for one.
+    /// Beside `PROBLEMS`: the texts of notices.
     pub const NOTICES: u32 = 30_351;
     /// In ApiVersions: asks for a node's time and a controller's safety settings, and returns them (`client::survey`).
     pub const SURVEY: u32 = 30_350;
@@ -38,15 +40,20 @@ pub mod tag {
     /// In BrokerHeartbeat requests: the ends of logs without a leader ([`crate::log_ends`]). In DescribeLogDirs: asks
     /// for them, and returns them.
     pub const LOG_ENDS: u32 = 30_329;
-    /// In responses to DescribeLogDirs: records that were cut, and may have been acknowledged (`client::problems`).
+    /// Beside `PROBLEMS`: the texts of problems that need a person, such as records that are set aside.
     pub const SET_ASIDE: u32 = 30_330;
     /// In Fetch: asks why a partition has no records, and returns the end of the gap (`client::consumer::gap`).
     pub const GAP: u32 = 30_307;
     /// In DescribeCluster: asks whether a node is empty, joining or stopping, and returns that (`client::membership`).
     pub const MEMBERSHIP: u32 = 30_308;
-    /// In DescribeLogDirs: asks what can be undone, and returns that ([`crate::undo::Holdings`]). Empty, in
-    /// OffsetCommit: the offsets are those of a topic that is being restored.
+    /// In DescribeLogDirs: asks what can be undone, and returns that ([`crate::undo::Holdings`]). In OffsetCommit: the
+    /// offsets are those of a topic that is being restored ([`crate::undo::Restoring`]).
     pub const UNDO: u32 = 30_380;
+    /// In IncrementalAlterConfigs and OffsetCommit: the id of the act that the request takes back.
+    pub const UNDOES: u32 = 30_381;
+    /// In the topics of WriteTxnMarkers, and of a broker's AddPartitionsToTxn: the id that the sender knows under that
+    /// name. A receiver that knows another one refuses for now (`transactions::deleted_topics`).
+    pub const TOPIC_ID: u32 = 30_382;
     /// In a follower's Fetch, and in the partitions of its response: the leader sends ahead ([`crate::stream`]).
     pub const STREAM: u32 = 30_390;
     /// In the partitions of a response to a follower that lags: the offset from which on the leader has all tombstones
@@ -54,6 +61,9 @@ pub mod tag {
     pub const COMPLETE_FROM: u32 = 30_391;
     /// In DescribeLogDirs: a question for the comparison of replicas, and its answer ([`crate::comparison`]).
     pub const COMPARISON: u32 = 30_392;
+    /// Empty, in Metadata for all topics: asks for those too that the user may not describe, each with its error. The
+    /// response has the field if it names them, which needs `Describe` on the cluster, as DescribeLogDirs does.
+    pub const HIDDEN_TOPICS: u32 = 30_393;
 }
 
 /// Supported features in the registrations of nodes. They are never finalized. A controller of Kafka stores them too,

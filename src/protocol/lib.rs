@@ -62,6 +62,9 @@ pub mod healer;
 // An ACL as a value.
 pub mod acl;
 
+// The problems of a node, as values.
+pub mod problems;
+
 // The ends of the logs of partitions without a leader.
 pub mod log_ends;
 

@@ -9,7 +9,9 @@ use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::acl::Acl;
+use crate::extensions::tag;
 use crate::types::{LeaderEpoch, Millis, NodeId, Offset, PartitionId, TopicId, Uuid};
+use crate::wire::codec::UnknownTags;
 
 /// The setting that says for how long acts can be undone.
 pub const WINDOW: &str = "undo.window.ms";
@@ -25,6 +27,22 @@ pub struct Act {
     pub who: String,
     /// The change.
     pub change: Change,
+    /// The id of the act that this one takes back.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub undoes: Option<String>,
+    /// For a deleted topic: the things around it that may change until it returns.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub account: Option<Account>,
+}
+
+/// The surroundings of a topic at its deletion.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Account {
+    /// The ACLs that applied to it.
+    pub acls: Vec<Acl>,
+    /// The places of the notes on its groups' offsets: each broker and log directory that led partitions of
+    /// `__consumer_offsets`, with these.
+    pub coordinators: Vec<(NodeId, Uuid, Vec<PartitionId>)>,
 }
 
 /// The content of an [`Act`].
@@ -69,7 +87,7 @@ pub struct Limits {
 }
 
 /// The kept records with which a new topic begins.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Source {
     /// The name of the topic that had them.
     pub topic: String,
@@ -82,6 +100,27 @@ pub struct Source {
     /// For each partition, an offset that its kept records reach; 0 without any.
     #[serde(default)]
     pub ends: Vec<Offset>,
+    /// The producers whose transactions are open in the kept logs, and were committed. All others are aborted.
+    #[serde(default)]
+    pub committed: Vec<i64>,
+    /// If another topic has the name, it is deleted in the same step, and its records return under this name.
+    pub namesake_as: Option<String>,
+    /// The id of that topic, if there was one. The controller fills it in.
+    pub namesake: Option<TopicId>,
+    /// How often the sender has seen these records restored. Of two commands at once, the controller refuses one.
+    pub times_restored: Option<usize>,
+    /// Whether the controller shall answer with its warnings, as POLICY_VIOLATION with a line for each.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub asks_warnings: bool,
+}
+
+/// The reason for a commit of offsets in the name of a group that may have members.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Restoring {
+    /// The deleted topic whose offsets they are.
+    pub topic_id: TopicId,
+    /// Whether the topic is only about to return. The coordinator commits them at that moment.
+    pub is_ahead: bool,
 }
 
 impl Source {
@@ -109,6 +148,10 @@ pub struct Note {
     pub end: Offset,
     /// The reason for the loss.
     pub cause: Cause,
+    /// If the disk has needed room: segments that begin below this offset were given up. In a note of a coordinator:
+    /// notes from before this time are missing.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kept_from: Option<i64>,
 }
 
 /// The reason why a folder is kept.
@@ -122,6 +165,19 @@ pub enum Cause {
     Records(String),
     /// Groups have lost offsets. The folder has no records.
     Offsets(Vec<LostOffsets>),
+    /// Transactions had not ended when one of their topics was deleted. The folder has no records.
+    Transactions(Vec<Outcome>),
+}
+
+/// The end of a transaction whose marker has perhaps not reached a deleted topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Outcome {
+    /// The deleted topic.
+    pub topic_id: TopicId,
+    /// The producer.
+    pub producer_id: i64,
+    /// Whether it was committed.
+    pub is_committed: bool,
 }
 
 /// The state of the log of a deleted topic.
@@ -139,6 +195,9 @@ pub struct Whole {
     pub is_complete: bool,
     /// The topic's `file.delete.delay.ms`.
     pub delay_ms: Millis,
+    /// The producers whose transactions have no marker in the log.
+    #[serde(default)]
+    pub open: Vec<i64>,
 }
 
 /// The offsets that a group has lost at one time.
@@ -152,6 +211,9 @@ pub struct LostOffsets {
     pub who: String,
     /// The offsets.
     pub positions: Vec<Position>,
+    /// The id of the act that the change takes back.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub undoes: Option<String>,
 }
 
 /// The reason why offsets are lost.
@@ -209,6 +271,9 @@ pub struct Held {
     pub is_complete: bool,
     /// The replicas of the partition; none for a deleted topic.
     pub replicas: Vec<NodeId>,
+    /// The number of offsets before the note's start that the act has taken too, and that are no longer kept.
+    #[serde(default)]
+    pub given_up: Offset,
 }
 
 /// A broker's answer to the question what can be undone.
@@ -229,6 +294,11 @@ pub struct Holdings {
     pub acts: BTreeMap<String, Act>,
     /// Its folders.
     pub held: Vec<Held>,
+    /// The ends of transactions that its coordinators have noted, each with the time.
+    #[serde(default)]
+    pub outcomes: Vec<(Millis, Outcome)>,
+    /// The time before which some notes of its coordinators are missing.
+    pub notes_from: Option<Millis>,
     /// The existing topics that have folders, or that the question names.
     pub topics: Vec<Topic>,
     /// The log directories that could not be read.
@@ -256,6 +326,25 @@ impl<'a> Order<'a> {
         let (topic, time) = text.split_once('@')?;
         Some(Self { topic, time: time.parse().ok()? })
     }
+}
+
+/// The id of the act that a request takes back, if its tagged fields say so.
+pub fn undoes(tags: &UnknownTags) -> Option<String> {
+    const ID_BYTES_MAX: usize = 64;
+    let id = tags.get(tag::UNDOES).filter(|id| id.len() <= ID_BYTES_MAX)?;
+    Some(String::from_utf8_lossy(id).into_owned())
+}
+
+/// The tagged fields that name a topic's id in a request that has only its name.
+pub fn naming(id: TopicId) -> UnknownTags {
+    let mut tags = UnknownTags::default();
+    tags.push(tag::TOPIC_ID, id.as_bytes());
+    tags
+}
+
+/// Whether the tagged fields name no other topic than this one.
+pub fn may_mean(tags: &UnknownTags, id: TopicId) -> bool {
+    tags.get(tag::TOPIC_ID).is_none_or(|named| named == id.as_bytes())
 }
 
 /// The JSON of one of this module's values.

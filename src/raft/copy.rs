@@ -120,6 +120,11 @@ impl MetadataCopy {
         self.lineage.conflict(&other.lineage)
     }
 
+    /// Whether this history was recovered from a copy that ended before `other` does.
+    pub fn was_recovered_without(&self, other: &Self) -> bool {
+        self.lineage.recovery_after(&other.lineage).is_some_and(|(end, _)| end < other.end.offset)
+    }
+
     /// Whether this copy is an unused recovery from `source`.
     pub fn is_made_from(&self, source: &Self) -> bool {
         let start = self.lineage.spans.last().map(|span| span.start);

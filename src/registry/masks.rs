@@ -169,6 +169,15 @@ impl Family {
         self.subjects.values().flatten().flat_map(|list| list.iter())
     }
 
+    /// The family as it was before the versions of `version`'s subject that came after it.
+    pub(super) fn until(&self, version: &Version) -> Self {
+        let mut subjects = self.subjects.clone();
+        if let Some(Some(list)) = subjects.get_mut(&*version.subject) {
+            Arc::make_mut(list).retain(|other| other.number <= version.number);
+        }
+        Self { key: self.key.clone(), subjects, found: OnceLock::new(), bytes: 0.into() }
+    }
+
     /// The name of a subject in a [`Source`].
     fn label<'a>(&self, subject: &'a str) -> &'a str {
         if self.key.0.iter().any(|own| own == subject) { "" } else { subject }

@@ -36,6 +36,11 @@ impl<'a> Scope<'a> {
         Self { reveals: false, ..self }
     }
 
+    /// The same limits for another state.
+    pub(super) const fn with(self, state: &'a State) -> Self {
+        Self { state, ..self }
+    }
+
     /// Refuses a subject that the client may not read.
     pub(super) fn check_readable(self, subject: &str) -> Result<(), Fault> {
         let Some(Sender { rights, .. }) = self.sender.filter(|_| self.reveals) else {

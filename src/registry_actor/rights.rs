@@ -5,7 +5,7 @@
 //! denial for either resource wins. A policy cannot tell a denial from a missing permission, so it is asked about one
 //! resource: the topic if there is one.
 
-use std::cell::Cell;
+use std::cell::{Cell, OnceCell};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -13,11 +13,12 @@ use crate::by_policy::Asker;
 use crate::effort::{CLIENT_ID, Effort, LIGHT_WEIGHT_MAX, WEIGHT_MAX};
 use crate::{Asked, Caller};
 use vltava_controller::names;
+use vltava_metadata::configs::ConfigMap;
 use vltava_metadata::{Image, masks};
 use vltava_network::http::Job;
 use vltava_observers::audit::Event;
 use vltava_protocol::acl::tag_resource;
-use vltava_registry::{Need, Rights, Strategy};
+use vltava_registry::{Need, Rights, TopicMasks};
 use vltava_requests::api::authorize::{AUDIT, host_of};
 use vltava_requests::api::context::Context;
 use vltava_requests::api::masks::strategies;
@@ -38,6 +39,7 @@ pub(crate) struct Acls<'a> {
     asker: Option<Asker<'a>>,
     /// Whether a decision of the policy was missing, and has counted as a denial.
     is_incomplete: Cell<bool>,
+    guarded: OnceCell<Vec<(String, ConfigMap)>>,
 }
 
 impl<'a> Acls<'a> {
@@ -58,12 +60,17 @@ impl<'a> Acls<'a> {
             spent: Cell::new(0),
             asker,
             is_incomplete,
+            guarded: OnceCell::new(),
         }
     }
 
     /// Whether the request's outcome is invalid, because it has lacked a decision of the policy.
     pub(crate) const fn is_incomplete(&self) -> bool {
         self.is_incomplete.get()
+    }
+
+    fn guarded(&self) -> &[(String, ConfigMap)] {
+        self.guarded.get_or_init(|| self.context.guarded_topics())
     }
 
     fn sender(&self) -> Subject<'_> {
@@ -160,6 +167,10 @@ pub(crate) async fn may_read(
     Some(authorizer.decide(&image, sender, action).is_allowed())
 }
 
+fn topic_masks(settings: &ConfigMap) -> TopicMasks {
+    (masks::tags_in(settings).map(str::to_owned).collect(), strategies(settings))
+}
+
 fn resource(subject: &str) -> String {
     format!("/subjects/{subject}")
 }
@@ -216,15 +227,23 @@ impl Rights for Acls<'_> {
             self.record(action, &rule);
             rule.is_allowed()
         };
-        masks::masked_topics(&self.image)
+        self.guarded()
+            .iter()
             .filter(|(topic, settings)| masks::depends_on(topic, settings, subject))
             .all(|(topic, settings)| masks::tags_in(settings).all(|tag| may_see(tag, topic)))
     }
 
-    fn masks_of(&self, topic: &str) -> Option<(Vec<String>, [Strategy; 2])> {
+    fn masks_of(&self, topic: &str) -> Option<TopicMasks> {
         self.image.topics.id(topic)?;
-        let settings = masks::settings_of(&self.image, topic).cloned().unwrap_or_default();
-        Some((masks::tags_in(&settings).map(str::to_owned).collect(), strategies(&settings)))
+        Some(topic_masks(&masks::settings_of(&self.image, topic).cloned().unwrap_or_default()))
+    }
+
+    fn topics_masked_by(&self, subjects: &[&str]) -> Vec<(String, TopicMasks)> {
+        let all = self.guarded().iter();
+        let depending = all.filter(|(topic, settings)| {
+            subjects.iter().any(|it| masks::depends_on(topic, settings, it))
+        });
+        depending.map(|(topic, settings)| (topic.clone(), topic_masks(settings))).collect()
     }
 
     fn weight_max(&self) -> usize {

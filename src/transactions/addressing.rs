@@ -8,6 +8,7 @@ use crate::state::Partitions;
 use vltava_metadata::Image;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{LeaderEpoch, NodeId, PartitionId};
+use vltava_protocol::undo;
 use vltava_protocol::wire::messages::write_txn_markers::{
     WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
 };
@@ -41,7 +42,7 @@ pub(super) fn requests(
         waiting += usize::from(waits);
         for (leader, partitions) in &one.asked {
             if !silent.contains(leader) {
-                let marker = marker(one, coordinator_epoch, partitions);
+                let marker = marker(image, one, coordinator_epoch, partitions);
                 requests.entry(*leader).or_default().markers.push(marker);
             }
         }
@@ -50,6 +51,7 @@ pub(super) fn requests(
 }
 
 fn marker(
+    image: &Image,
     one: &Markers,
     coordinator_epoch: LeaderEpoch,
     partitions: &Partitions,
@@ -57,7 +59,7 @@ fn marker(
     let topic = |(name, partitions): (&Arc<str>, &BTreeSet<PartitionId>)| WritableTxnMarkerTopic {
         name: name.to_string(),
         partition_indexes: partitions.iter().copied().collect(),
-        ..Default::default()
+        unknown_tags: image.topics.id(name).map(undo::naming).unwrap_or_default(),
     };
     WritableTxnMarker {
         producer_id: one.producer_id,

@@ -80,6 +80,15 @@ impl TransactionMachine {
                 return TransactionReply::End(Ok((known.producer_id, known.producer_epoch)));
             }
             Verdict::AlreadyDone => return TransactionReply::End(Ok(nobody)),
+            Verdict::Prepare(Status::PrepareCommit)
+                if self.incomplete.contains(transactional_id) =>
+            {
+                // Both make a client abort and go on. Those from before KIP-890 take the first for fatal.
+                return refused(match raises {
+                    true => ErrorCode::TransactionAbortable,
+                    false => ErrorCode::UnknownProducerId,
+                });
+            }
             Verdict::Prepare(status) => (status, true),
             Verdict::PrepareEmpty => (Status::PrepareAbort, false),
         };

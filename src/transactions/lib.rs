@@ -22,7 +22,7 @@
 //! 2. [`request`], then the pure [`machine`]: the requests, and the indexes that are kept in memory beside the ids.
 //! 3. `init`, `add`, `end`: a producer's lifecycle, one file each. `markers`: how ended transactions are completed.
 //! 4. [`marker_actor`]: the only part that communicates with others.
-//! 5. [`list`]; `records`; [`settings`].
+//! 5. [`deleted_topics`]; [`list`]; `records`; [`settings`].
 //!
 //! # The states of a transactional id
 //!
@@ -62,6 +62,7 @@
 
 mod add;
 mod addressing;
+pub mod deleted_topics;
 mod early;
 mod end;
 mod init;

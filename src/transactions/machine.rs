@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use tracing::{debug, error, info};
 
+use crate::deleted_topics::Keep;
 use crate::records::{self, Entry};
 use crate::request::{TransactionReply, TransactionRequest};
 use crate::settings::Settings;
@@ -47,6 +48,10 @@ pub struct TransactionMachine {
     pub(super) wanting_id: BTreeSet<Arc<str>>,
     /// The requests that wait for the markers of their producer's last transaction.
     pub(super) early: BTreeMap<Arc<str>, Vec<(Ticket, TransactionRequest)>>,
+    /// The ids whose open transaction has lost a deleted topic.
+    pub(super) incomplete: BTreeSet<Arc<str>>,
+    pub(super) image: Arc<Image>,
+    pub(super) keep: Option<Keep>,
 }
 
 impl TransactionMachine {
@@ -63,6 +68,9 @@ impl TransactionMachine {
             sender: None,
             wanting_id: BTreeSet::new(),
             early: BTreeMap::new(),
+            incomplete: BTreeSet::new(),
+            image: Arc::new(image.clone()),
+            keep: None,
         }
     }
 
@@ -106,6 +114,7 @@ impl TransactionMachine {
         } else {
             self.ongoing.remove(&id);
             self.wanting_id.remove(&id);
+            self.incomplete.remove(&id);
         }
         if status.is_some_and(Status::is_preparing) {
             self.preparing.insert(id.clone());
@@ -317,6 +326,7 @@ impl Machine for TransactionMachine {
     }
 
     fn loaded(&mut self, _since: &Image, now: Millis) -> Decision<Self> {
+        self.topics_deleted_before();
         let timers = vec![
             (Timer::TimeOuts, Some(now + self.settings.abort_interval_ms)),
             (Timer::Expiry, Some(now + self.settings.expiration_interval_ms)),
@@ -327,6 +337,8 @@ impl Machine for TransactionMachine {
     fn image_changed(&mut self, image: &Arc<Image>, _now: Millis) -> Decision<Self> {
         self.level = image.features.level(features::TRANSACTION_VERSION);
         self.settings = self.settings_now.as_ref().map_or(self.settings, |now| now());
+        let before = std::mem::replace(&mut self.image, image.clone());
+        self.topics_changed(&before);
         Decision::default()
     }
 

@@ -13,6 +13,8 @@ from support.node import free_ports, until
 from support.recipes import Site, recipes
 
 RECOVER = "vltava storage recover -c server.properties"
+UNCLEAN = "leader-election --election-type unclean --topic orders --partition 0"
+COMPARE = "vltava replica-verification --broker-list $BROKER --topics-include orders --compare"
 
 
 def write(site: Site, topic: str = "orders") -> None:
@@ -58,6 +60,28 @@ def test_controllers_that_were_formatted_again_are_refused_and_recovered(tmp_pat
         assert "working quorum" in site.shell(0, f"{RECOVER} --from {site.data(3)} --execute", 1)
         site.recover_controllers(3, 4)
         assert_recovered(site)
+
+
+def test_two_recoveries_name_each_other_and_mix_no_records(tmp_path: Path) -> None:
+    with Site(tmp_path, "nnn", dynamic=True, settings={"min.insync.replicas": 1}) as site:
+        fill(site)
+        site.stop(*site.nodes)
+        plans = [site.shell(node, f"{RECOVER} --standalone --execute") for node in (0, 1)]
+        assert all("offline" in plan and "orders-0" in plan for plan in plans), plans
+        site.start(0, 1)
+        everyone, epochs = site.address, set()
+        for node, site.address in enumerate(everyone.split(",")[:2]):
+            until("the other quorum is named", lambda: "another quorum" in site.tool("cluster status", None))
+            until("it is elected", lambda: "Success" in site.tool(UNCLEAN, None) or "Valid" in site.tool(UNCLEAN, None))
+            write(site)
+            epochs.add((site.data(node) / "orders-0/leader-epoch-checkpoint").read_text().split()[-2])
+        assert len(epochs) == 2, "the recoveries share no epoch"
+        site.stop(1)
+        site.shell(1, f"{RECOVER} --rejoin --execute")
+        site.address = everyone
+        site.start(1, 2)
+        until("the records of the second are named", lambda: "set aside" in site.tool("cluster status", None))
+        until("the replicas are equal", lambda: "exit 0" in site.shell(0, f"{COMPARE} && echo exit 0", None))
 
 
 def test_the_last_voter_keeps_its_copy_over_a_restart(tmp_path: Path) -> None:

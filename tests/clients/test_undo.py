@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from drills.healer_drill import can_mount, unmount
-from drills.undo_drill import commit, committed, drill, logs, running, undo
+from drills.undo_drill import act, commit, committed, delete, drill, logs, run, running, undo
 from support.access import PLAIN, AccessNode
 from support.node import binary, until
 from support.stores import new_store
@@ -22,7 +22,6 @@ from support.tiered_cluster import (
     LATEST,
     LATEST_TIERED,
     TIERED,
-    Brokers,
     Cluster,
     Topic,
     value,
@@ -48,27 +47,6 @@ def alone(tmp_path: Path) -> Iterator[Cluster]:
         yield nodes
 
 
-def run(nodes: Brokers, *arguments: str) -> str:
-    result = tool(*arguments, "--bootstrap-server", nodes.address)
-    assert result.returncode == 0, result.stdout + result.stderr
-    return result.stdout
-
-
-def act(nodes: Cluster, *words: str) -> str:
-    """The id of the newest act with these words."""
-
-    def found() -> list[dict[str, str]]:
-        return [one for one in json.loads(undo(nodes, "--json"))["acts"] if all(it in one["what"] for it in words)]
-
-    until(f"the list has {words}", found)
-    return found()[-1]["id"]
-
-
-def delete(topic: Topic) -> None:
-    run(topic.brokers, "topics", "--delete", "--topic", topic.name)
-    until("the topic is gone", lambda: not topic.state())
-
-
 def files_with(nodes: Cluster, text: bytes) -> list[Path]:
     while True:
         try:
@@ -81,13 +59,14 @@ def test_a_topic_with_transactions_returns_after_a_restart_under_load(tmp_path: 
     drill(tmp_path, 0)
 
 
-def test_a_topic_that_was_made_again_is_not_overwritten_and_another_name_gets_no_new_reader(nodes: Cluster) -> None:
+def test_another_name_leaves_a_namesake_alone_and_gets_no_new_reader(nodes: Cluster) -> None:
     topic = nodes.create([1, 2], settings=SMALL).produce(0, 6)
     commit(topic, "readers", 4)
     delete(topic)
     run(nodes, "topics", "--create", "--topic", topic.name)
     deletion = act(nodes, topic.name, "deleted, with 6 records")
-    assert "is not overwritten" in undo(nodes, deletion, "--execute", code=1)
+    taken = nodes.create([1], settings=SMALL).name
+    assert "is not overwritten" in undo(nodes, deletion, "--as", taken, "--execute", code=1)
     run(nodes, "acls", "--add", "--allow-principal", "User:eve", "--operation", "Read", "--topic", "open")
     assert "User:eve could read open" in undo(nodes, deletion, "--as", "open", "--execute", "--force", code=1)
     assert "Nothing has changed" in undo(nodes, deletion, "--as", "closed")

@@ -56,7 +56,12 @@ interface LogDir {
 }
 interface BrokerDisks { id: number; error?: string; dirs: LogDir[] }
 interface Decision { kind: string; reason: string; detail: string }
-interface Trouble { broker: number; text: string }
+interface Health {
+  brokers: { id: number; serves: boolean }[];
+  quorum: { voters: { id: number; silent: boolean }[] } | null; lacksController: boolean;
+  troubles: { node: number; severity: string; why: string }[]; unknown: string[];
+  findings: { topic: string; state: string }[];
+}
 interface Config {
   name: string; value: string | null; documentation: string | null;
   configType: number; configSource: number; isSensitive: boolean; readOnly: boolean;
@@ -92,7 +97,7 @@ interface SchemaVersion { version: number; id: number; type: string; time: Long 
 interface Subject { subject: string; version: number; id: number; type: string }
 interface SchemaOwner { subject: string; version: number }
 interface OfferedSchema extends SchemaOwner { id?: number; type?: string; error?: string }
-interface MaskedVersion extends SchemaOwner { id: number; part: string; tag: string; fields: string[]; ambiguous: string[] }
+interface MaskedVersion extends SchemaOwner { id: number; part: string; tag: string; fields: string[]; ambiguous: string[]; emptied: string[] }
 interface SchemaReference extends SchemaOwner { name: string }
 interface SchemaDraft { subject: string; type?: string; schema: string; references: SchemaReference[] }
 
@@ -139,7 +144,7 @@ interface Answers {
   "login": Session;
   "logout": { provider?: string | null };
   "cluster": Cluster;
-  "troubles": Trouble[];
+  "health": Health;
   "disks": { brokers: BrokerDisks[]; topics: Record<string, Long> };
   "healer": { lines?: Decision[]; message?: string };
   "actors": { node: number; tree: Actor };

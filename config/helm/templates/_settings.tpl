@@ -54,6 +54,7 @@ three, because a change restarts the pool. The pod adds its id, its rack and its
 {{- $_ := set $all "initial.broker.registration.timeout.ms" "2147483647" }}
 {{- if $pool.identity.broker }}{{ $_ := set $all "inter.broker.listener.name" "NODES" }}{{ end }}
 {{- if $pool.identity.controller }}{{ $_ := set $all "controller.quorum.auto.join.enable" true }}{{ end }}
+{{- if $pool.identity.controller }}{{ $_ := set $all "undo.initial.window.ms" "21600000" }}{{ end }}
 
 {{- if $values.tls.enabled }}
   {{- /* No principal comes from these certificates, so a new one may have other names. */}}

@@ -1,5 +1,7 @@
 //! Describes the log directories of a broker, and moves replicas between them.
 
+use std::time::Duration;
+
 use crate::{ClientError, Cluster};
 use vltava_protocol::types::{NodeId, TopicPartition, by_topic};
 use vltava_protocol::wire::messages::alter_replica_log_dirs::{
@@ -26,6 +28,22 @@ pub async fn describe(
         topics.collect()
     });
     cluster.node(broker).await?.ask(&DescribeLogDirsRequest { topics, ..Default::default() }).await
+}
+
+/// The time that a broker has to list all of its replicas.
+const LISTED_WITHIN: Duration = Duration::from_secs(20);
+
+/// The log directories of these brokers, with all replicas. The responses are checked.
+pub async fn describe_each(
+    cluster: &mut Cluster,
+    brokers: &[NodeId],
+) -> Vec<(NodeId, Result<Vec<DescribeLogDirsResult>, ClientError>)> {
+    let request = DescribeLogDirsRequest { topics: None, ..Default::default() };
+    let checked = |answer: DescribeLogDirsResponse| {
+        ClientError::check(answer.error_code, None).map(|()| answer.results)
+    };
+    let answers = cluster.ask_each(brokers, &request, LISTED_WITHIN.min(cluster.deadline())).await;
+    answers.into_iter().map(|(id, answer)| (id, answer.and_then(checked))).collect()
 }
 
 /// The replicas in a directory.

@@ -26,6 +26,11 @@ pub fn request() -> DescribeQuorumRequest {
 
 /// The voters, the observers and the leader of the metadata log.
 pub async fn describe(cluster: &mut Cluster) -> Result<PartitionDataResponse, ClientError> {
-    let topics = cluster.call(&request()).await?.topics;
+    described(cluster.ask(&request()).await?)
+}
+
+/// The quorum in a response.
+pub fn described(response: DescribeQuorumResponse) -> Result<PartitionDataResponse, ClientError> {
+    let topics = response.checked()?.topics;
     super::only(topics.into_iter().flat_map(|topic| topic.partitions), "quorum")
 }

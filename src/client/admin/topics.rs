@@ -2,7 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use super::log_dirs;
 use crate::{ClientError, Cluster};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::extensions::tag;
 use vltava_protocol::types::{NodeId, PartitionId, TopicPartition};
 use vltava_protocol::wire::messages::create_partitions::{
     CreatePartitionsAssignment, CreatePartitionsRequest, CreatePartitionsTopic,
@@ -11,11 +14,43 @@ use vltava_protocol::wire::messages::create_topics::{
     CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
 };
 use vltava_protocol::wire::messages::delete_topics::{DeleteTopicState, DeleteTopicsRequest};
-use vltava_protocol::wire::messages::metadata::MetadataResponseTopic;
+use vltava_protocol::wire::messages::metadata::{
+    MetadataRequest, MetadataResponse, MetadataResponseTopic,
+};
 
 /// The names of all topics that the user may describe.
 pub async fn names(cluster: &mut Cluster) -> Result<Vec<String>, ClientError> {
     Ok(cluster.metadata(None, false).await?.topics.into_iter().filter_map(|it| it.name).collect())
+}
+
+/// The metadata of all topics, for a verdict on all. A user who may describe the cluster also gets those that ACLs
+/// hide, each with its error: see [`is_hidden`].
+pub async fn whole(cluster: &mut Cluster) -> Result<MetadataResponse, ClientError> {
+    let mut request =
+        MetadataRequest { topics: None, allow_auto_topic_creation: false, ..Default::default() };
+    request.unknown_tags.push(tag::HIDDEN_TOPICS, &[]);
+    let mut answer = cluster.ask_metadata(&request).await?;
+    if answer.unknown_tags.get(tag::HIDDEN_TOPICS).is_some() {
+        return Ok(answer);
+    }
+    // Kafka and earlier releases name such topics only with their replicas.
+    let brokers = Vec::from_iter(answer.brokers.iter().map(|broker| broker.node_id));
+    let listed = log_dirs::describe_each(cluster, &brokers).await;
+    let dirs = listed.into_iter().filter_map(|(_, dirs)| dirs.ok()).flatten();
+    let mut others = BTreeSet::from_iter(dirs.flat_map(|dir| dir.topics).map(|topic| topic.name));
+    for name in answer.topics.iter().filter_map(|topic| topic.name.as_ref()) {
+        others.remove(name);
+    }
+    if !others.is_empty() {
+        let others = cluster.metadata(Some(&Vec::from_iter(others)), false).await?.topics;
+        answer.topics.extend(others.into_iter().filter(is_hidden));
+    }
+    Ok(answer)
+}
+
+/// Whether the user may not describe a topic.
+pub fn is_hidden(topic: &MetadataResponseTopic) -> bool {
+    topic.error_code == ErrorCode::TopicAuthorizationFailed.code()
 }
 
 /// Fresh metadata of the topics of `partitions`, after which the cluster knows their leaders.

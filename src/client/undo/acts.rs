@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Survey, counted};
 use vltava_protocol::acl::Acl;
-use vltava_protocol::types::{Millis, NodeId, Offset, PartitionId};
-use vltava_protocol::undo::{Cause, Change, Held, How, Limits, LostOffsets, Source, Topic};
+use vltava_protocol::extensions::setting::UNDO;
+use vltava_protocol::types::{Millis, NodeId, Offset, PartitionId, TopicId};
+use vltava_protocol::undo::{Act, Cause, Change, Held, How, Limits, LostOffsets, Source, Topic};
 use vltava_protocol::wire::records::checksum;
 
 /// Deletions in several partitions within this time count as one act.
@@ -26,6 +27,10 @@ pub struct Entry {
     pub what: String,
     /// The reason why it cannot be undone, or that it has been.
     pub remark: Option<String>,
+    /// If it is itself a step of undo: the id of the act that it takes back.
+    pub(super) undoes: Option<String>,
+    /// Whether a command has taken it back, or begun to.
+    pub(super) is_undone: bool,
     pub(super) kind: Kind,
 }
 
@@ -47,16 +52,30 @@ pub(super) struct Lost {
     pub(super) since: Option<Millis>,
     /// The copies of each partition, the best first.
     pub(super) copies: BTreeMap<PartitionId, Vec<(NodeId, Held)>>,
-    /// The key of the act that has restored them, the name of their topic then, and its source.
+    /// The time of the deletion.
+    pub(super) time: Millis,
+    /// The key of the last act that has restored them, the name of their topic then, and its source.
     pub(super) restored: Option<(String, String, Source)>,
+    pub(super) times_restored: usize,
+    /// If the topic has given way to a restored one: the name under which its records are to return.
+    pub(super) moves_to: Option<String>,
+}
+
+/// The returns of records by the id of their topic, and the new names of topics that have given way.
+#[derive(Default)]
+struct Returns<'a> {
+    by_topic: BTreeMap<TopicId, Vec<(&'a str, &'a str, &'a Source)>>,
+    moves: BTreeMap<TopicId, &'a Source>,
 }
 
 /// The greater copy is the better one. A replica that was in sync, and has synced its log, has all committed records.
 pub(super) fn rank(held: &Held) -> impl Ord + use<> {
     let (is_whole, note) = (held.is_complete && held.epoch.is_some(), &held.note);
     match note.cause {
-        Cause::Topic(_) => (is_whole, held.epoch, note.end, note.start),
-        _ => (is_whole, None, -note.start, note.end),
+        Cause::Topic(_) => {
+            (is_whole, held.epoch, note.end, note.start - held.given_up, -held.given_up)
+        }
+        _ => (is_whole, None, -note.start, note.end, 0),
     }
 }
 
@@ -69,14 +88,26 @@ impl Lost {
             .sum()
     }
 
+    /// Whether it is certain that the deleted topic had no records.
+    pub(super) fn is_empty(&self) -> bool {
+        let best = self.copies.values().filter_map(|copies| copies.first());
+        let empty = best
+            .filter(|(_, it)| it.is_complete && it.epoch.is_some() && it.note.start == it.note.end);
+        empty.count() == self.topic.partitions
+    }
+
+    pub(super) fn is_masked(&self) -> bool {
+        self.topic.settings.get("masked.tags").is_some_and(|tags| !tags.trim().is_empty())
+    }
+
     fn remark(&self) -> Option<String> {
-        let topic = &self.topic;
-        let is_masked =
-            topic.settings.get("masked.tags").is_some_and(|tags| !tags.trim().is_empty());
+        let (topic, is_masked) = (&self.topic, self.is_masked());
         match (&self.restored, &topic.obstacle) {
             (Some((_, name, _)), _) => Some(format!("restored as {name}")),
             (_, Some(kind)) => Some(format!("cannot be undone: the topic is {kind}")),
-            _ if self.copies.is_empty() => Some("cannot be undone: no copy is left".to_owned()),
+            _ if self.copies.is_empty() || self.since.is_some() && self.records() == 0 => {
+                Some("cannot be undone: no copy is left".to_owned())
+            }
             _ if is_masked && self.since.is_some() => {
                 Some("the records cannot return: the topic has masked fields".to_owned())
             }
@@ -97,19 +128,44 @@ fn entry(
         Kind::Limits(_, lost) => lost.iter().find_map(Lost::remark),
         Kind::Acls(_) | Kind::Offsets(_) => None,
     };
-    let id = format!("{:08x}", checksum(identity.as_bytes()));
-    Entry { id, time, who: who.to_owned(), subject: subject.to_owned(), what, remark, kind }
+    let is_undone = match &kind {
+        Kind::Topic(lost) | Kind::Records(lost) => lost.restored.is_some(),
+        Kind::Limits(_, lost) => lost.iter().any(|lost| lost.restored.is_some()),
+        Kind::Acls(_) | Kind::Offsets(_) => false,
+    };
+    let (id, who, subject) = (id_of(identity), who.to_owned(), subject.to_owned());
+    Entry { id, time, who, subject, what, remark, undoes: None, is_undone, kind }
+}
+
+fn id_of(identity: &str) -> String {
+    format!("{:08x}", checksum(identity.as_bytes()))
+}
+
+/// Marks the steps of undo, and the acts that they take back.
+fn mark_steps(all: &mut [Entry]) {
+    let undone = BTreeSet::from_iter(all.iter().filter_map(|entry| entry.undoes.clone()));
+    for entry in all {
+        if let Some(act) = &entry.undoes {
+            entry.remark.get_or_insert_with(|| format!("a step in the undo of {act}"));
+        } else if undone.contains(&entry.id) {
+            entry.is_undone = true;
+            if matches!(entry.kind, Kind::Offsets(_)) {
+                entry.remark = Some("undone".to_owned());
+            }
+        }
+    }
 }
 
 impl Survey {
     /// The acts that are within their window, or whose records are still kept, the oldest first.
     pub fn entries(&self) -> Vec<Entry> {
-        let mut all = self.of_metadata();
-        all.extend(self.of_records());
+        let returns = self.returns();
+        let mut all = self.of_metadata(&returns);
+        all.extend(self.of_records(&returns));
         for (broker, held) in self.held() {
             let Cause::Offsets(groups) = &held.note.cause else { continue };
             for lost in groups.iter().filter(|lost| lost.how != How::WithTopic) {
-                let LostOffsets { group, how, who, positions } = lost;
+                let LostOffsets { group, how, who, positions, undoes } = lost;
                 let what = format!(
                     "group {group}: {} {}",
                     counted(positions.len(), "offset"),
@@ -117,14 +173,18 @@ impl Survey {
                 );
                 let (identity, kind) =
                     (format!("{broker} {} {group}", held.note.since), Kind::Offsets(lost.clone()));
-                all.push(entry(&identity, (held.note.since, who), group, what, kind));
+                let entry = entry(&identity, (held.note.since, who), group, what, kind);
+                all.push(Entry { undoes: undoes.clone(), ..entry });
             }
         }
         all.sort_by_key(|entry| entry.time);
+        mark_steps(&mut all);
         let mut deleted = BTreeSet::new();
         for Entry { subject, remark, kind, .. } in all.iter_mut().rev() {
             match kind {
-                Kind::Topic(lost) if lost.restored.is_none() => deleted.extend([subject.clone()]),
+                Kind::Topic(lost) if lost.restored.is_none() && lost.moves_to.is_none() => {
+                    deleted.extend([subject.clone()])
+                }
                 Kind::Limits(..) if deleted.contains(subject) => {
                     *remark = Some("cannot be undone: the topic was deleted since".to_owned());
                 }
@@ -134,8 +194,20 @@ impl Survey {
         all
     }
 
-    fn lost(&self, topic: &Topic, held: Vec<(NodeId, &Held)>, is_deleted: bool) -> Lost {
-        let since = held.iter().map(|(_, it)| it.note.since).min().filter(|_| !is_deleted);
+    fn returns(&self) -> Returns<'_> {
+        let mut returns = Returns::default();
+        for restoration @ (_, _, source) in self.restorations() {
+            returns.by_topic.entry(source.topic_id).or_default().push(restoration);
+            returns.moves.extend(source.namesake.map(|id| (id, source)));
+        }
+        returns
+    }
+}
+
+impl Returns<'_> {
+    /// The kept records of a topic, with the time of its deletion if it is deleted.
+    fn lost(&self, topic: &Topic, held: Vec<(NodeId, &Held)>, deleted: Option<Millis>) -> Lost {
+        let since = held.iter().map(|(_, it)| it.note.since).min().filter(|_| deleted.is_none());
         let mut copies = BTreeMap::<_, Vec<_>>::new();
         for (broker, held) in held {
             copies.entry(held.note.partition).or_default().push((broker, held.clone()));
@@ -143,19 +215,38 @@ impl Survey {
         copies
             .values_mut()
             .for_each(|all| all.sort_by_key(|(_, held)| std::cmp::Reverse(rank(held))));
-        let restored = self.newest().acts.iter().filter_map(|(key, act)| match &act.change {
-            Change::Restored(name, source)
-                if (source.topic_id, source.since) == (topic.id, since) =>
-            {
-                Some((act.time, (key.clone(), name.clone(), source.clone())))
-            }
-            _ => None,
-        });
-        let restored = restored.max_by_key(|(time, _)| *time).map(|(_, last)| last);
-        Lost { topic: topic.clone(), since, copies, restored }
+        let all = self.by_topic.get(&topic.id).into_iter().flatten();
+        let all = Vec::from_iter(all.filter(|(.., source)| source.since == since));
+        let restored = all
+            .last()
+            .map(|(key, name, source)| ((*key).to_owned(), (*name).to_owned(), (*source).clone()));
+        let moves_to = self.moves.get(&topic.id).and_then(|source| source.namesake_as.clone());
+        let time = deleted.or(since).unwrap_or_default();
+        Lost {
+            topic: topic.clone(),
+            since,
+            copies,
+            time,
+            restored,
+            times_restored: all.len(),
+            moves_to,
+        }
     }
 
-    fn of_metadata(&self) -> Vec<Entry> {
+    /// The entry of a deleted topic.
+    fn deletion(&self, key: &str, act: &Act, lost: Lost) -> Entry {
+        let (name, gave_way_to) = (lost.topic.name.clone(), self.moves.get(&lost.topic.id));
+        let verb = if gave_way_to.is_some() { "replaced by undo" } else { "deleted" };
+        let size = (!lost.copies.is_empty())
+            .then(|| format!(", with {}", counted(lost.records(), "record")));
+        let what = format!("topic {name}: {verb}{}", size.unwrap_or_default());
+        let undoes = gave_way_to.map(|source| id_of(&format!("{UNDO}topic:{}", source.topic_id)));
+        Entry { undoes, ..entry(key, (act.time, &act.who), &name, what, Kind::Topic(lost)) }
+    }
+}
+
+impl Survey {
+    fn of_metadata(&self, returns: &Returns<'_>) -> Vec<Entry> {
         let ((now, window_ms), mut all) = (self.time_and_window(), Vec::new());
         let (mut acls, mut by_act) = (BTreeMap::new(), BTreeMap::<_, BTreeMap<_, Vec<_>>>::new());
         for (broker, held) in self.held() {
@@ -177,28 +268,25 @@ impl Survey {
             match &act.change {
                 Change::Topic(topic) => {
                     let held = by_act.remove(&topic.id.to_string()).into_iter().flatten();
-                    let lost = self.lost(topic, held.flat_map(|(_, held)| held).collect(), true);
-                    let records = Some(lost.records()).filter(|_| !lost.copies.is_empty());
-                    let size = records.map(|count| format!(", with {}", counted(count, "record")));
-                    let what = format!("topic {}: deleted{}", topic.name, size.unwrap_or_default());
-                    if is_recent || records.is_some() {
-                        all.push(entry(key, stamp, &topic.name, what, Kind::Topic(lost)));
+                    let lost = returns.lost(
+                        topic,
+                        held.flat_map(|(_, held)| held).collect(),
+                        Some(act.time),
+                    );
+                    if is_recent || !lost.copies.is_empty() {
+                        all.push(returns.deletion(key, act, lost));
                     }
                 }
                 Change::Limits(limits) => {
                     let topics = by_act.remove(key).into_iter().flatten();
                     let lost = Vec::from_iter(topics.filter_map(|(name, held)| {
-                        Some(self.lost(self.topic(name)?, held, false))
+                        Some(returns.lost(self.topic(name)?, held, None))
                     }));
                     if is_recent || !lost.is_empty() {
                         let what = format!("{}; {}", changed(limits), self.loss(limits, &lost));
-                        all.push(entry(
-                            key,
-                            stamp,
-                            &limits.resource,
-                            what,
-                            Kind::Limits(limits.clone(), lost),
-                        ));
+                        let kind = Kind::Limits(limits.clone(), lost);
+                        let entry = entry(key, stamp, &limits.resource, what, kind);
+                        all.push(Entry { undoes: act.undoes.clone(), ..entry });
                     }
                 }
                 Change::Acls(removed) if is_recent => {
@@ -233,7 +321,7 @@ impl Survey {
     }
 
     /// DeleteRecords goes to each leader, so its notes are put together here.
-    fn of_records(&self) -> Vec<Entry> {
+    fn of_records(&self, returns: &Returns<'_>) -> Vec<Entry> {
         let mut notes =
             Vec::from_iter(self.held().filter_map(|(broker, held)| match &held.note.cause {
                 Cause::Records(who) => Some((
@@ -259,7 +347,7 @@ impl Survey {
             }
         }
         let each = acts.into_iter().filter_map(|((name, who), since, held)| {
-            let lost = self.lost(self.topic(name)?, held, false);
+            let lost = returns.lost(self.topic(name)?, held, None);
             let what = format!("topic {name}: {} deleted", counted(lost.records(), "record"));
             Some(entry(
                 &format!("{name} {since} {who}"),

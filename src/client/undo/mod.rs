@@ -2,12 +2,16 @@
 //!
 //! # The life of a deleted topic
 //!
-//! 1. The controller stores the act beside the deletion (`controller::undo`). Each broker keeps its log, and each
-//!    coordinator a note with the offsets of its groups (`log::undo`, `groups::losses`).
+//! 1. The controller stores the act beside the deletion, with the topic's ACLs (`controller::undo`). Each broker keeps
+//!    its log (`log::undo`). Each coordinator notes the offsets of its groups, and how open transactions end
+//!    (`groups::losses`, `transactions::deleted_topics`).
 //! 2. [`Survey::take`] asks all brokers until they have done that, and `acts` makes one list of their answers.
-//! 3. [`Plan::of`] chooses the best log of each partition, and has the controller check the new topic.
-//! 4. [`Plan::execute`] commits the offsets, and then creates a topic with a new id, whose [`Source`] names the logs.
+//! 3. [`Plan::of`] chooses the best log of each partition, has the controller check the new topic, and names each
+//!    difference between what the act took and what is left.
+//! 4. [`Plan::execute`] sends the offsets, and then creates a topic with a new id, whose [`Source`] names the logs.
 //!    Only the replica with the best log is in sync. The others begin with their own, and compare them as followers do.
+//! 5. If a client has created the topic again, the controller deletes this namesake in the same batch. Its records then
+//!    return under another name, by the same steps, and no broker gives them up before that.
 //!
 //! Records from the front of a topic return in the same way, in another topic: a follower never lowers its log start.
 //! Offsets, settings and ACLs return by ordinary requests.
@@ -15,6 +19,8 @@
 //! [`Source`]: vltava_protocol::undo::Source
 
 mod acts;
+mod choosing;
+mod differences;
 mod plan;
 mod purge;
 mod restore;
@@ -26,7 +32,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 pub use acts::Entry;
-pub use plan::Plan;
+pub use plan::{Names, Plan};
 pub use purge::purge;
 
 use crate::cluster::Pause;
@@ -34,11 +40,16 @@ use crate::{ClientError, Cluster};
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::extensions::tag;
 use vltava_protocol::types::{Millis, NodeId, Offset};
-use vltava_protocol::undo::{Held, Holdings, Topic, decode};
+use vltava_protocol::undo::{Act, Change, Held, Holdings, Source, Topic, decode};
 use vltava_protocol::wire::messages::describe_log_dirs::DescribeLogDirsRequest;
+use vltava_protocol::wire::messages::metadata::MetadataRequest;
 
 /// The longest wait for brokers that are still carrying out an act.
 const CARRIED_OUT_WITHIN: Duration = Duration::from_secs(10);
+/// The time that a broker has to list its folders, and perhaps to search the object store.
+const ANSWERED_WITHIN: Duration = Duration::from_secs(30);
+/// The time in which a broker must show that it is alive.
+const ALIVE_WITHIN: Duration = Duration::from_secs(5);
 
 /// A future in a box is compiled here, and not once more in each crate that awaits it.
 type Pending<'a, T> = Pin<Box<dyn Future<Output = Result<T, ClientError>> + 'a>>;
@@ -79,19 +90,22 @@ impl Survey {
     }
 
     async fn ask(cluster: &mut Cluster, traced: Option<&str>) -> Result<Self, ClientError> {
-        let mut brokers = match cluster.describe(false, true).await {
-            Err(ClientError::Unsupported(_)) => cluster.describe(false, false).await?.brokers,
-            described => described?.brokers,
-        };
+        let mut brokers = cluster.registered().await?.brokers;
         brokers.sort_by_key(|broker| (broker.is_fenced, broker.broker_id));
         let mut request = DescribeLogDirsRequest { topics: Some(Vec::new()), ..Default::default() };
         request.unknown_tags.push(tag::UNDO, traced.unwrap_or_default().as_bytes());
-        let mut survey = Self::default();
-        for broker in brokers {
-            let id = broker.broker_id;
-            survey.registered.push(id);
-            let ask = async { cluster.node(id).await?.ask(&request).await };
-            let Some(Ok(answer)) = (if broker.is_fenced { None } else { Some(ask.await) }) else {
+        let registered = brokers.iter().map(|broker| broker.broker_id).collect();
+        let serving =
+            Vec::from_iter(brokers.iter().filter(|it| !it.is_fenced).map(|it| it.broker_id));
+        // Only a broker that is alive gets the time to read all its folders.
+        let nothing = MetadataRequest { topics: Some(Vec::new()), ..Default::default() };
+        let alive = cluster.ask_each(&serving, &nothing, ALIVE_WITHIN).await.into_iter();
+        let serving = Vec::from_iter(alive.filter_map(|(id, answer)| answer.ok().map(|_| id)));
+        let mut survey = Self { registered, ..Self::default() };
+        let mut answers =
+            BTreeMap::from_iter(cluster.ask_each(&serving, &request, ANSWERED_WITHIN).await);
+        for id in brokers.iter().map(|broker| broker.broker_id) {
+            let Some(Ok(answer)) = answers.remove(&id) else {
                 survey.gaps.push(format!("broker {id} does not answer"));
                 continue;
             };
@@ -159,6 +173,34 @@ impl Survey {
             it.traces.iter().map(move |trace| format!("broker {id} has {trace}"))
         })
         .collect()
+    }
+
+    /// The topics that were restored from the records of topics with this name.
+    pub fn restored_from(&self, topic: &str) -> Vec<&str> {
+        let each =
+            self.restorations().filter(|(_, name, source)| source.topic == topic && *name != topic);
+        each.map(|(_, name, _)| name).collect()
+    }
+
+    /// Whether any broker knows of a topic with this name, be it deleted.
+    pub fn knows(&self, topic: &str) -> bool {
+        let is_deletion = |act: &Act| matches!(&act.change, Change::Topic(it) if it.name == topic);
+        self.topic(topic).is_some()
+            || self.newest().acts.values().any(is_deletion)
+            || !self.traces().is_empty()
+    }
+
+    /// The key, the new topic's name and the source of each return of records, the oldest first.
+    fn restorations(&self) -> impl Iterator<Item = (&str, &str, &Source)> {
+        let mut all =
+            Vec::from_iter(self.newest().acts.iter().filter_map(|(key, act)| match &act.change {
+                Change::Restored(name, source) => {
+                    Some((act.time, (key.as_str(), name.as_str(), source)))
+                }
+                _ => None,
+            }));
+        all.sort_by_key(|(time, _)| *time);
+        all.into_iter().map(|(_, restoration)| restoration)
     }
 
     fn held(&self) -> impl Iterator<Item = (NodeId, &Held)> {

@@ -1,10 +1,12 @@
 //! Plans the undoing of one act, carries the plan out, and checks the result.
 
+use std::collections::BTreeSet;
+
 use super::acts::{Entry, Kind, value};
 use super::restore::Restore;
 use super::{Pending, Survey, counted, reason, refusal};
 use crate::admin::settings::{self, Scope};
-use crate::admin::{acls, topics};
+use crate::admin::{Checked, acls, topics};
 use crate::offsets::{self, Committer};
 use crate::{ClientError, Cluster};
 use vltava_protocol::acl::Acl;
@@ -16,6 +18,18 @@ use vltava_protocol::undo::{Limits, LostOffsets, Position};
 use vltava_protocol::wire::codec::UnknownTags;
 use vltava_protocol::wire::messages::incremental_alter_configs::AlterConfigsResource;
 
+/// A run brings a topic back, then its namesake, and then finds nothing left. One more is for a second command at once.
+const ROUNDS_MAX: usize = 5;
+
+/// The names that a person has chosen.
+#[derive(Clone, Debug, Default)]
+pub struct Names {
+    /// The topic in which the records return.
+    pub records: Option<String>,
+    /// The topic to which those of a namesake move.
+    pub namesake: Option<String>,
+}
+
 /// The steps that undo one act.
 #[derive(Debug, Default)]
 pub struct Plan {
@@ -23,8 +37,9 @@ pub struct Plan {
     pub lines: Vec<String>,
     /// The reasons why the result may be incomplete or unwanted. A person must accept them.
     pub doubts: Vec<String>,
-    /// The id of the act, and the name under which its records return.
-    asked: (String, Option<String>),
+    /// The id of the act.
+    id: String,
+    names: Names,
     settings: Option<AlterConfigsResource>,
     acls: Vec<Acl>,
     offsets: Option<(String, Vec<Position>)>,
@@ -32,33 +47,33 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// The plan for an act. Its records return under `name`, if that is given. Changes nothing.
+    /// The plan for an act. Changes nothing.
     pub fn of<'a>(
         cluster: &'a mut Cluster,
         survey: &'a Survey,
         entry: &'a Entry,
-        name: Option<&'a str>,
+        names: &'a Names,
     ) -> Pending<'a, Self> {
-        Box::pin(Self::make(cluster, survey, entry, name))
+        Box::pin(Self::make(cluster, survey, entry, names))
     }
 
     async fn make(
         cluster: &mut Cluster,
         survey: &Survey,
         entry: &Entry,
-        name: Option<&str>,
+        names: &Names,
     ) -> Result<Self, ClientError> {
-        let mut plan =
-            Self { asked: (entry.id.clone(), name.map(str::to_owned)), ..Self::default() };
+        let mut plan = Self { id: entry.id.clone(), names: names.clone(), ..Self::default() };
+        let name = names.records.as_deref();
         match (&entry.kind, name) {
             (Kind::Topic(lost) | Kind::Records(lost), _) => {
-                plan.restore(cluster, survey, lost, name).await?
+                plan.restore(cluster, survey, lost, names).await?
             }
             (Kind::Limits(limits, lost), _) if lost.len() == 1 || name.is_none() => {
                 plan.revert(cluster, limits).await?;
                 for lost in lost {
                     // The setting can be taken back all the same.
-                    if let Err(error) = plan.restore(cluster, survey, lost, name).await {
+                    if let Err(error) = plan.restore(cluster, survey, lost, names).await {
                         plan.doubts.push(format!(
                             "the records of {} do not return: {}",
                             lost.topic.name,
@@ -75,6 +90,7 @@ impl Plan {
                         .then(|| format!("Create {} again.", counted(plan.acls.len(), "ACL"))),
                 );
             }
+            (Kind::Offsets(_), None) if entry.is_undone => {}
             (Kind::Offsets(lost), None) => plan.recommit(cluster, lost).await?,
             _ => {
                 return Err(refusal(
@@ -82,14 +98,13 @@ impl Plan {
                 ));
             }
         }
-        if !plan.topics.is_empty() {
-            plan.doubts.extend(
-                survey
-                    .gaps
-                    .iter()
-                    .map(|gap| format!("{gap}: it may have records, or offsets of groups")),
-            );
+        if let Kind::Limits(..) = entry.kind
+            && plan.topics.is_empty()
+        {
+            plan.doubts.extend(survey.gaps.iter().map(|gap| format!("{gap}: it may have records")));
         }
+        let mut known = BTreeSet::new();
+        plan.doubts.retain(|doubt| known.insert(doubt.clone()));
         Ok(plan)
     }
 
@@ -115,6 +130,7 @@ impl Plan {
             let present = present.and_then(|it| it.value.as_ref());
             if present == after.as_ref() {
                 self.lines.push(format!("Set {key} back to {}.", value(before.as_ref())));
+                self.doubts.extend(deletes_more(cluster, limits, own, key).await);
                 back.push((key, before.as_ref()));
             } else if present != before.as_ref() {
                 self.lines
@@ -161,23 +177,32 @@ impl Plan {
         Ok(())
     }
 
-    /// Carries the plan out. Success means that the cluster has shown the result. Returns the steps that have
-    /// changed because a setting went on deleting.
+    /// Carries the plan out. Success means that the cluster has shown the result. Returns the steps that were not in
+    /// the plan, because a setting went on deleting, or a namesake had to move.
     pub fn execute<'a>(&'a self, cluster: &'a mut Cluster) -> Pending<'a, Vec<String>> {
         Box::pin(self.carry_out(cluster))
     }
 
+    /// The tagged fields by which a request is known as a step of this plan, and not as another mistake.
+    fn signature(&self) -> UnknownTags {
+        let mut tags = UnknownTags::default();
+        tags.push(tag::UNDOES, self.id.as_bytes());
+        tags
+    }
+
     async fn carry_out(&self, cluster: &mut Cluster) -> Result<Vec<String>, ClientError> {
-        let mut later = None;
         if let Some(change) = &self.settings {
-            settings::alter(cluster, change.clone()).await?;
-            later = self.again(cluster).await?;
+            let mut request = settings::alter_request(vec![change.clone()]);
+            request.unknown_tags = self.signature();
+            settings::ask(cluster, change.resource_type, &change.resource_name, &request)
+                .await?
+                .checked()?;
         }
         if !self.acls.is_empty() {
             cluster.call(&acls::create_request(self.acls.iter().cloned())).await?;
         }
         if let Some((group, positions)) = &self.offsets {
-            commit(cluster, group, positions, Commit::Ordinary).await.map_err(
+            commit(cluster, group, positions, self.signature()).await.map_err(
                 |error| match error.code() {
                     Some(ErrorCode::UnknownMemberId) => {
                         refusal(format!("group {group} has members: stop them first"))
@@ -186,69 +211,100 @@ impl Plan {
                 },
             )?;
         }
-        let last = later.as_ref().unwrap_or(self);
-        for topic in &last.topics {
-            topic.execute(cluster).await?;
+        // Until a setting is back, it may delete more.
+        let mut later = if self.settings.is_some() { self.again(cluster).await? } else { None };
+        let mut done = Vec::new();
+        for _ in 0..ROUNDS_MAX {
+            let plan = later.as_ref().unwrap_or(self);
+            for topic in &plan.topics {
+                match topic.execute(cluster).await {
+                    // Another command has been faster. The next plan finishes its work.
+                    Err(error) if error.code() == Some(ErrorCode::TopicAlreadyExists) => break,
+                    executed => executed?,
+                }
+            }
+            if plan.topics.iter().all(|topic| topic.request.is_none()) {
+                return Ok(done);
+            }
+            let is_new = |line: &&String| !self.lines.contains(line) && !done.contains(*line);
+            done.extend(Vec::from_iter(plan.lines.iter().filter(is_new).cloned()));
+            later = self.again(cluster).await?;
+            if later.is_none() {
+                return Err(refusal("the act has left the list, so its undo is not proved"));
+            }
         }
-        Ok(last.lines.iter().filter(|line| !self.lines.contains(line)).cloned().collect())
+        Err(refusal("others keep changing these topics: run the command again"))
     }
 
-    /// The plan once the setting is back: until then, it may have deleted more.
+    /// The plan for what is left to do; none if the act is no longer listed. Fails if it has new warnings.
     async fn again(&self, cluster: &mut Cluster) -> Result<Option<Self>, ClientError> {
-        let ((id, name), survey) = (&self.asked, Survey::take(cluster, None).await?);
-        let Some(entry) = survey.entries().into_iter().find(|it| it.id == *id) else {
-            return Ok(None);
-        };
-        let plan = Self::of(cluster, &survey, &entry, name.as_deref()).await?;
-        match plan.doubts.iter().find(|doubt| !self.doubts.contains(doubt)) {
-            Some(doubt) => Err(refusal(format!("the setting is back, but {doubt}: try again"))),
-            None => Ok(Some(plan)),
+        let planned = cluster.retry(async |cluster| {
+            let survey = Survey::take(cluster, None).await?;
+            let Some(entry) = survey.entries().into_iter().find(|it| it.id == self.id) else {
+                return Ok(None);
+            };
+            Self::of(cluster, &survey, &entry, &self.names).await.map(Some)
+        });
+        let plan = planned.await?;
+        match plan.iter().flat_map(|plan| &plan.doubts).find(|doubt| !self.doubts.contains(doubt)) {
+            Some(doubt) => {
+                Err(refusal(format!("a part is done, but {doubt}: run the command again")))
+            }
+            None => Ok(plan),
         }
     }
+}
+
+/// The warning if the earlier value of a limit is lower than the present one. `own` is the source of that value.
+async fn deletes_more(
+    cluster: &mut Cluster,
+    limits: &Limits,
+    own: i8,
+    key: &str,
+) -> Option<String> {
+    let (before, after) = limits.values.get(key)?;
+    // Only a single broker describes the defaults of all.
+    let any = cluster.nodes().next()?.id.to_string();
+    let resource = if limits.resource.is_empty() { &any } else { &limits.resource };
+    let described =
+        settings::describe(cluster, limits.resource_type, resource, Scope::Synonyms).await.ok()?;
+    let synonyms = &described.iter().find(|it| it.name == key)?.synonyms;
+    let limit = |name: &str, text: &str| {
+        let unit_ms = match name.rsplit('.').next() {
+            Some("hours") => 3_600_000,
+            Some("minutes") => 60_000,
+            _ => 1,
+        };
+        Some(
+            u64::try_from(text.trim().parse::<i64>().ok()?)
+                .map_or(u64::MAX, |it| it.saturating_mul(unit_ms)),
+        )
+    };
+    let default = synonyms
+        .iter()
+        .find_map(|it| limit(&it.name, it.value.as_ref().filter(|_| it.source > own)?));
+    let [before, after] =
+        [before, after].map(|text| text.as_ref().map_or(default, |text| limit(key, text)));
+    (before? < after?).then(|| {
+        format!("the earlier {key} is lower than the present one, and will delete records")
+    })
 }
 
 fn place(position: &Position) -> TopicPartition {
     TopicPartition::new(&position.topic, position.partition)
 }
 
-/// The kind of a commit.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Commit {
-    Ordinary,
-    /// For a restored topic, whatever the group's members. It replaces no offset that was committed for that topic.
-    Missing,
-    /// The same before the topic exists, which only our coordinators accept.
-    Ahead,
-}
-
 pub(super) async fn commit(
     cluster: &mut Cluster,
     group: &str,
     all: &[Position],
-    kind: Commit,
+    tags: UnknownTags,
 ) -> Result<(), ClientError> {
     let offsets = all.iter().map(|it| (place(it), (it.offset, it.leader_epoch))).collect_map();
     let metadata = all.iter().map(|it| (place(it), it.metadata.clone())).collect_map();
-    let (committer, mut tags) = (Committer::default(), UnknownTags::default());
-    if kind != Commit::Ordinary {
-        tags.push(tag::UNDO, &[]);
-    }
-    let once = async |cluster: &mut Cluster| match offsets::commit_once(
-        cluster,
-        group,
-        &committer,
-        (&offsets, &metadata),
-        tags.clone(),
-    )
-    .await
-    {
-        Err(error)
-            if kind == Commit::Ahead
-                && error.code() == Some(ErrorCode::UnknownTopicOrPartition) =>
-        {
-            Ok(())
-        }
-        done => done,
+    let committer = Committer::default();
+    let once = async |cluster: &mut Cluster| {
+        offsets::commit_once(cluster, group, &committer, (&offsets, &metadata), tags.clone()).await
     };
     cluster.retry(once).await
 }

@@ -4,8 +4,10 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::acts::{Lost, rank};
-use super::plan::{Commit, Plan, commit};
+use tokio::time::timeout;
+
+use super::acts::{Kind, Lost, rank};
+use super::plan::{Names, Plan, commit};
 use super::{Survey, counted, reason, refusal};
 use crate::admin::{TIMEOUT_MS, acls, topics};
 use crate::cluster::Pause;
@@ -14,8 +16,10 @@ use crate::{ClientError, Cluster};
 use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::extensions::setting::UNDO_SOURCE;
-use vltava_protocol::types::{LeaderEpoch, NodeId, Offset, PartitionId, TopicPartition};
-use vltava_protocol::undo::{Cause, How, Position, Source, encode};
+use vltava_protocol::extensions::tag;
+use vltava_protocol::types::{LeaderEpoch, NodeId, Offset, PartitionId, TopicId, TopicPartition};
+use vltava_protocol::undo::{Position, Restoring, Source, encode};
+use vltava_protocol::wire::codec::UnknownTags;
 use vltava_protocol::wire::messages::create_topics::CreateTopicsRequest;
 
 /// The elections that the records' topic may have between the plan and the copy.
@@ -24,58 +28,86 @@ const EPOCH_MARGIN: LeaderEpoch = 1_000;
 const READABLE_WITHIN: Duration = Duration::from_secs(120);
 /// The same for a topic that an earlier run has created and waited for.
 const READABLE_AGAIN_WITHIN: Duration = Duration::from_secs(10);
+/// The longest wait for a coordinator before the topic is created.
+const AHEAD_WITHIN: Duration = Duration::from_secs(5);
+/// The most names `NAME-interim-N` that are tried, and the longest NAME that leaves room for the rest.
+const INTERIMS_MAX: usize = 99;
+const STEM_BYTES_MAX: usize = 238;
 
 /// The return of one topic's records.
 #[derive(Debug)]
 pub(super) struct Restore {
     name: String,
+    /// The id of the topic that had them.
+    topic_id: TopicId,
     /// None if an earlier run has created the topic.
-    request: Option<CreateTopicsRequest>,
+    pub(super) request: Option<CreateTopicsRequest>,
     /// The offset up to which each partition must be readable.
     ends: BTreeMap<TopicPartition, Offset>,
     groups: BTreeMap<String, Vec<Position>>,
 }
 
 impl Plan {
+    /// Adds the return of a topic's records. If an earlier run has begun that, adds the rest.
     pub(super) async fn restore(
         &mut self,
         cluster: &mut Cluster,
         survey: &Survey,
         lost: &Lost,
-        name: Option<&str>,
+        names: &Names,
     ) -> Result<(), ClientError> {
         let (old, mut earlier) = (&lost.topic.name, None);
+        let is_asked = |name: &String| names.records.as_ref().is_none_or(|asked| asked == name);
         if let Some((key, restored, source)) =
-            lost.restored.as_ref().filter(|(_, it, _)| name.is_none_or(|name| name == it))
+            lost.restored.as_ref().filter(|(_, it, _)| is_asked(it))
         {
             let found = cluster.metadata(Some(std::slice::from_ref(restored)), false).await?.topics;
             earlier = found
                 .iter()
                 .any(|it| key.ends_with(&it.topic_id.to_string()))
-                .then_some((restored.as_str(), source));
+                .then_some((restored, source));
         }
         let usual = if lost.since.is_some() { format!("{old}-restored") } else { old.clone() };
-        let name = earlier.map(|(name, _)| name).or(name).map_or(usual, str::to_owned);
+        let name =
+            earlier.map(|(name, _)| name).or(names.records.as_ref()).or(lost.moves_to.as_ref());
+        let name = name.cloned().unwrap_or(usual);
         let groups =
-            if lost.since.is_none() { positions(survey, lost, &name) } else { BTreeMap::new() };
+            if lost.since.is_none() { survey.positions(lost, &name) } else { BTreeMap::new() };
+        let topic_id = lost.topic.id;
         let mut restore =
-            Restore { name: name.clone(), request: None, ends: BTreeMap::new(), groups };
+            Restore { name: name.clone(), topic_id, request: None, ends: BTreeMap::new(), groups };
         match earlier {
             Some((_, source)) => {
                 // The earlier run may have ended before the partitions were readable, or their copy was lost.
                 let all = (0..).take(lost.topic.partitions);
                 restore.ends.extend(all.map(|at| (TopicPartition::new(&name, at), source.end(at))));
                 self.lines.push(format!("The records of {old} have returned as {name}."));
+                self.doubts.extend(
+                    survey
+                        .gaps
+                        .iter()
+                        .map(|gap| format!("{gap}: it may have records, or offsets of groups")),
+                );
             }
-            None => self.create(cluster, survey, lost, &mut restore).await?,
+            None => self.create(cluster, survey, lost, names, &mut restore).await?,
         }
         if !restore.groups.is_empty() {
             let groups = Vec::from_iter(restore.groups.keys().map(String::as_str)).join(", ");
             self.lines.push(format!(
-                "Give these groups their offsets back, where they have none: {groups}."
+                "Give these groups their offsets in {name} back, where they have none: {groups}."
             ));
         }
         self.topics.push(restore);
+        let Some(id) = earlier.and_then(|(_, source)| source.namesake) else { return Ok(()) };
+        for entry in survey.entries() {
+            if let Kind::Topic(namesake) = entry.kind
+                && namesake.topic.id == id
+                && !namesake.is_empty()
+            {
+                let names = Names { records: names.namesake.clone(), namesake: None };
+                Box::pin(self.restore(cluster, survey, &namesake, &names)).await?;
+            }
+        }
         Ok(())
     }
 
@@ -84,38 +116,36 @@ impl Plan {
         cluster: &mut Cluster,
         survey: &Survey,
         lost: &Lost,
+        names: &Names,
         restore: &mut Restore,
     ) -> Result<(), ClientError> {
         let (Lost { topic, since, copies, .. }, name) = (lost, &restore.name);
-        let request = checked_request(cluster, survey, lost, name).await?;
-        let mut doubts = Vec::new();
-        for partition in (0..).take(topic.partitions) {
-            let at = TopicPartition::new(name, partition);
-            match copies.get(&partition).and_then(|all| all.first()) {
-                Some((broker, best)) if best.epoch.is_none() => {
-                    return Err(ClientError::Api(ApiError::new(
-                        ErrorCode::ReplicaNotAvailable,
-                        format!(
-                            "broker {broker} has not synced its copy of partition {partition} yet"
-                        ),
-                    )));
-                }
-                Some((_, best)) => {
-                    let is_short = !best.is_complete && since.is_none();
-                    doubts.extend(is_short.then(|| {
-                        format!("{at} may lack its last records: no copy is known to be complete")
-                    }));
-                    restore.ends.insert(at, best.note.end);
-                }
-                None => doubts.extend(
-                    since.is_none().then(|| format!("{at} will be empty: no broker has a copy")),
-                ),
+        let mut source = source(survey, lost)?;
+        let mut other_name = Some(name.clone()).filter(|name| *name != topic.name);
+        if since.is_none() && other_name.is_none() {
+            let (exists, interim) = namesake(cluster, name, names).await?;
+            if exists {
+                self.lines.push(format!(
+                    "A topic {name} exists again. Move its records to {interim}, and have its consumers join again."
+                ));
+                let is_masked = lost
+                    .is_masked()
+                    .then(|| format!("{interim} will have no masked fields, unlike {name}"));
+                self.doubts.extend(is_masked);
+                other_name = Some(interim.clone());
             }
+            source.namesake_as = Some(interim);
         }
-        if *name != topic.name && acls::has_policy(cluster).await.unwrap_or(true) {
-            doubts.push(format!("a policy may let others read {name} than {}", topic.name));
+        let (request, warnings) = checked_request(cluster, survey, lost, name, source).await?;
+        self.doubts.extend(survey.differences(lost, name).into_iter().chain(warnings));
+        if let Some(other) = other_name
+            && acls::has_policy(cluster).await.unwrap_or(true)
+        {
+            self.doubts.push(format!("a policy may let others read {other} than {}", topic.name));
         }
-        self.doubts.extend(doubts);
+        let best = copies.iter().filter_map(|(at, all)| Some((*at, &all.first()?.1.note)));
+        let best = best.filter(|(_, note)| since.is_none() || note.start < note.end);
+        restore.ends.extend(best.map(|(at, note)| (TopicPartition::new(name, at), note.end)));
         let (records, partitions) =
             (counted(lost.records(), "record"), counted(restore.ends.len(), "partition"));
         self.lines.push(match since {
@@ -126,51 +156,117 @@ impl Plan {
                 topic.name
             ),
         });
+        let outcomes = survey.transactions(lost);
+        for (is_committed, verb) in [(true, "Commit"), (false, "Abort")] {
+            let count = outcomes.values().filter(|it| **it == Some(is_committed)).count();
+            let line = format!(
+                "{verb} {} in {name}, as in all other topics.",
+                counted(count, "open transaction")
+            );
+            self.lines.extend((count > 0).then_some(line));
+        }
         restore.request = Some(request);
         Ok(())
     }
 }
 
-/// The request that creates the topic `name` from kept records, if the controller would accept it.
+/// Whether a topic `name` exists, and the name under which its records would go on.
+async fn namesake(
+    cluster: &mut Cluster,
+    name: &str,
+    names: &Names,
+) -> Result<(bool, String), ClientError> {
+    let stem = &name[..name.len().min(STEM_BYTES_MAX)];
+    let usual = format!("{stem}-interim");
+    let mut asked = vec![name.to_owned(), usual.clone()];
+    asked.extend((2..=INTERIMS_MAX).map(|number| format!("{usual}-{number}")));
+    let found = cluster.metadata(Some(&asked), false).await?.topics;
+    let exists =
+        |name: &String| found.iter().any(|it| it.name.as_ref() == Some(name) && it.error_code == 0);
+    let free = asked[1..].iter().find(|name| !exists(name));
+    Ok((exists(&asked[0]), names.namesake.as_ref().or(free).cloned().unwrap_or(usual)))
+}
+
+/// The description of the best copies for the brokers.
+fn source(survey: &Survey, lost: &Lost) -> Result<Source, ClientError> {
+    let Lost { topic, since, copies, .. } = lost;
+    if (copies.is_empty() || since.is_some() && lost.records() == 0) && topic.obstacle.is_none() {
+        let none = format!("no broker that answers has a copy of {}", topic.name);
+        return Err(refusal(survey.gaps.iter().fold(none, |text, gap| text + "; " + gap)));
+    }
+    for (partition, all) in copies {
+        if let Some((broker, _)) = all.first().filter(|(_, best)| best.epoch.is_none()) {
+            let text =
+                format!("broker {broker} has not synced its copy of partition {partition} yet");
+            return Err(ClientError::Api(ApiError::new(ErrorCode::ReplicaNotAvailable, text)));
+        }
+    }
+    let epochs = copies.values().flatten().filter_map(|(_, held)| held.epoch);
+    let end = |at| {
+        let best = copies.get(&at).and_then(|all| all.first()).map(|(_, best)| &best.note);
+        best.filter(|note| since.is_none() || note.start < note.end).map_or(0, |note| note.end)
+    };
+    let committed = survey.transactions(lost).into_iter().filter(|(_, it)| *it == Some(true));
+    let mut source = Source {
+        topic: topic.name.clone(),
+        topic_id: topic.id,
+        since: *since,
+        epoch: epochs.max().unwrap_or(0).saturating_add(EPOCH_MARGIN),
+        ends: (0..).take(topic.partitions).map(end).collect(),
+        committed: committed.map(|(id, _)| id).collect(),
+        times_restored: Some(lost.times_restored),
+        ..Source::default()
+    };
+    if encode(&source).len() > Source::BYTES_MAX - 2 * STEM_BYTES_MAX {
+        // With thousands of long partitions, there is only room to say which have records.
+        source.ends.iter_mut().for_each(|end| *end = end.signum());
+    }
+    Ok(source)
+}
+
+/// The request that creates the topic `name` from kept records, if the controller would accept it, and its warnings.
 async fn checked_request(
     cluster: &mut Cluster,
     survey: &Survey,
     lost: &Lost,
     name: &str,
-) -> Result<CreateTopicsRequest, ClientError> {
-    let Lost { topic, since, copies, .. } = lost;
-    if copies.is_empty() && topic.obstacle.is_none() {
-        let none = format!("no broker that answers has a copy of {}", topic.name);
-        return Err(refusal(survey.gaps.iter().fold(none, |text, gap| text + "; " + gap)));
-    }
-    let epochs = copies.values().flatten().filter_map(|(_, held)| held.epoch);
-    let epoch = epochs.max().unwrap_or(0).saturating_add(EPOCH_MARGIN);
-    let end = |at| copies.get(&at).and_then(|all| all.first()).map_or(0, |(_, best)| best.note.end);
-    let ends = (0..).take(topic.partitions).map(end).collect();
-    let mut source =
-        Source { topic: topic.name.clone(), topic_id: topic.id, since: *since, epoch, ends };
-    if encode(&source).len() > Source::BYTES_MAX {
-        // With thousands of long partitions, there is only room to say which have records.
-        source.ends.iter_mut().for_each(|end| *end = end.signum());
-    }
-    let mut new = topics::new(name, -1, -1, [(UNDO_SOURCE, encode(&source))]);
+    source: Source,
+) -> Result<(CreateTopicsRequest, Vec<String>), ClientError> {
     let answering = Vec::from_iter(survey.brokers.keys().copied());
-    new.assignments = topics::assignments(assign(lost, &survey.registered, &answering));
-    let request =
-        CreateTopicsRequest { topics: vec![new], timeout_ms: TIMEOUT_MS, ..Default::default() };
-    cluster.call(&CreateTopicsRequest { validate_only: true, ..request.clone() }).await.map_err(
-        |error| match error.code() {
-            Some(ErrorCode::TopicAlreadyExists) => refusal(format!(
-                "a topic {name} exists, and is not overwritten: choose another name"
-            )),
-            Some(ErrorCode::InvalidConfig) => refusal(format!(
-                "{} (a controller of Kafka or of an earlier release restores nothing)",
+    let assignments = topics::assignments(assign(lost, &survey.registered, &answering));
+    let request = |source: &Source, validate_only| {
+        let mut new = topics::new(name, -1, -1, [(UNDO_SOURCE, encode(source))]);
+        new.assignments.clone_from(&assignments);
+        CreateTopicsRequest { validate_only, ..topics::create_request(vec![new], TIMEOUT_MS) }
+    };
+    let mut checked =
+        cluster.call(&request(&Source { asks_warnings: true, ..source.clone() }, true)).await;
+    let mut warnings = Vec::new();
+    if let Err(error) = &checked
+        && error.code() == Some(ErrorCode::PolicyViolation)
+    {
+        warnings.extend(reason(error).lines().map(str::to_owned));
+        checked = cluster.call(&request(&source, true)).await;
+    }
+    checked.map_err(|error| match error.code() {
+        Some(ErrorCode::TopicAlreadyExists) if source.namesake_as.is_none() => {
+            refusal(format!("a topic {name} exists, and is not overwritten: choose another name"))
+        }
+        Some(ErrorCode::TopicAlreadyExists) => {
+            // Another command has been faster, and the next survey shows it. A controller of 0.2.0 always says this.
+            let text = format!(
+                "a topic {name} exists, and the controller does not replace it: {}",
                 reason(&error)
-            )),
-            _ => error,
-        },
-    )?;
-    Ok(request)
+            );
+            ClientError::Api(ApiError::new(ErrorCode::ReplicaNotAvailable, text))
+        }
+        Some(ErrorCode::InvalidConfig) => refusal(format!(
+            "{} (a controller of Kafka or of an earlier release restores nothing)",
+            reason(&error)
+        )),
+        _ => error,
+    })?;
+    Ok((request(&source, false), warnings))
 }
 
 /// The replicas of each partition: one with the best copy, those that had the partition, and then any.
@@ -204,60 +300,22 @@ fn assign(
     each.collect()
 }
 
-/// The offsets that groups have lost with a deleted topic, for its new name.
-fn positions(survey: &Survey, lost: &Lost, name: &str) -> BTreeMap<String, Vec<Position>> {
-    let (mut notes, mut latest) =
-        (Vec::from_iter(survey.held().map(|(_, held)| &held.note)), BTreeMap::new());
-    notes.sort_by_key(|note| note.since);
-    for note in notes {
-        let Cause::Offsets(groups) = &note.cause else { continue };
-        for offsets in groups.iter().filter(|it| it.how == How::WithTopic) {
-            let is_its = |it: &&Position| {
-                it.topic == lost.topic.name
-                    && (it.topic_id == lost.topic.id || it.topic_id.is_zero())
-            };
-            for position in offsets.positions.iter().filter(is_its) {
-                // An offset that names the id is certain to be this topic's.
-                let key = (&offsets.group, position.partition);
-                let known = latest.entry(key).or_insert(position);
-                if known.topic_id.is_zero() || !position.topic_id.is_zero() {
-                    *known = position;
-                }
-            }
-        }
-    }
-    let mut groups = BTreeMap::<_, Vec<_>>::new();
-    for ((group, _), position) in latest {
-        groups
-            .entry(group.clone())
-            .or_default()
-            .push(Position { topic: name.to_owned(), ..position.clone() });
-    }
-    groups
-}
-
 impl Restore {
     pub(super) async fn execute(&self, cluster: &mut Cluster) -> Result<(), ClientError> {
         if let Some(request) = &self.request {
-            // First the offsets: a running consumer that finds the topic without them would begin anew. A coordinator
-            // of Kafka refuses them now, and gets them afterwards.
+            // A coordinator of Kafka refuses the offsets now, and gets them afterwards.
             for (group, positions) in &self.groups {
-                drop(commit(cluster, group, positions, Commit::Ahead).await);
+                drop(
+                    timeout(AHEAD_WITHIN, commit(cluster, group, positions, self.tags(true))).await,
+                );
             }
-            if let Err(error) = cluster.call(request).await {
-                if error.code() != Some(ErrorCode::RequestTimedOut)
-                    && matches!(error, ClientError::Api(_))
-                {
-                    self.withdraw_offsets(cluster).await;
-                }
-                return Err(error);
-            }
+            cluster.call(request).await?;
         }
         self.until_readable(cluster).await?;
         let mut refused = Vec::new();
         for (group, positions) in &self.groups {
             refused.extend(
-                commit(cluster, group, positions, Commit::Missing)
+                commit(cluster, group, positions, self.tags(false))
                     .await
                     .err()
                     .map(|error| format!("{group}: {}", reason(&error))),
@@ -273,16 +331,10 @@ impl Restore {
         }
     }
 
-    /// Another topic of that name must not begin with these offsets.
-    async fn withdraw_offsets(&self, cluster: &mut Cluster) {
-        for (group, positions) in &self.groups {
-            let none = Vec::from_iter(positions.iter().map(|it| Position {
-                offset: -1,
-                leader_epoch: -1,
-                ..it.clone()
-            }));
-            drop(commit(cluster, group, &none, Commit::Ahead).await);
-        }
+    fn tags(&self, is_ahead: bool) -> UnknownTags {
+        let mut tags = UnknownTags::default();
+        tags.push(tag::UNDO, encode(&Restoring { topic_id: self.topic_id, is_ahead }).as_bytes());
+        tags
     }
 
     async fn until_readable(&self, cluster: &mut Cluster) -> Result<(), ClientError> {

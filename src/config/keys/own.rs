@@ -183,6 +183,9 @@ pub static OWN: &[Key] = keys! {
     "strimzi.agent.listener": String = "", Endpoint, Low, ReadOnly,
         "The address at which Strimzi's operator asks for the broker's state, with the ssl settings of a listener \
          called strimzi-agent. The container image sets it in Strimzi's pods. Empty: disabled.";
+    "undo.initial.window.ms": Long = "0", AtLeast(0), Medium, ReadOnly,
+        "The undo.window.ms that a new cluster stores at its first start, unless the controller's file sets that itself. \
+         It changes no existing cluster.";
     "undo.purge.orders": List = "", List, Low, ClusterWide,
         "The topics whose deleted records the brokers must erase, each as NAME@TIME. vltava undo --purge sets it.";
     "undo.window.ms": Long = "0", AtLeast(0), High, ClusterWide,

@@ -151,10 +151,18 @@ fn decide_each<C>(
             _ => Err(invalid_request("Each resource must appear at most once.")),
         };
         let (code, message) = code_and_message(&result.as_ref().map(|_| ()).map_err(Clone::clone));
-        if !validate_only {
-            records.extend(result.unwrap_or_default());
-        }
+        records.extend(result.unwrap_or_default());
         verdicts.push((code, message, kind, name.to_owned()));
+    }
+    if let Err(error) = crate::undo::check_window(image, config.undo_window_ms(), &records) {
+        let (code, message) = code_and_message(&Err(error));
+        for verdict in verdicts.iter_mut().filter(|verdict| verdict.0 == 0) {
+            (verdict.0, verdict.1) = (code, message.clone());
+        }
+        records.clear();
+    }
+    if validate_only {
+        records.clear();
     }
     (records, verdicts)
 }

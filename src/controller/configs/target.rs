@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::{eligible, names};
 use vltava_config::dynamic::{self, Operation, Owner, Settings};
 use vltava_config::keys::{self, CLIENT_METRICS, GROUP, TOPIC};
+use vltava_config::safety;
 use vltava_config::{
     Config, DISKLESS_ENABLE, DISKLESS_IN_CLEAR, NOT_IN_CLEAR, is_true, master_key, parse_list,
 };
@@ -18,6 +19,7 @@ use vltava_metadata::{Image, own_settings};
 use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::types::NodeId;
+use vltava_protocol::undo::{ORDERS, WINDOW};
 use vltava_protocol::wire::messages::alter_configs;
 use vltava_protocol::wire::messages::incremental_alter_configs::AlterableConfig;
 use vltava_protocol::wire::stored::metadata::{ClearElrRecord, ConfigRecord, MetadataRecord};
@@ -99,13 +101,14 @@ impl<'a> Target<'a> {
         Ok(changes)
     }
 
-    /// Keeps only the named settings, and deletes all others of the resource. A topic's masked tags stay unless they
-    /// are named: a client that does not know them must not uncover fields.
+    /// Keeps only the named settings, and deletes all others of the resource. Safeguards stay unless they are named: a
+    /// client that does not know them must neither uncover fields, nor let deletions loose.
     pub(super) fn replacement(&self, configs: &[alter_configs::AlterableConfig]) -> Changes {
         let named: BTreeMap<&str, Option<String>> =
             configs.iter().map(|change| (change.name.as_str(), change.value.clone())).collect_map();
         let gone = self.current.keys().filter(|key| !named.contains_key(key.as_str()));
-        let gone = gone.filter(|key| self.kind != ResourceType::TOPIC || *key != MASKED_TAGS);
+        let safeguards = [MASKED_TAGS, WINDOW, ORDERS, safety::PAUSED];
+        let gone = gone.filter(|key| !safeguards.contains(&key.as_str()));
         let gone: Vec<_> = gone.map(|key| (key.clone(), None)).collect();
         named.into_iter().map(|(key, value)| (key.to_owned(), value)).chain(gone).collect()
     }

@@ -1,20 +1,21 @@
-//! Logs destructive acts, stores them for `vltava undo` in the same batch, and checks the return of a topic. Pure.
+//! Logs destructive acts, and stores them for `vltava undo` in the same batch. Pure.
 
-use std::collections::BTreeMap;
+mod returning;
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::machine::Machine;
-use crate::requests::RequestContext;
-use vltava_metadata::acls::PREFIXED;
-use vltava_metadata::configs::{ConfigMap, ResourceType};
-use vltava_metadata::{Image, masks, own_settings, undo};
+use crate::requests::{ControllerRequest, RequestContext};
+use vltava_metadata::configs::ResourceType;
+use vltava_metadata::{Image, own_settings, undo};
 use vltava_protocol::acl::Acl;
 use vltava_protocol::error::{ApiError, ErrorCode};
-use vltava_protocol::extensions::setting::{UNDO, UNDO_SOURCE};
+use vltava_protocol::extensions::setting::UNDO;
 use vltava_protocol::types::{Millis, TopicId};
-use vltava_protocol::undo::{Act, Change, Limits, Source, Topic, decode, encode};
+use vltava_protocol::undo::{Account, Act, Change, Limits, Source, Topic, WINDOW, encode, undoes};
 use vltava_protocol::wire::stored::metadata::{ConfigRecord, MetadataRecord};
 use vltava_raft::events::VersionedRecord;
-use vltava_security::vocabulary::{self, Operation};
+use vltava_security::vocabulary;
 
 /// Acts whose window has ended go only beyond this number, so a wrong clock rarely removes any.
 const OLD_ACTS_MAX: usize = 1_000;
@@ -22,21 +23,33 @@ const OLD_ACTS_MAX: usize = 1_000;
 const ACTS_MAX: usize = 20_000;
 /// The longest value of a setting.
 const VALUE_BYTES_MAX: usize = i16::MAX as usize;
-/// The settings of a restored topic that keep its records from being deleted again.
-const UNLIMITED: [(&str, &str); 3] =
-    [("cleanup.policy", "delete"), ("retention.bytes", "-1"), ("retention.ms", "-1")];
 
 /// The time and the principal of a request.
 pub(crate) struct Stamp {
     time: Millis,
     who: String,
+    /// The id of the act that the request takes back.
+    undoes: Option<String>,
 }
 
 impl Stamp {
-    /// The record of an act; none if it is too long.
-    fn record(&self, key: String, change: Change) -> Option<VersionedRecord> {
-        let value = encode(&Act { time: self.time, who: self.who.clone(), change });
-        (value.len() <= VALUE_BYTES_MAX).then(|| setting(key, Some(value)))
+    /// The record of an act; none if it is too long even without its account.
+    fn record(
+        &self,
+        key: String,
+        change: Change,
+        account: Option<Account>,
+    ) -> Option<VersionedRecord> {
+        let act = Act {
+            time: self.time,
+            who: self.who.clone(),
+            change,
+            undoes: self.undoes.clone(),
+            account,
+        };
+        let fitting = |act: &Act| Some(encode(act)).filter(|value| value.len() <= VALUE_BYTES_MAX);
+        let value = fitting(&act).or_else(|| fitting(&Act { account: None, ..act }))?;
+        Some(setting(key, Some(value)))
     }
 
     /// The record that tells brokers with which records a new topic begins.
@@ -46,7 +59,7 @@ impl Stamp {
         id: TopicId,
         source: Source,
     ) -> Option<VersionedRecord> {
-        self.record(undo::source_key(id), Change::Restored(name.to_owned(), source))
+        self.record(undo::source_key(id), Change::Restored(name.to_owned(), source), None)
     }
 }
 
@@ -56,12 +69,17 @@ fn setting(key: String, value: Option<String>) -> VersionedRecord {
 
 impl Machine {
     pub(crate) fn stamp(&self, context: &RequestContext, now: Millis) -> Stamp {
-        Stamp { time: now.saturating_add(self.wall_ahead_ms), who: context.principal.to_string() }
+        Stamp {
+            time: now.saturating_add(self.wall_ahead_ms),
+            who: context.principal.to_string(),
+            undoes: None,
+        }
     }
 
     /// Logs the destructive acts among the records of a decision, and returns the records that store them.
     pub(crate) fn record_acts(
         &self,
+        request: &ControllerRequest,
         records: &[VersionedRecord],
         context: &RequestContext,
         now: Millis,
@@ -70,7 +88,12 @@ impl Machine {
         if changes.is_empty() {
             return Vec::new();
         }
-        let (stamp, window_ms) = (self.stamp(context, now), self.config.undo_window_ms());
+        let undoes = match request {
+            ControllerRequest::IncrementalAlterConfigs(request) => undoes(&request.unknown_tags),
+            _ => None,
+        };
+        let stamp = Stamp { undoes, ..self.stamp(context, now) };
+        let window_ms = self.config.undo_window_ms();
         changes.iter().for_each(|change| log(&stamp.who, change));
         // A purge must know of a diskless topic even without a window: shared objects do not name their topics.
         let is_diskless = |it: &Topic| it.obstacle.as_deref() == Some("diskless");
@@ -83,12 +106,14 @@ impl Machine {
         let mut acts = self.remove_old_acts(stamp.time.saturating_sub(window_ms));
         for (number, change) in changes.into_iter().enumerate() {
             let numbered = |kind| format!("{UNDO}{kind}:{}:{number}", self.next_offset);
-            let key = match &change {
-                Change::Topic(topic) => undo::topic_key(topic.id),
-                Change::Limits(_) => numbered("limits"),
-                _ => numbered("acls"),
+            let (key, account) = match &change {
+                Change::Topic(topic) => {
+                    (undo::topic_key(topic.id), Some(returning::account(self.image(), &topic.name)))
+                }
+                Change::Limits(_) => (numbered("limits"), None),
+                _ => (numbered("acls"), None),
             };
-            acts.extend(stamp.record(key, change));
+            acts.extend(stamp.record(key, change, account));
         }
         acts
     }
@@ -97,101 +122,64 @@ impl Machine {
         if self.image().configs.copies().len() <= OLD_ACTS_MAX {
             return Vec::new();
         }
+        let displaced = undo::displaced(self.image());
+        let age = |act: Act| match act.change {
+            Change::Topic(Topic { id, .. })
+            | Change::Restored(_, Source { namesake: Some(id), .. })
+                if displaced.contains(&id) =>
+            {
+                act.time.max(before)
+            }
+            _ => act.time,
+        };
         let mut all: Vec<_> =
-            undo::acts(self.image(), "").map(|(key, act)| (act.time, key)).collect();
+            undo::acts(self.image(), "").map(|(key, act)| (age(act), key)).collect();
         all.sort_unstable();
         let beyond = |max| all.len().saturating_sub(max);
         let old = all.partition_point(|(time, _)| *time < before).min(beyond(OLD_ACTS_MAX));
         let gone = all.iter().take(old.max(beyond(ACTS_MAX)));
         gone.map(|(_, key)| setting((*key).clone(), None)).collect()
     }
-
-    /// If the settings of the new topic `name` ask for kept records, replaces them by those of the records' topic.
-    pub(crate) fn take_source(
-        &self,
-        name: &str,
-        settings: &mut ConfigMap,
-    ) -> Result<Option<Source>, ApiError> {
-        let Some(text) = settings.get(UNDO_SOURCE) else { return Ok(None) };
-        let refuse = |text: String| ApiError::new(ErrorCode::InvalidRequest, text);
-        let source = decode::<Source>(text).filter(|it| (1..i32::MAX / 2).contains(&it.epoch));
-        let source = source.filter(|_| text.len() <= Source::BYTES_MAX);
-        let source = source.ok_or_else(|| refuse(format!("{UNDO_SOURCE} cannot be read.")))?;
-        let image = self.image();
-        let former = match source.since {
-            None => undo::deleted(image, source.topic_id).map(|(topic, _)| topic),
-            Some(_) => image.topics.by_id(source.topic_id).map(|it| undo::describe(image, it)),
-        };
-        let former = former.filter(|former| former.name == source.topic);
-        let former =
-            former.ok_or_else(|| refuse("The topic of the records is unknown.".to_owned()))?;
-        if let Some(why) = self.obstacle(&former, name) {
-            return Err(refuse(why));
-        }
-        *settings = former.settings;
-        if source.since.is_some() {
-            settings.extend(UNLIMITED.map(|(key, value)| (key.to_owned(), value.to_owned())));
-        }
-        Ok(Some(source))
-    }
-
-    /// The reason why the records of `former` must not return under the name `new`.
-    fn obstacle(&self, former: &Topic, new: &str) -> Option<String> {
-        let old = former.name.as_str();
-        if let Some(kind) = &former.obstacle {
-            return Some(format!("{old} is {kind}, and such a topic cannot be restored."));
-        }
-        if old != new && masks::tags_in(&former.settings).next().is_some() {
-            return Some(format!(
-                "{old} has masked fields, which would be in clear under another name."
-            ));
-        }
-        let acls: Vec<_> = self.image().acls.by_id().values().map(|acl| &**acl).collect();
-        let reader = new_reader(&acls, old, new, self.config.allow_everyone_if_no_acl_found())?;
-        Some(format!(
-            "{reader} could read {new}, but not {old}: choose another name, or change the ACLs."
-        ))
-    }
 }
 
-/// A principal that the ACLs may let read the topic `new`, but not the topic `old`.
-fn new_reader<'a>(acls: &[&'a Acl], old: &str, new: &str, is_open: bool) -> Option<&'a str> {
-    let about = |topic: &str| {
-        let matches = |acl: &&Acl| match acl.pattern_type {
-            PREFIXED => topic.starts_with(&acl.resource_name),
-            _ => [topic, "*"].contains(&acl.resource_name.as_str()),
-        };
-        let of_topics = |acl: &&Acl| acl.resource_type == vocabulary::ResourceType::Topic.code();
-        Vec::from_iter(acls.iter().copied().filter(of_topics).filter(matches))
+/// Refuses a request that shortens the window while it changes a limit: the mistake would end its own remedy.
+pub(crate) fn check_window(
+    image: &Image,
+    window_ms: Millis,
+    records: &[VersionedRecord],
+) -> Result<(), ApiError> {
+    let shortens = |(record, _): &VersionedRecord| match record {
+        MetadataRecord::Config(config) if config.name == WINDOW => {
+            let before = image.configs.value(
+                ResourceType(config.resource_type),
+                &config.resource_name,
+                WINDOW,
+            );
+            let after = config.value.as_deref();
+            before != after
+                && after.and_then(|text| text.trim().parse().ok()).unwrap_or(0) < window_ms
+        }
+        _ => false,
     };
-    let (old, new) = (about(old), about(new));
-    if is_open && (old.is_empty() || new.is_empty()) {
-        return (!old.is_empty()).then_some("Everybody");
+    if records.iter().any(shortens) && !changes(image, records).is_empty() {
+        let text = format!(
+            "This request shortens {WINDOW}, and changes a setting that deletes records. Send two requests."
+        );
+        return Err(ApiError::new(ErrorCode::InvalidRequest, text));
     }
-    let reads =
-        |acl: &Acl| [Operation::Read.code(), Operation::All.code()].contains(&acl.operation);
-    let covers = |wide: &Acl, acl: &Acl| {
-        reads(wide)
-            && wide.permission_type == acl.permission_type
-            && [acl.principal.as_str(), "User:*"].contains(&wide.principal.as_str())
-            && [acl.host.as_str(), "*"].contains(&wide.host.as_str())
-    };
-    let unmatched = |these: &[&'a Acl], permission: i8, others: &[&Acl]| {
-        let mut these = these.iter().filter(|acl| reads(acl) && acl.permission_type == permission);
-        these.find(|acl| !others.iter().any(|wide| covers(wide, acl))).copied()
-    };
-    let (allow, deny) = (3, 2);
-    let has_readers = unmatched(&new, allow, &[]).is_some();
-    let denied = || unmatched(&old, deny, &new).filter(|_| has_readers);
-    unmatched(&new, allow, &old).or_else(denied).map(|acl| acl.principal.as_str())
+    Ok(())
 }
 
 /// The destructive changes that `records` make to `image`.
 fn changes(image: &Image, records: &[VersionedRecord]) -> Vec<Change> {
     let (mut changes, mut limits) = (Vec::new(), BTreeMap::<_, BTreeMap<_, _>>::new());
     let (mut acls, mut bytes) = (Vec::new(), 0);
+    let mut created = BTreeSet::new();
     for (record, _) in records {
         match record {
+            // It may take the name of a topic that the same records delete.
+            MetadataRecord::Topic(topic) => created.extend([&topic.name]),
+            MetadataRecord::Config(config) if created.contains(&config.resource_name) => {}
             MetadataRecord::RemoveTopic(removal) => {
                 let topic = image.topics.by_id(removal.topic_id);
                 changes.extend(topic.map(|topic| Change::Topic(undo::describe(image, topic))));
@@ -272,33 +260,5 @@ fn log(who: &str, change: &Change) {
             }
         }
         Change::Restored(..) => {}
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn another_name_must_have_no_new_reader() {
-        let acl = |pattern, name: &str, user: &str, permission| {
-            Acl::new([2, pattern, 3, permission], [name, user, "*"].map(str::to_owned))
-        };
-        let (shop, all) = (acl(3, "pay", "User:shop", 3), acl(4, "pay", "User:*", 3));
-        let (wider, denial) = (acl(4, "pay-", "User:eve", 3), acl(3, "pay", "User:eve", 2));
-        let cases: [(&[&Acl], bool, Option<&str>); 8] = [
-            (&[], true, None),
-            (&[&shop], false, None),
-            (&[&shop], true, Some("Everybody")),
-            (&[&shop, &wider], false, Some("User:eve")),
-            (&[&wider], true, None),
-            (&[&all, &wider], false, None),
-            (&[&all, &denial], false, Some("User:eve")),
-            (&[&shop, &denial], false, None),
-        ];
-        for (acls, is_open, reader) in cases {
-            assert_eq!(new_reader(acls, "pay", "pay-restored", is_open), reader, "{acls:?}");
-            assert_eq!(new_reader(acls, "pay", "pay", is_open), None);
-        }
     }
 }

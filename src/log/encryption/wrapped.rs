@@ -26,7 +26,7 @@ pub struct WrappedKey {
 }
 
 impl WrappedKey {
-    /// The problem and its consequence, for the operator. `client::problems` recognises its words.
+    /// The problem and its consequence, for the operator. Tools up to 0.2.0 recognise its words.
     pub fn problem_line(&self) -> Option<String> {
         let (name, why) = (&self.name, self.problem.as_ref()?);
         Some(match self.is_held {

@@ -22,10 +22,19 @@ pub struct Bounds {
     pub lacking_bytes: u64,
 }
 
+/// The part of a folder that must go.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Share {
+    /// The folder.
+    All,
+    /// Its oldest segments, with at least so many bytes.
+    Oldest(u64),
+}
+
 impl Bounds {
     /// The folders that must go now. Deleted records make room, the oldest first. Records that may have been committed
     /// give way only to a full disk, only beyond their reserve, and one folder at a time, when nothing else is left.
-    pub fn exceeded<'a>(&self, all: &'a [Kept]) -> Vec<&'a Kept> {
+    pub fn exceeded<'a>(&self, all: &'a [Kept]) -> Vec<(&'a Kept, Share)> {
         let is_older = |one: &Kept, limit_ms: Millis| {
             limit_ms >= 0 && self.now.is_some_and(|now| now.saturating_sub(one.since) > limit_ms)
         };
@@ -43,14 +52,15 @@ impl Bounds {
             Kind::Mirror => is_older(one, KEPT_MS),
             Kind::Damaged | Kind::Stray => false,
         };
-        let (mut due, mut others): (Vec<_>, Vec<_>) = all.iter().partition(is_due);
+        let (due, mut others): (Vec<_>, Vec<_>) = all.iter().partition(is_due);
         others.retain(|one| one.kind == Kind::Undo && one.bytes > 0);
         others.sort_by_key(|one| one.since);
         let mut freed: u64 = due.iter().map(|one| one.bytes).sum();
+        let mut due = Vec::from_iter(due.into_iter().map(|one| (one, Share::All)));
         for oldest in others {
             if freed < self.lacking_bytes {
+                due.push((oldest, Share::Oldest(oldest.bytes.min(self.lacking_bytes - freed))));
                 freed += oldest.bytes;
-                due.push(oldest);
             }
         }
         let aside = || all.iter().filter(|one| one.kind == Kind::Aside);
@@ -58,7 +68,7 @@ impl Bounds {
             && self.is_full
             && aside().map(|one| one.bytes).sum::<u64>() > self.reserved_bytes
         {
-            due.extend(aside().max_by_key(|one| one.bytes));
+            due.extend(aside().max_by_key(|one| one.bytes).map(|one| (one, Share::All)));
         }
         due
     }
@@ -89,8 +99,9 @@ mod tests {
             kept(Kind::Aside, 30),
             kept(Kind::Stray, 400),
         ];
-        let gone =
-            |bounds: Bounds, all| Vec::from_iter(bounds.exceeded(all).iter().map(|one| one.bytes));
+        let gone = |bounds: Bounds, all| {
+            Vec::from_iter(bounds.exceeded(all).iter().map(|(one, _)| one.bytes))
+        };
         let usual = Bounds {
             now: Some(1),
             retention_ms: 7 * KEPT_MS,
@@ -112,6 +123,11 @@ mod tests {
             .map(|(since, bytes)| Kept { since, ..kept(Kind::Undo, bytes) });
         assert_eq!(gone(Bounds { now: Some(4), ..usual }, &deleted), [8, 0]);
         assert_eq!(gone(Bounds { lacking_bytes: 9, ..usual }, &deleted), [8, 9]);
+        let shares = Bounds { lacking_bytes: 9, ..usual }
+            .exceeded(&deleted)
+            .into_iter()
+            .map(|(_, share)| share);
+        assert_eq!(Vec::from_iter(shares), [Share::Oldest(8), Share::Oldest(1)]);
         let cut = [kept(Kind::Mirror, 6)];
         assert!(gone(Bounds { now: Some(KEPT_MS), is_full: true, ..usual }, &cut).is_empty());
         assert_eq!(gone(Bounds { now: Some(KEPT_MS + 1), ..usual }, &cut), [6]);

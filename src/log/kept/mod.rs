@@ -14,7 +14,7 @@
 //! | `Mirror` | `cutting` | yes | after a day | moves into a stray |
 //! | `Damaged` | `rescue` | yes | by an operator | moves into a stray |
 //! | `Stray` | the rename of a log | yes | by an operator | stays |
-//! | `Undo` | [`crate::undo`] | yes | after `undo.window.ms`; for room | goes |
+//! | `Undo` | [`crate::undo`] | yes | after `undo.window.ms`; the oldest segments for room | goes |
 //!
 //! Neither Kafka nor Vltava looks into the subfolders of a partition's directory at the start, and they are deleted
 //! with it. `folder` makes them, `bounds` has the rules for removing them, and `list` knows those of a node.
@@ -28,11 +28,12 @@ mod rescue;
 use std::io;
 use std::path::{Path, PathBuf};
 
-pub use bounds::Bounds;
+pub use bounds::{Bounds, Share};
 pub(crate) use folder::{UNFINISHED, remove_folder};
 pub(crate) use list::KeptList;
 pub(crate) use rescue::rescue;
 
+use crate::abandoned::is_same_batch;
 use crate::files::Files;
 use crate::names;
 use crate::salvage::intact_batches;
@@ -114,8 +115,7 @@ pub struct Kept {
 }
 
 impl Kept {
-    /// Whether the log has committed every intact batch of this folder. Batches with the same offsets and the same
-    /// leader epoch are the same. Reads the whole folder.
+    /// Whether the log has committed every intact batch of this folder. Reads the whole folder.
     pub fn is_back_in(
         &self,
         files: &dyn Files,
@@ -129,7 +129,7 @@ impl Kept {
             let found =
                 segments[..after].last().and_then(|it| it.locate(offset, it.size()).ok()?);
             let is_same = match found.filter(|found| found.header.base_offset <= offset) {
-                Some(found) => found.header.partition_leader_epoch == epoch,
+                Some(found) => is_same_batch(&found.header, kept, is_compacted),
                 None => is_compacted && epochs.epoch_for_offset(offset) == Some(epoch),
             };
             is_same && offset < committed

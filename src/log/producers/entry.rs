@@ -10,7 +10,7 @@ use super::{BATCHES_MAX, Origin};
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::types::{Millis, Offset};
 use vltava_protocol::wire::records::{
-    BatchHeader, NO_PRODUCER_EPOCH, NO_SEQUENCE, NO_TIMESTAMP, decrement_sequence,
+    BatchHeader, NO_PRODUCER_EPOCH, NO_SEQUENCE, NO_TIMESTAMP, TimestampType, decrement_sequence,
 };
 
 /// A batch that a producer appended.
@@ -30,6 +30,14 @@ impl AppendedBatch {
     /// The sequence number of the batch's first record.
     pub(crate) const fn first_sequence(&self) -> i32 {
         decrement_sequence(self.last_sequence, self.offset_delta)
+    }
+
+    /// Whether a batch with the same sequence numbers is a retry, and not the first of a producer that counts anew.
+    pub(super) fn may_have_records_of(&self, header: &BatchHeader) -> bool {
+        match header.timestamp_type() {
+            TimestampType::LogAppendTime => header.base_sequence != 0,
+            TimestampType::CreateTime => header.max_timestamp == self.timestamp,
+        }
     }
 
     /// The offset of the batch's first record.
@@ -156,19 +164,22 @@ impl ProducerEntry {
 
     /// Adds a batch of records with the offsets in `header`. Errors, which do not occur for batches that are read from
     /// the log: `INVALID_PRODUCER_EPOCH`, `OUT_OF_ORDER_SEQUENCE_NUMBER`, `INVALID_TXN_STATE`. An error changes
-    /// nothing.
+    /// nothing. With `may_skip`, the batch need not continue the last one.
     pub(super) fn append(
         &mut self,
         header: &BatchHeader,
         origin: Origin,
         verification: Option<&Verification>,
+        may_skip: bool,
     ) -> Result<(), ApiError> {
         if origin != Origin::Replication {
             self.check_epoch(header, 0)?;
         }
         if origin == Origin::Client {
             self.check_verified_sequence(header, verification)?;
-            self.check_sequence(header)?;
+            if !may_skip {
+                self.check_sequence(header)?;
+            }
         }
         match self.txn_first_offset {
             Some(_) if !header.is_transactional() && origin != Origin::Replication => {
@@ -182,6 +193,10 @@ impl ProducerEntry {
             _ => {}
         }
         self.set_epoch(header.producer_epoch);
+        // The producer counts anew, so its next batches would pass for retries of the earlier ones.
+        if header.base_sequence <= self.last_sequence() && self.last_sequence() != i32::MAX {
+            self.count = 0;
+        }
         self.remember(AppendedBatch {
             last_sequence: header.last_sequence(),
             last_offset: header.last_offset(),

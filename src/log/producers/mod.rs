@@ -11,6 +11,7 @@
 //!   the same again    one of the last five of this epoch, and of the same transaction: answered, not written again
 //!   unknown producer  sequence 0, or the one at which its state expired, or the sender vouches
 //!                     that no earlier batch will come                         else UNKNOWN_PRODUCER_ID
+//!   restored topic    any sequence, once: the producer may have written elsewhere meanwhile
 //!   begins a txn      the coordinator confirms ([`VerificationGuard`])                  else INVALID_TXN_STATE
 //! coordinator's       epoch ≥ the last one (above it in version 2), and no
 //!   marker            older coordinator                                       else TRANSACTION_COORDINATOR_FENCED
@@ -94,13 +95,21 @@ pub fn abort_marker(
     coordinator_epoch: i32,
     now: Millis,
 ) -> bytes::Bytes {
+    end_marker(producer_id, epoch, Marker { coordinator_epoch, aborted: true }, now)
+}
+
+/// The batch that ends a producer's transaction.
+pub(crate) fn end_marker(
+    producer_id: i64,
+    epoch: i16,
+    marker: Marker,
+    now: Millis,
+) -> bytes::Bytes {
+    let Marker { coordinator_epoch, aborted } = marker;
     let batch = BatchBuilder::new().producer(producer_id, epoch, NO_SEQUENCE);
     let mut batch = batch.transactional(true).control(true);
-    batch.append(
-        now,
-        Some(&ControlType::Abort.key()),
-        Some(&EndTxnMarker { coordinator_epoch }.encode()),
-    );
+    let kind = if aborted { ControlType::Abort } else { ControlType::Commit };
+    batch.append(now, Some(&kind.key()), Some(&EndTxnMarker { coordinator_epoch }.encode()));
     batch.build()
 }
 
@@ -144,6 +153,8 @@ pub struct Candidate<'a> {
     pub origin: Origin,
     /// Whether an earlier batch of the producer may have been refused, and may come again.
     pub may_overtake: bool,
+    /// The end of the records with which the topic has returned from its deletion; else 0.
+    pub restored_end: Offset,
 }
 
 /// The producers of one partition.
@@ -203,8 +214,11 @@ impl Producers {
         let id = header.producer_id;
         let before = self.staged.get(&id).copied();
         let mut entry = before.or_else(|| self.entries.get(&id).copied()).unwrap_or_default();
+        // While the topic was deleted, the producer may have gone on in a namesake, or begun anew.
+        let was_away = entry.last_offset().is_some_and(|last| last < candidate.restored_end);
         if candidate.origin == Origin::Client
             && let Some(duplicate) = entry.duplicate(header)
+            && (!was_away || duplicate.may_have_records_of(header))
         {
             return Ok(Staged::Duplicate(duplicate));
         }
@@ -224,7 +238,14 @@ impl Producers {
             None => {
                 self.check_verification_guard(candidate, &entry)?;
                 let is_unknown = entry.epoch == NO_PRODUCER_EPOCH;
-                entry.append(header, candidate.origin, self.verifications.get(id))?;
+                let may_skip = was_away && !candidate.may_overtake;
+                match entry.append(header, candidate.origin, self.verifications.get(id), may_skip) {
+                    // The producer must retry in order, as one that the log does not know.
+                    Err(error) if was_away && error.code == ErrorCode::OutOfOrderSequenceNumber => {
+                        return Err(ErrorCode::UnknownProducerId.into());
+                    }
+                    appended => appended?,
+                }
                 if is_unknown && candidate.may_overtake && !self.is_first(header) {
                     return Err(ErrorCode::UnknownProducerId.into());
                 }
@@ -341,6 +362,7 @@ impl Producers {
             verification_guard: VerificationGuard::Waived,
             origin: Origin::Replication,
             may_overtake: false,
+            restored_end: 0,
         };
         self.stage(&candidate).ok()?;
         self.keep().pop()

@@ -22,6 +22,7 @@ fn candidate(header: &BatchHeader) -> Candidate<'_> {
         verification_guard: VerificationGuard::Waived,
         origin: Origin::Client,
         may_overtake: false,
+        restored_end: 0,
     }
 }
 
@@ -329,4 +330,22 @@ fn local_batches_are_not_duplicates_of_mirrored_ones() {
     let again = stage(&mut producers, &header(2, 0, 0, 5, 1));
     assert!(matches!(again, Ok(Staged::Duplicate(known)) if known.last_offset == 3));
     assert_eq!(stage(&mut producers, &header(2, 0, 1, 5, 1)), Ok(Staged::Fresh));
+}
+
+#[test]
+fn a_producer_that_has_written_to_a_namesake_goes_on_in_the_restored_topic() {
+    let mut producers = Producers::default();
+    stage(&mut producers, &header(1, 0, 0, 0, 1)).unwrap();
+    producers.keep();
+    let mut offer = |header: BatchHeader, may_overtake| {
+        producers.begin();
+        let offered = Candidate { restored_end: 1, may_overtake, ..candidate(&header) };
+        let staged = producers.stage(&offered).map_err(|error| error.code);
+        producers.keep();
+        staged
+    };
+    assert!(matches!(offer(header(1, 0, 0, 0, 1), true), Ok(Staged::Duplicate(_))));
+    assert_eq!(offer(header(1, 0, 50, 1, 1), true), Err(ErrorCode::UnknownProducerId));
+    assert_eq!(offer(header(1, 0, 50, 1, 1), false), Ok(Staged::Fresh));
+    assert_eq!(offer(header(1, 0, 60, 2, 1), false), Err(ErrorCode::OutOfOrderSequenceNumber));
 }

@@ -9,8 +9,9 @@
 //! goes into the newest folder. So the records of one act are in its folder, in the later ones, and in the log: see
 //! [`Front`]. A folder without a note is being made or removed, and counts for nothing.
 //!
-//! `whole` keeps the logs of deleted topics, and makes a log from either kind of folder.
+//! `whole` keeps the logs of deleted topics, and makes a log from either kind of folder. `room` gives records up.
 
+mod room;
 mod whole;
 
 use std::collections::BTreeMap;
@@ -25,7 +26,7 @@ use crate::producers::snapshot;
 use crate::segment::Segment;
 use crate::{Log, data_keys, names};
 use vltava_protocol::error::Error;
-use vltava_protocol::types::{Millis, Offset};
+use vltava_protocol::types::{LeaderEpoch, Millis, Offset};
 use vltava_protocol::undo::{Cause, Note, decode, encode};
 
 const NOTE: &str = "undo";
@@ -39,6 +40,8 @@ pub struct Settings {
     pub limits: Option<(String, Millis)>,
     /// Whether that, or an earlier change, may have switched compaction on. Ordinary compaction keeps nothing.
     pub keeps_compacted: bool,
+    /// The first leader epoch of a topic that began with kept records.
+    pub restored_in: Option<LeaderEpoch>,
 }
 
 /// The note in a folder.
@@ -64,11 +67,19 @@ pub fn remove(files: &dyn Files, folder: &Path) -> io::Result<()> {
     remove_folder(files, folder)
 }
 
-/// The folders in a partition's directory, the oldest first.
+/// The paths of the folders in a partition's directory, the oldest first.
+pub fn folder_paths(files: &dyn Files, dir: &Path) -> io::Result<Vec<PathBuf>> {
+    let time = |name: &str| Kind::of_folder(name).filter(|(kind, _)| *kind == Kind::Undo);
+    let entries = files.list(dir)?.into_iter();
+    let mut all =
+        Vec::from_iter(entries.filter_map(|it| Some((time(&it.name)?, dir.join(it.name)))));
+    all.sort_unstable();
+    Ok(all.into_iter().map(|(_, path)| path).collect())
+}
+
+/// The folders in a partition's directory with their notes, the oldest first.
 pub fn folders(files: &dyn Files, dir: &Path) -> io::Result<Vec<(PathBuf, Note)>> {
-    let is_undo = |name: &str| Kind::of_folder(name).is_some_and(|(kind, _)| kind == Kind::Undo);
-    let paths =
-        files.list(dir)?.into_iter().filter(|it| is_undo(&it.name)).map(|it| dir.join(it.name));
+    let paths = folder_paths(files, dir)?.into_iter();
     let mut all: Vec<_> =
         paths.filter_map(|path| read_note(files, &path).map(|note| (path, note))).collect();
     all.sort_by_key(|(_, note)| note.since);
@@ -132,13 +143,15 @@ impl Front {
     ) -> io::Result<Self> {
         let (mut segments, own) = (BTreeMap::new(), bases(files, dir)?);
         let Some((_, note)) = folders.first() else { return Ok(Self { offsets: 0..0, segments }) };
+        let kept_from = folders.iter().filter_map(|(_, note)| note.kept_from).max();
         for (folder, _) in folders {
             // A later folder may have what compaction has made of an earlier one's segments.
             let last = segments.keys().next_back().copied();
             let later = bases(files, folder)?.into_iter().filter(|base| Some(*base) > last);
             segments.extend(later.map(|base| (base, folder.clone())));
         }
-        let last = segments.keys().next_back().copied();
+        segments.retain(|base, _| Some(*base) >= kept_from);
+        let last = segments.keys().next_back().copied().or(kept_from.map(|from| from - 1));
         let mut own = own.into_iter().filter(|base| Some(*base) > last).peekable();
         let end = note.end.min(last.and(own.peek().copied()).map_or(start, |next| next.max(start)));
         segments.extend(own.map(|base| (base, dir.to_owned())));
@@ -153,7 +166,25 @@ impl Log {
     fn note(&self, since: Millis, end: Offset, cause: Cause) -> Note {
         let (topic, partition) =
             (self.topic_partition.topic.clone(), self.topic_partition.partition);
-        Note { topic, partition, since, start: self.log_start_offset(), end, cause }
+        Note {
+            topic,
+            partition,
+            since,
+            start: self.log_start_offset(),
+            end,
+            cause,
+            kept_from: None,
+        }
+    }
+
+    /// The offset at which the records end with which a restored topic began; 0 for other topics.
+    pub(crate) fn restored_end(&self) -> Offset {
+        let Some(first) = self.settings.undo.as_ref().and_then(|undo| undo.restored_in) else {
+            return 0;
+        };
+        let epochs = self.view().epochs();
+        let own = epochs.entries().iter().find(|entry| entry.epoch >= first);
+        own.map_or(self.log_end_offset(), |entry| entry.start_offset)
     }
 
     /// Like [`Log::delete_records`], for a client's request. Waits for the disk if the records are kept.
@@ -196,8 +227,11 @@ impl Log {
             let (last, end) =
                 (bases(files, folder)?.pop(), if keeps_all { Offset::MAX } else { newest.end });
             let mut new = segments.iter().map(|segment| segment.base_offset()).collect::<Vec<_>>();
+            new.retain(|base| Some(*base) >= newest.kept_from);
             new.retain(|base| Some(*base) > last && is_needed(files, &dir, *base, end));
             for base in &new {
+                // Nothing checks a kept segment after a power failure, and the plan of an undo counts its records.
+                files.open(&dir.join(names::file(*base, names::LOG)))?.fdatasync()?;
                 for name in [names::SNAPSHOT, names::LOG].map(|suffix| names::file(*base, suffix)) {
                     match files.link(&dir.join(&name), &folder.join(&name)) {
                         Err(_) if name.ends_with(names::SNAPSHOT) => {}

@@ -77,7 +77,7 @@ fn a_deleted_log_returns_with_its_start_after_a_power_failure_at_any_step() {
         }
         let note = logs.before_restored(0, &at);
         let mut log = open(logs, "t", NEW)?;
-        note.iter().try_for_each(|note| logs.finish_restored((0, &mut log), note, 9, 0))?;
+        note.iter().try_for_each(|note| logs.finish_restored((0, &mut log), note, &[], 9, 0))?;
         Ok::<_, Error>((log.log_start_offset(), log.log_end_offset()))
     };
     for step in 0.. {
@@ -101,4 +101,26 @@ fn a_deleted_log_returns_with_its_start_after_a_power_failure_at_any_step() {
             return assert!(step > 5);
         }
     }
+}
+
+#[test]
+fn a_short_disk_takes_the_oldest_segments_and_counts_those_that_are_about_to_go() {
+    let files = MemoryFiles::new();
+    let logs = manager(&files);
+    let mut log = filled(&logs);
+    log.delete_records_for("User:a", 10, 5).unwrap();
+    log.retain(0).unwrap();
+    let (at, dir) = (log.topic_partition().clone(), log.dir());
+    let left = || Front::of(&files, &dir, &folders(&files, &dir).unwrap(), 10).unwrap().offsets;
+    let give_up = |bytes| {
+        logs.note_folders(0, &at);
+        logs.give_up_oldest(&logs.kept()[0], bytes).unwrap();
+    };
+    assert_eq!((left(), logs.bytes_leaving(0, &at)), (1..10, 0));
+    let segment = log.size();
+    give_up(segment + 1);
+    assert_eq!((left(), logs.bytes_leaving(0, &at)), (4..10, 2 * segment));
+    give_up(u64::MAX);
+    assert!(left().is_empty());
+    assert_eq!(folders(&files, &dir).unwrap()[0].1.start, 1, "the note says what was taken");
 }

@@ -11,7 +11,7 @@ use crate::append::PendingAppend;
 use crate::files::{Files, read_exact_at, remove_if_there};
 use crate::kept::{Kept, Kind};
 use crate::manager::LogManager;
-use crate::producers::{Origin, abort_marker};
+use crate::producers::{Marker, Origin, end_marker};
 use crate::settings::LogSettings;
 use crate::view::{LogOffsets, PartitionView};
 use crate::{Log, OpenOptions, data_keys, names, partition_metadata};
@@ -44,15 +44,19 @@ impl Log {
     /// Writes the note with which this log of a deleted topic is kept. Waits for the disk.
     pub fn note_deletion(&self, whole: Whole, now: Millis) -> io::Result<()> {
         let LogOffsets { recovery_point, high_watermark, .. } = self.offsets();
-        let cause = Cause::Topic(Whole { recovery_point, high_watermark, ..whole });
+        let open = self.active_producers().filter(|(_, entry)| entry.txn_first_offset.is_some());
+        let mut open = Vec::from_iter(open.map(|(id, _)| id));
+        open.sort_unstable();
+        let cause = Cause::Topic(Whole { recovery_point, high_watermark, open, ..whole });
         write_note(&*self.place.files, &self.dir(), &self.note(now, self.log_end_offset(), cause))
     }
 
-    /// Aborts the open transactions that began before the epoch `restored_in`: their coordinators have not reached the
-    /// log while it was deleted.
-    pub fn abort_restored_transactions(
+    /// Ends the open transactions that began before the epoch `restored_in`: their coordinators have not reached the
+    /// log while it was deleted. Those of the producers `committed` are committed, and all others aborted.
+    pub fn end_restored_transactions(
         &mut self,
         restored_in: LeaderEpoch,
+        committed: &[i64],
         leader_epoch: LeaderEpoch,
         now: Millis,
     ) -> Result<(), Error> {
@@ -66,14 +70,15 @@ impl Log {
             open.map(|(id, entry)| (id, entry.epoch, entry.coordinator_epoch)).collect();
         open.sort_unstable();
         for (id, epoch, coordinator_epoch) in open {
-            let marker = abort_marker(id, epoch, coordinator_epoch, now);
+            let aborted = !committed.contains(&id);
+            let marker = end_marker(id, epoch, Marker { coordinator_epoch, aborted }, now);
             let mut appends = [PendingAppend::new(marker, Origin::Replication)];
             self.append_as_leader(&mut appends, leader_epoch, now)?;
             appends
                 .into_iter()
                 .filter_map(|append| append.result)
                 .try_for_each(|it| it.map(drop))?;
-            tracing::info!(partition = %self.topic_partition, producer = id, "aborted a transaction that was open at the deletion");
+            tracing::info!(partition = %self.topic_partition, producer = id, aborted, "ended a transaction that was open at the deletion");
         }
         Ok(())
     }
@@ -99,7 +104,15 @@ impl LogManager {
             write_note(
                 files,
                 &dir,
-                &Note { topic, partition, since: now, start, end: Offset::MAX, cause },
+                &Note {
+                    topic,
+                    partition,
+                    since: now,
+                    start,
+                    end: Offset::MAX,
+                    cause,
+                    kept_from: None,
+                },
             )?;
         }
         self.forget(log_dir, at);
@@ -144,6 +157,15 @@ impl LogManager {
         // A power failure may have taken records since the deletion.
         let is_complete = whole.is_complete && end >= note.end && log.gap().is_none();
         log.note_deletion(Whole { epoch, is_complete, ..whole }, note.since)?;
+        if note.kept_from.is_some()
+            && let Some(new) = read_note(files, &kept.path)
+        {
+            write_note(
+                files,
+                &kept.path,
+                &Note { start: note.start, kept_from: note.kept_from, ..new },
+            )?;
+        }
         files.fsync_dir(self.dirs()[kept.log_dir].path())?;
         self.note_deleted(kept.log_dir, kept.path.clone());
         Ok(())
@@ -159,6 +181,10 @@ impl LogManager {
     ) -> Result<(), Error> {
         let (_alone, files) = (self.dirs()[kept.log_dir].undoing.lock(), &**self.files());
         let Some((note, whole)) = whole_note(files, &kept.path) else { return Ok(()) };
+        // The leader's copy may begin earlier, and a follower never lowers its log start.
+        if note.kept_from.is_some() && !leads {
+            return Ok(());
+        }
         if note.topic != at.topic {
             folders(files, &kept.path)?.iter().try_for_each(|(folder, _)| remove(files, folder))?;
             data_keys::rebind(files, self.master_keys(), &kept.path, (&kept.partition, at))?;
@@ -215,7 +241,15 @@ impl LogManager {
             write_note(
                 files,
                 &new,
-                &Note { topic, partition, since, start, end: high_watermark, cause },
+                &Note {
+                    topic,
+                    partition,
+                    since,
+                    start,
+                    end: high_watermark,
+                    cause,
+                    kept_from: None,
+                },
             )?;
             return self.install(log_dir, &new, at);
         }
@@ -232,7 +266,7 @@ impl LogManager {
         self.note(log_dir, at, || LogOffsets {
             recovery_point,
             high_watermark,
-            log_start_offset: Some(note.start),
+            log_start_offset: note.kept_from.max(Some(note.start)),
         });
         Some((note, whole))
     }
@@ -242,6 +276,7 @@ impl LogManager {
         &self,
         (log_dir, log): (usize, &mut Log),
         (note, whole): &(Note, Whole),
+        committed: &[i64],
         leader_epoch: LeaderEpoch,
         now: Millis,
     ) -> Result<(), Error> {
@@ -250,7 +285,7 @@ impl LogManager {
             if log.log_end_offset() > note.end {
                 log.truncate_to(note.end, now)?;
             }
-            log.abort_restored_transactions(LeaderEpoch::MAX, leader_epoch, now)?;
+            log.end_restored_transactions(LeaderEpoch::MAX, committed, leader_epoch, now)?;
         }
         log.flush(log.log_end_offset(), now)?;
         self.note_start(log_dir, log.topic_partition(), log.offsets())?;

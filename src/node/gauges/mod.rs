@@ -60,6 +60,7 @@ pub(super) fn install(metrics: &Metrics, parts: &Arc<NodeParts>) {
     metrics.on_scrape(reading(parts, move |parts| threads.families(parts.clock.monotonic())));
     metrics.on_scrape(reading(parts, node));
     metrics.on_scrape(reading(parts, crate::survey::families));
+    metrics.on_scrape(reading(parts, masked_waits));
     metrics.on_scrape(reading(parts, healer::families));
     metrics.on_scrape(services::families);
     metrics.on_scrape(reading(parts, kept::families));
@@ -193,4 +194,18 @@ fn flag(is: bool) -> f64 {
 /// One sample for each key.
 fn by<'a>(label: &'static str, values: impl Iterator<Item = (&'a Arc<str>, f64)>) -> Vec<Sample> {
     values.map(|(key, value)| Sample::of(label, key, value)).collect()
+}
+
+fn masked_waits(parts: &NodeParts) -> Vec<Family> {
+    let samples = parts.context.schemas.waits.lasting().into_iter().map(|(at, wait)| {
+        let labels = vec![("topic", at.topic), ("partition", at.partition.to_string())];
+        Sample { labels, value: wait.offset as f64 }
+    });
+    let help = "The offset at which readers of masked fields wait for a schema; -1 if the broker cannot read the registry. Only such partitions have a sample.";
+    Vec::from_iter(
+        parts
+            .config
+            .is_broker()
+            .then(|| Family::gauges("vltava_masked_reader_waiting_offset", help, samples)),
+    )
 }

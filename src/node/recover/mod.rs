@@ -3,7 +3,7 @@
 //!
 //! A [`Plan`] is made by reading alone. `survivor` finds the copies, `machine` turns the newest into the first snapshot
 //! of the new quorum, `probe` makes sure that the old one is gone, and `replacing` changes the directory. [`order`]
-//! leaves all that to the node's next start.
+//! leaves all that to the node's next start. `rivals` notices if there are two quorums all the same.
 //!
 //! The other nodes need no command: they fetch that snapshot, whose lineage shows that it continues their history.
 
@@ -11,8 +11,10 @@ mod machine;
 pub mod order;
 mod probe;
 mod replacing;
+pub(crate) mod rivals;
 mod survivor;
 
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::path::PathBuf;
 
@@ -20,12 +22,15 @@ use bytes::Bytes;
 
 use crate::format::{self, InitialVoter};
 use crate::parts::Environment;
+use machine::Lane;
 use vltava_config::Config;
 use vltava_log::files::Files;
 use vltava_log::meta_properties::MetaProperties;
+use vltava_metadata::Image;
 use vltava_metadata::snapshot::{self, Contents, SnapshotId};
 use vltava_protocol::error::Error;
-use vltava_protocol::types::{Uuid, host_port};
+use vltava_protocol::types::{NodeId, Uuid, host_port};
+use vltava_protocol::wire::records::checksum;
 use vltava_raft::copy::MetadataCopy;
 
 pub use replacing::{is_in_use, rejoin};
@@ -56,11 +61,13 @@ pub struct Plan {
     source: Survivor,
     /// Whether the node's metadata is only the result of an earlier run of this plan.
     is_repeated: bool,
+    /// Whether the node has followed a history that the recovery gives up.
+    abandons: bool,
     /// The voters; none if the settings name them.
     voters: Option<Vec<InitialVoter>>,
     id: SnapshotId,
     snapshot: Bytes,
-    next_producer_id: i64,
+    image: Image,
 }
 
 impl Plan {
@@ -85,14 +92,16 @@ impl Plan {
         };
         let is_repeated = own.as_ref().is_some_and(|own| own.is_made_from(&source.copy));
         let lost = own.as_ref().and_then(|own| machine::loss(own, &source.copy));
+        let abandons = !is_repeated
+            && (lost.is_some()
+                || own.as_ref().is_some_and(|own| own.conflict(&source.copy).is_some()));
         if let Some(why) = lost.filter(|_| !is_repeated && !request.replace) {
-            return refuse(format!(
-                "this node's own metadata {why}. Recover from it, or give it up with --replace"
-            ));
+            return refuse(format!("this node's own metadata {why}"));
         }
         let named = replacing::highest_named(files, &dir)?;
-        let image = machine::recovered(&source.copy, own.as_ref(), named)?;
         let voters = voters(files, config, request)?;
+        let lane = lane(config, voters.as_deref(), &source.copy);
+        let image = machine::recovered(&source.copy, own.as_ref(), named, &lane)?;
         let listener = config.controller_listener_name();
         // Nothing here depends on the clock: controllers that recover from one copy must write the same bytes.
         let time = image.provenance.timestamp;
@@ -102,8 +111,8 @@ impl Plan {
             voters: voters.as_ref().map(|voters| format::voters::record(voters, &listener)),
         };
         let snapshot = snapshot::encode(&image, &contents, time)?;
-        let (id, next_producer_id) = (SnapshotId::of(image.provenance), image.next_producer_id);
-        Ok(Self { source, is_repeated, voters, id, snapshot, next_producer_id })
+        let id = SnapshotId::of(image.provenance);
+        Ok(Self { source, is_repeated, abandons, voters, id, snapshot, image })
     }
 
     /// Changes the stopped node's directories, and returns where its former metadata is saved, if it had any.
@@ -113,6 +122,9 @@ impl Plan {
         let _lock = replacing::lock(files, config)?;
         let dir = replacing::log_dir(config);
         let saved = if self.is_repeated { None } else { replacing::save(files, config)? };
+        if self.abandons {
+            replacing::mark_logs(files, config)?;
+        }
         let written = self.source.copy.continue_in(files, &dir, self.id, &self.snapshot)?;
         replacing::clear(files, &dir, &written)?;
         // An empty disk is formatted last: before that no node starts on it, and begins a history of its own.
@@ -144,9 +156,41 @@ impl Plan {
             voters.join(", "),
             self.id.epoch,
             self.id.offset,
-            self.next_producer_id
+            self.image.next_producer_id
         )
     }
+}
+
+fn lane(config: &Config, voters: Option<&[InitialVoter]>, source: &MetadataCopy) -> Lane {
+    let directories =
+        BTreeSet::from_iter(voters.into_iter().flatten().map(|voter| voter.directory_id));
+    let ids = BTreeSet::from_iter(config.controller_quorum_voters().iter().map(|voter| voter.id));
+    if ids.len() + directories.len() == 1 {
+        return Lane::of_one(config.node_id(), checksum(Uuid::random().as_bytes()), directories);
+    }
+    let (epoch, offset) = (source.end.epoch, source.end.offset);
+    Lane::of_several(
+        checksum(format!("{ids:?} {directories:?} {epoch} {offset}").as_bytes()),
+        directories,
+    )
+}
+
+/// The sentence about the partitions that wait for brokers which are down; none if there are none.
+fn outage(image: &Image, absent: &[NodeId]) -> Option<String> {
+    const NAMED_MAX: usize = 10;
+    let offline = machine::offline(image, absent);
+    let mut names = Vec::from_iter(offline.iter().take(NAMED_MAX).map(ToString::to_string));
+    names.extend(
+        (offline.len() > NAMED_MAX).then(|| format!("and {} more", offline.len() - NAMED_MAX)),
+    );
+    let brokers = Vec::from_iter(absent.iter().map(|id| format!("broker {id}"))).join(", ");
+    (!offline.is_empty()).then(|| {
+        format!(
+            "Warning: {brokers} cannot be reached. Until you start each, or hold an unclean election, these partitions will be \
+             offline, even if they take records now: {}.\n",
+            names.join(", ")
+        )
+    })
 }
 
 fn voters(
@@ -208,16 +252,18 @@ impl Checked {
     ) -> Result<Self, Error> {
         let files = &*environment.files;
         if request.rejoin {
-            let cluster_id = probe::find_leader(config, environment).await?;
+            let (cluster_id, warning) = probe::find_leader(config, environment).await?;
             replacing::check_identity(files, config, &cluster_id, request.replace)?;
             let text = format!(
-                "This node gives up its metadata, and fetches that of the cluster {cluster_id}.\nLogs of partitions that the cluster does not know are kept as strays.\n"
+                "This node gives up its metadata, and fetches that of the cluster {cluster_id}.\nLogs of partitions that the cluster does not know are kept as strays.\nThe others are compared with their leaders', and records that differ are set aside.\n{warning}"
             );
             return Ok(Self { text, cluster_id, plan: None });
         }
         let plan = Plan::new(files, config, request)?;
         let silent = probe::check_gone(config, environment, &plan.source).await?;
         let mut text = plan.describe(config);
+        let absent = probe::absent_brokers(config, environment, &plan).await?;
+        text.extend(outage(&plan.image, &absent));
         if !silent.is_empty() {
             // Writing to a string cannot fail.
             let _ = writeln!(

@@ -1,9 +1,11 @@
 //! Asks the controllers before a recovery, with the node's own TLS and SASL settings. Changes nothing on them.
 
 use std::collections::BTreeSet;
+use std::io::ErrorKind::{ConnectionReset, UnexpectedEof};
 use std::time::Duration;
 
-use super::{Survivor, refuse};
+use super::rivals::are_apart;
+use super::{Plan, Survivor, refuse};
 use crate::connections::{Routes, pool};
 use crate::format::parse_voters;
 use crate::parts::Environment;
@@ -12,11 +14,24 @@ use vltava_client::membership::{self, Answer};
 use vltava_config::Config;
 use vltava_log::meta_properties::MetaProperties;
 use vltava_protocol::error::Error;
-use vltava_protocol::types::host_port;
+use vltava_protocol::types::{NodeId, host_port};
 use vltava_protocol::wire::api_key::ListenerKind;
 use vltava_runtime::together::together;
 
 type Answers = Vec<(String, Result<Answer, ClientError>)>;
+
+/// The other controllers of the settings.
+pub(super) fn others(config: &Config) -> BTreeSet<String> {
+    &configured(config) - &own(config)
+}
+
+fn own(config: &Config) -> BTreeSet<String> {
+    let as_voter =
+        config.controller_quorum_voters().iter().filter(|one| one.id == config.node_id());
+    let advertised =
+        config.advertised_controller_listeners().map(|own| host_port(&own.host, own.port));
+    advertised.chain(as_voter.map(|one| host_port(&one.host, one.port))).collect()
+}
 
 fn configured(config: &Config) -> BTreeSet<String> {
     let voters = config.controller_quorum_voters().iter().map(|one| host_port(&one.host, one.port));
@@ -47,7 +62,11 @@ pub(super) async fn check_gone(
     let voters = if addresses.is_empty() { configured(config) } else { addresses.clone() };
     addresses.extend(configured(config));
     let answers = ask(config, environment, &addresses).await?;
-    let silent = judge(&answers, &source.cluster_id)?;
+    let of_others = |mut silent: Vec<String>| {
+        silent.retain(|at| !own(config).contains(at));
+        silent
+    };
+    let silent = of_others(judge(&answers, &source.cluster_id)?);
     let running = answers.iter().filter(|(at, answer)| {
         voters.contains(at) && answer.as_ref().is_ok_and(|one| one.cluster_id == source.cluster_id)
     });
@@ -58,7 +77,29 @@ pub(super) async fn check_gone(
     let wait_ms = i64::from(config.controller_quorum_fetch_timeout_ms())
         + 3 * i64::from(config.controller_quorum_election_timeout_ms());
     tokio::time::sleep(Duration::from_millis(wait_ms.unsigned_abs())).await;
-    judge(&ask(config, environment, &addresses).await?, &source.cluster_id)
+    judge(&ask(config, environment, &addresses).await?, &source.cluster_id).map(of_others)
+}
+
+/// The brokers whose ports are closed or silent. The new voters are left out: they are about to be started.
+pub(super) async fn absent_brokers(
+    config: &Config,
+    environment: &Environment,
+    plan: &Plan,
+) -> Result<Vec<NodeId>, Error> {
+    let fixed = config.controller_quorum_voters().iter().map(|voter| voter.id);
+    let voters =
+        BTreeSet::from_iter(fixed.chain(plan.voters.iter().flatten().map(|voter| voter.id)));
+    let pool = pool(config, &Routes::new(config, &environment.transport)?.brokers);
+    let listener = config.inter_broker_listener_name();
+    let brokers = plan.image.cluster.brokers.values().filter(|broker| !voters.contains(&broker.id));
+    let asked = brokers.map(async |broker| {
+        let at = broker.endpoint(&listener).or(broker.listeners.first())?;
+        // A controller may lack the brokers' credentials. A refusal shows that the broker runs.
+        let error = pool.connection(&host_port(&at.host, at.port)).await.err()?;
+        let is_cut = matches!(&error, ClientError::Disconnected(cause) if matches!(cause.kind(), UnexpectedEof | ConnectionReset));
+        (!is_cut && matches!(error, ClientError::Disconnected(_) | ClientError::Timeout(_))).then_some(broker.id)
+    });
+    Ok(together(asked).await.into_iter().flatten().collect())
 }
 
 fn judge(answers: &Answers, cluster_id: &str) -> Result<Vec<String>, Error> {
@@ -83,17 +124,13 @@ fn judge(answers: &Answers, cluster_id: &str) -> Result<Vec<String>, Error> {
     Ok(silent)
 }
 
-/// The id of the cluster that this node would rejoin. Refuses unless another controller has a leader: then this node's
+/// The id of the cluster that this node would rejoin, and a warning or nothing. Refuses unless another controller has a leader: then this node's
 /// copy is not the last.
 pub(super) async fn find_leader(
     config: &Config,
     environment: &Environment,
-) -> Result<String, Error> {
-    let mut addresses = configured(config);
-    for own in config.advertised_controller_listeners() {
-        addresses.remove(&host_port(&own.host, own.port));
-    }
-    let answers = ask(config, environment, &addresses).await?;
+) -> Result<(String, String), Error> {
+    let answers = ask(config, environment, &others(config)).await?;
     let led = answers.into_iter().filter_map(|(_, answer)| answer.ok());
     let led: Vec<_> = led.filter(|answer| answer.report.has_leader).collect();
     let Some(first) = led.first() else {
@@ -114,5 +151,14 @@ pub(super) async fn find_leader(
             "the quorum counts on this node's log. Take it from the voters first, with `vltava metadata-quorum remove-controller`",
         );
     }
-    Ok(first.cluster_id.clone())
+    let warning = match led
+        .iter()
+        .any(|other| are_apart(&first.report.voters, &other.report.voters))
+    {
+        true => {
+            "Warning: the controllers in the settings are in different quorums, and this node will follow any. Stop the wrong ones before you start it.\n"
+        }
+        false => "",
+    };
+    Ok((first.cluster_id.clone(), warning.to_owned()))
 }

@@ -177,6 +177,14 @@ pub(super) fn name_cluster(
     Ok(())
 }
 
+/// Has all logs of the node compared with their leaders' before they are trusted.
+pub(super) fn mark_logs(files: &dyn Files, config: &Config) -> Result<(), Error> {
+    let mark = |dir: &PathBuf| {
+        vltava_log::abandoned::mark_all(files, dir).map_err(Error::io(dir.display()))
+    };
+    config.log_dirs().iter().try_for_each(mark)
+}
+
 /// Saves and removes the metadata of a stopped node, which then fetches that of the cluster `cluster_id`. Returns where
 /// it is saved. Asks no other node.
 ///
@@ -188,6 +196,7 @@ pub fn rejoin(
 ) -> Result<Option<PathBuf>, Error> {
     let _lock = lock(files, config)?;
     let saved = save(files, config)?;
+    mark_logs(files, config)?;
     let dir = log_dir(config);
     let kept =
         config.is_controller().then(|| vltava_raft::copy::abstain(files, &dir)).transpose()?;

@@ -246,7 +246,10 @@ fn a_broken_device_takes_its_directory_offline_at_once_and_no_other() {
             ErrorCode::KafkaStorageError
         );
         assert!(node.parts.logs.dirs()[1].is_offline() && !node.parts.logs.dirs()[0].is_offline());
-        assert!(unready(&node.parts).contains(&problems::has_failed("/more")));
+        assert!(
+            unready(&node.parts)
+                .contains(&vltava_protocol::problems::Problem::has_failed("/more").text)
+        );
         let healthy = (0..4).find(|at| dirs[*at as usize] == 0).expect("there is one");
         assert_eq!(client.try_append("topic", healthy, "second").await.0, ErrorCode::None);
         // The controller learns of the failure, and the directory's partitions have no leader.

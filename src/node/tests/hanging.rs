@@ -9,8 +9,8 @@ use super::replication::{leads, replica};
 use super::requests::{CREATE, FETCH, PRODUCE, batch, fetch, fetched, produce, produced};
 use super::split::Split;
 use crate::health::unready;
-use vltava_client::problems::does_not_answer;
 use vltava_protocol::error::ErrorCode;
+use vltava_protocol::problems::Problem;
 use vltava_protocol::types::NodeId;
 use vltava_protocol::wire::messages::delete_topics::DeleteTopicsRequest;
 use vltava_protocol::wire::messages::metadata::MetadataRequest;
@@ -84,7 +84,7 @@ fn the_replicas_of_a_hung_disk_give_up_leadership_and_return() {
         assert_eq!(sets, [vec![2, 3], vec![3], vec![2, 3]]);
         assert!(leads(&sick, "alone", 0), "the last replica stays");
         assert_eq!(write_to(&sick, "alone", 0).await, ErrorCode::KafkaStorageError.code());
-        assert!(unready(&sick.parts).contains(&does_not_answer("/data")));
+        assert!(unready(&sick.parts).contains(&Problem::hangs("/data").text));
 
         sick.end_disk_faults();
         until(|| unready(&sick.parts).is_empty()).await;

@@ -15,6 +15,7 @@ pub(crate) mod listeners;
 pub(crate) mod master_keys;
 pub(crate) mod metrics;
 pub(crate) mod mirrors;
+mod notes;
 pub(crate) mod publisher;
 pub(crate) mod quorum;
 pub(crate) mod registry;

@@ -44,6 +44,8 @@ pub(crate) struct Guard {
     displaced: Mutex<Option<Displaced>>,
     /// The last node of another history that has fetched here, and when.
     stranger: Mutex<Option<(NodeId, Instant)>>,
+    /// The problem of a leader that has found another quorum of its cluster.
+    rivals: Mutex<Option<String>>,
 }
 
 #[derive(Clone)]
@@ -112,6 +114,16 @@ impl Quorum {
         (at.elapsed() < STRANGER_MEMORY).then(|| {
             format!("node {id} has another history of the metadata, and does not follow this controller: see {REMEDY}")
         })
+    }
+
+    /// The problem of a leader that has found another quorum of its cluster.
+    pub fn rivals(&self) -> Option<String> {
+        self.0.guard.rivals.lock().clone()
+    }
+
+    /// Sets [`Quorum::rivals`].
+    pub fn set_rivals(&self, problem: Option<String>) {
+        *self.0.guard.rivals.lock() = problem;
     }
 
     /// Notes a fetch by a node of another cluster, if it has metadata, and no leader of its own.

@@ -23,7 +23,7 @@ use crate::request::{Answer, Request, Target};
 use crate::scope::{Scope, Sender};
 use crate::settings::Settings;
 use crate::state::State;
-use crate::validator::Strategy;
+pub use masking::TopicMasks;
 use vltava_schemas::framing::show_guid;
 
 /// The most values in a body. Each takes hundreds of bytes when it is parsed.
@@ -56,8 +56,14 @@ pub trait Rights {
     }
 
     /// A topic's masked tags, and its strategies for keys and values. None if there is no such topic.
-    fn masks_of(&self, _topic: &str) -> Option<(Vec<String>, [Strategy; 2])> {
+    fn masks_of(&self, _topic: &str) -> Option<TopicMasks> {
         None
+    }
+
+    /// The topics whose masked fields may depend on these subjects, which are names without their context. Deleted
+    /// topics that can return are among them.
+    fn topics_masked_by(&self, _subjects: &[&str]) -> Vec<(String, TopicMasks)> {
+        Vec::new()
     }
 
     /// The memory that one schema with its references may take when it is parsed.
@@ -225,13 +231,17 @@ impl Call<'_> {
         Err(Fault::denied(need, &of))
     }
 
-    /// Checks the permission for a change that could remove tags from `subject`, and so from the subjects that
-    /// reference it, and from the aliases of all these.
-    fn need_unmask(&self, subject: &str) -> Result<(), Fault> {
+    /// The subjects whose tags may change with `subject`: itself, those that reference it, and their aliases.
+    fn affected_by<'s>(&'s self, subject: &'s str) -> Vec<&'s str> {
         let subjects = self.state.with_dependents(subject);
         let aliases = self.state.aliases().filter(|(_, to)| subjects.contains(to.as_str()));
-        let mut affected = aliases.map(|(name, _)| name).chain(subjects.iter().copied());
-        if affected.all(|name| self.rights.may_unmask(names::split(name).1)) {
+        aliases.map(|(name, _)| name).chain(subjects.iter().copied()).collect()
+    }
+
+    /// Checks the permission for a change that could remove tags from `subject`.
+    fn need_unmask(&self, subject: &str) -> Result<(), Fault> {
+        if self.affected_by(subject).iter().all(|name| self.rights.may_unmask(names::split(name).1))
+        {
             return Ok(());
         }
         let why = format!(

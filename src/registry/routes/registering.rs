@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 
-use super::{Call, Need, deleting, named, no_tags, version_number};
+use super::{Call, Need, deleting, masking, named, no_tags, version_number};
 use crate::compatibility::objections;
 use crate::content::{Content, LATEST, Version};
 use crate::contract::{Metadata, Rules, VERSION_PROPERTY};
@@ -183,6 +183,10 @@ pub(super) fn register(call: &mut Call<'_>, name: &str) -> Result<Value, Fault> 
     let id = choose_id(call, &subject, &sent, &draft)?;
     let version = Version::new(subject.into(), number, id, draft.content);
     add(call, &version)?;
+    // An import copies what another registry has accepted, and records with its ids exist.
+    if !mode.imports() {
+        masking::check_registration(call, &version.subject)?;
+    }
     show(call, &version)
 }
 

@@ -163,6 +163,8 @@ pub struct Shard<M: Machine> {
     waiting: HashMap<Ticket, oneshot::Sender<M::Reply>>,
     /// The next request id of this incarnation; no id is used twice.
     next_ticket: u64,
+    /// The offset of the last image that the machine has taken.
+    image_offset: Offset,
     timers: Timers<M::Timer>,
     /// The single actix timer, set for the state machine's earliest timer.
     alarm: Option<(Millis, SpawnHandle)>,
@@ -184,6 +186,7 @@ impl<M: Machine> Shard<M> {
             parked: VecDeque::new(),
             waiting: HashMap::new(),
             next_ticket: 0,
+            image_offset: -1,
             timers: Timers::new(),
             alarm: None,
             watch,
@@ -247,6 +250,7 @@ impl<M: Machine> Shard<M> {
     pub(super) fn take_image(&mut self, image: &Arc<Image>, ctx: &mut Context<Self>) {
         let now = self.spec.now();
         if let ShardPhase::Ready(machine) = &mut self.phase {
+            self.image_offset = image.provenance.offset;
             let decision = machine.image_changed(image, now);
             self.carry_out(decision, now, ctx);
         }
@@ -274,6 +278,10 @@ impl<M: Machine> Shard<M> {
     }
 
     fn decide(&mut self, ask: Ask<M>, ctx: &mut Context<Self>) {
+        // The sender may act on a deletion whose `ImageChanged` is still in the mailbox.
+        if self.spec.image.load().provenance.offset != self.image_offset {
+            self.take_image(&self.spec.image.load_full(), ctx);
+        }
         if M::writes(&ask.request) && !self.spec.replica.has_enough_in_sync() {
             return Work::Ask(ask).refuse(ErrorCode::CoordinatorNotAvailable);
         }

@@ -95,6 +95,9 @@ async fn prepare_removal(undo: &Undo, replica: &Arc<Replica>, fate: Fate) -> Fat
     match fate {
         Fate::Deleted => undo.note_deletion(replica).await,
         Fate::Moved => {
+            if super::undo::has_notes(&undo.config.load(), replica) {
+                undo.table.miss_note(undo.clock.now());
+            }
             let (logs, own) = (undo.logs.clone(), replica.clone());
             let sparing = move || logs.spare_folders(own.log_dir(), &own.name);
             let is_spared = matches!(replica.device().run_to_end(sparing).await, Ok(Ok(())));

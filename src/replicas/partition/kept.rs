@@ -9,7 +9,8 @@ use parking_lot::Mutex;
 
 use super::manager_actor::ManagerSpec;
 use super::undo::settle;
-use vltava_log::kept::{Bounds, Kept, Kind};
+use vltava_log::kept::{Bounds, Kept, Kind, Share};
+use vltava_metadata::undo;
 use vltava_protocol::types::Millis;
 use vltava_runtime::task;
 
@@ -66,7 +67,7 @@ impl Review {
 
     fn run(&self, log_dir: usize, searches: bool) {
         let Some(mut rounds) = self.rounds[log_dir].try_lock() else { return };
-        let (logs, bounds) = (&self.spec.logs, self.bounds(log_dir));
+        let (logs, mut bounds) = (&self.spec.logs, self.bounds(log_dir));
         if let Some(journal) = logs.dirs()[log_dir].journal() {
             journal.replay().confirm_losses();
         }
@@ -74,6 +75,10 @@ impl Review {
         if searches || bounds.window_ms > 0 && bounds.lacking_bytes > 0 {
             for replica in self.spec.table.filtered(|replica| replica.log_dir() == log_dir) {
                 logs.note_folders(log_dir, &replica.name);
+                if bounds.lacking_bytes > 0 {
+                    let leaving = logs.bytes_leaving(log_dir, &replica.name);
+                    bounds.lacking_bytes = bounds.lacking_bytes.saturating_sub(leaving);
+                }
             }
         }
         let mut all = logs.kept();
@@ -94,9 +99,7 @@ impl Review {
                 self.remove(kept, "the log has them again");
             }
         }
-        for kept in bounds.exceeded(&all) {
-            self.remove(kept, "their time has passed, or the disk needs the room");
-        }
+        self.enforce(bounds, &all);
         for kept in
             all.iter().filter(|kept| kept.whole.as_ref().is_some_and(|it| it.epoch.is_none()))
         {
@@ -104,6 +107,32 @@ impl Review {
             rounds.insert(kept.path.clone(), round);
             if round.is_power_of_two() {
                 settle(logs, kept, self.spec.clock.now());
+            }
+        }
+    }
+
+    fn enforce(&self, bounds: Bounds, all: &[Kept]) {
+        if bounds.exceeded(all).is_empty() {
+            return;
+        }
+        let displaced = undo::displaced(&self.spec.table.image.load());
+        let stays =
+            |kept: &&Kept| kept.whole.as_ref().is_some_and(|it| displaced.contains(&it.topic_id));
+        let others =
+            Vec::from_iter(all.iter().filter(|kept| kept.bytes == 0 || !stays(kept)).cloned());
+        for (kept, share) in bounds.exceeded(&others) {
+            let folder = kept.path.display();
+            match share {
+                Share::All => {
+                    self.remove(kept, "their time has passed, or the disk needs the room")
+                }
+                Share::Oldest(bytes) => match self.spec.logs.give_up_oldest(kept, bytes) {
+                    Ok(()) => {
+                        tracing::info!(%folder, bytes, "removed deleted records for good: the disk needs the room")
+                    }
+                    // A full disk may not even take the note.
+                    Err(_) => self.remove(kept, "the disk needs the room"),
+                },
             }
         }
     }

@@ -28,6 +28,7 @@ use super::replica::Replica;
 use super::reports::{Announce, Placed, directory_to_announce};
 use super::table::PartitionTable;
 use super::throttle::Throttle;
+use super::undo;
 use vltava_config::{Config, paths};
 use vltava_log::manager::LogManager;
 use vltava_log::names;
@@ -403,7 +404,11 @@ impl Copying {
         let (logs, moving, now) =
             (self.spec.logs.clone(), self.moving.clone(), self.spec.clock.now());
         let (reply, answer) = oneshot::channel();
+        let has_notes = undo::has_notes(&self.spec.config.load(), &moving.replica);
         let work = move |source| {
+            if has_notes {
+                undo::note_loss(&logs, &moving.replica, &copy.log.dir(), now);
+            }
             let (log, swapped) = future_log::swap(&logs, &moving, source, copy, now)?;
             // An error means that the move's task is gone. The log has moved all the same.
             let _ = reply.send(swapped);
@@ -417,6 +422,9 @@ impl Copying {
     fn done(&self, old: usize) {
         let replica = &self.moving.replica;
         tracing::info!(partition = %replica.name, to = self.moving.to, from = old, "a replica has moved");
+        if undo::has_notes(&self.spec.config.load(), replica) {
+            self.spec.table.miss_note(self.spec.clock.now());
+        }
         self.spec.table.end_move(&self.moving);
         self.remove_source(old);
     }

@@ -87,9 +87,16 @@ impl PartitionManager {
         Arc::new(move |replica, now| {
             let is_first = replica.shared_view().segments().is_empty();
             let restored = undo.restore(replica)?;
+            // Only leaders write notes, and the directory that this one replaces may have been a leader's.
+            let lacks_notes = super::undo::has_notes(&undo.config.load(), replica)
+                && replica.leader_epoch() > 0
+                && logs.files().list(&logs.path_of(replica.log_dir(), &replica.name)?).is_err();
             let is_adopted = take_stray(&undo, replica)?
                 || is_first && logs.is_unlisted(replica.log_dir(), &replica.name);
-            check_epoch(&logs, replica)?;
+            let is_abandoned = logs.is_abandoned(replica.log_dir(), &replica.name);
+            if !is_abandoned {
+                check_epoch(&logs, replica)?;
+            }
             let (view, settings) = (replica.shared_view().clone(), replica.settings().log.clone());
             let open = |view, settings| {
                 logs.open_log(replica.log_dir(), view, settings, replica.owner(), now)
@@ -106,9 +113,13 @@ impl PartitionManager {
                 logs.finish_restored(
                     (replica.log_dir(), &mut log),
                     note,
+                    &super::undo::committed(&undo.table, replica),
                     replica.leader_epoch(),
                     now,
                 )?;
+            }
+            if is_abandoned {
+                leave_history(replica, &mut log, now)?;
             }
             if replica.is_alone() {
                 log.accept_gap();
@@ -116,6 +127,9 @@ impl PartitionManager {
                 cut_at_lost_tail(replica, &mut log, now)?;
             }
             replica.history.lock().is_adopted |= is_adopted && log.size() > 0;
+            if lacks_notes {
+                super::undo::note_loss(&logs, replica, &log.dir(), now);
+            }
             logs.note_folders(replica.log_dir(), &replica.name);
             Ok(log)
         })
@@ -151,6 +165,25 @@ fn cut_at_lost_tail(replica: &Replica, log: &mut Log, now: Millis) -> Result<(),
         Ok(_) => {}
     }
     Ok(())
+}
+
+/// Sets the records aside whose epochs only the history has that an operator has given up. The rest is compared with
+/// the leader's. The only replica keeps all.
+fn leave_history(replica: &Replica, log: &mut Log, now: Millis) -> Result<(), Error> {
+    log.distrust();
+    if replica.is_alone() || replica.settings().is_mirrored {
+        return log.trust();
+    }
+    replica.history.lock().is_adopted |= log.size() > 0;
+    let epochs = log.view().epochs();
+    let Some(later) = epochs.entries().iter().find(|it| it.epoch > replica.leader_epoch()) else {
+        return Ok(());
+    };
+    let from = later.start_offset;
+    replica
+        .history()
+        .keeping(log, (from, Cut::Orphaned), now, |log| log.truncate_to(from, now))
+        .map(drop)
 }
 
 /// Takes back the stray of a new replica. True if there is one.

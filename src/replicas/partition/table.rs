@@ -21,7 +21,7 @@ use super::status::Cause;
 use crate::deletions::Deletions;
 use crate::diskless::Diskless;
 use crate::remote_log::Tier;
-use vltava_protocol::types::{NodeId, Offset, TopicIdPartition, TopicPartition};
+use vltava_protocol::types::{Millis, NodeId, Offset, TopicIdPartition, TopicPartition};
 
 /// A fast hash for topic ids. These are random, and come from the controller, so no client can produce collisions.
 #[derive(Default)]
@@ -99,6 +99,8 @@ pub struct PartitionTable {
     held: Mutex<BTreeSet<TopicIdPartition>>,
     /// See [`PartitionTable::keeping`].
     keeping: Arc<()>,
+    /// See [`PartitionTable::notes_from`]; 0 if none is missing.
+    notes_from: AtomicI64,
     tier: Option<Arc<Tier>>,
     deletions: Arc<Deletions>,
 }
@@ -220,6 +222,16 @@ impl PartitionTable {
     /// A token to hold during background work that keeps something for `vltava undo`.
     pub fn keeping(&self) -> Arc<()> {
         self.keeping.clone()
+    }
+
+    /// Records that a coordinator's note for `vltava undo` could not be written.
+    pub fn miss_note(&self, time: Millis) {
+        self.notes_from.fetch_max(time.saturating_add(1), Ordering::Relaxed);
+    }
+
+    /// The time before which this process has missed such a note.
+    pub fn notes_from(&self) -> Option<Millis> {
+        Some(self.notes_from.load(Ordering::Relaxed)).filter(|time| *time > 0)
     }
 
     /// Whether all that must be kept of the deletions up to this offset of the metadata is in its folders.

@@ -11,26 +11,30 @@ use super::position::{Beginning, EpochEnd, LeaderOffsets, LeaderRange, Position,
 use crate::partition::history::{Cut, History};
 use crate::tombstones::{Gap, has_gaps};
 use vltava_log::Log;
+use vltava_log::abandoned::is_same_batch;
 use vltava_log::epochs::Epochs;
 use vltava_protocol::error::{ApiError, Error, ErrorCode};
 use vltava_protocol::types::{LeaderEpoch, Millis, NONE, Offset};
-use vltava_protocol::wire::records::split;
+use vltava_protocol::wire::records::{BatchHeader, split};
 use vltava_runtime::faults;
 
 /// The position of a log. The leader learns from it that this replica has all records before its end. After a crash
 /// some may be missing, so the end is before them. During a repair it is before the next damaged record.
 pub(crate) fn position(log: &Log) -> Position {
-    let start = log.log_start_offset();
+    let (start, unconfirmed) = (log.log_start_offset(), log.unconfirmed());
     let end = match log.repair_offset() {
         Some(damaged) => damaged,
-        None => log.gap().map_or(log.log_end_offset(), |gap| gap.max(log.local_start_offset())),
+        None => match log.gap() {
+            Some(gap) => gap.max(log.local_start_offset()),
+            None => unconfirmed.map_or(log.log_end_offset(), |last| last.base_offset.max(start)),
+        },
     };
     Position {
         start,
         end,
         epoch: last_epoch(log, end),
         high_watermark: log.view().high_watermark(),
-        is_doubtful: log.gap().is_some() || log.repair_offset().is_some(),
+        is_doubtful: log.gap().is_some() || log.repair_offset().is_some() || unconfirmed.is_some(),
     }
 }
 
@@ -84,6 +88,13 @@ pub(crate) fn carry_out(
         }
         Task::Append { after, records, leader } => {
             let is_expected = (before.end, before.epoch) == (after.end, after.epoch);
+            match log.unconfirmed() {
+                Some(last) if is_expected && log.gap().is_none() => {
+                    return confirm(log, &last, &records, leader, history, now);
+                }
+                Some(_) => {}
+                None => log.trust()?,
+            }
             if is_expected && before.is_doubtful {
                 cut_doubtful(log, &before, history, now)?;
             }
@@ -126,6 +137,40 @@ pub(crate) fn carry_out(
         Task::Begin { after, .. } if (before.end, before.epoch) != (after.end, after.epoch) => {}
         Task::Begin { beginning, .. } => begin(log, *beginning, now)?,
     }
+    Ok(position(log))
+}
+
+/// Compares the `last` batch of a log from an abandoned history with the leader's `records` at that offset. If both are
+/// the same, one leader has written them, and the logs are equal up to there.
+fn confirm(
+    log: &mut Log,
+    last: &BatchHeader,
+    records: &Bytes,
+    leader: LeaderOffsets,
+    history: History,
+    now: Millis,
+) -> Result<Position, Error> {
+    let other = split(records).next().and_then(Result::ok).map(|batch| *batch.header());
+    let epoch = last.partition_leader_epoch;
+    let offset = match other.filter(|other| other.partition_leader_epoch == epoch) {
+        Some(other) if is_same_batch(last, &other, log.settings().compact) => {
+            return log.trust().map(|()| position(log));
+        }
+        // Two leaders have used the epoch.
+        Some(_) => log
+            .view()
+            .epochs()
+            .entries()
+            .iter()
+            .find(|it| it.epoch == epoch)
+            .map(|it| it.start_offset),
+        // The response had no room for this partition.
+        None if other.is_none() && leader.high_watermark > last.base_offset => {
+            return Ok(position(log));
+        }
+        None => None,
+    };
+    truncate(log, offset.unwrap_or(last.base_offset).min(last.base_offset), history, now)?;
     Ok(position(log))
 }
 

@@ -23,7 +23,7 @@
 //! * A follower's log is changed only in the actor of its partition, and only if the replica still has the leader epoch
 //!   of the fetch. So a late answer never reaches the log of a new leader.
 //! * Records are appended only at the position for which they were fetched. The leader has compared both logs up to
-//!   there, by the epoch of the last record (KIP-595).
+//!   there, by the epoch of the last record (KIP-595). A log of an abandoned history compares its last batch too.
 //! * A log is only truncated because the leader's log differs, or because it is damaged, cannot be repaired, and others
 //!   have the records. The uncommitted end of a compacted log is also truncated if others have committed more without
 //!   it. A log restarts empty only at a leader's log start, after a remote segment, or if it may have missed a

@@ -1,16 +1,16 @@
 //! The reasons why a node does not serve as it should, which the metadata does not show. `/readyz` lists them, and
-//! tools get them with DescribeLogDirs and DescribeQuorum ([`vltava_client::problems`]).
+//! tools get them with DescribeLogDirs and DescribeQuorum ([`vltava_protocol::problems`]).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::context::Context;
-use vltava_client::problems::{does_not_answer, has_failed, no_room};
 use vltava_groups::request::GroupRequest;
 use vltava_log::kept::Kind;
 use vltava_log::log_dir::LogDir;
 use vltava_metadata::support;
 use vltava_protocol::collect::CollectMap;
+use vltava_protocol::problems::{Code, Problem};
 use vltava_protocol::types::{NONE, OFFSETS_TOPIC, SHARE_TOPIC, TRANSACTION_TOPIC};
 use vltava_replicas::partition::replica::Replica;
 use vltava_replicas::partition::status::{Cause, Status};
@@ -38,50 +38,70 @@ pub async fn check_free_space(context: &Context) {
     together(looks).await;
 }
 
-/// All problems of the node.
-pub fn all(context: &Context) -> Vec<String> {
+/// The problems that keep the node from being ready.
+pub fn unready(context: &Context) -> Vec<Problem> {
     find(context, |_| true)
 }
 
 /// The problems that DescribeLogDirs has no field for. Those of tiered storage and of keys are listed only here: a
 /// service that is away must not take all brokers out of service at once.
-pub(super) fn beside_log_dirs(context: &Context) -> Vec<String> {
+pub(super) fn beside_log_dirs(context: &Context) -> Vec<Problem> {
     let listed = context.config.load().log_dirs();
     let mut problems = find(context, |dir| listed.iter().all(|path| path != dir.path()));
-    problems.extend(of_tiered_storage(context));
+    problems.extend(of_tiered_storage(context).into_iter().map(|it| Code::ObjectStore.problem(it)));
     problems.extend(of_master_keys(context));
+    problems.extend(losses(context));
+    problems.extend(context.schemas.waits.lasting().into_iter().take(NAMED_MAX).map(
+        |(at, wait)| {
+            let place = if wait.offset < 0 {
+                at.to_string()
+            } else {
+                format!("{at} at offset {}", wait.offset)
+            };
+            let why = wait.why;
+            Code::SchemaAwaited.problem(format!(
+                "readers of masked fields wait in {place} (docs/masked-fields.md): {why}"
+            ))
+        },
+    ));
+    problems.extend(notices(context));
     problems
 }
 
 /// The records of this node that may have been acknowledged, and that consumers may not get.
-pub(super) fn losses(context: &Context) -> Vec<String> {
+fn losses(context: &Context) -> Vec<Problem> {
     let cut = "records that may have been acknowledged are set aside";
-    let mut lines = Vec::from_iter(of_kept(context, Kind::Aside, cut));
+    let mut found = Vec::from_iter(of_kept(context, Kind::Aside, cut));
     let files = context.logs.as_ref().map(|logs| logs.journal_losses()).unwrap_or_default();
     if !files.is_empty() {
-        lines.push(format!(
+        found.push(Code::JournalIncomplete.problem(format!(
             "the journal could not be replayed completely, so acknowledged records may be lost, and their offsets used again (docs/recovery.md): {}",
             some(files.iter().map(|path| path.display().to_string()).collect())
-        ));
+        )));
     }
     let findings = context.comparer.as_ref().map(|it| it.findings()).unwrap_or_default();
-    lines.extend(findings.iter().take(NAMED_MAX).map(|found| {
-        format!("the replicas of {} differ (docs/recovery.md): {}", found.name, found.difference)
+    found.extend(findings.iter().take(NAMED_MAX).map(|finding| {
+        Code::ReplicasDiffer.problem(format!(
+            "the replicas of {} differ (docs/recovery.md): {}",
+            finding.name, finding.difference
+        ))
     }));
     if findings.len() > NAMED_MAX {
         let more = findings.len() - NAMED_MAX;
-        lines.push(format!(
+        found.push(Code::ReplicasDiffer.problem(format!(
             "the replicas of {more} more partitions differ: `vltava replica-verification --compare` lists them"
-        ));
+        )));
     }
-    lines
+    found
 }
 
 /// The things that an operator should know, although the node works.
-pub(super) fn notices(context: &Context) -> Vec<String> {
-    let mut lines = context.notices.lock().clone();
-    lines.extend(of_kept(context, Kind::Stray, "stray logs are set aside"));
-    lines.extend(of_kept(context, Kind::Damaged, "records behind a damaged batch are set aside"));
+fn notices(context: &Context) -> Vec<Problem> {
+    let mut safeguards = context.notices.lock().clone();
+    safeguards.extend(support::warnings(&context.image(), &context.config.load()));
+    let mut found = Vec::from_iter(safeguards.into_iter().map(|it| Code::Safeguard.problem(it)));
+    found.extend(of_kept(context, Kind::Stray, "stray logs are set aside"));
+    found.extend(of_kept(context, Kind::Damaged, "records behind a damaged batch are set aside"));
     let mut yielding: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for replica in
         context.partitions.all().into_iter().filter(|one| one.status() == Status::Yielding)
@@ -93,31 +113,31 @@ pub(super) fn notices(context: &Context) -> Vec<String> {
         }
     }
     for (cause, names) in yielding {
-        lines.push(format!(
+        found.push(Code::NotLeading.problem(format!(
             "{} replicas do not lead, because {}: {}",
             names.len(),
             cause.text(),
             some(names)
-        ));
+        )));
     }
     for (broker, partitions) in context.partitions.awaited_by_compaction() {
-        lines.push(format!(
+        found.push(Code::CompactionWaits.problem(format!(
             "compaction keeps the tombstones and transaction markers of {} partitions until broker {broker} is in sync: {}",
             partitions.len(),
             some(partitions.iter().map(ToString::to_string).collect())
-        ));
+        )));
     }
-    lines.extend(support::warnings(&context.image(), &context.config.load()));
-    lines
+    found
 }
 
-fn of_kept(context: &Context, kind: Kind, subject: &str) -> Option<String> {
+fn of_kept(context: &Context, kind: Kind, subject: &str) -> Option<Problem> {
     let mut kept = context.logs.as_ref()?.kept();
     kept.retain(|one| one.kind == kind);
     let (count, bytes) = (kept.len(), kept.iter().map(|one| one.bytes).sum::<u64>());
     let paths = some(kept.iter().map(|one| one.path.display().to_string()).collect());
-    (count > 0)
-        .then(|| format!("{subject}, {bytes} bytes in {count} folders (docs/recovery.md): {paths}"))
+    let code = if kind == Kind::Aside { Code::RecordsSetAside } else { Code::LogsKept };
+    let text = format!("{subject}, {bytes} bytes in {count} folders (docs/recovery.md): {paths}");
+    (count > 0).then(|| code.problem(text))
 }
 
 /// The first few of these names.
@@ -128,20 +148,25 @@ fn some(mut names: Vec<String>) -> String {
     names.join(", ") + more
 }
 
-fn of_master_keys(context: &Context) -> Vec<String> {
+fn of_master_keys(context: &Context) -> Vec<Problem> {
     let Some(logs) = &context.logs else { return Vec::new() };
-    let line = |name: &str| {
-        format!(
+    let lacking = |name: &str| {
+        Code::MasterKeyMissing.problem(format!(
             "the master key {name} is missing, so its topics are offline: encryption.keys.location lacks it"
-        )
+        ))
     };
     let missing = context.partitions.all().into_iter().filter_map(|one| one.missing_key(logs));
-    let mut lines: BTreeMap<_, _> =
-        missing.map(|name| (name.to_string(), Some(line(&name)))).collect_map();
-    lines.extend(
-        logs.master_keys().wrapped().iter().map(|key| (key.name.clone(), key.problem_line())),
-    );
-    lines.into_values().flatten().take(NAMED_MAX).collect()
+    let mut by_name: BTreeMap<_, _> =
+        missing.map(|name| (name.to_string(), Some(lacking(&name)))).collect_map();
+    for key in logs.master_keys().wrapped() {
+        let code = if key.is_held { Code::MasterKeyUnconfirmed } else { Code::MasterKeyMissing };
+        by_name.insert(key.name.clone(), key.problem_line().map(|line| code.problem(line)));
+    }
+    let mut found = Vec::from_iter(by_name.into_values().flatten());
+    // The list is cut, and its worst problem sets the verdict.
+    found.sort_by_key(|problem| problem.code != Code::MasterKeyMissing);
+    found.truncate(NAMED_MAX);
+    found
 }
 
 fn of_tiered_storage(context: &Context) -> Vec<String> {
@@ -156,23 +181,24 @@ fn of_tiered_storage(context: &Context) -> Vec<String> {
     (!topics.is_empty()).then_some(problem).into_iter().collect()
 }
 
-fn find(context: &Context, is_wanted: impl Fn(&LogDir) -> bool) -> Vec<String> {
+fn find(context: &Context, is_wanted: impl Fn(&LogDir) -> bool) -> Vec<Problem> {
     let dirs = context.logs.iter().flat_map(|logs| logs.dirs()).filter(|dir| is_wanted(dir));
     let mut problems: Vec<_> = dirs.filter_map(of_directory).collect();
-    problems.extend(context.quorum.objection());
+    problems.extend(context.quorum.objection().map(|text| Code::OtherHistory.problem(text)));
     let working = context.logs.iter().flat_map(|logs| logs.dirs()).filter(|dir| !dir.is_offline());
     let hung = working.filter(|dir| dir.device().health() != Health::Healthy);
-    problems.extend(hung.map(|dir| does_not_answer(&dir.path().display().to_string())));
-    problems.extend(of_offline_logs(context));
-    problems.extend(of_coordinators(context));
+    problems.extend(hung.map(|dir| Problem::hangs(&dir.path().display().to_string())));
+    problems.extend(of_offline_logs(context).into_iter().map(|it| Code::LogsOffline.problem(it)));
+    let unloaded = of_coordinators(context).into_iter();
+    problems.extend(unloaded.map(|text| Code::CoordinatorFailed.problem(text)));
     problems
 }
 
-fn of_directory(dir: &LogDir) -> Option<String> {
+fn of_directory(dir: &LogDir) -> Option<Problem> {
     let path = dir.path().display().to_string();
     match dir.is_offline() {
-        true => Some(has_failed(&path)),
-        false => dir.room().was_full().then(|| no_room(&path)),
+        true => Some(Problem::has_failed(&path)),
+        false => dir.room().was_full().then(|| Problem::no_room(&path)),
     }
 }
 

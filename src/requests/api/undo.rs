@@ -8,11 +8,12 @@ use vltava_metadata::Image;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::extensions::setting::UNDO_SOURCE;
 use vltava_protocol::extensions::tag;
-use vltava_protocol::types::OFFSETS_TOPIC;
-use vltava_protocol::undo::{Holdings, Source, decode, encode};
+use vltava_protocol::types::{OFFSETS_TOPIC, TRANSACTION_TOPIC};
+use vltava_protocol::undo::{Holdings, Source, decode, encode, undoes};
 use vltava_protocol::wire::codec::UnknownTags;
 use vltava_protocol::wire::messages::create_topics::{CreatableTopicResult, CreateTopicsRequest};
 use vltava_replicas::partition::undo::holdings;
+use vltava_transactions::request::{TransactionReply, TransactionRequest};
 
 /// Answers the question what can be undone, if `asked` has it.
 pub(super) async fn list(
@@ -36,19 +37,27 @@ pub(super) async fn list(
     Ok(())
 }
 
-/// Whether the logs and the offsets of the topics that `image` has deleted are in their folders. The question makes
-/// idle coordinators load, and only then do they find such offsets.
+/// Whether the logs, offsets and transactions of the topics that `image` has deleted are in their folders. The questions
+/// make idle coordinators load, and only then do they find these.
 async fn has_kept(context: &Context, image: &Image) -> bool {
-    let (offset, mut answers) = (image.provenance.offset, Vec::new());
-    if let Some(topic) = image.topics.by_name(OFFSETS_TOPIC) {
-        for (partition, _) in topic.partitions.iter().filter(|(_, it)| it.leader == context.node_id)
-        {
-            answers.push(context.groups.send(partition, GroupRequest::HasApplied(offset)));
-        }
-    }
-    for answer in answers {
+    let offset = image.provenance.offset;
+    let led = |topic| {
+        let partitions =
+            image.topics.by_name(topic).into_iter().flat_map(|it| it.partitions.iter());
+        partitions.filter(|(_, it)| it.leader == context.node_id).map(|(number, _)| number)
+    };
+    let of_groups =
+        led(OFFSETS_TOPIC).map(|at| context.groups.send(at, GroupRequest::HasApplied(offset)));
+    let of_transactions =
+        led(TRANSACTION_TOPIC).map(|at| context.transactions.send(at, TransactionRequest::Survey));
+    let (of_groups, of_transactions) = (Vec::from_iter(of_groups), Vec::from_iter(of_transactions));
+    for answer in of_groups {
         let Ok(answer) = answer else { return false };
         let Ok(GroupReply::HasApplied(true)) = answer.await else { return false };
+    }
+    for answer in of_transactions {
+        let Ok(answer) = answer else { return false };
+        let Ok(TransactionReply::Survey(_)) = answer.await else { return false };
     }
     context.partitions.has_kept(offset)
 }
@@ -87,8 +96,11 @@ pub(super) async fn refuse_sources(
 /// A request that may destroy offsets, with its sender.
 pub(super) fn signed(call: &Call, request: GroupRequest, restores: bool) -> GroupRequest {
     let is_admin = call.client_id.as_deref().is_some_and(|id| id.starts_with("adminclient-"));
-    GroupRequest::From(
-        Sender { who: call.session.principal().to_string(), is_admin, restores },
-        Box::new(request),
-    )
+    let who = call.session.principal().to_string();
+    let mut sender = Sender { who, is_admin, restores, ..Sender::default() };
+    if let GroupRequest::CommitOffsets { request, .. } = &request {
+        sender.restoring = request.unknown_tags.get(tag::UNDO).and_then(decode);
+        sender.undoes = undoes(&request.unknown_tags);
+    }
+    GroupRequest::From(sender, Box::new(request))
 }

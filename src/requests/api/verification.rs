@@ -33,7 +33,10 @@ use vltava_log::producers::Beginning;
 use vltava_metadata::topics::PartitionRegistration;
 use vltava_protocol::backoff::Backoff;
 use vltava_protocol::error::{ApiError, ErrorCode};
-use vltava_protocol::types::{LeaderEpoch, NONE, NodeId, TRANSACTION_TOPIC, TopicPartition};
+use vltava_protocol::types::{
+    LeaderEpoch, NONE, NodeId, TRANSACTION_TOPIC, TopicId, TopicPartition,
+};
+use vltava_protocol::undo;
 use vltava_protocol::wire::messages::add_partitions_to_txn::{
     AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, AddPartitionsToTxnTopic,
     AddPartitionsToTxnTransaction,
@@ -82,7 +85,7 @@ pub(crate) async fn add_or_verify(
     context: &Context,
     transactional_id: &str,
     beginning: &Beginning,
-    partition: TopicPartition,
+    partition: (TopicPartition, TopicId),
     supports: Supports,
     ended_by: LeaderEpoch,
 ) -> Result<(), ErrorCode> {
@@ -122,7 +125,7 @@ async fn ask(
     coordinator: Option<NodeId>,
     transactional_id: &str,
     beginning: &Beginning,
-    partition: TopicPartition,
+    (partition, topic_id): (TopicPartition, TopicId),
     supports: Supports,
 ) -> ErrorCode {
     // An old client has sent AddPartitionsToTxn before, so its batches must not add partitions.
@@ -133,6 +136,7 @@ async fn ask(
             producer: (beginning.producer_id, beginning.producer_epoch),
             verify_only,
             partition,
+            topic_id,
         };
         return match context.verifications.ask(leader, asked).await {
             Ok(code) => code,
@@ -150,6 +154,10 @@ async fn ask(
         client_version: if verify_only { 0 } else { 2 },
     };
     match ask_here(context, transactional_id, request).await {
+        // A deletion before the decision would have missed this transaction.
+        Ok(_) if context.image().topics.by_id(topic_id).is_none() => {
+            ErrorCode::UnknownTopicOrPartition
+        }
         Ok(TransactionReply::AddPartitions(results)) => {
             results.first().map_or(ErrorCode::UnknownServerError, |(_, code)| *code)
         }
@@ -164,6 +172,7 @@ pub struct PartitionOfTransaction {
     producer: Producer,
     verify_only: bool,
     partition: TopicPartition,
+    topic_id: TopicId,
 }
 
 impl PartitionOfTransaction {
@@ -178,8 +187,12 @@ impl BatchItem for PartitionOfTransaction {
 
     /// Whether `self` and `other` cannot share a request, which has only one producer for each transactional id.
     fn conflicts(&self, other: &Self) -> bool {
+        let are_namesakes =
+            self.partition.topic == other.partition.topic && self.topic_id != other.topic_id;
         self.transactional_id == other.transactional_id
-            && (self.producer != other.producer || self.verify_only != other.verify_only)
+            && (self.producer != other.producer
+                || self.verify_only != other.verify_only
+                || are_namesakes)
     }
 
     fn request(items: &[&Self]) -> AddPartitionsToTxnRequest {
@@ -203,7 +216,7 @@ impl BatchItem for PartitionOfTransaction {
                 None => topics.push(AddPartitionsToTxnTopic {
                     name: topic.clone(),
                     partitions: vec![*partition],
-                    ..Default::default()
+                    unknown_tags: undo::naming(item.topic_id),
                 }),
             }
         }
@@ -240,7 +253,7 @@ pub(crate) async fn add_or_verify_with_retries(
     context: &Context,
     transactional_id: &str,
     beginning: &Beginning,
-    partition: TopicPartition,
+    partition: (TopicPartition, TopicId),
     supports: Supports,
     ended_by: LeaderEpoch,
 ) -> Result<(), ApiError> {
@@ -310,6 +323,7 @@ mod tests {
     #[test]
     fn a_producer_is_not_told_about_authorization_errors_of_brokers() {
         let asked = PartitionOfTransaction {
+            topic_id: TopicId::ZERO,
             transactional_id: "t".to_owned(),
             producer: (1, 0),
             verify_only: false,

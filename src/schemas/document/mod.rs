@@ -76,7 +76,7 @@ impl Json {
     }
 
     /// The nearest number that serde_json has.
-    pub(super) fn as_number(&self) -> Option<Number> {
+    pub(crate) fn as_number(&self) -> Option<Number> {
         let Self::Number(text) = self else { return None };
         let integer = text.parse().ok().and_then(Number::from_i128);
         integer.or_else(|| Number::from_f64(text.parse::<f64>().ok()?.clamp(f64::MIN, f64::MAX)))

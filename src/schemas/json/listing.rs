@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use super::mask::JsonPlan;
+use super::mask::{JsonPlan, OBJECT, UNDESCRIBED};
 use crate::SchemaError;
 use crate::limits::VALUE_DEPTH_MAX;
-use crate::masking::Work;
 use crate::masking::paths::Paths;
+use crate::masking::{Listing, Work};
 
 /// A definition is listed at no more of the places that use it.
 const PLACES_MAX: usize = 64;
@@ -21,35 +21,55 @@ struct Walk<'a> {
     guesses: &'a BTreeSet<&'a str>,
     open: Vec<Key>,
     visits: HashMap<Key, usize>,
-    found: BTreeSet<String>,
+    found: Listing,
     work: &'a mut Work,
 }
 
 impl JsonPlan {
-    /// The paths of all hidden properties, or of those that `only` matches. The names in `guesses` are tried where the
+    /// Lists the properties. Those count as tagged that are hidden, or else that `only` matches. The names in `guesses` are tried where the
     /// schema allows any name.
-    pub(crate) fn hidden(
+    pub(crate) fn list(
         &self,
         only: Option<&Paths>,
         guesses: &BTreeSet<&str>,
         work: &mut Work,
-    ) -> Result<BTreeSet<String>, SchemaError> {
+    ) -> Result<Listing, SchemaError> {
         let (paths, counts_tags) = (only.unwrap_or(&self.matchers.paths), only.is_none());
         let (open, visits, found) = Default::default();
         let mut walk = Walk { plan: self, paths, counts_tags, guesses, open, visits, found, work };
         let mut matched = paths.start().to_vec();
         paths.advance(&mut matched, b"$");
-        walk.value(&(self.root, matched), "$")?;
+        walk.value(&(self.root, matched), "$", true)?;
         Ok(walk.found)
     }
 }
 
 impl Walk<'_> {
-    fn value(&mut self, key: &Key, path: &str) -> Result<(), SchemaError> {
+    fn hide(&mut self, state: usize, path: &str, is_required: bool) {
+        self.found.tagged.insert(path.to_owned());
+        if is_required && !self.plan.states[state].is_blank_valid {
+            self.found.invalid.insert(path.to_owned());
+        }
+    }
+
+    fn value(&mut self, key: &Key, path: &str, is_required: bool) -> Result<(), SchemaError> {
         let state = &self.plan.states[key.0];
         if state.is_hidden {
-            self.found.extend(self.counts_tags.then(|| path.to_owned()));
+            if self.counts_tags {
+                self.hide(key.0, path, is_required);
+            }
             return Ok(());
+        }
+        let is_open = state.names_all || !state.naming.is_empty();
+        if key.0 != UNDESCRIBED
+            && state.kinds & OBJECT != 0
+            && state.properties.is_empty()
+            && !is_open
+        {
+            self.found.emptied.insert(path.to_owned());
+        }
+        if state.needs_items && self.plan.states[state.items].is_hidden {
+            self.found.invalid.insert(path.to_owned());
         }
         let visits = self.visits.entry(key.clone()).or_default();
         if *visits == PLACES_MAX || self.open.len() > VALUE_DEPTH_MAX || self.open.contains(key) {
@@ -58,21 +78,23 @@ impl Walk<'_> {
         *visits += 1;
         self.open.push(key.clone());
         if self.counts_tags && !state.hiding.is_empty() {
-            self.found.insert(format!("{path}.(names that match a pattern)"));
+            self.found.tagged.insert(format!("{path}.(names that match a pattern)"));
         }
-        self.value(&(state.items, key.1.clone()), &format!("{path}[]"))?;
-        let named = state
-            .properties
-            .iter()
-            .filter_map(|it| Some((str::from_utf8(&it.name).ok()?, it.state?)));
-        let is_open = state.names_all || !state.naming.is_empty();
+        self.value(&(state.items, key.1.clone()), &format!("{path}[]"), false)?;
+        let named = state.properties.iter();
+        let named = named.filter_map(|it| {
+            Some((str::from_utf8(&it.name).ok()?, it.state?, Some(it.is_required)))
+        });
         let others = self.guesses.iter().copied().chain(["*"]).take_while(|_| is_open);
-        for (name, inner) in named.chain(others.map(|name| (name, state.rest))) {
+        for (name, inner, is_required) in named.chain(others.map(|name| (name, state.rest, None))) {
             let (mut matched, longer) = (key.1.clone(), format!("{path}.{name}"));
             self.work.spend(16 + longer.len() + 8 * matched.len())?;
             match self.paths.advance(&mut matched, &longer.as_bytes()[path.len()..]) {
-                true => drop(self.found.insert(longer)),
-                false => self.value(&(inner, matched), &longer)?,
+                true => self.hide(inner, &longer, is_required == Some(true)),
+                false => self.value(&(inner, matched), &longer, is_required == Some(true))?,
+            }
+            if is_required.is_some() && !self.found.tagged.contains(&longer) {
+                self.found.clear.insert(longer);
             }
         }
         self.open.pop();

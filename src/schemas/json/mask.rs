@@ -14,7 +14,7 @@ pub(super) const ARRAY: u8 = 2;
 pub(super) const OBJECT: u8 = 4;
 
 /// The state that describes nothing: it allows any value, and names no property.
-const UNDESCRIBED: usize = 0;
+pub(super) const UNDESCRIBED: usize = 0;
 const NOT_JSON: Misfit = "it is not JSON";
 
 /// The paths and the patterns of all versions.
@@ -31,7 +31,11 @@ pub(super) struct State {
     pub(super) is_hidden: bool,
     /// The text that replaces a hidden value which cannot be left out.
     pub(super) blank: Vec<u8>,
+    /// Whether the schema accepts that text.
+    pub(super) is_blank_valid: bool,
     pub(super) items: usize,
+    /// Whether the schema refuses an empty array.
+    pub(super) needs_items: bool,
     /// The properties, by the length of their names and then by name.
     pub(super) properties: Vec<Property>,
     /// The state of the other properties. They are kept if the schema describes them all, or a pattern in `naming`

@@ -47,6 +47,8 @@ struct Node {
     kinds: u8,
     /// The text of an empty value that it allows.
     empty: Option<String>,
+    /// Whether one of its constraints refuses an empty text, 0, or an empty array or object.
+    refuses_empty: bool,
 }
 
 /// The schema objects of all versions.
@@ -105,6 +107,18 @@ fn kinds_and_empty(json: &Json) -> (u8, Option<String>) {
         _ => "null",
     });
     (kinds, empty.map(str::to_owned))
+}
+
+fn refuses_empty(json: &Json) -> bool {
+    let number = |key| json.get(key)?.as_number()?.as_f64();
+    let minimums = ["minimum", "minLength", "minItems", "minProperties"];
+    let has_values = ["const", "enum"].iter().any(|key| json.get(key).is_some());
+    !has_values
+        && (minimums.into_iter().any(|key| number(key) > Some(0.0))
+            || number("exclusiveMinimum") >= Some(0.0)
+            || number("maximum").is_some_and(|most| most < 0.0)
+            || number("exclusiveMaximum").is_some_and(|above| above <= 0.0)
+            || ["pattern", "format", "contains"].iter().any(|key| json.get(key).is_some()))
 }
 
 /// Numbers the schema objects of one version as they are met.
@@ -177,7 +191,7 @@ impl Graph {
         origins: &Origins<'a>,
     ) -> Node {
         let (kinds, empty) = kinds_and_empty(json);
-        let mut node = Node { kinds, empty, ..Node::default() };
+        let mut node = Node { kinds, empty, refuses_empty: refuses_empty(json), ..Node::default() };
         for uri in REF_KEYWORDS.into_iter().filter_map(|key| json.get(key)?.as_str()) {
             match index.find(json, uri) {
                 Some((target, _)) => {
@@ -389,8 +403,9 @@ impl<'a> Compiler<'a> {
         let kinds = if kinds == 0 { SCALAR | ARRAY | OBJECT } else { kinds };
         let mut state = State { kinds, is_hidden: graph.is_tagged(set), ..State::default() };
         if state.is_hidden || graph.matchers.paths.words() > 0 {
-            self.put_empty(set, 0, &mut state.blank)?;
+            state.is_blank_valid = self.put_empty(set, 0, &mut state.blank)?;
         }
+        state.needs_items = own.iter().any(|node| node.kinds == ARRAY && node.refuses_empty);
         if state.is_hidden {
             return Ok(state);
         }
@@ -427,15 +442,22 @@ impl<'a> Compiler<'a> {
         Ok(state)
     }
 
-    /// Appends an empty value: null if that is allowed, and for an object its required properties.
-    fn put_empty(&mut self, set: &Set, depth: usize, out: &mut Vec<u8>) -> Result<(), SchemaError> {
+    /// Appends an empty value: null if that is allowed, and for an object its required properties. Returns whether the
+    /// schema accepts it.
+    fn put_empty(
+        &mut self,
+        set: &Set,
+        depth: usize,
+        out: &mut Vec<u8>,
+    ) -> Result<bool, SchemaError> {
         let own = self.own_nodes(set);
         let empties = || own.iter().filter_map(|node| node.empty.as_deref());
         let empty = empties().find(|text| *text == "null").or(empties().next()).unwrap_or("null");
         self.work.spend(16 + 4 * empty.len())?;
+        let mut is_valid = empty == "null" || own.iter().all(|node| !node.refuses_empty);
         if empty != "{}" || depth == BLANK_DEPTH_MAX {
             out.extend(empty.as_bytes());
-            return Ok(());
+            return Ok(is_valid);
         }
         out.push(b'{');
         let required: BTreeSet<_> = own.iter().flat_map(|node| &node.required).collect();
@@ -446,9 +468,9 @@ impl<'a> Compiler<'a> {
             out.push(b':');
             let starts = self.graph.of_property(set, name, self.work)?;
             let inner = self.graph.applying(starts, &self.own, self.work)?;
-            self.put_empty(&inner, depth + 1, out)?;
+            is_valid &= self.put_empty(&inner, depth + 1, out)?;
         }
         out.push(b'}');
-        Ok(())
+        Ok(is_valid)
     }
 }

@@ -14,6 +14,12 @@ pub struct Listing {
     pub tagged: BTreeSet<String>,
     /// The fields whose bytes may be those of a tagged field of another message.
     pub ambiguous: BTreeSet<String>,
+    /// The fields that are shown.
+    pub clear: BTreeSet<String>,
+    /// The objects of JSON that arrive empty, because the schema describes none of their properties.
+    pub emptied: BTreeSet<String>,
+    /// The hidden fields whose empty value breaks the schema.
+    pub invalid: BTreeSet<String>,
     /// The paths that match a field.
     pub used_paths: BTreeSet<String>,
 }
@@ -29,21 +35,24 @@ impl Tagging {
             names.map_or("(the whole value)".to_owned(), |(owner, name)| format!("{owner}.{name}"))
         };
         let mut fields = outline.reachable();
-        fields.retain(|(place, ..)| self.traced.places[index].contains(place));
+        let clear = fields.extract_if(.., |(place, ..)| !self.traced.places[index].contains(place));
+        let clear =
+            clear.filter(|(_, record, field)| !record.names.is_empty() && !field.names.is_empty());
+        listing.clear.extend(clear.map(|(place, ..)| name(&place)));
         listing.tagged.extend(fields.iter().map(|(place, ..)| name(place)));
         let parts = self.paths.iter().flat_map(|(_, path)| path.split('.'));
         let guesses = parts.filter(|part| !part.is_empty() && !part.contains(['$', '*'])).collect();
         match &plan.0 {
             Compiled::Avro(_) => {}
             Compiled::Protobuf(plan) => listing.ambiguous.extend(plan.ambiguous.iter().map(name)),
-            Compiled::Json(plan) => listing.tagged = plan.hidden(None, &guesses, &mut work)?,
+            Compiled::Json(plan) => listing = plan.list(None, &guesses, &mut work)?,
         }
         for (subject, path) in &self.paths {
             let (mut is_used, typed) =
                 (false, Paths::new(&[path.trim_start_matches('.').to_owned()].into())?);
             if let Compiled::Json(plan) = &plan.0 {
                 let only = Paths::new(&[json_path(subject, path)].into())?;
-                is_used = !plan.hidden(Some(&only), &guesses, &mut work)?.is_empty();
+                is_used = !plan.list(Some(&only), &guesses, &mut work)?.tagged.is_empty();
             }
             for (_, record, field) in &fields {
                 is_used = is_used || is_named(&typed, record, field, &mut work)?;

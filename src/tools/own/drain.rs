@@ -35,7 +35,7 @@ async fn drain(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
     };
     let id = command::id(id)?;
     let rate = command::number(parsed, "throttle")?;
-    let layout = look::layout_with_sizes(cluster).await?;
+    let layout = look::layout_with_sizes(cluster, &[id].into()).await?;
     if !layout.brokers.contains_key(&id) {
         return Err(Failure::new(format!("broker {id} is not registered")));
     }
@@ -53,7 +53,7 @@ async fn drain(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
     }
     moving::check_idle(cluster).await?;
     // A move may have ended since the layout was first read.
-    let layout = look::layout_with_sizes(cluster).await?;
+    let layout = look::layout_with_sizes(cluster, &[id].into()).await?;
     if !moving::cordon(cluster, id, !undo).await? && !undo {
         complain(&format!(
             "broker {id} could not be cordoned: new topics may still be placed on it\n"
@@ -64,7 +64,7 @@ async fn drain(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
     }
     let mut stuck = 0;
     if with_replicas {
-        let layout = look::layout_with_sizes(cluster).await?;
+        let layout = look::layout_with_sizes(cluster, &[id].into()).await?;
         let plan = replicas(&layout, id, parsed);
         stuck = plan.stuck.len();
         moving::carry_out(cluster, &layout, &plan.targets, rate).await?;
@@ -103,8 +103,8 @@ fn preview(layout: &Layout, id: NodeId, parsed: &Parsed) -> String {
     text
 }
 
-/// The layout once all brokers know the new leaders.
-async fn settled(cluster: &mut Cluster, id: NodeId, undo: bool) -> Result<Layout, Failure> {
+/// Waits until all brokers know the new leaders.
+async fn settle(cluster: &mut Cluster, id: NodeId, undo: bool) -> Result<(), Failure> {
     let began = Instant::now();
     loop {
         let layout = look::layout(cluster).await?;
@@ -113,7 +113,7 @@ async fn settled(cluster: &mut Cluster, id: NodeId, undo: bool) -> Result<Layout
             false => leading::take_from(&layout, id),
         };
         if handover.elections.is_empty() || began.elapsed() >= SPREAD_MAX {
-            return Ok(layout);
+            return Ok(());
         }
         tokio::time::sleep(PAUSE).await;
     }
@@ -127,10 +127,13 @@ async fn conclude(
     stuck: usize,
 ) -> Result<i32, Failure> {
     let undo = parsed.has("undo");
-    let layout = settled(cluster, id, undo).await?;
+    settle(cluster, id, undo).await?;
+    let seen = look::before_stop(cluster).await?;
+    let mut layout = look::layout_of(&seen);
+    stopping::discount_failing(&seen, &mut layout);
     let (leads, replicas) = (layout.led(id), layout.hosted(id).count());
-    let harm = stopping::harm(&layout, id);
-    let is_safe = harm.is_empty() && leads == 0;
+    let harm = stopping::harm(&seen, &layout, id);
+    let is_safe = harm.is_empty() && leads == 0 && !seen.lacks_controller();
     // The broker may have got new replicas meanwhile: topics get created, and not every broker can be cordoned.
     let is_emptied = !parsed.has("replicas") || replicas == 0;
     let code = if undo || is_safe && is_emptied { 0 } else { FAILED };
@@ -163,7 +166,9 @@ async fn conclude(
     if harm.len() > LISTED_MAX {
         say(&format!("  and {} more: --json has all\n", harm.len() - LISTED_MAX));
     }
-    if harm.is_empty() {
+    if seen.lacks_controller() {
+        say("  no controller is active\n");
+    } else if harm.is_empty() {
         say("  it still leads partitions: run this command again\n");
     }
     Ok(FAILED)

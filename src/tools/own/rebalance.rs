@@ -50,7 +50,7 @@ async fn rebalance(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failur
         return Ok(0);
     }
     moving::check_idle(cluster).await?;
-    let layout = look::layout_with_sizes(cluster).await?;
+    let layout = look::layout_with_sizes(cluster, &goal.off).await?;
     check(&layout, &goal)?;
     let plan = vltava_planner::plan(&layout, &goal);
     say(&match parsed.has("json") {

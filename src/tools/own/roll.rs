@@ -4,8 +4,8 @@ use std::time::Instant;
 
 use serde_json::json;
 
-use super::cluster_status;
-use super::command::{self, Failure};
+use super::brokers::look::{self, layout_of};
+use super::command::{self, FAILED, Failure};
 use super::rolling::order::{self, Member};
 use super::rolling::report::{self, Harm, Outcome};
 use super::rolling::waiting::Watcher;
@@ -14,7 +14,6 @@ use crate::argparse::Parsed;
 use crate::help::commands::nodes::ROLL as TOOL;
 use crate::{complain, say};
 use vltava_client::Cluster;
-use vltava_planner::layout::Layout;
 use vltava_protocol::types::NodeId;
 
 /// Runs the command and returns the exit code.
@@ -31,26 +30,28 @@ async fn roll(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
             "--restart is missing: it names the command that restarts a node",
         ));
     }
-    let seen = cluster_status::look(cluster).await?;
+    let seen = look::before_stop(cluster).await?;
     if seen.active().is_none() {
         // Refuse to roll: only the active controller can list the other controllers, so they would be skipped.
         return Err(Failure::new("no controller is active, and nothing was restarted"));
     }
-    let layout = Layout::from(&seen);
+    let layout = layout_of(&seen);
     let mut left = rolling::members(parsed, cluster, &layout).await?;
     // Every command is checked before the first restart.
     for member in &left {
         order::command(template, member).map_err(Failure::misread)?;
     }
-    let harm = Harm::of(&layout, &left);
+    let harm = Harm::of(&seen, &layout, &left);
     if parsed.has("dry-run") {
         let (text, nodes) = report::plan(left, seen.active(), &harm);
         say(&if parsed.has("json") { format!("{}\n", json!({"nodes": nodes})) } else { text });
-        return Ok(0);
+        return Ok(if harm.unknown().is_none() { 0 } else { FAILED });
     }
-    harm.refuse_unless(parsed.has("accept-harm"))?;
+    let accepts_harm = parsed.has("accept-harm");
+    harm.refuse_unless(accepts_harm)?;
     let (mut watcher, mut done) = (Watcher { cluster, controllers: None, time_limit }, Vec::new());
-    let surprise = restart_all(&mut watcher, template, &mut left, &mut done).await.err();
+    let surprise =
+        restart_all(&mut watcher, template, accepts_harm, &mut left, &mut done).await.err();
     Ok(Outcome { verb: "restarted", done: &done, left: &left, surprise }.print(parsed.has("json")))
 }
 
@@ -58,13 +59,17 @@ async fn roll(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
 async fn restart_all(
     watcher: &mut Watcher<'_>,
     template: &str,
+    accepts_harm: bool,
     left: &mut Vec<Member>,
     done: &mut Vec<NodeId>,
 ) -> Result<(), String> {
     loop {
-        let active = watcher.await_healthy().await?.active();
-        let Some(index) = order::next(left, active) else { return Ok(()) };
+        let seen = watcher.await_healthy().await?;
+        let Some(index) = order::next(left, seen.active()) else { return Ok(()) };
         let member = &left[index];
+        // A roll may last for hours, in which topics are created and changed.
+        let harm = Harm::of(&seen, &layout_of(&seen), std::slice::from_ref(member));
+        harm.refuse_unless(accepts_harm).map_err(|failure| failure.why)?;
         let Member { id, host, .. } = member;
         complain(&format!("node {id} ({host}) restarts\n"));
         let began = Instant::now();

@@ -1,11 +1,16 @@
-//! `vltava undo`: lists destructive acts, takes one back, or erases deleted records for good.
+//! `vltava undo`: lists destructive acts, takes some back, or erases deleted records for good.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
 
 use super::command::{self, FAILED, Failure};
 use super::units;
 use crate::argparse::Parsed;
 use crate::help::commands::topics::UNDO as TOOL;
+use crate::tool::IncludeList;
 use crate::{complain, say};
-use vltava_client::undo::{self, Entry, Plan, Survey};
+use vltava_client::cluster::Pause;
+use vltava_client::undo::{self, Entry, Names, Plan, Survey};
 use vltava_client::{ClientError, Cluster};
 use vltava_protocol::undo::WINDOW;
 use vltava_security::vocabulary::in_words;
@@ -14,7 +19,17 @@ use vltava_security::vocabulary::in_words;
 pub(crate) fn run(args: &[String]) -> i32 {
     command::run(&TOOL, args, async |parsed, cluster| {
         let only = |options: &[&str]| {
-            let mut all = ["as", "force", "execute", "json", "list", "topic"].into_iter();
+            let mut all = [
+                "as",
+                "namesake-as",
+                "deleted-topics",
+                "force",
+                "execute",
+                "json",
+                "list",
+                "topic",
+            ]
+            .into_iter();
             let wrong = all.find(|it| parsed.has(it) && !options.contains(it));
             wrong.map_or(Ok(()), |it| {
                 Err(Failure::misread(format!("--{it} does not go with the rest of the line")))
@@ -25,16 +40,20 @@ pub(crate) fn run(args: &[String]) -> i32 {
                 only(&["execute", "topic"])?;
                 purge(cluster, topic, parsed.has("execute")).await
             }
-            ([], false, _) => {
+            ([], false, _) if !parsed.has("deleted-topics") => {
                 only(&["json", "list"])?;
                 list(&Survey::take(cluster, None).await.map_err(failure)?, parsed.has("json"));
                 Ok(0)
             }
-            ([act], false, _) => {
-                only(&["as", "force", "execute"])?;
-                take_back(cluster, act, parsed).await
+            ([_], false, _) => {
+                only(&["as", "namesake-as", "force", "execute"])?;
+                take_back(cluster, parsed).await
             }
-            _ => Err(Failure::misread("name one act, or give --purge with --topic")),
+            (_, false, _) => {
+                only(&["deleted-topics", "force", "execute"])?;
+                take_back(cluster, parsed).await
+            }
+            _ => Err(Failure::misread("--purge needs --topic, and takes no act")),
         }
     })
 }
@@ -69,58 +88,101 @@ fn list(survey: &Survey, as_json: bool) {
     survey.notes().iter().for_each(|note| complain(&format!("{note}\n")));
 }
 
-/// The act with this id, or the only open one that has hit the topic or group of this name.
-fn find(mut entries: Vec<Entry>, wanted: &str) -> Result<Entry, Failure> {
-    let is_id = entries.iter().any(|entry| entry.id == wanted);
-    entries.retain(|entry| wanted == if is_id { &entry.id } else { &entry.subject });
-    if entries.iter().any(|entry| entry.remark.is_none()) {
-        entries.retain(|entry| entry.remark.is_none());
-    } else {
-        entries.drain(..entries.len().saturating_sub(1));
-    }
-    let ids = command::list(entries.iter().map(|entry| &entry.id));
-    match (entries.pop(), entries.is_empty()) {
-        (Some(entry), true) => Ok(entry),
-        (Some(_), false) => {
-            Err(Failure::new(format!("several acts have hit {wanted}: name one of {ids}")))
+/// The acts that the command line names, the newest first.
+fn chosen(all: &[Entry], parsed: &Parsed) -> Result<Vec<Entry>, Failure> {
+    let mut found = Vec::from_iter(parsed.arguments.iter().map(|wanted| Entry::find(all, wanted)));
+    if let Some(text) = parsed.value("deleted-topics") {
+        let pattern = IncludeList::new(text).map_err(|thrown| Failure::misread(thrown.message))?;
+        let deleted =
+            all.iter().filter(|entry| entry.is_deletion()).map(|entry| entry.subject.as_str());
+        for name in BTreeSet::from_iter(deleted) {
+            if pattern.includes(name)? {
+                found.push(Entry::find_deletion(all, name));
+            }
         }
-        (None, _) => {
-            Err(Failure::new(format!("{wanted} is not in the list that `vltava undo` prints")))
+        if found.is_empty() {
+            return Err(Failure::new(format!("no deleted topic in the list matches {text}")));
+        }
+    }
+    let mut entries = found.into_iter().collect::<Result<Vec<_>, _>>().map_err(Failure::new)?;
+    // Of two acts on one thing, the later one must be taken back first.
+    entries.sort_by_key(|entry| (Reverse(entry.time), &entry.id));
+    entries.dedup_by_key(|entry| &entry.id);
+    Ok(entries.into_iter().cloned().collect())
+}
+
+/// The acts that the command line names, each with its plan, or the reason why it has none.
+async fn plan(
+    cluster: &mut Cluster,
+    parsed: &Parsed,
+) -> Result<Vec<(Entry, Result<Plan, ClientError>)>, Failure> {
+    let named = |option| parsed.value(option).map(str::to_owned);
+    let names = Names { records: named("as"), namesake: named("namesake-as") };
+    let mut pause = Pause::until(cluster.deadline());
+    loop {
+        let survey = cluster
+            .retry(async |cluster| Survey::take(cluster, None).await)
+            .await
+            .map_err(failure)?;
+        let mut plans = Vec::new();
+        for entry in chosen(&survey.entries(), parsed)? {
+            let plan = Plan::of(cluster, &survey, &entry, &names).await;
+            plans.push((entry, plan));
+        }
+        // Brokers sync the logs of a deleted topic first, which takes a moment.
+        let may_pass =
+            plans.iter().any(|(_, plan)| plan.as_ref().is_err_and(ClientError::is_retriable));
+        if !may_pass || !pause.again().await {
+            return Ok(plans);
         }
     }
 }
 
-async fn take_back(cluster: &mut Cluster, wanted: &str, parsed: &Parsed) -> Result<i32, Failure> {
-    // Brokers sync the logs of a deleted topic first, which takes a moment.
-    let planned = cluster.retry(async |cluster| {
-        let survey = Survey::take(cluster, None).await?;
-        let entry = match find(survey.entries(), wanted) {
-            Ok(entry) => entry,
-            Err(failure) => return Ok(Err(failure)),
-        };
-        Ok(Ok((Plan::of(cluster, &survey, &entry, parsed.value("as")).await?, entry)))
-    });
-    let (plan, entry) = planned.await.map_err(failure)??;
-    line(&format!("Undo {}: {}", entry.id, entry.what));
-    plan.lines.iter().for_each(|step| line(&format!("  {step}")));
-    plan.acls().iter().for_each(|acl| line(&format!("    {}", in_words(acl))));
-    plan.doubts.iter().for_each(|doubt| line(&format!("  Warning: {doubt}.")));
-    if plan.lines.is_empty() && plan.doubts.is_empty() {
-        line("All is as it was before the act.");
+async fn take_back(cluster: &mut Cluster, parsed: &Parsed) -> Result<i32, Failure> {
+    let all = plan(cluster, parsed).await?;
+    let (count, mut plans) = (all.len(), Vec::new());
+    for (entry, plan) in all {
+        match plan {
+            Err(error) if count == 1 => return Err(failure(error)),
+            Err(error) => {
+                line(&format!("Cannot undo {}: {}: {}", entry.id, entry.what, undo::reason(&error)))
+            }
+            Ok(plan) => {
+                line(&format!("Undo {}: {}", entry.id, entry.what));
+                plan.lines.iter().for_each(|step| line(&format!("  {step}")));
+                plan.acls().iter().for_each(|acl| line(&format!("    {}", in_words(acl))));
+                plan.doubts.iter().for_each(|doubt| line(&format!("  Warning: {doubt}.")));
+                plans.push((entry, plan));
+            }
+        }
+    }
+    let has_warnings = plans.len() < count || plans.iter().any(|(_, plan)| !plan.doubts.is_empty());
+    if !has_warnings && plans.iter().all(|(_, plan)| plan.lines.is_empty()) {
+        line("Nothing is left to undo.");
         return Ok(0);
     }
-    let needs_force = !plan.doubts.is_empty() && !parsed.has("force");
-    if needs_force || !parsed.has("execute") {
-        let options = if plan.doubts.is_empty() {
-            "--execute does"
-        } else {
+    if has_warnings && !parsed.has("force") || !parsed.has("execute") {
+        let options = if has_warnings {
             "--execute --force accepts the warnings, and does"
+        } else {
+            "--execute does"
         };
         line(&format!("Nothing has changed. {options} this."));
         return Ok(if parsed.has("execute") { FAILED } else { 0 });
     }
-    for step in plan.execute(cluster).await.map_err(failure)? {
-        line(&format!("  Changed since the plan: {step}"));
+    let mut done = 0;
+    for (entry, plan) in plans {
+        match plan.execute(cluster).await {
+            Ok(steps) => {
+                steps.iter().for_each(|step| line(&format!("  Since the plan: {step}")));
+                done += 1;
+            }
+            Err(error) if count == 1 => return Err(failure(error)),
+            Err(error) => line(&format!("Not done: {}: {}", entry.what, undo::reason(&error))),
+        }
+    }
+    if done < count {
+        return Err(Failure::new(format!("only {done} of {count} acts are undone")));
     }
     line("Done.");
     Ok(0)
@@ -130,6 +192,11 @@ async fn purge(cluster: &mut Cluster, topic: &str, executes: bool) -> Result<i32
     let survey = Survey::take(cluster, Some(topic)).await.map_err(failure)?;
     line(&format!("Erase for good all that was deleted from {topic}, or set aside:"));
     survey.traces().iter().chain(&survey.gaps).for_each(|trace| line(&format!("  {trace}")));
+    for restored in survey.restored_from(topic) {
+        line(&format!(
+            "  Not erased: {restored} was restored from {topic}, and may have them. Delete and purge it too."
+        ));
+    }
     if !executes {
         line("Nothing has changed. --execute does this.");
         return Ok(0);
@@ -142,6 +209,12 @@ async fn purge(cluster: &mut Cluster, topic: &str, executes: bool) -> Result<i32
             "the purge is not proved:\n  {}\n{advice}",
             left.join("\n  ")
         )));
+    }
+    if !survey.knows(topic) {
+        line(&format!(
+            "No broker knows of a topic {topic}, or has anything of it. Check the name."
+        ));
+        return Ok(0);
     }
     line(
         "Done: no broker has them. Backups, mirrors, dead letters and restored topics have their own copies.",

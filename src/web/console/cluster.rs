@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::fault::{Fault, check};
 use super::service::Node;
 use vltava_client::admin::{log_dirs, quorum};
-use vltava_client::{Cluster, healer, problems};
+use vltava_client::{Cluster, healer, health, problems};
 use vltava_protocol::healer::Line;
 use vltava_protocol::wire::codec::Wire;
 use vltava_protocol::wire::messages::describe_cluster::DescribeClusterRequest;
@@ -44,13 +44,9 @@ pub(super) async fn describe(cluster: &mut Cluster, node: &Node) -> Result<Value
 pub(super) async fn disks(cluster: &mut Cluster) -> Result<Value, Fault> {
     let mut topics: BTreeMap<String, i64> = BTreeMap::new();
     let (mut brokers, mut refusal) = (Vec::new(), None);
-    for id in cluster.node_ids().await? {
-        let checked =
-            log_dirs::describe(cluster, id, None).await.map_err(Fault::from).and_then(|answer| {
-                check(answer.error_code, None)?;
-                Ok(answer.results)
-            });
-        match checked {
+    let ids = cluster.node_ids().await?;
+    for (id, dirs) in log_dirs::describe_each(cluster, &ids).await {
+        match dirs.map_err(Fault::from) {
             Ok(dirs) => {
                 for topic in dirs.iter().flat_map(|dir| &dir.topics) {
                     let bytes: i64 = topic.partitions.iter().map(|one| one.partition_size).sum();
@@ -70,10 +66,15 @@ pub(super) async fn disks(cluster: &mut Cluster) -> Result<Value, Fault> {
     }
 }
 
-/// The problems that keep brokers from serving.
+/// The problems that the brokers report.
 pub(super) async fn problems(cluster: &mut Cluster) -> Result<Value, Fault> {
     let found = problems::of_brokers(cluster, Vec::new()).await?;
     Ok(found.iter().map(|one| json!({"broker": one.node, "text": one.text})).collect())
+}
+
+/// The report of `vltava cluster status --json`.
+pub(super) async fn health(cluster: &mut Cluster) -> Result<Value, Fault> {
+    Ok(Box::pin(health::examine(cluster)).await?.json())
 }
 
 /// The decisions of the healer, with their reasons.

@@ -26,6 +26,7 @@ pub(super) async fn answer(
         "cluster" => brokers::describe(cluster, node).await,
         "disks" => brokers::disks(cluster).await,
         "troubles" => brokers::problems(cluster).await,
+        "health" => brokers::health(cluster).await,
         "healer" => brokers::healer(cluster).await,
         "actors" => brokers::actors(cluster, node).await,
         "topics" => topics::list(cluster).await,

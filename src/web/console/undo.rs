@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::fault::Fault;
 use vltava_client::Cluster;
-use vltava_client::undo::{Plan, Survey};
+use vltava_client::undo::{Names, Plan, Survey};
 use vltava_security::vocabulary::in_words;
 
 #[derive(Deserialize)]
@@ -25,7 +25,8 @@ pub(super) async fn undo(cluster: &mut Cluster, asked: &Asked) -> Result<Value, 
     let survey = Survey::take(cluster, None).await?;
     let entry = survey.entries().into_iter().find(|entry| entry.id == asked.id);
     let entry = entry.ok_or_else(|| Fault::unknown("The act is no longer in the list."))?;
-    let plan = Plan::of(cluster, &survey, &entry, asked.name.as_deref()).await?;
+    let names = Names { records: asked.name.clone(), namesake: None };
+    let plan = Plan::of(cluster, &survey, &entry, &names).await?;
     let mut steps =
         Vec::from_iter(plan.lines.iter().cloned().chain(plan.acls().iter().map(in_words)));
     let shown = |steps: &[String]| json!({"steps": steps, "warnings": plan.doubts});

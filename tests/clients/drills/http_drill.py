@@ -33,7 +33,7 @@ from support.web import Web
 DELAY_MAX = 1.0
 MIB = 1 << 20
 JSON = "application/json"
-CALLS = """cluster disks troubles healer actors topics topic topic-create topic-delete topic-extend configs
+CALLS = """cluster disks troubles health healer actors topics topic topic-create topic-delete topic-extend configs
     configs-alter messages message message-send schemas subject schema schema-owners schema-check groups group
     group-reset group-delete counters acls acl-create acl-delete acl-preset permissions users user-set user-delete
     transactions transaction-abort acts act-undo mirrors mirror-change session login"""

@@ -1,6 +1,7 @@
 """A large topic with transactions is deleted under load, a node restarts, and one command brings it back."""
 
 import argparse
+import json
 import os
 import tempfile
 import threading
@@ -15,7 +16,7 @@ from typing import Any
 from confluent_kafka import KafkaError, Producer, TopicPartition
 
 from support.node import until
-from support.tiered_cluster import EARLIEST, Cluster, Topic, values
+from support.tiered_cluster import EARLIEST, Brokers, Cluster, Topic, values
 from support.web import tool
 
 SETTINGS = {
@@ -43,6 +44,27 @@ def undo(nodes: Cluster, *arguments: str, code: int = 0) -> str:
     result = tool("undo", "-b", nodes.address, *arguments)
     assert result.returncode == code, result.stdout + result.stderr
     return result.stdout + result.stderr
+
+
+def run(nodes: Brokers, *arguments: str) -> str:
+    result = tool(*arguments, "--bootstrap-server", nodes.address)
+    assert result.returncode == 0, result.stdout + result.stderr
+    return result.stdout
+
+
+def act(nodes: Cluster, *words: str) -> str:
+    """The id of the newest act with these words."""
+
+    def found() -> list[dict[str, str]]:
+        return [one for one in json.loads(undo(nodes, "--json"))["acts"] if all(it in one["what"] for it in words)]
+
+    until(f"the list has {words}", found)
+    return found()[-1]["id"]
+
+
+def delete(topic: Topic) -> None:
+    run(topic.brokers, "topics", "--delete", "--topic", topic.name)
+    until("the topic is gone", lambda: not topic.state())
 
 
 def committed(topic: Topic, group: str, partitions: int = 1) -> list[int]:

@@ -170,6 +170,16 @@ tests:
           - {labels: '{alertname="VltavaJournalLostRecords", instance="a"}', value: 1}
           - {labels: '{alertname="VltavaReplicasDiffer", instance="b"}', value: 1}
 
+  - name: a reader of masked fields that waits at the first offset
+    interval: 1m
+    input_series:
+      - {series: 'vltava_masked_reader_waiting_offset{topic="t", partition="0"}', values: "0x5"}
+    promql_expr_test:
+      - expr: count by (topic) (ALERTS{alertstate="firing", alertname="VltavaMaskedReadersWait"})
+        eval_time: 4m
+        exp_samples:
+          - {labels: '{topic="t"}', value: 1}
+
   - name: a master key that is missing, one that Vault does not confirm, and one that is fine
     interval: 1m
     input_series:

@@ -1,6 +1,5 @@
 """A node that asks a directory, and its users' clients: librdkafka, Java, REST and the console."""
 
-import subprocess
 from contextlib import ExitStack, closing
 from pathlib import Path
 from typing import Any
@@ -87,16 +86,10 @@ class Librdkafka:
 
 class Java:
     def __init__(self, node: AccessNode, name: str, stack: ExitStack) -> None:
-        folder, jars = Path(node.file).parent, apache_kafka.class_path()
-        if not (folder / "LineWriter.class").exists():
-            options = ["-J-XX:TieredStopAtLevel=1", "-Xlint:all,-path", "-Werror", "-proc:none", "-cp", jars, "-d"]
-            subprocess.run(["javac", *options, folder, Path(__file__).with_name("LineWriter.java")], check=True)
         login = {"sasl.jaas.config": f'{PLAIN} username="{name}" password="{name}-secret";'}
         settings = [f"{key}={value}" for key, value in (connection_of(node) | login).items()]
-        command = ["java", *apache_kafka.SWITCHES, "-cp", f"{jars}:{folder}", "LineWriter", TOPIC, *settings]
-        with open(folder / f"java-{name}.log", "w") as log:
-            pipe = subprocess.PIPE
-            self.process = stack.enter_context(subprocess.Popen(command, 0, None, pipe, pipe, log))
+        started = apache_kafka.start_source("LineWriter", Path(node.file).parent, TOPIC, *settings)
+        self.process = stack.enter_context(started)
         stack.callback(self.process.kill)
 
     def write(self, value: str) -> str:

@@ -218,7 +218,7 @@ impl Site {
         let answer = self.node().answer(&DescribeLogDirsRequest::default(), 4).await;
         let mut all = problems::reported(1, &answer.unknown_tags);
         // Services belong to the process, which all tests share.
-        all.retain(|one| !matches!(one.kind, problems::Kind::Service(_)));
+        all.retain(|one| one.code != vltava_protocol::problems::Code::Service);
         all.into_iter().map(|one| one.text).collect()
     }
 

@@ -13,6 +13,7 @@ use tokio::sync::oneshot;
 
 use super::{Answer, PartitionActor, State, Written};
 use crate::partition::append::{Acks, AppendResult};
+use crate::partition::undo;
 use vltava_log::append::Appended;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{LeaderEpoch, NONE, Offset};
@@ -87,11 +88,19 @@ impl PartitionActor {
     ) -> (bool, LeaderEpoch) {
         let State::Open(log) = &mut self.state else { return (false, NONE) };
         let ((leads, epoch), uncommitted) = (log.view().leadership(), &mut self.uncommitted);
+        if leads && let Err(error) = log.trust() {
+            tracing::warn!(partition = %self.spec.replica.name, %error, "the log will be compared once more");
+        }
         // The first leader of a restored topic may have failed before this replica got its markers.
         if leads
             && epoch != uncommitted.epoch
             && let Some(first) = self.spec.replica.history().restored_in
-            && let Err(error) = log.abort_restored_transactions(first, epoch, self.spec.clock.now())
+            && let Err(error) = log.end_restored_transactions(
+                first,
+                &undo::committed(&self.spec.table, &self.spec.replica),
+                epoch,
+                self.spec.clock.now(),
+            )
         {
             super::log_failed_write(&mut self.failed_write_at, log, &error);
             self.spec.replica.note_failed_write();

@@ -1,6 +1,7 @@
-//! Lists the folders that a broker keeps for `vltava undo`, and adds those for lost offsets.
+//! Lists the folders that a broker keeps for `vltava undo`, and adds those of coordinators.
 
 use std::io;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::partition::purge;
@@ -9,12 +10,14 @@ use crate::partition::table::PartitionTable;
 use vltava_log::manager::LogManager;
 use vltava_log::undo::{self as files, Front};
 use vltava_metadata::{Image, undo};
-use vltava_protocol::types::{Millis, OFFSETS_TOPIC, is_internal_topic};
-use vltava_protocol::undo::{Act, Cause, Change, Held, Holdings, LostOffsets, Note};
+use vltava_protocol::types::{Millis, is_internal_topic};
+use vltava_protocol::undo::{Act, Cause, Change, Held, Holdings, How, Note, Whole};
 
-/// The most notes on lost offsets in one partition, and about one group among them.
-const NOTES_MAX: usize = 256;
-const GROUP_NOTES_MAX: usize = 8;
+/// The most notes of a coordinator in one partition.
+const NOTES_MAX: usize = 4_096;
+/// The most notes of a series, and the number of recent notes in which a series is looked for.
+const SERIES_MAX: usize = 8;
+const RECENT_MAX: usize = 256;
 
 /// The acts and the folders that this broker knows. With a topic's name, the traces of its deleted records too.
 pub async fn holdings(
@@ -23,7 +26,7 @@ pub async fn holdings(
     traced: Option<&str>,
 ) -> Holdings {
     let acts = undo::acts(image, "").map(|(key, act)| (key.clone(), act)).collect();
-    let mut all = Holdings { acts, ..Holdings::default() };
+    let mut all = Holdings { acts, notes_from: table.notes_from(), ..Holdings::default() };
     for (log_dir, device) in logs.devices().iter().enumerate() {
         let mut replicas =
             table.filtered(|replica| replica.log_dir() == log_dir && !replica.is_offline());
@@ -48,7 +51,7 @@ pub async fn holdings(
         });
         match read.await {
             Ok(Ok((held, traces))) if logs.is_working(log_dir) => {
-                all.held.extend(held);
+                held.into_iter().for_each(|held| add(&mut all, held));
                 all.traces.extend(traces.into_iter().flatten());
             }
             _ => all.unread.push(logs.dirs()[log_dir].path().display().to_string()),
@@ -80,6 +83,20 @@ pub async fn holdings(
     all
 }
 
+/// Tools of 0.2.0 cannot read a list of folders with notes on transactions, so these have their own.
+fn add(all: &mut Holdings, held: Held) {
+    let Note { topic, since, cause, kept_from, .. } = &held.note;
+    if is_internal_topic(topic) {
+        all.notes_from = all.notes_from.max(*kept_from);
+    }
+    match cause {
+        Cause::Transactions(outcomes) => {
+            all.outcomes.extend(outcomes.iter().map(|it| (*since, *it)))
+        }
+        _ => all.held.push(held),
+    }
+}
+
 fn held(
     logs: &LogManager,
     log_dir: usize,
@@ -88,14 +105,11 @@ fn held(
 ) -> io::Result<Vec<Held>> {
     let (disk, mut all) = (&**logs.files(), Vec::new());
     for kept in logs.kept().iter().filter(|kept| kept.log_dir == log_dir && kept.whole.is_some()) {
-        let Some(note) = files::read_note(disk, &kept.path) else { continue };
-        let Cause::Topic(whole) = note.cause.clone() else { continue };
-        all.push(Held {
-            note,
-            epoch: whole.epoch,
-            is_complete: whole.is_complete,
-            replicas: Vec::new(),
-        });
+        let Some(mut note) = files::read_note(disk, &kept.path) else { continue };
+        let Cause::Topic(Whole { epoch, is_complete, .. }) = note.cause else { continue };
+        let given_up = note.kept_from.map_or(0, |from| (from - note.start).max(0));
+        note.start += given_up;
+        all.push(Held { note, epoch, is_complete, replicas: Vec::new(), given_up });
     }
     for replica in replicas {
         let (dir, id) = (logs.path_of(log_dir, &replica.name)?, replica.id);
@@ -105,45 +119,77 @@ fn held(
             continue;
         };
         let folders = files::folders(disk, &dir)?;
-        for (at, (_, note)) in folders.iter().enumerate() {
-            let mut note = note.clone();
-            if note.topic != OFFSETS_TOPIC {
+        for (at, (_, written)) in folders.iter().enumerate() {
+            let mut note = written.clone();
+            if !is_internal_topic(&note.topic) {
                 let offsets =
                     Front::of(disk, &dir, &folders[at..], view.log_start_offset())?.offsets;
                 (note.start, note.end) = (offsets.start, offsets.end);
             }
+            let given_up = (note.start - written.start).max(0);
             let (epoch, is_complete) =
                 (Some(partition.leader_epoch), replica.history().is_complete);
-            if note.start < note.end || note.topic == OFFSETS_TOPIC {
-                all.push(Held { note, epoch, is_complete, replicas: partition.replicas.clone() });
+            if note.start < note.end || given_up > 0 || is_internal_topic(&note.topic) {
+                let replicas = partition.replicas.clone();
+                all.push(Held { note, epoch, is_complete, replicas, given_up });
             }
         }
     }
     Ok(all)
 }
 
-/// Writes a note on lost offsets into the directory of their partition of `__consumer_offsets`. Waits for the disk.
-pub fn keep_offsets(
+/// The group and the partitions of a note that may belong to a series, as an application writes that keeps seeking.
+fn series(cause: &Cause) -> Option<impl PartialEq> {
+    let Cause::Offsets(lost) = cause else { return None };
+    let [lost] = lost.as_slice() else { return None };
+    let places = Vec::from_iter(lost.positions.iter().map(|it| (&it.topic, it.partition)));
+    (lost.how == How::Reset && lost.undoes.is_none()).then_some((&lost.group, places))
+}
+
+/// Notes in `dir`, a new directory of `replica`, that the earlier notes of its coordinator may be missing. Waits for the
+/// disk.
+pub(in crate::partition) fn note_loss(
     logs: &LogManager,
     replica: &Replica,
-    lost: Vec<LostOffsets>,
+    dir: &Path,
     now: Millis,
+) {
+    let (topic, partition) = (replica.name.topic.clone(), replica.name.partition);
+    let (cause, kept_from) = (Cause::Offsets(Vec::new()), Some(now + 1));
+    let note = Note { topic, partition, since: now, start: 0, end: 0, cause, kept_from };
+    if let Err(error) = files::add_folder(&**logs.files(), dir, &mut Vec::new(), note) {
+        tracing::warn!(partition = %replica.name, %error, "a note for undo cannot be kept");
+    }
+}
+
+/// Writes a coordinator's note into the directory of its partition. Notes before `kept_from` are known to be missing.
+/// Waits for the disk.
+pub fn keep_note(
+    logs: &LogManager,
+    replica: &Replica,
+    cause: Cause,
+    now: Millis,
+    mut kept_from: Option<Millis>,
 ) -> io::Result<()> {
     let (disk, dir) = (&**logs.files(), logs.path_of(replica.log_dir(), &replica.name)?);
-    let mut known = files::folders(disk, &dir)?;
-    let is_alike = |note: &Note| match (&note.cause, lost.as_slice()) {
-        (Cause::Offsets(earlier), [new]) => {
-            earlier.iter().all(|it| (&it.group, it.how) == (&new.group, new.how))
-        }
-        _ => false,
-    };
-    let alike: Vec<_> = known.iter().filter(|(_, note)| is_alike(note)).collect();
+    let paths = files::folder_paths(disk, &dir)?;
+    let read = |path: &PathBuf| Some((path.clone(), files::read_note(disk, path)?));
+    let mut recent =
+        Vec::from_iter(paths[paths.len().saturating_sub(RECENT_MAX)..].iter().filter_map(read));
+    let is_alike = |note: &Note| series(&cause).is_some() && series(&note.cause) == series(&cause);
+    let alike = Vec::from_iter(recent.iter().filter(|(_, note)| is_alike(note)));
     // Of a series, the first notes have the state before it, and the last ones that before a fresh mistake.
-    let middle = alike.get(GROUP_NOTES_MAX / 2).copied().filter(|_| alike.len() >= GROUP_NOTES_MAX);
-    if let Some((folder, _)) = middle.or(known.first().filter(|_| known.len() >= NOTES_MAX)) {
-        files::remove(disk, folder)?;
+    let mut gone = alike
+        .get(SERIES_MAX / 2)
+        .filter(|_| alike.len() >= SERIES_MAX)
+        .map(|(path, _)| path.clone());
+    if gone.is_none() && paths.len() >= NOTES_MAX {
+        gone = paths.first().cloned();
+        kept_from = kept_from.max(paths.first().and_then(read).map(|(_, note)| note.since + 1));
     }
+    kept_from = kept_from.max(recent.last().and_then(|(_, last)| last.kept_from));
     let (topic, partition) = (replica.name.topic.clone(), replica.name.partition);
-    let note = Note { topic, partition, since: now, start: 0, end: 0, cause: Cause::Offsets(lost) };
-    files::add_folder(disk, &dir, &mut known, note)
+    let note = Note { topic, partition, since: now, start: 0, end: 0, cause, kept_from };
+    files::add_folder(disk, &dir, &mut recent, note)?;
+    gone.map_or(Ok(()), |folder| files::remove(disk, &folder))
 }

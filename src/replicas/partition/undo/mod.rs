@@ -11,7 +11,8 @@ use std::sync::atomic::Ordering;
 
 use arc_swap::ArcSwap;
 
-pub use holdings::{holdings, keep_offsets};
+pub(super) use holdings::note_loss;
+pub use holdings::{holdings, keep_note};
 
 use super::directories::set_aside;
 use super::manager_actor::PartitionManager;
@@ -26,7 +27,7 @@ use vltava_log::{Log, partition_metadata};
 use vltava_metadata::{Image, undo};
 use vltava_protocol::clock::Clock;
 use vltava_protocol::error::Error;
-use vltava_protocol::types::{Millis, NONE, TopicPartition};
+use vltava_protocol::types::{Millis, NONE, OFFSETS_TOPIC, TopicPartition};
 use vltava_protocol::undo::{Change, Limits, Note, Whole};
 use vltava_runtime::task;
 
@@ -75,6 +76,8 @@ impl PartitionManager {
             return None;
         }
         let (node, mut settings) = (self.spec.node_id.to_string(), Settings::default());
+        let source = image.topics.id(topic).and_then(|id| undo::source(image, id));
+        settings.restored_in = source.map(|source| source.epoch);
         for (key, time, limits) in &self.limits {
             let changed = undo::applying(limits, image, topic, &node);
             if !changed.is_empty() {
@@ -232,6 +235,17 @@ impl Undo {
         }
         Ok(logs.before_restored(log_dir, name))
     }
+}
+
+/// Whether the directory of a replica may have the only notes of offsets that groups have lost.
+pub(super) fn has_notes(config: &Config, replica: &Replica) -> bool {
+    replica.name.topic == OFFSETS_TOPIC && config.undo_window_ms() > 0
+}
+
+/// The producers whose transactions, if they are open in the kept records of this replica, were committed.
+pub(super) fn committed(table: &PartitionTable, replica: &Replica) -> Vec<i64> {
+    let source = undo::source(&table.image.load(), replica.id.topic_id);
+    source.map(|source| source.committed).unwrap_or_default()
 }
 
 /// Syncs the log of a deleted topic. Waits for the disk.

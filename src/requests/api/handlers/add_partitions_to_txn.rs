@@ -17,8 +17,10 @@ use tokio::time::timeout;
 use crate::api::context::Call;
 use crate::api::permissions;
 use crate::api::transactions::{ask, fenced_before};
+use vltava_metadata::Image;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{PartitionId, TopicPartition, is_internal_topic};
+use vltava_protocol::undo::may_mean;
 use vltava_protocol::wire::messages::add_partitions_to_txn::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnRequest, AddPartitionsToTxnResponse,
     AddPartitionsToTxnResult, AddPartitionsToTxnTopic, AddPartitionsToTxnTopicResult,
@@ -105,7 +107,12 @@ async fn add(
         client_version: if is_client { 0 } else { BROKER_ADDS },
     });
     let reply = if is_client { reply.await } else { in_time(reply).await };
+    // A deletion between the check and the decision would have missed this transaction.
+    let are_meant = is_client || topics.iter().all(|topic| is_meant(&call.context.image(), topic));
     match reply {
+        Ok(_) if !are_meant => {
+            results(partitions.iter().map(|one| (name(one), ErrorCode::UnknownTopicOrPartition)))
+        }
         Ok(TransactionReply::AddPartitions(answers)) => {
             let told = |code| fenced_before(2, call.version, code);
             results(answers.iter().map(|(one, code)| (name(one), told(*code))))
@@ -137,7 +144,9 @@ async fn judge<'a>(
         for partition in &topic.partitions {
             let code = if !may_write {
                 permissions::ADD_PARTITIONS_TOPIC.error
-            } else if image.topics.partition(&topic.name, *partition).is_none() {
+            } else if image.topics.partition(&topic.name, *partition).is_none()
+                || !is_meant(&image, topic)
+            {
                 ErrorCode::UnknownTopicOrPartition
             } else {
                 ErrorCode::None
@@ -146,6 +155,11 @@ async fn judge<'a>(
         }
     }
     judged
+}
+
+/// Whether this node has the topic that the sender has under that name.
+fn is_meant(image: &Image, topic: &AddPartitionsToTxnTopic) -> bool {
+    image.topics.id(&topic.name).is_some_and(|id| may_mean(&topic.unknown_tags, id))
 }
 
 /// A partition with its topic's name, borrowed from the request.

@@ -13,13 +13,14 @@ use std::sync::Arc;
 
 use crate::api::context::Call;
 use crate::api::{permissions, problems, undo};
-use vltava_client::problems::{attach, attach_notices, attach_services};
+use vltava_client::problems::attach_services;
 use vltava_log::log_dir::LogDir;
 use vltava_log::manager::LogManager;
 use vltava_protocol::comparison::{Question, Subject};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::extensions::tag;
 use vltava_protocol::log_ends::{self, Report};
+use vltava_protocol::problems::attach;
 use vltava_protocol::types::PartitionId;
 use vltava_protocol::wire::messages::describe_log_dirs::{
     DescribableLogDirTopic, DescribeLogDirsPartition, DescribeLogDirsRequest,
@@ -67,7 +68,6 @@ pub(crate) async fn handle(
     }
     // The node's problems go into tagged fields, which versions before 2 lack.
     if call.version >= 2 {
-        attach(&mut response.unknown_tags, &problems::beside_log_dirs(&call.context));
         if request.unknown_tags.get(tag::LOG_ENDS).is_some() {
             let surveyor = Surveyor { table: call.context.partitions.clone(), logs: logs.clone() };
             let mut asked = surveyor.leaderless();
@@ -76,9 +76,10 @@ pub(crate) async fn handle(
                 &mut response.unknown_tags,
                 &surveyor.survey(&asked, &Report::new()).await.0,
             );
+        } else {
+            let found = problems::beside_log_dirs(&call.context);
+            attach(&request.unknown_tags, &mut response.unknown_tags, &found);
         }
-        let (losses, notices) = (problems::losses(&call.context), problems::notices(&call.context));
-        attach_notices(&mut response.unknown_tags, &losses, &notices);
         attach_services(&mut response.unknown_tags);
         undo::list(&call, &request.unknown_tags, &mut response.unknown_tags).await?;
     }

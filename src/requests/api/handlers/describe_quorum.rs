@@ -7,10 +7,11 @@
 
 use crate::api::context::Call;
 use crate::api::{forward, permissions, problems};
-use vltava_client::problems::{attach, attach_services};
+use vltava_client::problems::attach_services;
 use vltava_controller::handle::ControllerHandle;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::healer::{self, Kind, Line};
+use vltava_protocol::problems::{Code, attach};
 use vltava_protocol::types::{METADATA_TOPIC, NONE};
 use vltava_protocol::wire::api_key::ListenerKind;
 use vltava_protocol::wire::messages::describe_quorum::{
@@ -35,7 +36,9 @@ pub(crate) async fn handle(call: Call, request: DescribeQuorumRequest) -> Descri
         problems::check_free_space(&call.context).await;
     }
     let local = async |_: &ControllerHandle| match call.context.quorum.describe().await {
-        Ok(description) => Ok(with_healer(describe(&description, &call), &request, &call)),
+        Ok(description) => {
+            Ok(with_healer(describe(&description, &request, &call), &request, &call))
+        }
         // The quorum has just elected another leader.
         Err(ErrorCode::NotLeaderOrFollower) if call.session.kind == ListenerKind::Broker => {
             Err(ErrorCode::NotController)
@@ -110,7 +113,11 @@ fn state(&(key, progress): &(ReplicaKey, Progress), version: i16) -> ReplicaStat
     }
 }
 
-fn describe(description: &Description, call: &Call) -> DescribeQuorumResponse {
+fn describe(
+    description: &Description,
+    request: &DescribeQuorumRequest,
+    call: &Call,
+) -> DescribeQuorumResponse {
     let version = call.version;
     let states = |of: &[(ReplicaKey, Progress)]| of.iter().map(|one| state(one, version)).collect();
     let mut partition = PartitionDataResponse {
@@ -123,9 +130,10 @@ fn describe(description: &Description, call: &Call) -> DescribeQuorumResponse {
     };
     // Only dedicated controllers attach their problems here. Tools ask a broker for its problems directly.
     let is_broker = call.context.config.load().is_broker();
-    let mut found = if is_broker { Vec::new() } else { problems::all(&call.context) };
-    found.extend(call.context.quorum.stranger());
-    attach(&mut partition.unknown_tags, &found);
+    let mut found = if is_broker { Vec::new() } else { problems::unready(&call.context) };
+    found.extend(call.context.quorum.stranger().map(|text| Code::OtherHistory.problem(text)));
+    found.extend(call.context.quorum.rivals().map(|text| Code::SecondQuorum.problem(text)));
+    attach(&request.unknown_tags, &mut partition.unknown_tags, &found);
     if !is_broker {
         attach_services(&mut partition.unknown_tags);
     }

@@ -22,7 +22,9 @@ use vltava_metadata::Image;
 use vltava_metadata::cluster::ClusterImage;
 use vltava_metadata::topics::{PartitionRegistration, TopicImage};
 use vltava_protocol::error::ErrorCode;
+use vltava_protocol::extensions::tag;
 use vltava_protocol::types::{NodeId, Uuid, is_internal_topic};
+use vltava_protocol::wire::codec::UnknownTags;
 use vltava_protocol::wire::messages::metadata::{
     MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponseBroker,
     MetadataResponsePartition, MetadataResponseTopic,
@@ -41,9 +43,15 @@ pub(crate) async fn handle(call: Call, request: MetadataRequest) -> MetadataResp
     {
         return invalid(topics);
     }
+    let mut unknown_tags = UnknownTags::default();
+    let names_hidden = request.unknown_tags.get(tag::HIDDEN_TOPICS).is_some()
+        && call.may_cluster(&permissions::METADATA_OPERATIONS).await;
+    if names_hidden {
+        unknown_tags.push(tag::HIDDEN_TOPICS, &[]);
+    }
     let mut topics = match &request.topics {
-        None => all_topics(&call).await,
-        Some(topics) if topics.is_empty() && call.version == 0 => all_topics(&call).await,
+        None => all_topics(&call, names_hidden).await,
+        Some(topics) if topics.is_empty() && call.version == 0 => all_topics(&call, false).await,
         Some(topics) => {
             let may_create = request.allow_auto_topic_creation || call.version < 4;
             some_topics(&call, topics, may_create).await
@@ -70,6 +78,7 @@ pub(crate) async fn handle(call: Call, request: MetadataRequest) -> MetadataResp
         } else {
             i32::MIN
         },
+        unknown_tags,
         ..Default::default()
     }
 }
@@ -103,7 +112,7 @@ fn brokers(image: &Image, listener: &str, own: NodeId) -> Vec<MetadataResponseBr
     image.cluster.alive_brokers().chain(own).filter_map(row).collect()
 }
 
-async fn all_topics(call: &Call) -> Vec<MetadataResponseTopic> {
+async fn all_topics(call: &Call, names_hidden: bool) -> Vec<MetadataResponseTopic> {
     let image = call.context.image();
     let permission = &permissions::METADATA_OF_ALL;
     call.look_ahead(permission, image.topics.iter().map(|topic| (&*topic.name, 1))).await;
@@ -111,6 +120,12 @@ async fn all_topics(call: &Call) -> Vec<MetadataResponseTopic> {
     for topic in image.topics.iter() {
         if call.may(permission, &topic.name).await {
             described.push(describe(call, &image, topic));
+        } else if names_hidden {
+            described.push(MetadataResponseTopic {
+                name: Some(topic.name.to_string()),
+                error_code: permissions::METADATA.error.code(),
+                ..Default::default()
+            });
         }
     }
     described

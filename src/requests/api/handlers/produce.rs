@@ -501,7 +501,8 @@ fn verify(
         base_sequence: header.base_sequence,
         supports_epoch_bump: supports.add_partition(),
     };
-    let (context, id, name) = (call.context.clone(), id.clone(), replica.name.clone());
+    let (context, id) = (call.context.clone(), id.clone());
+    let name = (replica.name.clone(), replica.id.topic_id);
     let verify = Box::new(move |ended_by| -> Verified {
         Box::pin(async move {
             add_or_verify_with_retries(&context, &id, &beginning, name, supports, ended_by).await

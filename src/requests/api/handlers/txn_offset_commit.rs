@@ -103,7 +103,7 @@ async fn vouch(
     let Some(guard) = verified.map_err(|error| error.code)? else {
         return Ok(VerificationGuard::None);
     };
-    let partition = TopicPartition::new(OFFSETS_TOPIC, partition);
+    let partition = (TopicPartition::new(OFFSETS_TOPIC, partition), replica.id.topic_id);
     let id = &request.transactional_id;
     add_or_verify(context, id, &beginning, partition, supports, ended_by).await?;
     Ok(if enabled { VerificationGuard::Guard(guard) } else { VerificationGuard::Waived })

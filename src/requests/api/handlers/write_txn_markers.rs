@@ -23,6 +23,7 @@ use crate::api::permissions;
 use vltava_metadata::Image;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{NONE, OFFSETS_TOPIC, PartitionId, TopicIdPartition};
+use vltava_protocol::undo::may_mean;
 use vltava_protocol::wire::messages::write_txn_markers::{
     WritableTxnMarker, WritableTxnMarkerPartitionResult, WritableTxnMarkerResult,
     WritableTxnMarkerTopicResult, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
@@ -69,7 +70,12 @@ async fn write_if(
     for marker in request.markers {
         let end = end(&marker);
         for topic in marker.topics {
+            let is_meant =
+                image.topics.id(&topic.name).is_some_and(|id| may_mean(&topic.unknown_tags, id));
             let begin = |partition| match granted {
+                Ok(()) if !is_meant => {
+                    (partition, Started::Refused(ErrorCode::UnknownTopicOrPartition))
+                }
                 Ok(()) => (partition, start(context, &image, &topic.name, partition, end)),
                 Err(code) => (partition, Started::Refused(code)),
             };

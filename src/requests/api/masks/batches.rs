@@ -48,6 +48,8 @@ pub(super) struct Rewritten {
     pub(super) unpacked: usize,
     /// The reason why the next batch cannot be served.
     pub(super) stop: Option<ApiError>,
+    /// The offset of that batch.
+    pub(super) stop_offset: Offset,
     /// Whether a newer state of the registry might give another result.
     pub(super) has_missed: bool,
     /// The reason why a value was emptied.
@@ -71,6 +73,7 @@ pub(super) fn rewrite<'m>(
     let mut offsets = 0;
     for batch in split(stored) {
         let masked = batch.map_err(corrupt).and_then(|batch| {
+            done.stop_offset = batch.header().base_offset;
             work.masker.set_origin(origin_of(batch.header().base_offset));
             Ok((batch, work.batch(&batch)?))
         });

@@ -3,12 +3,13 @@
 //! The controller decides about settings (`controller::masks`), because only it knows the topic's present tags. It
 //! cannot ask for rights, so a request brings them along.
 
-use crate::api::context::Call;
+use crate::api::context::{Call, Context};
 use crate::api::permissions::{self, Permission};
-use vltava_metadata::configs::ResourceType;
-use vltava_metadata::{Image, masks, own_settings, support};
+use vltava_metadata::configs::{ConfigMap, ResourceType};
+use vltava_metadata::{masks, own_settings, support};
 use vltava_protocol::acl::tag_resource;
 use vltava_protocol::error::{ApiError, ErrorCode};
+use vltava_protocol::types::Millis;
 
 /// A change of the settings of one resource.
 pub(in crate::api) struct Change<'a> {
@@ -82,7 +83,7 @@ impl Call {
         if !self.is_schemas_topic(topic) {
             return Ok(());
         }
-        for (tag, masked) in all_tags(&self.context.image()) {
+        for (tag, masked) in all_tags(&self.context.guarded_topics()) {
             if !self.may_see_tag(permission, tag, masked).await {
                 return Err(permission.error);
             }
@@ -95,15 +96,29 @@ impl Call {
         if !self.is_schemas_topic(topic) {
             return Ok(());
         }
-        let (image, permission) = (self.context.image(), &permissions::PRODUCE_SCHEMAS);
-        let sees_all = all_tags(&image)
+        let (topics, permission) = (self.context.guarded_topics(), &permissions::PRODUCE_SCHEMAS);
+        let sees_all = all_tags(&topics)
             .all(|(tag, masked)| self.may_see_tag(permission, tag, masked).known() == Some(true));
         if sees_all { Ok(()) } else { Err(permission.error) }
     }
 }
 
+impl Context {
+    /// The topics whose schemas need protection: those with masked tags, also while they are deleted and can return.
+    pub fn guarded_topics(&self) -> Vec<(String, ConfigMap)> {
+        let config = self.config.load();
+        let now = self.partitions.deletions().expiry_time(&self.clock);
+        let since = match config.undo_window_ms() {
+            0 => Millis::MAX,
+            window_ms => now.map_or(Millis::MIN, |now| now.saturating_sub(window_ms)),
+        };
+        masks::guarded_topics(&self.image(), since)
+    }
+}
+
 /// Each masked tag, with its topic.
-fn all_tags(image: &Image) -> impl Iterator<Item = (&str, &str)> {
-    masks::masked_topics(image)
-        .flat_map(|(topic, settings)| masks::tags_in(settings).map(move |tag| (tag, topic)))
+fn all_tags(topics: &[(String, ConfigMap)]) -> impl Iterator<Item = (&str, &str)> {
+    topics
+        .iter()
+        .flat_map(|(topic, settings)| masks::tags_in(settings).map(|tag| (tag, topic.as_str())))
 }

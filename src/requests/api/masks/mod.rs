@@ -6,7 +6,7 @@
 //! ```
 //!
 //! `vltava_registry` masks one value. `origins` says which records have the schema ids of a mirror's source. `guards`
-//! has the checks of requests that could uncover fields.
+//! has the checks of requests that could uncover fields. `waits` shows where readers get nothing.
 //!
 //! # Invariants
 //!
@@ -18,6 +18,7 @@
 mod batches;
 pub(super) mod guards;
 mod origins;
+mod waits;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,6 +30,7 @@ pub(super) use self::batches::Bounds;
 use self::batches::Rewritten;
 pub use self::origins::{Doubt, Doubts};
 use self::origins::{Ends, Source};
+pub use self::waits::Waits;
 use super::context::{Call, Context};
 use super::decision::Decision;
 use super::permissions::Permission;
@@ -40,7 +42,7 @@ use vltava_metadata::configs::ConfigMap;
 use vltava_metadata::{Image, masks};
 use vltava_protocol::acl::tag_resource;
 use vltava_protocol::error::{Error, ErrorCode};
-use vltava_protocol::types::{TopicId, TopicIdPartition};
+use vltava_protocol::types::{TopicId, TopicIdPartition, TopicPartition};
 use vltava_registry::{MaskedTopic, Masks, Strategy};
 use vltava_runtime::blocking::spawn_blocking;
 use vltava_runtime::logging::LogRateLimit;
@@ -176,11 +178,11 @@ impl Mask {
                 error.code()
             })
         };
-        let recent = store.recent().await.ok_or_else(|| self.behind())?;
+        let recent = store.recent().await.ok_or_else(|| self.behind(context, id))?;
         let mut done = attempt(recent.clone()).await?;
         if done.has_missed {
             // The schema may have been registered a moment ago, on another broker.
-            let latest = store.confirm().await.ok_or_else(|| self.behind())?;
+            let latest = store.confirm().await.ok_or_else(|| self.behind(context, id))?;
             if (latest.topic, latest.next) != (recent.topic, recent.next) {
                 done = attempt(latest).await?;
             }
@@ -190,7 +192,7 @@ impl Mask {
         {
             source.ask(context, id);
         }
-        self.finish(done)
+        self.finish(context, id, done)
     }
 
     /// Waits for the disk, and may parse schemas.
@@ -211,7 +213,12 @@ impl Mask {
         }))
     }
 
-    fn finish(&self, done: Rewritten) -> Result<Served, ErrorCode> {
+    fn finish(
+        &self,
+        context: &Context,
+        id: TopicIdPartition,
+        done: Rewritten,
+    ) -> Result<Served, ErrorCode> {
         let topic = &self.topic;
         if let Some(why) = done.problem.filter(|_| EMPTIED.passes()) {
             tracing::info!(topic, why, "a reader of masked fields gets empty values");
@@ -219,8 +226,12 @@ impl Mask {
         // The next read begins with the batch that has stopped this one, and gets the error.
         match done.stop.filter(|_| done.bytes.is_empty()) {
             Some(error) => {
+                let (partition, offset, why) = (id.partition, done.stop_offset, error.text());
                 if REFUSED.passes() {
-                    tracing::warn!(topic, why = error.text(), "records cannot be masked");
+                    tracing::warn!(topic, partition, offset, why, "records cannot be masked");
+                }
+                if error.code == WITHHELD {
+                    context.schemas.waits.note(TopicPartition::new(topic, partition), offset, why);
                 }
                 Err(error.code)
             }
@@ -228,7 +239,9 @@ impl Mask {
         }
     }
 
-    fn behind(&self) -> ErrorCode {
+    fn behind(&self, context: &Context, id: TopicIdPartition) -> ErrorCode {
+        let at = TopicPartition::new(&self.topic, id.partition);
+        context.schemas.waits.note(at, -1, "this broker cannot catch up with the schemas topic");
         if BEHIND.passes() {
             tracing::warn!(
                 topic = %self.topic,

@@ -16,7 +16,7 @@ use std::time::Duration;
 use tokio::sync::{Mutex, Notify, Semaphore, mpsc, oneshot, watch};
 use tokio::time::{Instant, timeout};
 
-use super::masks::Doubts;
+use super::masks::{Doubts, Waits};
 use change::{Asked, Job, Written};
 use vltava_client::Route;
 use vltava_network::http::{Budget, Pool, Workers};
@@ -104,6 +104,8 @@ pub struct Store {
     /// The plans that mask values.
     pub(super) masks: Arc<Masks>,
     pub(super) doubts: Doubts,
+    /// The places at which readers of masked fields wait.
+    pub waits: Waits,
     /// Limits the threads that mask batches, and so their memory.
     pub(super) mask_slots: Arc<Semaphore>,
 }
@@ -128,6 +130,7 @@ impl Store {
             is_stalled: AtomicBool::new(false),
             masks: Arc::default(),
             doubts: Doubts::default(),
+            waits: Waits::default(),
             mask_slots: Arc::new(Semaphore::new(available_parallelism().map_or(1, usize::from))),
         }
     }

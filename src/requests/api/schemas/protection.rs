@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use crate::api::context::Context;
 use vltava_metadata::configs::ResourceType;
-use vltava_metadata::masks;
 use vltava_metadata::topics::TopicImage;
 use vltava_protocol::error::{ApiError, ErrorCode};
 
@@ -15,7 +14,7 @@ pub(in crate::api) fn protected(context: &Context) -> Option<(Arc<TopicImage>, A
     let topic = image.topics.by_name(config.schema_registry_topic())?.clone();
     let is_served = config.schema_registry_listener().is_some();
     // Without its schemas, the ids in masked records could be registered again without tags.
-    let advice = match masks::masked_topics(&image).next() {
+    let advice = match context.guarded_topics().first() {
         Some(_) => "Topics with masked.tags depend on it.",
         None if is_served && config.schema_registry_topic_protected() => {
             "Set schema.registry.topic.protected=false to change it anyway."

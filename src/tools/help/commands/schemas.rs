@@ -59,6 +59,8 @@ pub(crate) const SCHEMAS: Program = Program::new("vltava schemas",
                  READONLY or IMPORT.").at_most_one("value"),
             opt("--unset", "For level and mode: go back to that of the registry.").at_most_one("value"),
             opt("--force", "For mode: allow IMPORT although there are schemas."),
+            opt("--accept-mask-changes",
+                "For register: go on although readers of masked fields would get more, less, or invalid records."),
         ]),
     ])
     .notes("Exit codes: 0 done, 1 the registry refuses, or the schema is not compatible, 2 the command line is \

@@ -160,13 +160,14 @@ pub(crate) const DELETE_RECORDS: Program = Program::new("vltava delete-records",
     ]);
 
 pub(crate) const UNDO: Program = Program::new("vltava undo",
-    "Lists the destructive acts of the last hours, and takes one back.")
+    "Lists the destructive acts of the last hours, and takes them back.")
     .examples(&[
         ("List deleted topics, records, offsets and ACLs", "vltava undo -b localhost:9092"),
         ("Bring a deleted topic back", "vltava undo -b localhost:9092 orders --execute"),
+        ("Bring many back", "vltava undo -b localhost:9092 --deleted-topics 'shop-.*' --execute"),
         ("Erase for good what was deleted", "vltava undo -b localhost:9092 --purge --topic people --execute"),
     ])
-    .arguments("[ACT]", &[
+    .arguments("[ACT ...]", &[
         ("ACT", "An id from the list, or the topic or group that only one act has hit."),
     ])
     .options(&[
@@ -177,6 +178,9 @@ pub(crate) const UNDO: Program = Program::new("vltava undo",
         ]),
         ("Undoing", &[
             opt("--as NAME", "Bring the records back in a topic of this name."),
+            opt("--namesake-as NAME",
+                "If the topic was created again, move the records of that one here, not to TOPIC-interim."),
+            opt("--deleted-topics PATTERN", "Bring back each deleted topic whose whole name matches."),
             opt("--force", "Go on although the plan has warnings."),
             opt("--execute", "Carry the plan out. Without this, it is only printed."),
         ]),
@@ -185,7 +189,7 @@ pub(crate) const UNDO: Program = Program::new("vltava undo",
             opt("--topic NAME", "The topic for --purge, whether it exists or not."),
         ]),
     ])
-    .notes("Brokers keep what is deleted for undo.window.ms, which is 0 until you set it. The command needs Alter \
+    .notes("Brokers keep what is deleted for undo.window.ms, which is 0 unless it is set. The command needs Alter \
             on the cluster.\n\
             Exit codes: 0 done, or the plan is printed, 1 refused or not proved, 2 the command line is invalid, \
             3 no broker answers.");

@@ -3,7 +3,7 @@
 use crate::options::Exception;
 use crate::say;
 use crate::tool::IncludeList;
-use vltava_client::{ClientError, Cluster};
+use vltava_client::{ClientError, Cluster, admin};
 use vltava_protocol::comparison::{Answer, Question, Subject};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::NodeId;
@@ -15,13 +15,17 @@ const UNKNOWN: i32 = 2;
 
 /// Compares the partitions of `topics`, one at a time. Returns the exit code.
 pub(super) async fn compare(cluster: &mut Cluster, topics: &IncludeList) -> Result<i32, Exception> {
-    let mut all = cluster.metadata(None, false).await?.topics;
+    let mut all = admin::topics::whole(cluster).await?.topics;
     all.sort_by(|one, other| one.name.cmp(&other.name));
     let (mut equal, mut different, mut unknown, mut alone) = (0, 0, 0, 0);
     for mut topic in all {
-        let name = topic.name.unwrap_or_default();
+        let name = topic.name.take().unwrap_or_default();
         if !topics.includes(&name)? {
             continue;
+        }
+        if admin::topics::is_hidden(&topic) {
+            unknown += 1;
+            say(&format!("{name}: unknown: this user lacks the permission Describe on it\n"));
         }
         topic.partitions.sort_by_key(|partition| partition.partition_index);
         for partition in topic.partitions {
@@ -32,7 +36,14 @@ pub(super) async fn compare(cluster: &mut Cluster, topics: &IncludeList) -> Resu
             let number = partition.partition_index;
             let question =
                 Question { topic_id: topic.topic_id, partition: number, subject: Subject::Verdict };
-            let why = match ask(cluster, partition.leader_id, question).await? {
+            let answer = match ask(cluster, partition.leader_id, question).await {
+                None => {
+                    say("Unknown: --compare needs the permission Alter on the cluster.\n");
+                    return Ok(UNKNOWN);
+                }
+                Some(answer) => answer,
+            };
+            let why = match answer {
                 Answer::Different(difference) => {
                     different += 1;
                     say(&format!("{name}-{number}: {difference}\n"));
@@ -71,14 +82,10 @@ pub(super) async fn compare(cluster: &mut Cluster, topics: &IncludeList) -> Resu
     Ok(if unknown > 0 { UNKNOWN } else { 0 })
 }
 
-/// Asks the leader until it has an answer. Fails if the user lacks the permission.
-async fn ask(
-    cluster: &mut Cluster,
-    leader: NodeId,
-    question: Question,
-) -> Result<Answer, Exception> {
+/// Asks the leader until it has an answer. None if the user lacks the permission.
+async fn ask(cluster: &mut Cluster, leader: NodeId, question: Question) -> Option<Answer> {
     if leader < 0 {
-        return Ok(Answer::Unknown("it has no leader".into()));
+        return Some(Answer::Unknown("it has no leader".into()));
     }
     loop {
         let asked: Result<DescribeLogDirsResponse, ClientError> =
@@ -86,20 +93,16 @@ async fn ask(
         let response = match asked {
             Ok(response) => response,
             Err(error) => {
-                return Ok(Answer::Unknown(format!("broker {leader} does not answer: {error}")));
+                return Some(Answer::Unknown(format!("broker {leader} does not answer: {error}")));
             }
         };
         if response.error_code == ErrorCode::ClusterAuthorizationFailed.code() {
-            let class = "org.apache.kafka.common.errors.ClusterAuthorizationException";
-            return Err(Exception::new(
-                class,
-                "--compare needs the permission Alter on the cluster.",
-            ));
+            return None;
         }
         match Answer::of(&response) {
             Ok(Answer::Pending) => {}
-            Ok(answer) => return Ok(answer),
-            Err(why) => return Ok(Answer::Unknown(format!("broker {leader} {why}"))),
+            Ok(answer) => return Some(answer),
+            Err(why) => return Some(Answer::Unknown(format!("broker {leader} {why}"))),
         }
     }
 }

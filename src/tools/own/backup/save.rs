@@ -211,7 +211,7 @@ impl Saver<'_> {
             (self.tell)(format!("{OFFSETS_TOPIC} cannot be read: {error}"));
             keep_unlisted(&mut groups, &self.previous.groups);
         }
-        let (answer, mut topics) = (cluster.metadata(None, false).await?, Vec::new());
+        let (answer, mut topics) = (admin::topics::whole(cluster).await?, Vec::new());
         // The schemas come last, so that the backup has those of all its records.
         let mut listed: Vec<_> = answer.topics.iter().collect();
         listed.sort_by_key(|topic| topic.name.as_deref() == Some(super::schemas::TOPIC));
@@ -253,6 +253,13 @@ impl Saver<'_> {
         name: &str,
         topic: &MetadataResponseTopic,
     ) -> Result<Option<Topic>, Exception> {
+        if admin::topics::is_hidden(topic) {
+            self.unread += 1;
+            (self.tell)(format!(
+                "{name} cannot be read: this user lacks the permission Describe on it. --topics can leave it out"
+            ));
+            return Ok(self.previous.topics.iter().find(|old| old.name == name).cloned());
+        }
         // After one unreadable topic, do not wait for leaders: each wait takes a minute, and there may be hundreds.
         let read = match self.unread > 0 && !is_led(self.cluster, name).await? {
             true => Err(no_leader().into()),

@@ -2,12 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::own::cluster_status::{self, Seen};
 use vltava_client::admin::log_dirs;
 use vltava_client::admin::settings::{self, BROKER};
+use vltava_client::health::{self, Seen};
 use vltava_client::{ClientError, Cluster};
 use vltava_planner::layout::{Broker, Layout, Partition};
 use vltava_protocol::collect::CollectMap;
+use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::types::{NodeId, TopicPartition};
 
 /// The broker's setting that keeps new replicas away (KIP-1066), and its value for all log directories.
@@ -17,23 +18,56 @@ pub(super) const ALL_DIRS: &str = "*";
 /// The size of each replica in bytes. Brokers that do not answer are left out.
 pub(crate) type Sizes = BTreeMap<TopicPartition, BTreeMap<NodeId, u64>>;
 
-/// The layout of a cluster, without sizes.
-pub(crate) async fn layout(cluster: &mut Cluster) -> Result<Layout, ClientError> {
-    Ok(Layout::from(&cluster_status::look(cluster).await?))
+/// The metadata of a cluster. Fails if the user does not see all of it: a plan for a part would pass for a whole one.
+pub(crate) async fn whole(cluster: &mut Cluster) -> Result<Seen, ClientError> {
+    let seen = health::look(cluster).await?;
+    refuse(seen.unseen()).map(|()| seen)
 }
 
-/// The layout with the size of each partition, the free space on the brokers, and the cordoned brokers.
-pub(crate) async fn layout_with_sizes(cluster: &mut Cluster) -> Result<Layout, ClientError> {
+/// Everything that a verdict on stopping a node needs. Fails as [`whole`] does.
+pub(crate) async fn before_stop(cluster: &mut Cluster) -> Result<Seen, ClientError> {
+    let mut seen = health::examine(cluster).await?;
+    refuse(seen.unseen())?;
+    seen.read_min_isr(cluster).await?;
+    Ok(seen)
+}
+
+/// Fails if there are reasons why something is unknown.
+pub(crate) fn refuse(unknown: Vec<String>) -> Result<(), ClientError> {
+    if unknown.is_empty() {
+        return Ok(());
+    }
+    let text = format!("a part of the cluster is unknown: {}", unknown.join("; "));
+    Err(ClientError::Api(ApiError::new(ErrorCode::InvalidRequest, text)))
+}
+
+/// The layout of a cluster, without sizes.
+pub(crate) async fn layout(cluster: &mut Cluster) -> Result<Layout, ClientError> {
+    Ok(layout_of(&whole(cluster).await?))
+}
+
+/// The layout with the size of each partition, the free space on the brokers, and the cordoned brokers. Fails if a
+/// broker that serves does not tell these, unless it is `leaving`.
+pub(crate) async fn layout_with_sizes(
+    cluster: &mut Cluster,
+    leaving: &BTreeSet<NodeId>,
+) -> Result<Layout, ClientError> {
     let mut layout = layout(cluster).await?;
-    let sizes;
-    (sizes, layout.room) = disks(cluster).await?;
+    let Disks { sizes, room, mut unanswered } = disks(cluster).await?;
+    layout.room = room;
     for (place, sizes) in sizes {
         if let Some(partition) = layout.partitions.get_mut(&place) {
             partition.bytes = sizes.into_values().max().unwrap_or(0);
         }
     }
-    for id in cluster.node_ids().await? {
-        // A broker that does not know the setting cannot be cordoned.
+    let answering = Vec::from_iter(
+        cluster.nodes().map(|node| node.id).filter(|id| !unanswered.contains_key(id)),
+    );
+    unanswered.retain(|id, _| !leaving.contains(id));
+    let line = |(id, error)| format!("broker {id} does not describe its disks: {error}");
+    refuse(unanswered.into_iter().map(line).collect())?;
+    for id in answering {
+        // A broker that does not know the setting cannot be cordoned. The controller refuses replicas for one that is.
         let known =
             settings::values(cluster, BROKER, &id.to_string(), &[CORDON]).await.unwrap_or_default();
         if known.get(CORDON).is_some_and(|dirs| dirs.as_deref() == Some(ALL_DIRS)) {
@@ -45,57 +79,63 @@ pub(crate) async fn layout_with_sizes(cluster: &mut Cluster) -> Result<Layout, C
 
 /// The sizes of all replicas.
 pub(crate) async fn sizes(cluster: &mut Cluster) -> Result<Sizes, ClientError> {
-    Ok(disks(cluster).await?.0)
+    Ok(disks(cluster).await?.sizes)
 }
 
-/// The sizes of all replicas, and the free bytes of the brokers that tell them.
-async fn disks(cluster: &mut Cluster) -> Result<(Sizes, BTreeMap<NodeId, u64>), ClientError> {
-    let (mut sizes, mut room) = (Sizes::new(), BTreeMap::new());
-    for id in cluster.node_ids().await? {
-        // Skip a broker that does not answer: it may just have stopped.
-        let Ok(answer) = log_dirs::describe(cluster, id, None).await else { continue };
-        let working = answer.results.iter().filter(|dir| dir.error_code == 0);
+#[derive(Default)]
+struct Disks {
+    sizes: Sizes,
+    /// The free bytes of the brokers that tell them.
+    room: BTreeMap<NodeId, u64>,
+    unanswered: BTreeMap<NodeId, ClientError>,
+}
+
+async fn disks(cluster: &mut Cluster) -> Result<Disks, ClientError> {
+    let mut disks = Disks::default();
+    let brokers = cluster.node_ids().await?;
+    for (id, answer) in log_dirs::describe_each(cluster, &brokers).await {
+        let Ok(dirs) = answer.map_err(|error| disks.unanswered.insert(id, error)) else { continue };
+        let working = dirs.iter().filter(|dir| dir.error_code == 0);
         let free = working.filter_map(|dir| u64::try_from(dir.usable_bytes).ok());
-        room.extend(free.reduce(u64::saturating_add).map(|free| (id, free)));
-        let replicas = answer.results.iter().flat_map(log_dirs::replicas);
+        disks.room.extend(free.reduce(u64::saturating_add).map(|free| (id, free)));
+        let replicas = dirs.iter().flat_map(log_dirs::replicas);
         for (place, replica) in replicas.filter(|(_, replica)| !replica.is_future_key) {
             let bytes = u64::try_from(replica.partition_size).unwrap_or(0);
-            sizes.entry(place).or_default().insert(id, bytes);
+            disks.sizes.entry(place).or_default().insert(id, bytes);
         }
     }
-    Ok((sizes, room))
+    Ok(disks)
 }
 
-impl From<&Seen> for Layout {
-    fn from(seen: &Seen) -> Self {
-        let brokers = seen.brokers.iter().map(|broker| {
-            let (host, rack) = (broker.host.clone(), broker.rack.clone());
-            (broker.broker_id, Broker { host, rack, serves: !broker.is_fenced })
-        });
-        let partitions = seen.topics.iter().flat_map(|topic| {
-            let name = topic.name.as_deref().unwrap_or_default();
-            topic.partitions.iter().map(move |partition| {
-                let found = Partition {
-                    replicas: partition.replica_nodes.clone(),
-                    in_sync: partition.isr_nodes.clone(),
-                    offline: partition.offline_replicas.clone(),
-                    leader: Some(partition.leader_id).filter(|id| *id >= 0),
-                    epoch: partition.leader_epoch,
-                    min_in_sync: seen.min_isr_of(name, partition),
-                    bytes: 0,
-                };
-                (TopicPartition::new(name, partition.partition_index), found)
-            })
-        });
-        let silent = seen.silent_voters();
-        let voters = seen.quorum.iter().flat_map(|quorum| &quorum.current_voters);
-        let voters = voters.map(|voter| (voter.replica_id, !silent.contains(&voter.replica_id)));
-        Self {
-            brokers: brokers.collect_map(),
-            partitions: partitions.collect_map(),
-            voters: voters.collect_map(),
-            cordoned: BTreeSet::new(),
-            room: BTreeMap::new(),
-        }
+/// The layout in a survey.
+pub(crate) fn layout_of(seen: &Seen) -> Layout {
+    let brokers = seen.brokers.iter().map(|broker| {
+        let (host, rack) = (broker.host.clone(), broker.rack.clone());
+        (broker.broker_id, Broker { host, rack, serves: !broker.is_fenced })
+    });
+    let partitions = seen.topics.iter().flat_map(|topic| {
+        let name = topic.name.as_deref().unwrap_or_default();
+        topic.partitions.iter().map(move |partition| {
+            let found = Partition {
+                replicas: partition.replica_nodes.clone(),
+                in_sync: partition.isr_nodes.clone(),
+                offline: partition.offline_replicas.clone(),
+                leader: Some(partition.leader_id).filter(|id| *id >= 0),
+                epoch: partition.leader_epoch,
+                min_in_sync: seen.min_isr_of(name, partition),
+                bytes: 0,
+            };
+            (TopicPartition::new(name, partition.partition_index), found)
+        })
+    });
+    let silent = seen.silent_voters();
+    let voters = seen.quorum.iter().flat_map(|quorum| &quorum.current_voters);
+    let voters = voters.map(|voter| (voter.replica_id, !silent.contains(&voter.replica_id)));
+    Layout {
+        brokers: brokers.collect_map(),
+        partitions: partitions.collect_map(),
+        voters: voters.collect_map(),
+        cordoned: BTreeSet::new(),
+        room: BTreeMap::new(),
     }
 }

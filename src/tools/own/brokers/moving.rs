@@ -275,7 +275,9 @@ pub(crate) async fn cancel(cluster: &mut Cluster) -> Result<(usize, Vec<TopicPar
     if ongoing.is_empty() {
         return Ok((0, Vec::new()));
     }
-    let layout = look::layout(cluster).await?;
+    let seen = look::whole(cluster).await?;
+    look::refuse(Vec::from_iter(seen.lacks_min_isr(ongoing.keys().map(|it| it.topic.as_str()))))?;
+    let layout = look::layout_of(&seen);
     let (kept, moving): (Vec<_>, Vec<_>) = ongoing.keys().cloned().partition(|place| {
         let both = layout.partitions.get(place).zip(ongoing.get(place));
         both.is_some_and(|(partition, moving)| needs_new_replicas(partition, &moving.adding))

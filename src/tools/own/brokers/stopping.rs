@@ -2,7 +2,9 @@
 
 use std::fmt;
 
+use vltava_client::health::Seen;
 use vltava_planner::layout::Layout;
+use vltava_protocol::problems::{Code, Severity};
 use vltava_protocol::types::{NodeId, TopicPartition};
 
 /// A way in which stopping a node would break the cluster.
@@ -14,6 +16,8 @@ pub(crate) enum Harm {
     NoWrites { partition: TopicPartition, left: usize, needed: usize },
     /// The remaining controllers are not a majority.
     NoMajority { left: usize, voters: usize },
+    /// Harm cannot be ruled out, for this reason.
+    Unknown(String),
 }
 
 impl fmt::Display for Harm {
@@ -31,12 +35,38 @@ impl fmt::Display for Harm {
                 f,
                 "metadata cannot change meanwhile: {left} of {voters} controllers are not a majority"
             ),
+            Self::Unknown(why) => write!(f, "unknown: {why}"),
         }
     }
 }
 
-/// The harm that stopping node `id` would do. Anything that is already broken is not listed.
-pub(crate) fn harm(layout: &Layout, id: NodeId) -> Vec<Harm> {
+/// The harm that stopping node `id` would do, or may do, because the survey has not `seen` all that matters.
+pub(crate) fn harm(seen: &Seen, layout: &Layout, id: NodeId) -> Vec<Harm> {
+    let shared = layout.hosted(id).filter(|(_, it)| layout.others_in_sync(it, id).count() > 0);
+    let topics = shared.map(|(place, _)| place.topic.as_str());
+    let mut unknown = Vec::from_iter(seen.lacks_min_isr(topics));
+    for problem in seen.troubles().iter().filter(|problem| problem.node != id) {
+        if problem.severity == Severity::Unknown {
+            unknown.push(format!("broker {} {}", problem.node, problem.text));
+        }
+    }
+    unknown.into_iter().map(Harm::Unknown).chain(known_harm(layout, id)).collect()
+}
+
+/// Marks the nodes that cannot stand in for another, although the metadata does not show that yet.
+pub(crate) fn discount_failing(seen: &Seen, layout: &mut Layout) {
+    let stuck =
+        seen.problems.iter().filter(|it| matches!(it.code, Code::DiskFull | Code::DiskHangs));
+    for id in stuck.map(|problem| &problem.node).chain(&seen.stale) {
+        layout.brokers.entry(*id).and_modify(|broker| broker.serves = false);
+    }
+    for id in &seen.stale {
+        layout.voters.entry(*id).and_modify(|follows| *follows = false);
+    }
+}
+
+/// The harm that the layout shows. Anything that is already broken is not listed.
+pub(crate) fn known_harm(layout: &Layout, id: NodeId) -> Vec<Harm> {
     let mut harm = Vec::new();
     if layout.voters.contains_key(&id) {
         let followers = layout.voters.iter().filter(|(other, follows)| **other != id && **follows);
@@ -66,7 +96,7 @@ mod tests {
     use super::*;
 
     fn found(layout: &Layout, id: NodeId) -> Vec<String> {
-        harm(layout, id).iter().map(ToString::to_string).collect()
+        known_harm(layout, id).iter().map(ToString::to_string).collect()
     }
 
     #[test]

@@ -31,7 +31,7 @@ const LISTS: [&str; 2] =
 pub(super) async fn idle_layout(job: &Job, cluster: &mut Cluster) -> Result<Layout, Failure> {
     until(job.timeout(), async || {
         moving::check_idle(cluster).await?;
-        Ok(look::layout_with_sizes(cluster).await?)
+        Ok(look::layout_with_sizes(cluster, &[].into()).await?)
     })
     .await
 }
@@ -43,7 +43,7 @@ pub(super) async fn final_layout(cluster: &mut Cluster) -> Result<Layout, Failur
     };
     let targets =
         state::ongoing(cluster).await?.into_iter().map(|(place, moving)| (place, target(moving)));
-    Ok(moved(look::layout_with_sizes(cluster).await?, targets.collect_map()))
+    Ok(moved(look::layout_with_sizes(cluster, &[].into()).await?, targets.collect_map()))
 }
 
 /// A layout after some moves.

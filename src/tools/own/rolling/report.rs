@@ -10,6 +10,7 @@ use crate::own::brokers::stopping;
 use crate::own::command::{FAILED, Failure, list};
 use crate::own::units;
 use crate::say;
+use vltava_client::health::Seen;
 use vltava_planner::layout::Layout;
 use vltava_protocol::collect::CollectMap;
 use vltava_protocol::types::NodeId;
@@ -18,22 +19,34 @@ use vltava_protocol::types::NodeId;
 const LISTED_MAX: usize = 5;
 
 /// For each node, what its stop would break even if all replicas are in sync.
-pub(in crate::own) struct Harm(BTreeMap<NodeId, Vec<String>>);
+pub(in crate::own) struct Harm(BTreeMap<NodeId, Vec<stopping::Harm>>);
 
 impl Harm {
-    pub(in crate::own) fn of(layout: &Layout, members: &[Member]) -> Self {
+    pub(in crate::own) fn of(seen: &Seen, layout: &Layout, members: &[Member]) -> Self {
         let of = |member: &Member| {
-            let harm = stopping::harm(layout, member.id);
-            let harm: Vec<_> = harm.iter().map(ToString::to_string).collect();
+            let harm = stopping::harm(seen, layout, member.id);
             (!harm.is_empty()).then_some((member.id, harm))
         };
         Self(members.iter().filter_map(of).collect_map())
+    }
+
+    /// The first reason why harm cannot be ruled out.
+    pub(in crate::own) fn unknown(&self) -> Option<&str> {
+        self.0.values().flatten().find_map(|harm| match harm {
+            stopping::Harm::Unknown(why) => Some(why.as_str()),
+            _ => None,
+        })
     }
 
     /// Fails if stopping any node would break something, unless the operator has `accepted` that.
     pub(in crate::own) fn refuse_unless(&self, accepted: bool) -> Result<(), Failure> {
         if self.0.is_empty() || accepted {
             return Ok(());
+        }
+        if let Some(why) = self.unknown() {
+            return Err(Failure::new(format!(
+                "it is unknown whether a stop would do harm: {why}. --accept-harm continues anyway"
+            )));
         }
         let ids = list(self.0.keys());
         Err(Failure::new(format!(
@@ -52,7 +65,7 @@ pub(in crate::own) fn plan(
     let (mut text, mut nodes) = (String::new(), Vec::new());
     while let Some(index) = order::next(&left, active) {
         let Member { id, host, votes, .. } = left.remove(index);
-        let found = harm.0.get(&id).map(Vec::as_slice).unwrap_or_default();
+        let found = Vec::from_iter(harm.0.get(&id).into_iter().flatten().map(ToString::to_string));
         nodes.push(json!({"id": id, "host": host, "controller": votes, "harm": found}));
         let role = match (votes, active == Some(id)) {
             (_, true) => " (active controller)",

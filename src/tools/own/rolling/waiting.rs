@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::order::Member;
-use crate::own::cluster_status::{self, Level, Seen};
+use vltava_client::health::{self, Level, Seen};
 use vltava_client::{Cluster, Connection};
 use vltava_protocol::types::NodeId;
 
@@ -59,8 +59,13 @@ impl Watcher<'_> {
     pub(in crate::own) async fn await_healthy(&mut self) -> Result<Seen, String> {
         let end = Instant::now() + self.time_limit;
         loop {
-            let why = match cluster_status::examine(self.cluster).await {
-                Ok(seen) if seen.level() == Level::Healthy => return Ok(seen),
+            let why = match health::examine(self.cluster).await {
+                Ok(mut seen) if seen.level() == Level::Healthy => {
+                    match seen.read_min_isr(self.cluster).await {
+                        Ok(()) => return Ok(seen),
+                        Err(error) => error.to_string(),
+                    }
+                }
                 Ok(seen) => seen.text(),
                 Err(error) => error.to_string(),
             };
@@ -125,7 +130,7 @@ impl Watcher<'_> {
         let (began, mut surprises) = (Instant::now(), 0);
         loop {
             let since = began.elapsed();
-            let (others, why) = match cluster_status::examine(self.cluster).await {
+            let (others, why) = match health::examine(self.cluster).await {
                 Ok(seen) if seen.level() == Level::Healthy && is_there(&seen, id, since) => {
                     return Ok(());
                 }

@@ -85,8 +85,10 @@ impl Run<'_> {
         let (draft, source) = (self.draft(subject, file).await?, &self.catalog.source);
         let (path, normalize) =
             (format!("/subjects/{}", escaped(subject)), self.parsed.has("normalize"));
+        let insists =
+            if self.parsed.has("accept-mask-changes") { "&acceptMaskChanges=true" } else { "" };
         let registered = match source
-            .call("POST", &format!("{path}/versions?normalize={normalize}"), Some(&draft))
+            .call("POST", &format!("{path}/versions?normalize={normalize}{insists}"), Some(&draft))
             .await
         {
             Err(refusal) if refusal.status == 409 => {

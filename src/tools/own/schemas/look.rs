@@ -57,6 +57,11 @@ impl Run<'_> {
             let mut fields = texts(&one["fields"]);
             fields
                 .extend(texts(&one["ambiguous"]).iter().map(|name| format!("{name} (ambiguous)")));
+            fields.extend(
+                texts(&one["emptied"])
+                    .iter()
+                    .map(|name| format!("{name} (undescribed, so emptied)")),
+            );
             let fields = if fields.is_empty() { "-".to_owned() } else { fields.join(", ") };
             let cells = ["part", "subject", "version", "id", "tag"].map(|name| plain(&one[name]));
             cells.into_iter().chain([fields]).collect()

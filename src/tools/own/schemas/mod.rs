@@ -15,7 +15,7 @@ use crate::{say, tool, user_file};
 use vltava_schemas::catalog::{Catalog, Refusal, Source as _};
 
 /// The options that only some commands have, with those commands.
-const OWNERS: [(&str, &[&str]); 10] = [
+const OWNERS: [(&str, &[&str]); 11] = [
     ("deleted", &["list"]),
     ("id", &["show"]),
     ("file", &["diff"]),
@@ -26,6 +26,7 @@ const OWNERS: [(&str, &[&str]); 10] = [
     ("set", &["level", "mode"]),
     ("unset", &["level", "mode"]),
     ("force", &["mode"]),
+    ("accept-mask-changes", &["register"]),
 ];
 /// How many entries of a list are asked for at once.
 const PAGE: usize = 250;

@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 
-use super::cluster_status::{self, Seen};
+use super::brokers::look::{self, layout_of};
 use super::command::{self, FAILED, Failure, list};
 use super::rolling::order::{self, Member};
 use super::rolling::report::{self, Harm, Outcome};
@@ -31,7 +31,7 @@ use commands::Commands;
 use plan::{Plan, Software, Survey};
 use replacing::Takeover;
 use vltava_client::Cluster;
-use vltava_planner::layout::Layout;
+use vltava_client::health::Seen;
 
 /// The timeout for finding the cluster's obstacles. Without a quorum some requests hang.
 const LOOK_MAX: Duration = Duration::from_secs(60);
@@ -51,11 +51,11 @@ async fn take_over(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failur
     let client = |file| tool::cluster_of(parsed, Some(file));
     let controllers = parsed.value("controller-config").map(client).transpose();
     let controllers = controllers.map_err(|thrown| Failure::misread(Failure::from(thrown).why))?;
-    let seen = cluster_status::examine(cluster).await?;
+    let seen = look::before_stop(cluster).await?;
     if seen.active().is_none() && target == Software::Vltava {
         return Err(Failure::new("no controller is active, and nothing was stopped"));
     }
-    let layout = Layout::from(&seen);
+    let layout = layout_of(&seen);
     let mut left = rolling::members(parsed, cluster, &layout).await?;
     let mut watcher = Watcher { cluster, controllers, time_limit };
     let survey = survey(&mut watcher, &seen, &left, parsed).await;
@@ -65,7 +65,7 @@ async fn take_over(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failur
     let obstacles = obstacles(&mut watcher, &commands, &left, target).await?;
     // Treat unhealthy nodes as recovered, or stopping any other node would look harmful. Other nodes are stopped only
     // after that recovery anyway.
-    let harm = Harm::of(&layout.with_recovered(&survey.unhealthy), &plan.running(&left));
+    let harm = Harm::of(&seen, &layout.with_recovered(&survey.unhealthy), &plan.running(&left));
     if parsed.has("dry-run") {
         let (text, nodes) = report::plan(left, seen.active(), &harm);
         let json = json!({"nodes": nodes, "kept": plan.kept, "obstacles": obstacles});
@@ -73,7 +73,7 @@ async fn take_over(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failur
             true => format!("{json}\n"),
             false => text + &kept(&plan, target) + &lines(&obstacles),
         });
-        return Ok(if obstacles.is_empty() { 0 } else { FAILED });
+        return Ok(if obstacles.is_empty() && harm.unknown().is_none() { 0 } else { FAILED });
     }
     complain(&lines(&obstacles));
     if !obstacles.is_empty() && !parsed.has("accept-obstacles") {

@@ -6,12 +6,12 @@ use super::commands::Commands;
 use super::ends::Ends;
 use super::plan::{Plan, Software};
 use crate::complain;
+use crate::own::brokers::look::layout_of;
 use crate::own::command::counted;
 use crate::own::rolling::order::{self, Member};
 use crate::own::rolling::waiting::Watcher;
 use crate::own::rolling::{report, shell};
 use vltava_client::{Connection, identity};
-use vltava_planner::layout::Layout;
 use vltava_protocol::types::NodeId;
 
 /// The timeout for the leaders to report the end offsets of their partitions.
@@ -53,8 +53,11 @@ impl Takeover<'_> {
             let seen = self.watcher.await_healthy().await?;
             if let Some(index) = order::next(&self.left, seen.active()) {
                 // Compute the harm again: a takeover may last for hours, in which topics are created and changed.
-                let harm =
-                    report::Harm::of(&Layout::from(&seen), std::slice::from_ref(&self.left[index]));
+                let harm = report::Harm::of(
+                    &seen,
+                    &layout_of(&seen),
+                    std::slice::from_ref(&self.left[index]),
+                );
                 harm.refuse_unless(self.accepts_harm).map_err(|failure| failure.why)?;
                 self.replace(&self.left[index].clone()).await?;
             }

@@ -110,7 +110,8 @@ fn without(facts: &Facts) -> Answer {
 
 /// Adds an unclean election to the cause's next steps as a last resort, with its price, if another replica could lead.
 fn unclean(cause: Cause, facts: &Facts) -> Cause {
-    let end = |one: &Replica| one.holding?.end();
+    let own_end = |one: &Replica| one.holding?.end();
+    let end = |one: &Replica| Some(own_end(one)?.among(facts.replicas.iter().filter_map(own_end)));
     let can_lead = |one: &&Replica| {
         one.serves
             && !one.is_offline

@@ -8,6 +8,12 @@ import * as samples from "./samples.js";
 
 /** A mirror that is further behind is named, as by `vltava cluster status`. */
 const LAGGING_MS = 60_000;
+/** The states of partitions, each with its style and its words. */
+const LACKS = [
+  ["offline", "bad", "without a leader"],
+  ["under min.insync.replicas", "bad", "with fewer replicas in sync than min.insync.replicas"],
+  ["under-replicated", "warn", "with replicas that lag"],
+];
 
 /**
  * The topics of a link that have failed or lag, and the first part of its sync that fails.
@@ -34,29 +40,33 @@ function mirrorProblems({ name, copier, topics }) {
 }
 
 /**
- * What is wrong, as sentences with links.
- * @param {Cluster} cluster
- * @param {Topic[]} topics
- * @param {Trouble[]} troubles
+ * What is wrong or unknown, as sentences with links. The verdicts are those of `vltava cluster status`.
+ * @param {Health} report
  */
-function problems(cluster, topics, troubles) {
+function problems(report) {
+  /** @param {number} id */
+  const node = (id) => (report.brokers.some((one) => one.id === id) ? link(`Broker ${id}`, "brokers", id) : `Controller ${id}`);
   /** @type {Problem[]} */
-  const found = troubles.map(({ broker, text }) => ["bad", link(`Broker ${broker}`, "brokers", broker), `: ${text}.`]);
-  const fenced = cluster.brokers.filter((broker) => broker.fenced);
-  for (const broker of fenced) found.push(["bad", link(`Broker ${broker.id}`, "brokers", broker.id), " does not serve."]);
-  const voters = cluster.quorum.currentVoters ?? [];
-  const silent = voters.filter((voter) => voter.lastFetchTimestamp > 0
-    && voter.replicaId !== cluster.quorum.leaderId && Date.now() - voter.lastFetchTimestamp > 10_000);
-  for (const voter of silent) found.push(["bad", `Controller ${voter.replicaId} is silent.`]);
-  const isUnanswered = cluster.quorum.error && cluster.quorum.error !== "CLUSTER_AUTHORIZATION_FAILED";
-  if (cluster.quorum.leaderId === -1 || isUnanswered) found.push(["bad", "The controllers have no leader."]);
-  for (const topic of topics.filter((topic) => topic.leaderless > 0)) {
-    found.push(["bad", link(topic.name, "topics", topic.name), ` has ${count(topic.leaderless, "partition")} without a leader.`]);
-  }
-  for (const topic of topics.filter((topic) => topic.lagging > 0 && topic.leaderless === 0)) {
-    found.push(["warn", link(topic.name, "topics", topic.name), ` has ${count(topic.lagging, "partition")} with replicas that lag.`]);
+  const found = report.troubles.map((one) => [one.severity === "failing" ? "bad" : "warn", node(one.node), `: ${one.why}.`]);
+  for (const why of report.unknown) found.push(["warn", `Unknown: ${why}.`]);
+  for (const { id } of report.brokers.filter((broker) => !broker.serves)) found.push(["bad", node(id), " does not serve."]);
+  for (const { id } of report.quorum?.voters.filter((voter) => voter.silent) ?? []) found.push(["bad", `Controller ${id} is silent.`]);
+  if (report.lacksController) found.push(["bad", "The controllers have no leader."]);
+  for (const [state, kind, words] of LACKS) {
+    /** @type {Map<string, number>} */
+    const topics = new Map();
+    for (const { topic } of report.findings.filter((one) => one.state === state)) topics.set(topic, (topics.get(topic) ?? 0) + 1);
+    for (const [topic, partitions] of topics) found.push([kind, link(topic, "topics", topic), ` has ${count(partitions, "partition")} ${words}.`]);
   }
   return found;
+}
+
+/**
+ * @param {Error} error
+ * @returns {Problem[]}
+ */
+function unknown(error) {
+  return [["warn", `Unknown: ${error.message}`]];
 }
 
 /** @param {Problem[]} found */
@@ -68,8 +78,8 @@ function health(found) {
 }
 
 async function summary() {
-  const [cluster, { topics }, groups, troubles, { mirrors }] = await Promise.all([
-    call("cluster"), call("topics"), call("groups").catch(() => null), call("troubles").catch(() => []),
+  const [cluster, { topics }, groups, found, { mirrors }] = await Promise.all([
+    call("cluster"), call("topics"), call("groups").catch(() => null), call("health").then(problems, unknown),
     call("mirrors").catch(() => ({ mirrors: [] }))]);
   const visible = topics.filter((topic) => !topic.internal);
   const partitions = visible.reduce((sum, topic) => sum + topic.partitions, 0);
@@ -80,7 +90,7 @@ async function summary() {
   const card = (value, title) => h("div", { class: "card" }, h("strong", {}, typeof value === "string" ? value : number(value)), h("span", {}, title));
   const [serving, all] = [cluster.brokers.filter((broker) => !broker.fenced).length, cluster.brokers.length];
   return [
-    panel("Health", health([...problems(cluster, topics, troubles), ...mirrors.flatMap(mirrorProblems)])),
+    panel("Health", health([...found, ...mirrors.flatMap(mirrorProblems)])),
     h("div", { class: "cards" },
       card(serving < all ? `${serving} of ${all}` : all, "brokers"), card(visible.length, "topics"),
       card(partitions, "partitions"), card(groups?.groups.length, "groups")),

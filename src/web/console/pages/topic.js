@@ -60,7 +60,8 @@ async function masks(name) {
     { title: "Id", value: (one) => one.id, number: true },
     { title: "Part", value: (one) => one.part },
     { title: "Tag", value: (one) => one.tag },
-    { title: "Masked", value: (one) => [...one.fields, ...one.ambiguous.map((field) => `${field} (ambiguous)`)].join(", ") || "nothing" },
+    { title: "Masked", value: (one) => [...one.fields, ...one.ambiguous.map((field) => `${field} (ambiguous)`),
+      ...one.emptied.map((field) => `${field} (undescribed, so emptied)`)].join(", ") || "nothing" },
   ];
   const list = table({ label: `masked fields of ${name}`, columns, rows: versions, empty: "The topic has no schema." });
   return [...problems.map((problem) => h("p", { class: "bad" }, problem)), list];

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use super::{history, place};
-use crate::own::cluster_status::{self, Seen};
+use crate::own::brokers::look::layout_of;
 use crate::own::command::Failure;
 use crate::own::why::answer::{Answer, Cause};
 use crate::own::why::isr::{self, Missing};
@@ -12,13 +12,15 @@ use crate::own::why::leader::{self, Replica};
 use crate::own::why::problem;
 use vltava_client::admin::settings::{self, BROKER, TOPIC};
 use vltava_client::admin::topics;
+use vltava_client::health::{self, Seen};
 use vltava_client::offsets::{self, LATEST};
 use vltava_client::{ClientError, Cluster, problems};
-use vltava_planner::layout::{Layout, Partition};
+use vltava_planner::layout::Partition;
 use vltava_protocol::clock::Clock;
 use vltava_protocol::collect::CollectMap;
 use vltava_protocol::extensions::tag;
 use vltava_protocol::log_ends::{self, Holding};
+use vltava_protocol::problems::Code;
 use vltava_protocol::types::{Millis, NodeId, Offset, TopicPartition, list_items};
 use vltava_protocol::wire::api_key::ApiKey;
 use vltava_protocol::wire::messages::describe_log_dirs::{
@@ -48,14 +50,14 @@ pub(in crate::own::why) async fn isr(
     cluster: &mut Cluster,
     subject: &str,
 ) -> Result<Answer, Failure> {
-    let seen = cluster_status::look(cluster).await?;
-    let layout = Layout::from(&seen);
+    let seen = health::look(cluster).await?;
+    let layout = layout_of(&seen);
     let of_topic = |(place, _): &(&TopicPartition, &Partition)| place.topic == subject;
     let mut partitions: Vec<_> = layout.partitions.iter().filter(of_topic).collect();
     if partitions.is_empty() {
         let place = place(subject)?;
         let found = layout.partitions.get_key_value(&place);
-        partitions.extend([found.ok_or_else(|| missing(subject))?]);
+        partitions.extend([found.ok_or_else(|| missing(&seen, subject))?]);
     }
     let all = partitions.len();
     let problems = problems_of(cluster, &partitions).await?;
@@ -123,8 +125,13 @@ async fn problems_of(
     Ok(found.iter().filter(|one| has_replica(one.node)).filter_map(problem::cause).collect())
 }
 
-fn missing(subject: &str) -> Failure {
-    Failure::new(format!("there is no topic or partition {subject}"))
+fn missing(seen: &Seen, subject: &str) -> Failure {
+    let unseen = seen.unseen().into_iter().map(|why| format!("; {why}"));
+    let scope = if unseen.len() == 0 { "" } else { " that this user sees" };
+    Failure::new(format!(
+        "there is no topic or partition {subject}{scope}{}",
+        String::from_iter(unseen)
+    ))
 }
 
 /// The replicas of a partition that are not in sync.
@@ -180,9 +187,18 @@ pub(in crate::own::why) async fn leader(
     subject: &str,
 ) -> Result<Answer, Failure> {
     let place = place(subject)?;
-    let seen = cluster_status::look(cluster).await?;
-    let layout = Layout::from(&seen);
-    let partition = layout.partitions.get(&place).ok_or_else(|| missing(subject))?;
+    let seen = health::look(cluster).await?;
+    let layout = layout_of(&seen);
+    let partition = layout.partitions.get(&place).ok_or_else(|| missing(&seen, subject))?;
+    let of_controller =
+        seen.quorum.iter().flat_map(|it| problems::reported(it.leader_id, &it.unknown_tags));
+    if let Some(problem) = of_controller.into_iter().find(|it| it.code == Code::SecondQuorum) {
+        let cause = Cause::new("the cluster has two quorums of controllers").seen(&problem.text);
+        let cause = cause.next("keep one quorum, and let the nodes of the others rejoin it");
+        return Ok(
+            Answer::new(format!("{place} may have another leader in each quorum")).because(cause)
+        );
+    }
     let problems = problems_of(cluster, &[(&place, partition)]).await?;
     let described = describe(cluster, &place).await?;
     let eligible = described.as_ref().and_then(|one| one.eligible_leader_replicas.as_deref());
@@ -204,7 +220,7 @@ pub(in crate::own::why) async fn leader(
         leader: partition.leader,
         epoch: partition.epoch,
         replicas: partition.replicas.iter().map(replica).collect(),
-        has_controller: seen.quorum.is_some(),
+        has_controller: !seen.lacks_controller(),
         place,
     });
     Ok(problems.into_iter().fold(answer, Answer::because))

@@ -9,7 +9,7 @@ use super::super::report::{Findings, Level, some};
 use super::super::settings::{Settings, is_on};
 use super::keys::{FINISH_MIGRATION, PlugIn, plug_ins};
 use super::{back, disks, versions};
-use crate::own::brokers::stopping::{Harm, harm};
+use crate::own::brokers::stopping::{Harm, known_harm};
 use crate::own::command::{counted, list};
 use vltava_config::dynamic::still_valid;
 use vltava_config::keys::{self, Effect, Fallback, TOPIC};
@@ -323,10 +323,11 @@ fn health(layout: &Layout, has_rights: bool, findings: &mut Findings) {
 /// Reports what does not work while the node is away. That is no obstacle where the cluster is too small to avoid it.
 fn stop(layout: &Layout, id: NodeId, findings: &mut Findings) {
     let (mut offline, mut unwritable) = (Vec::new(), Vec::new());
-    for found in harm(layout, id) {
+    for found in known_harm(layout, id) {
         match found {
             Harm::Offline(at) => offline.push(at),
             Harm::NoWrites { partition, .. } => unwritable.push(partition),
+            Harm::Unknown(_) => {}
             Harm::NoMajority { voters, .. } => {
                 let level = if voters < 3 { Level::Difference } else { Level::Obstacle };
                 findings.add(

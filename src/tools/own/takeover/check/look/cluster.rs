@@ -7,9 +7,10 @@ use std::time::Duration;
 use super::super::settings::Settings;
 use super::super::{TIME_LIMIT, Way};
 use super::metadata::Stored;
-use crate::own::cluster_status;
+use crate::own::brokers::look::layout_of;
 use vltava_client::admin::settings::{BROKER, Scope, describe_request};
 use vltava_client::admin::{self, log_dirs};
+use vltava_client::health;
 use vltava_client::{ClientError, Cluster, Connection, Route, Security};
 use vltava_config::Config;
 use vltava_config::describe::ConfigSource as Source;
@@ -190,8 +191,8 @@ pub(crate) async fn visit(
         }
     }
     if has_answered {
-        let seen = cluster_status::look(&mut cluster).await;
-        let outcome = seen.map(|seen| facts.layout = Some(Layout::from(&seen)));
+        let seen = health::look(&mut cluster).await;
+        let outcome = seen.map(|seen| facts.layout = Some(layout_of(&seen)));
         facts.note("the replicas", outcome);
     }
     if let Some(layout) = facts.layout.as_ref().filter(|layout| !layout.voters.is_empty()) {
@@ -308,7 +309,11 @@ async fn ask_versions(
 
 /// Collects the cluster's facts from its brokers. Fails if none answers; refused requests are noted as unknown.
 pub(crate) async fn ask(cluster: &mut Cluster, facts: &mut Facts) -> Result<(), ClientError> {
-    let metadata = cluster.metadata(None, false).await?;
+    let mut metadata = admin::topics::whole(cluster).await?;
+    let hidden = Vec::from_iter(metadata.topics.extract_if(.., |it| admin::topics::is_hidden(it)));
+    let why =
+        health::lacks_permission("Describe", hidden.iter().filter_map(|it| it.name.as_deref()));
+    facts.unknown.extend(why.map(|why| (TOPIC_SETTINGS.to_owned(), why)));
     facts.cluster_id = metadata.cluster_id;
     for id in metadata.brokers.iter().map(|broker| broker.node_id) {
         let outcome = ask_broker(cluster, id, facts).await;

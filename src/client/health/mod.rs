@@ -1,0 +1,165 @@
+//! The survey of a cluster on which all verdicts rest: `cluster status`, `drain`, `roll`, `rebalance`, `takeover` and
+//! the console. This file asks, `verdict` judges, and `report` writes.
+//!
+//! There are three answers: good, bad and unknown. A broker that does not answer, and a permission that the user lacks,
+//! are named, and count neither as good nor as an outage. Brokers are asked all at once, each with its own time limit.
+
+mod report;
+#[cfg(test)]
+mod tests;
+mod verdict;
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+pub use verdict::{Level, Seen, lacks_permission};
+
+use crate::admin::{self, quorum, topics};
+use crate::{ClientError, Cluster, problems};
+use verdict::lacks_replicas;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::problems::{Code, question};
+use vltava_protocol::types::NodeId;
+use vltava_protocol::wire::messages::describe_quorum::{
+    DescribeQuorumRequest, PartitionDataResponse,
+};
+use vltava_protocol::wire::messages::metadata::MetadataResponseTopic;
+
+/// The time that the active controller has to answer through one broker, and then through some others.
+const CONTROLLER_TIMEOUTS: [Duration; 2] = [Duration::from_secs(5), Duration::from_secs(2)];
+/// The number of those others.
+const OTHERS_MAX: usize = 3;
+/// The time that running nodes have to catch up with the active controller. They fetch at least twice a second.
+const CATCH_UP_MAX: Duration = Duration::from_secs(3);
+/// The interval between checks whether the nodes have caught up with the active controller.
+const CATCH_UP_PAUSE: Duration = Duration::from_millis(100);
+
+/// Asks for everything that a verdict on the cluster needs, and makes sure that each node works now. A verdict on
+/// stopping a node also needs [`Seen::read_min_isr`].
+pub async fn examine(cluster: &mut Cluster) -> Result<Seen, ClientError> {
+    let mut seen = brokers(cluster).await?;
+    seen.problems = problems::with_services(cluster, &seen.asked_brokers(), Vec::new()).await;
+    ask_quorum(cluster, &mut seen).await;
+    if let Some(quorum) = &seen.quorum {
+        seen.problems.extend(problems::reported(quorum.leader_id, &quorum.unknown_tags));
+    }
+    await_catching_up(cluster, &mut seen).await;
+    read_topics(cluster, &mut seen).await?;
+    Ok(seen)
+}
+
+/// Asks only for the metadata of the cluster. That is enough for a plan, but not for a verdict.
+pub async fn look(cluster: &mut Cluster) -> Result<Seen, ClientError> {
+    let mut seen = brokers(cluster).await?;
+    ask_quorum(cluster, &mut seen).await;
+    read_topics(cluster, &mut seen).await?;
+    seen.read_min_isr(cluster).await?;
+    Ok(seen)
+}
+
+async fn brokers(cluster: &mut Cluster) -> Result<Seen, ClientError> {
+    let described = cluster.registered().await?;
+    Ok(Seen { cluster_id: described.cluster_id, brokers: described.brokers, ..Seen::default() })
+}
+
+/// Describes the quorum. One broker that cannot reach the active controller does not prove that there is none.
+async fn ask_quorum(cluster: &mut Cluster, seen: &mut Seen) {
+    let request = DescribeQuorumRequest { unknown_tags: question(), ..quorum::request() };
+    let mut brokers = seen.asked_brokers();
+    // A broker that is connected has just answered.
+    brokers.sort_by_key(|id| !cluster.is_connected(*id));
+    brokers.truncate(1 + OTHERS_MAX);
+    seen.quorum = None;
+    if brokers.is_empty() {
+        // The node of the bootstrap address may still answer.
+        let asked = tokio::time::timeout(CONTROLLER_TIMEOUTS[0], cluster.ask(&request)).await;
+        let answer = asked.ok().map(|answer| answer.and_then(quorum::described));
+        return answer.into_iter().for_each(|answer| seen.note_quorum(answer));
+    }
+    let (first, others) = brokers.split_at(1);
+    for (some, limit) in [first, others].into_iter().zip(CONTROLLER_TIMEOUTS) {
+        for (_, answer) in cluster.ask_each(some, &request, limit).await {
+            seen.note_quorum(answer.and_then(quorum::described));
+        }
+        if !seen.lacks_controller() {
+            return;
+        }
+    }
+}
+
+impl Seen {
+    /// Asks for `min.insync.replicas` of all topics, not only of those that lack replicas.
+    pub async fn read_min_isr(&mut self, cluster: &mut Cluster) -> Result<(), ClientError> {
+        read_min_isr(cluster, self, |_| true).await
+    }
+
+    /// The brokers that serve, without those that have failed to answer.
+    fn asked_brokers(&self) -> Vec<NodeId> {
+        let is_silent =
+            |id| self.problems.iter().any(|it| (it.node, it.code) == (id, Code::Unanswered));
+        let serving = self.brokers.iter().filter(|broker| !broker.is_fenced);
+        serving.map(|broker| broker.broker_id).filter(|id| !is_silent(*id)).collect()
+    }
+
+    fn note_quorum(&mut self, answer: Result<PartitionDataResponse, ClientError>) {
+        match answer {
+            Ok(quorum) if quorum.leader_id >= 0 => self.quorum = Some(quorum),
+            Err(error) if error.code() == Some(ErrorCode::ClusterAuthorizationFailed) => {
+                let why = "this user lacks the permission Describe on the cluster";
+                self.quorum_unknown = Some(why.to_owned());
+            }
+            _ => {}
+        }
+    }
+}
+
+/// Finds the nodes that do not catch up with the metadata from now on. A node that has just died, or whose disk accepts
+/// no more metadata, looks healthy for some seconds.
+async fn await_catching_up(cluster: &mut Cluster, seen: &mut Seen) {
+    let Some(since) = seen.controller_time() else { return };
+    let end = Instant::now() + CATCH_UP_MAX;
+    loop {
+        seen.stale = seen.not_caught_up(since);
+        if seen.stale.is_subset(&seen.silent_voters()) || Instant::now() >= end {
+            return;
+        }
+        sleep(CATCH_UP_PAUSE).await;
+        ask_quorum(cluster, seen).await;
+    }
+}
+
+async fn read_topics(cluster: &mut Cluster, seen: &mut Seen) -> Result<(), ClientError> {
+    seen.topics = topics::whole(cluster).await?.topics;
+    let hidden = seen.topics.extract_if(.., |topic| topics::is_hidden(topic));
+    seen.hidden = hidden.filter_map(|topic| topic.name).collect();
+    let lacks = |topic: &MetadataResponseTopic| topic.partitions.iter().any(lacks_replicas);
+    read_min_isr(cluster, seen, lacks).await?;
+    if seen.quorum.is_none() || !seen.topics.iter().any(lacks) {
+        return Ok(());
+    }
+    let ongoing = match admin::partitions::reassignments(cluster, admin::TIMEOUT_MS).await {
+        // The active controller has just changed. New replicas count as missing until the next survey.
+        Err(ClientError::Api(_)) => Vec::new(),
+        ongoing => ongoing?,
+    };
+    seen.adding.extend(ongoing.into_iter().map(|(at, it)| ((at.topic, at.partition), it.adding)));
+    Ok(())
+}
+
+async fn read_min_isr(
+    cluster: &mut Cluster,
+    seen: &mut Seen,
+    is_wanted: fn(&MetadataResponseTopic) -> bool,
+) -> Result<(), ClientError> {
+    const KEY: &str = "min.insync.replicas";
+    let wanted = seen.topics.iter().filter(|topic| is_wanted(topic));
+    let names = Vec::from_iter(wanted.filter_map(|topic| topic.name.as_deref()));
+    if names.is_empty() {
+        return Ok(());
+    }
+    for (topic, values) in admin::settings::of_topics(cluster, names, &[KEY]).await? {
+        seen.min_isr.extend(values.get(KEY).and_then(|value| Some((topic, value.parse().ok()?))));
+    }
+    Ok(())
+}

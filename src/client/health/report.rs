@@ -1,0 +1,144 @@
+//! The report of `vltava cluster status`, as text and as JSON. Pure.
+
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+
+use serde_json::{Value, json};
+
+use super::verdict::{Finding, Lack, SILENT_MS, Seen};
+use vltava_protocol::problems::{Problem, Severity};
+use vltava_protocol::types::{NodeId, host_port};
+use vltava_protocol::wire::messages::describe_cluster::DescribeClusterBroker;
+use vltava_protocol::wire::messages::describe_quorum::ReplicaState;
+
+/// The most partitions that the text lists.
+const LISTED_MAX: usize = 20;
+
+impl Seen {
+    /// The states of the other services with which nothing is wrong, each with the nodes that report it.
+    fn services(&self) -> BTreeMap<&str, Vec<NodeId>> {
+        let mut all = BTreeMap::<_, Vec<_>>::new();
+        for one in self.problems.iter().filter(|one| one.severity == Severity::Fine) {
+            all.entry(one.text.as_str()).or_default().push(one.node);
+        }
+        all
+    }
+
+    /// The report as text.
+    pub fn text(&self) -> String {
+        let mut text = format!("cluster {}: {}\n\n", self.cluster_id, self.verdict().name());
+        self.describe_controllers(&mut text);
+        self.describe_brokers(&mut text);
+        self.describe_partitions(&mut text);
+        for (state, nodes) in self.services() {
+            let nodes: Vec<_> = nodes.iter().map(ToString::to_string).collect();
+            let _ = writeln!(text, "service       {state}, for nodes {}", nodes.join(", "));
+        }
+        for problem in self.troubles() {
+            let _ = writeln!(text, "node {:<8} {}", problem.node, problem.text);
+        }
+        for why in self.unknown() {
+            let _ = writeln!(text, "unknown       {why}");
+        }
+        text
+    }
+
+    // Writing to a string cannot fail.
+    fn describe_controllers(&self, text: &mut String) {
+        let Some(quorum) = &self.quorum else {
+            text.push_str(match self.lacks_controller() {
+                true => "controllers   none is active: metadata cannot change\n",
+                false => "controllers   unknown\n",
+            });
+            return;
+        };
+        let (count, leader) = (quorum.current_voters.len(), quorum.leader_id);
+        let _ = writeln!(text, "controllers   {count}, active: {leader}");
+        let end = self.leader().map_or(0, |leader| leader.log_end_offset);
+        for voter in quorum.current_voters.iter().filter(|voter| voter.replica_id != leader) {
+            let behind = end - voter.log_end_offset.max(0);
+            let state = match self.silence(voter) {
+                None => "has never fetched".to_owned(),
+                Some(ms) if ms >= SILENT_MS => {
+                    format!("silent for {} s, {behind} records behind", ms / 1_000)
+                }
+                Some(_) => format!("follows, {behind} records behind"),
+            };
+            let _ = writeln!(text, "  {:<12}{state}", voter.replica_id);
+        }
+    }
+
+    fn describe_brokers(&self, text: &mut String) {
+        let serving = self.brokers.iter().filter(|broker| !broker.is_fenced).count();
+        let _ = writeln!(text, "brokers       {serving} of {} serve", self.brokers.len());
+        for broker in self.brokers.iter().filter(|broker| broker.is_fenced) {
+            let address = host_port(&broker.host, broker.port);
+            let _ = writeln!(text, "  {:<12}does not serve, was at {address}", broker.broker_id);
+        }
+    }
+
+    fn describe_partitions(&self, text: &mut String) {
+        let findings = self.findings();
+        let count: usize = self.topics.iter().map(|topic| topic.partitions.len()).sum();
+        let with = |lack| findings.iter().filter(|found| found.lack == lack).count();
+        let counts = [Lack::Replicas, Lack::MinIsr, Lack::Leader]
+            .map(|lack| format!("{} {}", with(lack), lack.name()))
+            .join(", ");
+        let scope = if self.unseen().is_empty() { "" } else { " that this user sees" };
+        let _ = writeln!(text, "partitions    {count}{scope}: {counts}");
+        for Finding { topic, partition, lack, why } in findings.iter().take(LISTED_MAX) {
+            let _ = writeln!(text, "  {topic}-{partition}: {}: {why}", lack.name());
+        }
+        if findings.len() > LISTED_MAX {
+            let _ = writeln!(text, "  and {} more: --json has all", findings.len() - LISTED_MAX);
+        }
+    }
+
+    /// The report as JSON.
+    pub fn json(&self) -> Value {
+        let silent = self.silent_voters();
+        let end = self.leader().map_or(0, |leader| leader.log_end_offset);
+        let voter = |voter: &ReplicaState| {
+            json!({
+                "id": voter.replica_id,
+                "lag": end - voter.log_end_offset.max(0),
+                "silent": silent.contains(&voter.replica_id),
+            })
+        };
+        let quorum = self.quorum.as_ref().map(|quorum| {
+            json!({
+                "leader": quorum.leader_id,
+                "epoch": quorum.leader_epoch,
+                "voters": quorum.current_voters.iter().map(voter).collect::<Vec<_>>(),
+            })
+        });
+        let broker = |broker: &DescribeClusterBroker| {
+            json!({
+                "id": broker.broker_id,
+                "address": host_port(&broker.host, broker.port),
+                "rack": broker.rack,
+                "serves": !broker.is_fenced,
+            })
+        };
+        let finding = |found: &Finding<'_>| {
+            json!({
+                "topic": found.topic,
+                "partition": found.partition,
+                "state": found.lack.name(),
+                "why": found.why,
+            })
+        };
+        let problem = |Problem { node, code, severity, text }| json!({"node": node, "code": code, "severity": severity, "why": text});
+        json!({
+            "cluster": self.cluster_id,
+            "state": self.verdict().name(),
+            "quorum": quorum,
+            "lacksController": self.lacks_controller(),
+            "brokers": self.brokers.iter().map(broker).collect::<Vec<_>>(),
+            "partitions": self.topics.iter().map(|topic| topic.partitions.len()).sum::<usize>(),
+            "troubles": self.troubles().into_iter().map(problem).collect::<Vec<_>>(),
+            "unknown": self.unknown(),
+            "findings": self.findings().iter().map(finding).collect::<Vec<_>>(),
+        })
+    }
+}

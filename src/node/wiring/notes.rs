@@ -1,0 +1,53 @@
+//! Writes the notes of coordinators to the disk for `vltava undo`, one at a time.
+
+use std::sync::{Arc, Weak};
+
+use tokio::sync::Semaphore;
+
+use crate::parts::NodeParts;
+use vltava_protocol::java::partition_for;
+use vltava_protocol::types::TopicPartition;
+use vltava_protocol::undo::Cause;
+use vltava_replicas::partition::undo::keep_note;
+use vltava_runtime::task;
+
+/// The most notes that wait for the disk.
+const WAITING_MAX: usize = 16_384;
+
+/// Takes notes for the coordinators of an internal topic, each with a key of its shard. The result lives while the
+/// note waits.
+pub(super) fn keeper(
+    parts: &NodeParts,
+    topic: &'static str,
+) -> impl Fn(&str, Cause) -> Weak<()> + use<> {
+    let (logs, table, clock) = (parts.logs.clone(), parts.table.clone(), parts.clock.clone());
+    let (config, image) = (parts.current.clone(), parts.image.clone());
+    let waiting = Arc::new(Semaphore::new(WAITING_MAX));
+    let turn = Arc::new(Semaphore::new(1));
+    move |key, cause| {
+        if config.load().undo_window_ms() == 0 {
+            return Weak::new();
+        }
+        let partitions = image.load().topics.by_name(topic).map_or(1, |it| it.partitions.len());
+        let replica = table.find(&TopicPartition::new(topic, partition_for(key, partitions)));
+        let now = table.deletions().stamp(&clock);
+        let Some((replica, place)) = replica.zip(waiting.clone().try_acquire_owned().ok()) else {
+            table.miss_note(now);
+            tracing::warn!(topic, "a note for undo cannot be kept: too many wait for the disk");
+            return Weak::new();
+        };
+        let guards = (Arc::new(()), place, table.keeping());
+        let waits = Arc::downgrade(&guards.0);
+        let (logs, table, turn) = (logs.clone(), table.clone(), turn.clone());
+        task::spawn(async move {
+            let _guards = (guards, turn.acquire().await);
+            let (device, missing) = (replica.device().clone(), table.notes_from());
+            let kept = device.run(move || keep_note(&logs, &replica, cause, now, missing)).await;
+            if !matches!(kept, Ok(Ok(()))) {
+                table.miss_note(now);
+                tracing::warn!(topic, error = ?kept, "a note for undo cannot be kept");
+            }
+        });
+        waits
+    }
+}

@@ -1,0 +1,253 @@
+//! The problems of a node as values. Verdicts depend on the code and the severity; the text is only for people.
+//!
+//! A tool asks with the empty field [`tag::REPORT`], and gets the problems there as JSON. Tools of earlier releases do
+//! not ask, and get the texts in three fields, by their severity.
+
+use serde::{Deserialize, Serialize};
+
+use crate::extensions::tag;
+use crate::types::NodeId;
+use crate::wire::codec::UnknownTags;
+
+/// Something that an operator should know about a node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Problem {
+    /// The node that has the problem. The receiver fills it in.
+    #[serde(skip)]
+    pub node: NodeId,
+    /// The kind of problem.
+    pub code: Code,
+    /// Its weight. It is sent, so that a tool can judge a code that it does not know.
+    pub severity: Severity,
+    /// A description with the remedy. It does not name the node.
+    pub text: String,
+}
+
+/// The kinds of problems. `cluster status --json` prints them, so their names must stay.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Code {
+    /// A log directory is full.
+    DiskFull,
+    /// A log directory has failed.
+    DiskFailed,
+    /// The disk of a log directory hangs, or has only just recovered.
+    DiskHangs,
+    /// A master key is missing, or Vault has not given it.
+    MasterKeyMissing,
+    /// Vault no longer gives a master key that the node still has.
+    MasterKeyUnconfirmed,
+    /// Two nodes have different histories of the metadata.
+    OtherHistory,
+    /// The cluster has two quorums of controllers.
+    SecondQuorum,
+    /// Logs are offline, and stay so until somebody acts.
+    LogsOffline,
+    /// A coordinator cannot load its partitions.
+    CoordinatorFailed,
+    /// Tiered storage or diskless topics do not work as they should.
+    ObjectStore,
+    /// Records that may have been acknowledged were cut from a log, and are kept beside it.
+    RecordsSetAside,
+    /// The journal could not be replayed completely.
+    JournalIncomplete,
+    /// Replicas in sync give readers different records.
+    ReplicasDiffer,
+    /// Readers of masked records wait for a schema that the registry lacks.
+    SchemaAwaited,
+    /// Stray logs, or the records behind a damaged batch, take up room.
+    LogsKept,
+    /// Replicas have handed over their leadership.
+    NotLeading,
+    /// Compaction waits for a replica.
+    CompactionWaits,
+    /// A wrong clock, a setting without effect, or paused deletions.
+    Safeguard,
+    /// The state of another service that the node needs. A restart would not change it.
+    Service,
+    /// The node does not keep up with the metadata.
+    MetadataLags,
+    /// The broker has not answered the tool. It may be healthy, but out of its reach.
+    Unanswered,
+    /// A problem of an earlier or a later release.
+    #[serde(other)]
+    Other,
+}
+
+/// The weight of a problem for the verdict on a cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Severity {
+    /// Nothing is wrong.
+    Fine,
+    /// The node works, and the verdict stays.
+    Notice,
+    /// A person must act, but no restart has to wait for that.
+    Attention,
+    /// There is less redundancy than configured.
+    Degraded,
+    /// Something does not work.
+    Failing,
+    /// The tool cannot tell.
+    #[serde(other)]
+    Unknown,
+}
+
+impl Code {
+    /// A problem of this kind, with its usual severity.
+    pub fn problem(self, text: impl Into<String>) -> Problem {
+        let severity = match self {
+            Self::DiskFull
+            | Self::DiskHangs
+            | Self::MasterKeyMissing
+            | Self::OtherHistory
+            | Self::SecondQuorum
+            | Self::LogsOffline
+            | Self::CoordinatorFailed
+            | Self::ObjectStore
+            | Self::Other => Severity::Failing,
+            Self::DiskFailed | Self::MasterKeyUnconfirmed | Self::MetadataLags => {
+                Severity::Degraded
+            }
+            Self::RecordsSetAside
+            | Self::JournalIncomplete
+            | Self::ReplicasDiffer
+            | Self::SchemaAwaited
+            | Self::Service => Severity::Attention,
+            Self::LogsKept | Self::NotLeading | Self::CompactionWaits | Self::Safeguard => {
+                Severity::Notice
+            }
+            Self::Unanswered => Severity::Unknown,
+        };
+        Problem { node: NodeId::default(), code: self, severity, text: text.into() }
+    }
+}
+
+impl Problem {
+    /// The same problem as that of `node`.
+    pub fn on(self, node: NodeId) -> Self {
+        Self { node, ..self }
+    }
+
+    /// The problem of a full log directory.
+    pub fn no_room(path: &str) -> Self {
+        Code::DiskFull.problem(format!("the directory {path} has no room"))
+    }
+
+    /// The problem of a failed log directory.
+    pub fn has_failed(path: &str) -> Self {
+        Code::DiskFailed.problem(format!("the directory {path} has failed"))
+    }
+
+    /// The problem of a log directory whose disk hangs.
+    pub fn hangs(path: &str) -> Self {
+        Code::DiskHangs.problem(format!("the disk of the directory {path} does not answer"))
+    }
+
+    /// The field in which tools of earlier releases expect the text.
+    const fn earlier_tag(&self) -> u32 {
+        match self.severity {
+            Severity::Attention => tag::SET_ASIDE,
+            Severity::Fine | Severity::Notice | Severity::Unknown => tag::NOTICES,
+            Severity::Degraded | Severity::Failing => tag::PROBLEMS,
+        }
+    }
+}
+
+/// The tagged fields of a request that asks for a node's problems.
+pub fn question() -> UnknownTags {
+    let mut tags = UnknownTags::default();
+    tags.push(tag::REPORT, &[]);
+    tags
+}
+
+/// Adds a node's problems to the tagged fields of a response, in the form that the request has `asked` for.
+pub fn attach(asked: &UnknownTags, answer: &mut UnknownTags, problems: &[Problem]) {
+    if asked.get(tag::REPORT).is_some() {
+        let json = serde_json::to_vec(problems).expect("problems have no maps");
+        return answer.push(tag::REPORT, &json);
+    }
+    for tag in [tag::PROBLEMS, tag::SET_ASIDE, tag::NOTICES] {
+        let wanted = problems.iter().filter(|problem| problem.earlier_tag() == tag);
+        let lines: Vec<_> = wanted.map(|problem| problem.text.as_str()).collect();
+        if !lines.is_empty() {
+            answer.push(tag, lines.join("\n").as_bytes());
+        }
+    }
+}
+
+/// The problems in the tagged fields of a response of `node`.
+pub fn attached(node: NodeId, tags: &UnknownTags) -> Vec<Problem> {
+    let unreadable =
+        |_| vec![Code::Unanswered.problem("sends a report that this tool cannot read")];
+    let problems = match tags.get(tag::REPORT) {
+        Some(json) => serde_json::from_slice(json).unwrap_or_else(unreadable),
+        None => of_earlier_release(tags),
+    };
+    problems.into_iter().map(|problem| problem.on(node)).collect()
+}
+
+/// Nodes up to 0.2.0 send only texts. Their words can no longer change.
+fn of_earlier_release(tags: &UnknownTags) -> Vec<Problem> {
+    let mut problems = Vec::new();
+    for tag in [tag::PROBLEMS, tag::SET_ASIDE, tag::NOTICES] {
+        for line in String::from_utf8_lossy(tags.get(tag).unwrap_or_default()).lines() {
+            let subject = line.split_once(": ").map_or(line, |(subject, _)| subject);
+            let is_of_key = subject.starts_with("the master key ");
+            let code = match tag {
+                tag::SET_ASIDE => Code::RecordsSetAside,
+                tag::NOTICES => Code::Safeguard,
+                _ if is_of_key && subject.contains(" stays in use, ") => Code::MasterKeyUnconfirmed,
+                _ if is_of_key => Code::MasterKeyMissing,
+                _ if line.starts_with("the disk of") && line.ends_with(" does not answer") => {
+                    Code::DiskHangs
+                }
+                _ => Code::Other,
+            };
+            problems.push(code.problem(line));
+        }
+    }
+    problems
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn sent(asked: &UnknownTags, problems: &[Problem]) -> Vec<Problem> {
+        let mut answer = UnknownTags::default();
+        attach(asked, &mut answer, problems);
+        attached(0, &answer)
+    }
+
+    #[test]
+    fn a_verdict_does_not_depend_on_the_words_of_a_problem() {
+        let problems = [Code::MasterKeyUnconfirmed.problem("other words"), Problem::hangs("/a")];
+        assert_eq!(sent(&question(), &problems), problems);
+    }
+
+    #[test]
+    fn earlier_releases_exchange_texts() {
+        let problems = [
+            Code::MasterKeyUnconfirmed.problem("the master key a stays in use, but: why"),
+            Code::MasterKeyMissing.problem("the master key b is missing: it stays in use, once"),
+            Problem::hangs("/a"),
+            Code::RecordsSetAside.problem("some"),
+            Code::Safeguard.problem("a clock"),
+        ];
+        assert_eq!(sent(&UnknownTags::default(), &problems), problems);
+    }
+
+    #[test]
+    fn a_later_release_may_have_other_codes_and_severities() {
+        let read = |json: &str| {
+            let mut tags = UnknownTags::default();
+            tags.push(tag::REPORT, json.as_bytes());
+            attached(1, &tags).pop().map(|problem| (problem.code, problem.severity))
+        };
+        let later = r#"[{"code": "new", "severity": "notice", "text": ""}]"#;
+        assert_eq!(read(later), Some((Code::Other, Severity::Notice)));
+        assert_eq!(read(&later.replace("notice", "new")), Some((Code::Other, Severity::Unknown)));
+        assert_eq!(read("nonsense"), Some((Code::Unanswered, Severity::Unknown)));
+    }
+}

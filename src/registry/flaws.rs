@@ -1,0 +1,105 @@
+//! Judges what a version of a schema does to the readers of masked fields. Pure.
+//!
+//! A registration is refused for the flaws that it would add, and `GET /masks/TOPIC` lists those that are there.
+
+use std::collections::BTreeSet;
+
+use vltava_schemas::masking::Listing;
+
+/// The last part of a field's path, without the differences of `snake_case` and `camelCase`.
+fn simple_name(path: &str) -> String {
+    let name = path.trim_end_matches("[]").rsplit('.').next().unwrap_or(path);
+    name.replace(['_', '-'], "").to_lowercase()
+}
+
+fn list<'a>(fields: impl IntoIterator<Item = &'a String>) -> String {
+    Vec::from_iter(fields.into_iter().map(String::as_str)).join(", ")
+}
+
+/// The reason why a version may show what the one `before` it masks. A field under another name is only a suspicion,
+/// which the next version ends: the schemas cannot tell it from a removal beside an addition.
+pub(super) fn revealed(before: &Listing, after: &Listing, is_latest: bool) -> Option<String> {
+    let mut newly_masked = Vec::from_iter(
+        after.tagged.difference(&before.tagged).filter(|it| !before.clear.contains(*it)),
+    );
+    let mut gone = Vec::from_iter(before.tagged.difference(&after.tagged));
+    // A type with another name takes its fields along.
+    gone.retain(|old| {
+        let same = newly_masked.iter().position(|new| simple_name(new) == simple_name(old));
+        same.map(|at| newly_masked.remove(at)).is_none()
+    });
+    let added = Vec::from_iter(after.clear.difference(&before.clear));
+    for old in &gone {
+        if let Some(new) = added.iter().find(|new| simple_name(new) == simple_name(old)) {
+            return Some(format!(
+                "the masked field {old} has become {new}, which is in clear. Tag it"
+            ));
+        }
+    }
+    let known = BTreeSet::from_iter(before.clear.iter().map(|path| simple_name(path)));
+    let added = Vec::from_iter(added.into_iter().filter(|new| !known.contains(&simple_name(new))));
+    (is_latest && gone.len() > newly_masked.len() && !added.is_empty()).then(|| {
+        format!(
+            "it drops the masked {}, and adds {} in clear. If that is the same data, tag it; otherwise make these changes in two versions",
+            list(gone),
+            list(added)
+        )
+    })
+}
+
+/// The reason why the stored records of a version lose fields that they kept when it was the latest.
+pub(super) fn emptied(then: &Listing, now: &Listing) -> Option<String> {
+    let lost = Vec::from_iter(now.ambiguous.difference(&then.ambiguous));
+    (!lost.is_empty()).then(|| {
+        format!(
+            "its records lose {}, which have no tag: a later version has tagged fields in their place. Add new messages at the end of the file",
+            list(lost)
+        )
+    })
+}
+
+/// The reason why a reader that validates refuses the masked records of a version.
+pub(super) fn invalid(listing: &Listing) -> Option<String> {
+    (!listing.invalid.is_empty()).then(|| {
+        format!(
+            "its masked records are invalid, because the schema refuses an empty {}. Make that optional or nullable",
+            list(&listing.invalid)
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Fields with `!` are masked.
+    fn listing(fields: &str) -> Listing {
+        let (tagged, clear): (BTreeSet<_>, _) =
+            fields.split(' ').map(str::to_owned).partition(|it| it.ends_with('!'));
+        Listing {
+            tagged: tagged.iter().map(|it| it.replace('!', "")).collect(),
+            clear,
+            ..Listing::default()
+        }
+    }
+
+    #[test]
+    fn a_masked_field_that_moves_or_is_renamed_needs_its_tag() {
+        let cases = [
+            ("A.id A.home B.ssn", [true, true]),
+            ("A.id A.SSN", [true, true]),
+            ("A.id A.number", [false, true]),
+            ("A.id A.number!", [false, false]),
+            ("A.id", [false, false]),
+            ("A.id A.ssn! B.ssn", [false, false]),
+            ("v2.A.id v2.A.ssn! B.ssn", [false, false]),
+            ("v2.A.id", [false, false]),
+            ("A.id! A.number", [false, true]),
+        ];
+        for (after, expected) in cases {
+            let found = [false, true]
+                .map(|is_latest| revealed(&listing("A.id A.ssn!"), &listing(after), is_latest));
+            assert_eq!(found.each_ref().map(Option::is_some), expected, "{after}: {found:?}");
+        }
+    }
+}

@@ -1,0 +1,69 @@
+"""A schema cannot silently change what readers of masked fields get, and a reader that waits is seen."""
+
+import json
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+
+from support.masked_site import PERSON, TAGGED, MaskedSite, person
+from support.node import until
+from support.web import tool
+
+NAME, SSN = PERSON["fields"]
+IDENTITY = {"name": "identity", "type": ["null", {"type": "record", "name": "Identity", "fields": [SSN]}]}
+PERSON_PROTO = 'message Person { string name = 1; string ssn = 2 [(confluent.field_meta).tags = "PII"]; }'
+ORDER_PROTO = "message Order { string id = 1; string item = 2; }"
+HEAD = 'syntax = "proto3"; import "confluent/meta.proto";'
+ADULT = {"type": "integer", "minimum": 18, "confluent:tags": ["PII"]}
+# The format, the first version, the one that is refused, and the field that the reason names.
+CHANGES: dict[str, tuple[str, Any, Any, str]] = {
+    "reveals": ("AVRO", TAGGED, PERSON | {"fields": [NAME, IDENTITY | {"default": None}]}, "Identity.ssn"),
+    "empties": ("PROTOBUF", HEAD + ORDER_PROTO, HEAD + PERSON_PROTO + ORDER_PROTO, "item"),
+    "breaks": ("JSON", {"type": "object"}, {"type": "object", "properties": {"age": ADULT}, "required": ["age"]}, "age"),
+}
+
+
+@pytest.fixture(scope="module")
+def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[MaskedSite]:
+    with MaskedSite(tmp_path_factory.mktemp("guards") / "site", **{"undo.window.ms": 3_600_000}) as site:
+        site.grant()
+        yield site
+
+
+@pytest.mark.parametrize("topic", CHANGES)
+def test_a_version_that_changes_what_readers_get_needs_somebody_who_insists(site: MaskedSite, topic: str) -> None:
+    kind, first, second, field = CHANGES[topic]
+    site.run("topics", "--create", "--topic", topic, "--config", "masked.tags=PII")
+    site.add_schema(f"{topic}-value", first, kind)
+    site.web_as("admin").ok("PUT", f"/config/{topic}-value", {"compatibility": "NONE"})
+    path = f"/subjects/{topic}-value/versions"
+    body = {"schema": second if isinstance(second, str) else json.dumps(second), "schemaType": kind}
+    refused = site.web_as("ann").call("POST", path, body)
+    assert refused.status == 409 and field in str(refused.body), refused
+    assert site.web_as("bob").call("POST", f"{path}?acceptMaskChanges=true", body).status in (403, 409)
+    site.web_as("ann").ok("POST", f"{path}?acceptMaskChanges=true", body)
+    listed = tool("schemas", "masks", topic, "--registry", f"http://admin:admin@127.0.0.1:{site.web.port}")
+    assert listed.returncode == 1 and field in listed.stdout + listed.stderr, listed
+
+
+def test_the_tags_of_a_deleted_topic_that_can_return_are_guarded(site: MaskedSite) -> None:
+    site.masked("returns")
+    site.run("topics", "--delete", "--topic", "returns")
+    until("the topic is gone", lambda: not site.topic("returns").state())
+    bob = site.web_as("bob")
+    bob.ok("DELETE", "/subjects/returns-value/versions/1")
+    assert bob.call("DELETE", "/subjects/returns-value/versions/1?permanent=true").status == 403
+
+
+def test_a_reader_that_waits_for_a_schema_shows_in_the_status(site: MaskedSite) -> None:
+    site.masked("strayed")
+    highest = site.add_schema("strayed-value", TAGGED | {"doc": "This version gets a new id."})
+    site.put("strayed", [person(highest, 0), person(highest + 5, 1)])
+
+    def is_told() -> bool:
+        site.fetch_as("bob", "strayed", 1)
+        status = tool("cluster", "status", "-b", site.address).stdout
+        return "strayed-0" in status and "offset 1" in status
+
+    until("the status names the partition and the offset", is_told)

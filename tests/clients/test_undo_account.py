@@ -1,0 +1,139 @@
+"""`vltava undo` says "Done" only for all that an act has taken, and a topic in use gets its name back."""
+
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from confluent_kafka import KafkaException
+
+from drills import undo_in_use_drill
+from drills.undo_drill import act, commit, committed, delete, run, running, undo
+from support import apache_kafka
+from support.node import Node, until
+from support.tiered_cluster import BROKER, Cluster, Topic, value, values
+from support.web import tool
+
+KEPT = {"retention.ms": -1}
+ACLS = {"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer"}
+ACLS |= {"super.users": "User:ANONYMOUS"}
+
+
+@pytest.fixture(scope="module")
+def nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    with running(tmp_path_factory.mktemp("account"), 2, **ACLS) as nodes:
+        yield nodes
+
+
+@pytest.mark.skipif(bool(apache_kafka.missing()), reason=apache_kafka.missing())
+def test_running_clients_go_on_when_their_topic_gets_its_name_back(tmp_path: Path) -> None:
+    undo_in_use_drill.drill(tmp_path, 1)
+
+
+def test_the_records_of_a_namesake_move_to_another_name(nodes: Cluster) -> None:
+    topic = nodes.create([1, 2], settings=KEPT).produce(0, 6)
+    commit(topic, "readers", 4)
+    delete(topic)
+    run(nodes, "topics", "--create", "--topic", topic.name)
+    topic.produce(10, 12)
+    commit(topic, "readers", 1)
+    assert f"Move its records to {topic.name}-interim" in undo(nodes, topic.name, "--execute")
+    for _ in range(2):
+        interim = Topic(nodes, f"{topic.name}-interim")
+        assert (topic.read(), interim.read()) == (values(0, 6), values(10, 12))
+        assert (committed(topic, "readers"), committed(interim, "readers")) == ([4], [1])
+        undo(nodes, topic.name, "--execute")
+
+
+def test_the_same_command_again_does_not_repeat_the_mistake(nodes: Cluster) -> None:
+    topic = nodes.create([1], settings=KEPT).produce(0, 6)
+    commit(topic, "again", 5)
+    run(nodes, "consumer-groups", "--reset-offsets", "--group", "again", "--all-topics", "--to-offset=1", "--execute")
+    topic.alter({"retention.ms": 86_400_000})
+    for name, words in (topic.name, "retention.ms"), ("again", "reset"):
+        act(nodes, name, words)
+        assert "Done" in undo(nodes, name, "--execute")
+        assert "Nothing is left to undo" in undo(nodes, name, "--execute")
+    assert "retention.ms=-1" in run(nodes, "topics", "--describe", "--topic", topic.name)
+    assert committed(topic, "again") == [5]
+
+
+def test_one_command_takes_back_twenty_topics_with_their_offsets(nodes: Cluster) -> None:
+    names = [f"many-{number}" for number in range(20)]
+    asked = [{"name": name, "num_partitions": 1, "replication_factor": 1} for name in names]
+    nodes.ask("CreateTopics", 5, {"topics": asked})
+    topics, offset = [Topic(nodes, name) for name in names], [{"partition_index": 0, "committed_offset": 7}]
+    until("all have leaders", lambda: all(topic.offset(-1) == 0 for topic in topics))
+    commit(topics[0], "many", 7)
+    offsets = {"group_id": "many", "topics": [{"name": name, "partitions": offset} for name in names]}
+    until("all are committed", lambda: any(is_committed(nodes, offsets, broker) for broker in nodes.servers))
+    for name in names:
+        nodes.ask("DeleteTopics", 5, {"topic_names": [name], "timeout_ms": 30_000})
+    undo(nodes, "--deleted-topics", "many-.*", "--execute")
+    asked_for = {"group_id": "many", "topics": None}
+    found = [topic for at in nodes.servers for topic in nodes.ask("OffsetFetch", 7, asked_for, at)["topics"]]
+    assert {it["name"]: it["partitions"][0]["committed_offset"] for it in found} == dict.fromkeys(names, 7)
+
+
+def is_committed(nodes: Cluster, offsets: dict[str, object], broker: int) -> bool:
+    answer = nodes.ask("OffsetCommit", 8, offsets | {"generation_id_or_member_epoch": -1}, broker)
+    return not any(topic["partitions"][0]["error_code"] for topic in answer["topics"])
+
+
+def test_offsets_that_have_not_moved_with_their_coordinator_are_missed(tmp_path: Path) -> None:
+    with running(tmp_path, 1) as nodes:
+        topic = nodes.create([1], settings=KEPT).produce(0, 2)
+        commit(topic, "billing", 1)
+        delete(topic)
+        assert "billing" in undo(nodes, topic.name)
+        [target] = [it for it in nodes.log_dirs(1) if not (it / "__consumer_offsets-0").exists()]
+        moved = [{"path": str(target), "topics": [{"name": "__consumer_offsets", "partitions": [0]}]}]
+        nodes.ask("AlterReplicaLogDirs", 2, {"dirs": moved})
+        until("the replica has moved", (target / "__consumer_offsets-0").exists)
+        nodes.servers[1].stop()
+        nodes.start()
+        assert "groups may lack their offsets" in undo(nodes, topic.name, "--execute", code=1)
+
+
+def test_a_topic_does_not_return_to_a_new_reader_without_a_warning(nodes: Cluster) -> None:
+    topic = nodes.create([1], settings=KEPT).produce(0, 1)
+    delete(topic)
+    run(nodes, "acls", "--add", "--allow-principal", "User:eve", "--operation", "Read", "--topic", topic.name)
+    assert "User:eve" in undo(nodes, topic.name, "--execute", code=1)
+    assert not topic.state()
+
+
+def test_a_transaction_that_has_lost_a_topic_cannot_commit(nodes: Cluster) -> None:
+    lost, other = (nodes.create([1], settings=KEPT).produce(0, 1) for _ in range(2))
+    producer = nodes.producer(transactional_id=lost.name)
+    producer.init_transactions(60)
+    producer.begin_transaction()
+    for topic in lost, other:
+        producer.produce(topic.name, value(1))
+    assert producer.flush(60) == 0
+    delete(lost)
+    undo(nodes, lost.name, "--execute")
+    with pytest.raises(KafkaException) as refusal:
+        producer.commit_transaction(60)
+    assert refusal.value.args[0].txn_requires_abort()
+    producer.abort_transaction(60)
+    assert lost.read() == other.read() == values(0, 1)
+
+
+def test_an_old_tool_that_replaces_all_settings_leaves_undo_on(tmp_path: Path) -> None:
+    with running(tmp_path, 1, **{"undo.window.ms": 0}) as nodes:
+        assert nodes.alter(BROKER, "", {"undo.window.ms": 3_600_000}) == 0
+        configs = [{"name": "log.retention.ms", "value": "86400000"}, {"name": "min.insync.replicas", "value": "1"}]
+        resource = {"resource_type": BROKER, "resource_name": "", "configs": configs}
+        [answer] = nodes.ask("AlterConfigs", 2, {"resources": [resource]})["responses"]
+        assert answer["error_code"] == 0, answer
+        act(nodes, "log.retention.ms")
+
+
+def test_a_new_node_for_development_keeps_deleted_topics(tmp_path: Path) -> None:
+    node = Node(str(tmp_path / "data")).start()
+    try:
+        for command in "topics --create --topic t", "topics --delete --topic t", "undo t --execute":
+            result = tool(*command.split(), "--bootstrap-server", f"127.0.0.1:{node.port()}")
+            assert result.returncode == 0, result
+    finally:
+        node.end()
