@@ -63,7 +63,11 @@ pub(super) enum Event {
     KeptRecord,
     UndoneTopic,
     UndoneRecords,
+    UndoneNamesake,
+    UndoneTransaction,
+    UndoneAgain,
     NotUndone,
+    SecondQuorum,
     Blackout,
     ForcedElection,
     WrongClock,
@@ -105,7 +109,7 @@ pub(super) enum Event {
     SetAside,
 }
 
-const TEXTS: [(Event, &str); 67] = [
+const TEXTS: [(Event, &str); 71] = [
     (Event::PowerFailure, "power failures"),
     (Event::RepeatedBatches, "restarts with five batches under way"),
     (Event::EqualReplicas, "replicas: partitions that the brokers found equal"),
@@ -160,6 +164,10 @@ const TEXTS: [(Event, &str); 67] = [
     (Event::KeptRecord, "records not meant to be deleted, read back at the end"),
     (Event::UndoneTopic, "undo: deleted topics that have returned"),
     (Event::UndoneRecords, "undo: deletions of records that were taken back"),
+    (Event::UndoneNamesake, "undo: checks of a namesake's records under their new name"),
+    (Event::UndoneTransaction, "undo: checks of a transaction that met the deletion"),
+    (Event::UndoneAgain, "undo: checks after a second command"),
+    (Event::SecondQuorum, "disasters: recoveries on two nodes at once"),
     (Event::NotUndone, "undo: acts that were refused, or had warnings"),
     (Event::Blackout, "disasters: power failures of all nodes"),
     (Event::ForcedElection, "disasters: forced elections"),

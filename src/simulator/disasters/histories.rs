@@ -15,7 +15,7 @@ use vltava_log::files::Files;
 use vltava_log::files::memory::MemoryFiles;
 use vltava_metadata::configs::ResourceType;
 use vltava_network::transport::memory::Link;
-use vltava_node::recover::{Plan, Request, rejoin};
+use vltava_node::recover::{Plan, Request, Survivor, rejoin};
 use vltava_protocol::error::Error;
 use vltava_protocol::types::Uuid;
 
@@ -176,12 +176,35 @@ impl Disaster {
     }
 
     /// The manual's remedy: stop the controllers, recover from the survivors' copies, start, and let deletions go on.
+    /// A careless operator first tries a broker, gives the command twice, and on a second controller too.
     async fn recover(&mut self, survivors: &[usize]) -> Option<()> {
         let controllers = self.controllers();
         controllers.iter().for_each(|node| self.world.kill_node(*node));
-        if let Err(error) = self.run_recover(&controllers, survivors) {
-            self.world.event_log.find(format!("storage recover fails: {error}"));
-            return None;
+        let (is_dynamic, is_careless) = (self.world.site.voters != Voters::Fixed, self.one_in(2));
+        let (voters, others) = controllers.split_at(if is_dynamic { 1 } else { controllers.len() });
+        let mut rejoining =
+            Vec::from_iter(others.iter().copied().filter(|node| !survivors.contains(node)));
+        let copies = self.copy_disks();
+        if is_careless {
+            for node in self.others(&controllers) {
+                if self.run_recover(node, survivors, &copies).is_ok() {
+                    self.world.event_log.find("storage recover accepts a broker");
+                }
+            }
+        }
+        for node in voters.iter().cycle().take(voters.len() * (1 + usize::from(is_careless))) {
+            self.expect(self.run_recover(*node, survivors, &copies))?;
+        }
+        if let Some(second) = others.first().filter(|_| is_careless) {
+            self.expect(self.run_recover(*second, survivors, &copies))?;
+            self.run_two_quorums([voters[0], *second]).await?;
+            rejoining = self.others(voters);
+        }
+        for node in rejoining {
+            self.world.kill_node(node);
+            let home = &self.world.homes[node];
+            self.note(format!("node {} gives its metadata up", home.id));
+            self.expect(rejoin(home.files(), &home.config, &self.world.site.cluster_id).map(drop))?;
         }
         // Without the recovered controller, the other voters of a dynamic quorum would go on as the old one.
         self.world.start(controllers[0]);
@@ -192,28 +215,58 @@ impl Disaster {
         .await
     }
 
-    /// Runs `storage recover` on all fixed voters, or on the first one of a dynamic quorum.
-    fn run_recover(&self, controllers: &[usize], survivors: &[usize]) -> Result<(), Error> {
-        let World { homes, site, .. } = &self.world;
-        let standalone = site.voters != Voters::Fixed;
-        let (first, rest) = controllers.split_at(if standalone { 1 } else { controllers.len() });
-        let copies = self.copy_disks();
-        for home in first.iter().map(|node| &homes[*node]) {
-            let mut request = Request { standalone, replace: true, ..Request::default() };
-            for node in survivors {
-                let to = PathBuf::from(format!("/copy-{node}"));
-                copy_directory((&copies[*node], Path::new(METADATA)), (home.files(), &to))
-                    .expect("memory can be copied");
-                request.from.push(to);
-            }
-            self.note(format!("node {} recovers: {request:?}", home.id));
-            Plan::new(home.files(), &home.config, &request)?.execute(home.files(), &home.config)?;
+    fn expect(&self, outcome: Result<(), Error>) -> Option<()> {
+        outcome
+            .map_err(|error| self.world.event_log.find(format!("storage recover fails: {error}")))
+            .ok()
+    }
+
+    /// Runs `storage recover` on a node, from the `copies` of the survivors' disks.
+    fn run_recover(
+        &self,
+        node: usize,
+        survivors: &[usize],
+        copies: &[MemoryFiles],
+    ) -> Result<(), Error> {
+        let (home, standalone) = (&self.world.homes[node], self.world.site.voters != Voters::Fixed);
+        let mut request = Request { standalone, replace: true, ..Request::default() };
+        for node in survivors {
+            let to = PathBuf::from(format!("/copy-{node}"));
+            drop(home.files().remove_dir(&to));
+            copy_directory((&copies[*node], Path::new(METADATA)), (home.files(), &to))
+                .expect("memory can be copied");
+            request.from.push(to);
         }
-        for home in rest.iter().filter(|node| !survivors.contains(node)).map(|node| &homes[*node]) {
-            self.note(format!("node {} gives its metadata up", home.id));
-            rejoin(home.files(), &home.config, &site.cluster_id)?;
+        self.note(format!("node {} recovers: {request:?}", home.id));
+        Plan::new(home.files(), &home.config, &request)?
+            .execute(home.files(), &home.config)
+            .map(drop)
+    }
+
+    /// Starts two controllers that were both recovered as the only voter. They must not share their numbers, and must
+    /// name each other.
+    async fn run_two_quorums(&mut self, nodes: [usize; 2]) -> Option<()> {
+        self.world.network.repair();
+        self.cut_clients_off();
+        let numbers = nodes.map(|node| {
+            let copy =
+                Survivor::read(self.world.homes[node].files(), Path::new(METADATA)).ok()?.copy;
+            Some((copy.end.epoch, copy.image.next_producer_id))
+        });
+        if !matches!(numbers, [Some(one), Some(other)] if one.0 != other.0 && one.1 != other.1) {
+            self.world.event_log.find(format!("two recoveries begin with {numbers:?}"));
         }
-        Ok(())
+        nodes.iter().for_each(|node| self.world.start(*node));
+        let has_noticed = |world: &World, node: usize| {
+            world.homes[node].node.as_ref().is_some_and(|it| it.quorum().rivals().is_some())
+        };
+        self.reach("a report of the other quorum", |world| {
+            nodes.iter().all(|node| has_noticed(world, *node))
+        })
+        .await?;
+        self.world.event_log.count(Event::SecondQuorum, 1);
+        self.world.kill_node(nodes[0]);
+        Some(())
     }
 
     /// The cluster starts without its metadata, so the logs become strays. Then the controllers' disks return.

@@ -52,7 +52,12 @@ fn the_healer_fills_a_new_broker_and_replaces_a_lost_one() {
 
 #[test]
 fn a_deleted_topic_and_deleted_records_return() {
-    let aims = &[(Step::Wait, Event::UndoneTopic), (Step::Wait, Event::UndoneRecords)];
+    let aims = &[
+        (Step::Wait, Event::UndoneTopic),
+        (Step::Wait, Event::UndoneRecords),
+        (Step::Wait, Event::UndoneNamesake),
+        (Step::Wait, Event::UndoneTransaction),
+    ];
     reach(Features { undo: true, ..Features::default() }, aims, &[]);
 }
 

@@ -1,25 +1,31 @@
-//! A client that fills a topic, deletes it or some of its records, and runs the code of `vltava undo`.
+//! A client that fills a topic, destroys it or some of its records, and has `operator` undo that.
 //!
-//! Faults may destroy what is kept, and then undo must refuse or warn. But if it succeeds without a warning, each
-//! acknowledged record is back at its offset, and none that was deleted by an earlier act.
+//! Faults may destroy what is kept, and then undo must refuse or warn. But after "Done" without a warning, and again
+//! after the same command a second time, each acknowledged record is back at its offset, and none that was deleted by
+//! an earlier act. The group has its offset, a namesake's records have moved, and a transaction is whole.
+
+mod operator;
 
 use std::collections::BTreeMap;
 
-use super::{Client, topics};
+use tokio::task::JoinHandle;
+
+use super::{Client, topics, transactions};
 use crate::counts::Event;
-use vltava_client::admin::{self, partitions};
-use vltava_client::undo::{Plan, Survey};
-use vltava_client::{ClientError, requests};
+use vltava_client::admin::{self, partitions, settings};
+use vltava_client::offsets::{self, Committer};
+use vltava_client::requests;
 use vltava_metadata::configs::ResourceType;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{Offset, TopicPartition};
 use vltava_protocol::undo::WINDOW;
-use vltava_protocol::wire::records::split;
+use vltava_protocol::wire::messages::delete_topics::{DeleteTopicState, DeleteTopicsRequest};
+use vltava_protocol::wire::records::{BatchBuilder, split};
+use vltava_runtime::task;
 
 /// The time that the controller has for a change, in milliseconds.
 const CHANGE_MS: i32 = 5_000;
-/// The attempts to undo one act.
-const ATTEMPTS_MAX: usize = 12;
+const GROUP: &str = "fig-eaters";
 
 type Records = BTreeMap<Offset, String>;
 
@@ -28,10 +34,6 @@ pub(super) async fn run(mut client: Client) {
     topics::set(&mut client, ResourceType::BROKER, "", &[(WINDOW, "864000000")]).await;
     for round in 0.. {
         let name = format!("figs-{round}");
-        let mut request =
-            requests::create(&name, 1, &[("retention.ms", "-1"), ("segment.ms", "1000")]);
-        request.topics[0].replication_factor = 3;
-        topics::insist(&mut client, &request).await;
         if one_round(&mut client, &name).await.is_none() {
             client.shared.event_log.count(Event::NotUndone, 1);
         }
@@ -39,20 +41,32 @@ pub(super) async fn run(mut client: Client) {
         if client.is_over() {
             return;
         }
-        for name in [format!("{name}-restored"), name] {
+        for name in [format!("{name}-restored"), format!("{name}-interim"), name] {
             drop(admin::topics::delete(&mut client.cluster, vec![name], CHANGE_MS).await);
         }
         client.pause(4_000).await;
     }
 }
 
-async fn one_round(client: &mut Client, name: &str) -> Option<()> {
+/// Creates a topic with some records.
+async fn fill(client: &mut Client, name: &str, word: &str) -> Option<Records> {
+    let mut request = requests::create(name, 1, &[("retention.ms", "-1"), ("segment.ms", "1000")]);
+    request.topics[0].replication_factor = 3;
+    topics::insist(client, &request).await;
     let (place, mut records) = (TopicPartition::new(name, 0), Records::new());
     for number in 0..4 {
-        let value = format!("{name}/{number}");
+        let value = format!("{name}/{word}/{number}");
         let batch = requests::batch(std::slice::from_ref(&value), None);
         records.insert(client.deliver(&place, batch, ErrorCode::is_retriable).await.ok()?, value);
         client.pause(300).await;
+    }
+    Some(records)
+}
+
+async fn one_round(client: &mut Client, name: &str) -> Option<()> {
+    let (place, mut records) = (TopicPartition::new(name, 0), fill(client, name, "first").await?);
+    if client.random.below(5) == 0 {
+        return shorten_retention(client, name).await;
     }
     let start = *records.keys().nth(client.random.below(3))?;
     let (living, request) =
@@ -65,54 +79,153 @@ async fn one_round(client: &mut Client, name: &str) -> Option<()> {
         client.cluster.forget_leader(&place);
         client.pause(500).await;
     }
-    if !records.is_empty() && client.random.below(2) == 0 {
-        let undone = undo(client, &format!("topic {name}: {start} record")).await;
-        check(
-            client,
-            &format!("{name}-restored"),
-            undone.map(|()| 0)?,
-            &records,
-            Event::UndoneRecords,
-        )
-        .await;
-        return Some(());
+    if records.is_empty() || client.random.below(2) == 0 {
+        return delete_topic(client, name, start, &living).await;
     }
-    loop {
-        match admin::topics::delete(&mut client.cluster, vec![name.to_owned()], CHANGE_MS).await {
-            Err(error) if error.code() != Some(ErrorCode::UnknownTopicOrPartition) => {
-                client.pause(500).await
-            }
-            _ => break,
-        }
-    }
-    undo(client, &format!("topic {name}: deleted")).await?;
-    check(client, name, start, &living, Event::UndoneTopic).await;
+    operator::undo(client, name, &format!(": {start} record")).await?;
+    check(client, &format!("{name}-restored"), 0, &records, Event::UndoneRecords).await;
+    operator::repeat(client, name).await;
+    check(client, &format!("{name}-restored"), 0, &records, Event::UndoneAgain).await;
     Some(())
 }
 
-/// Undoes the act whose description begins with `what`, unless its plan has warnings.
-async fn undo(client: &mut Client, what: &str) -> Option<()> {
-    for _ in 0..ATTEMPTS_MAX {
-        let attempt = async {
-            let survey = Survey::take(&mut client.cluster, None).await?;
-            let Some(entry) = survey.entries().into_iter().find(|it| it.what.starts_with(what))
-            else {
-                return Ok(false);
-            };
-            let plan = Plan::of(&mut client.cluster, &survey, &entry, None).await?;
-            if plan.doubts.is_empty() {
-                plan.execute(&mut client.cluster).await?;
-            }
-            Ok::<_, ClientError>(plan.doubts.is_empty())
-        };
-        let outcome = attempt.await;
-        client.shared.event_log.note(format!("undo of {what}: {outcome:?}"));
-        if matches!(outcome, Ok(true)) {
+/// The records have timestamps of long ago, so any retention deletes them.
+async fn shorten_retention(client: &mut Client, name: &str) -> Option<()> {
+    topics::set(client, ResourceType::TOPIC, name, &[("retention.ms", "1000")]).await;
+    client.pause(8_000).await;
+    operator::undo(client, name, "retention.ms from -1 to 1000").await?;
+    operator::repeat(client, name).await;
+    // A broker may describe the setting from old metadata for a while.
+    for _ in 0..300 {
+        let described =
+            settings::values(&mut client.cluster, settings::TOPIC, name, &["retention.ms"]).await;
+        if described.is_ok_and(|it| it.get("retention.ms") == Some(&Some("-1".to_owned()))) {
+            client.shared.event_log.count(Event::UndoneAgain, 1);
             return Some(());
         }
         client.pause(2_000).await;
     }
-    None
+    client.shared.event_log.find(format!("{name} has the wrong retention after its undo"));
+    Some(())
+}
+
+async fn delete_topic(
+    client: &mut Client,
+    name: &str,
+    start: Offset,
+    records: &Records,
+) -> Option<()> {
+    let place = TopicPartition::new(name, 0);
+    let position = [(place.clone(), start + 1)].into();
+    while offsets::commit(&mut client.cluster, GROUP, &Committer::default(), &position)
+        .await
+        .is_err()
+    {
+        client.pause(500).await;
+    }
+    let transaction = begin_transaction(client, name).await;
+    // By its id: a copy of the request that arrives late must not hit a later topic of this name.
+    while client.cluster.topic_id(name).is_none() {
+        client.pause(200).await;
+        drop(client.cluster.metadata(Some(&[name.to_owned()]), false).await);
+    }
+    let topic = DeleteTopicState { topic_id: client.cluster.topic_id(name)?, ..Default::default() };
+    let request =
+        DeleteTopicsRequest { topics: vec![topic], timeout_ms: CHANGE_MS, ..Default::default() };
+    while let Err(error) = client.cluster.call(&request).await
+        && error.code() != Some(ErrorCode::UnknownTopicId)
+    {
+        client.pause(500).await;
+    }
+    let namesake = if client.random.below(2) == 0 { replace(client, name).await } else { None };
+    let transaction = match transaction {
+        Some((offset, ending)) => ending.await.ok()?.map(|is_committed| (offset, is_committed)),
+        None => None,
+    };
+    operator::undo(client, name, ": deleted").await?;
+    for event in [Event::UndoneTopic, Event::UndoneAgain] {
+        check(client, name, start, records, event).await;
+        if let Some(records) = &namesake {
+            check(client, &format!("{name}-interim"), 0, records, Event::UndoneNamesake).await;
+        }
+        check_offset(client, &place, start + 1).await;
+        if let Some((offset, is_committed)) = transaction {
+            check_transaction(client, &place, offset, is_committed).await;
+        }
+        operator::repeat(client, name).await;
+    }
+    Some(())
+}
+
+/// Creates the deleted topic again. Returns its records, unless a broker that lags has taken some for the first topic.
+async fn replace(client: &mut Client, name: &str) -> Option<Records> {
+    let place = TopicPartition::new(name, 0);
+    client.cluster.forget_leader(&place);
+    fill(client, name, "second").await.filter(|records| records.keys().copied().eq(0..4))
+}
+
+/// Writes a record in a transaction, and commits it at about the time of the deletion. The task returns whether the
+/// commit has succeeded, if that is certain.
+async fn begin_transaction(
+    client: &mut Client,
+    name: &str,
+) -> Option<(Offset, JoinHandle<Option<bool>>)> {
+    let mut writer = Client::aside("fig-writer", &client.shared);
+    let producer = transactions::retry(&mut writer, transactions::begin).await.ok()?;
+    let mut batch = BatchBuilder::new().producer(producer.0, producer.1, 0).transactional(true);
+    batch.append(1_000, None, Some(b"in a transaction"));
+    let offset = transactions::write(&mut writer, name, batch.build()).await.ok()?;
+    let most_ms = *client.random.one(&[1, 20, 200]);
+    let ending = task::spawn(async move {
+        writer.pause(most_ms).await;
+        let request = transactions::ending(&writer, producer, true);
+        match transactions::end(&mut writer, &request).await {
+            Ok(_) => Some(true),
+            Err(error) => (error.code() == Some(ErrorCode::TransactionAbortable)).then_some(false),
+        }
+    });
+    Some((offset, ending))
+}
+
+async fn check_offset(client: &mut Client, place: &TopicPartition, offset: Offset) {
+    let found = loop {
+        match offsets::committed(&mut client.cluster, GROUP, Some(std::slice::from_ref(place)))
+            .await
+        {
+            Ok(found) => break found.get(place).map(|it| it.offset),
+            Err(_) => client.pause(500).await,
+        }
+    };
+    if found != Some(offset) {
+        client
+            .shared
+            .event_log
+            .find(format!("{place} has returned with the offset {found:?}, not {offset}"));
+    }
+}
+
+async fn check_transaction(
+    client: &mut Client,
+    place: &TopicPartition,
+    offset: Offset,
+    is_committed: bool,
+) {
+    let found = loop {
+        match client.fetch(place, offset, true).await {
+            Ok(found) if found.last_stable_offset > offset => break found,
+            _ => client.pause(300).await,
+        }
+    };
+    let is_aborted =
+        found.aborted_transactions.iter().flatten().any(|it| it.first_offset == offset);
+    if is_aborted == is_committed {
+        let outcome = if is_committed { "committed" } else { "refused" };
+        return client
+            .shared
+            .event_log
+            .find(format!("the {outcome} transaction in {place} has returned otherwise"));
+    }
+    client.shared.event_log.count(Event::UndoneTransaction, 1);
 }
 
 /// Reads a restored topic, which must begin at `start` and have these records.
