@@ -279,7 +279,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Vault has not given {{ $labels.instance }} the master key {{ $labels.key }}"
-          description: "Its topics are offline there, and return by themselves. `vltava status` has Vault's answer."
+          description: "Its topics are offline there, and return by themselves. `vltava status --actors` has Vault's answer."
 
       - alert: VltavaMasterKeyIsUnconfirmed
         expr: vltava_master_key_confirmed == 0 and vltava_master_key_available == 1
@@ -287,7 +287,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} cannot ask Vault for the master key {{ $labels.key }}"
-          description: "The key stays in use, but a restart would lose it. `vltava status` has the reason."
+          description: "The key stays in use, but a restart would lose it. `vltava status --actors` has the reason."
 
       - alert: VltavaServiceIsUnavailable
         expr: vltava_service_up == 0 and vltava_service_credentials_refused == 0
@@ -326,4 +326,4 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Parts of {{ $labels.instance }} keep failing"
-          description: "`vltava status` shows which, and the log why."
+          description: "`vltava status --actors` shows which, and the log why."

@@ -149,6 +149,7 @@ impl Settings {
 
 /// The state machine of the broker's lifecycle.
 #[derive(Clone, Debug)]
+#[doc(alias = "BrokerLifecycleManager")]
 pub struct Lifecycle {
     settings: Settings,
     state: State,

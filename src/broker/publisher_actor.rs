@@ -142,6 +142,7 @@ fn is_unclean_election(record: &MetadataRecord) -> bool {
 }
 
 /// The actor that builds metadata images and publishes them to the node.
+#[doc(alias("BrokerMetadataPublisher", "MetadataLoader"))]
 pub struct Publisher {
     spec: PublisherSpec,
     /// The latest image, which may not be published yet.

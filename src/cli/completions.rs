@@ -4,6 +4,10 @@
 
 use super::help::COMPLETIONS;
 use super::{complain, programs, say};
+use vltava_tools::names;
+
+/// The options whose values the program itself lists.
+const NAMED: &str = "--profile|--topic|--group";
 
 /// Runs the command and returns the exit code.
 pub(super) fn run(args: &[String]) -> i32 {
@@ -11,10 +15,9 @@ pub(super) fn run(args: &[String]) -> i32 {
         [shell] if shell == "bash" => bash(),
         [shell] if shell == "zsh" => zsh(),
         [shell] if shell == "fish" => fish(),
-        [one] if one == "--help" || one == "-h" => {
-            complain(&COMPLETIONS.help().to_string());
-            return 2;
-        }
+        [one] if one == "--help" || one == "-h" => COMPLETIONS.help().to_string(),
+        // The scripts ask this with the words before the cursor.
+        [one, words @ ..] if one == "after" => names::after(words).join("\n"),
         _ => {
             complain(&COMPLETIONS.help().usage());
             return 2;
@@ -42,7 +45,10 @@ fn cases() -> String {
 
 fn bash() -> String {
     format!(
-        "_vltava() {{\n  local words=\n  if [ \"$COMP_CWORD\" -eq 1 ]; then words=\"{}\"; fi\n  \
+        "_vltava() {{\n  local words=\n  case $3 in {NAMED})\n    \
+         read -ra words <<<\"${{COMP_LINE:0:COMP_POINT-${{#2}}}}\"\n    \
+         COMPREPLY=($(compgen -W \"$(\"$1\" completions after \"${{words[@]}}\" 2>/dev/null)\" -- \"$2\"))\n    \
+         return ;;\n  esac\n  if [ \"$COMP_CWORD\" -eq 1 ]; then words=\"{}\"; fi\n  \
          [ \"$COMP_CWORD\" -gt 1 ] && case ${{COMP_WORDS[1]}} in\n{}  esac\n  \
          COMPREPLY=($(compgen -W \"$words\" -- \"${{COMP_WORDS[COMP_CWORD]}}\"))\n}}\n\
          complete -o default -F _vltava vltava\n",
@@ -53,7 +59,9 @@ fn bash() -> String {
 
 fn zsh() -> String {
     format!(
-        "#compdef vltava\n_vltava() {{\n  local words_of=$words[2] words=\n  if (( CURRENT == 2 )); then compadd -- {}; \
+        "#compdef vltava\n_vltava() {{\n  case $words[CURRENT-1] in {NAMED})\n    \
+         compadd -- $($words[1] completions after $words[2,CURRENT-1] 2>/dev/null); return ;;\n  esac\n  \
+         local words_of=$words[2] words=\n  if (( CURRENT == 2 )); then compadd -- {}; \
          return; fi\n  case $words_of in\n{}  esac\n  compadd -- ${{=words}}\n  _files\n}}\ncompdef _vltava vltava\n",
         commands(),
         cases()
@@ -63,6 +71,10 @@ fn zsh() -> String {
 fn fish() -> String {
     let mut text =
         format!("complete -c vltava -n __fish_use_subcommand -f -a \"{}\"\n", commands());
+    for option in NAMED.replace("--", "").split('|') {
+        let names = "(vltava completions after (commandline -opc) 2>/dev/null)";
+        text.push_str(&format!("complete -c vltava -l {option} -x -a '{names}'\n"));
+    }
     for (name, words) in words() {
         text.push_str(&format!(
             "complete -c vltava -n \"__fish_seen_subcommand_from {name}\" -a \"{words}\"\n"

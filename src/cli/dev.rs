@@ -75,7 +75,7 @@ fn run_one(options: Options) -> Result<i32, Error> {
 }
 
 fn options(parsed: Parsed) -> Result<Options, Stop> {
-    let nodes = DEV.number(&parsed, "nodes", "Integer")?.unwrap_or(1);
+    let nodes = DEV.number(&parsed, "nodes")?.unwrap_or(1);
     if !(1..=dev_cluster::NODES_MAX).contains(&nodes) {
         return Err(DEV.wrong(format!("--nodes must be between 1 and {}", dev_cluster::NODES_MAX)));
     }
@@ -84,7 +84,7 @@ fn options(parsed: Parsed) -> Result<Options, Stop> {
     }
     Ok(Options {
         dir: PathBuf::from(parsed.value("dir").unwrap_or("vltava-data")),
-        port: DEV.number(&parsed, "port", "Integer")?.unwrap_or(9092),
+        port: DEV.number(&parsed, "port")?.unwrap_or(9092),
         overrides: parsed.values("override").to_vec(),
         hello: parsed.has("hello"),
         log: parsed.has("log"),
@@ -106,7 +106,7 @@ fn test_options(parsed: &Parsed, nodes: u16) -> Result<Option<dev_test::Options>
     }
     Ok(Some(dev_test::Options {
         nodes: parsed.has("nodes").then_some(nodes),
-        port: DEV.number(parsed, "port", "Integer")?.unwrap_or(0),
+        port: DEV.number(parsed, "port")?.unwrap_or(0),
         overrides: parsed.values("override").to_vec(),
         log: parsed.has("log"),
         from: parsed.value("from").map(PathBuf::from),
@@ -255,13 +255,22 @@ fn welcome(running: &vltava_node::Running, options: &Options, client: Option<&Pa
         say(&format!("clients need these settings, from {}:\n{settings}\n", client.display()));
         say(&dev_secure::console_login(client));
     }
+    let settings = client.and_then(|file| std::fs::read_to_string(file).ok()).unwrap_or_default();
+    // The registry of a secure node needs a login of its own.
+    let registry = running.registry_url().filter(|_| client.is_none());
+    let is_offered = offer(&address, registry, &settings, Some(&status));
     let client = client.map(|file| file.display().to_string());
+    let file = client.as_ref().map(|file| format!(" --command-config {file}")).unwrap_or_default();
+    let (at, node) = match is_offered {
+        true => Default::default(),
+        false => (format!(" --bootstrap-server {address}{file}"), format!(" --address {status}")),
+    };
     if !options.hello {
-        return say(&next_steps(&address, &status, client.as_deref(), true));
+        return say(&next_steps(&at, &node, true));
     }
     task::spawn(async move {
         match greet(&address, client.as_deref()).await {
-            Ok(()) => say(&next_steps(&address, &status, client.as_deref(), false)),
+            Ok(()) => say(&next_steps(&at, &node, false)),
             Err(error) => complain(&format!("vltava dev: --hello failed: {error}\n")),
         }
     });
@@ -280,21 +289,32 @@ async fn greet(address: &str, client: Option<&str>) -> Result<(), String> {
         .map_err(|error| error.to_string())
 }
 
-/// Example commands that use the client settings file `client`. If `creates`, the first creates the topic.
-fn next_steps(address: &str, status: &str, client: Option<&str>, creates: bool) -> String {
+/// Lets the tools find this cluster without an option. False if they find another one.
+pub(super) fn offer(
+    brokers: &str,
+    registry: Option<&str>,
+    settings: &str,
+    status: Option<&str>,
+) -> bool {
+    let registry = registry.map(|url| format!("schema.registry.url={url}\n")).unwrap_or_default();
+    let properties = format!("bootstrap.servers={brokers}\n{registry}{settings}");
+    vltava_tools::profiles::dev::offer(&properties, status)
+}
+
+/// Example commands, with the options `at` for the cluster and `node` for the node. If `creates`, the first creates the
+/// topic.
+fn next_steps(at: &str, node: &str, creates: bool) -> String {
     let program = program();
-    let settings = client.map(|file| format!(" --command-config {file}")).unwrap_or_default();
-    let at = format!("--bootstrap-server {address}{settings}");
     let create = match creates {
-        true => format!("  {program} topics {at} --create --topic hello\n"),
+        true => format!("  {program} topics{at} --create --topic hello\n"),
         false => String::new(),
     };
     format!(
         "\
 connect any Kafka client, or copy these to another terminal:
-{create}  echo world | {program} console-producer {at} --topic hello
-  {program} console-consumer {at} --topic hello --from-beginning
-  {program} status --address {status}
+{create}  echo world | {program} console-producer{at} --topic hello
+  {program} console-consumer{at} --topic hello --from-beginning
+  {program} status{node}
 "
     )
 }

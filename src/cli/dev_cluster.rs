@@ -324,10 +324,11 @@ fn addresses(members: &[Member]) -> String {
 fn welcome(members: &[Member], options: &Options) -> String {
     let (program, all) = (dev::program(), addresses(members));
     let nodes: String = members.iter().map(Member::line).collect();
-    let at = format!("--bootstrap-server {all}");
     let console = members.iter().find_map(|member| member.console.as_deref());
     let console = console.map(|url| format!("console: {url}\n")).unwrap_or_default();
     let registry = members.iter().find_map(|member| member.registry.as_deref());
+    let is_offered = dev::offer(&all, registry, "", None);
+    let at = if is_offered { String::new() } else { format!(" --bootstrap-server {all}") };
     let registry = registry.map(|url| format!("schema registry: {url}\n")).unwrap_or_default();
     format!(
         "\
@@ -335,10 +336,10 @@ vltava is running: {all}
 {console}{registry}{nodes}data and logs: {}
 {COMMANDS}
 connect any Kafka client, or copy these to another terminal:
-  {program} cluster status {at}
-  {program} topics {at} --create --topic hello
-  echo world | {program} console-producer {at} --topic hello
-  {program} console-consumer {at} --topic hello --from-beginning
+  {program} cluster status{at}
+  {program} topics{at} --create --topic hello
+  echo world | {program} console-producer{at} --topic hello
+  {program} console-consumer{at} --topic hello --from-beginning
 ",
         home(&options.dir).display()
     )

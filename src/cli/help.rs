@@ -107,21 +107,25 @@ const CONFIG_DOCS: Program = Program::new("docs", "Prints the reference of all s
     ]);
 
 pub(super) const STATUS: Program = Program::new("vltava status",
-    "Says whether a node is healthy, and shows each actor: its state, its restarts, and its work.")
+    "Says whether a node is healthy, and ends with 1 if it is not.")
     .examples(&[
         ("The node of a configuration", "vltava status --config config/server.properties"),
         ("For a program", "vltava status --address localhost:9404 --json"),
     ])
     .options(&[
         ("Node", &[
-            opt("--address HOST:PORT", "Its metrics.prometheus.listener. (default: 127.0.0.1:9404)"),
+            opt("--address HOST:PORT", "Its metrics.prometheus.listener. (default: that of 'vltava dev', or 127.0.0.1:9404)"),
             opt("--config -c FILE", "Its server.properties, which has that address."),
         ]),
         ("Cluster", &[
             opt("--bootstrap-server -b HOST:PORT",
-                "Run 'vltava cluster status' instead, with its options. So does --profile.").ignores_variables(),
+                "Run 'vltava cluster status' instead, with its options. So do --profile, VLTAVA_PROFILE and \
+                 VLTAVA_BOOTSTRAP_SERVER, unless a node is named.").ignores_variables(),
         ]),
-        ("Output", &[opt("--json", "Print the actors as JSON.")]),
+        ("Output", &[
+            opt("--actors", "Also show each actor: its state, its restarts, and its work."),
+            opt("--json", "Print only the actors, as JSON."),
+        ]),
     ]);
 
 const NODE_FILE: Opt = opt("--config -c FILE", "The node's server.properties, which names its directories.").required();
@@ -258,9 +262,9 @@ pub(super) const SIM: Program = Program::new("vltava sim",
             runs without findings.");
 
 pub(super) const COMPLETIONS: Program = Program::new("vltava completions",
-    "Prints a script by which a shell completes commands and their options.")
+    "Prints a script by which a shell completes commands, options, profiles, topics and groups.")
     .examples(&[
-        ("For a file that ~/.bashrc reads", "vltava completions bash"),
+        ("For ~/.local/share/bash-completion/completions/vltava", "vltava completions bash"),
         ("For ~/.config/fish/completions/vltava.fish", "vltava completions fish"),
     ])
     .arguments("bash|zsh|fish", &[]);

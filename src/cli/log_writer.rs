@@ -3,12 +3,15 @@
 use std::io::{self, IsTerminal, Write};
 
 use tracing::Metadata;
-use tracing_subscriber::fmt::MakeWriter;
+use tracing_subscriber::field::RecordFields;
+use tracing_subscriber::fmt::format::{DefaultFields, Writer};
+use tracing_subscriber::fmt::{FormatFields, MakeWriter};
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{EnvFilter, fmt, reload};
 
 use super::log_names;
+use vltava_protocol::text::OnOneLine;
 use vltava_runtime::logging;
 
 /// Starts logging to standard error, filtered by `RUST_LOG` or else by `log`. `as_json` selects JSON lines.
@@ -18,7 +21,7 @@ pub(super) fn start_logging(log: &str, as_json: bool) {
     let (filter, handle) = reload::Layer::new(filter_of(&base));
     let no_color = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
     let colors = io::stderr().is_terminal() && !no_color;
-    let text = || fmt::layer().with_ansi(colors).with_writer(StandardError);
+    let text = || fmt::layer().fmt_fields(Escaped).with_ansi(colors).with_writer(StandardError);
     let json = || fmt::layer().json().flatten_event(true).with_writer(StandardError);
     let layers = tracing_subscriber::registry()
         .with(filter)
@@ -35,6 +38,17 @@ pub(super) fn start_logging(log: &str, as_json: bool) {
 
 fn filter_of(directives: &str) -> EnvFilter {
     EnvFilter::new(log_names::for_targets(directives))
+}
+
+/// Prints the message and the fields of an event on one line: clients choose the names of groups and of much else.
+struct Escaped;
+
+impl<'w> FormatFields<'w> for Escaped {
+    fn format_fields<R: RecordFields>(&self, mut out: Writer<'w>, fields: R) -> std::fmt::Result {
+        let mut text = String::new();
+        DefaultFields::new().format_fields(Writer::new(&mut text), fields)?;
+        write!(out, "{}", OnOneLine(&text))
+    }
 }
 
 /// Creates a `LineWriter` to standard error for each log line.

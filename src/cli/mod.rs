@@ -33,6 +33,7 @@ mod strimzi;
 #[cfg(test)]
 mod tests;
 
+use vltava_protocol::text::did_you_mean;
 use vltava_tools::clients::client_config;
 use vltava_tools::help::Program;
 use vltava_tools::{Command, TOOLS, argparse, complain, releases, say, tool};
@@ -48,7 +49,7 @@ the server
   container                        run a node from a container's variables, as Kafka's images do
   kubernetes STEP                  run a node or a Job of the Helm chart
   config check FILE                find what will go wrong before a node starts; config docs explains all settings
-  status                           say whether a running node is healthy, and show its actors
+  status                           say whether a node is healthy, or the cluster that a profile names
   cluster status                   show whether a cluster is healthy, and which partitions have problems
   drain NODE                       move leaderships, and perhaps replicas, away from a broker before it is stopped
   rebalance                        plan and carry out moves for brokers added, removed or loaded unevenly
@@ -63,6 +64,7 @@ the server
   storage …                        format and inspect log directories
   master-keys …                    make, wrap and check the master keys for encryption at rest
   backup, restore                  save topics, offsets and settings to a directory or a bucket, and bring them back
+  profiles …                       create, list and test the files that name a cluster and a login
   sim                              simulate clusters with faults, and look for what goes wrong
 
 Kafka's tools, with their options and output
@@ -77,7 +79,7 @@ Console producers and consumers with a schema
   avro-console-producer  protobuf-console-producer  json-schema-console-producer
   avro-console-consumer  protobuf-console-consumer  json-schema-console-consumer
 
-A tool finds its cluster by -b HOST:PORT, --profile NAME, VLTAVA_PROFILE or VLTAVA_BOOTSTRAP_SERVER.
+A tool finds its cluster by -b HOST:PORT, --profile NAME, VLTAVA_PROFILE, VLTAVA_BOOTSTRAP_SERVER or a running 'vltava dev'.
 
   completions bash|zsh|fish        print a script by which a shell completes all of these
   man DIR                          write the manual pages into DIR
@@ -144,7 +146,7 @@ fn help_of(words: &[String]) -> Option<String> {
 
 fn dispatch(command: &str, arguments: &[String]) -> i32 {
     if let Some((_, run)) = commands().find(|(name, _)| *name == command) {
-        return run(arguments);
+        return vltava_tools::exit_code(run(arguments));
     }
     match command {
         "--version" | "version" => {
@@ -157,18 +159,25 @@ fn dispatch(command: &str, arguments: &[String]) -> i32 {
                 say(&text);
                 0
             }
-            None => {
-                if let Some(word) = arguments.first() {
-                    complain(&format!("vltava: there is no help for '{word}'\n\n"));
-                }
-                usage(0)
-            }
+            None => arguments.first().map_or_else(|| usage(0), |word| unknown(word)),
         },
-        other => replacements::print(other).unwrap_or_else(|| {
-            complain(&format!("vltava: there is no command '{other}'\n\n"));
-            usage(2)
-        }),
+        other => replacements::print(other).unwrap_or_else(|| unknown(other)),
     }
+}
+
+/// Says that there is no such command, and which one may be meant.
+fn unknown(word: &str) -> i32 {
+    let bare = word.trim_start_matches("kafka-").trim_end_matches(".sh");
+    let bare = if bare == "produce" || bare == "consume" { &format!("{bare}r") } else { bare };
+    let mut names = commands().map(|(name, _)| *name);
+    let meant = match names.find(|name| name.strip_prefix("console-") == Some(bare)) {
+        Some(name) => format!(" Did you mean {name}?"),
+        None => did_you_mean(bare, commands().map(|(name, _)| *name)),
+    };
+    complain(&format!(
+        "vltava: there is no command '{word}'.{meant}\n'vltava help' lists all commands.\n"
+    ));
+    2
 }
 
 fn usage(code: i32) -> i32 {

@@ -154,7 +154,8 @@ fn with_accepted_secret_id<T>(mut load: impl FnMut() -> Result<T, Error>) -> Res
 
 /// The variables of the environment.
 ///
-/// # Errors A variable that may hold a setting is not UTF-8. Other non-UTF-8 variables are skipped.
+/// # Errors
+/// A variable that may hold a setting is not UTF-8. Other non-UTF-8 variables are skipped.
 pub(super) fn variables() -> Result<BTreeMap<String, String>, Error> {
     text_of(std::env::vars_os())
 }
@@ -196,7 +197,7 @@ mod tests {
             ("", "the server.properties of the node is missing"),
             ("f g", "one file only, not 'g' too"),
             ("-daemon f", "run it under systemd instead of -daemon"),
-            ("--port 5 f", "unrecognized arguments: '--port'"),
+            ("--port 5 f", "There is no option --port."),
         ] {
             match parse(&words(line)) {
                 Err(Stop::Wrong(wrong)) => assert_eq!(wrong.message, says),

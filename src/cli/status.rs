@@ -1,4 +1,5 @@
-//! `vltava status`: whether a running node is healthy, and the states of its actors, from its endpoint for monitoring.
+//! `vltava status`: whether a running node is healthy, from its endpoint for monitoring. If a cluster is chosen and
+//! no node, it is `vltava cluster status`.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -12,6 +13,7 @@ use vltava_config::Sources;
 use vltava_network::http::{Endpoint, Message, Response, Url};
 use vltava_protocol::collect::CollectMap;
 use vltava_protocol::types::{Address, host_port};
+use vltava_tools::profiles;
 
 /// The setting that enables a node's monitoring endpoint.
 const KEY: &str = "metrics.prometheus.listener";
@@ -27,6 +29,7 @@ struct Options {
     address: Option<String>,
     config: Option<PathBuf>,
     json: bool,
+    actors: bool,
 }
 
 /// Prints the status and returns the exit code.
@@ -35,24 +38,28 @@ pub(super) fn run(arguments: &[String]) -> i32 {
         say(&STATUS.help().to_string());
         return 0;
     }
-    let names_cluster = |argument: &String| {
-        let name = argument.split('=').next().unwrap_or_default();
-        ["-b", "--bootstrap-server", "--profile"].contains(&name)
+    let has = |names: &[&str]| {
+        arguments.iter().any(|it| names.contains(&it.split('=').next().unwrap_or(it)))
     };
-    if arguments.iter().any(names_cluster) {
+    let of_dev = profiles::dev::offered();
+    let is_implied = profiles::is_chosen() || of_dev == Some(None) && arguments.is_empty();
+    if has(&["-b", "--bootstrap-server", "--profile"])
+        || is_implied && !has(&["--address", "--config", "-c"])
+    {
         return super::dispatch("cluster", &[&["status".to_owned()], arguments].concat());
     }
     let options = match parse(arguments) {
-        Ok(options) => options,
+        Ok(options) if options.config.is_some() => options,
+        Ok(options) => Options { address: options.address.or(of_dev.flatten()), ..options },
         Err(why) => {
             complain(&format!("vltava status: {why}\n{}", STATUS.help().usage()));
             return 2;
         }
     };
-    match address(&options).and_then(|address| report(&address, options.json)) {
-        Ok(status) => {
+    match address(&options).and_then(|address| report(&address, &options)) {
+        Ok((status, is_healthy)) => {
             say(&status);
-            0
+            i32::from(!is_healthy)
         }
         Err(why) => {
             complain(&format!("vltava status: {why}\n"));
@@ -76,6 +83,7 @@ fn parse(arguments: &[String]) -> Result<Options, String> {
             "--address" => options.address = Some(value()?),
             "--config" | "-c" => options.config = Some(value()?.into()),
             "--json" => options.json = true,
+            "--actors" => options.actors = true,
             other => return Err(format!("there is no option {other}")),
         }
     }
@@ -117,10 +125,11 @@ fn reachable(listener: &str) -> Result<String, String> {
     }
 }
 
-fn report(address: &str, json: bool) -> Result<String, String> {
+/// The text to print, and whether the command succeeds.
+fn report(address: &str, options: &Options) -> Result<(String, bool), String> {
     let actors = fetch(address, "/status", true)?;
-    if json {
-        return Ok(actors);
+    if options.json {
+        return Ok((actors, true));
     }
     let mut causes = Vec::new();
     for path in ["/healthz", "/readyz"] {
@@ -135,11 +144,15 @@ fn report(address: &str, json: bool) -> Result<String, String> {
         }
     }
     let actors = serde_json::from_str(&actors).unwrap_or_default();
-    Ok(format!("{}\n{}", verdict(address, causes, &actors), fetch(address, "/status", false)?))
+    let (mut text, is_healthy) = verdict(address, causes, &actors);
+    if options.actors {
+        text += &format!("\n{}", fetch(address, "/status", false)?);
+    }
+    Ok((text, is_healthy))
 }
 
 /// The first lines: whether the node is healthy, and the `causes` and the offline actors if it is not.
-fn verdict(address: &str, mut causes: Vec<String>, actors: &Value) -> String {
+fn verdict(address: &str, mut causes: Vec<String>, actors: &Value) -> (String, bool) {
     let (mut open, mut restarts) = (vec![actors], 0);
     while let Some(actor) = open.pop() {
         if actor["state"] == "offline" {
@@ -148,13 +161,14 @@ fn verdict(address: &str, mut causes: Vec<String>, actors: &Value) -> String {
         restarts += actor["restarts"].as_u64().unwrap_or(0);
         open.extend(actor["children"].as_array().into_iter().flatten());
     }
-    let state = if causes.is_empty() { "healthy" } else { "not healthy" };
+    let is_healthy = causes.is_empty();
+    let state = if is_healthy { "healthy" } else { "not healthy" };
     let restarts = match restarts {
         0 => String::new(),
         count => format!(" Restarts of actors: {count}."),
     };
     let causes: String = causes.iter().flat_map(|cause| ["  ", cause, "\n"]).collect();
-    format!("The node at {address} is {state}.{restarts}\n{causes}")
+    (format!("The node at {address} is {state}.{restarts}\n{causes}"), is_healthy)
 }
 
 fn fetch(address: &str, path: &str, json: bool) -> Result<String, String> {
@@ -203,7 +217,7 @@ mod tests {
         let child = serde_json::json!({"name": "cleaner", "state": "offline", "restarts": 5});
         let tree = serde_json::json!({"name": "node", "state": "running", "children": [child]});
         assert_eq!(
-            verdict("a:1", vec!["a disk is full".to_owned()], &tree),
+            verdict("a:1", vec!["a disk is full".to_owned()], &tree).0,
             "The node at a:1 is not healthy. Restarts of actors: 5.\n  a disk is full\n  the actor cleaner is offline\n"
         );
     }

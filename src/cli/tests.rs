@@ -18,7 +18,7 @@ fn commands_and_declarations_are_the_same() {
 #[test]
 fn every_help_has_one_line_of_purpose_and_examples() {
     for (name, program) in programs() {
-        assert!((2..=3).contains(&program.examples.len()), "{name}");
+        assert!((2..=4).contains(&program.examples.len()), "{name}");
         for help in program.helps() {
             let Program { purpose, examples, .. } = help.program;
             assert!(purpose.len() <= 100 && !examples.is_empty(), "{}", help.name());

@@ -139,6 +139,11 @@ impl Cluster {
         Self { deadline, ..self }
     }
 
+    /// The addresses that the client has begun with.
+    pub fn bootstrap(&self) -> &[String] {
+        &self.bootstrap
+    }
+
     /// The time limit of retries.
     pub fn deadline(&self) -> Duration {
         self.deadline
@@ -276,7 +281,7 @@ impl Cluster {
 
     /// Sends a request to these nodes of the latest metadata, all at once. Each has `limit` to connect and to answer.
     /// The connections to those that fail are closed, so that later requests go to the others.
-    pub async fn ask_each<R: Request>(
+    pub(crate) async fn ask_each<R: Request>(
         &mut self,
         ids: &[NodeId],
         request: &R,
@@ -501,7 +506,16 @@ impl Cluster {
     ) -> Result<T, ClientError> {
         let mut pause = Pause::until(self.deadline);
         loop {
-            match attempt(self).await {
+            let outcome = attempt(self).await;
+            // A listener that wants a login accepts the connection, and closes it at the first request.
+            if let (Err(error @ ClientError::Disconnected(_)), Some(report)) =
+                (&outcome, &self.report_unreachable)
+                && self.nodes.is_empty()
+                && self.unreachable.insert(String::new())
+            {
+                report(-1, &self.bootstrap.join(","), error);
+            }
+            match outcome {
                 Err(error) if error.is_retriable() && pause.again().await => {}
                 other => return other,
             }

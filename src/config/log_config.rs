@@ -380,7 +380,12 @@ fn from_broker(broker: &Config, synonyms: &[TopicSynonym]) -> Option<Value> {
 /// Checks a topic's settings as far as that is possible without a broker.
 pub fn validate_topic_values(overrides: &BTreeMap<String, String>) -> Result<(), String> {
     if let Some(unknown) = overrides.keys().find(|name| keys::find(TOPIC, name).is_none()) {
-        return Err(format!("Unknown topic config name: {unknown}"));
+        // A broker's setting, such as `log.retention.hours`, is a common guess.
+        let guess =
+            unknown.trim_start_matches("log.").replace("hours", "ms").replace("minutes", "ms");
+        let meant = vltava_protocol::text::did_you_mean(&guess, TOPIC.iter().map(|key| key.name));
+        let stop = if meant.is_empty() { "" } else { "." };
+        return Err(format!("Unknown topic config name: {unknown}{stop}{meant}"));
     }
     for (name, text) in overrides {
         if let Some(key) = keys::find(TOPIC, name) {

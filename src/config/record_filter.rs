@@ -121,7 +121,8 @@ pub struct FilterSyntaxError {
 impl RecordFilter {
     /// Parses a filter; none if the text is blank.
     ///
-    /// # Errors The first syntax error in the filter.
+    /// # Errors
+    /// The first syntax error in the filter.
     pub fn parse(text: &str) -> Result<Option<Self>, FilterSyntaxError> {
         if text.len() > LENGTH_MAX {
             return Err(FilterSyntaxError { place: LENGTH_MAX, why: "the condition is too long" });

@@ -48,6 +48,7 @@ impl Answers {
 
 /// One replica in an election.
 #[derive(Clone, Copy, Debug)]
+#[doc(alias = "UncleanRecoveryManager")]
 pub(crate) struct Candidate {
     pub(crate) id: NodeId,
     /// None until its broker has answered.

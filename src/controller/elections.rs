@@ -47,6 +47,7 @@ pub(crate) struct Rules {
 }
 
 /// A change under construction: the current partition, and its new state.
+#[doc(alias = "PartitionChangeBuilder")]
 pub(crate) struct Change<'a> {
     id: TopicIdPartition,
     partition: &'a PartitionRegistration,

@@ -90,6 +90,7 @@ impl Settings {
 
 /// The active controller's state.
 #[derive(Debug)]
+#[doc(alias("QuorumController", "ReplicationControlManager", "ClusterControlManager"))]
 pub struct Machine {
     pub(crate) settings: Settings,
     /// The node's configuration, including the dynamic settings of brokers.

@@ -147,6 +147,7 @@ impl Group {
 }
 
 /// The groups of one shard, and their offsets.
+#[doc(alias("GroupMetadataManager", "GroupCoordinatorShard"))]
 pub struct GroupMachine {
     pub(super) settings: GroupSettings,
     settings_now: Option<SettingsNow<GroupSettings>>,

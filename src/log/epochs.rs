@@ -33,6 +33,7 @@ pub struct EpochEntry {
 
 /// The leader epochs of all records of a log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[doc(alias = "LeaderEpochFileCache")]
 pub struct Epochs {
     entries: Vec<EpochEntry>,
 }

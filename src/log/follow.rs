@@ -90,7 +90,8 @@ impl Log {
     /// show where an epoch began, and a leader that assumes too late a start lets a follower keep records of the
     /// previous epoch.
     ///
-    /// # Errors If the leader epoch file cannot be written.
+    /// # Errors
+    /// If the leader epoch file cannot be written.
     pub fn adopt_epochs(&mut self, adopted: Epochs) -> Result<(), Error> {
         let before = self.view.epochs();
         if adopted == before {

@@ -99,7 +99,8 @@ impl LogDir {
     /// Writes one byte through to the disk. After the first time that needs no new block, and so does not wait for the
     /// file system's journal, behind all other files' data.
     ///
-    /// # Errors I/O errors of the disk.
+    /// # Errors
+    /// I/O errors of the disk.
     pub fn probe(&self, files: &dyn Files) -> io::Result<()> {
         let path = self.path.join(PROBE);
         let file = match files.open(&path) {

@@ -11,6 +11,15 @@ use crate::manager::LogManager;
 /// The name of the file, in each log directory.
 pub const FILE: &str = ".producer-ids";
 
+/// Each recovery of the controllers begins at a multiple of this that is its own.
+const RECOVERY_IDS: i64 = 1_000_000_000;
+
+/// Whether two ids come from different recoveries. Then the lower one is no sign of old metadata: a node may have been
+/// in a quorum that the operator has given up.
+pub const fn are_of_different_recoveries(one: i64, other: i64) -> bool {
+    one >= RECOVERY_IDS && other >= RECOVERY_IDS && one / RECOVERY_IDS != other / RECOVERY_IDS
+}
+
 impl LogManager {
     /// The highest number in the files, and the file that has it. A damaged file counts as missing. Reads the disks.
     pub fn used_producer_ids(&self) -> Option<(i64, PathBuf)> {
@@ -29,7 +38,8 @@ impl LogManager {
     pub fn note_used_producer_ids(&self, log_dir: usize, next: i64) {
         let dir = &self.dirs()[log_dir];
         let _writing = dir.writing.lock();
-        if self.used_producer_ids_in(log_dir).is_none_or(|(known, _)| known < next) {
+        let is_outdated = |known| known < next || are_of_different_recoveries(known, next);
+        if self.used_producer_ids_in(log_dir).is_none_or(|(known, _)| is_outdated(known)) {
             let (path, text) = (dir.path().join(FILE), format!("{next}\n"));
             if let Err(error) = replace(&**self.files(), &path, text.as_bytes(), Durability::All) {
                 tracing::warn!(path = %path.display(), %error, "cannot store the producer ids in use");

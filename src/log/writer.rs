@@ -55,6 +55,7 @@ pub(super) struct Deletion {
 
 /// The log of one partition.
 #[derive(Debug)]
+#[doc(alias("UnifiedLog", "LocalLog"))]
 pub struct Log {
     pub(super) topic_partition: TopicPartition,
     pub(super) place: Arc<Place>,

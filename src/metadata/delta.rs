@@ -36,6 +36,7 @@ pub const NO_LEADER_CHANGE: NodeId = -2;
 
 /// An image with records applied to it.
 #[derive(Clone, Debug)]
+#[doc(alias = "MetadataDelta")]
 pub struct Delta {
     /// The image before the records were applied. It tells which deleted topics existed before.
     base: Image,

@@ -78,6 +78,7 @@ impl FeaturesImage {
 
 /// The cluster's metadata at one offset of the metadata log. A clone of it, or of a part, costs next to nothing.
 #[derive(Clone, PartialEq, Debug, Default)]
+#[doc(alias("MetadataImage", "MetadataCache"))]
 pub struct Image {
     /// The position in the metadata log.
     pub provenance: Provenance,

@@ -151,7 +151,7 @@ const QUEUES: Ability = Ability {
 pub const RECOVERY: Ability = Ability {
     name: "recovery",
     feature: feature::RECOVERY,
-    lacked_by: "Apache Kafka, or Vltava up to 568dc3d6",
+    lacked_by: "Apache Kafka, or Vltava 0.1.0",
     usage: Usage::Automatic,
     rule: Rule::FallsBack,
     harm: "reports no log ends, so its partitions may elect a worse copy, and keeps no records that it cuts",
@@ -162,7 +162,7 @@ pub const RECOVERY: Ability = Ability {
 pub const UNDO: Ability = Ability {
     name: "undo",
     feature: feature::UNDO,
-    lacked_by: "Apache Kafka, or Vltava up to 568dc3d6",
+    lacked_by: "Apache Kafka, or Vltava 0.1.0",
     usage: Usage::Automatic,
     rule: Rule::FallsBack,
     harm: "keeps nothing for `vltava undo`, and as the active controller records no act",
@@ -173,7 +173,7 @@ pub const UNDO: Ability = Ability {
 pub const STREAM: Ability = Ability {
     name: "stream",
     feature: feature::STREAM,
-    lacked_by: "Apache Kafka, or Vltava up to 568dc3d6",
+    lacked_by: "Apache Kafka, or Vltava 0.1.0",
     usage: Usage::Automatic,
     rule: Rule::FallsBack,
     harm: "replicates with one fetch at a time, which is slower over a distance",

@@ -49,7 +49,10 @@ pub fn deleted(image: &Image, id: TopicId) -> Option<(Topic, Act)> {
 }
 
 /// The deleted topics that had a setting, each with its act.
-pub fn deleted_with<'a>(image: &'a Image, setting: &'a str) -> impl Iterator<Item = (Topic, Act)> {
+pub(crate) fn deleted_with<'a>(
+    image: &'a Image,
+    setting: &'a str,
+) -> impl Iterator<Item = (Topic, Act)> {
     // Most acts need not be decoded.
     let named = image
         .configs

@@ -68,7 +68,8 @@ impl Node {
 
     /// Stops the node gracefully.
     ///
-    /// # Errors A part of the node has failed.
+    /// # Errors
+    /// A part of the node has failed.
     pub async fn shut_down(self) -> Result<(), Error> {
         match self.end {
             Some(end) => shut_down(&self.parts, &self.root, end).await,

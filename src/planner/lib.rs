@@ -16,7 +16,9 @@
 //! # Other files
 //!
 //! * `leaders.rs` spreads leaders.
+//! * `factors.rs` adds replicas.
 
+pub mod factors;
 pub mod layout;
 mod leaders;
 pub mod placement;

@@ -41,6 +41,12 @@ pub mod java;
 // Bytes as text: files that people have saved, and hexadecimal.
 pub mod encoding;
 
+/// Text for people and from people.
+pub mod text;
+
+/// The search for a field of JSON.
+pub mod field;
+
 // The encoding of certificates, of keys, and of Kerberos.
 pub mod der;
 

@@ -123,6 +123,7 @@ impl Default for QuotaSettings {
 
 /// All quotas of a node.
 #[derive(Debug)]
+#[doc(alias = "ClientQuotaManager")]
 pub struct Quotas {
     /// The windows of rates, and the size of buckets.
     shape: Shape,

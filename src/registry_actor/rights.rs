@@ -18,13 +18,14 @@ use vltava_metadata::{Image, masks};
 use vltava_network::http::Job;
 use vltava_observers::audit::Event;
 use vltava_protocol::acl::tag_resource;
+use vltava_protocol::text::OnOneLine;
 use vltava_registry::{Need, Rights, TopicMasks};
 use vltava_requests::api::authorize::{AUDIT, host_of};
 use vltava_requests::api::context::Context;
 use vltava_requests::api::masks::strategies;
 use vltava_security::authorizer::{Action, Authorizer, Rule, Subject};
 use vltava_security::groups::Membership;
-use vltava_security::vocabulary::{CLUSTER_NAME, OnOneLine, Operation, ResourceType};
+use vltava_security::vocabulary::{CLUSTER_NAME, Operation, ResourceType};
 
 /// The rights of one request's sender.
 pub(crate) struct Acls<'a> {

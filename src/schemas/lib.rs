@@ -30,6 +30,7 @@ pub mod masking;
 mod mismatch;
 mod protobuf;
 mod record_names;
+mod sample;
 mod spelling;
 #[cfg(test)]
 mod tests;
@@ -306,6 +307,15 @@ impl Schema {
         match &self.0 {
             Parsed::Json(schema) => schema.grown_bytes_max(),
             _ => 0,
+        }
+    }
+
+    /// A record with all fields; for Protobuf, of the message at `indexes`. None if it would have no end.
+    pub(crate) fn sample(&self, indexes: &[i32]) -> Option<Value> {
+        match &self.0 {
+            Parsed::Avro(schema) => schema.sample(),
+            Parsed::Protobuf(schema) => schema.sample(indexes),
+            Parsed::Json(schema) => schema.sample(),
         }
     }
 

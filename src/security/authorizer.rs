@@ -20,13 +20,14 @@ use std::fmt;
 use crate::cidr;
 use crate::groups::Membership;
 use crate::vocabulary::{
-    OnOneLine, Operation, PermissionType, ResourceType, WILDCARD, WILDCARD_PRINCIPAL, bits,
+    Operation, PermissionType, ResourceType, WILDCARD, WILDCARD_PRINCIPAL, bits,
 };
 use vltava_config::Config;
 use vltava_metadata::Image;
 use vltava_metadata::acls::{AclsImage, Patterns, Rules};
 use vltava_protocol::acl::{Acl, TAGS};
 use vltava_protocol::principal::Principal;
+use vltava_protocol::text::OnOneLine;
 
 /// The principal that sends a request, and its host.
 #[derive(Clone, Copy, Debug)]
@@ -136,6 +137,7 @@ impl fmt::Display for Shown<'_> {
 
 /// The authorizer's configuration.
 #[derive(Clone, Debug, Default)]
+#[doc(alias = "StandardAuthorizer")]
 pub struct Authorizer {
     super_users: BTreeSet<String>,
     allow_everyone_if_no_acl_found: bool,

@@ -1,23 +1,7 @@
 //! The constants of access control and their numbers in the protocol: kinds of resources, patterns, operations,
 //! permissions. Decides nothing.
 
-use std::fmt::{self, Write};
-
 use vltava_protocol::acl::Acl;
-
-/// Prints a name that a client chose on one line of a log. Control characters are escaped, so that no name can forge a
-/// line.
-#[derive(Clone, Copy, Debug)]
-pub struct OnOneLine<'a>(pub &'a str);
-
-impl fmt::Display for OnOneLine<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.chars().try_for_each(|c| match c.is_control() {
-            true => write!(f, "{}", c.escape_default()),
-            false => f.write_char(c),
-        })
-    }
-}
 
 macro_rules! words {
     ($(#[$doc:meta])* $type:ident { $($variant:ident = $code:literal, $name:literal, $spelled:literal;)* }) => {

@@ -42,14 +42,16 @@ pub struct Finding {
 
 /// Carries out one run, and returns how often things have happened in it.
 ///
-/// # Errors The violated invariants.
+/// # Errors
+/// The violated invariants.
 pub fn run(plan: Plan) -> Result<Counts, Finding> {
     follow(plan, Course::draw(plan.seed, plan.steps))
 }
 
 /// Like `run`, with one more client, which deletes topics and records, and undoes that.
 ///
-/// # Errors The violated invariants.
+/// # Errors
+/// The violated invariants.
 pub fn run_undo(plan: Plan) -> Result<Counts, Finding> {
     let mut course = Course::draw(plan.seed, plan.steps);
     course.features.undo = true;
@@ -58,7 +60,8 @@ pub fn run_undo(plan: Plan) -> Result<Counts, Finding> {
 
 /// Like `run`, for a short run with one disaster. It takes no random steps.
 ///
-/// # Errors The violated invariants.
+/// # Errors
+/// The violated invariants.
 pub fn run_disaster(plan: Plan) -> Result<Counts, Finding> {
     watch(plan, async move |event_log: EventLog| {
         Disaster::new(plan.seed, event_log).live().await;
@@ -67,7 +70,8 @@ pub fn run_disaster(plan: Plan) -> Result<Counts, Finding> {
 
 /// Like `run`, for a run with two clusters that mirror a topic.
 ///
-/// # Errors The violated invariants.
+/// # Errors
+/// The violated invariants.
 pub fn run_mirrors(plan: Plan) -> Result<Counts, Finding> {
     watch(plan, async move |event_log: EventLog| {
         Regions::new(plan.seed, plan.steps, event_log).live().await;

@@ -214,7 +214,7 @@ impl ProgressTable {
 pub(super) fn of_node(tier: &Tier) -> Vec<Family> {
     let store = tier.storage.statistics();
     let gauges = [
-        ("vltava_remote_troubles", "Kinds of problems that `vltava status` reports about tiered storage.", tier.problems().len() as u64),
+        ("vltava_remote_troubles", "Kinds of problems that `vltava status --actors` reports about tiered storage.", tier.problems().len() as u64),
         ("vltava_remote_cache_memory_bytes", "Bytes of remote segments in the memory cache.", store.memory_bytes),
         ("vltava_remote_cache_disk_bytes", "Bytes of remote segments in the disk cache.", store.disk_bytes),
         ("vltava_remote_downloads_running", "Downloads from remote storage that are running.", store.downloads_running),

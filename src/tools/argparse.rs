@@ -5,8 +5,9 @@
 use std::collections::BTreeMap;
 
 use crate::help::{Help, Opt, Program, Takes};
-use crate::profiles;
+use crate::{amounts, profiles};
 use vltava_protocol::java;
+use vltava_protocol::text::did_you_mean;
 
 /// A valid command line.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -74,24 +75,28 @@ impl Stop {
 #[derive(Debug, PartialEq, Eq)]
 pub struct Complaint {
     program: &'static str,
-    usage: String,
+    /// The line that leads to the help; empty if the message has the remedy.
+    hint: String,
     /// The description of the error.
     pub message: String,
 }
 
 impl Complaint {
-    /// The usage and the message, as most tools print them.
+    /// The lines to print.
     pub fn text(&self) -> String {
-        format!("{}{}: error: {}\n", self.usage, self.program, self.message)
+        format!("{}: error: {}\n{}", self.program, self.message, self.hint)
     }
 }
 
 impl Help<'_> {
-    /// The error with this command's usage, or the whole help if there is no message.
+    /// The error with the way to this command's help, or the whole help if there is no message.
     fn stop(&self, message: Option<String>) -> Stop {
         let program = self.parent.unwrap_or(self.program).name;
         match message {
-            Some(message) => Stop::Wrong(Complaint { program, usage: self.usage(), message }),
+            Some(message) => {
+                let hint = format!("'{} --help' has examples.\n", self.name());
+                Stop::Wrong(Complaint { program, hint, message })
+            }
             None => Stop::Help(self.to_string()),
         }
     }
@@ -103,11 +108,13 @@ impl Program {
         let mut reading = Reading { program: self, args: args.iter(), parsed: Parsed::default() };
         let word = reading.run().map_err(|why| self.help().stop(why))?;
         if !self.commands.is_empty() {
-            let word = word.ok_or_else(|| self.wrong("too few arguments"))?;
+            let names = Vec::from_iter(self.verbs());
+            let choose = format!("Choose one of {}.", names.join(", "));
+            let word =
+                word.ok_or_else(|| self.wrong(format!("The command is missing. {choose}")))?;
             let Some(help) = self.command(&word) else {
-                let names = self.commands.iter().map(|command| format!("'{}'", command.name));
-                let names = names.collect::<Vec<_>>().join(", ");
-                return Err(self.wrong(format!("invalid choice: '{word}' (choose from {names})")));
+                let meant = did_you_mean(&word, names);
+                return Err(self.wrong(format!("There is no command '{word}'.{meant} {choose}")));
             };
             reading.parsed.command = help.program.name;
             reading.program = help.program;
@@ -126,7 +133,7 @@ impl Program {
         let argument = parsed.arguments.first().cloned();
         let verb = argument.as_deref().unwrap_or(parsed.command);
         profiles::complete(part, verb, parsed).map(drop).map_err(|message| {
-            Stop::Wrong(Complaint { program: self.name, usage: String::new(), message })
+            Stop::Wrong(Complaint { program: self.name, hint: String::new(), message })
         })
     }
 
@@ -149,20 +156,17 @@ impl Program {
         self.help().stop(Some(message.into()))
     }
 
-    /// The value of an option as a number. `kind` is Java's name of its type.
+    /// The value of an option as a number.
     pub fn number<N: std::str::FromStr>(
         &self,
         parsed: &Parsed,
         name: &str,
-        kind: &str,
     ) -> Result<Option<N>, Stop> {
         let Some(text) = parsed.value(name) else { return Ok(None) };
         java::parse_integer(text).map(Some).ok_or_else(|| {
             let help = self.command(parsed.command).unwrap_or(self.help());
             let title = help.program.option(name).map_or(name.to_owned(), Opt::title);
-            help.stop(Some(
-                format!("argument {title}: could not convert '{text}' to {kind} (For input string: \"{text}\")"),
-            ))
+            help.stop(Some(format!("{title} needs a whole number in its range, not '{text}'.")))
         })
     }
 }
@@ -185,11 +189,11 @@ impl Reading<'_> {
                     return Ok(Some(arg.clone()));
                 }
                 if self.program.operands.is_empty() {
-                    return Err(unrecognized(arg));
+                    return Err(Some(format!("'{arg}' follows no option.")));
                 }
                 self.parsed.arguments.push(arg.clone());
             } else if let Some(long) = arg.strip_prefix("--") {
-                self.long(arg, long)?;
+                self.long(long)?;
             } else {
                 self.short(arg)?;
             }
@@ -199,6 +203,9 @@ impl Reading<'_> {
 
     /// Checks that required options were given. As in argparse4j, the last one declared is reported first.
     fn check(&self) -> Read<()> {
+        if profiles::lacks_cluster(self.program, &self.parsed) {
+            return Err(Some(profiles::NO_CLUSTER.to_owned()));
+        }
         let mut missing = self.program.requirements();
         missing.retain(|choices| !choices.iter().any(|option| self.parsed.has(option.name())));
         if let Some(alone) = missing.iter().rfind(|choices| choices.len() == 1) {
@@ -209,7 +216,7 @@ impl Reading<'_> {
         Err(Some(format!("one of the arguments {} is required", titles.join(" "))))
     }
 
-    fn long(&mut self, arg: &str, long: &str) -> Read<()> {
+    fn long(&mut self, long: &str) -> Read<()> {
         let (name, value) = match long.split_once('=') {
             Some((name, value)) => (name, Some(value)),
             None => (long, None),
@@ -219,7 +226,7 @@ impl Reading<'_> {
         match self.program.flag(&name).or(abbreviated) {
             Some(option) if option.name() == "help" => Err(None),
             Some(option) => self.give(option, value),
-            None => Err(unrecognized(arg)),
+            None => Err(Some(self.program.unknown_option(&name))),
         }
     }
 
@@ -227,7 +234,7 @@ impl Reading<'_> {
         let letters = arg.trim_start_matches('-');
         for (at, letter) in letters.char_indices() {
             let Some(option) = self.program.flag(&format!("-{letter}")) else {
-                return Err(unrecognized(arg));
+                return Err(Some(self.program.unknown_option(arg)));
             };
             match option.takes() {
                 _ if option.name() == "help" => return Err(None),
@@ -274,6 +281,9 @@ impl Reading<'_> {
                 values.extend(more);
             }
         }
+        if let Some(last) = values.pop() {
+            values.push(amounts::of_option(option.value(), last));
+        }
         Ok(())
     }
 }
@@ -291,10 +301,6 @@ fn is_option(arg: &str) -> bool {
         None | Some("") => false,
         Some(rest) => rest.parse::<f64>().is_err(),
     }
-}
-
-fn unrecognized(arg: &str) -> Option<String> {
-    Some(format!("unrecognized arguments: '{arg}'"))
 }
 
 #[cfg(test)]
@@ -336,7 +342,7 @@ mod tests {
             (parsed.command, parsed.value("server"), parsed.value("config")),
             ("go", Some("x"), Some("y"))
         );
-        assert_eq!(TOOL.number(&parsed, "id", "Integer"), Ok(Some(-5)));
+        assert_eq!(TOOL.number(&parsed, "id"), Ok(Some(-5)));
         assert_eq!(parsed.values("props"), ["a=b", "c=d"]);
         assert!(parsed.has("dry-run"));
         assert!(
@@ -359,9 +365,9 @@ mod tests {
             Err(Stop::Wrong(complaint)) => complaint.message,
             other => panic!("{other:?}"),
         };
-        assert_eq!(says("--server x"), "too few arguments");
+        assert_eq!(says("--server x"), "The command is missing. Choose one of go, stop.");
         assert_eq!(says("stop"), "one of the arguments --server/-s --controller is required");
-        assert_eq!(says("-s x wait"), "invalid choice: 'wait' (choose from 'go', 'stop')");
+        assert_eq!(says("-s x wait"), "There is no command 'wait'. Choose one of go, stop.");
         assert_eq!(
             says("-s x --controller y"),
             "argument --controller: not allowed with argument --server/-s"
@@ -370,21 +376,19 @@ mod tests {
         assert_eq!(says("-s x go --dir d"), "argument --id/-i is required");
         assert_eq!(says("-s x go --dir"), "argument --dir: expected one argument");
         assert_eq!(says("-s x go --props"), "argument --props: expected 1 argument(s)");
-        assert_eq!(says("-s x go y"), "unrecognized arguments: 'y'");
+        assert_eq!(says("-s x go y"), "'y' follows no option.");
         let parsed = parse("-s x go --dir d -i y").expect("sense");
-        let Err(Stop::Wrong(complaint)) = TOOL.number::<i32>(&parsed, "id", "Integer") else {
+        let Err(Stop::Wrong(complaint)) = TOOL.number::<i32>(&parsed, "id") else {
             panic!("no number")
         };
-        assert!(
-            complaint.message.starts_with("argument --id/-i: could not convert 'y' to Integer")
-        );
-        assert!(complaint.text().contains(" go --id ID"));
+        assert_eq!(complaint.message, "--id/-i needs a whole number in its range, not 'y'.");
+        assert!(complaint.text().ends_with(" go --help' has examples.\n"));
     }
 
     #[test]
     fn errors_are_reported_in_one_line() {
         let message = "argument --wait: not allowed with argument --execute ".repeat(2);
         let Stop::Wrong(complaint) = TOOL.wrong(&message) else { panic!("no error") };
-        assert!(complaint.text().ends_with(&format!("vltava tool: error: {message}\n")));
+        assert!(complaint.text().starts_with(&format!("vltava tool: error: {message}\n")));
     }
 }

@@ -1,5 +1,7 @@
 //! The tables of the tools for groups, built one column after the other.
 
+use vltava_protocol::text::OnOneLine;
+
 /// The least width of a column that fits its cells.
 pub(crate) const WIDTH_MIN: usize = 15;
 
@@ -22,7 +24,7 @@ impl<'a, R> Table<'a, R> {
         width: usize,
         cell: impl Fn(&'a R) -> T,
     ) -> Self {
-        let cells = self.rows.iter().map(|row| cell(row).to_string());
+        let cells = self.rows.iter().map(|row| OnOneLine(&cell(row).to_string()).to_string());
         let cells = std::iter::once(heading.to_owned()).chain(cells);
         self.columns.push(cells.map(|cell| format!("{cell:<width$} ")).collect());
         self

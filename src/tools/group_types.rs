@@ -80,10 +80,9 @@ impl GroupType {
             let outcome = match state.map(|known| known.group_state.as_str()) {
                 None => Err(missing(&group)),
                 Some("Empty") => delete_one(cluster, &group).await,
-                Some("Dead") => Err(Exception::new(
-                    "java.lang.IllegalStateException",
-                    format!("{title} group '{group}' group state is DEAD."),
-                )),
+                Some("Dead") => {
+                    Err(Exception::plain(format!("{title} group '{group}' group state is DEAD.")))
+                }
                 Some(_) => Err(Exception::new(
                     &tool::exception_class(ErrorCode::NonEmptyGroup),
                     format!("{title} group '{group}' is not EMPTY."),
@@ -111,7 +110,7 @@ impl Deletion {
     }
 
     pub(super) fn add(&mut self, group: String, outcome: Result<(), Exception>) {
-        match outcome.map_err(|why| why.line()) {
+        match outcome.map_err(|why| why.to_string()) {
             Ok(()) => self.deleted.push(group),
             Err(why) => {
                 self.failed += &format!("* Group '{group}' could not be deleted due to: {why}\n")

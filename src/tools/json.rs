@@ -5,8 +5,6 @@ use serde_json::{Deserializer, Value};
 use crate::complain;
 use crate::options::Exception;
 
-const MAPPING: &str = "com.fasterxml.jackson.databind.JsonMappingException";
-
 /// The JSON value that `text` begins with; the error is what is wrong with it, and where.
 ///
 /// Kafka's tools ignore any text after the value. So does this function, but it prints a warning.
@@ -69,7 +67,7 @@ fn unexpected_type(expected: &str, value: &Value) -> Exception {
 }
 
 fn mapping(message: String) -> Exception {
-    Exception::new(MAPPING, message)
+    Exception::plain(message)
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Kafka's tools, and our own tools for clusters. A tool has the options, results and exit codes of Kafka's.
+//! Kafka's tools, and our own tools for clusters. Options and results are Kafka's, but no failure ends with 0.
 //!
 //! # Files
 //!
@@ -9,6 +9,7 @@
 //!   `kafka/console_consumer/formatter.rs`, `kafka/transactions/hanging.rs`.
 //! * `help/commands/` declares options and help.
 //! * `profiles/` completes a line that names no cluster.
+//! * `output.rs` prints, `exception.rs` has errors, and `amounts.rs` reads `7d` and `50MB`.
 //! * `kafka/console_consumer/range.rs`: `--last`, `--since`.
 //! * `clients/`: Java's client properties, and the share consumer.
 //! * `own/`: ours.
@@ -18,18 +19,23 @@
 // Raised because the consumer's futures are nested deeply.
 #![recursion_limit = "256"]
 
+mod amounts;
 pub mod argparse;
 pub mod clients;
 mod columns;
+mod destroyed;
+mod exception;
 mod group_types;
 mod hash_order;
 pub mod help;
 mod json;
 mod kafka;
+pub mod names;
 mod options;
+mod output;
 mod own;
 mod pace;
-mod profiles;
+pub mod profiles;
 pub mod releases;
 mod separator;
 #[cfg(test)]
@@ -38,6 +44,7 @@ mod time;
 pub mod tool;
 mod user_file;
 
+pub use output::{complain, exit_code, say};
 pub use own::backup::in_store as backups;
 pub use own::takeover::check::stored_image;
 use vltava_schemas::Format;
@@ -82,6 +89,7 @@ pub static TOOLS: &[Command] = &[
     ("features", kafka::features::run),
     ("metadata-quorum", kafka::metadata_quorum::run),
     ("metadata-shell", kafka::metadata_shell::run),
+    ("profiles", own::profiles::run),
     ("drain", own::drain::run),
     ("undo", own::undo::run),
     ("rebalance", own::rebalance::run),
@@ -100,16 +108,3 @@ pub static TOOLS: &[Command] = &[
     ("json-schema-console-producer", |args| kafka::console_producer::run_with(Format::Json, args)),
     ("json-schema-console-consumer", |args| kafka::console_consumer::run_with(Format::Json, args)),
 ];
-
-/// Writes to standard output. Errors are ignored: the reader may be gone.
-pub fn say(text: &str) {
-    use std::io::Write;
-    let mut out = std::io::stdout().lock();
-    let _ = out.write_all(text.as_bytes()).and_then(|()| out.flush());
-}
-
-/// Writes to standard error.
-pub fn complain(text: &str) {
-    use std::io::Write;
-    let _ = std::io::stderr().lock().write_all(text.as_bytes());
-}

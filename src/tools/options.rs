@@ -3,103 +3,27 @@
 //! Options may begin with one dash or two, cannot be abbreviated, and take `=value` as well as `value`.
 
 use crate::help::{Program, Takes};
-use crate::profiles;
 use crate::tool::Properties;
+use crate::{amounts, output, profiles};
 use vltava_protocol::java;
 
-/// An exception as Kafka's tools report it: its class and its message.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Exception {
-    /// The exception's Java class, package included.
-    pub(crate) class: String,
-    /// The exception's message.
-    pub message: String,
-    /// The exception's causes, the nearest first, as `class: message`.
-    pub(crate) causes: Vec<String>,
-    /// The suppressed exceptions, as `class: message`.
-    pub(crate) suppressed: Vec<String>,
-}
-
-impl Exception {
-    /// An exception without a cause.
-    pub(crate) fn new(class: &str, message: impl Into<String>) -> Self {
-        Self { class: class.to_owned(), message: message.into(), ..Self::default() }
-    }
-
-    /// Creates an `IllegalArgumentException`.
-    pub(crate) fn illegal_argument(message: impl Into<String>) -> Self {
-        Self::new("java.lang.IllegalArgumentException", message)
-    }
-
-    /// Creates the `NumberFormatException` for `text`.
-    pub(crate) fn not_a_number(text: &str) -> Self {
-        Self::new("java.lang.NumberFormatException", format!("For input string: \"{text}\""))
-    }
-
-    /// Wraps this exception in an `ExecutionException`.
-    pub(crate) fn in_execution(self) -> Self {
-        let line = self.line();
-        let mut causes = self.causes;
-        causes.insert(0, line.clone());
-        Self {
-            class: "java.util.concurrent.ExecutionException".to_owned(),
-            message: line,
-            causes,
-            ..Self::default()
-        }
-    }
-
-    /// Wraps this exception in a `RuntimeException`.
-    pub(crate) fn in_runtime(self) -> Self {
-        Self { class: "java.lang.RuntimeException".to_owned(), ..self.in_execution() }
-    }
-
-    /// Formats the exception as `class: message`.
-    pub(crate) fn line(&self) -> String {
-        if self.message.is_empty() {
-            self.class.clone()
-        } else {
-            format!("{}: {}", self.class, self.message)
-        }
-    }
-
-    /// The exception's stack trace without the frames. Ends with a newline.
-    pub(crate) fn trace(&self) -> String {
-        let mut text = self.line();
-        text.push('\n');
-        for suppressed in &self.suppressed {
-            text.push_str(&format!("\tSuppressed: {suppressed}\n"));
-        }
-        for cause in &self.causes {
-            text.push_str(&format!("Caused by: {cause}\n"));
-        }
-        text
-    }
-}
+pub(crate) use crate::exception::Exception;
 
 /// The reason why a tool exits before it does its work.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Stop {
-    /// Print this message and the table of options on stderr, and fail.
+    /// Print this message about the command line on stderr, and fail.
     Usage(String),
     /// Print this error in a profile on stderr, and fail.
     Profile(String),
-    /// Print the help on stderr, and fail as Kafka's tools do.
+    /// Print the help.
     Help,
+    /// The command line is empty: print the help, and fail.
+    Empty,
     /// Print the version.
     Version,
-    /// Report this exception, in the format that the particular tool uses.
+    /// Report this exception.
     Throw(Exception),
-}
-
-impl Stop {
-    /// Turns an exception into a usage error, for tools that print their options with every command-line error.
-    pub(super) fn with_table(self) -> Self {
-        match self {
-            Self::Throw(exception) => Self::Usage(exception.message),
-            other => other,
-        }
-    }
 }
 
 impl From<Exception> for Stop {
@@ -118,15 +42,10 @@ impl Usage {
         Self { program }
     }
 
-    /// The table of options.
-    pub(crate) fn table(&self) -> String {
-        self.program.help().table()
-    }
-
     /// As [`Usage::parse`], but an empty command line prints the help too.
     pub(crate) fn parse_some(&self, args: &[String]) -> Result<Given, Stop> {
         match args {
-            [] => Err(Stop::Help),
+            [] => Err(Stop::Empty),
             args => self.parse(args),
         }
     }
@@ -141,6 +60,10 @@ impl Usage {
             return Err(Stop::Version);
         }
         given.registry = profiles::complete(self.program, "", &mut given).map_err(Stop::Profile)?;
+        // The one action that needs no cluster.
+        if profiles::lacks_cluster(self.program, &given) && !given.has("validate-regex") {
+            return Err(Stop::Profile(profiles::NO_CLUSTER.to_owned()));
+        }
         Ok(given)
     }
 
@@ -152,6 +75,7 @@ impl Usage {
                 break;
             }
             let Some(option) = arg.strip_prefix("--").or_else(|| arg.strip_prefix('-')) else {
+                output::warn(&format!("'{arg}' is ignored, because it follows no option."));
                 continue;
             };
             let (name, value) = match option.split_once('=') {
@@ -160,17 +84,13 @@ impl Usage {
             };
             let short = || self.program.flag(&format!("-{name}"));
             let Some(option) = self.program.option(name).or_else(short) else {
-                let class = "joptsimple.UnrecognizedOptionException";
-                let what = format!("{name} is not a recognized option");
-                return Err(Exception::new(class, what).into());
+                return Err(Stop::Usage(self.program.unknown_option(&format!("--{name}"))));
             };
             let value = match option.takes() {
                 Takes::Nothing => None,
                 Takes::One | Takes::Many => {
-                    Some(value.or_else(|| args.next().cloned()).ok_or_else(|| {
-                        let class = "joptsimple.OptionMissingRequiredArgumentException";
-                        Exception::new(class, format!("Option {name} requires an argument"))
-                    })?)
+                    let missing = || Stop::Usage(format!("--{name} needs a value."));
+                    Some(value.or_else(|| args.next().cloned()).ok_or_else(missing)?)
                 }
                 Takes::Perhaps => {
                     // A negative number is a value.
@@ -179,6 +99,7 @@ impl Usage {
                     value.or_else(|| args.next_if(is_value).cloned())
                 }
             };
+            let value = value.map(|text| amounts::of_option(option.value(), text));
             given.options.push((option.name(), value));
         }
         Ok(given)
@@ -212,10 +133,7 @@ impl Given {
     pub(crate) fn value(&self, name: &str) -> Result<Option<&str>, Exception> {
         let values = self.values(name);
         if values.len() > 1 {
-            let class = "joptsimple.MultipleArgumentsForOptionException";
-            let what =
-                format!("Found multiple arguments for option {name}, but you asked for only one");
-            return Err(Exception::new(class, what));
+            return Err(Exception::plain(format!("--{name} is given twice.")));
         }
         Ok(values.first().copied())
     }
@@ -235,15 +153,8 @@ impl Given {
     /// The value of an option as a number.
     pub(crate) fn number<N: std::str::FromStr>(&self, name: &str) -> Result<Option<N>, Exception> {
         let Some(text) = self.value(name)? else { return Ok(None) };
-        java::parse_integer(text).map(Some).ok_or_else(|| {
-            let number = format!("java.lang.NumberFormatException: For input string: \"{text}\"");
-            Exception {
-                class: "joptsimple.OptionArgumentConversionException".to_owned(),
-                message: format!("Cannot parse argument '{text}' of option {name}"),
-                causes: vec![format!("joptsimple.internal.ReflectionException: {number}"), number],
-                ..Exception::default()
-            }
-        })
+        let wrong = || Exception::plain(format!("--{name} needs a whole number, not '{text}'."));
+        java::parse_integer(text).map(Some).ok_or_else(wrong)
     }
 
     /// The only one of `actions` that was given. `listed` is how the tool's error lists them.
@@ -258,7 +169,7 @@ impl Given {
     /// Fails for the first of `names` that was not given.
     pub(crate) fn require(&self, names: &[&str]) -> Result<(), Stop> {
         match names.iter().find(|name| !self.has(name)) {
-            Some(missing) => Err(Stop::Usage(format!("Missing required argument \"[{missing}]\""))),
+            Some(missing) => Err(Stop::Usage(format!("--{missing} is missing."))),
             None => Ok(()),
         }
     }
@@ -293,9 +204,7 @@ impl Given {
     /// Fails for the first of `others` that was given together with `name`.
     pub(crate) fn exclude(&self, name: &str, others: &[&str]) -> Result<(), Stop> {
         match others.iter().find(|other| self.has(name) && self.has(other)) {
-            Some(other) => Err(Stop::Usage(format!(
-                "Option \"[{name}]\" can't be used with option \"[{other}]\""
-            ))),
+            Some(other) => Err(Stop::Usage(format!("--{name} cannot be used with --{other}."))),
             None => Ok(()),
         }
     }
@@ -337,39 +246,24 @@ mod tests {
     #[test]
     fn invalid_command_lines_are_reported() {
         let says = |line: &str| match parse(line) {
-            Err(Stop::Throw(exception)) => exception.line(),
+            Err(Stop::Throw(exception)) => exception.to_string(),
             Err(Stop::Usage(text)) => text,
             other => panic!("{other:?}"),
         };
-        assert_eq!(
-            says("--none"),
-            "joptsimple.UnrecognizedOptionException: none is not a recognized option"
-        );
-        assert_eq!(
-            says("--count"),
-            "joptsimple.OptionMissingRequiredArgumentException: Option count requires an argument"
-        );
+        assert_eq!(says("--falg"), "There is no option --falg. Did you mean --flag?");
+        assert_eq!(says("--count"), "--count needs a value.");
         assert_eq!(parse("--flag --help").err(), Some(Stop::Help));
         assert_eq!(parse("--count ٣").expect("it can be read").number("count"), Ok(Some(3)));
         let given = parse("--count three --flag").expect("it can be read");
         let exception = given.number::<i32>("count").expect_err("it is no number");
-        assert_eq!(exception.message, "Cannot parse argument 'three' of option count");
+        assert_eq!(exception.message, "--count needs a whole number, not 'three'.");
         assert_eq!(
             given.require(&["flag", "perhaps"]),
-            Err(Stop::Usage("Missing required argument \"[perhaps]\"".to_owned()))
+            Err(Stop::Usage("--perhaps is missing.".to_owned()))
         );
         assert_eq!(
             given.exclude("count", &["perhaps", "flag"]),
-            Err(Stop::Usage("Option \"[count]\" can't be used with option \"[flag]\"".to_owned()))
-        );
-    }
-
-    #[test]
-    fn an_execution_exception_prints_its_cause() {
-        let inner = Exception::new("a.B", "why").in_execution();
-        assert_eq!(
-            inner.trace(),
-            "java.util.concurrent.ExecutionException: a.B: why\nCaused by: a.B: why\n"
+            Err(Stop::Usage("--count cannot be used with --flag.".to_owned()))
         );
     }
 }

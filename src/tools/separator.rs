@@ -26,7 +26,7 @@ impl Separator {
     pub(super) fn split<'a>(&self, bytes: &'a [u8]) -> Result<Vec<&'a [u8]>, Exception> {
         let places = match &self.pattern {
             Some(pattern) => pattern.find_all(&of_same_length(bytes)).ok_or_else(|| {
-                Exception::illegal_argument(format!("{} takes too long to match.", self.text))
+                Exception::plain(format!("{} takes too long to match.", self.text))
             })?,
             None => self.find_text(bytes),
         };

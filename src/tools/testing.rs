@@ -12,8 +12,8 @@ pub(crate) fn refusal<T>(outcome: Result<T, Stop>) -> String {
     match outcome {
         Ok(_) => String::new(),
         Err(Stop::Usage(text)) => text,
-        Err(Stop::Throw(thrown)) => thrown.line(),
+        Err(Stop::Throw(thrown)) => thrown.to_string(),
         Err(Stop::Profile(why)) => why,
-        Err(Stop::Help | Stop::Version) => panic!("neither was asked for"),
+        Err(Stop::Help | Stop::Empty | Stop::Version) => panic!("neither was asked for"),
     }
 }

@@ -7,6 +7,10 @@ use regex::Regex;
 use vltava_protocol::types::Millis;
 use vltava_protocol::{calendar, java};
 
+/// The forms that [`parse_moment`] reads, for an error.
+pub(super) const MOMENTS: &str =
+    "an age such as 15m, a time such as 2026-03-01T08:00, or milliseconds since 1970";
+
 /// A time as `2026-08-01T12:34:56,789`, the way log lines begin.
 pub(super) fn iso(now: Millis) -> String {
     format!("{},{:03}", calendar::iso(now.div_euclid(1000)), now.rem_euclid(1000))
@@ -27,19 +31,14 @@ pub(super) fn parse_datetime(text: &str) -> Option<Millis> {
 /// A time as people type it: an age such as `15m`, a day or a time with any precision, or milliseconds since 1970.
 /// Smaller numbers than those of 1973 are refused: they are seconds, or ages without a unit.
 pub(super) fn parse_moment(text: &str, now: Millis) -> Option<Millis> {
-    const UNITS: [(char, Millis); 4] = [('s', 1), ('m', 60), ('h', 3_600), ('d', 86_400)];
     static PATTERN: LazyLock<Regex> = LazyLock::new(|| {
         let pattern = r"^(\d{4})-(\d\d)-(\d\d)(?:[T ](\d\d?):(\d\d)(?::(\d\d)(?:[.,](\d+))?)? ?(?:Z|([+-])([01]\d|2[0-3])(?::?([0-5]\d))?)?)?$";
         Regex::new(pattern).expect("the pattern is a constant")
     });
     let text = text.trim();
-    let age = |(unit, seconds): (char, Millis)| {
-        let count: u32 = text.strip_suffix(unit)?.parse().ok()?;
-        Some(now - Millis::from(count) * seconds * 1000)
-    };
     let time = match text.parse::<Millis>() {
         Ok(number) => Some(number).filter(|number| matches!(number, 0 | 100_000_000_000..)),
-        Err(_) => UNITS.into_iter().find_map(age),
+        Err(_) => vltava_protocol::text::parse_span(text).map(|age| now.saturating_sub(age)),
     };
     Some(time.or_else(|| calendar::captured(&PATTERN.captures(text)?))?.max(0))
 }

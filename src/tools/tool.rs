@@ -1,22 +1,19 @@
-//! Helpers of Kafka's tools: the runtime, the cluster's client, Java's exceptions, include lists, log lines.
+//! Helpers of Kafka's tools: the runtime, the cluster's client, tables, include lists.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
-use crate::argparse::{self, Parsed};
+use crate::argparse::Parsed;
 use crate::clients::client_config::{Client, ClientConfig};
+pub(super) use crate::exception::exception_class;
 use crate::options::{Exception, Given, Stop, Usage};
-use crate::{complain, say, time, user_file};
+use crate::{complain, say, user_file};
 use vltava_client::admin::topics;
 use vltava_client::{ClientError, Cluster};
 use vltava_config::parse_properties;
-use vltava_protocol::clock::Clock;
-use vltava_protocol::error::ErrorCode;
 use vltava_protocol::java::Pattern;
+use vltava_protocol::text::OnOneLine;
 use vltava_protocol::wire::messages::create_topics::CreateTopicsRequest;
 
-/// The class of exceptions that are printed without a stack trace.
-const TERSE: &str = "org.apache.kafka.tools.TerseException";
 /// The option that names controllers instead of brokers.
 const CONTROLLERS: &str = "bootstrap-controller";
 /// The version that `--version` prints.
@@ -78,69 +75,29 @@ pub(super) async fn unless_interrupted(work: impl Future<Output = ()>, code: &mu
     }
 }
 
-/// Prints the reason why a tool did not start, and returns the exit code. `throw` reports exceptions.
-pub(super) fn stopped(stop: Stop, usage: &Usage, throw: impl FnOnce(Exception) -> i32) -> i32 {
+/// Prints the reason why a tool ends early, and returns the exit code.
+pub(super) fn stopped(stop: Stop, usage: &Usage) -> i32 {
+    let name = usage.program.name;
     match stop {
-        Stop::Usage(message) => {
-            complain(&format!("{message}\n{}", usage.table()));
-            1
-        }
-        Stop::Profile(why) => {
-            complain(&format!("{}: error: {why}\n", usage.program.name));
-            1
-        }
+        Stop::Usage(message) => complain(&format!("{message}\n'{name} --help' has examples.\n")),
+        Stop::Profile(why) => complain(&format!("{name}: error: {why}\n")),
+        Stop::Empty => say(&usage.program.help().to_string()),
+        Stop::Throw(exception) => return exception.report(),
         Stop::Help => {
-            complain(&usage.program.help().to_string());
-            1
+            say(&usage.program.help().to_string());
+            return 0;
         }
         Stop::Version => {
             say(&format!("{KAFKA_VERSION}\n"));
-            0
+            return 0;
         }
-        Stop::Throw(exception) => throw(exception),
     }
+    1
 }
 
 /// A request for a topic with one partition and one replica.
 pub fn small_topic(name: &str) -> CreateTopicsRequest {
     topics::create_request(vec![topics::new(name, 1, 1, Properties::new())], 30_000)
-}
-
-/// An error that is printed without its class and stack trace.
-pub(super) fn terse(message: impl Into<String>) -> Exception {
-    Exception::new(TERSE, message)
-}
-
-/// The error of an administrative command that has failed.
-pub(super) fn command_failed(message: impl Into<String>) -> Exception {
-    Exception::new("org.apache.kafka.tools.AdminCommandFailedException", message)
-}
-
-/// Whether an error is printed without its class and stack trace.
-pub(super) fn is_terse(thrown: &Exception) -> bool {
-    thrown.class == TERSE
-}
-
-/// Prints an exception as most tools do: its message, and its stack trace unless it is terse. Returns the exit code.
-pub(super) fn failed(thrown: &Exception) -> i32 {
-    if is_terse(thrown) {
-        complain(&format!("{}\n", thrown.message));
-    } else {
-        complain(&format!("{}\n{}\n", thrown.message, thrown.trace()));
-    }
-    1
-}
-
-/// Prints an exception as Java does when it ends the main thread. Returns the exit code.
-pub(super) fn thrown_in_main(thrown: &Exception) -> i32 {
-    complain(&format!("Exception in thread \"main\" {}", thrown.trace()));
-    1
-}
-
-/// Prints the reason why a tool with an argparse4j command line did not start. Returns the exit code, `asked_for_help`
-/// for `--help`.
-pub(super) fn unparsed(stop: argparse::Stop, asked_for_help: i32) -> i32 {
-    if stop.report(1) == 0 { asked_for_help } else { 1 }
 }
 
 /// A table as Kafka's tools print it: padded columns, each followed by a tab.
@@ -155,7 +112,10 @@ pub(super) fn table(headers: &[&str], rows: &[Vec<String>]) -> String {
         padded.collect::<String>() + "\n"
     };
     let mut text = line(&mut headers.iter().copied());
-    text.extend(rows.iter().map(|row| line(&mut row.iter().map(String::as_str))));
+    for row in rows {
+        let cells = Vec::from_iter(row.iter().map(|cell| OnOneLine(cell).to_string()));
+        text += &line(&mut cells.iter().map(String::as_str));
+    }
     text
 }
 
@@ -195,27 +155,12 @@ pub(super) fn properties_given(
 
 /// Prints the error of a tool, if there is one, and returns the exit code.
 pub(super) fn outcome(outcome: Result<(), Stop>, usage: &Usage) -> i32 {
-    match outcome {
-        Ok(()) => 0,
-        Err(stop) => stopped(stop, usage, |thrown| failed(&thrown)),
-    }
-}
-
-/// Prints a line of the tools' log on standard error.
-pub(super) fn log_error(message: &str, logger: &str) {
-    let now = time::iso(Clock::System.now());
-    complain(&format!("[{now}] ERROR {message} ({logger})\n"));
-}
-
-/// Prints a warning as the tools' log does, on stderr.
-pub(super) fn log_warning(message: &str, logger: &str) {
-    let now = time::iso(Clock::System.now());
-    complain(&format!("[{now}] WARN {message} ({logger})\n"));
+    outcome.map_or_else(|stop| stopped(stop, usage), |()| 0)
 }
 
 /// The properties of a file, as `--command-config` names it.
 pub fn properties_of(path: &str) -> Result<Properties, Exception> {
-    parse_properties(&user_file::read(path)?).map_err(Exception::illegal_argument)
+    parse_properties(&user_file::read(path)?).map_err(Exception::plain)
 }
 
 /// The properties that options such as `--command-property` give: `name=value`, or a name alone.
@@ -227,18 +172,13 @@ pub(super) fn properties_in(values: &[&str]) -> Properties {
     values.iter().map(split).collect()
 }
 
-/// The error of Kafka's admin client for a call that timed out.
-pub(super) fn call_timed_out(call: &str, deadline: Duration, tries: u32) -> Exception {
-    let now = Clock::System.now();
-    let deadline_ms = now.saturating_sub(i64::try_from(deadline.as_millis()).unwrap_or(0));
-    Exception::new(
-        &exception_class(ErrorCode::RequestTimedOut),
-        format!(
-            "Call(callName={call}, deadlineMs={deadline_ms}, tries={tries}, nextAllowedTryMs={}) timed out at {now} \
-             after {tries} attempt(s)",
-            now + 100
-        ),
-    )
+/// The error of a call that was retried until the cluster's deadline.
+pub(super) fn call_timed_out(cluster: &Cluster) -> Exception {
+    let seconds = cluster.deadline().as_secs();
+    let why = format!(
+        "The brokers have not answered in {seconds} s. 'vltava cluster status' may tell why."
+    );
+    ClientError::Timeout(why).into()
 }
 
 /// The cluster of an admin tool, given by the options `server` and `--command-config`.
@@ -277,76 +217,6 @@ pub(super) fn cluster(
     ClientConfig::new(Client::Admin, &properties)?.admin_cluster(client_id)
 }
 
-/// The class of Java's exception for an error code.
-pub(super) fn exception_class(code: ErrorCode) -> String {
-    let name = match code {
-        ErrorCode::UnknownServerError => "UnknownServer",
-        ErrorCode::CorruptMessage => "CorruptRecord",
-        ErrorCode::RequestTimedOut => "Timeout",
-        ErrorCode::MessageTooLarge => "RecordTooLarge",
-        ErrorCode::StaleControllerEpoch => "ControllerMoved",
-        ErrorCode::NetworkException => "Network",
-        ErrorCode::InvalidTopicException => "InvalidTopic",
-        ErrorCode::RecordListTooLarge => "RecordBatchTooLarge",
-        ErrorCode::TopicAuthorizationFailed => "TopicAuthorization",
-        ErrorCode::GroupAuthorizationFailed => "GroupAuthorization",
-        ErrorCode::ClusterAuthorizationFailed => "ClusterAuthorization",
-        ErrorCode::TopicAlreadyExists => "TopicExists",
-        ErrorCode::InvalidConfig => "InvalidConfiguration",
-        ErrorCode::OutOfOrderSequenceNumber => "OutOfOrderSequence",
-        ErrorCode::DuplicateSequenceNumber => "DuplicateSequence",
-        ErrorCode::InvalidProducerIdMapping => "InvalidPidMapping",
-        ErrorCode::InvalidTransactionTimeout => "InvalidTxnTimeout",
-        ErrorCode::TransactionalIdAuthorizationFailed => "TransactionalIdAuthorization",
-        ErrorCode::KafkaStorageError => "KafkaStorage",
-        ErrorCode::SaslAuthenticationFailed => "SaslAuthentication",
-        ErrorCode::DelegationTokenAuthDisabled => "DelegationTokenDisabled",
-        ErrorCode::DelegationTokenRequestNotAllowed => "UnsupportedByAuthentication",
-        ErrorCode::DelegationTokenAuthorizationFailed => "DelegationTokenAuthorization",
-        ErrorCode::NonEmptyGroup => "GroupNotEmpty",
-        ErrorCode::InvalidRecord => return "org.apache.kafka.common.InvalidRecordException".into(),
-        ErrorCode::PrincipalDeserializationFailure => "PrincipalDeserialization",
-        ErrorCode::FetchSessionTopicIdError => "FetchSessionTopicId",
-        ErrorCode::InvalidRegularExpression => {
-            return "org.apache.kafka.common.errors.InvalidRegularExpression".into();
-        }
-        ErrorCode::OffsetMetadataTooLarge => {
-            return "org.apache.kafka.common.errors.OffsetMetadataTooLarge".into();
-        }
-        other => return format!("org.apache.kafka.common.errors.{other:?}Exception"),
-    };
-    format!("org.apache.kafka.common.errors.{name}Exception")
-}
-
-/// The exception of a call whose result Kafka's tool waits for: an error in the response is wrapped.
-pub(super) fn refused(error: ClientError) -> Exception {
-    match error {
-        ClientError::Api(_) => Exception::from(error).in_execution(),
-        _ => error.into(),
-    }
-}
-
-impl From<ClientError> for Exception {
-    fn from(error: ClientError) -> Self {
-        let class = match &error {
-            ClientError::Api(error) => exception_class(error.code),
-            ClientError::Timeout(_) => exception_class(ErrorCode::RequestTimedOut),
-            ClientError::Disconnected(_) => {
-                "org.apache.kafka.common.errors.DisconnectException".to_owned()
-            }
-            ClientError::Unsupported(_) => exception_class(ErrorCode::UnsupportedVersion),
-            ClientError::Login(_) => exception_class(ErrorCode::SaslAuthenticationFailed),
-            ClientError::Tls(_) => {
-                "org.apache.kafka.common.errors.SslAuthenticationException".to_owned()
-            }
-            ClientError::Protocol(_) => {
-                "org.apache.kafka.common.protocol.types.SchemaException".to_owned()
-            }
-        };
-        Self::new(&class, error.to_string())
-    }
-}
-
 /// The topics that an include list names: a Java regular expression that must match the whole name. Commas stand for
 /// alternatives; spaces, and quotes around the list, are dropped.
 pub(super) struct IncludeList {
@@ -361,29 +231,35 @@ impl IncludeList {
         text.trim_start_matches(['"', '\'']).trim_end_matches(['"', '\'']).to_owned()
     }
 
-    /// Parses an include list. The error is Java's exception.
+    /// As [`IncludeList::new`], for a command that destroys: in a list of plain names a dot is only a dot.
+    pub(super) fn of_names(text: &str) -> Result<Self, Exception> {
+        let text = Self::expression(text);
+        let is_plain = text.chars().all(|it| it.is_ascii_alphanumeric() || "._-|".contains(it));
+        Self::new(&if is_plain { text.replace('.', "\\.") } else { text })
+    }
+
+    /// Parses an include list.
     pub(super) fn new(text: &str) -> Result<Self, Exception> {
         let text = Self::expression(text);
         match Pattern::new(&text) {
             Some(pattern) => Ok(Self { text, pattern }),
-            None => Err(runtime_exception(format!("{text} is an invalid regex."))),
+            None => Err(Exception::plain(format!(
+                "{text} is not a valid regular expression. Any text is written .* there."
+            ))),
         }
     }
 
     /// Whether the list names `topic`. An error where the expression takes too long to tell.
     pub(super) fn includes(&self, topic: &str) -> Result<bool, Exception> {
         let slow = || format!("{} takes too long to match the topic {topic}.", self.text);
-        self.pattern.matches(topic).ok_or_else(|| runtime_exception(slow()))
+        self.pattern.matches(topic).ok_or_else(|| Exception::plain(slow()))
     }
-}
-
-fn runtime_exception(message: String) -> Exception {
-    Exception::new("java.lang.RuntimeException", message)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use vltava_protocol::error::ErrorCode;
 
     #[test]
     fn tables_are_kafkas() {
@@ -405,6 +281,12 @@ mod tests {
         let list = IncludeList::new("(?!_).*").expect("Java's expressions look ahead");
         assert_eq!(list.includes("orders"), Ok(true));
         assert_eq!(list.includes("__consumer_offsets"), Ok(false));
+    }
+
+    #[test]
+    fn a_plain_name_is_no_pattern_in_a_command_that_destroys() {
+        let hits = |text| IncludeList::of_names(text).unwrap().includes("shop-orders").unwrap();
+        assert_eq!(["shop.orders", "a.b,shop-orders", "shop.*"].map(hits), [false, true, true]);
     }
 
     #[test]

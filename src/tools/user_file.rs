@@ -10,7 +10,7 @@ use vltava_protocol::encoding;
 /// The most that is read of a file; the largest plans for a cluster take some 50 MB.
 const BYTES_MAX: u64 = 256 << 20;
 
-/// A file's bytes. The error has the class that Java's `Files.newInputStream` throws, and names the cause.
+/// A file's bytes. The error names the file and the cause.
 pub(super) fn read(path: impl AsRef<Path>) -> Result<Vec<u8>, Exception> {
     let path = path.as_ref();
     read_up_to(path, BYTES_MAX).map_err(|error| refusal(path, &error))
@@ -18,35 +18,22 @@ pub(super) fn read(path: impl AsRef<Path>) -> Result<Vec<u8>, Exception> {
 
 /// A file's text, as Kafka's `Utils.readFileAsString` reads it, or in UTF-16.
 pub(super) fn read_text(path: &str) -> Result<String, Exception> {
-    let unable = |why: &str, causes: Vec<String>| Exception {
-        class: "java.io.IOException".to_owned(),
-        message: format!("Unable to read file {path}{why}"),
-        causes,
-        ..Exception::default()
-    };
-    let bytes = read(path).map_err(|thrown| unable("", vec![thrown.line()]))?;
+    let bytes = read(path)?;
     encoding::decode(&bytes).ok_or_else(|| {
         let line = 1 + valid_part(&bytes).iter().filter(|byte| **byte == b'\n').count();
-        unable(&format!(": line {line} is neither UTF-8 nor UTF-16"), Vec::new())
+        Exception::plain(format!("{path}: line {line} is neither UTF-8 nor UTF-16"))
     })
 }
 
 /// The exception for a file that cannot be read.
 pub(super) fn refusal(path: &Path, error: &io::Error) -> Exception {
     let path = path.display();
-    match error.kind() {
-        ErrorKind::NotFound => {
-            Exception::new("java.nio.file.NoSuchFileException", path.to_string())
-        }
-        ErrorKind::PermissionDenied => Exception::new(
-            "java.nio.file.AccessDeniedException",
-            format!("{path}: permission denied"),
-        ),
-        ErrorKind::IsADirectory => {
-            Exception::new("java.io.IOException", format!("{path} is a directory"))
-        }
-        _ => Exception::new("java.io.IOException", format!("{path}: {error}")),
-    }
+    Exception::plain(match error.kind() {
+        ErrorKind::NotFound => format!("{path}: there is no such file"),
+        ErrorKind::PermissionDenied => format!("{path}: permission denied"),
+        ErrorKind::IsADirectory => format!("{path} is a directory"),
+        _ => format!("{path}: {error}"),
+    })
 }
 
 fn read_up_to(path: &Path, most: u64) -> io::Result<Vec<u8>> {
@@ -76,24 +63,14 @@ mod tests {
         let text = path.to_str().expect("a path in UTF-8");
         let says = |path: &str| read_text(path).expect_err("it cannot be read");
 
-        let missing = says(text);
-        assert_eq!(missing.message, format!("Unable to read file {text}"));
-        assert_eq!(missing.causes, [format!("java.nio.file.NoSuchFileException: {text}")]);
-
+        assert_eq!(says(text).message, format!("{text}: there is no such file"));
         let directory = folder.path().to_str().expect("a path in UTF-8");
-        assert_eq!(
-            says(directory).causes,
-            [format!("java.io.IOException: {directory} is a directory")]
-        );
-
+        assert_eq!(says(directory).message, format!("{directory} is a directory"));
         std::fs::write(&path, b"{\n\"topic\": \"gr\xf6\xdfe\"}").expect("written");
         assert!(says(text).message.ends_with(": line 2 is neither UTF-8 nor UTF-16"));
 
-        let denied = refusal(&path, &ErrorKind::PermissionDenied.into()).line();
-        assert_eq!(
-            denied,
-            format!("java.nio.file.AccessDeniedException: {text}: permission denied")
-        );
+        let denied = refusal(&path, &ErrorKind::PermissionDenied.into());
+        assert_eq!(denied.message, format!("{text}: permission denied"));
         let large = read_up_to(&path, 3).expect_err("it is larger");
         assert_eq!(large.kind(), ErrorKind::FileTooLarge);
     }

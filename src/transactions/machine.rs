@@ -30,6 +30,7 @@ pub enum Timer {
 }
 
 /// The transactional ids of one shard.
+#[doc(alias("TransactionCoordinator", "TransactionStateManager"))]
 pub struct TransactionMachine {
     pub(super) settings: Settings,
     settings_now: Option<SettingsNow<Settings>>,

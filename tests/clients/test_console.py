@@ -1,7 +1,9 @@
 """The console in a real browser. Skipped where Chromium or its driver is not installed."""
 
 import json
+import subprocess
 from collections.abc import Iterator
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 from urllib.parse import quote
@@ -14,8 +16,8 @@ from selenium.webdriver.common.keys import Keys
 
 from support.access import AccessNode, Console
 from support.browser import Browser, needs_chromium
-from support.masked_site import SECRET, TAGGED
-from support.node import Node, Server, free_ports, until
+from support.masked_site import PERSON, SECRET, TAGGED
+from support.node import Node, Server, binary, free_ports, until
 from support.web import RegistryNode, tool
 
 pytestmark = needs_chromium
@@ -290,6 +292,7 @@ def test_a_topic_is_made_changed_and_deleted(node: Node, page: Browser) -> None:
     page.button("Save", "dialog").click()
     page.shows("7654321")
     page.button("Delete").click()
+    page.fill(topic="by-hand")
     page.button("Delete", "dialog").click()
     page.shows("Topics", "h1")
     admin = AdminClient({"bootstrap.servers": node.address})
@@ -310,6 +313,9 @@ def test_a_group_is_moved_after_a_look_at_the_new_offsets(page: Browser) -> None
     until("the dialog is closed", lambda: page.text("dialog") == "")
     page.open(path)
     page.shows("103")
+
+
+QUICK_COMMITS, DESCRIBE_BILLING = "auto.commit.interval.ms=100", ("--describe", "--group", "billing")
 
 
 def rows_of(browser: Browser) -> list[str]:
@@ -621,6 +627,8 @@ def test_a_deleted_topic_returns_after_its_plan_was_shown(browser: Browser, tmp_
         assert tool("console-producer", "-b", node.address, "--topic", "orders", given="tea\ncoffee\n").returncode == 0
         browser.open("topics/orders")
         browser.button("Delete").click()
+        browser.shows("can take this back for 6 h", "dialog")
+        browser.fill(topic="orders")
         browser.button("Delete", "dialog").click()
         until("the plan can be made", lambda: tool("undo", "-b", node.address, "orders").returncode == 0)
         browser.open("undo")
@@ -636,3 +644,50 @@ def test_a_deleted_topic_returns_after_its_plan_was_shown(browser: Browser, tmp_
         browser.shows("coffee")
     finally:
         node.end()
+
+
+def test_open_lists_follow_the_cluster_and_have_counts_units_and_samples(tmp_path: Path, browser: Browser) -> None:
+    node = RegistryNode(str(tmp_path / "data"), "offsets.topic.num.partitions=1").start()
+    with ExitStack() as stack:
+        stack.callback(node.end)
+        assert node.process.stdout
+        browser.url = str(node.process.stdout.readline()).split(": ")[1].strip()
+        assert tool("console-producer", "-b", node.address, "--topic", "people", given="a\nb\nc\n").returncode == 0
+        node.web.ok("POST", "/subjects/people-value/versions", {"schema": json.dumps(PERSON)})
+        reading = [
+            "console-consumer",
+            "-b",
+            node.address,
+            "--topic",
+            "people",
+            "--group",
+            "billing",
+            "--from-beginning",
+        ]
+        member = stack.enter_context(subprocess.Popen([binary(), *reading, "--command-property", QUICK_COMMITS]))
+        stack.callback(member.kill)
+        until("it commits", lambda: " 3 " in tool("consumer-groups", "-b", node.address, *DESCRIBE_BILLING).stdout)
+        browser.open("groups")
+        browser.shows("billing\tStable\t1\tpeople")
+        browser.screenshot("groups")
+        member.terminate()
+        browser.shows("billing\tEmpty\t0")
+        browser.open("topics")
+        browser.shows("healthy\tdelete\t3\t")
+        browser.screenshot("counts")
+        browser.open("topics/people/settings")
+        browser.shows("604800000 7 days")
+        browser.shows("Up to 3 records · cleanup policy delete · retention 7 days")
+        browser.screenshot("units")
+        browser.open("topics/people/no-such-tab")
+        browser.button("Send a record").click()
+        browser.button("Fill in a sample", "dialog").click()
+        until("it is filled in", lambda: '"ssn": ""' in browser.find("dialog [name=value]").get_property("value"))
+        browser.screenshot("sample")
+        browser.button("Send", "dialog").click()
+        browser.shows("The record has offset 3", "body")
+        browser.open("topics")
+        node.kill()
+        browser.shows("This list may be out of date")
+        browser.driver.get("about:blank")
+        browser.complaints()

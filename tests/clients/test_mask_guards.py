@@ -20,7 +20,12 @@ ADULT = {"type": "integer", "minimum": 18, "confluent:tags": ["PII"]}
 CHANGES: dict[str, tuple[str, Any, Any, str]] = {
     "reveals": ("AVRO", TAGGED, PERSON | {"fields": [NAME, IDENTITY | {"default": None}]}, "Identity.ssn"),
     "empties": ("PROTOBUF", HEAD + ORDER_PROTO, HEAD + PERSON_PROTO + ORDER_PROTO, "item"),
-    "breaks": ("JSON", {"type": "object"}, {"type": "object", "properties": {"age": ADULT}, "required": ["age"]}, "age"),
+    "breaks": (
+        "JSON",
+        {"type": "object"},
+        {"type": "object", "properties": {"age": ADULT}, "required": ["age"]},
+        "age",
+    ),
 }
 
 

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 
 import pytest
 from confluent_kafka import KafkaException
@@ -74,7 +75,7 @@ def test_one_command_takes_back_twenty_topics_with_their_offsets(nodes: Cluster)
     assert {it["name"]: it["partitions"][0]["committed_offset"] for it in found} == dict.fromkeys(names, 7)
 
 
-def is_committed(nodes: Cluster, offsets: dict[str, object], broker: int) -> bool:
+def is_committed(nodes: Cluster, offsets: dict[str, Any], broker: int) -> bool:
     answer = nodes.ask("OffsetCommit", 8, offsets | {"generation_id_or_member_epoch": -1}, broker)
     return not any(topic["partitions"][0]["error_code"] for topic in answer["topics"])
 

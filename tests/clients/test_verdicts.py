@@ -81,19 +81,19 @@ def state_in_console(site: MaskedSite) -> str:
 def denied(site: MaskedSite, permission: str) -> Iterator[None]:
     acl = ("--deny-principal=User:bob", "--operation", *permission.split())
 
-    def until_brokers_have(count: int) -> None:
+    def have_denials(count: int) -> bool:
         asked = {"resource_type_filter": 1, "pattern_type_filter": 1, "operation": 1, "permission_type": 2}
         asked_of = {"resource_name_filter": None, "principal_filter": None, "host_filter": None} | asked
-        for broker in site.servers:
-            until("ACLs", lambda at=broker: len(site.ask("DescribeAcls", 2, asked_of, at)["resources"]) == count)
+        answers = (site.ask("DescribeAcls", 2, asked_of, broker) for broker in site.servers)
+        return all(len(answer["resources"]) == count for answer in answers)
 
     site.run("acls", "--add", *acl)
-    until_brokers_have(1)
+    until("the brokers have the denial", lambda: have_denials(1))
     try:
         yield
     finally:
         site.run("acls", "--remove", "--force", *acl)
-        until_brokers_have(0)
+        until("it is gone", lambda: have_denials(0))
 
 
 @pytest.mark.parametrize("permission", PERMISSIONS)

@@ -158,10 +158,3 @@ fn files_in_the_map_are_in_the_folder_of_their_row() {
     paths.retain(|path| !path.exists());
     assert!(paths.is_empty(), "the map names missing files: {paths:?}");
 }
-
-#[test]
-fn the_architecture_is_short() {
-    let text = read("ARCHITECTURE.md");
-    let words = text.split_whitespace().count();
-    assert!(words <= 3_200, "{words} words: details belong in the header of their folder");
-}

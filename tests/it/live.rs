@@ -208,7 +208,7 @@ fn deleted_topics_leave_nothing_and_stray_partitions_are_set_aside() {
     };
     assert_eq!(of("gone").len(), 1);
     let said = node.tool("topics", &["--delete", "--topic", "gone"], "");
-    assert_eq!(said, "");
+    assert!(said.starts_with("Deleted the topic gone in the cluster "), "{said}");
     until("the directory is removed", || of("gone").is_empty());
     // Compacted topics keep what is old.
     std::thread::sleep(Duration::from_millis(500));
@@ -320,7 +320,7 @@ fn an_argument_that_is_not_text_is_named_in_an_error() {
     let output = command.args(["storage", "info", "-c"]).arg(path).output().expect("it runs");
     let says = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(1), "{says}");
-    assert!(says.contains("NoSuchFileException: /nowhere/K\u{fffd}ln.properties"), "{says}");
+    assert!(says.contains("/nowhere/K\u{fffd}ln.properties: there is no such file"), "{says}");
 }
 
 #[test]
@@ -445,7 +445,7 @@ fn dashboards_find_their_series() {
         let output = tool.args(["status", "--address", &address]).args(options).output();
         String::from_utf8_lossy(&output.expect("a tool").stdout).into_owned()
     };
-    let people = status(&[]);
+    let people = status(&["--actors"]);
     assert!(people.starts_with(&format!("The node at {address} is ")), "{people}");
     for part in ["node ", "─ t-0 ", "├─ publisher ", "running, for "] {
         assert!(people.contains(part), "{part} in {people}");

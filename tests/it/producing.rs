@@ -44,7 +44,7 @@ fn a_fatal_error_of_the_producer_ends_the_tool() {
     node.create("small", &["max.message.bytes=1000"]);
     let transactional = ["--topic", "small", "--command-property", "transactional.id=x"];
     let (code, said) = outcome(node.spawn("console-producer", &transactional), "a\nb\n");
-    let why = "java.lang.IllegalStateException: small-0 cannot join a transaction: the producer is not initialized\n";
+    let why = "small-0 cannot join a transaction: the producer is not initialized\n";
     assert_eq!((code, said.as_str()), (Some(1), why));
 
     let input = format!("a\n{}\nb\n", "x".repeat(2000));

@@ -134,6 +134,7 @@ fn leaders_and_followers_keep_to_their_rates_until_these_are_raised() {
         assert!(!is_over(&cluster, &both), "the {side} ignores its rate");
         throttle(&cluster, side, 1_000_000_000);
         until("the replica has everything", || is_over(&cluster, &both));
-        assert_eq!(cluster.tool("topics", &["--delete", "--topic", "t"], ""), "");
+        let said = cluster.tool("topics", &["--delete", "--topic", "t"], "");
+        assert!(said.ends_with("because undo is off there (undo.window.ms).\n"), "{said}");
     }
 }

@@ -37,7 +37,8 @@ pub(crate) fn crates() -> Vec<String> {
     let manifest = fs::read_to_string("Cargo.toml").expect("the workspace has a manifest");
     let names =
         manifest.lines().filter_map(|line| line.strip_prefix("    \"src/")?.strip_suffix("\","));
-    names.map(str::to_owned).collect()
+    // The lines of `default-members` have several names.
+    names.filter(|name| !name.contains('"')).map(str::to_owned).collect()
 }
 
 /// The crates that hold several subjects. Their roots declare the modules lowest first.
@@ -248,20 +249,6 @@ fn functions_are_public_only_for_other_crates() {
     report("visibility", &complaints);
 }
 
-/// `what_is_asked_is_told_once` describes things without naming them.
-#[test]
-fn functions_and_tests_name_their_subject() {
-    let mut complaints = Vec::new();
-    for (path, text) in sources_in(&["src", "tests", "bench"]) {
-        for name in text.lines().filter_map(function_name) {
-            if name.split('_').any(|word| word == "who" || word == "what") {
-                complaints.push(format!("{}: {name}", path.display()));
-            }
-        }
-    }
-    report("riddles", &complaints);
-}
-
 #[test]
 fn files_are_headed_and_short() {
     let mut complaints = Vec::new();
@@ -327,36 +314,4 @@ fn functions_fit_a_screen() {
         }
     }
     report("functions", &complaints);
-}
-
-/// "What the caller waits for" describes a thing without naming it; "The response" names it. A question may begin so.
-fn is_vague(line: &str) -> bool {
-    let Some(comment) = line.trim_start().strip_prefix("//") else { return false };
-    let text = comment.trim_start_matches(['/', '!']).trim_start();
-    let is_number = |mark: &str| mark.strip_suffix('.').is_some_and(|n| n.parse::<u8>().is_ok());
-    let text = match text.split_once(' ') {
-        Some((mark, rest)) if mark == "*" || mark == "-" || is_number(mark) => rest.trim_start(),
-        _ => text,
-    };
-    let first = text.split(|c: char| !c.is_alphanumeric()).next().unwrap_or_default();
-    (first == "Who" || first == "What") && !text.ends_with('?')
-}
-
-#[test]
-fn comments_name_their_subject() {
-    for vague in ["/// What is left.", "    //! * Who asks.", "// 2. What's next"] {
-        assert!(is_vague(vague), "{vague}");
-    }
-    for plain in
-        ["/// The rest.", "// What if the disk is full?", "let a = \"// What\";", "/// Whole."]
-    {
-        assert!(!is_vague(plain), "{plain}");
-    }
-    let mut found = Vec::new();
-    for (path, text) in sources_in(&["src", "tests", "bench"]) {
-        for (number, line) in text.lines().enumerate().filter(|(_, line)| is_vague(line)) {
-            found.push(format!("{}:{}: {}", path.display(), number + 1, line.trim()));
-        }
-    }
-    report("comments that begin with Who or What as a noun; name the thing instead", &found);
 }

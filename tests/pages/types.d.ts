@@ -28,6 +28,7 @@ interface TableOptions<Row> {
 interface Field {
   name: string; label: string; type?: string; value?: string | number; options?: string[] | null;
   required?: boolean; placeholder?: string; hint?: string | null; rows?: number; min?: number; step?: number;
+  sample?: (values: Texts) => Promise<string>;
 }
 interface Question {
   title: string; text?: string; fields?: Field[]; submit: string; danger?: boolean; run: (values: Texts) => unknown;
@@ -149,6 +150,10 @@ interface Answers {
   "healer": { lines?: Decision[]; message?: string };
   "actors": { node: number; tree: Actor };
   "topics": { topics: Topic[] };
+  "topic-details": Record<string, { records: Long | null; settings: Record<string, string> | null }>;
+  "group-details": Record<string, { members: number | null }>;
+  "undo-window": { windowMs: Long | null };
+  "message-sample": { text: string };
   "topic": { id: string; partitions: Partition[] };
   "topic-create": unknown;
   "topic-delete": unknown;

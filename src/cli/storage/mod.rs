@@ -68,15 +68,12 @@ fn execute(parsed: &Parsed, out: &mut dyn Write) -> Result<i32, Failure> {
 fn load(parsed: &Parsed) -> Result<Config, Failure> {
     let path = Path::new(parsed.value("config").unwrap_or_default());
     if !path.exists() {
-        let path = path.display().to_string();
-        return Err(Failure::Exception("java.nio.file.NoSuchFileException", path));
+        return Err(Failure::new(format!("{}: there is no such file", path.display())));
     }
     let sources = Sources { file: Some(path), variables: variables()?, overrides: Vec::new() };
     let (settings, _) = sources.settings()?;
     Config::from_map(settings).map_err(|error| match error {
-        Error::Config(text) => {
-            Failure::Exception("org.apache.kafka.common.config.ConfigException", text)
-        }
+        Error::Config(text) => Failure::new(text),
         other => other.into(),
     })
 }
@@ -118,12 +115,12 @@ fn format(parsed: &Parsed, config: &Config, out: &mut dyn Write) -> Result<(), F
 
 fn name_and_level(text: &str) -> Result<(String, i16), Failure> {
     let Some((name, level)) = text.split_once('=') else {
-        return Err(Failure::runtime(format!(
+        return Err(Failure::new(format!(
             "Can't parse feature=level string {text}: equals sign not found."
         )));
     };
     let parsed = java::parse_integer(level.trim()).ok_or_else(|| {
-        Failure::runtime(format!(
+        Failure::new(format!(
             "Can't parse feature=level string {text}: unable to parse {level} as a short."
         ))
     })?;

@@ -10,28 +10,19 @@ fn answer(line: &str) -> (i32, String, String) {
 }
 
 #[test]
-fn wrong_arguments_get_kafkas_messages() {
+fn wrong_arguments_get_a_message() {
     for (line, complaint) in [
-        ("", "error: too few arguments"),
-        (
-            "random-uuid x",
-            "usage: vltava storage random-uuid\nvltava storage: error: unrecognized arguments: 'x'\n",
-        ),
-        (
-            "info",
-            "usage: vltava storage info --config FILE\nvltava storage: error: argument --config/-c is required\n",
-        ),
-        ("info -x", "unrecognized arguments: '-x'"),
+        ("", "error: The command is missing. Choose one of "),
+        ("random-uuid x", "vltava storage: error: 'x' follows no option.\n"),
+        ("info", "argument --config/-c is required\n'vltava storage info --help' has examples.\n"),
+        ("info -x", "There is no option -x."),
         ("format -c", "vltava storage: error: argument --config/-c: expected one argument\n"),
         ("format -gs", "vltava storage: error: argument --cluster-id/-t is required\n"),
         (
             "format -t x -c y -s -N",
             "argument --no-initial-controllers/-N: not allowed with argument --standalone/-s\n",
         ),
-        (
-            "format -t x -c /no/such",
-            "Exception in thread \"main\" java.nio.file.NoSuchFileException: /no/such\n",
-        ),
+        ("format -t x -c /no/such", "/no/such: there is no such file\n"),
         (
             "version-mapping -r 4.5",
             "Unknown metadata.version '4.5'. Supported metadata.version are: 3.3-IV3, ",

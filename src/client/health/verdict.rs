@@ -265,6 +265,8 @@ impl Seen {
                 Some(Finding { topic: name, partition: partition.partition_index, lack, why })
             }));
         }
+        // A report has room for few, and people know their own topics.
+        findings.sort_by_key(|finding| finding.topic.starts_with("__"));
         findings
     }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::keys::{self, TOPIC, topic_synonyms};
+use vltava_protocol::text::distance;
 
 /// Prefixes of keys for plug-ins and tools, which are not judged here.
 const FOREIGN: [&str; 8] = [
@@ -68,29 +69,6 @@ fn parts(name: &str) -> (&str, &str) {
 pub(crate) fn nearest(name: &str, letters_max: usize) -> Option<&'static str> {
     let distances = keys::settings().map(|key| (distance(name, key.name), key.name));
     distances.min().filter(|(distance, _)| *distance <= letters_max.min(3)).map(|(_, name)| name)
-}
-
-/// The Levenshtein distance between two names; 99 if it is certain to be large.
-fn distance(left: &str, right: &str) -> usize {
-    if left.len().abs_diff(right.len()) > 3 {
-        return 99;
-    }
-    let right: Vec<char> = right.chars().collect();
-    let mut row: Vec<usize> = (0..=right.len()).collect();
-    for (at, letter) in left.chars().enumerate() {
-        let mut diagonal = at;
-        let mut before = at + 1;
-        for (cell, other) in row.iter_mut().skip(1).zip(&right) {
-            let substituted = diagonal + usize::from(letter != *other);
-            diagonal = *cell;
-            *cell = substituted.min(*cell + 1).min(before + 1);
-            before = *cell;
-        }
-        if let Some(first) = row.first_mut() {
-            *first = at + 1;
-        }
-    }
-    row.last().copied().unwrap_or(99)
 }
 
 #[cfg(test)]

@@ -154,7 +154,8 @@ const OLD_NAMES: [(&str, &str); 6] = [
 /// Derives a node's startup settings from a container's environment and files. `secret` is random, and is the password
 /// of a node that only logs in to itself.
 ///
-/// # Errors The message names the variables that are missing or wrong.
+/// # Errors
+/// The message names the variables that are missing or wrong.
 pub fn start(image: Image, variables: &Map, read: Read<'_>, secret: &str) -> Result<Start, String> {
     let variables = &prepared(image, variables, read)?;
     let mut start = Start { loggers: loggers(variables), ..Start::default() };

@@ -1,4 +1,4 @@
-//! Checks the return of a topic: its records go to nobody who could not read them, and its namesake loses nothing. Pure.
+//! Checks the return of a topic: its records go to nobody who could not read them, and its namesake loses nothing.
 
 use super::Stamp;
 use crate::machine::Machine;

@@ -34,7 +34,8 @@ impl GroupMachine {
     /// A share group without members and without open requests to the share coordinator, which may reorder requests, so
     /// that a later one would be overwritten.
     ///
-    /// # Errors `COORDINATOR_LOAD_IN_PROGRESS`: clients retry after a backoff.
+    /// # Errors
+    /// `COORDINATOR_LOAD_IN_PROGRESS`: clients retry after a backoff.
     fn quiet_share_group(
         &mut self,
         group_id: &str,

@@ -107,7 +107,8 @@ pub(crate) struct ConfiguredTopology {
 
 /// Resolves a topology against the topics of a metadata image.
 ///
-/// # Errors `STREAMS_INVALID_TOPOLOGY` if the topology cannot run, whichever topics exist.
+/// # Errors
+/// `STREAMS_INVALID_TOPOLOGY` if the topology cannot run, whichever topics exist.
 pub(crate) fn configure(
     topology: &Topology,
     image: &Image,

@@ -41,7 +41,8 @@ impl Topology {
 
     /// Converts the topology that a heartbeat request carries.
     ///
-    /// # Errors `STREAMS_INVALID_TOPOLOGY` if the topology contradicts itself.
+    /// # Errors
+    /// `STREAMS_INVALID_TOPOLOGY` if the topology contradicts itself.
     pub(crate) fn of_request(topology: &heartbeat::Topology) -> Result<Self, ApiError> {
         let mut subtopologies = BTreeMap::new();
         for sent in &topology.subtopologies {

@@ -61,7 +61,8 @@ pub(crate) fn has_missed() -> bool {
 
 /// Called before an operation that may block on the disk.
 ///
-/// # Errors `WouldBlock` if this thread is within [`cached_only`].
+/// # Errors
+/// `WouldBlock` if this thread is within [`cached_only`].
 pub(crate) fn may_wait() -> io::Result<()> {
     if !is_cached_only() {
         return Ok(());
@@ -101,7 +102,8 @@ pub(crate) fn read_ahead(file: &dyn File, position: u64, len: usize) -> bool {
 
 /// Loads these bytes into the page cache, and starts read-ahead. True if the following bytes were not cached either.
 ///
-/// # Errors I/O errors of the disk.
+/// # Errors
+/// I/O errors of the disk.
 pub fn load(file: &dyn File, position: u64, len: usize) -> io::Result<bool> {
     let (end, is_old) = (position + len as u64, read_ahead(file, position, len));
     let mut buffer = vec![0; len.min(STEP_BYTES as usize)];

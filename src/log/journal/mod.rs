@@ -68,6 +68,7 @@ const SYNCS_MAX: usize = 16;
 type Runs = BTreeMap<PathBuf, Arc<Run>>;
 
 /// The journal of one log directory. Its locks are taken in the order of its fields.
+#[doc(alias = "WAL")]
 pub struct Journal {
     files: Arc<dyn Files>,
     dir: PathBuf,

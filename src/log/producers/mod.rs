@@ -159,6 +159,7 @@ pub struct Candidate<'a> {
 
 /// The producers of one partition.
 #[derive(Debug, Default)]
+#[doc(alias = "ProducerStateManager")]
 pub struct Producers {
     entries: HashMap<i64, ProducerEntry>,
     /// The epoch and the last sequence number of the expired producers with the highest ids.

@@ -96,6 +96,7 @@ struct OpenFile(Arc<dyn File>);
 
 /// One segment of a log.
 #[derive(Debug)]
+#[doc(alias = "LogSegment")]
 pub struct Segment {
     place: Arc<Place>,
     base_offset: Offset,

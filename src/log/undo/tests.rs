@@ -3,7 +3,7 @@
 use super::*;
 use crate::Owner;
 use crate::cache::Limits;
-use crate::files::memory::MemoryFiles;
+use crate::files::memory::{MemoryFiles, Quirks};
 use crate::manager::LogManager;
 use crate::settings::LogSettings;
 use crate::view::PartitionView;
@@ -105,7 +105,7 @@ fn a_deleted_log_returns_with_its_start_after_a_power_failure_at_any_step() {
 
 #[test]
 fn a_short_disk_takes_the_oldest_segments_and_counts_those_that_are_about_to_go() {
-    let files = MemoryFiles::new();
+    let files = MemoryFiles::with(Quirks { has_links: true, ..Quirks::default() });
     let logs = manager(&files);
     let mut log = filled(&logs);
     log.delete_records_for("User:a", 10, 5).unwrap();

@@ -26,29 +26,21 @@ pub(crate) mod voters;
 
 pub use voters::{InitialVoter, parse as parse_voters, standalone};
 
-/// The reason why nothing was formatted, with the message and the exception class of Kafka's tool.
+/// The reason why nothing was formatted.
 #[derive(Debug, thiserror::Error)]
 pub enum Failure {
-    /// A message without an exception class.
+    /// The request or the settings are wrong.
     #[error("{0}")]
     Terse(String),
-    /// An uncaught exception of Kafka's tool: its class, its message.
-    #[error("Exception in thread \"main\" {0}: {1}")]
-    Exception(&'static str, String),
     /// An error of the operating system.
     #[error("{0}")]
     Other(#[from] Error),
 }
 
 impl Failure {
-    /// An `IllegalArgumentException`.
-    pub(crate) fn illegal_argument(message: impl AsRef<str>) -> Self {
-        Self::Exception("java.lang.IllegalArgumentException", message.as_ref().to_owned())
-    }
-
-    /// A `RuntimeException`.
-    pub fn runtime(message: impl Into<String>) -> Self {
-        Self::Exception("java.lang.RuntimeException", message.into())
+    /// A failure with this message.
+    pub fn new(message: impl Into<String>) -> Self {
+        Self::Terse(message.into())
     }
 }
 
@@ -151,7 +143,7 @@ impl Request {
                     let version = MetadataVersion::LATEST_TESTING;
                     Err(Failure::Terse(format!("metadata.version {version} is not yet stable.")))
                 }
-                None => Err(Failure::illegal_argument(format!(
+                None => Err(Failure::new(format!(
                     "metadata.version has no level {level}, only {} to {}.",
                     MetadataVersion::MINIMUM.level(),
                     MetadataVersion::LATEST_TESTING.level()
@@ -243,12 +235,12 @@ impl Request {
         let path = directory.join("meta.properties");
         let (path, expected) = (path.display(), &self.cluster_id);
         if let Some(read) = found.cluster_id.as_ref().filter(|read| *read != expected) {
-            return Err(Failure::runtime(format!(
+            return Err(Failure::new(format!(
                 "Invalid cluster.id in: {path}. Expected {expected}, but read {read}"
             )));
         }
         if let Some(read) = found.node_id.filter(|&read| read != self.node_id) {
-            return Err(Failure::runtime(format!(
+            return Err(Failure::new(format!(
                 "node.id is {}, but {path} belongs to node {read}. Correct node.id or the directories. A new node \
                  needs empty ones.",
                 self.node_id
@@ -320,18 +312,14 @@ impl Request {
 /// Whether `name` may be at `level` in a cluster at `levels`, and whether Kafka has it.
 fn check_level(name: &str, level: i16, levels: &BTreeMap<String, i16>) -> Result<(), Failure> {
     let Some(known) = Feature::find(name).and_then(|feature| feature.level(level)) else {
-        return Err(Failure::illegal_argument(format!(
-            "No feature:{name} with feature level {level}"
-        )));
+        return Err(Failure::new(format!("No feature:{name} with feature level {level}")));
     };
     if let Some(&(needs, least)) = known
         .dependencies
         .iter()
         .find(|(needs, least)| levels.get(*needs).is_none_or(|level| level < least))
     {
-        return Err(Failure::illegal_argument(format!(
-            "{name}={level} needs {needs}={least} or higher"
-        )));
+        return Err(Failure::new(format!("{name}={level} needs {needs}={least} or higher")));
     }
     Ok(())
 }

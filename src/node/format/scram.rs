@@ -64,7 +64,7 @@ fn credential(
         .transpose()?;
     let (salt, salted) = match (password, salted, salt) {
         (Some(password), _, _) if password.is_empty() => {
-            return Err(Failure::illegal_argument("Empty key"));
+            return Err(Failure::new("Empty key"));
         }
         (Some(password), _, salt) => {
             let salt = salt.unwrap_or_else(random_salt);

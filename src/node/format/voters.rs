@@ -24,23 +24,21 @@ pub struct InitialVoter {
 /// The voters of `--initial-controllers`, by node id.
 pub fn parse(text: &str) -> Result<Vec<InitialVoter>, Failure> {
     if text.trim().is_empty() {
-        return Err(Failure::illegal_argument("No voters given."));
+        return Err(Failure::new("No voters given."));
     }
     let mut voters = BTreeMap::new();
     for part in java::tokens(text.trim(), ',') {
         let voter = parse_one(part)?;
         let id = voter.id;
         if voters.insert(id, voter).is_some() {
-            return Err(Failure::illegal_argument(format!(
-                "Node id {id} was specified more than once."
-            )));
+            return Err(Failure::new(format!("Node id {id} was specified more than once.")));
         }
     }
     Ok(voters.into_values().collect())
 }
 
 fn parse_one(text: &str) -> Result<InitialVoter, Failure> {
-    let wrong = |message: &str| Failure::illegal_argument(message);
+    let wrong = |message: &str| Failure::new(message);
     let text = text.trim();
     let (id, rest) =
         text.split_once('@').ok_or_else(|| wrong("No @ found in dynamic voter string."))?;
@@ -78,10 +76,7 @@ pub fn standalone(config: &Config) -> Result<Vec<InitialVoter>, Failure> {
         ));
     }
     let Some(listener) = config.advertised_controller_listeners().next() else {
-        return Err(Failure::Exception(
-            "java.lang.RuntimeException",
-            "No controller listeners found.".into(),
-        ));
+        return Err(Failure::new("No controller listeners found."));
     };
     let host = if listener.host.is_empty() { "localhost" } else { &listener.host };
     let (id, directory_id) = (config.node_id(), Uuid::random());

@@ -49,7 +49,8 @@ pub struct FirstStart {
 
 /// Formats the directories that are empty. If all are, it first waits until it knows the cluster.
 ///
-/// # Errors A directory or a port cannot be used, or a directory belongs to another node or cluster.
+/// # Errors
+/// A directory or a port cannot be used, or a directory belongs to another node or cluster.
 pub async fn format_for_cluster(
     config: &Config,
     environment: &Environment,

@@ -3,8 +3,8 @@
 //! The lost quorum may have gone further than the copy. So every number that the metadata hands out jumps ahead, and
 //! nothing is believed about leaders and in-sync sets. Broker epochs are offsets, and jump with them.
 //!
-//! The jumps end in a [`Lane`] that follows from the new voters. So the voters of one recovery arrive at the same image,
-//! even if their own logs differ a little, and two recoveries at different numbers.
+//! The jumps end in a [`Lane`] that follows from the new voters. So the voters of one recovery arrive at the same
+//! image, even if their own logs differ a little, and two recoveries at different numbers.
 
 use std::collections::BTreeSet;
 

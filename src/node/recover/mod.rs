@@ -73,7 +73,8 @@ pub struct Plan {
 impl Plan {
     /// Plans the recovery of the controller with these settings. Asks no other node.
     ///
-    /// # Errors `Config` or `Corrupt` with the reason for a refusal; `Io`.
+    /// # Errors
+    /// `Config` or `Corrupt` with the reason for a refusal; `Io`.
     pub fn new(files: &dyn Files, config: &Config, request: &Request) -> Result<Self, Error> {
         if !config.is_controller() {
             return refuse(
@@ -117,7 +118,8 @@ impl Plan {
 
     /// Changes the stopped node's directories, and returns where its former metadata is saved, if it had any.
     ///
-    /// # Errors `Config` if the node runs; `Io`, after which the recovery can be planned and run again.
+    /// # Errors
+    /// `Config` if the node runs; `Io`, after which the recovery can be planned and run again.
     pub fn execute(&self, files: &dyn Files, config: &Config) -> Result<Option<PathBuf>, Error> {
         let _lock = replacing::lock(files, config)?;
         let dir = replacing::log_dir(config);
@@ -244,7 +246,8 @@ pub struct Checked {
 impl Checked {
     /// Checks a request, and changes nothing.
     ///
-    /// # Errors As for [`Plan::new`], and `Config` if the answers of the controllers forbid it.
+    /// # Errors
+    /// As for [`Plan::new`], and `Config` if the answers of the controllers forbid it.
     pub async fn new(
         config: &Config,
         environment: &Environment,

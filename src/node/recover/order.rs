@@ -22,7 +22,8 @@ fn basis(checked: &Checked) -> String {
 
 /// Stores the order for a request that was checked.
 ///
-/// # Errors `Io`.
+/// # Errors
+/// `Io`.
 pub fn place(
     config: &Config,
     environment: &Environment,

@@ -96,8 +96,13 @@ pub(super) async fn absent_brokers(
         let at = broker.endpoint(&listener).or(broker.listeners.first())?;
         // A controller may lack the brokers' credentials. A refusal shows that the broker runs.
         let error = pool.connection(&host_port(&at.host, at.port)).await.err()?;
-        let is_cut = matches!(&error, ClientError::Disconnected(cause) if matches!(cause.kind(), UnexpectedEof | ConnectionReset));
-        (!is_cut && matches!(error, ClientError::Disconnected(_) | ClientError::Timeout(_))).then_some(broker.id)
+        let is_silent = match error {
+            ClientError::Disconnected(why) => {
+                !matches!(why.kind(), UnexpectedEof | ConnectionReset)
+            }
+            other => matches!(other, ClientError::Timeout(_)),
+        };
+        is_silent.then_some(broker.id)
     });
     Ok(together(asked).await.into_iter().flatten().collect())
 }
@@ -124,8 +129,8 @@ fn judge(answers: &Answers, cluster_id: &str) -> Result<Vec<String>, Error> {
     Ok(silent)
 }
 
-/// The id of the cluster that this node would rejoin, and a warning or nothing. Refuses unless another controller has a leader: then this node's
-/// copy is not the last.
+/// The id of the cluster that this node would rejoin, and a warning or nothing. Refuses unless another controller has a
+/// leader: then this node's copy is not the last.
 pub(super) async fn find_leader(
     config: &Config,
     environment: &Environment,

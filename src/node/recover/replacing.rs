@@ -28,10 +28,10 @@ pub(super) fn log_dir(config: &Config) -> PathBuf {
     config.metadata_log_dir().join(format!("{METADATA_TOPIC}-0"))
 }
 
-/// A failure of formatting, without the name of Java's exception.
+/// A failure of formatting, as an error of the node.
 pub(super) fn plain(failure: Failure) -> Error {
     match failure {
-        Failure::Terse(text) | Failure::Exception(_, text) => Error::Config(text),
+        Failure::Terse(text) => Error::Config(text),
         Failure::Other(error) => error,
     }
 }
@@ -188,7 +188,8 @@ pub(super) fn mark_logs(files: &dyn Files, config: &Config) -> Result<(), Error>
 /// Saves and removes the metadata of a stopped node, which then fetches that of the cluster `cluster_id`. Returns where
 /// it is saved. Asks no other node.
 ///
-/// # Errors `Config` if the node runs; `Io`.
+/// # Errors
+/// `Config` if the node runs; `Io`.
 pub fn rejoin(
     files: &dyn Files,
     config: &Config,

@@ -25,7 +25,8 @@ pub struct Survivor {
 impl Survivor {
     /// Reads a node's metadata directory, its `__cluster_metadata-0`, or a directory that a recovery has saved.
     ///
-    /// # Errors `Config` if it is none of these; `Corrupt`; `Io`.
+    /// # Errors
+    /// `Config` if it is none of these; `Corrupt`; `Io`.
     pub fn read(files: &dyn Files, path: &Path) -> Result<Self, Error> {
         let (name, shown) = (format!("{METADATA_TOPIC}-0"), path.display());
         let is_outer = files.list(&path.join(&name)).is_ok();
@@ -74,7 +75,8 @@ impl fmt::Display for Survivor {
 
 /// The copy with the highest epoch, and of those the longest.
 ///
-/// # Errors `Config` if they are not all of one history.
+/// # Errors
+/// `Config` if they are not all of one history.
 pub fn newest(found: &[Survivor]) -> Result<&Survivor, Error> {
     let Some(best) = found.iter().max_by_key(|one| (one.copy.end.epoch, one.copy.end.offset))
     else {

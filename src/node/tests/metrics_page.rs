@@ -147,6 +147,12 @@ async fn use_everything(node: &Node) {
         context.quotas.record(kind, Client { user: "u", client_id: "c" }, 1.0, now);
     }
 
+    until(|| {
+        context.schemas.waits.note(TopicPartition::new("t", 0), 0, "the schema is unknown");
+        !context.schemas.waits.lasting().is_empty()
+    })
+    .await;
+
     let (metrics, listener) = (&context.metrics, "SSL".into());
     metrics.authentication.succeeded(&listener);
     metrics.authentication.handshake(&listener);

@@ -92,6 +92,15 @@ fn a_recovery_that_is_interrupted_at_any_step_can_be_run_again() {
         let whole = own.after_kill();
         recover(&whole, "/data", false).expect("recovered");
         let wanted = read(&whole, "/data");
+        // Each recovery chooses its own offsets, epochs and producer ids.
+        let content = |survivor: &Survivor| {
+            let mut image = vltava_metadata::Image::clone(&survivor.copy.image);
+            assert!(image.provenance.epoch > 1_000_000 && image.next_producer_id > 1_000_000);
+            (image.provenance, image.next_producer_id) = (wanted.copy.image.provenance, 0);
+            let topics = std::mem::take(&mut image.topics);
+            let partitions = topics.iter().flat_map(|topic| topic.registrations());
+            (image, Vec::from_iter(partitions.map(|(id, it)| (id, it.replicas.clone(), it.leader))))
+        };
         for (disk, from, saved) in [
             (own, "/data", Some("kept")),
             (foreign, "/copy", Some("given-up")),
@@ -106,7 +115,7 @@ fn a_recovery_that_is_interrupted_at_any_step_can_be_run_again() {
                         .unwrap_or_else(|error| panic!("step {step}: {error}"));
                     let found = read(&files, "/data");
                     assert_eq!(found.cluster_id, wanted.cluster_id);
-                    assert_eq!(found.copy.image, wanted.copy.image, "{saved:?}, step {step}");
+                    assert_eq!(content(&found), content(&wanted), "{saved:?}, step {step}");
                     let former =
                         || read(&files, "/data/__cluster_metadata-0/replaced-1").copy.image;
                     assert!(saved.is_none_or(|topic| former().topics.id(topic).is_some()));

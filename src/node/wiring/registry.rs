@@ -67,7 +67,8 @@ fn ssl_setting(config: &Config, key: &str) -> Option<String> {
 
 /// Refuses a schema registry that nobody could log in to.
 ///
-/// # Errors The error says which settings to change.
+/// # Errors
+/// The error says which settings to change.
 pub fn check_logins(config: &Config) -> Result<(), String> {
     let asks = |mode: String| !mode.eq_ignore_ascii_case("none");
     let takes_certificates =

@@ -53,7 +53,8 @@ struct Span {
 
 /// Begins to send traces if the variables of the environment ask for it, and gives the address of the collector.
 ///
-/// # Errors The error names the invalid variable.
+/// # Errors
+/// The error names the invalid variable.
 pub fn start(variables: &BTreeMap<String, String>) -> Result<Option<String>, String> {
     let Some(settings) = Settings::read(variables)? else { return Ok(None) };
     let address = settings.url.to_string();

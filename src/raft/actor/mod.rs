@@ -104,6 +104,7 @@ impl std::fmt::Debug for QuorumSpec {
 }
 
 /// The quorum's actor.
+#[doc(alias = "KafkaRaftClient")]
 pub struct QuorumActor {
     pub(super) spec: QuorumSpec,
     pub(super) quorum: Quorum,

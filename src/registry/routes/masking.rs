@@ -203,23 +203,8 @@ impl Report {
                 return Ok(());
             }
         };
-        let mut found = Vec::from_iter(flaws::invalid(&listing).filter(|_| !side.is_key));
-        let is_latest = side
-            .state
-            .live(&version.subject)
-            .next_back()
-            .is_some_and(|it| it.number == version.number);
-        if let Some(previous) = self.previous.as_ref().filter(|_| !version.is_deleted) {
-            found.extend(flaws::revealed(previous, &listing, is_latest));
-        }
-        if !listing.ambiguous.is_empty() {
-            scope.spend(
-                family.versions().map(|it| vltava_schemas::weight(&it.content.text)).sum(),
-            )?;
-            let then = family.until(version).list(side.state, version).ok();
-            found.extend(then.and_then(|then| flaws::emptied(&then, &listing)));
-        }
-        for why in found {
+        let previous = self.previous.as_ref();
+        for why in flaws_of(scope, side, &family, version, &listing, previous)? {
             flaw(why);
         }
         self.is_used |= !listing.tagged.is_empty();
@@ -240,4 +225,27 @@ impl Report {
         }
         Ok(())
     }
+}
+
+/// What `version`, whose fields are in `listing`, changes for masked readers.
+fn flaws_of(
+    scope: Scope<'_>,
+    side: Side<'_>,
+    family: &Family,
+    version: &Version,
+    listing: &Listing,
+    previous: Option<&Listing>,
+) -> Result<Vec<String>, Fault> {
+    let mut found = Vec::from_iter(flaws::invalid(listing).filter(|_| !side.is_key));
+    let latest = side.state.live(&version.subject).next_back();
+    let is_latest = latest.is_some_and(|it| it.number == version.number);
+    if let Some(previous) = previous.filter(|_| !version.is_deleted) {
+        found.extend(flaws::revealed(previous, listing, is_latest));
+    }
+    if !listing.ambiguous.is_empty() {
+        scope.spend(family.versions().map(|it| vltava_schemas::weight(&it.content.text)).sum())?;
+        let then = family.until(version).list(side.state, version).ok();
+        found.extend(then.and_then(|then| flaws::emptied(&then, listing)));
+    }
+    Ok(found)
 }

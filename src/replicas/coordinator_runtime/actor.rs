@@ -143,6 +143,7 @@ pub(super) enum ShardPhase<M: Machine> {
 }
 
 /// The actor of one shard.
+#[doc(alias = "CoordinatorRuntime")]
 pub struct Shard<M: Machine> {
     pub(super) spec: ShardSpec<M>,
     pub(super) phase: ShardPhase<M>,

@@ -117,7 +117,8 @@ impl Collected {
 impl Diskless {
     /// Puts a batch with this header into the open object. Its log gets the reference after the upload.
     ///
-    /// # Errors `REQUEST_TIMED_OUT` while the buffer is full, after which clients try again; `POLICY_VIOLATION` if the
+    /// # Errors
+    /// `REQUEST_TIMED_OUT` while the buffer is full, after which clients try again; `POLICY_VIOLATION` if the
     /// records would be in the bucket unencrypted.
     pub(crate) fn collect(
         self: &Arc<Self>,

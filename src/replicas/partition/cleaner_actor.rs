@@ -68,6 +68,7 @@ pub struct CleanerState {
 }
 
 /// The actor for compaction.
+#[doc(alias = "LogCleaner")]
 pub struct Cleaner {
     spec: CleanerSpec,
     /// Partitions whose log is not open and has nothing to compact.

@@ -148,6 +148,7 @@ pub struct Altered {
 
 /// The leader's state machine for the high watermark and the in-sync set.
 #[derive(Debug, Default)]
+#[doc(alias("AlterPartitionManager", "ISR"))]
 pub struct Machine {
     leader_epoch: LeaderEpoch,
     partition_epoch: i32,

@@ -103,6 +103,7 @@ pub struct ManagerSpec {
 }
 
 /// The parent of all replicas of the node.
+#[doc(alias = "ReplicaManager")]
 pub struct PartitionManager {
     pub(super) spec: ManagerSpec,
     pub(super) opening: Arc<Opening>,

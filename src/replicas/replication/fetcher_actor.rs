@@ -81,6 +81,7 @@ pub(super) struct FetcherSpec {
 }
 
 /// The actor that fetches from one leader.
+#[doc(alias = "ReplicaFetcherThread")]
 pub(super) struct Fetcher {
     spec: FetcherSpec,
     counts: Arc<FetcherCounts>,

@@ -111,15 +111,8 @@ pub(crate) fn carry_out(
                 return copy_anew(log, history, now);
             }
             if is_expected && !records.is_empty() {
-                // If the append fails, still adopt the leader's log start: on a full disk only deletion frees space.
-                let appended = append(log, &records, leader_epoch, now);
-                if gap.is_some_and(|gap| !gap.is_vouched_for()) {
-                    log.view().raise_complete_from(log.log_end_offset());
-                }
-                appended.inspect_err(|_| drop(adopt_start(log, leader.start)))?;
-                if log.log_end_offset() == before.end {
-                    return Err(without_effect("no record was appended"));
-                }
+                let is_complete = gap.is_none_or(|gap| gap.is_vouched_for());
+                extend(log, &records, is_complete, leader, leader_epoch, now)?;
             }
             if !is_expected {
                 // The fetcher that had the partition before may have appended.
@@ -138,6 +131,28 @@ pub(crate) fn carry_out(
         Task::Begin { beginning, .. } => begin(log, *beginning, now)?,
     }
     Ok(position(log))
+}
+
+/// Appends the `records` of `leader`. Unless `is_complete`, the log may lack an earlier tombstone or marker.
+fn extend(
+    log: &mut Log,
+    records: &Bytes,
+    is_complete: bool,
+    leader: LeaderOffsets,
+    leader_epoch: LeaderEpoch,
+    now: Millis,
+) -> Result<(), Error> {
+    let end = log.log_end_offset();
+    let appended = append(log, records, leader_epoch, now);
+    if !is_complete {
+        log.view().raise_complete_from(log.log_end_offset());
+    }
+    // If the append fails, still adopt the leader's log start: on a full disk only deletion frees space.
+    appended.inspect_err(|_| drop(adopt_start(log, leader.start)))?;
+    if log.log_end_offset() == end {
+        return Err(without_effect("no record was appended"));
+    }
+    Ok(())
 }
 
 /// Compares the `last` batch of a log from an abandoned history with the leader's `records` at that offset. If both are

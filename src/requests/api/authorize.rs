@@ -10,8 +10,9 @@ use super::permissions::{AuditLevel, Permission};
 use vltava_metadata::Image;
 use vltava_observers::audit::Event;
 use vltava_protocol::error::{ApiError, ErrorCode};
+use vltava_protocol::text::OnOneLine;
 use vltava_security::authorizer::{Action, Authorizer, Rule, Subject};
-use vltava_security::vocabulary::{CLUSTER_NAME, OnOneLine, Operation, ResourceType, bits};
+use vltava_security::vocabulary::{CLUSTER_NAME, Operation, ResourceType, bits};
 
 /// The log target of decisions, named like Kafka's logger: denials at info, grants at debug, probes at trace.
 pub const AUDIT: &str = "kafka.authorizer.logger";

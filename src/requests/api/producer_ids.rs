@@ -14,6 +14,7 @@ use tokio::sync::Mutex;
 
 use super::context::Context;
 use vltava_log::manager::LogManager;
+use vltava_log::used_producer_ids::are_of_different_recoveries;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::wire::messages::allocate_producer_ids::AllocateProducerIdsRequest;
 
@@ -46,7 +47,9 @@ impl ProducerIds {
                 return Ok(id);
             }
             *block = allocate(context).await?;
-            block.start = block.start.max(lowest);
+            if !are_of_different_recoveries(block.start, lowest) {
+                block.start = block.start.max(lowest);
+            }
         }
         tracing::error!(offered = block.end, lowest, file = %file.display(),
             "the controllers offer producer ids that were used before, so they run on old metadata: see docs/recovery.md");

@@ -21,6 +21,7 @@ use vltava_protocol::wire::messages::read_share_group_state_summary::ReadShareGr
 use vltava_protocol::wire::messages::write_share_group_state::WriteShareGroupStateRequest;
 
 /// One API: its key and its handler.
+#[doc(alias("KafkaApis", "ControllerApis"))]
 pub(crate) struct Row {
     pub(crate) key: ApiKey,
     /// Decodes and starts a request. A function pointer rather than a trait: one table, one indirect call, no

@@ -40,7 +40,8 @@ pub(crate) async fn ask(
 
 /// Sends a request to the shard of `transactional_id` on this node.
 ///
-/// # Errors Those of the shard, and `NOT_COORDINATOR` if the shard would refuse a producer and this node cannot confirm
+/// # Errors
+/// Those of the shard, and `NOT_COORDINATOR` if the shard would refuse a producer and this node cannot confirm
 /// its leadership.
 pub(super) async fn ask_here(
     context: &Context,

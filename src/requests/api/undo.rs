@@ -37,8 +37,8 @@ pub(super) async fn list(
     Ok(())
 }
 
-/// Whether the logs, offsets and transactions of the topics that `image` has deleted are in their folders. The questions
-/// make idle coordinators load, and only then do they find these.
+/// Whether the logs, offsets and transactions of the topics that `image` has deleted are in their folders. The
+/// questions make idle coordinators load, and only then do they find these.
 async fn has_kept(context: &Context, image: &Image) -> bool {
     let offset = image.provenance.offset;
     let led = |topic| {

@@ -17,6 +17,7 @@ mod logical;
 pub(crate) mod mask;
 mod parse;
 mod print;
+mod sample;
 #[cfg(test)]
 mod tests;
 

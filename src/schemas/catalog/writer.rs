@@ -64,6 +64,11 @@ impl Writer {
         self.schema.parsed_bytes() + self.schema.grown_bytes_max()
     }
 
+    /// A record with all fields of the schema, for a person to edit; none if it would have no end.
+    pub fn sample(&self) -> Option<Value> {
+        self.schema.sample(&self.indexes)
+    }
+
     /// Encodes a key or a value that is given as JSON, prefixed with the schema id.
     pub fn encode(&self, json: &[u8]) -> Result<Vec<u8>, Refusal> {
         let value = serde_json::from_slice(json);

@@ -26,8 +26,8 @@ struct Walk<'a> {
 }
 
 impl JsonPlan {
-    /// Lists the properties. Those count as tagged that are hidden, or else that `only` matches. The names in `guesses` are tried where the
-    /// schema allows any name.
+    /// Lists the properties. Those count as tagged that are hidden, or else that `only` matches. The names in `guesses`
+    /// are tried where the schema allows any name.
     pub(crate) fn list(
         &self,
         only: Option<&Paths>,

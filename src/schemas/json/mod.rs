@@ -19,6 +19,7 @@ mod model;
 mod origins;
 mod pattern;
 mod refs;
+mod sample;
 pub(crate) mod tags;
 #[cfg(test)]
 mod tests;

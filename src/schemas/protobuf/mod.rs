@@ -30,6 +30,7 @@ mod option_bytes;
 mod outline;
 mod print;
 pub(crate) mod readings;
+mod sample;
 mod table;
 mod tags;
 #[cfg(test)]
@@ -205,6 +206,10 @@ impl ProtobufSchema {
 
     pub(super) fn decode(&self, indexes: &[i32], payload: &[u8]) -> Result<Value> {
         decode::record(self.message_at(indexes)?, payload)
+    }
+
+    pub(super) fn sample(&self, indexes: &[i32]) -> Option<Value> {
+        sample::message(self.message_at(indexes).ok()?, 0, &Default::default())
     }
 
     pub(super) fn encode(&self, indexes: &[i32], value: &Value, out: &mut Vec<u8>) -> Result<()> {

@@ -34,7 +34,8 @@ pub(super) fn last_batch(partition: &PartitionData) -> Option<Offset> {
 
 /// The records from `from` on, and the offset to continue with.
 ///
-/// # Errors The bytes are not valid records.
+/// # Errors
+/// The bytes are not valid records.
 pub(crate) fn read(
     partition: &PartitionData,
     from: Offset,
@@ -46,7 +47,8 @@ pub(crate) fn read(
 
 /// Like `read`, for bare batches. `begun` has the first offset and the producer of each aborted transaction.
 ///
-/// # Errors The bytes are not valid records.
+/// # Errors
+/// The bytes are not valid records.
 pub(crate) fn parse(
     batches: &[u8],
     mut begun: Vec<(Offset, i64)>,

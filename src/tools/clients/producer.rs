@@ -79,14 +79,11 @@ impl From<ProducerError> for Exception {
             ProducerError::BufferFull(why) => {
                 Self::new("org.apache.kafka.clients.producer.BufferExhaustedException", why)
             }
-            ProducerError::InvalidTopic { client_id, topic } => {
-                invalid_topic(&format!("Producer clientId={client_id}"), &topic)
+            ProducerError::InvalidTopic { topic, .. } => invalid_topic(&topic),
+            ProducerError::TransactionTimeout(error) => {
+                Self::plain(format!("Unexpected error in InitProducerIdResponse; {error}"))
             }
-            ProducerError::TransactionTimeout(error) => Self::new(
-                "org.apache.kafka.common.KafkaException",
-                format!("Unexpected error in InitProducerIdResponse; {error}"),
-            ),
-            ProducerError::Uninitialised(why) => Self::new("java.lang.IllegalStateException", why),
+            ProducerError::Uninitialised(why) => Self::plain(why),
         }
     }
 }
@@ -128,7 +125,7 @@ fn delivery_timeout(config: &ClientConfig) -> Result<Duration, Exception> {
     let attempt = config.linger().saturating_add(config.request_timeout());
     if config.delivery_timeout() < attempt && config.is_given("delivery.timeout.ms") {
         let why = "delivery.timeout.ms must cover linger.ms and request.timeout.ms together";
-        return Err(config.not_constructed(&config_exception(why.to_owned())));
+        return Err(config_exception(why.to_owned()));
     }
     Ok(config.delivery_timeout().max(attempt))
 }
@@ -203,7 +200,7 @@ mod tests {
             |text| settings(text).map(|settings| settings.writing.delivery_timeout.as_secs());
         assert_eq!(timeout("linger.ms=200000"), Ok(230));
         let thrown = timeout("delivery.timeout.ms=100").expect_err("it is too short");
-        assert_eq!(thrown.message, "Failed to construct kafka producer");
+        assert!(thrown.message.starts_with("delivery.timeout.ms must cover linger.ms and"));
     }
 
     #[test]

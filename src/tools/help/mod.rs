@@ -14,6 +14,7 @@ pub use commands::ALL;
 pub(crate) use option::Takes;
 pub use option::{Opt, opt};
 pub use text::Help;
+use vltava_protocol::text::did_you_mean;
 
 /// The options for one task, under a title.
 pub type Section = (&'static str, &'static [Opt]);
@@ -34,11 +35,26 @@ const PROFILE: Section = (
     "Profile",
     &[opt(
         "--profile NAME",
-        "Take address, login and registry from ~/.config/vltava/profiles/NAME.properties. Options in the line win. \
-         A line that names no cluster uses VLTAVA_PROFILE or VLTAVA_BOOTSTRAP_SERVER, if it needs one.",
+        "Take address, login and registry from ~/.config/vltava/profiles/NAME.properties. Other options win. \
+         A command that names no cluster uses VLTAVA_PROFILE, VLTAVA_BOOTSTRAP_SERVER or a running 'vltava dev'.",
     )
     .newer()],
 );
+
+/// Options of old tutorials and of other tools, with those that do their job here.
+const SUCCESSORS: [(&str, &str); 11] = [
+    ("--zookeeper", "--bootstrap-server"),
+    ("--authorizer-properties", "--bootstrap-server"),
+    ("--broker-list", "--bootstrap-server"),
+    ("--brokers", "--bootstrap-server"),
+    ("--new-consumer", "--bootstrap-server"),
+    ("--bootstrap-server", "--broker-list"),
+    ("--whitelist", "--include"),
+    ("--replicas", "--replication-factor"),
+    ("--t", "--topic"),
+    ("--g", "--group"),
+    ("--tail", "--last"),
+];
 
 /// A command or a sub-command.
 #[derive(Clone, Copy, Debug)]
@@ -160,6 +176,17 @@ impl Program {
             let brokers = option.flags().any(|flag| flag == "-b").then_some(BROKERS);
             Some((option, option.in_profile.or(brokers)?))
         })
+    }
+
+    /// The error for an option that the command does not have, with the one that may be meant.
+    pub(crate) fn unknown_option(&self, typed: &str) -> String {
+        let successor =
+            SUCCESSORS.iter().find(|(old, new)| *old == typed && self.flag(new).is_some());
+        let meant = match successor {
+            Some((_, new)) => format!(" Use {new} instead."),
+            None => did_you_mean(typed, self.all_options().flat_map(Opt::flags)),
+        };
+        format!("There is no option {typed}.{meant}")
     }
 
     /// Looks up an option by one of its names, with dashes.

@@ -83,10 +83,6 @@ impl Help<'_> {
     }
 
     /// The options alone. Scripts cut an error message off at the header.
-    pub(crate) fn table(&self) -> String {
-        format!("{:MARGIN$}Description\n{}", "Option", self.body())
-    }
-
     fn body(&self) -> String {
         let mut text = String::new();
         for (title, entries) in self.lists() {

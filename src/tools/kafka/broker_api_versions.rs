@@ -42,7 +42,10 @@ pub(crate) async fn print(cluster: &mut Cluster, controllers: bool) -> Result<()
                 let offered = connection.versions().map(|(key, min, max)| (key, min..=max));
                 say(&format!("{head}(\n{}\n)\n", table(&offered.collect_map())));
             }
-            Err(error) => say(&format!("{head}ERROR: {}\n", Exception::from(error).line())),
+            Err(error) => {
+                crate::output::note_failure();
+                say(&format!("{head}ERROR: {}\n", Exception::from(error)))
+            }
         }
     }
     Ok(())

@@ -14,7 +14,7 @@ use crate::clients::consumer::settings::Settings as Consuming;
 use crate::clients::producer::Settings as Producing;
 use crate::help::commands::verifying::CLIENT_COMPATIBILITY_TEST as TOOL;
 use crate::options::Exception;
-use crate::{complain, say, tool};
+use crate::{say, tool};
 use vltava_client::Cluster;
 use vltava_client::admin::acls;
 use vltava_client::admin::settings::{self, BROKER, Scope};
@@ -27,7 +27,6 @@ use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{Millis, NodeId, TopicPartition};
 use vltava_protocol::wire::messages::metadata::MetadataResponse;
 
-const KAFKA_EXCEPTION: &str = "org.apache.kafka.common.KafkaException";
 const NEW_TOPIC: &str = "newtopic";
 /// The time limit for the records, from the start of the test until they are consumed.
 const TIME_LIMIT: Duration = Duration::from_millis(10_000);
@@ -44,7 +43,7 @@ pub(crate) fn run(args: &[String]) -> i32 {
     }
     let expected = match TOOL.parse(args).and_then(|parsed| Expected::of(&parsed)) {
         Ok(expected) => expected,
-        Err(stop) => return tool::unparsed(stop, 0),
+        Err(stop) => return stop.report(1),
     };
     match tool::run(test(&expected)) {
         Ok(Outcome::AsExpected) => {
@@ -54,7 +53,7 @@ pub(crate) fn run(args: &[String]) -> i32 {
         Ok(Outcome::NotOurs) => 1,
         Err(thrown) => {
             say(&format!("FAILED: Caught exception {}\n\n", thrown.message));
-            complain(&thrown.trace());
+            thrown.report();
             1
         }
     }
@@ -86,10 +85,11 @@ impl Expected {
     fn of(parsed: &Parsed) -> Result<Self, Stop> {
         // Java's `Boolean.parseBoolean`: all text but `true` is false.
         let is = |name| parsed.value(name).is_some_and(|text| text.eq_ignore_ascii_case("true"));
-        let nodes = TOOL.number::<i32>(parsed, "num-cluster-nodes", "Integer")?.unwrap_or(0);
+        let nodes = TOOL.number::<i32>(parsed, "num-cluster-nodes")?.unwrap_or(0);
         let text = |name| parsed.value(name).unwrap_or_default().to_owned();
         let file = parsed.value("command-config").map(tool::properties_of).transpose();
-        let mut properties = file.map_err(|thrown| TOOL.wrong(thrown.line()))?.unwrap_or_default();
+        let mut properties =
+            file.map_err(|thrown| TOOL.wrong(thrown.to_string()))?.unwrap_or_default();
         properties.push(("bootstrap.servers".to_owned(), text("bootstrap-server")));
         Ok(Self {
             bootstrap: text("bootstrap-server"),
@@ -121,7 +121,7 @@ fn payload(now: Millis, size: usize) -> Vec<u8> {
 }
 
 fn runtime(message: impl Into<String>) -> Exception {
-    Exception::new("java.lang.RuntimeException", message)
+    Exception::plain(message)
 }
 
 /// Runs `attempt`, and checks that the feature is supported exactly if it is expected.
@@ -133,9 +133,7 @@ async fn feature(
     let unsupported = tool::exception_class(ErrorCode::UnsupportedVersion);
     match attempt.await {
         Err(thrown) if thrown.class == unsupported && is_expected => {
-            let mut why = runtime(format!("The cluster lacks {name}, against the expectation."));
-            why.causes.push(thrown.line());
-            Err(why)
+            Err(runtime(format!("The cluster lacks {name}, against the expectation: {thrown}")))
         }
         Err(thrown) if thrown.class == unsupported => Ok(()),
         Ok(()) if !is_expected => {
@@ -152,7 +150,7 @@ async fn administer(expected: &Expected) -> Result<(), Exception> {
         if nodes.len() > expected.nodes {
             let (wanted, seen) = (expected.nodes, nodes.len());
             let why = format!("Expected to see {wanted} nodes, but saw {seen}");
-            return Err(Exception::new(KAFKA_EXCEPTION, why));
+            return Err(Exception::plain(why));
         }
         if nodes.len() == expected.nodes {
             break nodes.first().copied().unwrap_or(-1);
@@ -172,7 +170,7 @@ async fn administer(expected: &Expected) -> Result<(), Exception> {
 async fn describe_configs(cluster: &mut Cluster, node: NodeId) -> Result<(), Exception> {
     if settings::describe(cluster, BROKER, &node.to_string(), Scope::All).await?.is_empty() {
         let why = "The broker has described no settings";
-        return Err(Exception::new(KAFKA_EXCEPTION, why));
+        return Err(Exception::plain(why));
     }
     Ok(())
 }
@@ -189,7 +187,7 @@ async fn see_topic(cluster: &mut Cluster) -> Result<(), Exception> {
         match topics.find(|topic| topic.name.as_deref() == Some(NEW_TOPIC)) {
             Some(topic) if topic.is_internal => {
                 let why = format!("{NEW_TOPIC} is marked as internal.");
-                return Err(Exception::new(KAFKA_EXCEPTION, why));
+                return Err(Exception::plain(why));
             }
             Some(_) => return Ok(()),
             None => tokio::time::sleep(RETRY).await,
@@ -211,11 +209,11 @@ async fn produce(expected: &Expected, records: &[Vec<u8>]) -> Result<(), Excepti
     for value in records {
         let timestamp = Clock::System.now();
         let record = Record { timestamp, value: Some(value), ..Record::default() };
-        producer.send(record, ()).await.map_err(|error| Exception::from(error).in_execution())?;
+        producer.send(record, ()).await.map_err(Exception::from)?;
     }
     producer.flush().await;
     while let Some(done) = producer.done() {
-        done.outcome.map_err(|error| Exception::from(error).in_execution())?;
+        done.outcome.map_err(Exception::from)?;
     }
     Ok(())
 }
@@ -328,7 +326,7 @@ mod tests {
         assert_eq!(outcome(false, Err(unsupported())), Ok(()));
         assert_eq!(
             outcome(true, Err(unsupported())),
-            Err("The cluster lacks x, against the expectation.".to_owned())
+            Err(format!("The cluster lacks x, against the expectation: {}", unsupported()))
         );
         assert_eq!(
             outcome(false, Ok(())),

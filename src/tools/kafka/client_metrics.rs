@@ -11,7 +11,6 @@ use vltava_protocol::types::Uuid;
 use vltava_protocol::wire::messages::incremental_alter_configs::AlterableConfig;
 
 const USAGE: Usage = Usage::new(&commands::cluster::CLIENT_METRICS);
-const LOGGER: &str = "org.apache.kafka.tools.ClientMetricsCommand";
 /// Each command-line option with the subscription setting that it sets, in the order of Java's hash map.
 const SETTINGS: [(&str, &str); 3] =
     [("interval", "interval.ms"), ("match", "match"), ("metrics", "metrics")];
@@ -20,7 +19,7 @@ const SETTINGS: [(&str, &str); 3] =
 pub(crate) fn run(args: &[String]) -> i32 {
     let given = match options(args) {
         Ok(given) => given,
-        Err(stop) => return tool::stopped(stop, &USAGE, |thrown| tool::failed(&thrown)),
+        Err(stop) => return tool::stopped(stop, &USAGE),
     };
     let work = async {
         let mut cluster = tool::admin_cluster(&given, "bootstrap-server")?;
@@ -31,15 +30,7 @@ pub(crate) fn run(args: &[String]) -> i32 {
             () => list(&mut cluster).await,
         }
     };
-    match tool::run(work) {
-        Ok(()) => 0,
-        Err(thrown) => {
-            let says = &thrown.message;
-            say(&format!("Error while executing client metrics command : {says}\n"));
-            tool::log_error(&thrown.trace(), LOGGER);
-            1
-        }
-    }
+    tool::run(work).map_or_else(|thrown| thrown.report(), |()| 0)
 }
 
 fn options(args: &[String]) -> Result<Given, Stop> {
@@ -48,10 +39,7 @@ fn options(args: &[String]) -> Result<Given, Stop> {
         &["alter", "delete", "describe", "list"],
         "--alter, --delete, --describe or --list.",
     )?;
-    let wrong = |why: &str| Err(Stop::Throw(Exception::illegal_argument(why)));
-    if !given.has("bootstrap-server") {
-        return wrong("--bootstrap-server must be specified.");
-    }
+    let wrong = |why: &str| Err(Stop::Throw(Exception::plain(why)));
     let others = ["generate-name", "interval", "match", "metrics"];
     given.exclude("delete", &others)?;
     given.exclude("describe", &others)?;

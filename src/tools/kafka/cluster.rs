@@ -15,23 +15,21 @@ use vltava_protocol::wire::messages::describe_cluster::DescribeClusterBroker;
 use vltava_protocol::wire::messages::unregister_broker::UnregisterBrokerRequest;
 use vltava_protocol::wire::messages::unregister_controller::UnregisterControllerRequest;
 
-const LOGGER: &str = "org.apache.kafka.clients.admin.KafkaAdminClient";
-
 /// Runs the tool and returns the exit code. `--help` is a failure, as in Kafka. `status` is a command of our own.
 pub(crate) fn run(args: &[String]) -> i32 {
     if let Some(("status", rest)) = args.split_first().map(|(first, rest)| (first.as_str(), rest)) {
         return cluster_status::run(rest);
     }
     let parsed = CLUSTER.parse(args).and_then(|parsed| {
-        let id = CLUSTER.number::<NodeId>(&parsed, "id", "Integer")?;
+        let id = CLUSTER.number::<NodeId>(&parsed, "id")?;
         Ok((parsed, id))
     });
     match parsed {
         Ok((parsed, id)) => match execute(&parsed, id) {
             Ok(()) => 0,
-            Err(thrown) => tool::failed(&thrown),
+            Err(thrown) => thrown.report(),
         },
-        Err(stop) => tool::unparsed(stop, 1),
+        Err(stop) => stop.report(1),
     }
 }
 
@@ -94,15 +92,7 @@ fn report(
             say(&format!("The target cluster does not support the {kind} unregistration API.\n"));
             Ok(())
         }
-        Err(error) => {
-            let thrown = Exception::from(error);
-            let why = format!(
-                "[AdminClient clientId=adminclient-1] Unregister {kind} request for {kind} ID {id} failed: {}",
-                thrown.message
-            );
-            tool::log_error(&why, LOGGER);
-            Err(thrown.in_execution())
-        }
+        Err(error) => Err(error.into()),
     }
 }
 
@@ -110,7 +100,7 @@ async fn list_endpoints(cluster: &mut Cluster, parsed: &Parsed) -> Result<(), Ex
     let controllers = parsed.has("bootstrap-controller");
     let fenced = parsed.has("include-fenced-brokers");
     if controllers && fenced {
-        return Err(Exception::illegal_argument(
+        return Err(Exception::plain(
             "The option --include-fenced-brokers is only supported with --bootstrap-server option",
         ));
     }

@@ -62,7 +62,7 @@ pub(super) fn records(given: &Given) -> Result<u64, Exception> {
 /// The reporting interval.
 pub(super) fn interval_ms(given: &Given) -> Result<Millis, Exception> {
     match given.number("reporting-interval")?.unwrap_or(5000) {
-        ..=0 => Err(Exception::illegal_argument("Reporting interval must be greater than 0.")),
+        ..=0 => Err(Exception::plain("Reporting interval must be greater than 0.")),
         interval_ms => Ok(interval_ms),
     }
 }

@@ -80,10 +80,9 @@ fn check(given: &Given) -> Result<(), Stop> {
 fn principals(given: &Given, option: &str) -> Result<Vec<(String, String)>, Exception> {
     let principal = |text: &str| match text.trim().split_once(':') {
         Some((kind, name)) if !kind.is_empty() => Ok((kind.to_owned(), name.to_owned())),
-        _ => Err(Exception::illegal_argument(format!(
-            "{} is not a principal such as User:alice",
-            text.trim()
-        ))),
+        _ => {
+            Err(Exception::plain(format!("{} is not a principal such as User:alice", text.trim())))
+        }
     };
     given.values(option).into_iter().map(principal).collect()
 }
@@ -116,7 +115,7 @@ async fn create(cluster: &mut Cluster, given: &Given) -> Result<(), Exception> {
         ..Default::default()
     };
     let answer = cluster.ask(&request).await?;
-    ClientError::check(answer.error_code, None).map_err(tool::refused)?;
+    ClientError::check(answer.error_code, None).map_err(Exception::from)?;
     say(&format!("Created delegation token with tokenId : {}\n", answer.token_id));
     let token = DescribedDelegationToken {
         principal_type: answer.principal_type,
@@ -177,9 +176,7 @@ fn minute(at: Millis) -> String {
 /// The value of an option, decoded from base64.
 fn hmac(given: &Given) -> Result<(String, Bytes), Exception> {
     let text = given.value("hmac")?.unwrap_or_default().to_owned();
-    let bytes = STANDARD
-        .decode(&text)
-        .map_err(|_| Exception::illegal_argument("Illegal base64 character"))?;
+    let bytes = STANDARD.decode(&text).map_err(|_| Exception::plain("Illegal base64 character"))?;
     Ok((text, bytes.into()))
 }
 
@@ -191,7 +188,7 @@ async fn renew(cluster: &mut Cluster, given: &Given) -> Result<(), Exception> {
     ));
     let request = RenewDelegationTokenRequest { hmac, renew_period_ms, ..Default::default() };
     let answer = cluster.ask(&request).await?;
-    ClientError::check(answer.error_code, None).map_err(tool::refused)?;
+    ClientError::check(answer.error_code, None).map_err(Exception::from)?;
     let end = minute(answer.expiry_timestamp_ms);
     say(&format!("Completed renew operation. New expiry date : {end}"));
     Ok(())
@@ -206,7 +203,7 @@ async fn expire(cluster: &mut Cluster, given: &Given) -> Result<(), Exception> {
     let request =
         ExpireDelegationTokenRequest { hmac, expiry_time_period_ms, ..Default::default() };
     let answer = cluster.ask(&request).await?;
-    ClientError::check(answer.error_code, None).map_err(tool::refused)?;
+    ClientError::check(answer.error_code, None).map_err(Exception::from)?;
     let end = minute(answer.expiry_timestamp_ms);
     say(&format!("Completed expire operation. New expiry date : {end}"));
     Ok(())
@@ -226,7 +223,7 @@ async fn describe(cluster: &mut Cluster, given: &Given) -> Result<(), Exception>
     let owners = (!owners.is_empty()).then(|| owners.into_iter().map(owner).collect());
     let request = DescribeDelegationTokenRequest { owners, ..Default::default() };
     let answer = cluster.ask(&request).await?;
-    ClientError::check(answer.error_code, None).map_err(tool::refused)?;
+    ClientError::check(answer.error_code, None).map_err(Exception::from)?;
     let mut text = format!("Total number of tokens : {}{}", answer.tokens.len(), headers());
     for token in answer.tokens {
         let renewers = token.renewers.iter();

@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use crate::help::commands::topics::DELETE_RECORDS;
 use crate::options::{Exception, Given, Stop, Usage};
-use crate::tool::{command_failed, duplicates, joined};
+use crate::tool::{duplicates, joined};
 use crate::{json, say, tool, user_file};
 use vltava_client::admin::{partitions, topics};
 use vltava_client::cluster::Pause;
@@ -17,7 +17,6 @@ use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{NodeId, Offset, TopicPartition};
 
 const USAGE: Usage = Usage::new(&DELETE_RECORDS);
-const LOGGER: &str = "org.apache.kafka.clients.admin.internals.DeleteRecordsHandler";
 const TIMEOUT_MS: i32 = 30_000;
 
 /// Runs the tool and returns the exit code.
@@ -33,12 +32,18 @@ fn execute(args: &[String]) -> Result<(), Stop> {
     say("Executing records delete operation\n");
     let marks = tool::run(delete(&mut cluster, offsets));
     say("Records delete operation completed:\n");
+    let mut shortened = Vec::new();
     for (partition, mark) in marks {
+        match mark {
+            Ok(mark) => shortened.push(format!("{partition} before offset {mark}")),
+            Err(_) => crate::output::note_failure(),
+        }
         say(&match mark {
             Ok(mark) => format!("partition: {partition}\tlow_watermark: {mark}\n"),
-            Err(thrown) => format!("partition: {partition}\terror: {}\n", thrown.line()),
+            Err(thrown) => format!("partition: {partition}\terror: {}\n", thrown.to_string()),
         });
     }
+    tool::run(crate::destroyed::tell(&mut cluster, "Deleted the records of", &shortened));
     Ok(())
 }
 
@@ -50,11 +55,11 @@ fn offsets(given: &Given) -> Result<BTreeMap<TopicPartition, Offset>, Exception>
     if twice.is_empty() {
         return Ok(listed.into_iter().collect_map());
     }
-    Err(command_failed(format!("Offset json file contains duplicate topic partitions: {twice}")))
+    Err(Exception::plain(format!("Offset json file contains duplicate topic partitions: {twice}")))
 }
 
 fn parse(text: &str) -> Result<Vec<(TopicPartition, Offset)>, Exception> {
-    let refuse = |why: &str| Exception::new("org.apache.kafka.tools.AdminOperationException", why);
+    let refuse = |why: &str| Exception::plain(why);
     let file = json::parse(text).map_err(|_| refuse("The file is not valid JSON"))?;
     let version = json::optional(&file, "version")?.map_or(Ok(1), json::integer)?;
     if version != 1 {
@@ -77,7 +82,6 @@ type Marks = BTreeMap<TopicPartition, Result<Offset, Exception>>;
 async fn delete(cluster: &mut Cluster, mut left: BTreeMap<TopicPartition, Offset>) -> Marks {
     let mut marks = Marks::new();
     let mut pause = Pause::until(cluster.deadline());
-    let mut tries = 1;
     loop {
         let round = round(cluster, &left).await;
         for (partition, outcome) in round {
@@ -85,7 +89,6 @@ async fn delete(cluster: &mut Cluster, mut left: BTreeMap<TopicPartition, Offset
                 Err(error) if error.is_retriable() => {}
                 Err(error) => {
                     left.remove(&partition);
-                    log(&partition, &error);
                     marks.insert(partition, Err(error.into()));
                 }
                 Ok(mark) => {
@@ -97,17 +100,10 @@ async fn delete(cluster: &mut Cluster, mut left: BTreeMap<TopicPartition, Offset
         if left.is_empty() || !pause.again().await {
             break;
         }
-        tries += 1;
     }
-    let late = |_| Err(tool::call_timed_out("metadata", cluster.deadline(), tries));
+    let late = |_| Err(tool::call_timed_out(cluster));
     marks.extend(left.into_iter().map(|(partition, offset)| (partition, late(offset))));
     marks
-}
-
-fn log(topic_partition: &TopicPartition, error: &ClientError) {
-    let Some(code) = error.code() else { return };
-    let name = code.name();
-    tool::log_error(&format!("The records of {topic_partition} were not deleted: {name}"), LOGGER);
 }
 
 async fn round(

@@ -48,7 +48,7 @@ struct Options {
 
 fn options(args: &[String]) -> Result<Options, Stop> {
     let args = named(args)?;
-    let given = USAGE.parse_some(&args).map_err(Stop::with_table)?;
+    let given = USAGE.parse_some(&args)?;
     given.require(&["bootstrap-server", "topic", "num-records", "producer-acks", "record-size"])?;
     let number =
         |name| -> Result<i64, Exception> { Ok(given.number::<i32>(name)?.map_or(0, i64::from)) };
@@ -83,7 +83,7 @@ fn named(args: &[String]) -> Result<Vec<String>, Stop> {
         return Ok(args.to_vec());
     }
     if !(5..=6).contains(&args.len()) {
-        return Err(tool::terse(format!(
+        return Err(Exception::plain(format!(
             "Invalid number of arguments. Expected 5 or 6 positional arguments, but got {}. Usage: bootstrap-server topic \
              num-records producer-acks record-size [optional] command-config",
             args.len()
@@ -138,10 +138,7 @@ async fn measure(options: Options) -> Result<(), Exception> {
             done.outcome?;
         }
         let Some(chunk) = next_chunk(&mut consumer).await? else {
-            return Err(Exception::new(
-                "java.lang.RuntimeException",
-                "The record has not come back within 60000 ms",
-            ));
+            return Err(Exception::plain("The record has not come back within 60000 ms"));
         };
         check(&chunk, &record)?;
         let elapsed = start.elapsed();
@@ -186,7 +183,7 @@ fn check(chunk: &Chunk, sent: &Record<'_>) -> Result<(), Exception> {
         (1, false) => "The record that came back has another value".to_owned(),
         (count, _) => format!("One record was sent, and {count} came back"),
     };
-    Err(Exception::new("java.lang.RuntimeException", wrong))
+    Err(Exception::plain(wrong))
 }
 
 fn report(total: Duration, mut latencies: Vec<u128>) {
@@ -218,7 +215,7 @@ mod tests {
 
     #[test]
     fn invalid_command_lines_are_reported() {
-        assert_eq!(says("--bootstrap-server x"), "Missing required argument \"[topic]\"");
+        assert_eq!(says("--bootstrap-server x"), "--topic is missing.");
         assert!(says("localhost:1 t 1 all").starts_with("Invalid number of arguments."));
         let line = "--bootstrap-server x --topic t --num-records 5 --record-size 1 --producer-acks";
         assert!(says(&format!("{line} 5")).starts_with("Invalid value for --producer-acks."));

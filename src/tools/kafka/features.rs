@@ -6,8 +6,8 @@ use crate::argparse::{Parsed, Stop};
 use crate::help::commands::metadata::FEATURES as TOOL;
 use crate::options::Exception;
 use crate::releases::{release, requirements, version_mapping};
-use crate::tool::{self, terse};
-use crate::{complain, say};
+use crate::say;
+use crate::tool::{self};
 use vltava_client::{ClientError, Cluster};
 use vltava_metadata::features::{FEATURES, Feature, METADATA_VERSION, MetadataVersion};
 use vltava_protocol::java;
@@ -27,20 +27,8 @@ type Levels = BTreeMap<String, i16>;
 /// Runs the tool and returns the exit code.
 pub(crate) fn run(args: &[String]) -> i32 {
     match TOOL.parse(args).and_then(|parsed| execute(&parsed)) {
-        Ok(Ok(())) => 0,
-        Ok(Err(thrown)) => {
-            complain(&format!("{}\n", thrown.message));
-            1
-        }
-        Err(Stop::Help(text)) => {
-            say(&text);
-            0
-        }
-        Err(Stop::Wrong(wrong)) => {
-            let why = wrong.message;
-            complain(&format!("Command line error: {why}. Type --help for help.\n"));
-            1
-        }
+        Ok(outcome) => outcome.map_or_else(|thrown| thrown.report(), |()| 0),
+        Err(stop) => stop.report(1),
     }
 }
 
@@ -56,7 +44,7 @@ fn execute(parsed: &Parsed) -> Result<Result<(), Exception>, Stop> {
             TOOL.wrong("You must specify either --bootstrap-controller or --bootstrap-server.")
         );
     }
-    let node = TOOL.number::<NodeId>(parsed, "node-id", "Integer")?;
+    let node = TOOL.number::<NodeId>(parsed, "node-id")?;
     Ok(tool::cluster_of(parsed, parsed.value("command-config")).and_then(|mut cluster| {
         tool::run(async {
             match parsed.command {
@@ -69,7 +57,7 @@ fn execute(parsed: &Parsed) -> Result<Result<(), Exception>, Stop> {
 
 fn print_mapping(parsed: &Parsed) -> Result<(), Exception> {
     let mapping = version_mapping(parsed.value("release-version"));
-    say(&format!("{}\n", mapping.map_err(|failure| terse(failure.to_string()))?));
+    say(&format!("{}\n", mapping.map_err(|failure| Exception::plain(failure.to_string()))?));
     Ok(())
 }
 
@@ -79,14 +67,16 @@ fn dependencies(features: &[String]) -> Result<(), Exception> {
         let version = MetadataVersion::all(MetadataVersion::LATEST_TESTING);
         let line = if name == METADATA_VERSION {
             let version = version.into_iter().find(|version| version.level() == level);
-            let version =
-                version.ok_or_else(|| terse(format!("Unknown metadata.version {level}")))?;
+            let version = version
+                .ok_or_else(|| Exception::plain(format!("Unknown metadata.version {level}")))?;
             format!("{name}={level} ({version}) has no dependencies.")
         } else {
             let feature = Feature::find(&name);
-            let feature = feature.ok_or_else(|| terse(format!("Unknown feature: {name}")))?;
+            let feature =
+                feature.ok_or_else(|| Exception::plain(format!("Unknown feature: {name}")))?;
             let known = feature.level(level);
-            let missing = || terse(format!("No feature:{name} with feature level {level}"));
+            let missing =
+                || Exception::plain(format!("No feature:{name} with feature level {level}"));
             requirements(&name, level, known.ok_or_else(missing)?)
         };
         say(&format!("{line}\n"));
@@ -95,8 +85,9 @@ fn dependencies(features: &[String]) -> Result<(), Exception> {
 }
 
 fn name_and_level(text: &str) -> Result<(String, i16), Exception> {
-    let refuse =
-        |why: String| Err(terse(format!("Can't parse feature=level string {text}: {why}")));
+    let refuse = |why: String| {
+        Err(Exception::plain(format!("Can't parse feature=level string {text}: {why}")))
+    };
     let Some((name, level)) = text.split_once('=') else {
         return refuse("equals sign not found.".to_owned());
     };
@@ -122,7 +113,7 @@ async fn describe(
             let nodes = cluster.describe(parsed.has("bootstrap-controller"), true).await?.brokers;
             if !nodes.iter().any(|node| node.broker_id == id) {
                 let why = "Timed out waiting for a node assignment. Call: describeFeatures";
-                return Err(Exception::from(ClientError::Timeout(why.to_owned())).in_execution());
+                return Err(Exception::from(ClientError::Timeout(why.to_owned())));
             }
             cluster.node(id).await?.ask(&request).await?
         }
@@ -224,7 +215,7 @@ fn report(
         return Ok(());
     }
     let (failed, all) = (failures.len(), levels.len());
-    Err(terse(format!("{failed} out of {all} operation(s) failed.")))
+    Err(Exception::plain(format!("{failed} out of {all} operation(s) failed.")))
 }
 
 /// The levels given on the command line.
@@ -233,7 +224,7 @@ fn wanted(parsed: &Parsed) -> Result<Levels, Exception> {
     let features = parsed.values("feature");
     let known = |text: &str| {
         let version = release(text, MetadataVersion::LATEST_TESTING);
-        version.map_err(|failure| terse(failure.to_string()))
+        version.map_err(|failure| Exception::plain(failure.to_string()))
     };
     if parsed.command == "disable" {
         levels.extend(features.iter().map(|name| (name.clone(), 0)));
@@ -245,7 +236,9 @@ fn wanted(parsed: &Parsed) -> Result<Levels, Exception> {
         }
     } else if let Some(text) = parsed.value("release-version") {
         if !features.is_empty() || parsed.has("metadata") {
-            return Err(terse("Can not specify `release-version` with other feature flags."));
+            return Err(Exception::plain(
+                "Can not specify `release-version` with other feature flags.",
+            ));
         }
         let version = known(text)?;
         levels.insert(METADATA_VERSION.to_owned(), version.level());
@@ -267,13 +260,13 @@ fn wanted(parsed: &Parsed) -> Result<Levels, Exception> {
     }
     if levels.is_empty() {
         let command = parsed.command;
-        return Err(terse(format!("Name a feature to {command}")));
+        return Err(Exception::plain(format!("Name a feature to {command}")));
     }
     Ok(levels)
 }
 
 fn twice_given(name: &str) -> Exception {
-    terse(format!("Feature {name} was specified more than once."))
+    Exception::plain(format!("Feature {name} was specified more than once."))
 }
 
 #[cfg(test)]

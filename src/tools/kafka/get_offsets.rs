@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::help::commands::topics::GET_OFFSETS;
 use crate::options::{Exception, Given, Stop, Usage};
-use crate::tool::{self, IncludeList, terse};
+use crate::tool::{self, IncludeList};
 use crate::{complain, say};
 use vltava_client::offsets::list_offsets;
 use vltava_client::{ClientError, Cluster};
@@ -29,16 +29,7 @@ pub(crate) fn run(args: &[String]) -> i32 {
         let mut cluster = tool::admin_cluster(&options.given, "bootstrap-server")?;
         Ok(tool::run(print(&mut cluster, &options))?)
     });
-    match outcome {
-        Ok(()) => 0,
-        Err(stop) => tool::stopped(stop, &USAGE, |thrown| {
-            complain("Error occurred: ");
-            if thrown.class.starts_with("joptsimple.") {
-                return tool::failed(&terse(thrown.message));
-            }
-            tool::failed(&thrown)
-        }),
-    }
+    tool::outcome(outcome, &USAGE)
 }
 
 struct Options {
@@ -68,7 +59,9 @@ fn options(args: &[String]) -> Result<Options, Stop> {
     let (topic, partitions) = (given.value("topic")?, given.value("partitions")?);
     let rules = match given.value("topic-partitions")? {
         Some(_) if topic.is_some() || partitions.is_some() => {
-            return Err(terse("--topic-partitions excludes --topic and --partitions").into());
+            return Err(
+                Exception::plain("--topic-partitions excludes --topic and --partitions").into()
+            );
         }
         Some(text) => java::split(text, ',').into_iter().map(rule).collect::<Result<_, _>>()?,
         None => plain_rules(topic, partitions)?,
@@ -79,9 +72,11 @@ fn options(args: &[String]) -> Result<Options, Stop> {
 
 fn time(text: &str) -> Result<Millis, Exception> {
     let named = TIMES.iter().find(|(name, _)| *name == text).map(|(_, time)| *time);
-    named.or_else(|| java::parse_integer(text)).ok_or_else(|| {
-        terse(format!(
-            "--time takes milliseconds since 1970 or a name such as earliest, not {text}. --help lists the names."
+    let moment = || crate::time::parse_moment(text, vltava_protocol::clock::Clock::System.now());
+    named.or_else(|| java::parse_integer(text)).or_else(moment).ok_or_else(|| {
+        Exception::plain(format!(
+            "--time takes a name such as earliest, {}, not '{text}'.",
+            crate::time::MOMENTS
         ))
     })
 }
@@ -96,14 +91,16 @@ fn plain_rules(topic: Option<&str>, partitions: Option<&str>) -> Result<Vec<Rule
     };
     let one = |text: &str| match java::parse_integer::<PartitionId>(text) {
         Some(partition) => rule(partition, partition.saturating_add(1)),
-        None => Err(terse(format!("--partitions takes numbers such as 0,2, not {list}"))),
+        None => {
+            Err(Exception::plain(format!("--partitions takes numbers such as 0,2, not {list}")))
+        }
     };
     java::split(list, ',').into_iter().map(one).collect()
 }
 
 /// Parses `topic`, `topic:3`, `topic:3-`, `topic:-5` or `topic:3-5`. The topic is a regular expression, and optional.
 fn rule(text: &str) -> Result<Rule, Exception> {
-    let wrong = || terse(format!("Invalid rule specification: {text}")).in_runtime();
+    let wrong = || Exception::plain(format!("Invalid rule specification: {text}"));
     let (topic, partitions) = match text.split_once(':') {
         Some((topic, partitions)) => (topic, partitions),
         None => (text, "-"),
@@ -146,7 +143,7 @@ async fn print(cluster: &mut Cluster, options: &Options) -> Result<(), Exception
         }
     }
     if times.is_empty() {
-        return Err(terse("No partition matches these options"));
+        return Err(Exception::plain("No partition matches these options"));
     }
     let mut lines = String::new();
     for (topic_partition, offset) in list_offsets(cluster, &times, 0).await? {
@@ -159,7 +156,8 @@ async fn print(cluster: &mut Cluster, options: &Options) -> Result<(), Exception
             }
             Ok(_) => {}
             Err(error) => {
-                let why = Exception::from(error).in_execution().message;
+                let why = Exception::from(error);
+                crate::output::note_failure();
                 complain(&format!("Skipping {topic_partition}: {why}\n"));
             }
         }
@@ -184,7 +182,7 @@ mod tests {
         assert!(includes("a.*:1-3", "ab", 2) && !includes("a.*:1-3", "ab", 3));
         assert!(includes(":2-", "any", 9) && !includes(":-2", "any", 2));
         let wrong = rule("a:b:c").err().expect("no rule");
-        assert!(wrong.message.ends_with("TerseException: Invalid rule specification: a:b:c"));
+        assert_eq!(wrong.message, "Invalid rule specification: a:b:c");
     }
 
     #[test]

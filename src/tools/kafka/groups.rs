@@ -21,7 +21,7 @@ pub(crate) fn run(args: &[String]) -> i32 {
 }
 
 fn execute(args: &[String]) -> Result<(), Stop> {
-    let given = USAGE.parse(args).map_err(Stop::with_table)?;
+    let given = USAGE.parse(args)?;
     if !given.has("bootstrap-server") {
         return Err(Stop::Usage("Missing required option(s) [bootstrap-server]".into()));
     }
@@ -45,7 +45,7 @@ async fn list(cluster: &mut Cluster, given: &Given) -> Result<(), Exception> {
         Some(text) => match TYPES.iter().find(|(name, _)| name.eq_ignore_ascii_case(text)) {
             Some((name, _)) => Some(*name),
             None => {
-                return Err(Exception::illegal_argument(
+                return Err(Exception::plain(
                     "--group-type takes classic, consumer, share or streams.",
                 ));
             }

@@ -7,7 +7,7 @@ use serde_json::Value;
 use crate::hash_order::sort_as_hash_map;
 use crate::help::commands::replicas::LEADER_ELECTION;
 use crate::options::{Exception, Given, Stop, Usage};
-use crate::tool::{command_failed, duplicates, joined};
+use crate::tool::{duplicates, joined};
 use crate::{json, say, tool, user_file};
 use vltava_client::Cluster;
 use vltava_client::admin::partitions::{self, Election};
@@ -39,35 +39,26 @@ fn election_type(given: &Given) -> Result<Option<(&'static str, Election)>, Exce
     match text.to_ascii_uppercase().as_str() {
         "PREFERRED" => Ok(Some(("PREFERRED", Election::Preferred))),
         "UNCLEAN" => Ok(Some(("UNCLEAN", Election::Unclean))),
-        _ => Err(Exception {
-            class: "joptsimple.OptionArgumentConversionException".to_owned(),
-            message: format!("Cannot parse argument '{text}' of option election-type"),
-            causes: vec![format!(
-                "joptsimple.ValueConversionException: Value [{text}] is not one of [[PREFERRED,UNCLEAN]]"
-            )],
-            ..Exception::default()
-        }),
+        _ => Err(Exception::plain(format!(
+            "--election-type takes preferred or unclean, not '{text}'."
+        ))),
     }
 }
 
 fn check(given: &Given) -> Result<(), Exception> {
-    let missing: Vec<_> = ["bootstrap-server", "election-type"]
-        .into_iter()
-        .filter(|option| !given.has(option))
-        .collect();
-    if !missing.is_empty() {
-        return Err(command_failed(format!("Missing required option(s): {}", missing.join(", "))));
+    if !given.has("election-type") {
+        return Err(Exception::plain("--election-type is missing: preferred or unclean."));
     }
     let ways = ["topic", "all-topic-partitions", "path-to-json-file"];
     if ways.into_iter().filter(|option| given.has(option)).count() != 1 {
-        return Err(command_failed(format!(
+        return Err(Exception::plain(format!(
             "Give exactly one of these options: {}",
             ways.join(", ")
         )));
     }
     match (given.has("topic"), given.has("partition")) {
-        (true, false) => Err(command_failed("Missing required option(s): partition")),
-        (false, true) => Err(command_failed("Option partition is only allowed if topic is used")),
+        (true, false) => Err(Exception::plain("--topic needs --partition.")),
+        (false, true) => Err(Exception::plain("Option partition is only allowed if topic is used")),
         _ => Ok(()),
     }
 }
@@ -75,7 +66,7 @@ fn check(given: &Given) -> Result<(), Exception> {
 /// The partitions given by the options; none for all.
 fn partitions(given: &Given) -> Result<Option<BTreeSet<TopicPartition>>, Exception> {
     if let Some(path) = given.value("path-to-json-file")? {
-        return parse(&user_file::read_text(path).map_err(Exception::in_runtime)?).map(Some);
+        return parse(&user_file::read_text(path)?).map(Some);
     }
     let Some(topic) = given.value("topic")? else { return Ok(None) };
     let partition = given.number("partition")?.unwrap_or_default();
@@ -87,16 +78,15 @@ fn parse(text: &str) -> Result<BTreeSet<TopicPartition>, Exception> {
         |why: String| Exception::new("org.apache.kafka.server.common.AdminOperationException", why);
     let file =
         json::parse(text).map_err(|_| refuse("Replica election data is empty".to_owned()))?;
-    let partitions = json::optional(&file, "partitions").map_err(Exception::in_runtime)?;
+    let partitions = json::optional(&file, "partitions")?;
     let missing = "Replica election data is missing \"partitions\" field";
     let partitions = partitions.ok_or_else(|| refuse(missing.to_owned()))?;
     let topic_partition = |entry: &Value| -> Result<_, Exception> {
         let topic = json::text(json::field(entry, "topic")?)?;
         Ok(TopicPartition::new(topic, json::integer(json::field(entry, "partition")?)?))
     };
-    let entries =
-        json::array(partitions).map_err(Exception::in_runtime)?.iter().map(topic_partition);
-    let all: Vec<_> = entries.collect::<Result<_, _>>().map_err(Exception::in_runtime)?;
+    let entries = json::array(partitions)?.iter().map(topic_partition);
+    let all: Vec<_> = entries.collect::<Result<_, _>>()?;
     match joined(duplicates(all.iter().map(ToString::to_string))) {
         twice if twice.is_empty() => Ok(all.into_iter().collect()),
         twice => {
@@ -114,9 +104,9 @@ async fn elect(
     let outcomes = partitions::elect(cluster, election_type, partitions.as_ref(), TIMEOUT_MS).await;
     let outcomes = outcomes.map_err(|error| match error.code() {
         Some(ErrorCode::ClusterAuthorizationFailed) => {
-            command_failed("Not authorized to perform leader election")
+            Exception::plain("Not authorized to perform leader election")
         }
-        Some(_) => command_failed(error.to_string()),
+        Some(_) => Exception::plain(error.to_string()),
         None => error.into(),
     })?;
     let (mut elected, mut valid, mut failures) = (Vec::new(), Vec::new(), Vec::new());
@@ -145,13 +135,12 @@ async fn elect(
     if failures.is_empty() {
         return Ok(());
     }
-    let mut thrown = command_failed(format!("{} replica(s) could not be elected", failures.len()));
+    let thrown = Exception::plain(format!("{} replica(s) could not be elected", failures.len()));
     for (partition, error) in failures {
-        let line = Exception::from(error).line();
+        let line = Exception::from(error).to_string();
         say(&format!(
             "Error completing leader election ({name}) for partition: {partition}: {line}\n"
         ));
-        thrown.suppressed.push(line);
     }
     Err(thrown)
 }
@@ -172,21 +161,18 @@ mod tests {
     fn invalid_command_lines_are_reported() {
         assert_eq!(
             complaint("--bootstrap-server x --election-type best"),
-            "Cannot parse argument 'best' of option election-type"
+            "--election-type takes preferred or unclean, not 'best'."
         );
         assert_eq!(
-            complaint("--topic t"),
-            "Missing required option(s): bootstrap-server, election-type"
+            complaint("--bootstrap-server x --topic t"),
+            "--election-type is missing: preferred or unclean."
         );
         let start = "--bootstrap-server x --election-type preferred ";
         assert_eq!(
             complaint(&format!("{start} --topic t --all-topic-partitions")),
             "Give exactly one of these options: topic, all-topic-partitions, path-to-json-file"
         );
-        assert_eq!(
-            complaint(&format!("{start} --topic t")),
-            "Missing required option(s): partition"
-        );
+        assert_eq!(complaint(&format!("{start} --topic t")), "--topic needs --partition.");
     }
 
     #[test]

@@ -7,7 +7,7 @@ use crate::hash_order::sort_as_hash_map;
 use crate::help::commands::cluster::LOG_DIRS;
 use crate::options::{Exception, Given, Stop, Usage};
 use crate::say;
-use crate::tool::{self, joined, terse};
+use crate::tool::{self, joined};
 use vltava_client::Cluster;
 use vltava_client::admin::log_dirs;
 use vltava_protocol::collect::CollectMap;
@@ -65,7 +65,7 @@ fn brokers(asked: &[&str], existing: &[NodeId]) -> Result<Vec<NodeId>, Exception
     if missing.is_empty() {
         return Ok(asked);
     }
-    Err(terse(format!(
+    Err(Exception::plain(format!(
         "ERROR: The given brokers do not exist from --broker-list: {}. Current existent brokers: {}",
         joined(&missing),
         joined(existing)

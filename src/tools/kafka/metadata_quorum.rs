@@ -7,7 +7,7 @@ use crate::argparse::Parsed;
 use crate::help::commands::metadata::METADATA_QUORUM as TOOL;
 use crate::options::Exception;
 use crate::say;
-use crate::tool::{self, Properties, property, terse};
+use crate::tool::{self, Properties, property};
 use vltava_client::Cluster;
 use vltava_client::admin::quorum;
 use vltava_log::files::disk::Disk;
@@ -26,22 +26,22 @@ use vltava_runtime::host_name::host_name;
 /// Runs the tool and returns the exit code.
 pub(crate) fn run(args: &[String]) -> i32 {
     let parsed = TOOL.parse(args).and_then(|parsed| {
-        let id = TOOL.number::<NodeId>(&parsed, "controller-id", "Integer")?;
+        let id = TOOL.number::<NodeId>(&parsed, "controller-id")?;
         Ok((parsed, id.unwrap_or_default()))
     });
     match parsed {
         Ok((parsed, id)) => match execute(&parsed, id) {
             Ok(()) => 0,
-            Err(thrown) => tool::failed(&thrown),
+            Err(thrown) => thrown.report(),
         },
-        Err(stop) => tool::unparsed(stop, 0),
+        Err(stop) => stop.report(1),
     }
 }
 
 fn execute(parsed: &Parsed, id: NodeId) -> Result<(), Exception> {
     let file = parsed.value("command-config");
     if let Some(path) = file.filter(|path| !Path::new(path).exists()) {
-        return Err(terse(format!("Properties file {path} does not exists!")));
+        return Err(Exception::plain(format!("Properties file {path} does not exists!")));
     }
     let mut cluster = tool::cluster_of(parsed, file)?;
     match parsed.command {
@@ -49,7 +49,7 @@ fn execute(parsed: &Parsed, id: NodeId) -> Result<(), Exception> {
         "remove-controller" => tool::run(remove(&mut cluster, parsed, id)),
         _ => {
             let Some(path) = file else {
-                return Err(terse(
+                return Err(Exception::plain(
                     "add-controller needs the new controller's configuration as --command-config.",
                 ));
             };
@@ -63,13 +63,13 @@ async fn describe(cluster: &mut Cluster, parsed: &Parsed) -> Result<(), Exceptio
     let human = parsed.has("human-readable");
     match (parsed.has("status"), parsed.has("replication")) {
         (true, true) => {
-            return Err(terse("--status and --replication exclude each other"));
+            return Err(Exception::plain("--status and --replication exclude each other"));
         }
         (false, false) => {
-            return Err(terse("describe needs --status or --replication"));
+            return Err(Exception::plain("describe needs --status or --replication"));
         }
         (true, _) if human => {
-            return Err(terse("--human-readable needs --replication"));
+            return Err(Exception::plain("--human-readable needs --replication"));
         }
         _ => {}
     }
@@ -173,7 +173,7 @@ fn replication(partition: &PartitionDataResponse, now: Option<Millis>) -> String
 
 async fn remove(cluster: &mut Cluster, parsed: &Parsed, id: NodeId) -> Result<(), Exception> {
     if id < 0 {
-        return Err(terse(format!("Invalid negative --controller-id: {id}")));
+        return Err(Exception::plain(format!("Invalid negative --controller-id: {id}")));
     }
     let directory = directory(parsed.value("controller-directory-id").unwrap_or_default())?;
     let name = format!("KRaft controller {id} with directory id {directory}");
@@ -190,7 +190,7 @@ async fn remove(cluster: &mut Cluster, parsed: &Parsed, id: NodeId) -> Result<()
         voter_directory_id: directory,
         ..Default::default()
     };
-    cluster.call(&request).await.map_err(tool::refused)?;
+    cluster.call(&request).await.map_err(Exception::from)?;
     say(&format!("Removed {name}\n"));
     if parsed.has("unregister") { unregister(cluster, id).await } else { Ok(()) }
 }
@@ -198,7 +198,7 @@ async fn remove(cluster: &mut Cluster, parsed: &Parsed, id: NodeId) -> Result<()
 async fn unregister(cluster: &mut Cluster, controller_id: NodeId) -> Result<(), Exception> {
     let request = UnregisterControllerRequest { controller_id, ..Default::default() };
     cluster.call(&request).await.map_err(|error| {
-        terse(format!(
+        Exception::plain(format!(
             "Controller {controller_id} is still registered: {}. Try again with `vltava cluster \
              unregister-controller --id {controller_id}`.",
             Exception::from(error).message
@@ -211,7 +211,7 @@ async fn unregister(cluster: &mut Cluster, controller_id: NodeId) -> Result<(), 
 fn directory(text: &str) -> Result<Uuid, Exception> {
     text.parse().map_err(|_| {
         let bytes = text.trim_end_matches('=').len() * 3 / 4;
-        terse(format!(
+        Exception::plain(format!(
             "--controller-directory-id needs 16 bytes in base64, and `{text}` has {bytes}"
         ))
     })
@@ -236,7 +236,7 @@ async fn add(
             listeners,
             ..Default::default()
         };
-        cluster.call(&request).await.map_err(tool::refused)?;
+        cluster.call(&request).await.map_err(Exception::from)?;
     }
     let added = if dry_run { "DRY RUN of adding" } else { "Added" };
     let endpoints = endpoints.join(", ");
@@ -251,16 +251,16 @@ const VALID: &str = "Is this a valid controller configuration file?";
 fn controller_id(properties: &Properties) -> Result<NodeId, Exception> {
     let roles = property(properties, "process.roles").unwrap_or_default();
     if !list_items(roles).any(|role| role == "controller") {
-        return Err(terse(format!("process.roles lacks 'controller'. {VALID}")));
+        return Err(Exception::plain(format!("process.roles lacks 'controller'. {VALID}")));
     }
     let Some(text) = property(properties, "node.id") else {
-        return Err(terse(format!("node.id not found in configuration file. {VALID}")));
+        return Err(Exception::plain(format!("node.id not found in configuration file. {VALID}")));
     };
     let id =
         java::parse_integer::<NodeId>(text.trim()).ok_or_else(|| Exception::not_a_number(text))?;
     match id {
         0.. => Ok(id),
-        _ => Err(terse(format!("node.id was negative in configuration file. {VALID}"))),
+        _ => Err(Exception::plain(format!("node.id was negative in configuration file. {VALID}"))),
     }
 }
 
@@ -270,19 +270,22 @@ fn metadata_directory_id(properties: &Properties) -> Result<Uuid, Exception> {
         .find_map(|name| property(properties, name))
         .and_then(|dirs| list_items(dirs).next());
     let Some(path) = first else {
-        return Err(terse(format!("Neither metadata.log.dir nor log.dirs were found. {VALID}")));
+        return Err(Exception::plain(format!(
+            "Neither metadata.log.dir nor log.dirs were found. {VALID}"
+        )));
     };
-    let found = MetaProperties::read(&Disk, Path::new(path))
-        .map_err(|error| terse(format!("Unable to read meta.properties from {path}: {error}")))?;
-    let found =
-        found.ok_or_else(|| terse(format!("Unable to read meta.properties from {path}")))?;
-    found.directory_id.ok_or_else(|| terse(format!("No directory id found in {path}")))
+    let found = MetaProperties::read(&Disk, Path::new(path)).map_err(|error| {
+        Exception::plain(format!("Unable to read meta.properties from {path}: {error}"))
+    })?;
+    let found = found
+        .ok_or_else(|| Exception::plain(format!("Unable to read meta.properties from {path}")))?;
+    found.directory_id.ok_or_else(|| Exception::plain(format!("No directory id found in {path}")))
 }
 
 /// The addresses of the controller's listeners: the advertised ones, or else those that they bind to.
 fn controller_listeners(properties: &Properties) -> Result<Vec<Listener>, Exception> {
     let Some(names) = property(properties, "controller.listener.names") else {
-        return Err(terse(format!("controller.listener.names was not found. {VALID}")));
+        return Err(Exception::plain(format!("controller.listener.names was not found. {VALID}")));
     };
     let find = |key: &str, name: &str| {
         let mut listed = list_items(property(properties, key)?).filter_map(Address::of_listener);
@@ -295,7 +298,9 @@ fn controller_listeners(properties: &Properties) -> Result<Vec<Listener>, Except
     let endpoint = |name: &str| {
         let found = find("advertised.listeners", name).or_else(|| find("listeners", name));
         found.ok_or_else(|| {
-            terse(format!("Cannot find information about controller listener name: {name}"))
+            Exception::plain(format!(
+                "Cannot find information about controller listener name: {name}"
+            ))
         })
     };
     java::split(names, ',').into_iter().map(|name| endpoint(name.trim())).collect()

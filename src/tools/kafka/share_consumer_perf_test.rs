@@ -108,10 +108,8 @@ async fn consume(settings: Vec<Settings>, options: Rc<Options>) -> Result<(), Ex
     });
     let mut parts = Vec::new();
     for member in members.collect::<Vec<_>>() {
-        let ended = member.await.map_err(|error| {
-            Exception::new("java.util.concurrent.ExecutionException", error.to_string())
-        })?;
-        parts.push(ended.map_err(|thrown| thrown.in_runtime().in_execution())?);
+        let ended = member.await.map_err(|error| Exception::plain(error.to_string()))?;
+        parts.push(ended?);
     }
     let end = Clock::System.now();
     let mut sum = Consumed::default();

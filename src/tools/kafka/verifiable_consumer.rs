@@ -15,12 +15,10 @@ use crate::clients::consumer::Consumer;
 use crate::clients::consumer::settings::Settings;
 use crate::help::commands::verifying::VERIFIABLE_CONSUMER as TOOL;
 use crate::options::Exception;
-use crate::{complain, say, tool};
+use crate::{say, tool};
 use vltava_client::consumer::{Chunk, Event, Subject};
 use vltava_client::offsets::Positions;
 use vltava_protocol::types::Offset;
-
-const LOGGER: &str = "org.apache.kafka.tools.VerifiableConsumer";
 
 /// Runs the tool and returns the exit code.
 pub(crate) fn run(args: &[String]) -> i32 {
@@ -30,8 +28,8 @@ pub(crate) fn run(args: &[String]) -> i32 {
     }
     match TOOL.parse(args).and_then(|parsed| options(&parsed)) {
         Ok(Ok(options)) => tool::run(consume(options)),
-        Ok(Err(thrown)) => tool::thrown_in_main(&thrown),
-        Err(stop) => tool::unparsed(stop, 0),
+        Ok(Err(thrown)) => thrown.report(),
+        Err(stop) => stop.report(1),
     }
 }
 
@@ -46,9 +44,9 @@ struct Options {
 /// Reads the options. The outer error is an invalid command line, the inner one an exception that Kafka's tool would
 /// throw.
 fn options(parsed: &Parsed) -> Result<Result<Options, Exception>, Stop> {
-    let max = TOOL.number::<i32>(parsed, "max-messages", "Integer")?.unwrap_or(-1);
-    let session = TOOL.number::<i32>(parsed, "session-timeout", "Integer")?;
-    let close = TOOL.number::<i32>(parsed, "close-timeout", "Integer")?.unwrap_or(30_000);
+    let max = TOOL.number::<i32>(parsed, "max-messages")?.unwrap_or(-1);
+    let session = TOOL.number::<i32>(parsed, "session-timeout")?;
+    let close = TOOL.number::<i32>(parsed, "close-timeout")?.unwrap_or(30_000);
     if parsed.has("consumer.config") && parsed.has("command-config") {
         return Err(TOOL.wrong("--consumer.config and --command-config exclude each other."));
     }
@@ -63,7 +61,7 @@ fn options(parsed: &Parsed) -> Result<Result<Options, Exception>, Stop> {
 fn settings(parsed: &Parsed, session: Option<i32>) -> Result<Settings, Exception> {
     let protocol = parsed.value("group-protocol").unwrap_or("classic").to_ascii_uppercase();
     if !["CLASSIC", "CONSUMER"].contains(&protocol.as_str()) {
-        return Err(Exception::illegal_argument(format!(
+        return Err(Exception::plain(format!(
             "No enum constant org.apache.kafka.clients.consumer.GroupProtocol.{protocol}"
         )));
     }
@@ -121,8 +119,7 @@ async fn consume(options: Options) -> i32 {
             Err(thrown) => Err(thrown),
         };
         if let Err(thrown) = taken {
-            tool::log_error("Error during processing, terminating consumer process: ", LOGGER);
-            complain(&thrown.trace());
+            thrown.report();
             break;
         }
         if !auto_commit {

@@ -26,9 +26,9 @@ pub(crate) fn run(args: &[String]) -> i32 {
     match options {
         Ok(options) => match options.and_then(|options| tool::run(produce(options))) {
             Ok(code) => code,
-            Err(thrown) => tool::thrown_in_main(&thrown),
+            Err(thrown) => thrown.report(),
         },
-        Err(stop) => tool::unparsed(stop, 0),
+        Err(stop) => stop.report(1),
     }
 }
 
@@ -45,8 +45,8 @@ struct Options {
 /// Reads the options. The outer error is an invalid command line, the inner one an exception that Kafka's tool would
 /// throw.
 fn options(parsed: &Parsed) -> Result<Result<Options, Exception>, Stop> {
-    let int = |name| TOOL.number::<i32>(parsed, name, "Integer");
-    let long = |name| TOOL.number::<i64>(parsed, name, "Long");
+    let int = |name| TOOL.number::<i32>(parsed, name);
+    let long = |name| TOOL.number::<i64>(parsed, name);
     let acks = int("acks")?.unwrap_or(-1);
     if ![-1, 0, 1].contains(&acks) {
         return Err(TOOL

@@ -14,13 +14,11 @@ use crate::clients::share_consumer::{AcknowledgeType, Acquired, Outcome, Range, 
 use crate::hash_order::sort_by_text;
 use crate::help::commands::verifying::VERIFIABLE_SHARE_CONSUMER as TOOL;
 use crate::options::Exception;
+use crate::say;
 use crate::tool::{self, Properties};
-use crate::{complain, say};
 use vltava_client::admin::settings::{self, GROUP};
 use vltava_protocol::types::{Offset, PartitionId, TopicPartition};
 use vltava_protocol::wire::records::Record;
-
-const LOGGER: &str = "org.apache.kafka.tools.VerifiableShareConsumer";
 
 /// Runs the tool and returns the exit code.
 pub(crate) fn run(args: &[String]) -> i32 {
@@ -30,8 +28,8 @@ pub(crate) fn run(args: &[String]) -> i32 {
     }
     match TOOL.parse(args).and_then(|parsed| options(&parsed)) {
         Ok(Ok((settings, options))) => tool::run(consume(settings, options)),
-        Ok(Err(thrown)) => tool::thrown_in_main(&thrown),
-        Err(stop) => tool::unparsed(stop, 0),
+        Ok(Err(thrown)) => thrown.report(),
+        Err(stop) => stop.report(1),
     }
 }
 
@@ -59,7 +57,7 @@ struct Options {
 /// Reads the options. The outer error is an invalid command line, the inner one an exception that Kafka's tool would
 /// throw.
 fn options(parsed: &Parsed) -> Result<Result<(Settings, Options), Exception>, Stop> {
-    let max = TOOL.number::<i32>(parsed, "max-messages", "Integer")?.unwrap_or(-1);
+    let max = TOOL.number::<i32>(parsed, "max-messages")?.unwrap_or(-1);
     let (mode, pattern) = match acknowledgements(parsed) {
         Ok(parsed) => parsed,
         Err(thrown) => return Ok(Err(thrown)),
@@ -94,7 +92,7 @@ fn options(parsed: &Parsed) -> Result<Result<(Settings, Options), Exception>, St
 
 fn acknowledgements(parsed: &Parsed) -> Result<(Mode, Vec<AcknowledgeType>), Exception> {
     let no_constant = |class: &str, name: &str| {
-        Exception::illegal_argument(format!("No enum constant org.apache.kafka.{class}.{name}"))
+        Exception::plain(format!("No enum constant org.apache.kafka.{class}.{name}"))
     };
     let name = parsed.value("acknowledgement-mode").unwrap_or("auto").to_uppercase();
     let mode = match name.as_str() {
@@ -168,8 +166,7 @@ async fn consume(settings: Settings, options: Options) -> i32 {
 }
 
 fn log_end(thrown: &Exception) {
-    tool::log_error("Error during processing, terminating share consumer process: ", LOGGER);
-    complain(&thrown.trace());
+    thrown.report();
 }
 
 /// Prints the shutdown events, and returns `code`.
@@ -185,13 +182,11 @@ pub(super) fn end(code: i32) -> i32 {
 /// Sets the group's `share.auto.offset.reset`.
 async fn set_reset(group: &str, reset: &str, options: &Options) -> Result<(), Exception> {
     if !["earliest", "latest"].contains(&reset) && !reset.starts_with("by_duration:") {
-        return Err(Exception::illegal_argument(format!(
-            "Unknown auto offset reset strategy: {reset}"
-        )));
+        return Err(Exception::plain(format!("Unknown auto offset reset strategy: {reset}")));
     }
     let mut cluster = tool::cluster(&options.bootstrap, &options.properties, "adminclient-1")?;
     let change = settings::change(GROUP, group, [("share.auto.offset.reset", Some(reset))]);
-    settings::alter(&mut cluster, change).await.map_err(tool::refused)
+    settings::alter(&mut cluster, change).await.map_err(Exception::from)
 }
 
 /// Prints the events for records, then acknowledges them. `renewed` holds each renewed record's position in the
@@ -235,7 +230,7 @@ fn take(
     }
     told += &event_line("records_consumed", &json!({"count": count, "partitions": partitions}));
     if !write(told.as_bytes()) {
-        return Err(Exception::new("java.io.IOException", "Standard output is closed."));
+        return Err(Exception::plain("Standard output is closed."));
     }
     for (acquired, offset, kind) in answers {
         consumer.acknowledge(acquired, offset, kind);

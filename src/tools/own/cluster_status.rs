@@ -50,7 +50,7 @@ async fn report(cluster: &mut Cluster, json: bool, clears: bool) -> i32 {
     match looked.unwrap_or_else(|_| Err(late())) {
         Ok(seen) => {
             // Move the cursor home, and clear to the end of the screen.
-            let start = if clears { "\x1b[H\x1b[J" } else { "" };
+            crate::output::control(std::io::stdout(), if clears { "\x1b[H\x1b[J" } else { "" });
             let (mut value, mut text) = (seen.json(), seen.text());
             let mirrors = mirror_problems(cluster, &seen).await;
             text.extend(mirrors.iter().map(|line| format!("mirror        {line}\n")));
@@ -59,7 +59,7 @@ async fn report(cluster: &mut Cluster, json: bool, clears: bool) -> i32 {
             }
             say(&match json {
                 true => format!("{value}\n"),
-                false => format!("{start}{text}"),
+                false => text,
             });
             match seen.verdict() {
                 Level::Healthy => 0,

@@ -9,6 +9,7 @@ pub(super) mod kubernetes;
 pub(super) mod link;
 pub(super) mod master_keys;
 pub(super) mod mirrors;
+pub(super) mod profiles;
 pub(super) mod progress;
 pub(super) mod rebalance;
 pub(super) mod roll;

@@ -3,7 +3,7 @@
 use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
-use crate::complain;
+use crate::output::control;
 
 const INTERVAL: Duration = Duration::from_millis(200);
 /// The clock is read only once per this many progress updates, if the total is large.
@@ -38,13 +38,13 @@ impl Progress {
             return;
         }
         self.last = Instant::now();
-        complain(&format!("\r{}", bar(self.what, done, self.total)));
+        control(std::io::stderr(), &format!("\r{}", bar(self.what, done, self.total)));
     }
 
     /// Removes the bar.
     pub(crate) fn end(&mut self) {
         if self.shown {
-            complain("\r\x1b[K");
+            control(std::io::stderr(), "\r\x1b[K");
         }
     }
 }

@@ -10,8 +10,10 @@ use crate::argparse::Parsed;
 use crate::help::commands::replicas::REBALANCE as TOOL;
 use crate::{say, tool};
 use vltava_client::Cluster;
+use vltava_planner::factors;
 use vltava_planner::layout::Layout;
 use vltava_planner::{Goal, Plan};
+use vltava_protocol::text::did_you_mean;
 use vltava_protocol::types::NodeId;
 
 /// The most partitions that the text lists.
@@ -32,6 +34,12 @@ async fn rebalance(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failur
     if parsed.has("cancel") && (parsed.has("execute") || parsed.has("wait")) {
         return Err(Failure::misread("--cancel goes with neither --execute nor --wait"));
     }
+    let raises = parsed.has("replication-factor");
+    if raises != parsed.has("topic") || raises && (parsed.has("add") || parsed.has("remove")) {
+        return Err(Failure::misread(
+            "--topic and --replication-factor go together, without --add or --remove",
+        ));
+    }
     // Waiting for moves tolerates unreachable brokers for long, so first check within the usual timeout that one
     // answers.
     cluster.any().await?;
@@ -51,10 +59,15 @@ async fn rebalance(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failur
     }
     moving::check_idle(cluster).await?;
     let layout = look::layout_with_sizes(cluster, &goal.off).await?;
-    check(&layout, &goal)?;
-    let plan = vltava_planner::plan(&layout, &goal);
+    let plan = match command::number(parsed, "replication-factor")? {
+        Some(factor) => with_more_replicas(&layout, parsed.values("topic"), factor)?,
+        None => check(&layout, &goal).map(|()| vltava_planner::plan(&layout, &goal))?,
+    };
     say(&match parsed.has("json") {
         true => format!("{}\n", report::json(&layout, &plan, rate)),
+        false if raises && plan.targets.is_empty() => {
+            "nothing to do: they have these replicas\n".to_owned()
+        }
         false => text(&layout, &plan, rate),
     });
     let code = if plan.stuck.is_empty() { 0 } else { FAILED };
@@ -70,6 +83,30 @@ async fn rebalance(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failur
         say("\ndone\n");
     }
     Ok(code)
+}
+
+/// The plan that gives each partition of these topics `factor` replicas.
+fn with_more_replicas(layout: &Layout, topics: &[String], factor: i64) -> Result<Plan, Failure> {
+    let factor = usize::try_from(factor).unwrap_or(usize::MAX);
+    for topic in topics {
+        let own = layout.partitions.iter().filter(|(place, _)| place.topic == *topic);
+        match own.map(|(_, partition)| partition.replicas.len()).min() {
+            None => {
+                let meant =
+                    did_you_mean(topic, layout.partitions.keys().map(|place| &*place.topic));
+                return Err(Failure::new(format!("there is no topic {topic}.{meant}")));
+            }
+            Some(least) if least > factor => {
+                let how = "'vltava reassign-partitions' takes replicas away";
+                return Err(Failure::new(format!("{topic} has {least} replicas already: {how}")));
+            }
+            Some(_) => {}
+        }
+    }
+    let factor = |name: &str| topics.iter().any(|topic| topic == name).then_some(factor);
+    let targets =
+        factors::raised(layout, layout.brokers.keys().copied(), factor).map_err(Failure::new)?;
+    Ok(Plan { targets, stuck: Default::default() })
 }
 
 /// Refuses requests that the planner cannot fulfil.

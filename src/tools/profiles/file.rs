@@ -10,32 +10,31 @@ use crate::user_file;
 use vltava_config::parse_properties;
 use vltava_protocol::encoding;
 
-const ENDING: &str = ".properties";
+pub(crate) const ENDING: &str = ".properties";
 /// The settings that belong to one run. In a profile, every consumer would move the offsets of that group.
 const OF_ONE_RUN: [&str; 4] =
     ["group.id", "group.instance.id", "transactional.id", "auto.offset.reset"];
 
 /// A checked profile.
-pub(super) struct Profile {
-    pub(super) path: String,
-    pub(super) properties: Properties,
+pub(crate) struct Profile {
+    pub(crate) path: String,
+    pub(crate) properties: Properties,
 }
 
 impl Profile {
-    pub(super) fn load(name: &str) -> Result<Self, String> {
-        let home = || Some(Path::new(&variable("HOME")?).join(".config"));
-        let folder = variable("XDG_CONFIG_HOME").map(PathBuf::from).or_else(home);
-        let folder = folder.ok_or("profiles need HOME or XDG_CONFIG_HOME")?.join("vltava/profiles");
-        let file = folder.join(format!("{name}{ENDING}"));
+    pub(crate) fn load(name: &str) -> Result<Self, String> {
+        let file = folder()?.join(format!("{name}{ENDING}"));
+        match file.try_exists() {
+            Ok(exists) if !exists || name.contains('/') => Err(missing(name)),
+            _ => Self::read(&file),
+        }
+    }
+
+    pub(super) fn read(file: &Path) -> Result<Self, String> {
         let path = file.display().to_string();
-        let mode = match std::fs::metadata(&file) {
-            Ok(found) if !name.contains('/') => found.permissions().mode(),
-            Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-                return Err(format!("{path}: {error}"));
-            }
-            _ => return Err(missing(name, &folder)),
-        };
-        let bytes = user_file::read(&file).map_err(|thrown| thrown.message)?;
+        let found = std::fs::metadata(file).map_err(|error| format!("{path}: {error}"))?;
+        let mode = found.permissions().mode();
+        let bytes = user_file::read(file).map_err(|thrown| thrown.message)?;
         let properties = parse_properties(&bytes).map_err(|why| format!("{path}, {why}"))?;
         let profile = Self { path, properties };
         let Err((at, why)) = profile.check(mode & 0o077 == 0) else {
@@ -49,13 +48,13 @@ impl Profile {
     }
 
     /// The properties for a client of the registry.
-    pub(super) fn of_registry(&self) -> Properties {
+    pub(crate) fn of_registry(&self) -> Properties {
         let is_wanted = |name: &str| registry::has(name) || name.starts_with("config.providers");
         self.properties.iter().filter(|(name, _)| is_wanted(name)).cloned().collect()
     }
 
     /// The error has the index of the wrong property, if one is to blame.
-    fn check(&self, is_private: bool) -> Result<(), (Option<usize>, String)> {
+    pub(crate) fn check(&self, is_private: bool) -> Result<(), (Option<usize>, String)> {
         let all = &self.properties;
         let has_references = property(all, "config.providers").is_some();
         for (at, (name, value)) in all.iter().enumerate() {
@@ -87,17 +86,30 @@ impl Profile {
     }
 }
 
-fn missing(name: &str, folder: &Path) -> String {
-    let files = std::fs::read_dir(folder).into_iter().flatten().flatten();
+/// The folder of the profiles.
+pub(crate) fn folder() -> Result<PathBuf, String> {
+    let home = || Some(Path::new(&variable("HOME")?).join(".config"));
+    let folder = variable("XDG_CONFIG_HOME").map(PathBuf::from).or_else(home);
+    Ok(folder.ok_or("profiles need HOME or XDG_CONFIG_HOME")?.join("vltava/profiles"))
+}
+
+/// The names of all profiles, sorted.
+pub(crate) fn names() -> Vec<String> {
+    let files = folder().into_iter().flat_map(std::fs::read_dir).flatten().flatten();
     let names =
         files.filter_map(|file| Some(file.file_name().to_str()?.strip_suffix(ENDING)?.to_owned()));
     let mut names: Vec<_> = names.collect();
     names.sort_unstable();
-    let found = match names.is_empty() {
-        true => format!("no file NAME{ENDING}"),
-        false => names.join(", "),
-    };
-    format!("there is no profile '{name}': {} has {found}", folder.display())
+    names
+}
+
+fn missing(name: &str) -> String {
+    let (names, folder) = (names(), folder().unwrap_or_default());
+    let found = if names.is_empty() { format!("no file NAME{ENDING}") } else { names.join(", ") };
+    format!(
+        "there is no profile '{name}': {} has {found}. 'vltava profiles create' makes one",
+        folder.display()
+    )
 }
 
 /// Checks one setting. A value that `is_open` has a reference, and is checked when it is used.
@@ -118,6 +130,7 @@ fn check_setting(name: &str, value: &str, is_open: bool) -> Result<(), String> {
         _ if !is_known => Err(format!(
             "this is not a setting such as {BROKERS}=HOST:PORT. If it continues the line before, end that with \\"
         )),
+        _ if client_config::has_swallowed(name, value) => Err(client_config::swallowed(name)),
         _ if is_open => Ok(()),
         _ if registry::has(name) => registry::check(name, value),
         _ => client_config::check_value(name, value),

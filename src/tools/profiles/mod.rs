@@ -1,4 +1,5 @@
-//! Completes a command line that names no cluster, from a profile or from a variable. Both parsers call [`complete`].
+//! Completes a command line that names no cluster, from a profile, a variable or a running `vltava dev`.
+//! Both parsers call [`complete`].
 //!
 //! A profile is a file of client properties (`file`). It becomes the tool's address and its `--command-config`.
 //!
@@ -8,7 +9,8 @@
 //! - Logins are not mixed: a file of properties in the line takes the place of the profile's.
 //! - A command names the profile on standard error, unless it is known to change nothing.
 
-mod file;
+pub mod dev;
+pub(crate) mod file;
 
 use std::path::Path;
 
@@ -20,8 +22,12 @@ use file::Profile;
 
 /// The property with the addresses of the brokers.
 pub(crate) const BROKERS: &str = "bootstrap.servers";
-const PROFILE_VARIABLE: &str = "VLTAVA_PROFILE";
+pub(crate) const PROFILE_VARIABLE: &str = "VLTAVA_PROFILE";
 const BROKERS_VARIABLE: &str = "VLTAVA_BOOTSTRAP_SERVER";
+
+/// The error of a command that needs a cluster, and has none.
+pub(crate) const NO_CLUSTER: &str = "No cluster is named. Add -b HOST:PORT or --profile NAME, set \
+    VLTAVA_BOOTSTRAP_SERVER, or start 'vltava dev' in another terminal.";
 
 /// The options that name a file of client properties, and those that hold single ones.
 const FILES: [&str; 5] =
@@ -69,9 +75,7 @@ pub(crate) fn complete(
     line: &mut impl Line,
 ) -> Result<Option<Properties>, String> {
     let Some((option, key)) = program.address() else { return Ok(None) };
-    let is_rival = |other: &&Opt| option.group.is_some() && other.group == option.group;
-    let mut addresses = program.all_options().filter(is_rival).chain([option]);
-    let has_address = addresses.any(|one| line.get(one.name()).is_some());
+    let has_address = has_address(program, option, line);
     let name = match line.get("profile").as_deref() {
         Some([_, _, ..]) => return Err("--profile is given twice".to_owned()),
         Some(_) if !has_address && properties_name(key, program, line) => {
@@ -80,8 +84,9 @@ pub(crate) fn complete(
         Some(names) => names.concat(),
         None if has_address || option.ignores_variables => return Ok(None),
         None => match [PROFILE_VARIABLE, BROKERS_VARIABLE].map(variable) {
-            [None, None] => return Ok(None),
+            [None, None] if dev::running().is_none() => return Ok(None),
             _ if properties_name(key, program, line) => return Ok(None),
+            [None, None] => return Ok(complete_with_dev(program, (option, key), line)),
             [Some(_), Some(_)] => {
                 return Err(format!("set {PROFILE_VARIABLE} or {BROKERS_VARIABLE}, not both"));
             }
@@ -109,7 +114,39 @@ pub(crate) fn complete(
     Ok(Some(profile.of_registry()))
 }
 
-fn variable(name: &str) -> Option<String> {
+fn complete_with_dev(
+    program: &Program,
+    (option, key): (&'static Opt, &str),
+    line: &mut impl Line,
+) -> Option<Properties> {
+    let profile = Profile::read(&dev::running()?).ok()?;
+    let address = property(&profile.properties, key)?;
+    complain(&format!("Using the cluster of 'vltava dev': {address}\n"));
+    line.add(option.name(), address.to_owned());
+    if files(program, line).next().is_none() {
+        line.add("command-config", profile.path.clone());
+    }
+    Some(profile.of_registry())
+}
+
+/// Whether the line has the address `option`, or one that takes its place.
+fn has_address(program: &Program, option: &Opt, line: &impl Line) -> bool {
+    let is_rival = |other: &&Opt| option.group.is_some() && other.group == option.group;
+    let mut rivals = program.all_options().filter(is_rival);
+    line.get(option.name()).is_some() || rivals.any(|one| line.get(one.name()).is_some())
+}
+
+/// Whether the command needs a cluster, and the completed line has none.
+pub(crate) fn lacks_cluster(program: &Program, line: &impl Line) -> bool {
+    program.address().is_some_and(|(it, _)| it.is_required && !has_address(program, it, line))
+}
+
+/// Whether a variable names a cluster.
+pub fn is_chosen() -> bool {
+    [PROFILE_VARIABLE, BROKERS_VARIABLE].into_iter().any(|name| variable(name).is_some())
+}
+
+pub(crate) fn variable(name: &str) -> Option<String> {
     let value = std::env::var_os(name)?.to_string_lossy().trim().to_owned();
     Some(value).filter(|value| !value.is_empty())
 }

@@ -59,7 +59,8 @@ pub(crate) fn mechanisms(config: &Config, listener: &Listener) -> Vec<Mechanism>
 /// The listener that authenticates the registry's users: that of `schema.registry.broker.listener`, else the first one
 /// with passwords or tokens.
 ///
-/// # Errors The configured listener has no users with passwords or tokens.
+/// # Errors
+/// The configured listener has no users with passwords or tokens.
 pub fn users_listener(config: &Config) -> Result<Option<&Listener>, String> {
     let mut candidates =
         config.broker_listeners().filter(|one| !mechanisms(config, one).is_empty());

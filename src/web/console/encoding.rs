@@ -76,6 +76,24 @@ async fn own(schemas: &Schemas, subject: &str) -> Value {
     }
 }
 
+#[derive(Deserialize)]
+pub(super) struct Sampled {
+    subject: String,
+    version: i64,
+    message: Option<String>,
+}
+
+/// A record with all fields of a schema, as text.
+pub(super) async fn sample(schemas: &Schemas, asked: Sampled) -> Result<Value, Fault> {
+    let (naming, choice) = (Naming::Subject(asked.subject), Choice::Version(asked.version));
+    let writer =
+        schemas.writer(("", Part::Value), &naming, &choice, asked.message.as_deref()).await?;
+    let sample = schemas.source.work(move |_| writer.sample()).await?;
+    let sample =
+        sample.ok_or_else(|| Fault::too_large("This schema is too large for a sample."))?;
+    Ok(json!({"text": format!("{sample:#}")}))
+}
+
 /// The bytes of a key or a value. It becomes text only by choice, or if the topic certainly has no subject.
 pub(super) async fn encode(
     schemas: Option<&Schemas>,

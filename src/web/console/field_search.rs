@@ -10,11 +10,11 @@ use std::mem::take;
 use serde_json::Value;
 
 use super::fault::Fault;
-use super::field::Field;
 use super::stretch::{Stretch, read};
 use crate::local_registry::{Schemas, framed};
 use vltava_client::Cluster;
 use vltava_network::http::Job;
+use vltava_protocol::field::Field;
 use vltava_protocol::types::{Offset, PartitionId};
 use vltava_protocol::wire::records::Record;
 use vltava_schemas::catalog::{Part, Readers, Style};

@@ -38,6 +38,7 @@ static FILES: &[File] = files! {
     "/coloured.js", SCRIPT, "coloured.js";
     "/typed.js", SCRIPT, "typed.js";
     "/table.js", SCRIPT, "table.js";
+    "/details.js", SCRIPT, "details.js";
     "/dialog.js", SCRIPT, "dialog.js";
     "/chart.js", SCRIPT, "chart.js";
     "/samples.js", SCRIPT, "samples.js";

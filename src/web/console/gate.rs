@@ -25,7 +25,8 @@ pub struct Gate {
 impl Gate {
     /// The gate that the settings describe.
     ///
-    /// # Errors The message says which setting to change.
+    /// # Errors
+    /// The message says which setting to change.
     pub fn load(config: &Config) -> Result<Self, String> {
         let provider = Provider::load(config)?.map(Arc::new);
         let gate = Self { provider, ..Self::new(config, listener(config)?) };
@@ -63,7 +64,8 @@ impl Gate {
 /// passwords, else the first with tokens, else, if none authenticates, the first one. With single sign-on, tokens
 /// come before passwords.
 ///
-/// # Errors The message says which setting to change.
+/// # Errors
+/// The message says which setting to change.
 pub fn listener(config: &Config) -> Result<&Listener, String> {
     let all: Vec<&Listener> = config.broker_listeners().collect();
     let first = |fits: fn(&Gate) -> bool| all.iter().find(|one| fits(&Gate::new(config, one)));

@@ -10,7 +10,6 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::fault::Fault;
-use super::field::Field;
 use super::field_search::FieldSearch;
 use super::records::{Filter, Within, shown, shown_framed};
 use super::schemas::decode;
@@ -20,6 +19,7 @@ use crate::local_registry::Schemas;
 use vltava_client::Cluster;
 use vltava_client::offsets::{EARLIEST, LATEST};
 use vltava_protocol::collect::CollectMap;
+use vltava_protocol::field::Field;
 use vltava_protocol::types::{Offset, PartitionId, TopicPartition};
 use vltava_protocol::wire::records::Record;
 use vltava_schemas::catalog::Part;
@@ -79,7 +79,7 @@ impl Search {
             Within::Key => Part::Key,
             Within::Headers => return Err(Fault::wrong("Only keys and values have fields.")),
         };
-        let field = Field::new(self.field.trim(), &self.find)?;
+        let field = Field::new(self.field.trim(), &self.find).map_err(Fault::too_large)?;
         Ok(Some(FieldSearch::new(field, (self.topic.as_str(), part), schemas)))
     }
 }

@@ -41,6 +41,9 @@
 //! | `message` | `topic`, `partition`, `offset` | the whole record |
 //! | `message-send` | `topic`, [`partition`, `key`, `value`, `keyAs`, `valueAs`, `headers`] | `partition`, `offset` |
 //! | `message-send-again` | as `message`, `timestamp`, \[`tombstone`\] | `partition`, `offset` |
+//! | `topic-details`, `group-details` | `names` | for each name its `records` and main `settings`, or its `members` |
+//! | `undo-window` | | `windowMs` |
+//! | `message-sample` | `subject`, `version`, [`message`] | a record with all fields as `text` |
 //! | `message-schemas` | `topic` | the versions of subjects that may encode a `key` and a `value` |
 //! | `schemas` | | `subjects` with their latest versions, null without a registry; its `level` and `mode` |
 //! | `subject` | `subject` | its `versions`, the latest first, its `level` and its `mode` |
@@ -82,10 +85,10 @@ mod beside_kafka;
 mod cluster;
 mod configs;
 mod counters;
+mod details;
 mod emptying;
 mod encoding;
 mod fault;
-mod field;
 mod field_search;
 mod files;
 pub mod gate;

@@ -6,7 +6,7 @@ use serde_json::Value;
 use super::fault::Fault;
 use super::service::Node;
 use super::{
-    cluster as brokers, configs, counters, emptying, encoding, groups, messages, mirrors,
+    cluster as brokers, configs, counters, details, emptying, encoding, groups, messages, mirrors,
     permissions, reset, rights, schema_changes, schemas, sending, topics, transactions, undo,
 };
 use crate::local_registry::Schemas;
@@ -31,6 +31,8 @@ pub(super) async fn answer(
         "actors" => brokers::actors(cluster, node).await,
         "topics" => topics::list(cluster).await,
         "topic" => topics::describe(cluster, &read(body)?).await,
+        "topic-details" => details::of_topics(cluster, &read(body)?).await,
+        "undo-window" => details::undo_window(cluster).await,
         "topic-create" => topics::create(cluster, read(body)?).await,
         "topic-delete" => topics::delete(cluster, read(body)?).await,
         "topic-extend" => topics::extend(cluster, read(body)?).await,
@@ -42,6 +44,7 @@ pub(super) async fn answer(
         "message-send" => sending::send(cluster, read(body)?, known, node.clock.now()).await,
         "message-send-again" => sending::send_again(cluster, &read(body)?, node.clock.now()).await,
         "message-schemas" => encoding::offered(cluster, read(body)?, known).await,
+        "message-sample" => encoding::sample(registry()?, read(body)?).await,
         "schemas" => schemas::list(known).await,
         "subject" => schemas::subject(registry()?, read(body)?).await,
         "schema" => schemas::version(registry()?, read(body)?).await,
@@ -53,6 +56,7 @@ pub(super) async fn answer(
         "schema-configure" => schema_changes::configure(registry()?, read(body)?).await,
         "groups" => groups::list(cluster).await,
         "group" => groups::describe(cluster, &read(body)?).await,
+        "group-details" => details::of_groups(cluster, &read(body)?).await,
         "group-reset" => reset::reset(cluster, &read(body)?).await,
         "group-delete" => groups::delete(cluster, &read(body)?).await,
         // The user's counters decide which part of the history the user gets.
@@ -90,9 +94,8 @@ pub(super) fn bytes_max(name: &str) -> usize {
 pub(super) fn memory(name: &str) -> usize {
     match name {
         "messages" | "message" | "schemas" | "schema" | "schema-check" | "permissions" | "acts"
-        | "act-undo" | "masks" | "message-send" | "message-send-again" | "message-schemas" => {
-            24 << 20
-        }
+        | "act-undo" | "masks" | "message-send" | "message-send-again" | "message-schemas"
+        | "message-sample" => 24 << 20,
         _ => 2 << 20,
     }
 }

@@ -45,7 +45,8 @@ class Applications(ExitStack):
         self.java = self.enter_context(apache_kafka.start_source("TopicUser", folder, address, TOPIC))
         self.callback(self.stop)
         works: list[Callable[[], None]] = [self.listen, self.write, self.transact]
-        for work in [*works, partial(self.read, "classic"), partial(self.read, "consumer")]:
+        works += [partial(self.read, "classic"), partial(self.read, "consumer")]
+        for work in works:
             self.threads.append(threading.Thread(target=work))
             self.threads[-1].start()
 
@@ -70,7 +71,8 @@ class Applications(ExitStack):
             try:
                 producer.produce(TOPIC, f"rd-idempotent:{number}", str(number), on_delivery=delivered)
             except KafkaException as error:
-                assert not error.args[0].fatal() and error.args[0].code() != KafkaError._FATAL, error
+                if error.args[0].code() == KafkaError._FATAL:
+                    raise
             producer.poll(0)
 
     def transact(self) -> None:

@@ -116,7 +116,9 @@ class Node(Process):
             *overrides(listeners),
             *self.overrides,
         ]
-        self.spawn(command, self.directory + ".log", stdout=subprocess.PIPE, text=True)
+        # Tools that name no cluster must not find this node.
+        own = os.environ | {"XDG_CONFIG_HOME": self.directory + ".config"}
+        self.spawn(command, self.directory + ".log", stdout=subprocess.PIPE, text=True, env=own)
         for line in self.process.stdout or ():
             if line.startswith("vltava is running: "):
                 self.address = line.split(": ")[1].strip()

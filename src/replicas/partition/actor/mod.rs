@@ -99,6 +99,7 @@ pub(super) enum State {
     Failed(ErrorCode),
 }
 
+#[doc(alias = "Partition")]
 pub(super) struct PartitionActor {
     pub(super) spec: PartitionSpec,
     pub(super) state: State,

@@ -146,8 +146,8 @@ fn series(cause: &Cause) -> Option<impl PartialEq> {
     (lost.how == How::Reset && lost.undoes.is_none()).then_some((&lost.group, places))
 }
 
-/// Notes in `dir`, a new directory of `replica`, that the earlier notes of its coordinator may be missing. Waits for the
-/// disk.
+/// Notes in `dir`, a new directory of `replica`, that the earlier notes of its coordinator may be missing. Waits for
+/// the disk.
 pub(in crate::partition) fn note_loss(
     logs: &LogManager,
     replica: &Replica,

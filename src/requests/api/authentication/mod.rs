@@ -246,7 +246,8 @@ impl Authentication {
 
     /// Begins a SASL exchange.
     ///
-    /// # Errors `UNSUPPORTED_SASL_MECHANISM`; `ILLEGAL_SASL_STATE` if no login is expected now.
+    /// # Errors
+    /// `UNSUPPORTED_SASL_MECHANISM`; `ILLEGAL_SASL_STATE` if no login is expected now.
     pub(super) fn begin(&self, name: &str, framed: bool, now: Instant) -> Result<(), ErrorCode> {
         let login = self.login.as_ref().ok_or(ErrorCode::IllegalSaslState)?;
         let mut stage = login.stage.lock();
@@ -280,7 +281,8 @@ impl Authentication {
 
     /// Gives a message of the client to the exchange, and asks the directory where the listener has one.
     ///
-    /// # Errors `ILLEGAL_SASL_STATE` if no exchange is under way.
+    /// # Errors
+    /// `ILLEGAL_SASL_STATE` if no exchange is under way.
     pub(super) async fn step(
         &self,
         message: &[u8],

@@ -7,7 +7,7 @@ use crate::api::context::Context;
 use vltava_network::sasl::Failure;
 use vltava_observers::audit::Event;
 use vltava_protocol::principal::Principal;
-use vltava_security::vocabulary::OnOneLine;
+use vltava_protocol::text::OnOneLine;
 
 /// The details of one login attempt, for reporting.
 pub(in crate::api) struct Attempt<'a> {

@@ -30,7 +30,8 @@ pub struct Wait {
 pub struct Waits(Mutex<BTreeMap<TopicPartition, Wait>>);
 
 impl Waits {
-    pub(super) fn note(&self, at: TopicPartition, offset: Offset, why: &str) {
+    /// Notes that a reader got no records at `offset`.
+    pub fn note(&self, at: TopicPartition, offset: Offset, why: &str) {
         let (mut all, now) = (self.0.lock(), Instant::now());
         if all.len() >= PARTITIONS_MAX {
             all.retain(|_, wait| now - wait.last < OVER_AFTER);

@@ -4,7 +4,6 @@ use std::net::ToSocketAddrs;
 use std::time::{Duration, Instant};
 
 use super::security::{self, Choice};
-use crate::tool::log_warning;
 use vltava_protocol::types::{Address, BadAddress, host_port, split_authority};
 
 /// The backoff before host names are resolved again.
@@ -57,7 +56,7 @@ pub(super) fn resolve(
             let why = format!(
                 "Couldn't resolve server {address} from bootstrap.servers as DNS resolution failed for {host}"
             );
-            log_warning(&why, "org.apache.kafka.clients.ClientUtils");
+            crate::output::warn(&why);
         }
         return Err("No resolvable bootstrap urls given in bootstrap.servers".to_owned());
     }

@@ -24,7 +24,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use crate::options::Exception;
-use crate::tool::{Properties, log_warning};
+use crate::tool::Properties;
 use keys::KEYS;
 use security::Choice;
 use vltava_client::{ClientError, Cluster, Route, Security};
@@ -34,7 +34,6 @@ use vltava_network::transport::Buffers;
 use vltava_protocol::collect::CollectMap;
 use vltava_protocol::types::NodeId;
 
-const LOGGER: &str = "org.apache.kafka.common.config.AbstractConfig";
 /// The settings that need no further warning.
 static TOLD: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
 
@@ -51,21 +50,7 @@ pub enum Client {
     ShareConsumer = 8,
 }
 
-impl Client {
-    /// The error for a client that cannot be built from its settings. `thrown` is the cause.
-    fn not_constructed(self, thrown: &Exception) -> Exception {
-        let message = match self {
-            Self::Producer => "Failed to construct kafka producer",
-            Self::Consumer => "Failed to construct kafka consumer",
-            Self::Admin => "Failed to create new KafkaAdminClient",
-            Self::ShareConsumer => "Failed to construct Kafka share consumer",
-        };
-        let mut outer = Exception::new("org.apache.kafka.common.KafkaException", message);
-        outer.causes.push(thrown.line());
-        outer.causes.extend(thrown.causes.iter().cloned());
-        outer
-    }
-}
+impl Client {}
 
 /// The effect of a setting in the tools.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -127,11 +112,17 @@ pub struct ClientConfig {
     bootstrap: Vec<String>,
     /// The TLS and SASL configuration.
     security: Security,
+    /// Whether connections have TLS or a login.
+    is_protected: bool,
 }
 
 impl ClientConfig {
     /// Parses and checks `properties`, of which the last of each name counts. Prints warnings.
     pub fn new(client: Client, properties: &Properties) -> Result<Self, Exception> {
+        if let Some((name, _)) = properties.iter().find(|(name, value)| has_swallowed(name, value))
+        {
+            return Err(Exception::plain(swallowed(name)));
+        }
         let given = with_references_resolved(properties)?;
         let protocol = security::check(&given)?;
         let mut config = Self {
@@ -140,9 +131,11 @@ impl ClientConfig {
             given: BTreeSet::new(),
             bootstrap: Vec::new(),
             security: Security::default(),
+            is_protected: false,
         };
         let is_protected =
             protocol != Choice::Default && protocol != Choice::Given(SecurityProtocol::Plaintext);
+        config.is_protected = is_protected;
         let mut without_effect = Vec::new();
         // Settings of other clients come first: where a name is in the table twice, the client's own row counts.
         let (own, foreign): (Vec<&Key>, Vec<&Key>) =
@@ -177,15 +170,13 @@ impl ClientConfig {
         let own = |name: &str| given.get(name).filter(|_| security::OWN.contains(&name)).cloned();
         let setting =
             |name: &str| config.values.get(name).map(Value::to_string).or_else(|| own(name));
-        config.security = security::load(protocol, &setting).map_err(|why| {
-            client.not_constructed(&Exception::new("org.apache.kafka.common.KafkaException", why))
-        })?;
+        config.security = security::load(protocol, &setting).map_err(Exception::plain)?;
         bootstrap::resolve(
             &config.bootstrap,
             config.bootstrap_resolve_timeout(),
             bootstrap::look_up,
         )
-        .map_err(|message| client.not_constructed(&config_exception(message)))?;
+        .map_err(Exception::plain)?;
         let unknown: Vec<_> =
             given.keys().map(String::as_str).filter(|name| !is_known(name)).collect();
         warn_once(&unknown, "were supplied but are not used yet.");
@@ -215,17 +206,12 @@ impl ClientConfig {
                 Err(message) => config_exception(message),
             },
         };
-        Err(self.client.not_constructed(&thrown))
+        Err(thrown)
     }
 
     /// Whether a file or an option has set `name`.
     pub(crate) fn is_given(&self, name: &str) -> bool {
         self.given.contains(name)
-    }
-
-    /// The error for a client that cannot be built from these settings. `thrown` is the cause.
-    pub(crate) fn not_constructed(&self, thrown: &Exception) -> Exception {
-        self.client.not_constructed(thrown)
     }
 
     /// How the client connects, under `client_id` unless the settings name another.
@@ -256,27 +242,9 @@ impl ClientConfig {
     /// A client for the cluster of the bootstrap servers. Nothing is connected yet. An unreachable address causes a
     /// warning at once.
     pub fn cluster(&self, connection: vltava_client::Settings, deadline: Duration) -> Cluster {
-        let id = &connection.client_id;
-        let name = match (self.client, self.group_id()) {
-            (Client::Producer, _) => format!("Producer clientId={id}"),
-            (Client::Consumer, Some(group)) => format!("Consumer clientId={id}, groupId={group}"),
-            (Client::Consumer, None) => format!("Consumer clientId={id}"),
-            (Client::Admin, _) => format!("AdminClient clientId={id}"),
-            (Client::ShareConsumer, group) => {
-                let group = group.unwrap_or_default();
-                format!("ShareConsumer clientId={id}, groupId={group}")
-            }
-        };
+        let is_protected = self.is_protected;
         let report = move |node: NodeId, address: &str, error: &ClientError| {
-            let reason = error.to_string();
-            let reason = reason.strip_prefix(address).unwrap_or(&reason).trim_start_matches(": ");
-            log_warning(
-                &format!(
-                    "[{name}] Connection to node {node} ({address}) could not be established. Node may not be available: \
-                     {reason}"
-                ),
-                "org.apache.kafka.clients.NetworkClient",
-            );
+            crate::output::warn(&unreachable(node, address, error, is_protected));
         };
         let cluster = Cluster::new(&self.bootstrap.join(","), connection, deadline);
         cluster.reporting_unreachable(Arc::new(report))
@@ -288,10 +256,26 @@ impl ClientConfig {
         if call < request && self.is_given("default.api.timeout.ms") {
             let why =
                 "default.api.timeout.ms leaves no time for one request of request.timeout.ms.";
-            return Err(self.not_constructed(&config_exception(why.to_owned())));
+            return Err(config_exception(why.to_owned()));
         }
         Ok(self.cluster(self.connection(client_id), call.max(request)))
     }
+}
+
+/// The warning for a node that cannot be reached, with the likely cause. `node` is negative for a bootstrap address.
+fn unreachable(node: NodeId, address: &str, error: &ClientError, is_protected: bool) -> String {
+    let reason = error.to_string();
+    let reason = reason.strip_prefix(address).unwrap_or(&reason).trim_start_matches(": ");
+    let is_open = matches!(error, ClientError::Disconnected(_)) && !reason.contains("refused");
+    let cause = match node {
+        _ if is_open && is_protected => "Check that security.protocol is that of this listener.",
+        _ if is_open => {
+            "If this port needs TLS or a login, use a profile or --command-config with security.protocol."
+        }
+        ..0 => "Check the address, and that the broker runs.",
+        _ => "The broker is down, or its advertised.listeners cannot be reached from here.",
+    };
+    format!("No connection to {address}: {reason}. {cause}")
 }
 
 /// Whether any kind of client has this setting.
@@ -299,6 +283,20 @@ pub(crate) fn is_known(name: &str) -> bool {
     name.starts_with("config.providers.")
         || security::OWN.contains(&name)
         || KEYS.iter().any(|key| key.name == name)
+}
+
+/// Whether a value has another setting in it, as after a backslash too many. An error that repeated the value could
+/// show a password.
+pub(crate) fn has_swallowed(name: &str, value: &str) -> bool {
+    let is_free_text =
+        [".jaas.config", ".password", ".info", ".key"].iter().any(|it| name.ends_with(it));
+    let has = |other: &str| other.contains('.') && value.contains(&format!("{other}="));
+    !is_free_text && (KEYS.iter().any(|key| has(key.name)) || has("basic.auth.user.info"))
+}
+
+/// The error for such a value.
+pub(crate) fn swallowed(name: &str) -> String {
+    format!("the value of {name} has another setting in it: remove the \\ at the end of its line")
 }
 
 /// Checks the value of one setting, for any kind of client.
@@ -346,7 +344,7 @@ pub(super) fn with_references_resolved(
         for warning in
             resolve_references(&mut given, &variables.collect_map()).map_err(config_exception)?
         {
-            log_warning(&warning, LOGGER);
+            crate::output::warn(&warning);
         }
     }
     Ok(given)
@@ -358,13 +356,13 @@ fn warn_once(names: &[&str], what: &str) {
     let new: Vec<_> =
         names.iter().copied().filter(|name| told.insert((*name).to_owned())).collect();
     if !new.is_empty() {
-        log_warning(&format!("These configurations '[{}]' {what}", new.join(", ")), LOGGER);
+        crate::output::warn(&format!("These configurations '[{}]' {what}", new.join(", ")));
     }
 }
 
 /// Kafka's `ConfigException`.
 pub(crate) fn config_exception(message: String) -> Exception {
-    Exception::new("org.apache.kafka.common.config.ConfigException", message)
+    Exception::plain(message)
 }
 
 /// The `ConfigException` of a value that is not allowed.

@@ -93,19 +93,18 @@ fn bootstrap_servers_are_checked_at_once() {
     let new = |client, servers: &str| {
         let server = ("bootstrap.servers".to_owned(), servers.to_owned());
         let config = ClientConfig::new(client, &vec![server]);
-        config.map(|config| config.bootstrap).map_err(|thrown| (thrown.message, thrown.causes))
+        config.map(|config| config.bootstrap).map_err(|thrown| thrown.message)
     };
     let wanted = Ok(vec!["127.0.0.1:1".to_owned(), "[::1]:2".to_owned()]);
     assert_eq!(new(Client::Admin, " PLAINTEXT://127.0.0.1:1 , [::1]:2 "), wanted);
-    for (client, servers, outer, inner) in [
-        (Client::Producer, "h", "Failed to construct kafka producer", "Invalid url"),
-        (Client::Consumer, "h", "Failed to construct kafka consumer", "Invalid url"),
-        (Client::Admin, "h", "Failed to create new KafkaAdminClient", "Invalid url"),
-        (Client::Admin, "", "Failed to create new KafkaAdminClient", "You must set either"),
+    for (client, servers, cause) in [
+        (Client::Producer, "h", "Invalid url"),
+        (Client::Consumer, "h", "Invalid url"),
+        (Client::Admin, "h", "Invalid url"),
+        (Client::Admin, "", "You must set either"),
     ] {
-        let (message, causes) = new(client, servers).expect_err("it is refused");
-        assert_eq!(message, outer);
-        assert!(causes[0].contains(inner), "{causes:?}");
+        let message = new(client, servers).expect_err("it is refused");
+        assert!(message.contains(cause), "{message}");
     }
     assert!(new(Client::Admin, "h:1,").is_err() && new(Client::Producer, "").is_err());
     let missing = ClientConfig::new(Client::Producer, &Vec::new()).expect_err("it is refused");

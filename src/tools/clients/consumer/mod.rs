@@ -17,8 +17,6 @@ use vltava_protocol::types::TopicPartition;
 /// A consumer that takes Kafka's properties and fails with Java's exceptions.
 pub(crate) struct Consumer {
     inner: consumer::Consumer,
-    /// The consumer's name in log lines.
-    name: String,
 }
 
 impl Deref for Consumer {
@@ -39,10 +37,8 @@ impl Consumer {
     pub(crate) fn new(settings: Settings) -> Self {
         let Settings { config, reading } = settings;
         let connection = config.connection("consumer-1");
-        let group = reading.group.as_deref().unwrap_or("null");
-        let name = format!("Consumer clientId={}, groupId={group}", connection.client_id);
         let cluster = config.cluster(connection, Duration::ZERO);
-        Self { inner: consumer::Consumer::new(reading, cluster), name }
+        Self { inner: consumer::Consumer::new(reading, cluster) }
     }
 
     /// Waits until `end` for the next chunk of records; none on timeout or when the assignment has changed.
@@ -69,9 +65,9 @@ impl Consumer {
         let message = error.to_string();
         let class = match error {
             ConsumerError::Client(error) => return error.into(),
-            ConsumerError::InvalidTopic(topic) => return invalid_topic(&self.name, &topic),
+            ConsumerError::InvalidTopic(topic) => return invalid_topic(&topic),
             ConsumerError::Pattern(_) => {
-                return Exception::new("java.lang.RuntimeException", message);
+                return Exception::plain(message);
             }
             ConsumerError::OutOfRange(_) => "OffsetOutOfRangeException",
             ConsumerError::Truncated(_) => "LogTruncationException",
@@ -81,12 +77,8 @@ impl Consumer {
     }
 }
 
-/// The error of `client` for a topic whose name is not allowed. Logs it too.
-pub(crate) fn invalid_topic(client: &str, topic: &str) -> Exception {
-    tool::log_error(
-        &format!("[{client}] Metadata response reported invalid topics [{topic}]"),
-        "org.apache.kafka.clients.Metadata",
-    );
+/// The error for a topic whose name is not allowed.
+pub(crate) fn invalid_topic(topic: &str) -> Exception {
     let class = tool::exception_class(ErrorCode::InvalidTopicException);
     Exception::new(&class, format!("Invalid topics: [{topic}]"))
 }

@@ -126,7 +126,7 @@ fn check_group(
         Some("") => {
             let why = "group.id is blank.";
             let class = format!("{class}InvalidGroupIdException");
-            Err(config.not_constructed(&Exception::new(&class, why)))
+            Err(Exception::new(&class, why))
         }
         Some(_) if protocol == Protocol::Classic => {
             let session = u64::try_from(config.session_timeout_ms()).unwrap_or(0);
@@ -134,7 +134,7 @@ fn check_group(
                 return Ok(());
             }
             let why = "heartbeat.interval.ms must be below session.timeout.ms";
-            Err(config.not_constructed(&Exception::illegal_argument(why)))
+            Err(Exception::plain(why))
         }
         _ => Ok(()),
     }
@@ -147,7 +147,6 @@ fn assignors(config: &ClientConfig) -> Result<Vec<Assignor>, Exception> {
         return Ok(vec![Assignor::Range]);
     }
     assignors_of(config.partition_assignment_strategy())
-        .map_err(|thrown| config.not_constructed(&thrown))
 }
 
 /// The assignors of these classes, in order. Kafka's unsupported assignors are skipped, as long as a supported one
@@ -160,10 +159,7 @@ fn assignors_of(classes: &[String]) -> Result<Vec<Assignor>, Exception> {
             Some("RoundRobinAssignor") => assignors.push(Assignor::RoundRobin),
             Some("StickyAssignor" | "CooperativeStickyAssignor") => {}
             _ => {
-                let why = format!("{class} ClassNotFoundException exception occurred");
-                let mut thrown = Exception::new("org.apache.kafka.common.KafkaException", why);
-                thrown.causes.push(format!("java.lang.ClassNotFoundException: {class}"));
-                return Err(thrown);
+                return Err(Exception::plain(format!("There is no assignor {class}.")));
             }
         }
     }
@@ -228,8 +224,8 @@ mod tests {
     fn group_settings_must_be_consistent() {
         for (text, why) in [
             ("enable.auto.commit=true", "enable.auto.commit=true needs a group.id"),
-            ("group.id=", "Failed to construct kafka consumer"),
-            ("group.id=g session.timeout.ms=5", "Failed to construct kafka consumer"),
+            ("group.id=", "group.id is blank."),
+            ("group.id=g session.timeout.ms=5", "heartbeat.interval.ms must be below"),
         ] {
             let says = settings(text).expect_err("it is refused").message;
             assert!(says.starts_with(why), "{text}: {says}");

@@ -232,9 +232,7 @@ impl ShareConsumer {
         for topic in answer.topics {
             match ErrorCode::from_code(topic.error_code) {
                 Some(ErrorCode::InvalidTopicException) => {
-                    let (client, group) = (&self.settings.client_id, &self.settings.group);
-                    let consumer = format!("ShareConsumer clientId={client}, groupId={group}");
-                    return Err(invalid_topic(&consumer, &self.settings.topic));
+                    return Err(invalid_topic(&self.settings.topic));
                 }
                 Some(code) if code.is_error() && !code.is_retriable() => {
                     return Err(ClientError::Api(code.into()).into());

@@ -55,7 +55,7 @@ impl Settings {
         if group.is_empty() {
             let class = exception_class(ErrorCode::InvalidGroupId);
             let why = "A share consumer needs a group.id.";
-            return Err(config.not_constructed(&Exception::new(&class, why)));
+            return Err(Exception::new(&class, why));
         }
         Ok(Self {
             client_id: config.client_id("consumer-1").to_owned(),
@@ -90,7 +90,7 @@ mod tests {
         let says = "A member of a share group does not take auto.offset.reset, isolation.level.";
         assert_eq!(why.message, says);
         let why = settings("").expect_err("there is no group");
-        assert_eq!(why.message, "Failed to construct Kafka share consumer");
+        assert_eq!(why.message, "A share consumer needs a group.id.");
         let modes = ["", "share.acquire.mode=Record_Limit"].map(|mode| {
             settings(&format!("group.id=g {mode}")).expect("it makes sense").acquire_mode()
         });

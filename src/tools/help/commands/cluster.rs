@@ -174,3 +174,34 @@ pub(crate) const CLIENT_METRICS: Program = Program::new("vltava client-metrics",
                 "Only clients that fit, such as client_id=shop-.*. Separate several conditions by commas."),
         ]),
     ]);
+
+pub(crate) const PROFILES: Program = Program::new("vltava profiles",
+    "Creates, lists and tests profiles: files with the address of a cluster and a login.")
+    .examples(&[
+        ("A cluster with TLS and a password",
+            "vltava profiles create prod kafka1:9094 --ca ca.pem --user ann --password-file -"),
+        ("Check that it works", "vltava profiles test prod"),
+        ("See all", "vltava profiles list"),
+    ])
+    .commands(&[
+        Program::new("create", "Writes ~/.config/vltava/profiles/NAME.properties, which only you can read.")
+            .examples(&[("A cluster without logins", "vltava profiles create test kafka1:9092")])
+            .arguments("NAME HOST:PORT", &[
+                ("NAME", "The name of the profile."),
+                ("HOST:PORT", "Some brokers, separated by commas."),
+            ])
+            .options(&[("Connection", &[
+                opt("--tls", "Use TLS, and trust the certificate authorities of the system."),
+                opt("--ca FILE", "Use TLS, and trust the certificate authority in this PEM file."),
+                opt("--user NAME", "Log in as this user."),
+                opt("--password-file FILE", "The file with the user's password, or - for standard input."),
+                opt("--mechanism NAME", "SCRAM-SHA-512, SCRAM-SHA-256 or PLAIN. (default: SCRAM-SHA-512)"),
+                opt("--registry URL", "The schema registry, with the same login."),
+                opt("--set K=V", "Any other property of Kafka's clients. May be repeated."),
+            ])]),
+        Program::new("list", "Prints each profile with its brokers.")
+            .examples(&[("See all", "vltava profiles list")]),
+        Program::new("test", "Connects to each broker of a profile, and to its registry.")
+            .examples(&[("Check the profile prod", "vltava profiles test prod")])
+            .arguments("NAME", &[("NAME", "The name of the profile.")]),
+    ]);

@@ -24,6 +24,7 @@ pub static ALL: &[Program] = &[
     cluster::CLIENT_METRICS,
     cluster::CLUSTER,
     cluster::LOG_DIRS,
+    cluster::PROFILES,
     cluster::WHY,
     copies::BACKUP,
     copies::CLUSTER_MIRRORS,

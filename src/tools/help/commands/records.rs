@@ -111,7 +111,7 @@ pub(crate) const CONSOLE_CONSUMER: Program = Program::new("vltava console-consum
         ]),
         ("A range", &[
             opt("--last N", "Print the newest N records of all partitions together, and end."),
-            opt("--follow", "With --last: go on with new records."),
+            opt("--follow", "With --last or a search: go on with new records."),
             opt("--since TIME",
                 "Start at an age (90s, 15m, 2h, 7d), a time (2026-03-01, 2026-03-01T08:00, UTC without a zone), or \
                  milliseconds since 1970."),
@@ -120,6 +120,16 @@ pub(crate) const CONSOLE_CONSUMER: Program = Program::new("vltava console-consum
                  --exit-at-end: read on to the end, for records that came late."),
             opt("--exit-at-end",
                 "End after the records that exist now. Without another start it begins at the oldest."),
+        ]),
+        ("A search, from the oldest record to the present end", &[
+            opt("--key TEXT", "Print the records with exactly this key."),
+            opt("--all-partitions",
+                "With --key: search all partitions. Otherwise the others are read only if the partition that Java's \
+                 producers choose has no such record."),
+            opt("--find TEXT", "Print the records with this text in key, value or headers, in upper or lower case."),
+            opt("--field PATH=TEXT",
+                "Print the records whose value has this field, such as to.city=Prague. * is a wildcard, and PATH \
+                 alone finds any value. Values are JSON, or have a schema in the registry of the profile."),
         ]),
         FORMAT,
         ENDING,

@@ -150,13 +150,17 @@ pub(crate) const REBALANCE: Program = Program::new("vltava rebalance",
     "Plans and carries out moves when brokers were added, are to be removed, or have different loads.")
     .examples(&[
         ("Print a plan with its costs", "vltava rebalance -b localhost:9092"),
-        ("Fill two new brokers", "vltava rebalance -b localhost:9092 --add 4,5 --throttle 50000000 --execute"),
+        ("Fill two new brokers", "vltava rebalance -b localhost:9092 --add 4,5 --throttle 50MB --execute"),
+        ("Raise a replication factor",
+            "vltava rebalance -b localhost:9092 --topic orders --replication-factor 3 --execute"),
     ])
     .options(&[
         OWN_CONNECTION,
         ("Planning", &[
             opt("--add NODES", "Move replicas to these brokers alone, such as 4,5."),
             opt("--remove NODES", "Move all replicas away from these brokers, which may be lost already."),
+            opt("--replication-factor N", "Give each partition of --topic N replicas, in the emptiest racks.").newer(),
+            opt("--topic NAME", "The topic that gets more replicas. May be repeated.").newer(),
             opt("--ignore-racks",
                 "Move replicas even if a rack then has more of a partition than any rack had before."),
             opt("--json", "Print the plan as JSON, for programs."),

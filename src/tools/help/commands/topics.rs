@@ -30,7 +30,7 @@ pub(crate) const TOPICS: Program = Program::new("vltava topics",
         ("Choosing topics", &[
             opt("--topic NAME",
                 "A plain name for --create. Otherwise a regular expression that must match the whole name, or \
-                 several with commas between them."),
+                 several with commas between them. For --alter and --delete, the dot in a plain name is only a dot."),
             opt("--topic-id ID", "With --describe: find the topic by its id. It wins over --topic."),
             opt("--exclude-internal", "With --list and --describe: hide topics such as __consumer_offsets."),
             opt("--if-exists", "With --alter, --delete and --describe: succeed although no topic matches."),
@@ -45,7 +45,7 @@ pub(crate) const TOPICS: Program = Program::new("vltava topics",
                 "Place replicas yourself: 1:2,2:3 puts partition 0 on brokers 1 and 2, and partition 1 on 2 and 3. \
                  With --alter, list the existing partitions too."),
             opt("--config K=V",
-                "A setting of the new topic. May be repeated. 'vltava config docs' explains each, and 'vltava \
+                "A setting of the new topic, such as retention.ms=7d. May be repeated. 'vltava config docs' explains each, and 'vltava \
                  configs' changes them later."),
             opt("--delete-config KEY", "Refused with every action: use 'vltava configs'."),
         ]),

@@ -10,11 +10,12 @@ use serde_json::json;
 
 use crate::help::commands::security::ACLS;
 use crate::options::{Exception, Stop, Usage};
-use crate::{complain, say, tool};
+use crate::own::command::counted;
+use crate::{say, tool};
 use options::{Action, Options};
 use plan::{Entry, Resource};
+use vltava_client::Cluster;
 use vltava_client::admin::acls::{self, Filter};
-use vltava_client::{ClientError, Cluster};
 
 const USAGE: Usage = Usage::new(&ACLS);
 
@@ -22,23 +23,16 @@ type Entries = BTreeMap<Resource, BTreeSet<Entry>>;
 
 /// Runs the tool and returns the exit code.
 pub(crate) fn run(args: &[String]) -> i32 {
-    let misread = |thrown: Exception| {
-        complain(&format!("{}\n{}", thrown.message, USAGE.table()));
-        1
-    };
-    let options = match options::parse(&USAGE, args) {
-        Ok(options) => options,
-        Err(stop) => return tool::stopped(stop, &USAGE, misread),
-    };
-    match act(&options) {
-        Ok(()) => 0,
-        Err(stop) if options.given.has("json") => tool::outcome(Err(stop), &USAGE),
-        Err(stop) => tool::stopped(stop, &USAGE, |thrown| {
-            let (message, trace) = (&thrown.message, thrown.trace());
-            say(&format!("Error while executing ACL command: {message}\n{trace}\n"));
-            1
-        }),
-    }
+    let outcome = options::parse(&USAGE, args).and_then(|options| {
+        act(&options).inspect_err(|stop| {
+            if let (Stop::Throw(thrown), false) = (stop, options.given.has("json")) {
+                crate::output::say_to_scripts(&format!(
+                    "Error while executing ACL command: {thrown}\n"
+                ));
+            }
+        })
+    });
+    tool::outcome(outcome, &USAGE)
 }
 
 fn act(options: &Options) -> Result<(), Stop> {
@@ -55,10 +49,6 @@ fn act(options: &Options) -> Result<(), Stop> {
             Action::List => list(&mut cluster, options).await,
         }
     })
-}
-
-fn in_execution(error: ClientError) -> Stop {
-    Exception::from(error).in_execution().into()
 }
 
 /// Formats ACL entries as the tool prints them, one per line.
@@ -79,7 +69,7 @@ async fn add(cluster: &mut Cluster, plan: Entries) -> Result<(), Stop> {
         }
         say(&format!("Adding ACLs for resource `{resource}`: \n {}\n\n", shown(&entries)));
         let request = acls::create_request(entries.into_iter().map(|entry| resource.acl(entry)));
-        cluster.call(&request).await.map_err(in_execution)?;
+        cluster.call(&request).await.map_err(Exception::from)?;
     }
     Ok(())
 }
@@ -91,7 +81,7 @@ async fn describe(
 ) -> Result<Entries, Stop> {
     let mut found = Entries::new();
     for filter in filters {
-        let acls = acls::describe(cluster, filter).await.map_err(in_execution)?;
+        let acls = acls::describe(cluster, filter).await.map_err(Exception::from)?;
         for (resource, entry) in acls.into_iter().filter_map(plan::read) {
             found.entry(resource).or_default().insert(entry);
         }
@@ -100,6 +90,7 @@ async fn describe(
 }
 
 async fn remove(cluster: &mut Cluster, plan: Entries, force: bool) -> Result<(), Stop> {
+    let mut removed = Vec::new();
     for (resource, entries) in plan {
         let question = if entries.is_empty() {
             format!("Delete every ACL that matches `{resource}`? (y/n)\n")
@@ -115,19 +106,26 @@ async fn remove(cluster: &mut Cluster, plan: Entries, force: bool) -> Result<(),
         if filters.is_empty() {
             filters.push(resource.filter());
         }
-        acls::delete(cluster, filters).await.map_err(in_execution)?;
+        let matching = describe(cluster, filters.clone()).await.ok();
+        acls::delete(cluster, filters).await.map_err(Exception::from)?;
+        if matching.as_ref().is_some_and(Entries::is_empty) {
+            crate::output::warn(&format!("No ACL of `{resource}` matches, so none was removed."));
+        }
+        let told = |(of, all): (Resource, BTreeSet<Entry>)| {
+            format!("{} of `{of}`", counted(all.len(), "ACL"))
+        };
+        removed.extend(matching.into_iter().flatten().map(told));
     }
+    crate::destroyed::tell(cluster, "Removed", &removed).await;
     Ok(())
 }
 
-/// Asks the operator to confirm. The error is Java's for standard input that has ended.
+/// Asks the operator to confirm.
 fn confirm(question: &str) -> Result<bool, Stop> {
-    say(question);
     if !std::io::stdin().is_terminal() || !std::io::stdout().is_terminal() {
-        let what = "Cannot invoke \"java.io.Console.readLine()\" because the return value of \
-                    \"java.lang.System.console()\" is null";
-        return Err(Exception::new("java.lang.NullPointerException", what).into());
+        return Err(Stop::Usage("Without a terminal nobody can confirm: add --force.".to_owned()));
     }
+    say(question);
     let mut line = String::new();
     // The end of the input does not count as a confirmation.
     let _ = std::io::stdin().read_line(&mut line);

@@ -32,11 +32,8 @@ pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<Options, Stop> {
                 "Only one of --bootstrap-server or --bootstrap-controller must be specified",
             );
         }
-        (false, false) => {
-            return refuse("One of --bootstrap-server or --bootstrap-controller must be specified");
-        }
         (true, false) => "bootstrap-server",
-        (false, true) => "bootstrap-controller",
+        (false, _) => "bootstrap-controller",
     };
     let mut asked = ACTIONS.iter().filter(|(name, _)| given.has(name));
     let (Some((_, action)), None) = (asked.next(), asked.next()) else {

@@ -251,7 +251,7 @@ pub(super) fn principals(given: &Given, option: &str) -> Result<BTreeSet<String>
         if text.contains(':') {
             return Ok(text.to_owned());
         }
-        Err(Exception::illegal_argument(format!("{text} is not a principal such as User:alice")))
+        Err(Exception::plain(format!("{text} is not a principal such as User:alice")))
     };
     given.values(option).into_iter().map(parse).collect()
 }
@@ -261,16 +261,9 @@ fn pattern_type(given: &Given) -> Result<PatternType, Exception> {
     let Some(text) = given.value("resource-pattern-type")? else {
         return Ok(PatternType::Literal);
     };
-    PatternType::from_name(text).ok_or_else(|| {
-        let what = format!("Cannot parse argument '{text}' of option resource-pattern-type");
-        let mut exception = Exception::new("joptsimple.OptionArgumentConversionException", what);
-        let why = match text.eq_ignore_ascii_case("UNKNOWN") {
-            true => format!("Unknown resource-pattern-type: {text}"),
-            false => format!("Value [{text}] is not one of [ANY|MATCH|LITERAL|PREFIXED]"),
-        };
-        exception.causes.push(format!("joptsimple.ValueConversionException: {why}"));
-        exception
-    })
+    let wrong =
+        || format!("--resource-pattern-type takes any, match, literal or prefixed, not '{text}'.");
+    PatternType::from_name(text).ok_or_else(|| Exception::plain(wrong()))
 }
 
 fn cluster_resource() -> Resource {
@@ -312,7 +305,7 @@ mod tests {
     use super::*;
 
     fn plan(line: &str) -> Result<String, Stop> {
-        let args: Vec<_> = line.split_whitespace().map(str::to_owned).collect();
+        let args = crate::testing::words(&format!("-b x {line}"));
         let given = super::super::USAGE.parse(&args)?;
         let told = |(resource, entries): (Resource, BTreeSet<Entry>)| {
             let entries: Vec<_> = entries.iter().map(|one| one.operation.spelled()).collect();

@@ -22,7 +22,9 @@ pub(super) async fn alter(cluster: &mut Cluster, options: &Options) -> Result<()
     if let Some(text) = given.value("add-config")? {
         added.extend(parse(text)?);
     }
-    let added = last_of_each(added);
+    let with_unit =
+        |(name, value): (String, String)| (name.clone(), crate::amounts::of_setting(&name, value));
+    let added = last_of_each(added.into_iter().map(with_unit).collect());
     check_keys(&added)?;
     let deleted: Vec<_> = given
         .values("delete-config")
@@ -50,13 +52,12 @@ pub(super) async fn alter(cluster: &mut Cluster, options: &Options) -> Result<()
 /// The exception of a failed change. For a broker that does not exist, Kafka's tool reports a timeout.
 fn failed(error: ClientError) -> Exception {
     if error.code() != Some(ErrorCode::BrokerNotAvailable) {
-        return tool::refused(error);
+        return error.into();
     }
-    Exception::new(
-        &tool::exception_class(ErrorCode::RequestTimedOut),
-        "Timed out waiting for a node assignment. Call: incrementalAlterConfigs",
+    ClientError::Timeout(
+        "No broker with this id answers. 'vltava cluster status' lists them.".to_owned(),
     )
-    .in_execution()
+    .into()
 }
 
 fn completed(kind: Kind, entity: &str) {
@@ -76,9 +77,9 @@ fn last_of_each(added: Properties) -> Properties {
 fn check_keys(added: &Properties) -> Result<(), Exception> {
     let legal = |letter: char| letter.is_ascii_alphanumeric() || "$._-".contains(letter);
     match added.iter().find(|(name, _)| !name.chars().all(legal)) {
-        Some((name, _)) => Err(Exception::illegal_argument(format!(
-            "Invalid character found for config key: {name}"
-        ))),
+        Some((name, _)) => {
+            Err(Exception::plain(format!("Invalid character found for config key: {name}")))
+        }
         None => Ok(()),
     }
 }
@@ -98,7 +99,7 @@ async fn check_loggers<'a>(
         return Ok(());
     }
     let names = unknown.join(",");
-    Err(Exception::illegal_argument(format!("Invalid broker logger(s): {names}")))
+    Err(Exception::plain(format!("Invalid broker logger(s): {names}")))
 }
 
 /// Parses `a=b,c=[d,e]`. Brackets group a value with commas and are not part of it.
@@ -126,7 +127,7 @@ fn parse(text: &str) -> Result<Properties, Exception> {
     let mut properties = Properties::new();
     for part in parts {
         let Some((name, value)) = part.split_once('=') else {
-            return Err(Exception::illegal_argument(
+            return Err(Exception::plain(
                 "--add-config takes K=V,K=V. A value with commas goes in brackets: K=[A,B].",
             ));
         };

@@ -26,7 +26,7 @@ pub(super) async fn describe(cluster: &mut Cluster, options: &Options) -> Result
                 kind.one()
             );
             if is_json {
-                return Err(Exception::illegal_argument(why));
+                return Err(Exception::plain(why));
             }
             say(&format!("{why}\n"));
             return Ok(());
@@ -85,7 +85,7 @@ pub(super) async fn settings_of(
     let found = settings::describe(cluster, kind, entity, Scope::Synonyms).await;
     let mut configs = found.map_err(|error| match error.code() {
         Some(ErrorCode::BrokerNotAvailable) => error.into(),
-        _ => tool::refused(error),
+        _ => Exception::from(error),
     })?;
     configs.sort_by(|one, other| one.name.cmp(&other.name));
     Ok(configs)

@@ -115,7 +115,7 @@ pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<Options, Stop> {
     given.action(&["describe", "alter"], "--describe, --alter")?;
     given.exclude("json", &["alter"])?;
     given.exclude("describe", &["add-config", "delete-config"])?;
-    let wrong = |message: String| Stop::Throw(Exception::illegal_argument(message));
+    let wrong = |message: String| Stop::Throw(Exception::plain(message));
     let kinds = kinds(&given).map_err(wrong)?;
     let entities: Vec<_> = kinds.into_iter().zip(names(&given)?).collect();
     let Some((kind, entity)) = entities.first().cloned() else {
@@ -309,7 +309,7 @@ mod tests {
             ),
             (
                 "--describe --topic t --add-config a=b",
-                "Option \"[describe]\" can't be used with option \"[add-config]\"",
+                "--describe cannot be used with --add-config.",
             ),
             (
                 "--describe --entity-type topics --entity-default",

@@ -47,7 +47,7 @@ pub(super) async fn alter(
 
 /// Refuses keys that the entities cannot have, in Kafka's order.
 fn check_keys(options: &Options, added: &Properties, deleted: &[String]) -> Result<(), Exception> {
-    let wrong = |why: String| Err(Exception::illegal_argument(why));
+    let wrong = |why: String| Err(Exception::plain(why));
     let address = options.kind == Kind::Ips;
     let is_quota = |key: &str| keys::names(address).any(|known| known == key);
     let is_scram = |key: &str| Mechanism::from_name(key).is_some();
@@ -116,14 +116,12 @@ async fn alter_quotas(
     let unset: Vec<&str> = unset.map(String::as_str).collect();
     if !unset.is_empty() {
         let names = unset.join(",");
-        return Err(Exception::illegal_argument(format!("Invalid config(s): {names}")));
+        return Err(Exception::plain(format!("Invalid config(s): {names}")));
     }
     let mut values = Vec::new();
     for (key, text) in added {
         let value = java::parse_double(text).ok_or_else(|| {
-            Exception::illegal_argument(format!(
-                "Cannot parse quota configuration value for {key}: {text}"
-            ))
+            Exception::plain(format!("Cannot parse quota configuration value for {key}: {text}"))
         })?;
         values.push((key.clone(), Some(value)));
     }
@@ -132,7 +130,7 @@ async fn alter_quotas(
         (entity_type(*kind).to_owned(), name.clone().filter(|name| !name.is_empty()))
     };
     let quota = Quota { entity: options.entities.iter().map(part).collect(), values };
-    cluster.call(&quotas::alter_request([quota])).await.map(drop).map_err(tool::refused)
+    cluster.call(&quotas::alter_request([quota])).await.map(drop).map_err(Exception::from)
 }
 
 async fn alter_credentials(
@@ -145,12 +143,12 @@ async fn alter_credentials(
     let set =
         added.iter().filter_map(|(name, text)| Some(credential(Mechanism::from_name(name)?, text)));
     let set: Vec<_> = set.collect::<Result<_, _>>()?;
-    users::alter(cluster, user, &deleted, &set).await.map_err(tool::refused)
+    users::alter(cluster, user, &deleted, &set).await.map_err(Exception::from)
 }
 
 /// Parses `[iterations=N,]password=P`.
 fn credential(mechanism: Mechanism, text: &str) -> Result<(Mechanism, &str, i32), Exception> {
-    let wrong = |why: String| Exception::illegal_argument(why);
+    let wrong = |why: String| Exception::plain(why);
     let name = mechanism.name();
     let parsed = match text.strip_prefix("iterations=") {
         Some(rest) => rest.split_once(",password="),
@@ -178,7 +176,7 @@ fn credential(mechanism: Mechanism, text: &str) -> Result<(Mechanism, &str, i32)
     }
     if password.is_empty() {
         let class = tool::exception_class(ErrorCode::UnacceptableCredential);
-        return Err(Exception::new(&class, "Password must not be empty").in_execution());
+        return Err(Exception::new(&class, "Password must not be empty"));
     }
     Ok((mechanism, password, iterations))
 }
@@ -198,7 +196,7 @@ async fn quotas_of(cluster: &mut Cluster, options: &Options) -> Result<Vec<Quota
     };
     let components = options.entities.iter().map(component).collect();
     let request = DescribeClientQuotasRequest { components, strict: true, ..Default::default() };
-    quotas::describe(cluster, &request).await.map_err(tool::refused)
+    quotas::describe(cluster, &request).await.map_err(Exception::from)
 }
 
 pub(super) async fn describe(cluster: &mut Cluster, options: &Options) -> Result<(), Exception> {
@@ -256,7 +254,7 @@ async fn describe_credentials(
     let named = |name: &str| UserName { name: name.to_owned(), ..Default::default() };
     let users = user.into_iter().map(named).collect();
     let request = DescribeUserScramCredentialsRequest { users: Some(users), ..Default::default() };
-    for result in cluster.call(&request).await.map_err(tool::refused)?.results {
+    for result in cluster.call(&request).await.map_err(Exception::from)?.results {
         let user = &result.user;
         match ClientError::check(result.error_code, result.error_message.clone()) {
             Ok(()) => {}
@@ -264,11 +262,11 @@ async fn describe_credentials(
             Err(error) if error.code() == Some(ErrorCode::ResourceNotFound) => continue,
             Err(error) if described.is_some() => return Err(error.into()),
             Err(error) => {
-                let thrown = Exception::from(error).in_execution();
+                let thrown = Exception::from(error);
                 say(&format!(
-                    "Error retrieving SCRAM credential configs for user-principal '{user}': ExecutionException: {}\n",
-                    thrown.message
+                    "Error retrieving SCRAM credential configs for user-principal '{user}': {thrown}\n"
                 ));
+                crate::output::note_failure();
                 continue;
             }
         }

@@ -1,13 +1,11 @@
 //! Bytes of keys, values and headers as text, by the deserializers of Kafka's package `common.serialization`.
 
 use crate::clients::registry::serialization;
-use crate::complain;
 use crate::options::Exception;
-use crate::tool::{Properties, log_error, property};
+use crate::tool::{Properties, property};
 use vltava_config::java_double;
 
 const PACKAGE: &str = "org.apache.kafka.common.serialization.";
-const LOGGER: &str = "org.apache.kafka.tools.consumer.DefaultMessageFormatter";
 
 /// A deserializer that turns bytes into text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,8 +31,10 @@ impl Deserializer {
     pub(super) fn new(properties: &Properties, name: &str) -> Self {
         let Some(class) = property(properties, name).map(str::trim) else { return Self::None };
         Self::of_class(class).unwrap_or_else(|| {
-            log_error(&format!("Unable to instantiate a deserializer from {class}"), LOGGER);
-            complain(&Exception::new("java.lang.ClassNotFoundException", class).trace());
+            Exception::plain(format!(
+                "There is no deserializer {class}, so the bytes are printed."
+            ))
+            .report();
             Self::None
         })
     }
@@ -88,7 +88,7 @@ impl Deserializer {
             }
             Self::Void => {
                 let why = "Data should be null for a VoidDeserializer.";
-                return Err(Exception::illegal_argument(why));
+                return Err(Exception::plain(why));
             }
         };
         out.extend_from_slice(text.as_bytes());
@@ -132,12 +132,7 @@ fn uuid(text: &str) -> Result<String, Exception> {
             d & 0xffff,
             e & 0xffff_ffff_ffff
         )),
-        _ => {
-            let mut thrown = serialization("Error parsing data into UUID".to_owned());
-            let cause = Exception::illegal_argument(format!("Invalid UUID string: {text}"));
-            thrown.causes.push(cause.line());
-            Err(thrown)
-        }
+        _ => Err(serialization(format!("Error parsing data into UUID: {text}"))),
     }
 }
 
@@ -184,7 +179,7 @@ mod tests {
             ("Long", "Size of data received by LongDeserializer is not 8"),
             ("Double", "Size of data received by Deserializer is not 8"),
             ("Boolean", "Size of data received by BooleanDeserializer is not 1"),
-            ("UUID", "Error parsing data into UUID"),
+            ("UUID", "Error parsing data into UUID: abc"),
             ("Void", "Data should be null for a VoidDeserializer."),
         ] {
             assert_eq!(print(class, b"abc"), Err(says.to_owned()));

@@ -5,6 +5,7 @@ use std::io::Write;
 use super::deserializer::Deserializer;
 use super::pieces::Source;
 use super::schemas::Decoding;
+use super::search::Search;
 use super::{coordinator, json};
 use crate::clients::registry::{self, format_of};
 use crate::options::Exception;
@@ -58,6 +59,7 @@ pub(super) struct Formatter {
     headers_deserializer: Deserializer,
     /// The schema decoder; none unless keys or values have a schema.
     decoding: Option<Decoding>,
+    search: Option<Search>,
 }
 
 impl Formatter {
@@ -84,6 +86,7 @@ impl Formatter {
             value_deserializer: Deserializer::new(properties, "value.deserializer"),
             headers_deserializer: Deserializer::new(properties, "headers.deserializer"),
             decoding: None,
+            search: None,
         }
     }
 
@@ -103,6 +106,20 @@ impl Formatter {
         Ok(Self { is_json, decoding, ..plain })
     }
 
+    /// A formatter that wants only the records of a search.
+    pub(super) fn searching(self, search: Option<Search>) -> Self {
+        Self { search, ..self }
+    }
+
+    /// The key that the search asks for.
+    pub(super) fn key(&self) -> Option<&str> {
+        self.search.as_ref()?.key.as_deref()
+    }
+
+    pub(super) fn wants(&self, message: &Message<'_>) -> bool {
+        self.search.as_ref().is_none_or(|search| search.wants(message))
+    }
+
     /// Fetches the schemas that the first `max` of these records need, up to the first missing one unless such records
     /// are skipped.
     pub(super) async fn prepare(
@@ -111,6 +128,10 @@ impl Formatter {
         max: u64,
         skips: bool,
     ) -> Result<(), Exception> {
+        let max = if self.search.is_some() { u64::MAX } else { max };
+        if let Some(decoding) = self.search.as_ref().and_then(|search| search.decoding.as_ref()) {
+            decoding.prepare(records, max, true, true).await?;
+        }
         match &self.decoding {
             Some(decoding) => decoding.prepare(records, max, skips, self.is_json).await,
             None => Ok(()),

@@ -8,6 +8,7 @@ mod options;
 mod pieces;
 mod range;
 mod schemas;
+mod search;
 mod share;
 mod window;
 
@@ -17,7 +18,7 @@ use std::time::{Duration, Instant};
 use crate::clients::consumer::Consumer;
 use crate::clients::registry::class_prefix;
 use crate::help::commands::records::CONSOLE_CONSUMER;
-use crate::options::{Exception, Stop, Usage};
+use crate::options::{Exception, Usage};
 use crate::{complain, tool};
 use formatter::Formatter;
 use options::Options;
@@ -29,23 +30,29 @@ use vltava_schemas::Format;
 use window::Window;
 
 const USAGE: Usage = Usage::new(&CONSOLE_CONSUMER);
-const LOGGER: &str = "org.apache.kafka.tools.consumer.ConsoleConsumer";
 
 /// The time limit of the last write after the user has interrupted the tool.
 const LAST_WRITE: Duration = Duration::from_secs(1);
 
 /// Runs the tool and returns the exit code.
 pub(crate) fn run(args: &[String]) -> i32 {
-    let options = match options::parse(&USAGE, args) {
-        Ok(options) => options,
-        Err(stop) => return not_started(stop, &USAGE, LOGGER),
+    let started = options::parse(&USAGE, args).and_then(|mut options| {
+        let formatter =
+            Formatter::with_schemas(&options.formatter, &options.formatting, options.is_json)?;
+        Ok((formatter.searching(options.search.take()), options))
+    });
+    let (formatter, options) = match started {
+        Ok(started) => started,
+        Err(stop) => return tool::stopped(stop, &USAGE),
     };
-    let formatter =
-        match Formatter::with_schemas(&options.formatter, &options.formatting, options.is_json) {
-            Ok(formatter) => formatter,
-            Err(thrown) => return not_started(thrown.into(), &USAGE, LOGGER),
-        };
-    let (count, code) = tool::run(consume(options, &formatter));
+    let (count, code) = tool::run(async {
+        let key = formatter.key().filter(|_| options.trusts_partitioner);
+        match consume(&options, &formatter, key).await {
+            // Other clients choose partitions in other ways, and the topic may have had fewer.
+            (0, 0) if key.is_some() => consume(&options, &formatter, None).await,
+            outcome => outcome,
+        }
+    });
     complain(&format!("Processed a total of {count} messages\n"));
     code
 }
@@ -61,26 +68,17 @@ pub(crate) fn run_with(format: Format, args: &[String]) -> i32 {
     run(&[&[formatter], args].concat())
 }
 
-/// Prints the reason why a consumer did not start, and returns the exit code.
-fn not_started(stop: Stop, usage: &Usage, logger: &str) -> i32 {
-    tool::stopped(stop, usage, |thrown| {
-        if thrown.class.starts_with("joptsimple.") {
-            return tool::thrown_in_main(&thrown);
-        }
-        End::Record(thrown).report(logger)
-    })
-}
-
-async fn consume(options: Options, formatter: &Formatter) -> (u64, i32) {
+/// Prints the records; with a `key`, those of its partition.
+async fn consume(options: &Options, formatter: &Formatter, key: Option<&str>) -> (u64, i32) {
     let max = options.max_messages.unwrap_or(u64::MAX);
     let timeout = options.timeout_ms.map(Duration::from_millis);
     let opened = match options.range {
-        Some(range) => range.open(options.consumer).await,
-        None => Ok((Consumer::new(options.consumer), Window::default())),
+        Some(range) => range.open(options.consumer.clone(), key).await,
+        None => Ok((Consumer::new(options.consumer.clone()), Window::default())),
     };
     let (mut consumer, window) = match opened {
         Ok(opened) => opened,
-        Err(thrown) => return (0, tool::failed(&thrown)),
+        Err(thrown) => return (0, thrown.report()),
     };
     let poll = async |consumer: &mut Consumer, end| {
         let polled = window.poll(consumer, end).await;
@@ -93,9 +91,8 @@ async fn consume(options: Options, formatter: &Formatter) -> (u64, i32) {
             .await
     };
     let is_done = |consumer: &mut Consumer| window.is_done(consumer);
-    let (count, mut code) =
-        print_all(&mut consumer, (max, timeout, is_done), LOGGER, poll, print).await;
-    // Kafka's tool ends with 0 after most errors. A script that asks for a range must learn that it lacks a part.
+    let (count, mut code) = print_all(&mut consumer, (max, timeout, is_done), poll, print).await;
+    // A script that asks for a range must learn that it lacks a part.
     if code == 0 && count < max && window.ends.is_some() && !window.is_done(&mut consumer) {
         code = 1;
     }
@@ -108,7 +105,6 @@ async fn consume(options: Options, formatter: &Formatter) -> (u64, i32) {
 async fn print_all<C, R>(
     consumer: &mut C,
     (max, timeout, is_done): (u64, Option<Duration>, impl Fn(&mut C) -> bool),
-    logger: &str,
     poll: impl AsyncFn(&mut C, Option<Instant>) -> Result<Option<R>, Exception>,
     print: impl AsyncFn(&mut C, &R, &mut u64) -> Result<(), End>,
 ) -> (u64, i32) {
@@ -127,12 +123,12 @@ async fn print_all<C, R>(
         let records = match polled {
             Ok(Some(records)) => records,
             Ok(None) if end.is_some_and(|end| Instant::now() >= end) => {
-                log_end(&timed_out(), logger);
+                complain(&format!("{}\n", timed_out()));
                 break;
             }
             Ok(None) => continue,
             Err(thrown) => {
-                log_end(&thrown, logger);
+                code = thrown.report();
                 break;
             }
         };
@@ -149,7 +145,7 @@ async fn print_all<C, R>(
         };
         drop(printing);
         if let Err(end) = printed {
-            code = end.report(logger);
+            code = end.report();
             break;
         }
         // The timeout starts again for each wait.
@@ -170,17 +166,14 @@ enum End {
 
 impl End {
     /// Prints the reason, and returns the exit code.
-    fn report(&self, logger: &str) -> i32 {
+    fn report(&self) -> i32 {
         match self {
-            Self::Consumer(thrown) => log_end(thrown, logger),
-            Self::Record(thrown) => {
-                tool::log_error("Unknown error when running consumer: ", logger);
-                complain(&thrown.trace());
-                return 1;
+            Self::Consumer(thrown) | Self::Record(thrown) => thrown.report(),
+            Self::Output => {
+                complain("The output is closed, so the consumer ends.\n");
+                0
             }
-            Self::Output => complain("The output is closed, so the consumer ends.\n"),
         }
-        0
     }
 }
 
@@ -194,10 +187,8 @@ impl From<Failure> for End {
 }
 
 /// Logs a record's deserialisation error and the action taken (`doing`). Always returns true, to continue.
-fn go_on_after(thrown: &Exception, doing: &str, logger: &str) -> bool {
-    let message = format!("Error processing message, {doing} this message: ");
-    tool::log_error(&message, logger);
-    complain(&thrown.trace());
+fn go_on_after(thrown: &Exception, doing: &str) -> bool {
+    complain(&format!("Error processing message, {doing} this message: {thrown}\n"));
     true
 }
 
@@ -212,7 +203,7 @@ async fn print(
     let part = window.part_of(chunk);
     let prepared = consumer.run_while_heartbeating(formatter.prepare(&part, max, skips));
     prepared.await.map_err(End::Record)?;
-    let skip = |thrown: &Exception| skips && go_on_after(thrown, "skipping", LOGGER);
+    let skip = |thrown: &Exception| skips && go_on_after(thrown, "skipping");
     let (pieces, outcome) = pieces::cut(&part, formatter, max, skip);
     for Piece { text, records, next, .. } in pieces {
         *count += records.len() as u64;
@@ -247,10 +238,8 @@ pub(crate) fn write(text: &[u8]) -> bool {
 
 /// The error for a timeout while waiting for records.
 fn timed_out() -> Exception {
-    Exception::new(&tool::exception_class(ErrorCode::RequestTimedOut), "")
-}
-
-fn log_end(thrown: &Exception, logger: &str) {
-    tool::log_error("Error processing message, terminating consumer process: ", logger);
-    complain(&thrown.trace());
+    Exception::new(
+        &tool::exception_class(ErrorCode::RequestTimedOut),
+        "No record has come within --timeout-ms.",
+    )
 }

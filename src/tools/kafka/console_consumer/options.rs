@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use super::formatter::Formatter;
 use super::range::Range;
+use super::search::{self, Search};
 use crate::clients::consumer::settings::Settings;
 use crate::clients::registry;
 use crate::options::{Exception, Given, Stop, Usage};
@@ -23,11 +24,14 @@ pub(super) struct Options {
     pub(super) formatting: Properties,
     pub(super) is_json: bool,
     pub(super) range: Option<Range>,
+    pub(super) search: Option<Search>,
+    /// Whether a search for a key begins with the partition that Java's producers choose for it.
+    pub(super) trusts_partitioner: bool,
 }
 
 /// Reads a command line.
 pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<Options, Stop> {
-    let given = usage.parse(args).map_err(Stop::with_table)?;
+    let given = usage.parse(args)?;
     given.require(&["bootstrap-server"])?;
     check(&given)?;
     let partition: Option<PartitionId> = given.number("partition")?;
@@ -76,6 +80,7 @@ pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<Options, Stop> {
     if has_no_group || matches!(settings.subject, Subject::Partition(..)) {
         settings.group = None;
     }
+    let formatting = formatting(&given)?;
     let not_negative = |number: Option<i64>| number.and_then(|number| u64::try_from(number).ok());
     Ok(Options {
         consumer: settings,
@@ -83,7 +88,11 @@ pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<Options, Stop> {
         timeout_ms: not_negative(given.number("timeout-ms")?),
         formatter: formatter(&given)?,
         skips_errors: given.has("skip-message-on-error"),
-        formatting: formatting(&given)?,
+        search: Search::of(&given, &formatting)?,
+        trusts_partitioner: !["all-partitions", "partition", "include", "follow"]
+            .iter()
+            .any(|it| given.has(it)),
+        formatting,
         is_json: given.has("json"),
         range,
     })
@@ -119,7 +128,8 @@ fn check(given: &Given) -> Result<(), Stop> {
 
 fn start(given: &Given) -> Result<Start, Stop> {
     let Some(text) = given.value("offset")? else {
-        let is_whole = ["from-beginning", "until", "exit-at-end"].iter().any(|one| given.has(one));
+        let mut whole = ["from-beginning", "until", "exit-at-end"].iter().chain(&search::OPTIONS);
+        let is_whole = whole.any(|one| given.has(one));
         let time = if is_whole { EARLIEST } else { LATEST };
         return Ok(Start::Time(time));
     };
@@ -171,7 +181,11 @@ pub(super) fn formatter(given: &Given) -> Result<String, Stop> {
     if registry::format_of(name, "MessageFormatter").is_none() {
         given.exclude("json", &["formatter"])?;
     }
-    if Formatter::is_known(name) { Ok(name.to_owned()) } else { Err(Stop::Usage(class.to_owned())) }
+    if Formatter::is_known(name) {
+        Ok(name.to_owned())
+    } else {
+        Err(Stop::Usage(format!("There is no formatter {class}.")))
+    }
 }
 
 /// The formatter's properties.

@@ -91,6 +91,9 @@ pub(super) fn cut(
         let (topic, partition) = (chunk.place().topic.as_str(), chunk.place().partition);
         let timestamp_type = header.timestamp_type();
         let message = Message { topic, partition, timestamp_type, deliveries, record: *record };
+        if !formatter.wants(&message) {
+            return ControlFlow::Continue(());
+        }
         if let Err(thrown) = formatter.format(&message, &mut piece.text) {
             if !skip(&thrown) {
                 failed = Some(thrown);

@@ -13,7 +13,7 @@ use crate::clients::consumer::Consumer;
 use crate::clients::consumer::settings::Settings;
 use crate::options::{Exception, Given, Stop};
 use crate::time;
-use crate::tool::{IncludeList, terse};
+use crate::tool::IncludeList;
 use vltava_client::consumer::{Reset, Start, Subject};
 use vltava_client::offsets::{self, EARLIEST, LATEST};
 use vltava_client::{ClientError, Cluster};
@@ -47,10 +47,15 @@ impl Range {
         given.exclude("last", &["since", "until", "offset", "from-beginning"])?;
         given.exclude("since", &["offset", "from-beginning"])?;
         given.exclude("follow", &["exit-at-end"])?;
-        if given.has("follow") && !given.has("last") {
-            return Err(Stop::Usage("--follow needs --last.".to_owned()));
+        let searches = super::search::OPTIONS.iter().any(|name| given.has(name));
+        if given.has("follow") && !given.has("last") && !searches {
+            return Err(Stop::Usage("--follow needs --last, or a search.".to_owned()));
         }
-        match ["last", "since", "until"].into_iter().find(|name| given.has(name)) {
+        match ["last", "since", "until"]
+            .into_iter()
+            .chain(super::search::OPTIONS)
+            .find(|name| given.has(name))
+        {
             Some(name) if has_group => {
                 return Err(Stop::Usage(format!("--{name} would move the offsets of the group.")));
             }
@@ -62,8 +67,7 @@ impl Range {
         };
         let now = Clock::System.now();
         let time = |name: &str| {
-            let takes =
-                "an age such as 15m, a time such as 2026-03-01T08:00, or milliseconds since 1970";
+            let takes = time::MOMENTS;
             let read = |text| time::parse_moment(text, now).ok_or_else(|| wrong(name, takes, text));
             given.value(name)?.map(read).transpose()
         };
@@ -77,18 +81,28 @@ impl Range {
             last: given.value("last")?.map(count).transpose()?,
             since,
             until,
-            exits_at_end: given.has("exit-at-end"),
+            exits_at_end: given.has("exit-at-end") || searches && !given.has("until"),
             follows: given.has("follow"),
         }))
     }
 
-    /// A consumer at the start of the range, and the window that ends it.
+    /// A consumer at the start of the range, and the window that ends it. With a `key`, it reads only the partition
+    /// that Java's producers choose for that.
     pub(super) async fn open(
         self,
         mut settings: Settings,
+        key: Option<&str>,
     ) -> Result<(Consumer, Window), Exception> {
         let mut cluster = settings.cluster();
-        let places = partitions(&mut cluster, &settings).await?;
+        let mut places = partitions(&mut cluster, &settings).await?;
+        if let Some((key, count @ 2..)) = key.zip(u32::try_from(places.len()).ok()) {
+            let own = vltava_client::partitioner::partition_of(key.as_bytes(), count);
+            places.retain(|place| u32::try_from(place.partition) == Ok(own));
+            crate::complain(&format!(
+                "Searching partition {own}, where Java's producers put this key, and the others only if it has none. \
+                 --all-partitions searches all.\n"
+            ));
+        }
         let isolation = i8::from(settings.committed_only);
         let mut at = async |time| offsets_at(&mut cluster, &places, time, isolation).await;
         let (firsts, ends) = (at(EARLIEST).await?, at(LATEST).await?);
@@ -170,8 +184,17 @@ async fn partitions(
     }
     match partition {
         _ if !places.is_empty() => Ok(places),
-        Some(partition) => Err(terse(format!("There is no partition {topic}-{partition}."))),
-        None => Err(terse(format!("There is no topic {topic}."))),
+        Some(partition) => {
+            Err(Exception::plain(format!("There is no partition {topic}-{partition}.")))
+        }
+        None => {
+            let all = cluster.metadata(None, false).await?.topics;
+            let meant = vltava_protocol::text::did_you_mean(
+                topic,
+                all.iter().filter_map(|it| it.name.as_deref()),
+            );
+            Err(Exception::plain(format!("There is no topic {topic}.{meant}")))
+        }
     }
 }
 
@@ -249,7 +272,9 @@ async fn read(
     while !window.is_done(consumer) {
         let Some(chunk) = window.poll(consumer, None).await? else {
             if heard.elapsed() > SILENCE {
-                return Err(terse("The last records cannot be found: no leader returns them."));
+                return Err(Exception::plain(
+                    "The last records cannot be found: no leader returns them.",
+                ));
             }
             continue;
         };

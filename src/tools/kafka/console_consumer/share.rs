@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::formatter::Formatter;
 use super::options::{formatter, formatting, group};
 use super::pieces::{self, Piece};
-use super::{End, go_on_after, not_started, print_all, write};
+use super::{End, go_on_after, print_all, write};
 use crate::clients::share_consumer::settings::Settings;
 use crate::clients::share_consumer::{AcknowledgeType, Acquired, ShareConsumer};
 use crate::help::commands::records::CONSOLE_SHARE_CONSUMER;
@@ -15,7 +15,6 @@ use crate::tool::{self, property};
 use crate::{complain, say};
 
 const USAGE: Usage = Usage::new(&CONSOLE_SHARE_CONSUMER);
-const LOGGER: &str = "org.apache.kafka.tools.consumer.ConsoleShareConsumer";
 /// Deprecated options, and their replacements.
 const REPLACED: [(&str, &str); 3] = [
     ("consumer-property", "command-property"),
@@ -27,12 +26,7 @@ const REPLACED: [(&str, &str); 3] = [
 pub(crate) fn run(args: &[String]) -> i32 {
     let (consumer, options) = match parse(args) {
         Ok(parsed) => parsed,
-        // Kafka parses numeric options only after its consumer has started.
-        Err(Stop::Throw(thrown)) if thrown.class.starts_with("joptsimple.") => {
-            complain("Processed a total of 0 messages\n");
-            return End::Record(thrown).report(LOGGER);
-        }
-        Err(stop) => return not_started(stop, &USAGE, LOGGER),
+        Err(stop) => return tool::stopped(stop, &USAGE),
     };
     let (count, code) = tool::run(consume(consumer, &options));
     complain(&format!("Processed a total of {count} messages\n"));
@@ -54,7 +48,7 @@ struct Options {
 }
 
 fn parse(args: &[String]) -> Result<(Settings, Options), Stop> {
-    let given = USAGE.parse(args).map_err(Stop::with_table)?;
+    let given = USAGE.parse(args)?;
     let wrong = |what: &str| Err(Stop::Usage(what.to_owned()));
     if !given.has("topic") {
         return wrong("--topic is a required argument");
@@ -116,7 +110,7 @@ async fn consume(settings: Settings, options: &Options) -> (u64, i32) {
         print(consumer, all, options, count).await
     };
     let limits = (options.max_messages, options.timeout, |_: &mut ShareConsumer| false);
-    let (count, mut code) = print_all(&mut consumer, limits, LOGGER, poll, print).await;
+    let (count, mut code) = print_all(&mut consumer, limits, poll, print).await;
     tool::unless_interrupted(consumer.close(), &mut code).await;
     (count, code)
 }
@@ -128,8 +122,7 @@ async fn print(
     options: &Options,
     count: &mut u64,
 ) -> Result<(), End> {
-    let skip =
-        |thrown: &Exception| options.rejects_errors && go_on_after(thrown, "rejecting", LOGGER);
+    let skip = |thrown: &Exception| options.rejects_errors && go_on_after(thrown, "rejecting");
     for acquired in all {
         if *count >= options.max_messages {
             break;
@@ -167,7 +160,7 @@ mod tests {
     fn invalid_command_lines_are_reported() {
         let says = |line| refusal(parse(&words(line)));
         assert_eq!(says("--bootstrap-server x"), "--topic is a required argument");
-        assert!(says("--topic t").contains("bootstrap-server"));
+        assert!(says("--topic t").starts_with("No cluster is named."));
         let both = "--bootstrap-server x --topic t --reject --release";
         assert_eq!(says(both), "--reject and --release exclude each other.");
         let groups =

@@ -18,7 +18,7 @@ use crate::tool::{Properties, property};
 use vltava_protocol::extensions::header::MASKED;
 use vltava_protocol::types::Millis;
 use vltava_schemas::Format;
-use vltava_schemas::catalog::{Catalog, Choice, Part, Readers, Style, Writer};
+use vltava_schemas::catalog::{Catalog, Choice, Naming, Part, Readers, Style, Writer};
 use vltava_schemas::framing::Frame;
 
 type Bytes = Option<Vec<u8>>;
@@ -94,6 +94,7 @@ pub(super) struct JsonReader {
     catalog: Option<Catalog<Registry>>,
     readers: Readers,
     writers: HashMap<(Part, Option<i32>), Writer>,
+    latest: HashMap<Part, Option<Writer>>,
 }
 
 impl JsonReader {
@@ -108,6 +109,7 @@ impl JsonReader {
             catalog: has_registry.then(|| registry::catalog(&options.reader)).transpose()?,
             readers: Readers::default(),
             writers: HashMap::new(),
+            latest: HashMap::new(),
         })
     }
 
@@ -125,6 +127,10 @@ impl JsonReader {
         }
         let timestamp = match fields.timestamp {
             _ if !self.keeps_timestamps => None,
+            // Retention would delete a record of January 1970 at once.
+            Some(time @ 1_000_000_000..10_000_000_000) => {
+                return Err(format!("the timestamp {time} is in seconds: multiply it by 1000"));
+            }
             Some(time @ -1..) => Some(time),
             _ => {
                 return Err("--keep-timestamps needs a timestamp in milliseconds since 1970".into());
@@ -175,6 +181,17 @@ impl JsonReader {
                 let encoded = self.writer(part, schema_id).await?.encode(json.get().as_bytes());
                 encoded.map(Some).map_err(|why| format!("the {name} cannot be encoded: {why}"))
             }
+            (Some(json), None) if json.get().starts_with(['{', '[']) => {
+                match self.latest(part).await? {
+                    Some(writer) => {
+                        let encoded = writer.encode(json.get().as_bytes());
+                        encoded.map(Some).map_err(|why| {
+                            format!("the {name} does not fit {}: {why}", writer.subject)
+                        })
+                    }
+                    None => plain(name, Some(json), None),
+                }
+            }
             (json, base64) => plain(name, json, base64),
         }
     }
@@ -203,6 +220,22 @@ impl JsonReader {
         Err(format!(
             "{name} and {name}_base64 differ by this registry's schema: remove one of them"
         ))
+    }
+
+    /// The writer for the latest version of the topic's subject; none without a registry or such a subject. Text in a
+    /// topic with a schema would stop its consumers.
+    async fn latest(&mut self, part: Part) -> Result<Option<&Writer>, String> {
+        let Some(catalog) = &self.catalog else { return Ok(None) };
+        if let Entry::Vacant(free) = self.latest.entry(part) {
+            let of = (self.topic.as_str(), part);
+            free.insert(
+                match catalog.writer(of, &Naming::Topic, &Choice::Version(-1), None).await {
+                    Err(refusal) if refusal.is_missing() => None,
+                    found => Some(found.map_err(|why| format!("{}: {why}", part.subject(of.0)))?),
+                },
+            );
+        }
+        Ok(self.latest.get(&part).and_then(Option::as_ref))
     }
 
     /// The writer for an id, or without one for the reader properties.

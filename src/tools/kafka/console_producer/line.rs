@@ -142,7 +142,7 @@ impl LineReader {
 }
 
 fn wrong(message: String) -> Exception {
-    Exception::new("org.apache.kafka.common.KafkaException", message)
+    Exception::plain(message)
 }
 
 /// The position of `part` in `bytes`.

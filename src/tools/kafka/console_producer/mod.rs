@@ -26,7 +26,6 @@ use vltava_protocol::clock::Clock;
 use vltava_schemas::Format;
 
 const USAGE: Usage = Usage::new(&CONSOLE_PRODUCER);
-const CALLBACK: &str = "org.apache.kafka.clients.producer.internals.ErrorLoggingCallback";
 /// The number of blocks of input lines that are read ahead.
 const BLOCKS_AHEAD: usize = 8;
 /// The longest wait for input between two checks for responses.
@@ -48,21 +47,12 @@ pub(crate) fn run_with(format: Format, args: &[String]) -> i32 {
 fn start(format: Option<Format>, args: &[String]) -> i32 {
     let options = match options::parse(&USAGE, args) {
         Ok(options) => Options { format: options.format.or(format), ..options },
-        Err(stop) => return tool::stopped(stop, &USAGE, |thrown| failed(&thrown)),
+        Err(stop) => return tool::stopped(stop, &USAGE),
     };
     match tool::run(produce(options)) {
         Ok(code) => code,
-        Err(thrown) => failed(&thrown),
+        Err(thrown) => thrown.report(),
     }
-}
-
-fn failed(thrown: &Exception) -> i32 {
-    if thrown.class.starts_with("joptsimple.") || tool::is_terse(thrown) {
-        complain(&format!("{}\n", thrown.message));
-    } else {
-        complain(&thrown.trace());
-    }
-    1
 }
 
 /// Sends the input until it ends or the user interrupts the tool. Returns the exit code.
@@ -100,9 +90,8 @@ async fn produce(options: Options) -> Result<i32, Exception> {
     }
     sending.report();
     match outcome {
-        // Kafka's tool ends with 0 although records were refused.
-        Ok(0) if options.is_json && sending.failures > 0 => {
-            Err(tool::terse(format!("{} of the records were not stored.", sending.failures)))
+        Ok(0) if sending.failures > 0 => {
+            Err(Exception::plain(format!("{} of the records were not stored.", sending.failures)))
         }
         outcome => outcome,
     }
@@ -186,7 +175,9 @@ impl Sending {
         };
         let read = json.read(text).await.map_err(|why| {
             let (name, number) = (input_name(), self.number);
-            tool::terse(format!("{name}, line {number}: {why}\nOnly the lines before it are sent."))
+            Exception::plain(format!(
+                "{name}, line {number}: {why}\nOnly the lines before it are sent."
+            ))
         })?;
         let headers = read.headers.iter().map(|(key, value)| (key.as_slice(), value.as_deref()));
         let record = Record {
@@ -202,9 +193,9 @@ impl Sending {
         let lengths = (record.key.map(<[u8]>::len), record.value.map(<[u8]>::len));
         match self.producer.send(record, lengths).await {
             Err(error @ ProducerError::Uninitialised(_)) => return Err(error.into()),
-            Err(error) if self.sync => return Err(Exception::from(error).in_execution()),
+            Err(error) if self.sync => return Err(Exception::from(error)),
             Err(error) => self.complain(lengths, &error.into()),
-            Ok(()) if self.sync => self.wait().await.map_err(Exception::in_execution)?,
+            Ok(()) if self.sync => self.wait().await?,
             Ok(()) => {}
         }
         Ok(())
@@ -230,15 +221,10 @@ impl Sending {
         let length = |length: Option<usize>| {
             length.map_or("null".to_owned(), |length| format!("{length} bytes"))
         };
-        tool::log_error(
-            &format!(
-                "Error when sending message to topic {} with key: {}, value: {} with error:",
-                self.topic,
-                length(key),
-                length(value)
-            ),
-            CALLBACK,
-        );
-        complain(&thrown.trace());
+        let (topic, key, value) = (&self.topic, length(key), length(value));
+        complain(&format!(
+            "Error when sending message to topic {topic} with key: {key}, value: {value} with error:\n"
+        ));
+        thrown.report();
     }
 }

@@ -43,7 +43,7 @@ pub(super) struct Options {
 
 /// Reads a command line.
 pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<Options, Stop> {
-    let given = usage.parse(args).map_err(Stop::with_table)?;
+    let given = usage.parse(args)?;
     given.require(&["bootstrap-server", "topic"])?;
     given.replaced(&[
         ("property", "reader-property"),
@@ -129,10 +129,10 @@ mod tests {
     #[test]
     fn invalid_command_lines_are_reported() {
         let says = |line: &str| refusal(parse(line));
-        assert_eq!(says("--bootstrap-server x"), "Missing required argument \"[topic]\"");
+        assert_eq!(says("--bootstrap-server x"), "--topic is missing.");
         assert_eq!(
             says("--bootstrap-server 127.0.0.1:1 --topic t --request-required-acks 5"),
-            "org.apache.kafka.common.config.ConfigException: Invalid value 5 for configuration acks: String must be one of: all, -1, 0, 1"
+            "Invalid value 5 for configuration acks: String must be one of: all, -1, 0, 1"
         );
     }
 }

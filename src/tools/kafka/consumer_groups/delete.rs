@@ -26,6 +26,7 @@ pub(super) async fn delete(cluster: &mut Cluster, given: &Given) -> Result<(), F
         deletion.add(group, outcome);
     }
     deletion.print();
+    crate::destroyed::tell(cluster, "Deleted the offsets of", &deletion.deleted).await;
     Ok(())
 }
 
@@ -97,12 +98,18 @@ pub(crate) async fn delete_offsets_of(
     }
     let status = |code| match ClientError::check(code, None) {
         Ok(()) => "Successful".to_owned(),
-        Err(error) => format!("Error: {}", Exception::from(error).line()),
+        Err(error) => format!("Error: {}", Exception::from(error).to_string()),
     };
     let table = Table::of(&rows)
         .fixed("TOPIC", 15, |(topic, ..)| topic)
         .fixed("PARTITION", 10, |(_, partition, _)| partition)
         .fixed("STATUS", 15, |(.., code)| status(*code));
     say(&format!("\n{}", table.tight().text()));
+    if rows.iter().any(|(.., code)| *code != 0) {
+        crate::output::note_failure();
+    }
+    if rows.iter().any(|(.., code)| *code == 0) {
+        crate::destroyed::tell(cluster, "Deleted offsets of", &[group]).await;
+    }
     Ok(())
 }

@@ -22,7 +22,7 @@ pub(super) async fn describe(cluster: &mut Cluster, given: &Given) -> Result<(),
     let mut groups = Vec::new();
     for name in selected_groups(cluster, given).await? {
         let found = describe_group(cluster, &name).await;
-        groups.push(found.map_err(|error| Exception::from(error).in_execution())?);
+        groups.push(found.map_err(Exception::from)?);
     }
     if given.has("json") {
         let mut all = Vec::new();

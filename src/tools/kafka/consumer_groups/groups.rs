@@ -1,6 +1,5 @@
 //! Lists and describes groups: classic ones and consumer groups (KIP-848).
 
-use crate::tool::log_error;
 use vltava_client::admin::groups::{self, Group, every_group};
 use vltava_client::cluster::CoordinatorKind;
 use vltava_client::{ClientError, Cluster};
@@ -48,15 +47,6 @@ async fn describe(cluster: &mut Cluster, name: &str) -> Result<Group, ClientErro
                 why = error.message
             }
             Err(ClientError::Api(error)) if error.code == ErrorCode::UnsupportedVersion => {}
-            Err(ClientError::Api(error)) if !error.code.is_retriable() => {
-                let what =
-                    format!("The group {name} could not be described: {}.", error.code.name());
-                log_error(
-                    &what,
-                    "org.apache.kafka.clients.admin.internals.DescribeConsumerGroupsHandler",
-                );
-                return Err(ClientError::Api(error));
-            }
             found => return found,
         }
     }

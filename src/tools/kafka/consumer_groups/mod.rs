@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use crate::help::commands::groups::CONSUMER_GROUPS;
 use crate::options::{Exception, Given, Stop, Usage};
-use crate::{complain, say, tool};
+use crate::{say, tool};
 use vltava_client::Cluster;
 use vltava_protocol::re2;
 
@@ -21,12 +21,11 @@ const USAGE: Usage = Usage::new(&CONSUMER_GROUPS);
 /// The time limit for retries, unless `--timeout` sets another.
 const TIMEOUT_MS: i64 = 30_000;
 
-/// Runs the tool and returns the exit code. As in Kafka, only an invalid command line is a failure, except with
-/// `--json`.
+/// Runs the tool and returns the exit code.
 pub(crate) fn run(args: &[String]) -> i32 {
     let (action, given) = match options::parse(&USAGE, args) {
         Ok(parsed) => parsed,
-        Err(stop) => return tool::stopped(stop, &USAGE, |thrown| tool::thrown_in_main(&thrown)),
+        Err(stop) => return tool::stopped(stop, &USAGE),
     };
     if action == "validate-regex" {
         return validate(&given);
@@ -40,8 +39,8 @@ pub(crate) fn run(args: &[String]) -> i32 {
     });
     match done {
         Ok(()) => 0,
-        Err(Failure::Thrown(thrown)) if given.has("json") => tool::failed(&thrown),
-        Err(failure) => failure.report("consumer", &USAGE, 0),
+        Err(Failure::Thrown(thrown)) if given.has("json") => thrown.report(),
+        Err(failure) => failure.report("consumer", &USAGE),
     }
 }
 
@@ -50,14 +49,7 @@ pub(crate) fn execute<T>(
     given: &Given,
     work: impl AsyncFnOnce(&mut Cluster) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
-    let is_file = |thrown: &Exception| {
-        ["java.io.", "java.nio."].iter().any(|package| thrown.class.starts_with(package))
-    };
-    let cluster = tool::admin_cluster(given, "bootstrap-server");
-    let cluster = cluster.map_err(|thrown| match is_file(&thrown) {
-        true => thrown.in_runtime(),
-        false => thrown,
-    })?;
+    let cluster = tool::admin_cluster(given, "bootstrap-server")?;
     let timeout_ms = given.number::<i64>("timeout")?.unwrap_or(TIMEOUT_MS);
     let mut cluster = cluster.within(Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0)));
     tool::run(work(&mut cluster))
@@ -70,15 +62,15 @@ pub(crate) enum Failure {
 }
 
 impl Failure {
-    /// Prints the failure of the tool for one `kind` of groups. Returns the exit code: `code` for an exception.
-    pub(crate) fn report(self, kind: &str, usage: &Usage, code: i32) -> i32 {
+    /// Prints the failure of the tool for one `kind` of groups. Returns the exit code.
+    pub(crate) fn report(self, kind: &str, usage: &Usage) -> i32 {
         let thrown = match self {
             Self::Usage(message) => return tool::outcome(Err(Stop::Usage(message)), usage),
             Self::Thrown(thrown) => thrown,
         };
-        print_error(&format!("Executing {kind} group command failed due to {}", thrown.message));
-        complain(&thrown.trace());
-        code
+        let line = format!("Executing {kind} group command failed due to {thrown}");
+        crate::output::say_to_scripts(&format!("\nError: {line}\n"));
+        thrown.report()
     }
 }
 
@@ -90,14 +82,16 @@ impl<E: Into<Exception>> From<E> for Failure {
 
 fn validate(given: &Given) -> i32 {
     let pattern = given.values("validate-regex").concat();
-    say(&match re2::compile(&pattern) {
+    let compiled = re2::compile(&pattern);
+    say(&match &compiled {
         Ok(_) => format!("The regular expression `{pattern}` is valid.\n"),
         Err(why) => format!("The regular expression `{pattern}` is invalid: {why}.\n"),
     });
-    0
+    compiled.is_err().into()
 }
 
-/// Prints an error as the tools for groups do, on standard output.
+/// Prints an error as the tools for groups do, on standard output. The tool goes on, and fails at its end.
 pub(crate) fn print_error(message: &str) {
+    crate::output::note_failure();
     say(&format!("\nError: {message}\n"));
 }

@@ -1,7 +1,7 @@
 //! The actions of `kafka-consumer-groups`, and the options that exclude each other.
 
 use crate::complain;
-use crate::options::{Exception, Given, Stop, Usage};
+use crate::options::{Given, Stop, Usage};
 
 const ACTIONS: [&str; 6] =
     ["list", "describe", "delete", "reset-offsets", "delete-offsets", "validate-regex"];
@@ -75,12 +75,10 @@ pub(crate) fn check_available(given: &Given) -> Result<(), Stop> {
     if unavailable.is_empty() {
         return Ok(());
     }
-    let names = unavailable.join(", ");
-    Err(Exception::new(
-        "joptsimple.UnavailableOptionException",
-        format!("Option(s) [{names}] are unavailable given other options on the command line"),
-    )
-    .into())
+    Err(Stop::Usage(format!(
+        "--{} cannot be used with these other options.",
+        unavailable.join(", --")
+    )))
 }
 
 /// Checks the options of `--describe`. `views` are the options that select its output.
@@ -181,17 +179,11 @@ mod tests {
             says("--describe"),
             "Option [describe] takes one of these options: [all-groups], [group]"
         );
-        assert_eq!(
-            says("--list --members"),
-            "joptsimple.UnavailableOptionException: Option(s) [members] are unavailable given other options on the command line"
-        );
+        assert_eq!(says("--list --members"), "--members cannot be used with these other options.");
         assert_eq!(
             says("--reset-offsets --group g --topic t --to-earliest --to-latest --dry-run"),
-            "Option \"[to-earliest]\" can't be used with option \"[to-latest]\""
+            "--to-earliest cannot be used with --to-latest."
         );
-        assert_eq!(
-            says("--list --group g"),
-            "Option \"[group]\" can't be used with option \"[list]\""
-        );
+        assert_eq!(says("--list --group g"), "--group cannot be used with --list.");
     }
 }

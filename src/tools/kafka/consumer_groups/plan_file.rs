@@ -17,7 +17,7 @@ const UNQUOTED_MAX: usize = 24;
 /// The planned offsets of each group in the file at `path`. A file without a group column applies to the single group
 /// in `groups`.
 pub(crate) fn read(path: &str, groups: &[String]) -> Result<BTreeMap<String, Offsets>, Exception> {
-    parse(&user_file::read_text(path).map_err(Exception::in_runtime)?, groups)
+    parse(&user_file::read_text(path)?, groups)
 }
 
 fn parse(text: &str, groups: &[String]) -> Result<BTreeMap<String, Offsets>, Exception> {
@@ -26,18 +26,14 @@ fn parse(text: &str, groups: &[String]) -> Result<BTreeMap<String, Offsets>, Exc
         |line: &&str| line.chars().any(|letter| letter != ',' && !letter.is_whitespace());
     let lines: Vec<&str> = text.split(['\n', '\r']).filter(has_values).collect();
     let mismatch = lines.first().and_then(|first| record(first, false).err());
-    if let Some(thrown) = &mismatch {
-        // Kafka's tool tries to parse the file twice for every group, and prints the error each time.
-        (0..groups.len() * 2).for_each(|_| complain(&thrown.trace()));
-    }
     let has_group = mismatch.is_some() || groups.len() != 1;
     let mut planned: BTreeMap<String, Offsets> = BTreeMap::new();
     for line in lines {
-        let (group, partition, offset) = record(line, has_group).map_err(Exception::in_runtime)?;
+        let (group, partition, offset) = record(line, has_group)?;
         if offset < 0 {
             // Refuse negative offsets: other tools write −1 for "none", which, once clamped, would make the group read
             // everything again.
-            return Err(Exception::illegal_argument("Invalid negative offset"));
+            return Err(Exception::plain("Invalid negative offset"));
         }
         if cells(line)?.len() < 3 + usize::from(has_group) {
             complain(&format!("Warning: using 0 for the missing numbers in line '{line}'\n"));
@@ -60,28 +56,23 @@ fn record(
     has_group: bool,
 ) -> Result<(Option<String>, TopicPartition, Offset), Exception> {
     let cells = cells(line)?;
-    let class = if has_group { "CsvRecordWithGroup" } else { "CsvRecordNoGroup" };
     let first = usize::from(has_group);
     let text = |at: usize| cells.get(at).map(|cell| cell.text.clone()).unwrap_or_default();
-    let not_a_number = |cell: &Cell, field: &str, kind: &str| {
-        let (text, column) = (&cell.text, cell.column);
-        Exception::new(
-            "com.fasterxml.jackson.databind.exc.InvalidFormatException",
-            format!(
-                "Cannot deserialize value of type `{kind}` from String \"{text}\": not a valid `{kind}` value\n at \
-                 [Source: (StringReader); line: 1, column: {column}] (through reference chain: \
-                 org.apache.kafka.tools.consumer.group.CsvUtils${class}[\"{field}\"])"
-            ),
-        )
+    let not_a_number = |Cell { text, column }: &Cell, field: &str| {
+        Exception::plain(format!(
+            "The {field} '{text}' in column {column} of '{line}' is not a whole number."
+        ))
     };
     let partition: PartitionId = match cells.get(first + 1) {
-        Some(cell) => java::parse_integer(cell.text.trim())
-            .ok_or_else(|| not_a_number(cell, "partition", "int"))?,
+        Some(cell) => {
+            java::parse_integer(cell.text.trim()).ok_or_else(|| not_a_number(cell, "partition"))?
+        }
         None => 0,
     };
     let offset: Offset = match cells.get(first + 2) {
-        Some(cell) => java::parse_integer(cell.text.trim())
-            .ok_or_else(|| not_a_number(cell, "offset", "long"))?,
+        Some(cell) => {
+            java::parse_integer(cell.text.trim()).ok_or_else(|| not_a_number(cell, "offset"))?
+        }
         None => 0,
     };
     match cells.get(first + 3..) {
@@ -89,11 +80,9 @@ fn record(
         None | Some([]) => {}
         Some([blank]) if blank.text.trim().is_empty() => {}
         Some([extra, ..]) => {
-            let (most, text, column) = (first + 3, &extra.text, extra.column);
-            let count = text.chars().count();
+            let (most, Cell { text, column }) = (first + 3, extra);
             return Err(unreadable(format!(
-                "Too many entries: expected at most {most} (value #{most} ({count} chars) \"{text}\")\n at [Source: \
-                 (StringReader); line: 1, column: {column}]"
+                "A line has at most {most} values, but '{line}' has '{text}' in column {column}."
             )));
         }
     }
@@ -135,7 +124,7 @@ fn cells(line: &str) -> Result<Vec<Cell>, Exception> {
 }
 
 fn unreadable(message: String) -> Exception {
-    Exception::new("com.fasterxml.jackson.dataformat.csv.CsvReadException", message)
+    Exception::plain(message)
 }
 
 /// A line for a partition's offset, with the group's name where there is one.
@@ -186,19 +175,20 @@ mod tests {
     #[test]
     fn invalid_lines_are_reported() {
         let mismatch = |line| record(line, false).expect_err("it has a group").message;
-        assert!(mismatch("tour-ge,tour-e1,0,3").starts_with(
-            "Cannot deserialize value of type `int` from String \"tour-e1\": not a valid `int` value\n at [Source: \
-             (StringReader); line: 1, column: 9]"
-        ));
-        assert!(mismatch("tour-e1,0,1,5").ends_with(
-            "(value #3 (1 chars) \"5\")\n at [Source: (StringReader); line: 1, column: 13]"
-        ));
+        assert_eq!(
+            mismatch("g,t,0,3"),
+            "The partition 't' in column 3 of 'g,t,0,3' is not a whole number."
+        );
+        assert_eq!(
+            mismatch("t,0,1,5"),
+            "A line has at most 3 values, but 't,0,1,5' has '5' in column 7."
+        );
         for (text, says) in [
-            ("g,t,0,5,6", "expected at most 4 (value #4 (1 chars) \"6\")"),
-            ("g,t,0,5,,", "expected at most 4 (value #4 (0 chars) \"\")"),
+            ("g,t,0,5,6", "at most 4 values, but 'g,t,0,5,6' has '6'"),
+            ("g,t,0,5,,", "at most 4 values, but 'g,t,0,5,,' has ''"),
             ("g,t,0,-1", "Invalid negative offset"),
-            ("g,t,0,x", "from String \"x\": not a valid `long` value"),
-            ("g,t,3000000000,5", "from String \"3000000000\": not a valid `int` value"),
+            ("g,t,0,x", "The offset 'x' in"),
+            ("g,t,3000000000,5", "The partition '3000000000' in"),
             ("\"g,t,0,5", "Missing closing quote"),
             ("\"g\"x,t,0,5", "Expected a comma"),
         ] {

@@ -10,7 +10,6 @@ use super::{Failure, plan_file, print_error};
 use crate::columns::{Table, WIDTH_MIN};
 use crate::hash_order::sort_as_hash_map;
 use crate::options::{Exception, Given};
-use crate::tool::log_warning;
 use crate::{say, time};
 use vltava_client::Cluster;
 use vltava_client::offsets::{Committer, commit, committed};
@@ -19,8 +18,6 @@ use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::java;
 use vltava_protocol::types::{Millis, Offset, TopicPartition};
-
-const LOGGER: &str = "org.apache.kafka.tools.GroupOffsetsResetter";
 
 /// An offset for each partition.
 pub(crate) type Offsets = BTreeMap<TopicPartition, Offset>;
@@ -36,14 +33,15 @@ pub(super) async fn reset(cluster: &mut Cluster, given: &Given) -> Result<(), Fa
         match describe_group(cluster, group).await {
             Ok(found) if !matches!(&*found.state, "Empty" | "Dead") => {
                 print_error(&format!(
-                    "Assignments can only be reset if the group '{group}' is inactive, but the current state is {}.",
+                    "Assignments can only be reset if the group '{group}' is inactive, but the current state is {}. \
+                     Stop its consumers first: --describe --members lists them.",
                     found.state
                 ));
                 planned.insert(group.clone(), Offsets::new());
                 continue;
             }
             Err(error) if error.code() != Some(ErrorCode::GroupIdNotFound) => {
-                return Err(Exception::from(error).in_execution().in_runtime().into());
+                return Err(Exception::from(error).into());
             }
             _ => {}
         }
@@ -77,6 +75,9 @@ pub(super) async fn reset(cluster: &mut Cluster, given: &Given) -> Result<(), Fa
         false => table(&planned),
     };
     say(&text);
+    planned.retain(|_, offsets| given.has("execute") && !offsets.is_empty());
+    crate::destroyed::tell(cluster, "Reset the offsets of", &Vec::from_iter(planned.into_keys()))
+        .await;
     Ok(())
 }
 
@@ -102,10 +103,10 @@ pub(crate) async fn plan(
         return at_time(cluster, &partitions, time).await;
     }
     if let Some(text) = given.value("by-duration")? {
-        let ago = java::parse_duration(text).ok_or_else(|| {
-            let class = "java.time.format.DateTimeParseException";
-            Exception::new(class, "Text cannot be parsed to a Duration")
-        })?;
+        let wrong =
+            || format!("--by-duration takes a time such as 15m, 7d or PT15M, not '{text}'.");
+        let ago = java::parse_duration(text).or_else(|| vltava_protocol::text::parse_span(text));
+        let ago = ago.ok_or_else(|| Exception::plain(wrong()))?;
         return at_time(cluster, &partitions, Clock::System.now().saturating_sub(ago)).await;
     }
     if let Some(by) = given.number::<i64>("shift-by")? {
@@ -134,13 +135,9 @@ pub(crate) async fn plan(
 }
 
 fn datetime(text: &str) -> Result<Millis, Exception> {
-    time::parse_datetime(text).ok_or_else(|| {
-        let message = if text.split_once('T').is_some_and(|(_, time)| !time.is_empty()) {
-            format!("Unparseable date: \"{text}\"")
-        } else {
-            "A time needs a 'T' after its date, as in 2026-03-01T08:00:00.000".to_owned()
-        };
-        Exception::new("java.text.ParseException", message).in_runtime()
+    let time = time::parse_datetime(text).or_else(|| time::parse_moment(text, Clock::System.now()));
+    time.ok_or_else(|| {
+        Exception::plain(format!("--to-datetime takes {}, not '{text}'.", time::MOMENTS))
     })
 }
 
@@ -192,7 +189,7 @@ pub(crate) async fn within_range(
         // The start offset may exceed the end offset read earlier: retention continues between the two requests.
         let end = ends.get(partition).copied().unwrap_or(*offset).max(begin);
         if let Some((bound, why)) = beyond(partition, *offset, (begin, end)) {
-            log_warning(&why, LOGGER);
+            crate::output::warn(&why);
             *offset = bound;
         }
     }

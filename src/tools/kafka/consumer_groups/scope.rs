@@ -4,9 +4,8 @@ use std::collections::BTreeMap;
 
 use super::Failure;
 use super::reset::Offsets;
-use crate::complain;
 use crate::options::Exception;
-use crate::tool::{call_timed_out, exception_class, log_error};
+use crate::tool::{call_timed_out, exception_class};
 use vltava_client::Cluster;
 use vltava_client::admin::partitions::known_offsets;
 use vltava_client::admin::topics;
@@ -134,30 +133,21 @@ async fn check_topics(
     cluster: &mut Cluster,
     partitions: &[TopicPartition],
 ) -> Result<(), Exception> {
-    const LOGGER: &str = "org.apache.kafka.clients.admin.internals.PartitionLeaderStrategy";
     for topic in topics::refresh(cluster, partitions).await? {
         let Some(code) = ErrorCode::from_code(topic.error_code) else { continue };
         let name = topic.name.unwrap_or_default();
         let Some(partition) = partitions.iter().find(|partition| partition.topic == name) else {
             continue;
         };
-        let failed =
-            format!("Failed to fetch metadata for partition {name}-{}", partition.partition);
-        let (seen, failed) = match code {
-            ErrorCode::UnknownTopicOrPartition => (
-                format!("Received unknown topic error for topic {name}"),
-                format!("{failed}: the topic `{name}` is unknown"),
-            ),
-            ErrorCode::InvalidTopicException => (
-                format!("The broker refuses {name} as the name of a topic"),
-                format!("{failed} due to invalid topic `{name}`"),
-            ),
+        let why = match code {
+            ErrorCode::UnknownTopicOrPartition => "does not exist",
+            ErrorCode::InvalidTopicException => "has a name that is not allowed",
             _ => continue,
         };
-        let class = exception_class(code);
-        log_error(&format!("[AdminClient clientId=adminclient-1] {seen}"), LOGGER);
-        complain(&Exception::new(&class, code.message()).trace());
-        return Err(Exception::new(&class, failed).in_execution().in_runtime());
+        return Err(Exception::new(
+            &exception_class(code),
+            format!("The topic of {partition} {why}."),
+        ));
     }
     Ok(())
 }
@@ -172,7 +162,7 @@ pub(super) async fn offsets_at(
         partitions.iter().map(|partition| (partition.clone(), time)).collect_map();
     let mut offsets = Offsets::new();
     let mut pause = Pause::until(cluster.deadline());
-    for tries in 1.. {
+    loop {
         if times.is_empty() {
             break;
         }
@@ -188,12 +178,11 @@ pub(super) async fn offsets_at(
                     offsets.insert(partition, offset);
                 }
                 Err(error) if error.is_retriable() => {}
-                Err(error) => return Err(Exception::from(error).in_execution().in_runtime()),
+                Err(error) => return Err(Exception::from(error)),
             }
         }
         if !times.is_empty() && !pause.again().await {
-            let late = call_timed_out("metadata", cluster.deadline(), tries);
-            return Err(late.in_execution().in_runtime());
+            return Err(call_timed_out(cluster));
         }
     }
     Ok(offsets)
@@ -273,6 +262,6 @@ mod tests {
         let found = ends(1, Duration::from_secs(20)).expect("the second try tells all");
         assert_eq!(found.into_values().collect::<Vec<_>>(), [7, 7]);
         let thrown = ends(u32::MAX, Duration::ZERO).expect_err("one does not tell");
-        assert!(thrown.message.contains("TimeoutException"), "{}", thrown.message);
+        assert!(thrown.message.contains("have not answered in 0 s"), "{}", thrown.message);
     }
 }

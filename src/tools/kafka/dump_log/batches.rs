@@ -50,7 +50,7 @@ impl<'f> LogFile<'f> {
             let file = self.path.display();
             let what = format!("FileRecords(size={0}, file={file}, start=0, end={0})", self.size);
             let message = format!("Slice from position {position} exceeds end position of {what}");
-            return Err(exception("java.lang.IllegalArgumentException", message));
+            return Err(exception(message));
         }
         self.end = self.size.min(position.saturating_add(bytes));
         Ok(())
@@ -69,10 +69,7 @@ impl<'f> LogFile<'f> {
                 "A length of {length} bytes is too short for any record, which needs {RECORD_OVERHEAD}"
             );
             let message = format!("{what} in file {}.", self.path.display());
-            return Err(exception(
-                "org.apache.kafka.common.errors.CorruptRecordException",
-                message,
-            ));
+            return Err(exception(message));
         };
         if position + LOG_OVERHEAD + length > self.end {
             return Ok(None);
@@ -83,27 +80,27 @@ impl<'f> LogFile<'f> {
     }
 
     fn unreadable(&self, error: &std::io::Error) -> Failure {
-        exception("java.io.IOException", format_args!("{}: {error}", self.path.display()))
+        exception(format_args!("{}: {error}", self.path.display()))
     }
 }
 
 pub(super) fn batch(bytes: &[u8]) -> Result<Batch<'_>, Failure> {
-    Batch::parse(bytes)
-        .map_err(failure)?
-        .ok_or_else(|| exception("java.io.EOFException", "the batch is cut off"))
+    Batch::parse(bytes).map_err(failure)?.ok_or_else(|| exception("the batch is cut off"))
 }
 
 /// The exception that Kafka's tool throws for an invalid batch.
 pub(super) fn failure(error: RecordsError) -> Failure {
-    let class = match error {
-        RecordsError::Codec(_) => "java.lang.IllegalArgumentException",
-        RecordsError::Decompress(_) | RecordsError::TooMuch(_) => {
-            "org.apache.kafka.common.KafkaException"
+    match error {
+        RecordsError::Codec(_) | RecordsError::Decompress(_) | RecordsError::TooMuch(_) => {
+            exception(error)
         }
-        RecordsError::Record(_) => "org.apache.kafka.common.InvalidRecordException",
-        _ => "org.apache.kafka.common.errors.CorruptRecordException",
-    };
-    exception(class, error)
+        RecordsError::Record(_) => {
+            exception(format_args!("org.apache.kafka.common.InvalidRecordException: {error}"))
+        }
+        _ => exception(format_args!(
+            "org.apache.kafka.common.errors.CorruptRecordException: {error}"
+        )),
+    }
 }
 
 impl Dump<'_> {
@@ -111,10 +108,8 @@ impl Dump<'_> {
     pub(super) fn log(&mut self, file: &Path) -> Result<(), Failure> {
         let max_bytes = number("max-bytes", self.options.max_bytes.as_deref(), i32::MAX)?;
         if let Some(class) = self.options.foreign_class.as_ref() {
-            let message = format!(
-                "Failed to load decoder class\nCaused by: java.lang.ClassNotFoundException: {class}"
-            );
-            return Err(exception("java.lang.RuntimeException", message));
+            let message = format!("There is no decoder {class}: no Java class is loaded.");
+            return Err(exception(message));
         }
         self.head(file)?;
         let log = LogFile::open(file, u64::try_from(max_bytes).unwrap_or(0))?;
@@ -151,7 +146,7 @@ impl Dump<'_> {
         let Some(path) = &self.options.encryption_keys else { return Ok(None) };
         let masters =
             master_keys::open(path, || vault_settings(self.options.vault_config.as_deref()));
-        let masters = masters.map_err(|why| exception("java.io.IOException", why))?;
+        let masters = masters.map_err(|why| exception(why))?;
         let file = absolute(file);
         let dir = Path::new(&file).parent().unwrap_or(Path::new("/"));
         Ok(KeyReader::open(dir, MasterKeys::of(masters)))
@@ -178,8 +173,7 @@ impl Dump<'_> {
         file: &Path,
         last_offset: &mut i64,
     ) -> Result<(), Failure> {
-        let reference =
-            Reference::of(batch).map_err(|error| exception("java.io.IOException", error))?;
+        let reference = Reference::of(batch).map_err(|error| exception(error))?;
         if let Some(Reference { object, position, size, crc, .. }) = reference {
             *last_offset = batch.header().last_offset();
             writeln!(
@@ -224,15 +218,15 @@ impl Dump<'_> {
 fn decrypted(batch: &Batch<'_>, keys: Option<&KeyReader>) -> Result<Option<Vec<u8>>, Failure> {
     let Some(keys) = keys.filter(|_| is_encrypted(batch.header())) else { return Ok(None) };
     let plain = keys.decrypt(batch);
-    plain.map(Some).map_err(|error| exception("java.io.IOException", error))
+    plain.map(Some).map_err(|error| exception(error))
 }
 
 /// The offset and the epoch in a snapshot's name: twenty digits, a dash, ten digits.
 fn snapshot_id(name: &str) -> Result<(i64, i32), Failure> {
     let part = |from: usize, to: usize| {
         name.get(from..to).ok_or_else(|| {
-            let message = format!("begin {from}, end {to}, length {}", name.len());
-            exception("java.lang.StringIndexOutOfBoundsException", message)
+            let message = format!("{name} is not the name of a snapshot.");
+            exception(message)
         })
     };
     let (offset, epoch) = (part(0, 20)?, part(21, 31)?);

@@ -150,10 +150,7 @@ fn coordinator(record: &Record<'_>, decode: Decode) -> Result<Printed, Failure> 
     let offset = record.offset;
     let Some(key) = record.key else {
         let what = format!("The decoder cannot read the record at offset {offset}");
-        return Err(exception(
-            "java.lang.RuntimeException",
-            format!("{what} (message had a missing key)"),
-        ));
+        return Err(exception(format!("{what} (message had a missing key)")));
     };
     let version = record.value.map(|value| version_of(&Bytes::copy_from_slice(value))).transpose();
     let decoded = version.and_then(|version| {

@@ -15,7 +15,6 @@ use vltava_log::reference::is_reference;
 const OFFSET_ENTRY: usize = 8;
 const TIME_ENTRY: usize = 12;
 const ABORTED_TXN: usize = 34;
-const CORRUPT: &str = "org.apache.kafka.storage.internals.log.CorruptIndexException";
 
 /// An entry of a time index: a timestamp and an offset.
 fn time_entry(base: i64, mut entry: &[u8]) -> (i64, i64) {
@@ -74,8 +73,9 @@ impl Dump<'_> {
             }
             log.slice(position, u64::try_from(limit).unwrap_or(0))?;
             let found = log.read(position)?;
-            let found = found
-                .ok_or_else(|| Failure::Exception("java.util.NoSuchElementException".to_owned()))?;
+            let found = found.ok_or_else(|| {
+                Failure::Exception("The index points behind the last batch.".to_owned())
+            })?;
             let last_offset = batch(&found)?.header().last_offset();
             if last_offset != offset {
                 complain(&mut self.complaints.index, file, (offset, last_offset));
@@ -168,10 +168,7 @@ impl Dump<'_> {
                 );
                 let index =
                     format!("TransactionIndex(file={}), current version is 0", absolute(file));
-                return Err(exception(
-                    "org.apache.kafka.common.KafkaException",
-                    format!("{what} {index}"),
-                ));
+                return Err(exception(format!("{what} {index}")));
             }
             let [producer, first, last, stable] = std::array::from_fn(|_| entry.get_i64());
             writeln!(
@@ -187,14 +184,11 @@ fn check_offset_index(file: &Path, index: &OffsetIndex, last_offset: i64) -> Res
     let (name, base, length) = (absolute(file), index.base, index.bytes.len());
     if last_offset < base {
         let what = format!("The index {name} is corrupt: its last offset");
-        return Err(exception(
-            CORRUPT,
-            format!("{what} {last_offset} lies before its base offset {base}"),
-        ));
+        return Err(exception(format!("{what} {last_offset} lies before its base offset {base}")));
     }
     if !length.is_multiple_of(OFFSET_ENTRY) {
         let what = format!("The index {name} is corrupt: its {length} bytes are not a multiple");
-        return Err(exception(CORRUPT, format!("{what} of {OFFSET_ENTRY}")));
+        return Err(exception(format!("{what} of {OFFSET_ENTRY}")));
     }
     Ok(())
 }
@@ -208,16 +202,16 @@ fn check_time_index(file: &Path, base: i64, bytes: &[u8]) -> Result<(), Failure>
         let what = format!("The time index {name} is corrupt: its last");
         if last_timestamp < first {
             let how = format!("timestamp {last_timestamp} lies before its first, {first}");
-            return Err(exception(CORRUPT, format!("{what} {how}")));
+            return Err(exception(format!("{what} {how}")));
         }
         if last_offset < base {
             let how = format!("offset {last_offset} lies before its base offset {base}");
-            return Err(exception(CORRUPT, format!("{what} {how}")));
+            return Err(exception(format!("{what} {how}")));
         }
     }
     if !length.is_multiple_of(TIME_ENTRY) {
         let what = format!("The time index {name} is corrupt: its {length} bytes are not a");
-        return Err(exception(CORRUPT, format!("{what} multiple of {TIME_ENTRY}")));
+        return Err(exception(format!("{what} multiple of {TIME_ENTRY}")));
     }
     Ok(())
 }

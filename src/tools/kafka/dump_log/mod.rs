@@ -34,6 +34,10 @@ pub(crate) fn run(args: &[String]) -> i32 {
 fn run_with(args: &[String], out: &mut dyn Write, err: &mut dyn Write) -> i32 {
     let options = match options::parse(args) {
         Ok(Asked::Dump(options)) => options,
+        Ok(Asked::Help) => {
+            let _ = write!(out, "{}", crate::help::commands::files::DUMP_LOG.help());
+            return 0;
+        }
         Ok(Asked::Version) => {
             let _ = writeln!(out, "{KAFKA_VERSION}");
             return 0;
@@ -50,7 +54,7 @@ fn run_with(args: &[String], out: &mut dyn Write, err: &mut dyn Write) -> i32 {
         Ok(()) => 0,
         Err(Failure::Output) => 1,
         Err(Failure::Exception(exception)) => {
-            let _ = writeln!(dump.err, "Exception in thread \"main\" {exception}");
+            let _ = writeln!(dump.err, "{exception}");
             1
         }
     }
@@ -60,7 +64,7 @@ fn run_with(args: &[String], out: &mut dyn Write, err: &mut dyn Write) -> i32 {
 enum Failure {
     /// The output cannot be written: its reader is gone.
     Output,
-    /// Java's class of the exception and its message.
+    /// The cause, for people.
     Exception(String),
 }
 
@@ -70,8 +74,8 @@ impl From<io::Error> for Failure {
     }
 }
 
-fn exception(class: &str, message: impl fmt::Display) -> Failure {
-    Failure::Exception(format!("{class}: {message}"))
+fn exception(message: impl fmt::Display) -> Failure {
+    Failure::Exception(message.to_string())
 }
 
 /// The state of one run of the tool.
@@ -207,8 +211,8 @@ fn base_offset(file: &Path) -> Result<i64, Failure> {
 }
 
 fn number_in_name<N: FromStr>(text: &str) -> Result<N, Failure> {
-    let why = format!("For input string: \"{text}\"");
-    text.parse().map_err(|_| exception("java.lang.NumberFormatException", why))
+    let why = format!("The file's name must have a number in place of '{text}'.");
+    text.parse().map_err(|_| exception(why))
 }
 
 /// A file's name up to its first dot.
@@ -228,5 +232,5 @@ fn read(file: &Path) -> Result<Vec<u8>, Failure> {
 /// The failure of a file that cannot be read.
 fn refused(file: &Path, error: &io::Error) -> Failure {
     let thrown = user_file::refusal(file, error);
-    exception(&thrown.class, thrown.message)
+    exception(thrown)
 }

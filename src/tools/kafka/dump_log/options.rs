@@ -11,6 +11,7 @@ pub(super) enum Asked {
     /// Dump the files that the options name.
     Dump(Options),
     /// Print the version.
+    Help,
     Version,
 }
 
@@ -38,9 +39,12 @@ const STRING_DECODER: &str = "org.apache.kafka.tools.api.StringDecoder";
 
 /// Parses the command line. The error is the text to print.
 pub(super) fn parse(args: &[String]) -> Result<Asked, String> {
-    let given = split(args).map_err(|thrown| format!("Exception in thread \"main\" {thrown}\n"))?;
+    let given = split(args).map_err(|why| why + "\n")?;
     let has = |name: &str| given.iter().any(|(given, _)| *given == name);
-    if args.is_empty() || has("help") {
+    if has("help") {
+        return Ok(Asked::Help);
+    }
+    if args.is_empty() {
         return Err(DUMP_LOG.help().to_string());
     }
     if has("version") {
@@ -49,12 +53,10 @@ pub(super) fn parse(args: &[String]) -> Result<Asked, String> {
     let mut files =
         given.iter().filter(|(name, _)| *name == "files").map(|(_, value)| value.clone());
     let Some(files_given) = files.next() else {
-        return Err(format!("Missing required argument \"[files]\"\n{}", DUMP_LOG.help().table()));
+        return Err("--files is missing.\n".to_owned());
     };
     if files.next().is_some() {
-        let class = "joptsimple.MultipleArgumentsForOptionException";
-        let what = "Found multiple arguments for option files, but you asked for only one";
-        return Err(format!("Exception in thread \"main\" {class}: {what}\n"));
+        return Err("--files is given twice: separate the files by commas.\n".to_owned());
     }
     let value = |name: &str| {
         given.iter().find(|(given, _)| *given == name).and_then(|(_, value)| value.clone())
@@ -95,27 +97,24 @@ fn split(args: &[String]) -> Result<Given<'_>, String> {
             None => (name, None),
         };
         let Some(takes) = DUMP_LOG.option(name).map(Opt::takes) else {
-            return Err(format!(
-                "joptsimple.UnrecognizedOptionException: {name} is not a recognized option"
-            ));
+            return Err(DUMP_LOG.unknown_option(&format!("--{name}")));
         };
         if takes != Takes::Nothing && value.is_none() {
             value = args.next_if(|next| !next.starts_with('-')).cloned();
         }
         if takes == Takes::One && value.is_none() {
-            let class = "joptsimple.OptionMissingRequiredArgumentException";
-            return Err(format!("{class}: Option {name} requires an argument"));
+            return Err(format!("--{name} needs a value."));
         }
         given.push((name, value));
     }
     Ok(given)
 }
 
-/// The value of an option as a number. The error is Java's.
+/// The value of an option as a number.
 pub(super) fn number(name: &str, value: Option<&str>, default: i32) -> Result<i32, Failure> {
     let Some(text) = value else { return Ok(default) };
     java::parse_integer(text).ok_or_else(|| {
-        let why = format!("Cannot parse argument '{text}' of option {name}");
-        exception("joptsimple.OptionArgumentConversionException", why)
+        let why = format!("--{name} needs a whole number, not '{text}'.");
+        exception(why)
     })
 }

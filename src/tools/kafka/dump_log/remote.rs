@@ -9,10 +9,7 @@ use vltava_protocol::wire::stored::remote_log::{
 
 /// The text for a record's value. The error is Kafka's.
 pub(super) fn describe(value: Option<&[u8]>) -> Result<String, String> {
-    let value = value.ok_or(
-        "Cannot invoke \"java.nio.ByteBuffer.remaining()\" because the return value of \
-         \"org.apache.kafka.common.record.internal.Record.value()\" is null",
-    )?;
+    let value = value.ok_or("the record has no value")?;
     if value.is_empty() {
         return Err("Error while reading frame version".to_owned());
     }

@@ -117,8 +117,7 @@ fn damaged_batches_are_reported() {
     write(dir.path(), "00000000000000000000.log", &bytes);
     let (status, _, err) = dump(&["--files", &file]);
     assert_eq!(status, 1);
-    assert!(err.contains("CorruptRecordException: A length of 5 bytes is too short for any record, which needs 14 in \
-         file"));
+    assert!(err.contains("A length of 5 bytes is too short for any record, which needs 14"));
 }
 
 #[test]
@@ -194,26 +193,18 @@ fn options_are_handled_as_in_kafka() {
         let (status, _, err) = dump(args);
         (status, err.lines().next().unwrap_or_default().to_owned())
     };
-    let java = |what: &str| (1, format!("Exception in thread \"main\" {what}"));
-    assert_eq!(of(&["--deep-iteration"]), (1, "Missing required argument \"[files]\"".to_owned()));
-    assert_eq!(
-        of(&["--bogus"]),
-        java("joptsimple.UnrecognizedOptionException: bogus is not a recognized option")
-    );
-    assert_eq!(
-        of(&["--files"]),
-        java(
-            "joptsimple.OptionMissingRequiredArgumentException: Option files requires an argument"
-        )
-    );
-    assert_eq!(
-        of(&["--files", "none.log"]),
-        java("java.lang.NumberFormatException: For input string: \"none\"")
-    );
-    assert_eq!(of(&["--files=1.log"]), java("java.nio.file.NoSuchFileException: 1.log"));
+    for (line, why) in [
+        ("--deep-iteration", "--files is missing."),
+        ("--bogus", "There is no option --bogus."),
+        ("--files", "--files needs a value."),
+        ("--files=none.log", "The file's name must have a number in place of 'none'."),
+        ("--files=1.log", "1.log: there is no such file"),
+    ] {
+        assert_eq!(of(&[line]), (1, why.to_owned()));
+    }
     assert_eq!(of(&["--files", "a.txt"]), (0, "Ignoring unknown file a.txt".to_owned()));
     assert_eq!(dump(&["--version"]), (0, "4.4.0\n".to_owned(), String::new()));
-    assert!(of(&["--help"]).1.starts_with("Prints and checks segments"));
+    assert!(dump(&["--help"]).1.starts_with("Prints and checks segments"));
 }
 
 /// The text printed for one record with `option`, without its metadata.

@@ -10,7 +10,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use crate::help::commands::files::METADATA_SHELL as TOOL;
-use crate::{complain, say, tool};
+use crate::{complain, say};
 use tree::{Node, find};
 use vltava_log::files::disk::Disk;
 use vltava_log::files::{File, Files as _};
@@ -35,20 +35,20 @@ const ONCE: [&str; 4] = ["cat", "find", "ls", "tree"];
 pub(crate) fn run(args: &[String]) -> i32 {
     let parsed = match TOOL.parse(args) {
         Ok(parsed) => parsed,
-        Err(stop) => return tool::unparsed(stop, 1),
+        Err(stop) => return stop.report(1),
     };
     let path = Path::new(parsed.value("snapshot").unwrap_or_default());
     let lock = match lock(path) {
         Ok(lock) => lock,
         Err(why) => {
-            complain(&format!("Unexpected error: {why}\njava.lang.RuntimeException: {why}\n"));
+            complain(&format!("{why}\n"));
             return 1;
         }
     };
     let root = match load(path) {
         Ok(root) => root,
         Err(why) => {
-            complain(&format!("Unexpected error: {why}\n"));
+            complain(&format!("{why}\n"));
             return 1;
         }
     };
@@ -58,6 +58,7 @@ pub(crate) fn run(args: &[String]) -> i32 {
         Some((name, _)) if !ONCE.contains(&name.as_str()) => {
             let known = ONCE.map(|name| format!("'{name}'")).join(", ");
             say(&format!("invalid choice: '{name}' (choose from {known})\n"));
+            return 1;
         }
         Some((name, paths)) => say(&shell.act(name, paths)),
     }

@@ -16,7 +16,7 @@ pub(super) struct Keys {
 impl Keys {
     /// Creates the key generator that the options ask for.
     pub(super) fn new(parsed: &Parsed, seed: u64) -> Result<Self, Stop> {
-        let range = TOOL.number::<i32>(parsed, "record-key-range", "Integer")?;
+        let range = TOOL.number::<i32>(parsed, "record-key-range")?;
         let distribution = parsed.value("key-distribution").unwrap_or("none");
         let wrong = |why: &str| Err(TOOL.wrong(why));
         if range.is_some_and(|range| range <= 0) {

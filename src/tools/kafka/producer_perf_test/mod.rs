@@ -16,8 +16,8 @@ use crate::help::commands::measuring::PRODUCER_PERF_TEST as TOOL;
 use crate::options::Exception;
 use crate::own::progress::Progress;
 use crate::pace::Pace;
+use crate::say;
 use crate::tool::{self, Properties, property};
-use crate::{complain, say};
 use keys::Keys;
 use payload::Payload;
 use stats::Stats;
@@ -37,9 +37,9 @@ pub(crate) fn run(args: &[String]) -> i32 {
     match TOOL.parse(args).and_then(|parsed| options(&parsed)) {
         Ok(outcome) => match outcome.and_then(|options| tool::run(produce(options))) {
             Ok(()) => 0,
-            Err(thrown) => tool::thrown_in_main(&thrown),
+            Err(thrown) => thrown.report(),
         },
-        Err(stop) => tool::unparsed(stop, 1),
+        Err(stop) => stop.report(1),
     }
 }
 
@@ -60,10 +60,10 @@ struct Options {
 /// Reads the options. The outer error is an invalid command line, the inner one an exception that Kafka's tool would
 /// throw.
 fn options(parsed: &Parsed) -> Result<Result<Options, Exception>, Stop> {
-    let long = |name| TOOL.number::<i64>(parsed, name, "Long");
+    let long = |name| TOOL.number::<i64>(parsed, name);
     let records = long("num-records")?.unwrap_or_default();
-    let throughput = TOOL.number::<f64>(parsed, "throughput", "Double")?.unwrap_or(-1.0);
-    let size = TOOL.number::<i64>(parsed, "record-size", "Integer")?;
+    let throughput = TOOL.number::<f64>(parsed, "throughput")?.unwrap_or(-1.0);
+    let size = TOOL.number::<i64>(parsed, "record-size")?;
     let warmup = long("warmup-records")?.unwrap_or_default();
     let interval = long("reporting-interval")?.unwrap_or(5000);
     if records <= 0 {
@@ -127,7 +127,7 @@ fn properties(parsed: &Parsed) -> Result<Properties, Exception> {
     for option in ["producer-props", "command-property"] {
         for text in parsed.values(option) {
             let Some((name, value)) = text.split_once('=') else {
-                return Err(Exception::illegal_argument(format!("Invalid property: {text}")));
+                return Err(Exception::plain(format!("Invalid property: {text}")));
             };
             properties.push((name.to_owned(), value.to_owned()));
         }
@@ -192,7 +192,7 @@ async fn produce(options: Options) -> Result<(), Exception> {
             Record { timestamp, key: keys.next(sent), value: Some(value), ..Record::default() };
         let tag = Tag { sent_ms: millis(start), length, steady: steady.is_some() };
         if let Err(error) = producer.send(record, tag).await {
-            complain(&Exception::from(error).trace());
+            Exception::from(error).report();
         }
         count_done(&mut producer, &mut stats, &mut steady, millis(start));
         if let Some(duration) = options.transaction {
@@ -242,7 +242,7 @@ fn count_done(
 ) {
     while let Some(done) = producer.done() {
         if let Err(error) = done.outcome {
-            complain(&Exception::from(error).trace());
+            Exception::from(error).report();
             continue;
         }
         // Consecutive records with the same send time and length are counted together.

@@ -70,7 +70,7 @@ fn lines(parsed: &Parsed, path: &str) -> Result<Vec<Vec<u8>>, Exception> {
     };
     let lines = split(bytes, parsed.value("payload-delimiter").unwrap_or("\n"))?;
     if lines.is_empty() {
-        return Err(Exception::illegal_argument("The payload file is missing or empty."));
+        return Err(Exception::plain("The payload file is missing or empty."));
     }
     say(&format!("Number of records read: {}\n", lines.len()));
     Ok(lines)

@@ -3,10 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use super::{Assignment, LogDirs, failed, files, joined, plural, state, throttle};
+use super::{Assignment, LogDirs, files, joined, plural, state, throttle};
 use crate::options::{Exception, Given};
-use crate::tool::terse;
-use crate::{say, tool, user_file};
+use crate::{say, user_file};
 use vltava_client::admin::partitions::{self, Refused};
 use vltava_client::admin::{TIMEOUT_MS, log_dirs};
 use vltava_client::{ClientError, Cluster};
@@ -28,7 +27,7 @@ pub(super) async fn execute(cluster: &mut Cluster, given: &Given) -> Result<(), 
     let (proposed, dirs) = files::parse(&text)?;
     let ongoing = state::ongoing(cluster).await?;
     if !given.has("additional") && !ongoing.is_empty() {
-        return Err(terse(EXISTING));
+        return Err(Exception::plain(EXISTING));
     }
     check_brokers(cluster, &proposed).await?;
     let topics: BTreeSet<_> = proposed.keys().map(|partition| partition.topic.clone()).collect();
@@ -53,7 +52,10 @@ pub(super) async fn execute(cluster: &mut Cluster, given: &Given) -> Result<(), 
     let targets = proposed.iter().map(|(partition, nodes)| (partition, Some(nodes.clone())));
     let refused = reassign(cluster, targets.collect(), allows).await?;
     if !refused.is_empty() {
-        return Err(terse(format!("Error reassigning partition(s):\n{}", lines(refused))));
+        return Err(Exception::plain(format!(
+            "Error reassigning partition(s):\n{}",
+            lines(refused)
+        )));
     }
     let ending = plural(proposed.len());
     say(&format!(
@@ -68,7 +70,7 @@ async fn check_brokers(cluster: &mut Cluster, proposed: &Assignment) -> Result<(
     let known: BTreeSet<NodeId> = described.brokers.iter().map(|node| node.broker_id).collect();
     let named: BTreeSet<NodeId> = proposed.values().flatten().copied().collect();
     match named.difference(&known).next() {
-        Some(unknown) => Err(failed(format!("Unknown broker id {unknown}"))),
+        Some(unknown) => Err(Exception::plain(format!("Unknown broker id {unknown}"))),
         None => Ok(()),
     }
 }
@@ -107,7 +109,7 @@ pub(crate) async fn reassign(
 ) -> Result<Refused, Exception> {
     partitions::reassign(cluster, targets, may_change_factor, TIMEOUT_MS)
         .await
-        .map_err(tool::refused)
+        .map_err(Exception::from)
 }
 
 fn lines(refused: Refused) -> String {
@@ -141,7 +143,7 @@ async fn move_replicas(
         }
         if began.elapsed() >= time_limit {
             let replicas = pending.keys().map(|(partition, node)| format!("{partition}-{node}"));
-            return Err(terse(format!(
+            return Err(Exception::plain(format!(
                 "The time is up, and the directory move{} of these replicas did not start: {}",
                 plural(pending.len()),
                 replicas.collect::<Vec<_>>().join(",")
@@ -165,10 +167,9 @@ async fn begin_move(
             return Ok(false);
         }
         if let Err(error) = ClientError::check(partition.error_code, None) {
-            let cause = Exception::from(error).in_execution();
-            let mut thrown = failed(format!("Failed to alter dir for {topic_partition}-{node}"));
-            thrown.causes = [vec![cause.line()], cause.causes].concat();
-            return Err(thrown);
+            let Exception { class, message } = error.into();
+            let why = format!("Failed to alter dir for {topic_partition}-{node}: {message}");
+            return Err(Exception::new(&class, why));
         }
     }
     Ok(true)
@@ -187,7 +188,9 @@ pub(super) async fn cancel(cluster: &mut Cluster, given: &Given) -> Result<(), E
     };
     if !refused.is_empty() {
         let lines = lines(refused);
-        return Err(terse(format!("Error cancelling partition reassignment(s) for:\n{lines}")));
+        return Err(Exception::plain(format!(
+            "Error cancelling partition reassignment(s) for:\n{lines}"
+        )));
     }
     if active.is_empty() {
         say("None of the specified partition reassignments are active.\n");

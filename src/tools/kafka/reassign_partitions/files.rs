@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
-use super::{Assignment, LogDirs, failed, joined};
+use super::{Assignment, LogDirs, joined};
 use crate::json;
 use crate::options::Exception;
 use crate::tool::duplicates;
@@ -46,14 +46,14 @@ pub(super) fn parse(text: &str) -> Result<(Assignment, LogDirs), Exception> {
         }
     }
     if assignment.is_empty() {
-        return Err(failed("Partition reassignment list cannot be empty"));
+        return Err(Exception::plain("Partition reassignment list cannot be empty"));
     }
     if assignment.values().any(Vec::is_empty) {
-        return Err(failed("Partition replica list cannot be empty"));
+        return Err(Exception::plain("Partition replica list cannot be empty"));
     }
     if !twice.is_empty() {
         let twice = joined(twice);
-        return Err(failed(format!(
+        return Err(Exception::plain(format!(
             "Partition reassignment contains duplicate topic partitions: {twice}"
         )));
     }
@@ -65,7 +65,7 @@ pub(super) fn parse(text: &str) -> Result<(Assignment, LogDirs), Exception> {
     let doubled: Vec<_> = doubled.collect();
     if !doubled.is_empty() {
         let doubled = doubled.join("; ");
-        return Err(failed(format!("A partition has the same broker twice: {doubled}")));
+        return Err(Exception::plain(format!("A partition has the same broker twice: {doubled}")));
     }
     Ok((assignment, dirs))
 }
@@ -92,7 +92,7 @@ fn entry(entry: &Value) -> Result<Entry, Exception> {
     };
     if dirs.len() != replicas.len() {
         let listed = |all: Vec<String>| all.join(", ");
-        return Err(failed(format!(
+        return Err(Exception::plain(format!(
             "The replicas [{}] and the log_dirs [{}] of {partition} differ in number",
             listed(replicas.iter().map(ToString::to_string).collect()),
             listed(dirs)
@@ -109,7 +109,7 @@ fn check_version(file: &Value) -> Result<(), Exception> {
 }
 
 fn not_json(why: &str) -> Exception {
-    Exception::new("org.apache.kafka.tools.AdminOperationException", why)
+    Exception::plain(why)
 }
 
 /// The topics that `--topics-to-move-json-file` names.
@@ -124,7 +124,7 @@ pub(super) fn topics(text: &str) -> Result<Vec<String>, Exception> {
         twice if twice.is_empty() => Ok(topics),
         twice => {
             let twice = joined(twice);
-            Err(failed(format!("The file names a topic twice: {twice}")))
+            Err(Exception::plain(format!("The file names a topic twice: {twice}")))
         }
     }
 }

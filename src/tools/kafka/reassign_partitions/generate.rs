@@ -1,6 +1,6 @@
 //! `--generate`: proposes an assignment that spreads topics over racks and brokers, as the controller would.
 
-use super::{Assignment, LogDirs, failed, files, joined, state};
+use super::{Assignment, LogDirs, files, joined, state};
 use crate::options::{Exception, Given};
 use crate::{say, tool, user_file};
 use vltava_client::Cluster;
@@ -39,7 +39,10 @@ fn brokers(list: &str) -> Result<Vec<NodeId>, Exception> {
         java::split(list, ',').into_iter().map(number).collect::<Result<Vec<NodeId>, _>>()?;
     match tool::duplicates(&brokers) {
         twice if twice.is_empty() => Ok(brokers),
-        twice => Err(failed(format!("Broker list contains duplicate entries: {}", joined(twice)))),
+        twice => Err(Exception::plain(format!(
+            "Broker list contains duplicate entries: {}",
+            joined(twice)
+        ))),
     }
 }
 
@@ -52,7 +55,7 @@ fn spread(current: &Assignment, brokers: &[UsableBroker]) -> Result<Assignment, 
             "These brokers have no rack, and others have one: {}. Set their broker.rack, or add --disable-rack-aware.",
             joined(rackless)
         );
-        return Err(failed(why));
+        return Err(Exception::plain(why));
     }
     let topics =
         by_topic(current.iter().map(|(name, nodes)| (name, (name.partition, nodes.len()))));

@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use crate::help::commands::replicas::REASSIGN_PARTITIONS;
 use crate::options::{Exception, Stop, Usage};
 use crate::say;
-use crate::tool::{self, command_failed as failed, joined};
+use crate::tool::{self, joined};
 use options::{Action, Options};
 use vltava_client::Cluster;
 use vltava_protocol::types::{NodeId, TopicPartition};
@@ -28,23 +28,7 @@ type LogDirs = BTreeMap<(TopicPartition, NodeId), String>;
 
 /// Runs the tool and returns the exit code.
 pub(crate) fn run(args: &[String]) -> i32 {
-    let options = match options::parse(&USAGE, args) {
-        Ok(options) => options,
-        Err(stop) => {
-            return tool::stopped(stop, &USAGE, |thrown: Exception| tool::thrown_in_main(&thrown));
-        }
-    };
-    match act(&options) {
-        Ok(()) => 0,
-        Err(thrown) => {
-            if tool::is_terse(&thrown) {
-                say(&format!("{}\n", thrown.message));
-            } else {
-                say(&format!("Error: {}\n{}\n", thrown.message, thrown.trace()));
-            }
-            1
-        }
-    }
+    tool::outcome(options::parse(&USAGE, args).and_then(|options| Ok(act(&options)?)), &USAGE)
 }
 
 fn act(options: &Options) -> Result<(), Exception> {

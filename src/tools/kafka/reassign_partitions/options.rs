@@ -133,7 +133,7 @@ mod tests {
         let says = |line: &str| {
             let args: Vec<_> = line.split_whitespace().map(str::to_owned).collect();
             match parse(&super::super::USAGE, &args) {
-                Err(Stop::Usage(text)) => text,
+                Err(Stop::Usage(text) | Stop::Profile(text)) => text,
                 Err(other) => panic!("{other:?}"),
                 Ok(options) => format!("{:?}", options.action),
             }
@@ -143,11 +143,8 @@ mod tests {
             says("--list --bootstrap-server x --throttle 5"),
             "Option \"[throttle]\" can't be used with action \"[list]\""
         );
-        assert_eq!(
-            says("--execute --bootstrap-server x"),
-            "Missing required argument \"[reassignment-json-file]\""
-        );
+        assert_eq!(says("--execute --bootstrap-server x"), "--reassignment-json-file is missing.");
         assert!(says("--execute --list --bootstrap-server x").starts_with("Command must include"));
-        assert!(says("--list").starts_with("Give --bootstrap-server or"));
+        assert!(says("--list").starts_with("No cluster is named."));
     }
 }

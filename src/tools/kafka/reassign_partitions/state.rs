@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Assignment, LogDirs};
 use crate::options::Exception;
-use crate::tool::{exception_class, refused};
+use crate::tool::exception_class;
 use vltava_client::admin::partitions::{self, Moving};
 use vltava_client::admin::{TIMEOUT_MS, log_dirs};
 use vltava_client::{ClientError, Cluster};
@@ -32,7 +32,7 @@ pub(super) async fn assignment_of(
 }
 
 pub(super) fn unknown_partition(why: String) -> Exception {
-    Exception::new(&exception_class(ErrorCode::UnknownTopicOrPartition), why).in_execution()
+    Exception::new(&exception_class(ErrorCode::UnknownTopicOrPartition), why)
 }
 
 /// The replicas of all partitions of `topics`, and the topics that do not exist.
@@ -48,7 +48,7 @@ async fn replicas_of(
             unknown.push(name);
             continue;
         }
-        ClientError::check(topic.error_code, None).map_err(refused)?;
+        ClientError::check(topic.error_code, None).map_err(Exception::from)?;
         for partition in topic.partitions {
             let topic_partition = TopicPartition::new(name.clone(), partition.partition_index);
             assignment.insert(topic_partition, partition.replica_nodes);

@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{Assignment, joined, plural};
 use crate::options::Exception;
 use crate::say;
-use crate::tool::refused;
 use vltava_client::admin::Checked;
 use vltava_client::admin::partitions::Moving;
 use vltava_client::admin::settings::{self, BROKER, TOPIC, alter_request, change};
@@ -134,7 +133,10 @@ async fn alter(
         let id: NodeId = resource.resource_name.parse().unwrap_or_default();
         match cluster.node(id).await {
             Ok(node) => {
-                node.ask(&alter_request(vec![resource])).await?.checked().map_err(refused)?;
+                node.ask(&alter_request(vec![resource]))
+                    .await?
+                    .checked()
+                    .map_err(Exception::from)?;
             }
             Err(_) => down.push(id),
         }
@@ -147,7 +149,7 @@ async fn alter(
     }
     match others.is_empty() {
         true => Ok(()),
-        false => cluster.call(&alter_request(others)).await.map(drop).map_err(refused),
+        false => cluster.call(&alter_request(others)).await.map(drop).map_err(Exception::from),
     }
 }
 

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use crate::help::commands::replicas::REPLICA_VERIFICATION;
 use crate::options::{Exception, Stop, Usage};
-use crate::tool::{self, IncludeList, terse};
+use crate::tool::{self, IncludeList};
 use crate::{say, time};
 use compare::{CompareError, Copy, compare};
 use vltava_client::offsets::list_offsets;
@@ -22,7 +22,6 @@ use vltava_protocol::types::{Millis, NodeId, Offset, TopicPartition};
 use vltava_protocol::wire::messages::fetch::{FetchRequest, FetchResponse, ReplicaState};
 
 const USAGE: Usage = Usage::new(&REPLICA_VERIFICATION);
-const LOGGER: &str = "org.apache.kafka.tools.ReplicaVerificationTool";
 /// The replica id of a debugging consumer, which may fetch from followers.
 const DEBUGGING_REPLICA: NodeId = -2;
 /// The last version of Fetch that has the replica id as a top-level field.
@@ -30,21 +29,8 @@ const PLAIN_REPLICA_VERSION_MAX: i16 = 14;
 
 /// Runs the tool and returns the exit code.
 pub(crate) fn run(args: &[String]) -> i32 {
-    let options = match options(args) {
-        Ok(options) => options,
-        Err(stop) => return tool::stopped(stop, &USAGE, |thrown| failed(&thrown)),
-    };
-    match tool::run(verify(&options)) {
-        Ok(code) => code,
-        Err(thrown) if tool::is_terse(&thrown) => 1,
-        Err(thrown) => failed(&thrown),
-    }
-}
-
-/// Prints an error on standard output, as Kafka's tool does.
-fn failed(thrown: &Exception) -> i32 {
-    say(&format!("{}\n{}\n", thrown.message, thrown.trace()));
-    1
+    let outcome = options(args).and_then(|options| Ok(tool::run(verify(&options))?));
+    outcome.unwrap_or_else(|stop| tool::stopped(stop, &USAGE))
 }
 
 struct Options {
@@ -127,8 +113,8 @@ async fn verify(options: &Options) -> Result<i32, Exception> {
 
 fn exception_of(outcome: Result<Offset, CompareError>) -> Result<Offset, Exception> {
     outcome.map_err(|error| match error {
-        CompareError::Reported => terse(""),
-        CompareError::Unreadable(why) => Exception::new("java.lang.RuntimeException", why),
+        CompareError::Reported => Exception::plain(""),
+        CompareError::Unreadable(why) => Exception::plain(why),
     })
 }
 
@@ -149,8 +135,7 @@ async fn replicas(cluster: &mut Cluster, options: &Options) -> Result<Replicas, 
     }
     if replicas.is_empty() {
         let why = "No topic matches --topics-include.";
-        tool::log_error(why, LOGGER);
-        return Err(terse(why));
+        return Err(Exception::plain(why));
     }
     Ok(replicas)
 }

@@ -23,7 +23,7 @@ pub(super) async fn describe(cluster: &mut Cluster, given: &Given) -> Result<(),
     let mut groups = Vec::new();
     for name in names {
         let found = describe_group(cluster, &name).await;
-        groups.push(found.map_err(|error| Exception::from(error).in_execution())?);
+        groups.push(found.map_err(Exception::from)?);
     }
     let verbose = given.has("verbose");
     for (group, coordinator) in &groups {

@@ -21,12 +21,11 @@ const SHARE: GroupType =
 pub(crate) fn run(args: &[String]) -> i32 {
     let given = match options::parse(&USAGE, args) {
         Ok(given) => given,
-        Err(stop) => return tool::stopped(stop, &USAGE, |thrown| tool::thrown_in_main(&thrown)),
+        Err(stop) => return tool::stopped(stop, &USAGE),
     };
     match execute(&given, async |cluster| act(cluster, &given).await) {
         Ok(()) => 0,
-        Err(Failure::Thrown(thrown)) if tool::is_terse(&thrown) => tool::failed(&thrown),
-        Err(failure) => failure.report("share", &USAGE, 0),
+        Err(failure) => failure.report("share", &USAGE),
     }
 }
 

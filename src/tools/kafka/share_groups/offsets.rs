@@ -10,7 +10,7 @@ use crate::kafka::consumer_groups::reset::{
 use crate::kafka::consumer_groups::scope::{check_existing, existing_partitions};
 use crate::kafka::consumer_groups::{Failure, plan_file, print_error};
 use crate::options::{Exception, Given};
-use crate::{say, tool};
+use crate::say;
 use vltava_client::admin::groups::{self, ask_group};
 use vltava_client::{ClientError, Cluster};
 use vltava_protocol::collect::CollectMap;
@@ -55,10 +55,10 @@ pub(super) async fn reset(cluster: &mut Cluster, given: &Given) -> Result<(), Fa
     given.number::<Offset>("to-offset")?;
     match describe_group(cluster, &group).await {
         Ok((found, _)) if !["Empty", "Dead"].contains(&found.group_state.as_str()) => {
-            return Err(tool::terse(format!("Share group '{group}' is not empty.")).into());
+            return Err(Exception::plain(format!("Share group '{group}' is not empty.")).into());
         }
         Err(error) if error.code() != Some(ErrorCode::GroupIdNotFound) => {
-            return Err(tool::terse(error.to_string()).into());
+            return Err(Exception::plain(error.to_string()).into());
         }
         _ => {}
     }

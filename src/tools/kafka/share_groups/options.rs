@@ -86,11 +86,11 @@ mod tests {
                 "Option [reset-offsets] takes one of these options: [from-file], [to-current], [to-datetime], \
                  [to-earliest], [to-latest], [to-offset]",
             ),
-            ("--list --group g", "Option \"[group]\" can't be used with option \"[list]\""),
+            ("--list --group g", "--group cannot be used with --list."),
         ] {
             assert_eq!(says(line), why, "{line}");
         }
-        assert!(says("--list --delete --group g").contains("can't be used"));
+        assert!(says("--list --delete --group g").contains("cannot be used"));
         assert!(says("").starts_with("Command must include exactly one action"));
     }
 }

@@ -24,7 +24,7 @@ pub(super) async fn describe(cluster: &mut Cluster, given: &Given) -> Result<i32
     let mut code = 0;
     for name in STREAMS.selected(cluster, given).await? {
         let found = describe_group(cluster, &name, with_topology).await;
-        let (group, coordinator) = found.map_err(|error| Exception::from(error).in_execution())?;
+        let (group, coordinator) = found.map_err(Exception::from)?;
         if with_topology {
             if !topology::print(&group) {
                 code = 1;
@@ -71,7 +71,7 @@ fn comment(group: &DescribedGroup) {
     let name = &group.group_id;
     match group.group_state.as_str() {
         "Dead" => print_error(&format!("Streams group '{name}' does not exist.")),
-        "Empty" => print_error(&format!("Streams group '{name}' has no active members.")),
+        "Empty" => say(&format!("\nError: Streams group '{name}' has no active members.\n")),
         _ => {}
     }
 }

@@ -13,7 +13,7 @@ use super::consumer_groups::{Failure, execute};
 use crate::group_types::GroupType;
 use crate::help::commands::groups::STREAMS_GROUPS;
 use crate::options::{Exception, Given, Usage};
-use crate::{complain, say, tool};
+use crate::{say, tool};
 use vltava_client::{Cluster, admin};
 
 const USAGE: Usage = Usage::new(&STREAMS_GROUPS);
@@ -27,15 +27,10 @@ const STREAMS: GroupType = GroupType {
 pub(crate) fn run(args: &[String]) -> i32 {
     let given = match options::parse(&USAGE, args) {
         Ok(given) => given,
-        Err(stop) => {
-            return tool::stopped(stop, &USAGE, |thrown| {
-                complain(&format!("{}\n", thrown.message));
-                1
-            });
-        }
+        Err(stop) => return tool::stopped(stop, &USAGE),
     };
     let done = execute(&given, async |cluster| act(cluster, &given).await);
-    done.unwrap_or_else(|failure| failure.report("streams", &USAGE, 1))
+    done.unwrap_or_else(|failure| failure.report("streams", &USAGE))
 }
 
 /// Runs the action of the command line and returns the exit code.
@@ -68,7 +63,7 @@ async fn delete(cluster: &mut Cluster, given: &Given) -> Result<(), Failure> {
     }
     let missing = |group: &str| {
         let why = format!("There is no streams group '{group}'.");
-        Exception::illegal_argument(why)
+        Exception::plain(why)
     };
     let deletion = STREAMS.delete(cluster, groups, missing).await?;
     topics.retain(|(group, topics)| deletion.deleted.contains(group) && !topics.is_empty());
@@ -93,7 +88,8 @@ async fn delete(cluster: &mut Cluster, given: &Given) -> Result<(), Failure> {
         ));
     }
     for (group, thrown) in failed {
-        let why = thrown.line();
+        let why = thrown;
+        crate::output::note_failure();
         say(&format!(
             "* Internal topics of the streams group '{group}' could not be deleted due to: {why}\n"
         ));

@@ -95,7 +95,7 @@ pub(super) async fn reset(cluster: &mut Cluster, given: &Given) -> Result<(), Fa
         let found = match describe_group(cluster, group, false).await {
             Ok((found, _)) => Some(found),
             Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => None,
-            Err(error) => return Err(Exception::from(error).in_runtime().into()),
+            Err(error) => return Err(Exception::from(error).into()),
         };
         let state = found.as_ref().map_or("Dead", |found| found.group_state.as_str());
         if !["Empty", "Dead"].contains(&state) {
@@ -130,7 +130,7 @@ async fn new_offsets(
 ) -> Result<Offsets, Failure> {
     let partitions = if given.has("all-input-topics") {
         let inputs = inputs(cluster, group).await;
-        let inputs = inputs.map_err(|error| Exception::from(error).in_execution().in_runtime())?;
+        let inputs = inputs.map_err(Exception::from)?;
         inputs.into_keys().collect()
     } else if given.has("input-topic") {
         let partitions = existing_partitions(cluster, &given.values("input-topic")).await?;
@@ -187,7 +187,7 @@ async fn delete_internal_topics(
             false => {
                 format!(
                     "The internal topics of the group '{group}' were not deleted: {}",
-                    thrown.line()
+                    thrown.to_string()
                 )
             }
         });
@@ -214,7 +214,7 @@ pub(super) async fn delete(cluster: &mut Cluster, given: &Given) -> Result<(), F
     let group = given.value("group")?.unwrap_or_default().to_owned();
     let named = if given.has("all-input-topics") {
         let inputs = inputs(cluster, &group).await;
-        let inputs = inputs.map_err(|error| Exception::from(error).in_execution().in_runtime())?;
+        let inputs = inputs.map_err(Exception::from)?;
         let mut topics: BTreeMap<String, Option<Vec<PartitionId>>> = BTreeMap::new();
         for place in inputs.into_keys() {
             let partitions = topics.entry(place.topic).or_default();

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use super::options::Options;
-use super::{ensure_exists, topics};
+use super::topics;
 use crate::options::Exception;
 use crate::say;
-use crate::tool::{command_failed, duplicates, joined};
+use crate::tool::{duplicates, exception_class, joined};
 use vltava_client::admin::{self, TIMEOUT_MS};
 use vltava_client::{ClientError, Cluster};
-use vltava_config::{keys, validate_topic_values};
+use vltava_config::validate_topic_values;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::java;
 use vltava_protocol::types::NodeId;
@@ -51,10 +51,10 @@ fn creatable(options: &Options) -> Result<CreatableTopic, Exception> {
         say(COLLISIONS);
     }
     if factor.is_some_and(|factor| !(1..=i32::from(i16::MAX)).contains(&factor)) {
-        return Err(Exception::illegal_argument("--replication-factor takes 1 to 32767"));
+        return Err(Exception::plain("--replication-factor takes 1 to 32767"));
     }
     if partitions.is_some_and(|partitions| partitions < 1) {
-        return Err(Exception::illegal_argument("The partitions must be greater than 0"));
+        return Err(Exception::plain("The partitions must be greater than 0"));
     }
     let factor = factor.and_then(|factor| i16::try_from(factor).ok()).unwrap_or(-1);
     let mut topic = admin::topics::new(name, partitions.unwrap_or(-1), factor, configs);
@@ -66,20 +66,13 @@ fn topic_configs(given: &[&str]) -> Result<BTreeMap<String, String>, Exception> 
     let mut configs = BTreeMap::new();
     for text in given {
         let Some((name, value)) = text.split_once('=') else {
-            return Err(Exception::illegal_argument(
-                "--config takes K=V, such as retention.ms=60000.",
-            ));
+            return Err(Exception::plain("--config takes K=V, such as retention.ms=60000."));
         };
-        configs.insert(name.trim().to_owned(), value.trim().to_owned());
+        let value = crate::amounts::of_setting(name.trim(), value.trim().to_owned());
+        configs.insert(name.trim().to_owned(), value);
     }
-    validate_topic_values(&configs).map_err(|why| {
-        let class = if configs.keys().any(|name| keys::find(keys::TOPIC, name).is_none()) {
-            "org.apache.kafka.common.errors.InvalidConfigurationException"
-        } else {
-            "org.apache.kafka.common.config.ConfigException"
-        };
-        Exception::new(class, why)
-    })?;
+    let class = exception_class(ErrorCode::InvalidConfig);
+    validate_topic_values(&configs).map_err(|why| Exception::new(&class, why))?;
     Ok(configs)
 }
 
@@ -101,13 +94,12 @@ fn parse_assignment(text: &str) -> Result<Assignment, Exception> {
         let twice = joined(duplicates(&brokers));
         if !twice.is_empty() {
             let why = format!("A partition has the same broker twice: {twice}");
-            return Err(command_failed(why));
+            return Err(Exception::plain(why));
         }
         if assignment.first().is_some_and(|first| first.len() != brokers.len()) {
-            return Err(Exception::new(
-                "org.apache.kafka.tools.AdminOperationException",
-                format!("Partition {partition} has different replication factor: {brokers:?}"),
-            ));
+            return Err(Exception::plain(format!(
+                "Partition {partition} has different replication factor: {brokers:?}"
+            )));
         }
         assignment.push(brokers);
     }
@@ -120,7 +112,6 @@ pub(super) async fn alter(cluster: &mut Cluster, options: &Options) -> Result<()
     let count: i32 = given.number("partitions")?.unwrap_or_default();
     let assignment = assignment(options)?;
     let names = topics(cluster, options).await?;
-    ensure_exists(&names, options.topic()?, !given.has("if-exists"))?;
     if names.is_empty() {
         return Ok(());
     }
@@ -135,11 +126,13 @@ pub(super) async fn alter(cluster: &mut Cluster, options: &Options) -> Result<()
 
 pub(super) async fn delete(cluster: &mut Cluster, options: &Options) -> Result<(), Exception> {
     let names = topics(cluster, options).await?;
-    ensure_exists(&names, options.topic()?, !options.given.has("if-exists"))?;
     if names.is_empty() {
         return Ok(());
     }
-    Ok(admin::topics::delete(cluster, names, TIMEOUT_MS).await?)
+    admin::topics::delete(cluster, names.clone(), TIMEOUT_MS).await?;
+    let done = if names.len() == 1 { "Deleted the topic" } else { "Deleted the topics" };
+    crate::destroyed::tell(cluster, done, &names).await;
+    Ok(())
 }
 
 #[cfg(test)]
@@ -153,12 +146,12 @@ mod tests {
         let says = |text| parse_assignment(text).expect_err("it is wrong").message;
         assert_eq!(says("1:1"), "A partition has the same broker twice: 1");
         assert_eq!(says("1,1:2"), "Partition 1 has different replication factor: [1, 2]");
-        assert_eq!(says("a"), "For input string: \"a\"");
+        assert_eq!(says("a"), "'a' is not a whole number.");
     }
 
     #[test]
     fn topic_configs_are_parsed() {
-        let says = |text| topic_configs(&[text]).expect_err("it is wrong").line();
+        let says = |text| topic_configs(&[text]).expect_err("it is wrong").to_string();
         assert_eq!(
             says("no.such=1"),
             "org.apache.kafka.common.errors.InvalidConfigurationException: Unknown topic config name: no.such"

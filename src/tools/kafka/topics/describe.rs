@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Map, Value, json};
 
 use super::options::{Options, REPORTS};
-use super::{ensure_exists, topics};
+use super::topics;
 use crate::options::Exception;
 use crate::tool::{joined, say_json};
 use crate::{hash_order, say};
@@ -57,7 +57,6 @@ pub(super) async fn describe(cluster: &mut Cluster, options: &Options) -> Result
         Some(id) => by_id(cluster, id, required).await?,
         None => {
             let names = topics(cluster, options).await?;
-            ensure_exists(&names, options.topic()?, required)?;
             by_name(cluster, &names, limit.unwrap_or(PARTITIONS_MAX)).await?
         }
     };
@@ -78,7 +77,7 @@ pub(super) async fn describe(cluster: &mut Cluster, options: &Options) -> Result
 fn parse_id(text: &str) -> Result<Uuid, Exception> {
     if text.len() > 24 {
         let prefix = text.get(..24).unwrap_or_default();
-        return Err(Exception::illegal_argument(format!(
+        return Err(Exception::plain(format!(
             "The text that begins with `{prefix}` is too long for a topic id"
         )));
     }
@@ -87,24 +86,22 @@ fn parse_id(text: &str) -> Result<Uuid, Exception> {
     let is_letter = |letter: char| letter.is_ascii_alphanumeric() || "-_".contains(letter);
     if let Some(strange) = letters.chars().find(|letter| !is_letter(*letter)) {
         let what = format!("Illegal base64 character {:x}", u32::from(strange));
-        return Err(Exception::illegal_argument(what));
+        return Err(Exception::plain(what));
     }
     match (letters.len(), letters.len() % 4) {
         (1, _) => {
             let what = "Input byte[] should at least have 2 bytes for base64 bytes";
-            return Err(Exception::illegal_argument(what));
+            return Err(Exception::plain(what));
         }
         (_, 1) => {
             let what = "Last unit does not have enough valid bits";
-            return Err(Exception::illegal_argument(what));
+            return Err(Exception::plain(what));
         }
         _ => {}
     }
     text.parse().map_err(|_| {
         let bytes = text.trim_end_matches('=').len() * 3 / 4;
-        Exception::illegal_argument(format!(
-            "A topic id is 16 bytes in base64, and `{text}` has {bytes}"
-        ))
+        Exception::plain(format!("A topic id is 16 bytes in base64, and `{text}` has {bytes}"))
     })
 }
 
@@ -122,7 +119,7 @@ async fn by_id(cluster: &mut Cluster, id: Uuid, required: bool) -> Result<Vec<To
     match topic {
         Some(topic) => Ok(vec![from_metadata(topic)]),
         None if required => {
-            Err(Exception::illegal_argument(format!("TopicId '{id}' does not exist as expected")))
+            Err(Exception::plain(format!("TopicId '{id}' does not exist as expected")))
         }
         None => Ok(Vec::new()),
     }

@@ -8,35 +8,31 @@ use serde_json::json;
 
 use crate::help::commands::topics::TOPICS;
 use crate::options::{Exception, Usage};
+use crate::output::say_to_scripts;
 use crate::say;
 use crate::tool::{self, IncludeList};
 use options::{Action, Options};
 use vltava_client::{ClientError, Cluster};
+use vltava_protocol::text::did_you_mean;
 use vltava_protocol::types::is_internal_topic;
 use vltava_protocol::wire::messages::metadata::MetadataResponseTopic;
 
 const USAGE: Usage = Usage::new(&TOPICS);
-const LOGGER: &str = "org.apache.kafka.tools.TopicCommand";
 
 /// Runs the tool and returns the exit code.
 pub(crate) fn run(args: &[String]) -> i32 {
-    let options = match options::parse(&USAGE, args) {
-        Ok(options) => options,
-        Err(stop) => return tool::stopped(stop, &USAGE, |thrown| tool::failed(&thrown)),
-    };
-    let mut cluster = match tool::admin_cluster(&options.given, "bootstrap-server") {
-        Ok(cluster) => cluster,
-        Err(thrown) => return tool::failed(&thrown),
-    };
-    match tool::run(act(&mut cluster, &options)) {
-        Ok(()) => 0,
-        Err(thrown) if options.given.has("json") => tool::failed(&thrown),
-        Err(thrown) => {
-            say(&format!("Error while executing topic command : {}\n", thrown.message));
-            tool::log_error(&thrown.trace(), LOGGER);
-            1
-        }
-    }
+    let outcome = options::parse(&USAGE, args).and_then(|options| {
+        let mut cluster = tool::admin_cluster(&options.given, "bootstrap-server")?;
+        Ok(tool::run(act(&mut cluster, &options)).inspect_err(|thrown| {
+            if !options.given.has("json") {
+                say_to_scripts(&format!(
+                    "Error while executing topic command : {}\n",
+                    thrown.message
+                ));
+            }
+        })?)
+    });
+    tool::outcome(outcome, &USAGE)
 }
 
 async fn act(cluster: &mut Cluster, options: &Options) -> Result<(), Exception> {
@@ -76,27 +72,28 @@ async fn matching(
     options: &Options,
 ) -> Result<Vec<MetadataResponseTopic>, Exception> {
     let exclude_internal = options.given.has("exclude-internal");
-    let list = options.topic()?.map(IncludeList::new).transpose()?;
+    let changes = matches!(options.action, Action::Alter | Action::Delete);
+    let read = if changes { IncludeList::of_names } else { IncludeList::new };
+    let list = options.topic()?.map(read).transpose()?;
     let answer = cluster.metadata(None, true).await?;
     ClientError::check(answer.error_code, None)?;
-    let mut found = Vec::new();
+    let (mut found, mut others) = (Vec::new(), Vec::new());
     for topic in answer.topics {
         let Some(name) = &topic.name else { continue };
         let is_listed = list.as_ref().map_or(Ok(true), |list| list.includes(name))?;
         if is_listed && !(exclude_internal && is_internal_topic(name)) {
             found.push(topic);
+        } else {
+            others.extend(topic.name);
         }
+    }
+    let is_required = options.action != Action::List && !options.given.has("if-exists");
+    if let Some(asked) = options.topic()?.filter(|_| is_required && found.is_empty()) {
+        let meant = did_you_mean(asked, others.iter().map(String::as_str));
+        let next =
+            if meant.is_empty() { " 'vltava topics --list' shows the topics." } else { &meant };
+        return Err(Exception::plain(format!("Topic '{asked}' does not exist as expected.{next}")));
     }
     found.sort_by(|one, other| one.name.cmp(&other.name));
     Ok(found)
-}
-
-/// Fails if a topic was required and none matches.
-fn ensure_exists(found: &[String], asked: Option<&str>, required: bool) -> Result<(), Exception> {
-    match asked {
-        Some(asked) if required && found.is_empty() => {
-            Err(Exception::illegal_argument(format!("Topic '{asked}' does not exist as expected")))
-        }
-        _ => Ok(()),
-    }
 }

@@ -60,9 +60,6 @@ pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<Options, Stop> {
 
 fn check_required(options: &Options) -> Result<(), Stop> {
     let given = &options.given;
-    if !given.has("bootstrap-server") {
-        return Err(Exception::illegal_argument("--bootstrap-server must be specified").into());
-    }
     if options.action == Action::Describe && given.has("if-exists") {
         let (by_name, by_id) = (given.has("topic"), given.has("topic-id"));
         if !by_name && !by_id {
@@ -78,9 +75,13 @@ fn check_required(options: &Options) -> Result<(), Stop> {
         given.require(&["topic"])?;
     }
     if options.action == Action::Alter {
+        if given.has("replication-factor") {
+            let how = "'vltava rebalance --topic NAME --replication-factor N --execute'";
+            return Err(Stop::Usage(format!("--alter only adds partitions. {how} adds replicas.")));
+        }
         if given.has("config") {
             return Err(Stop::Usage(
-                "--alter does not take --config: 'vltava configs' changes the settings of a topic."
+                "--alter does not take --config: 'vltava configs --alter --topic NAME --add-config K=V' changes a topic's settings."
                     .to_owned(),
             ));
         }
@@ -126,7 +127,7 @@ mod tests {
     fn exactly_one_action_is_required() {
         assert_eq!(parse("--bootstrap-server x --create --topic t"), Ok(Action::Create));
         let complaint = "Command must include exactly one action: --list, --describe, --create, --alter or --delete";
-        for line in ["--bootstrap-server x --topic t", "--create --delete --topic t"] {
+        for line in ["--bootstrap-server x --topic t", "-b x --create --delete --topic t"] {
             assert_eq!(parse(line), Err(Stop::Usage(complaint.to_owned())), "{line}");
         }
     }
@@ -134,14 +135,11 @@ mod tests {
     #[test]
     fn conflicting_or_missing_options_are_refused() {
         let says = |line: &str| refusal(parse(&format!("--bootstrap-server x {line}")));
-        assert_eq!(says("--create"), "Missing required argument \"[topic]\"");
+        assert_eq!(says("--create"), "--topic is missing.");
         assert_eq!(
             says("--create --topic t --replica-assignment 1 --partitions 1"),
-            "Option \"[replica-assignment]\" can't be used with option \"[partitions]\""
+            "--replica-assignment cannot be used with --partitions."
         );
-        assert_eq!(
-            says("--list --if-not-exists"),
-            "Option \"[if-not-exists]\" can't be used with option \"[list]\""
-        );
+        assert_eq!(says("--list --if-not-exists"), "--if-not-exists cannot be used with --list.");
     }
 }

@@ -6,7 +6,7 @@ use super::{Numbers, description, failed, list_transactions, producers};
 use crate::argparse::Parsed;
 use crate::options::Exception;
 use crate::say;
-use crate::tool::{self, terse};
+use crate::tool::{self};
 use vltava_client::{ClientError, Cluster};
 use vltava_protocol::clock::Clock;
 use vltava_protocol::collect::CollectMap;
@@ -29,10 +29,12 @@ pub(super) async fn find(
 ) -> Result<(), Exception> {
     let topic = parsed.value("topic");
     if topic.is_none() && numbers.broker_id.is_none() {
-        return Err(terse("find-hanging needs a place to search: --topic or --broker-id"));
+        return Err(Exception::plain(
+            "find-hanging needs a place to search: --topic or --broker-id",
+        ));
     }
     if topic.is_none() && numbers.partition.is_some() {
-        return Err(terse("--partition needs --topic"));
+        return Err(Exception::plain("--partition needs --topic"));
     }
     let partitions = match (topic, numbers.partition) {
         (Some(topic), Some(partition)) => vec![TopicPartition::new(topic, partition)],

@@ -7,7 +7,7 @@ use crate::argparse::{Parsed, Stop};
 use crate::help::commands::transactions::TRANSACTIONS as TOOL;
 use crate::options::Exception;
 use crate::say;
-use crate::tool::{self, KAFKA_VERSION, terse};
+use crate::tool::{self, KAFKA_VERSION};
 use vltava_client::admin::topics;
 use vltava_client::admin::transactions::{self, producers_request};
 use vltava_client::cluster::{CoordinatorKind, Pause};
@@ -44,14 +44,14 @@ struct Numbers {
 impl Numbers {
     fn of(parsed: &Parsed) -> Result<Self, Stop> {
         Ok(Self {
-            broker_id: TOOL.number(parsed, "broker-id", "Integer")?,
-            partition: TOOL.number(parsed, "partition", "Integer")?,
-            start_offset: TOOL.number(parsed, "start-offset", "Long")?,
-            producer_id: TOOL.number(parsed, "producer-id", "Long")?,
-            producer_epoch: TOOL.number(parsed, "producer-epoch", "Short")?,
-            coordinator_epoch: TOOL.number(parsed, "coordinator-epoch", "Integer")?,
-            duration_filter: TOOL.number(parsed, "duration-filter", "Long")?,
-            max_transaction_timeout: TOOL.number(parsed, "max-transaction-timeout", "Integer")?,
+            broker_id: TOOL.number(parsed, "broker-id")?,
+            partition: TOOL.number(parsed, "partition")?,
+            start_offset: TOOL.number(parsed, "start-offset")?,
+            producer_id: TOOL.number(parsed, "producer-id")?,
+            producer_epoch: TOOL.number(parsed, "producer-epoch")?,
+            coordinator_epoch: TOOL.number(parsed, "coordinator-epoch")?,
+            duration_filter: TOOL.number(parsed, "duration-filter")?,
+            max_transaction_timeout: TOOL.number(parsed, "max-transaction-timeout")?,
         })
     }
 }
@@ -65,9 +65,9 @@ pub(crate) fn run(args: &[String]) -> i32 {
     match TOOL.parse(args).and_then(|parsed| Ok((Numbers::of(&parsed)?, parsed))) {
         Ok((numbers, parsed)) => match execute(&parsed, &numbers) {
             Ok(()) => 0,
-            Err(thrown) => tool::failed(&thrown),
+            Err(thrown) => thrown.report(),
         },
-        Err(stop) => tool::unparsed(stop, 1),
+        Err(stop) => stop.report(1),
     }
 }
 
@@ -88,7 +88,7 @@ fn execute(parsed: &Parsed, numbers: &Numbers) -> Result<(), Exception> {
 
 /// Prints an error without its stack trace.
 fn failed(what: impl Display, why: impl Display) -> Exception {
-    terse(format!("{what}: {why}. Enable debug logging for additional detail."))
+    Exception::plain(format!("{what}: {why}. Enable debug logging for additional detail."))
 }
 
 /// The transactions that match the filters, by their coordinators.
@@ -118,11 +118,6 @@ pub(crate) async fn list_transactions(
 }
 
 fn list_failed(id: NodeId, code: ErrorCode) -> ClientError {
-    let name = code.name();
-    tool::log_error(
-        &format!("Broker {id} refuses to list its transactions: {name}"),
-        "org.apache.kafka.clients.admin.internals.ListTransactionsHandler",
-    );
     let why = format!("Broker {id} has not listed its transactions");
     ClientError::api(code.code(), Some(why))
 }
@@ -233,9 +228,7 @@ pub(crate) async fn producers(
 ) -> Result<Vec<ProducerState>, ClientError> {
     let request = producers_request(std::slice::from_ref(partition));
     let mut pause = Pause::until(cluster.deadline());
-    let mut tries = 0;
     loop {
-        tries += 1;
         topics::refresh(cluster, [partition]).await?;
         let leader = cluster.leader(&partition.topic, partition.partition);
         // The given broker is asked even if it is a follower: it knows the producers of its own log.
@@ -260,8 +253,7 @@ pub(crate) async fn producers(
             }
         }
         if !pause.again().await {
-            let call = "describeProducers(api=METADATA)";
-            let thrown = tool::call_timed_out(call, cluster.deadline(), tries);
+            let thrown = tool::call_timed_out(cluster);
             return Err(ClientError::Timeout(thrown.message));
         }
     }
@@ -311,7 +303,7 @@ async fn marker(
             failed(format!("Failed to validate producer state for partition {partition}"), error)
         })?;
         let Some(state) = found.iter().find(|state| state.current_txn_start_offset == start) else {
-            return Err(terse(format!(
+            return Err(Exception::plain(format!(
                 "No open transaction of {partition} begins at offset {start}"
             )));
         };
@@ -319,11 +311,11 @@ async fn marker(
         return Ok(transactions::marker(state.producer_id, epoch, state.coordinator_epoch));
     }
     let Some(producer_id) = numbers.producer_id else {
-        return Err(terse(
+        return Err(Exception::plain(
             "abort needs --start-offset, or all of --producer-id, --producer-epoch and --coordinator-epoch",
         ));
     };
-    let missing = |name: &str| terse(format!("Missing required argument {name}"));
+    let missing = |name: &str| Exception::plain(format!("Missing required argument {name}"));
     let epoch = numbers.producer_epoch.ok_or_else(|| missing("--producer-epoch"))?;
     let coordinator = numbers.coordinator_epoch.ok_or_else(|| missing("--coordinator-epoch"))?;
     Ok(transactions::marker(producer_id, epoch, coordinator))
@@ -396,7 +388,7 @@ mod tests {
         assert_eq!((parsed.command, parsed.value("topic")), ("abort", Some("t")));
         assert_eq!(Numbers::of(&parsed).expect("numbers").start_offset, Some(-5));
         let Err(Stop::Wrong(wrong)) = parse("--bootstrap-server b:1") else { panic!("no command") };
-        assert_eq!(wrong.message, "too few arguments");
+        assert!(wrong.message.starts_with("The command is missing. Choose one of list, "));
         assert!(matches!(parse("list"), Err(Stop::Wrong(_))));
         assert!(matches!(parse("--bootstrap-server b:1 abort --topic t"), Err(Stop::Wrong(_))));
     }

@@ -12,7 +12,6 @@ use super::place::Place;
 use super::progress::Progress;
 use super::reading::{FETCH_BYTES, Reader, fingerprint, is_out_of_range, offset};
 use crate::options::Exception;
-use crate::tool::terse;
 use vltava_client::consumer::Chunk;
 use vltava_client::offsets::{EARLIEST, LATEST};
 use vltava_client::{ClientError, Cluster};
@@ -180,7 +179,9 @@ fn next_after_gap(at: &TopicPartition, next: Offset, first: Offset) -> Result<Of
     // Either retention has overtaken the backup, or an unclean election has truncated the log.
     match first > next {
         true => Ok(first),
-        false => Err(terse(format!("{at} has lost records during the backup: run it again"))),
+        false => {
+            Err(Exception::plain(format!("{at} has lost records during the backup: run it again")))
+        }
     }
 }
 

@@ -8,7 +8,6 @@ use super::manifest::{File, FileKey};
 use crate::argparse::Parsed;
 use crate::options::Exception;
 use crate::own::master_keys::{self, vault_settings};
-use crate::tool::terse;
 use vltava_log::encryption::{DataKey, MasterKeys, Nonces};
 use vltava_protocol::wire::records::{BatchHeader, split};
 
@@ -16,7 +15,7 @@ use vltava_protocol::wire::records::{BatchHeader, split};
 pub(super) fn master_keys(parsed: &Parsed) -> Result<Option<MasterKeys>, Exception> {
     let Some(path) = parsed.value("encryption-keys") else { return Ok(None) };
     let file = master_keys::open(path, || vault_settings(parsed.value("vault-config")));
-    Ok(Some(MasterKeys::of(file.map_err(terse)?)))
+    Ok(Some(MasterKeys::of(file.map_err(Exception::plain)?)))
 }
 
 /// The stored form of the batches for the file `name`, and its key.
@@ -25,10 +24,11 @@ pub(super) fn encrypt(
     name: &str,
     batches: &[u8],
 ) -> Result<(Vec<u8>, FileKey), Exception> {
-    let (key, wrapped) = DataKey::create(keys, &master.into(), 0, name).map_err(terse)?;
+    let (key, wrapped) =
+        DataKey::create(keys, &master.into(), 0, name).map_err(Exception::plain)?;
     let (mut stored, mut nonces) = (Vec::with_capacity(batches.len()), Nonces::random());
     for batch in split(batches) {
-        let batch = batch.map_err(|error| terse(format!("{name}: {error}")))?;
+        let batch = batch.map_err(|error| Exception::plain(format!("{name}: {error}")))?;
         key.encrypt(batch.header(), &batch.bytes()[BatchHeader::SIZE..], &mut nonces, &mut stored);
     }
     Ok((stored, FileKey { master: master.to_owned(), wrapped: STANDARD.encode(wrapped) }))
@@ -37,7 +37,8 @@ pub(super) fn encrypt(
 /// The data key of a file; none if it is not encrypted.
 pub(super) fn key_of(file: &File, keys: Option<&MasterKeys>) -> Result<Option<DataKey>, Exception> {
     let Some(FileKey { master, wrapped }) = &file.key else { return Ok(None) };
-    let wrong = |why: String| terse(format!("{} is encrypted with {master}: {why}", file.name));
+    let wrong =
+        |why: String| Exception::plain(format!("{} is encrypted with {master}: {why}", file.name));
     let keys = keys.ok_or_else(|| wrong("give --encryption-keys".to_owned()))?;
     let wrapped = STANDARD.decode(wrapped).map_err(|error| wrong(error.to_string()))?;
     let key = DataKey::open(keys, &master.as_str().into(), 0, &file.name, &wrapped);
@@ -54,6 +55,6 @@ pub(super) fn decrypt(
     let mut plain = Vec::with_capacity(stored.len());
     match split(&stored).all(|batch| batch.is_ok_and(|batch| key.decrypt(&batch, &mut plain))) {
         true => Ok(plain),
-        false => Err(terse(format!("{} is damaged: it cannot be decrypted", file.name))),
+        false => Err(Exception::plain(format!("{} is damaged: it cannot be decrypted", file.name))),
     }
 }

@@ -9,7 +9,6 @@ use super::restore::Wanted;
 use super::schemas;
 use super::writing::load;
 use crate::options::Exception;
-use crate::tool::terse;
 use vltava_client::admin::settings::{self, BROKER};
 use vltava_client::consumer::Chunk;
 use vltava_client::offsets::{EARLIEST, LATEST};
@@ -94,7 +93,7 @@ pub(super) async fn check(
     let Some(first) = masked.first().filter(|_| !wanted.trusts_schemas) else { return Ok(()) };
     let (name, mut saved) = (registry_topic(cluster).await, None);
     let refusal = |topic: &Topic, why: String| {
-        terse(format!(
+        Exception::plain(format!(
             "nothing is restored: {} has masked fields, which every reader might see, because {why}.\nRestore {name} \
              too, or import the schemas with their ids. --trust-schemas restores all the same",
             topic.name

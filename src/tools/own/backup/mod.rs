@@ -31,7 +31,7 @@ use super::command;
 use crate::argparse::Parsed;
 use crate::help::commands::copies::{BACKUP, RESTORE};
 use crate::options::Exception;
-use crate::tool::{self, IncludeList, terse};
+use crate::tool::{self, IncludeList};
 use crate::{complain, say};
 use manifest::Manifest;
 use place::Place;
@@ -108,7 +108,7 @@ fn summary(manifest: &Manifest) -> String {
 async fn restore(parsed: &Parsed) -> Result<(), Exception> {
     let factor = parsed.value("replication-factor").map(|text| {
         let factor = text.parse().ok().filter(|factor| *factor > 0);
-        factor.ok_or_else(|| terse(format!("{text} is not a valid replication factor")))
+        factor.ok_or_else(|| Exception::plain(format!("{text} is not a valid replication factor")))
     });
     let wanted = Wanted {
         topics: parsed.value("topics").map(IncludeList::new).transpose()?,

@@ -20,7 +20,6 @@ use super::bucket::{Bucket, FILE_BYTES_MAX};
 use super::manifest::{FORMAT, File, Manifest};
 use crate::complain;
 use crate::options::Exception;
-use crate::tool::terse;
 use vltava_objects::object_store::{Found, RetryPolicy, Store};
 use vltava_protocol::backoff::Backoff;
 use vltava_runtime::together::together;
@@ -52,7 +51,7 @@ impl Place {
             return Ok(Self::Directory(text.into(), Store::directory(text.into(), TIME_LIMIT)));
         }
         let store = Store::at_url(text, Arc::new(|name| std::env::var(name).ok()), TIME_LIMIT);
-        Ok(Self::Bucket(Bucket::new(store.map_err(terse)?, is_writer)))
+        Ok(Self::Bucket(Bucket::new(store.map_err(Exception::plain)?, is_writer)))
     }
 
     /// Writes a file atomically, and reads it back.
@@ -62,13 +61,15 @@ impl Place {
             Self::Directory(_, store) => store.put(name, bytes.clone()).await,
             Self::Bucket(bucket) => bucket.put(name, bytes.clone()).await,
         };
-        written.map_err(|why| terse(format!("{name} cannot be written: {why}")))?;
+        written.map_err(|why| Exception::plain(format!("{name} cannot be written: {why}")))?;
         match self.get(name).await? {
             Some(found) if bytes == found => Ok(()),
-            Some(_) => {
-                Err(terse(format!("{name} was written, but reads back with different bytes")))
+            Some(_) => Err(Exception::plain(format!(
+                "{name} was written, but reads back with different bytes"
+            ))),
+            None => {
+                Err(Exception::plain(format!("{name} was written, but is missing when read back")))
             }
-            None => Err(terse(format!("{name} was written, but is missing when read back"))),
         }
     }
 
@@ -83,33 +84,37 @@ impl Place {
             }
             Self::Bucket(bucket) => bucket.get(name).await,
         };
-        read.map_err(|why| terse(format!("{name} cannot be read: {why}")))
+        read.map_err(|why| Exception::plain(format!("{name} cannot be read: {why}")))
     }
 
     /// The names of all backups, the oldest first.
     pub(super) async fn backups(&self) -> Result<Vec<String>, Exception> {
         let Some(bytes) = self.get(LIST).await? else { return Ok(Vec::new()) };
-        serde_json::from_slice(&bytes).map_err(|error| terse(format!("{LIST}: {error}")))
+        serde_json::from_slice(&bytes).map_err(|error| Exception::plain(format!("{LIST}: {error}")))
     }
 
     /// The manifest of a backup, or of the latest one.
     pub(super) async fn manifest(&self, name: Option<&str>) -> Result<Manifest, Exception> {
         let name = match name {
             Some(name) => name.to_owned(),
-            None => self.backups().await?.pop().ok_or_else(|| terse("there is no backup"))?,
+            None => {
+                self.backups().await?.pop().ok_or_else(|| Exception::plain("there is no backup"))?
+            }
         };
         let found = self.find(&name).await?;
-        found.ok_or_else(|| terse(format!("there is no backup {name}")))
+        found.ok_or_else(|| Exception::plain(format!("there is no backup {name}")))
     }
 
     /// The manifest of a backup; none if it was deleted.
     pub(super) async fn find(&self, name: &str) -> Result<Option<Manifest>, Exception> {
         let file = format!("backups/{name}.json");
         let Some(bytes) = self.get(&file).await? else { return Ok(None) };
-        let manifest: Manifest =
-            serde_json::from_slice(&bytes).map_err(|error| terse(format!("{file}: {error}")))?;
+        let manifest: Manifest = serde_json::from_slice(&bytes)
+            .map_err(|error| Exception::plain(format!("{file}: {error}")))?;
         if manifest.format > FORMAT {
-            return Err(terse(format!("{file} was written by a later version of vltava")));
+            return Err(Exception::plain(format!(
+                "{file} was written by a later version of vltava"
+            )));
         }
         Ok(Some(manifest))
     }
@@ -125,7 +130,8 @@ impl Place {
                 for some in files.chunks(ASKED_AT_ONCE) {
                     let answers = together(some.iter().map(|file| bucket.has(&file.name))).await;
                     for (file, is_there) in some.iter().zip(answers) {
-                        let unread = |why| terse(format!("{} cannot be read: {why}", file.name));
+                        let unread =
+                            |why| Exception::plain(format!("{} cannot be read: {why}", file.name));
                         if !is_there.map_err(unread)? {
                             return Ok(true);
                         }

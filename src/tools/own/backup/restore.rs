@@ -11,7 +11,7 @@ use super::place::Place;
 use super::writing::{Moved, TIMEOUT_MS, Writer};
 use super::{encrypted, masks, schemas};
 use crate::options::Exception;
-use crate::tool::{IncludeList, terse};
+use crate::tool::IncludeList;
 use vltava_client::admin::quotas::{self, Quota};
 use vltava_client::admin::{self, acls};
 use vltava_client::offsets::{self, Committer, Positions};
@@ -96,7 +96,9 @@ pub(super) async fn restore(
     let lacks: Vec<_> = lacks.map(|(count, words)| format!("{count} {words}")).collect();
     match lacks.is_empty() {
         true => Ok(()),
-        false => Err(terse(format!("{}; everything else is restored", lacks.join(", ")))),
+        false => {
+            Err(Exception::plain(format!("{}; everything else is restored", lacks.join(", "))))
+        }
     }
 }
 
@@ -114,7 +116,7 @@ fn choose<'a>(manifest: &'a Manifest, wanted: &Wanted) -> Result<Vec<&'a Topic>,
     // The schemas say which fields are masked, so they must be complete before the first record can be read.
     topics.sort_by_key(|topic| (!schemas::is_theirs(topic), masks::is_masked(topic)));
     match topics.is_empty() && wanted.topics.is_some() {
-        true => Err(terse("--topics names no topic of the backup")),
+        true => Err(Exception::plain("--topics names no topic of the backup")),
         false => Ok(topics),
     }
 }
@@ -130,8 +132,9 @@ async fn fill(
 ) -> Result<Changes, Exception> {
     let name = &topic.name;
     let present = limits::present(cluster, &TopicPartition::new(name, 0), &Changes::new()).await;
-    let present = present
-        .map_err(|error| terse(format!("the settings of {name} cannot be read: {error}")))?;
+    let present = present.map_err(|error| {
+        Exception::plain(format!("the settings of {name} cannot be read: {error}"))
+    })?;
     let limits = Limits::new(topic, present, wanted.keeps_retention);
     let (mut writer, mut records) = (Writer { cluster, place, topic, wanted, limits }, 0);
     writer.apply_limits().await?;
@@ -218,7 +221,7 @@ fn not_created(topic: &str, why: &str) -> Exception {
         }
         false => "",
     };
-    terse(format!("{topic} cannot be created: {why}{next}"))
+    Exception::plain(format!("{topic} cannot be created: {why}{next}"))
 }
 
 /// Splits the topics into requests: a controller refuses one that generates too many metadata records.
@@ -313,7 +316,7 @@ async fn create_acls(cluster: &mut Cluster, manifest: &Manifest) -> Result<(), E
     for some in manifest.acls.chunks(RIGHTS_MAX) {
         match cluster.call(&acls::create_request(some.iter().map(acl))).await {
             Err(error) if error.code() == Some(ErrorCode::SecurityDisabled) => {
-                return Err(terse(
+                return Err(Exception::plain(
                     "the backup has ACLs, and the cluster has no authorizer that uses them",
                 ));
             }

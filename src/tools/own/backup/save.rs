@@ -15,7 +15,7 @@ use super::progress::Progress;
 use crate::options::Exception;
 use crate::own::command::counted;
 use crate::time;
-use crate::tool::{IncludeList, exception_class, terse};
+use crate::tool::{IncludeList, exception_class};
 use vltava_client::admin::groups::every_group;
 use vltava_client::admin::settings::{self, Scope, TOPIC};
 use vltava_client::offsets::committed;
@@ -77,7 +77,10 @@ impl Saved {
     pub(super) fn check(&self) -> Result<(), Exception> {
         match self.unread {
             0 => Ok(()),
-            n => Err(terse(format!("{} cannot be read; all else is saved", counted(n, "topic")))),
+            n => Err(Exception::plain(format!(
+                "{} cannot be read; all else is saved",
+                counted(n, "topic")
+            ))),
         }
     }
 }
@@ -91,7 +94,7 @@ pub(super) async fn save(
 ) -> Result<Saved, Exception> {
     let mut names = place.backups().await?;
     if names.contains(&order.name) {
-        return Err(terse(format!(
+        return Err(Exception::plain(format!(
             "there is a backup {} already: is the clock right?",
             order.name
         )));
@@ -225,7 +228,7 @@ impl Saver<'_> {
             }
         }
         if topics.is_empty() && order.is_chosen && self.unread == 0 {
-            return Err(terse("--topics names no topic that this user may describe"));
+            return Err(Exception::plain("--topics names no topic that this user may describe"));
         }
         let is_encrypted = topics.iter().flat_map(Topic::files).any(|file| file.key.is_some());
         // After the records, so that all their schemas are there.
@@ -272,7 +275,9 @@ impl Saver<'_> {
             // The topic was recreated. Requests use its name, so the files may mix records of the old and the new
             // topic.
             (_, Some(present)) if present.error_code == 0 && present.topic_id != topic.topic_id => {
-                return Err(terse(format!("{name} was recreated during the backup: run it again")));
+                return Err(Exception::plain(format!(
+                    "{name} was recreated during the backup: run it again"
+                )));
             }
             (Ok(saved), _) => saved,
             (Err(_), None) => {
@@ -304,7 +309,7 @@ impl Saver<'_> {
         let before = self.previous.topic(name, &saved.id);
         let was_encrypted = before.is_some_and(|it| it.files().any(|file| file.key.is_some()));
         if was_encrypted && own_key.is_some() && master.is_none() {
-            return Err(terse(format!(
+            return Err(Exception::plain(format!(
                 "the backups of {name} are encrypted: give --encryption-keys"
             )));
         }
@@ -471,7 +476,7 @@ mod tests {
     fn one_topic_does_not_stop_the_others() {
         let lost = ClientError::Api(ErrorCode::LeaderNotAvailable.into());
         assert!(is_unreadable(&lost.into()));
-        assert!(!is_unreadable(&terse("the disk of the backups is full")));
+        assert!(!is_unreadable(&Exception::plain("the disk of the backups is full")));
         assert!(!is_unreadable(&ClientError::Timeout("no node answers".to_owned()).into()));
     }
 }

@@ -12,7 +12,6 @@ use super::place::Place;
 use super::reading::{FETCH_BYTES, Reader, fingerprint, is_out_of_range, offset};
 use super::restore::Wanted;
 use crate::options::Exception;
-use crate::tool::terse;
 use vltava_client::consumer::Chunk;
 use vltava_client::offsets::{EARLIEST, LATEST};
 use vltava_client::{ClientError, Cluster, produce};
@@ -38,7 +37,10 @@ impl Writer<'_> {
     pub(super) async fn apply_limits(&mut self) -> Result<(), Exception> {
         let (due, name) = (self.limits.take_due(), &self.topic.name);
         limits::apply(self.cluster, self.topic, &due).await.map_err(|error| {
-            terse(format!("{name} needs {} for its records: {error}", limits::text(&due)))
+            Exception::plain(format!(
+                "{name} needs {} for its records: {error}",
+                limits::text(&due)
+            ))
         })
     }
 
@@ -65,7 +67,7 @@ impl Writer<'_> {
                 });
                 let written = writing.await?;
                 if written != *first {
-                    return Err(terse(format!(
+                    return Err(Exception::plain(format!(
                         "{at}: a record was written at {written} instead of {first}; does somebody else write to the topic?"
                     )));
                 }
@@ -98,7 +100,9 @@ impl Writer<'_> {
                     (next, reader) = (start, Reader::new(at));
                     continue;
                 }
-                Err(error) => return Err(terse(format!("{at} cannot be read back: {error}"))),
+                Err(error) => {
+                    return Err(Exception::plain(format!("{at} cannot be read back: {error}")));
+                }
             };
             next = fetched.chunk.records(|_, record| {
                 let index = usize::try_from(record.offset - first).ok();
@@ -115,11 +119,11 @@ impl Writer<'_> {
         }
         match other == 0 && (equal == fingerprints.len() || self.topic.is_compacted()) {
             true => Ok(()),
-            false if is_masked => Err(terse(format!(
+            false if is_masked => Err(Exception::plain(format!(
                 "{at} cannot be checked: its records come back masked. Give this user Read on /tags/TAG/{}",
                 at.topic
             ))),
-            false => Err(terse(format!(
+            false => Err(Exception::plain(format!(
                 "{at} does not have the records that were written at the offsets {first} to {}",
                 end - 1
             ))),
@@ -142,15 +146,17 @@ impl Writer<'_> {
 /// The batches in a file of the backup.
 pub(super) async fn load(place: &Place, file: &File, wanted: &Wanted) -> Result<Bytes, Exception> {
     let bytes = place.get(&file.name).await?;
-    let bytes = bytes.ok_or_else(|| terse(format!("{} is missing", file.name)))?;
+    let bytes = bytes.ok_or_else(|| Exception::plain(format!("{} is missing", file.name)))?;
     if bytes.len() as u64 != file.bytes || checksum(&bytes) != file.crc {
-        return Err(terse(format!("{} is damaged: its checksum is wrong", file.name)));
+        return Err(Exception::plain(format!("{} is damaged: its checksum is wrong", file.name)));
     }
     Ok(encrypted::decrypt(file, bytes, wanted.keys.as_ref())?.into())
 }
 
 fn has_lost(at: &TopicPartition) -> Exception {
-    terse(format!("{at} has already lost restored records, by retention or an unclean election"))
+    Exception::plain(format!(
+        "{at} has already lost restored records, by retention or an unclean election"
+    ))
 }
 
 /// The records of a backup file, repacked into new batches for producing.

@@ -11,7 +11,6 @@ use crate::kafka::leader_election::TIMEOUT_MS;
 use crate::kafka::reassign_partitions::{execute, state, throttle};
 use crate::own::command::{Failure, counted, list};
 use crate::own::units;
-use crate::tool::refused;
 use vltava_client::Cluster;
 use vltava_client::admin::partitions::{self, Election, Moving};
 use vltava_client::admin::settings::{self, BROKER, alter_request};
@@ -243,7 +242,7 @@ async fn clear(cluster: &mut Cluster, topics: &BTreeSet<&str>) -> Result<(), Fai
     let mut answer = cluster.ask(&alter_request(throttle::without_lists(topics))).await?;
     // Ignore deleted topics: reassignments take hours, and topics may be deleted meanwhile.
     answer.responses.retain(|one| one.error_code != DELETED.code());
-    Ok(answer.checked().map(drop).map_err(refused)?)
+    Ok(answer.checked().map(drop)?)
 }
 
 /// The bytes that new replicas still lack.

@@ -13,8 +13,9 @@ use crate::own::brokers::look;
 use crate::own::command::{Failure, counted};
 use crate::say;
 use vltava_client::Cluster;
+use vltava_planner::factors::{self, in_rack};
 use vltava_planner::layout::{Assignment, Layout};
-use vltava_protocol::types::{NodeId, OFFSETS_TOPIC, SHARE_TOPIC, TRANSACTION_TOPIC};
+use vltava_protocol::types::{OFFSETS_TOPIC, SHARE_TOPIC, TRANSACTION_TOPIC};
 
 /// The brokers' own topics, with the beginning of the names of their settings.
 const INTERNAL: [(&str, &str); 3] = [
@@ -89,44 +90,11 @@ impl Factors {
         targets
     }
 
-    /// The partitions with too few replicas, with further ones in the emptiest racks and brokers.
+    /// The partitions with too few replicas, with further ones.
     pub(super) fn raised(&self, layout: &Layout) -> Result<Assignment, Failure> {
-        let open = self
-            .brokers
-            .iter()
-            .copied()
-            .filter(|id| layout.serves(*id) && !layout.cordoned.contains(id));
-        let room = |id| layout.room.get(&id).copied().unwrap_or(u64::MAX);
-        let mut open: Vec<_> = open.map(|id| (id, layout.hosted(id).count(), room(id))).collect();
-        let mut targets = Assignment::new();
-        for (place, partition) in &layout.partitions {
-            let Some((factor, _)) = self.topics.get(&place.topic) else { continue };
-            let mut replicas = partition.replicas.clone();
-            while replicas.len() < *factor {
-                let fitting = open
-                    .iter_mut()
-                    .filter(|(id, _, room)| !replicas.contains(id) && *room / 2 > partition.bytes);
-                let best =
-                    fitting.min_by_key(|(id, count, _)| (in_rack(layout, &replicas, *id), *count));
-                let (id, count, room) =
-                    best.filter(|_| partition.leader.is_some()).ok_or_else(|| {
-                        Failure::new(format!(
-                            "{place} needs a leader, and {factor} brokers with room"
-                        ))
-                    })?;
-                (*count, *room) = (*count + 1, *room - partition.bytes);
-                replicas.push(*id);
-                targets.insert(place.clone(), replicas.clone());
-            }
-        }
-        Ok(targets)
+        let factor = |topic: &str| self.topics.get(topic).map(|(factor, _)| *factor);
+        factors::raised(layout, self.brokers.iter().copied(), factor).map_err(Failure::new)
     }
-}
-
-/// The number of replicas in the rack of a broker.
-fn in_rack(layout: &Layout, replicas: &[NodeId], id: NodeId) -> usize {
-    let rack = |id: &NodeId| layout.brokers.get(id).map(|broker| &broker.rack);
-    replicas.iter().filter(|other| rack(other) == rack(&id)).count()
 }
 
 /// Adds and removes replicas.

@@ -52,10 +52,7 @@ struct Run<'a> {
 
 impl From<Refusal> for Failure {
     fn from(refusal: Refusal) -> Self {
-        Self {
-            code: if refusal.status == 0 { UNANSWERED } else { FAILED },
-            why: harmless(&refusal.message),
-        }
+        Self { code: if refusal.status == 0 { UNANSWERED } else { FAILED }, why: refusal.message }
     }
 }
 
@@ -65,7 +62,7 @@ pub(crate) fn run(args: &[String]) -> i32 {
         let outcome = Run { catalog: connect(parsed)?, parsed }.command().await?;
         say(&match parsed.has("json") {
             true => format!("{}\n", outcome.json),
-            false => harmless(&outcome.text),
+            false => outcome.text,
         });
         Ok(outcome.code)
     })
@@ -91,23 +88,9 @@ pub(super) async fn every_version(
     Ok(run.all("/schemas?subjectPrefix=%3A%2A%3A&deleted=true").await?)
 }
 
-/// Makes text from other users safe to print: without the characters that control a terminal.
-fn harmless(text: &str) -> String {
-    text.replace(|letter: char| letter.is_control() && !matches!(letter, '\n' | '\t'), "\u{fffd}")
-}
-
 /// The text of a file, or for `-` of the standard input.
 fn read(path: &str) -> Result<String, Failure> {
-    user_file::read_text(if path == "-" { "/dev/stdin" } else { path }).map_err(|thrown| {
-        let cause = thrown.causes.first().map(|cause| match cause.split_once(": ") {
-            Some((class, _)) if class.ends_with("NoSuchFileException") => {
-                ": there is no such file".to_owned()
-            }
-            Some((_, why)) => format!(": {why}"),
-            None => String::new(),
-        });
-        Failure::new(format!("{}{}", thrown.message, cause.unwrap_or_default()))
-    })
+    Ok(user_file::read_text(if path == "-" { "/dev/stdin" } else { path })?)
 }
 
 /// The number of a version; −1 is the latest.

@@ -4,6 +4,8 @@ use std::fmt::Write as _;
 
 use serde_json::{Value, json};
 
+use vltava_protocol::text::OnOneLine;
+
 /// The most lines of evidence that the text has for one cause.
 const EVIDENCE_MAX: usize = 10;
 /// The most partitions in one line of evidence.
@@ -85,16 +87,16 @@ impl Answer {
     pub(crate) fn text(&self) -> String {
         let mut text = format!("{}\n", self.state);
         for cause in &self.causes {
-            let _ = writeln!(text, "\ncause: {}", cause.what);
+            let _ = writeln!(text, "\ncause: {}", OnOneLine(&cause.what));
             for line in cause.evidence.iter().take(EVIDENCE_MAX) {
-                let _ = writeln!(text, "  seen: {line}");
+                let _ = writeln!(text, "  seen: {}", OnOneLine(line));
             }
             if cause.evidence.len() > EVIDENCE_MAX {
                 let more = cause.evidence.len() - EVIDENCE_MAX;
                 let _ = writeln!(text, "  and {more} more: --json has all");
             }
             for step in &cause.next {
-                let _ = writeln!(text, "  next: {step}");
+                let _ = writeln!(text, "  next: {}", OnOneLine(step));
             }
         }
         text

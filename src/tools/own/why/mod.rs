@@ -25,6 +25,9 @@ use vltava_security::vocabulary::WILDCARD;
 /// The default of `--seconds`: consumers commit every five seconds unless they are told otherwise.
 const SECONDS: i64 = 6;
 
+const QUESTIONS: &str = "ask one of these questions: lag GROUP, group GROUP, isr TOPIC, leader TOPIC-PARTITION, \
+    lso TOPIC-PARTITION, acl PRINCIPAL OPERATION RESOURCE, healer";
+
 /// Runs the command and returns the exit code.
 pub(crate) fn run(args: &[String]) -> i32 {
     command::run(&TOOL, args, why)
@@ -46,7 +49,7 @@ async fn why(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
             ask::acl(cluster, [principal, operation, resource], host, parsed.values("member-of"))
                 .await?
         }
-        _ => return Err(Failure::misread("unknown question: see --help")),
+        _ => return Err(Failure::misread(QUESTIONS)),
     };
     let answer = with_server(answer, parsed);
     say(&match parsed.has("json") {

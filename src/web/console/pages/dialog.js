@@ -26,8 +26,14 @@ export function ask({ title, text, fields = [], submit, danger, run }) {
   const message = h("div");
   const button = h("button", { class: danger ? "danger" : "main" }, submit);
   const cancel = h("button", { type: "button", onclick: () => dialog.close() }, "Cancel");
-  const labels = controls.map(([field, input]) =>
-    h("label", {}, field.label, input, field.hint && h("small", {}, field.hint)));
+  const texts = () => Object.fromEntries(controls.map(([field, input]) => [field.name, input.value]));
+  const labels = controls.flatMap(([{ label, hint, sample }, input]) => [
+    h("label", {}, label, input, hint && h("small", {}, hint)),
+    sample && h("button", {
+      type: "button",
+      onclick: () => sample(texts()).then((text) => (input.value = text), (error) => message.replaceChildren(fault(error))),
+    }, "Fill in a sample"),
+  ]);
   const form = h("form", { onsubmit: send }, h("h2", {}, title), text && h("p", {}, text),
     h("div", { class: "fields" }, labels), message, h("div", { class: "bar" }, cancel, button));
   /** @type {HTMLDialogElement} */
@@ -39,8 +45,7 @@ export function ask({ title, text, fields = [], submit, danger, run }) {
     event.preventDefault();
     button.disabled = true;
     try {
-      const values = Object.fromEntries(controls.map(([field, input]) => [field.name, input.value]));
-      const more = await run(values);
+      const more = await run(texts());
       if (more instanceof Node) {
         message.replaceChildren(more);
       } else {

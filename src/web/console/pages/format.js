@@ -75,6 +75,22 @@ export function duration(ms) {
 }
 
 /**
+ * The value of a setting in the unit that a person would choose; empty if its name has no unit, or it is small.
+ * @param {string} name
+ * @param {Maybe<string>} value
+ */
+export function inUnits(name, value) {
+  const isTime = name.endsWith(".ms");
+  if (!isTime && !name.includes(".bytes") || !/^-?\d+$/.test(value ?? "")) return "";
+  if (value === "9223372036854775807" || value === "-1" && name.includes("retention")) return "no limit";
+  if (Number(value) < (isTime ? 1000 : 1024)) return "";
+  if (!isTime) return bytes(Number(value));
+  const [size, unit] = /** @type {[number, string]} */ (
+    [[864e5, "day"], [36e5, "hour"], [6e4, "minute"], [1e3, "second"]].find(([size]) => Number(value) >= Number(size)));
+  return count(Number(value) / size, unit);
+}
+
+/**
  * A time in this browser's zone. A timestamp that is no such time, such as one in nanoseconds, stays a number.
  * @param {Maybe<Long>} ms
  */

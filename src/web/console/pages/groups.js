@@ -2,6 +2,7 @@
 
 import { call } from "./api.js";
 import { chart } from "./chart.js";
+import { details, keepFresh } from "./details.js";
 import { ask } from "./dialog.js";
 import { every, h, later, link, note, panel, to } from "./dom.js";
 import { number } from "./format.js";
@@ -26,13 +27,16 @@ function state(text, lag) {
 
 /** @param {AbortSignal} signal */
 async function list(signal) {
-  const { groups } = await call("groups");
+  let { groups } = await call("groups");
+  const more = details("group-details", () => shown.update(groups));
   /** @param {Group} group */
   const lag = (group) => samples.latest(`lag:${group.group}`);
   /** @type {Column<Group>[]} */
   const columns = [
     { title: "Group", value: (group) => group.group, show: (group) => link(group.group, "groups", group.group) },
     { title: "State", value: (group) => group.state, show: (group) => state(group.state, lag(group)) },
+    { title: "Members", show: (group) => number(more.of(group.group)?.members), number: true },
+    { title: "Topics", value: (group) => samples.topicsOf(group.group).join(", "), show: (group) => topicLinks(samples.topicsOf(group.group)) },
     { title: "Protocol", value: (group) => group.type },
     { title: "Coordinator", value: (group) => group.coordinator, number: true },
     { title: "Lag", value: lag, show: (group) => number(lag(group)), number: true },
@@ -40,7 +44,18 @@ async function list(signal) {
   ];
   const shown = table({ label: "groups", columns, rows: groups, empty: "There are no groups that you may see." });
   samples.watch(signal, () => shown.update(groups));
-  return shown;
+  const notice = keepFresh(signal, async () => {
+    ({ groups } = await call("groups"));
+    more.expire();
+    shown.update(groups);
+  });
+  return [notice, shown];
+}
+
+/** @param {string[]} names */
+function topicLinks(names) {
+  const first = names.slice(0, 3).flatMap((name, at) => [at > 0 && ", ", link(name, "topics", name)]);
+  return [...first, names.length > 3 && ` and ${number(names.length - 3)} more`];
 }
 
 /** @param {ResetPlan} answer */

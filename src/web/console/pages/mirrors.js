@@ -2,7 +2,7 @@
 
 import { call } from "./api.js";
 import { ask } from "./dialog.js";
-import { h, later, link, note, panel } from "./dom.js";
+import { every, h, later, link, note, panel } from "./dom.js";
 import { duration, number, time } from "./format.js";
 import { table } from "./table.js";
 
@@ -141,10 +141,15 @@ async function list(again) {
   return h("div", {}, mirrors.map((one) => mirror(one, again)));
 }
 
-/** @param {HTMLElement} main */
-export async function show(main) {
+/**
+ * @param {HTMLElement} main
+ * @param {string[]} _path
+ * @param {AbortSignal} signal
+ */
+export async function show(main, _path, signal) {
   /** @type {Later} */
   const place = later(() => list(() => place.again()));
+  every(10_000, signal, place.refresh);
   main.append(h("h1", {}, "Mirrors"), place);
   return place.ready;
 }

@@ -25,6 +25,8 @@ let series = new Map();
 const past = new Map();
 /** @type {Counters["gaps"]} */
 let latestGaps = {};
+/** @type {Counters["groups"]} */
+let latestLags = {};
 /** @type {Set<Action>} */
 const watchers = new Set();
 /**
@@ -50,7 +52,7 @@ function sum(values) {
  * @param {Counters} counters
  */
 function add(at, { topics, groups, gaps }) {
-  latestGaps = gaps;
+  [latestGaps, latestLags] = [gaps, groups];
   /** @type {[string, number | null][]} */
   const lags = Object.entries(groups).filter(([, lags]) => Object.keys(lags).length > 0)
     .map(([group, lags]) => [`lag:${group}`, sum(lags)]);
@@ -97,7 +99,7 @@ export function start() {
 
 /** Forgets everything: another user may see other things. */
 export function stop() {
-  [current, times, series, latestGaps] = [null, [], new Map(), {}];
+  [current, times, series, latestGaps, latestLags] = [null, [], new Map(), {}, {}];
   past.clear();
 }
 
@@ -162,4 +164,12 @@ export function gapsOf(group) {
  */
 export function latest(name) {
   return series.get(name)?.at(-1) ?? undefined;
+}
+
+/**
+ * The topics in which a group has committed, by the latest sample.
+ * @param {string} group
+ */
+export function topicsOf(group) {
+  return Object.hasOwn(latestLags, group) ? Object.keys(latestLags[group]) : [];
 }

@@ -56,7 +56,7 @@ function formats(part, schemas, mustChoose) {
     const message = (chosen?.type === "PROTOBUF" && values[`${part}Message`].trim()) || null;
     return chosen ? { schema: { subject: chosen.subject, version: chosen.version, message } } : "text";
   };
-  return { fields, encoding };
+  return { fields, encoding, hasSchemas: named.size > 0 };
 }
 
 /**
@@ -75,12 +75,18 @@ export async function send(topic, partitions, records) {
     return formats(part, schemas, !hasOwn && (schemas.length > 1 || hasUnknown));
   };
   const [keys, values] = await Promise.all([formatsOf("key"), formatsOf("value")]);
+  /** @param {Texts} typed */
+  const sample = async (typed) => {
+    const encoding = values.encoding(typed);
+    if (encoding === "text") throw new Error("Choose a schema as the format of the value.");
+    return (await call("message-sample", encoding.schema)).text;
+  };
   const fields = [
     { name: "partition", label: "Partition", options: ["by the key", ...partitions.map(String)] },
     ...keys.fields,
     { name: "key", label: "Key", hint: "Empty: no key" },
     ...values.fields,
-    { name: "value", label: "Value", type: "long", rows: 5 },
+    { name: "value", label: "Value", type: "long", rows: 5, sample: values.hasSchemas ? sample : undefined },
     { name: "headers", label: "Headers", type: "long", rows: 2, hint: "One a line, such as trace=42" },
   ];
   /** @param {Texts} typed */

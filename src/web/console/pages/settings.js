@@ -3,6 +3,7 @@
 import { call } from "./api.js";
 import { ask } from "./dialog.js";
 import { h, note } from "./dom.js";
+import { inUnits } from "./format.js";
 import { table } from "./table.js";
 
 /**
@@ -61,7 +62,8 @@ export async function settings(type, name) {
   /** @type {Column<Config>[]} */
   const columns = [
     { title: "Setting", value: (config) => config.name, show: (config) => h("span", { title: config.documentation }, config.name) },
-    { title: "Value", value, show: (config) => h(isOwn(config) ? "strong" : "span", { class: "mono" }, value(config)) },
+    { title: "Value", value, show: (config) => [h(isOwn(config) ? "strong" : "span", { class: "mono" }, value(config)),
+      " ", h("span", { class: "faint" }, inUnits(config.name, config.value))] },
     { title: "From", value: (config) => SOURCES[config.configSource] ?? "–" },
     { title: "", show: (config) => actions(config) || "" },
   ];

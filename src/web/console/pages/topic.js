@@ -4,7 +4,7 @@ import { call } from "./api.js";
 import { chart } from "./chart.js";
 import { ask } from "./dialog.js";
 import { every, h, later, link, note, panel, tabs, to } from "./dom.js";
-import { count, difference, number } from "./format.js";
+import { count, difference, duration, inUnits, number } from "./format.js";
 import { gapsColumn } from "./lag.js";
 import { messages } from "./messages.js";
 import * as samples from "./samples.js";
@@ -12,6 +12,46 @@ import { settings } from "./settings.js";
 import { table } from "./table.js";
 
 const TABS = [["messages", "Messages"], ["partitions", "Partitions"], ["consumers", "Consumers"], ["settings", "Settings"], ["masks", "Masks"]];
+
+/** @param {string} name */
+async function summary(name) {
+  const found = (await call("topic-details", { names: [name] }))[name];
+  const settings = found?.settings ?? {};
+  const policy = settings["cleanup.policy"];
+  const limits = ["retention.ms", "retention.bytes"].filter((key) => Number(settings[key]) >= 0)
+    .map((key) => inUnits(key, settings[key]) || `${key}=${settings[key]}`);
+  const parts = [
+    (found?.records ?? null) !== null && `Up to ${count(Number(found.records), "record")}`,
+    policy && `cleanup policy ${policy}`,
+    policy?.includes("delete") && `retention ${limits.join(" or ") || "without a limit"}`,
+  ];
+  return h("p", { class: "faint" }, parts.filter(Boolean).join(" · "));
+}
+
+/** The sentence that tells whether a deletion can be taken back. */
+async function wayBack() {
+  const { windowMs } = await call("undo-window");
+  if (windowMs === null) return "Only if undo.window.ms is set can this be undone.";
+  return windowMs > 0
+    ? `The page Undo can take this back for ${duration(Number(windowMs))}, unless the topic is tiered, diskless or mirrored.`
+    : "Undo is off in this cluster, so this cannot be taken back.";
+}
+
+/**
+ * Asks for the name of the topic before `work` destroys something.
+ * @param {string} name
+ * @param {{ title: string, text: string, submit: string }} question
+ * @param {() => Promise<unknown>} work
+ */
+async function confirmed(name, question, work) {
+  const fields = [{ name: "topic", label: "Type the name of the topic", required: true }];
+  /** @param {Texts} values */
+  const run = ({ topic }) => {
+    if (topic.trim() !== name) throw new Error(`This is not ${name}.`);
+    return work();
+  };
+  return ask({ ...question, text: `${question.text} ${await wayBack()}`, fields, danger: true, run });
+}
 
 /** @param {string} name */
 async function partitions(name) {
@@ -85,14 +125,9 @@ async function empty(name) {
   const records = partitions.reduce((sum, one) => sum + Number(difference(one.end, one.begin)), 0);
   const ends = partitions.sort((a, b) => a.partition - b.partition).map((one) => one.end);
   const text = `All that ${name} has now is deleted: up to ${count(records, "record")} in ${count(ends.length, "partition")}, `
-    + "also those that groups have not read. Its settings and later records stay. Only if undo.window.ms is set can this be undone.";
-  const fields = [{ name: "topic", label: "Type the name of the topic", required: true }];
-  /** @param {Texts} values */
-  const run = ({ topic }) => {
-    if (topic.trim() !== name) throw new Error(`This is not ${name}.`);
-    return call("topic-empty", { topic: name, id, ends });
-  };
-  if (!await ask({ title: "Empty the topic", text, fields, submit: "Empty", danger: true, run })) return;
+    + "also those that groups have not read. Its settings and later records stay.";
+  const question = { title: "Empty the topic", text, submit: "Empty" };
+  if (!await confirmed(name, question, () => call("topic-empty", { topic: name, id, ends }))) return;
   note(`${name} is emptied.`);
   // Shows the page again.
   window.dispatchEvent(new Event("hashchange"));
@@ -100,9 +135,8 @@ async function empty(name) {
 
 /** @param {string} name */
 async function remove(name) {
-  const text = `${name} and all of its records are deleted. Only if undo.window.ms is set can this be undone.`;
-  const run = () => call("topic-delete", { topic: name });
-  if (!await ask({ title: "Delete the topic", text, submit: "Delete", danger: true, run })) return;
+  const question = { title: "Delete the topic", text: `${name} and all of its records are deleted.`, submit: "Delete" };
+  if (!await confirmed(name, question, () => call("topic-delete", { topic: name }))) return;
   note(`${name} is deleted.`);
   location.hash = to("topics");
 }
@@ -112,12 +146,15 @@ async function remove(name) {
  * @param {string[]} path
  * @param {AbortSignal} signal
  */
-export async function show(main, [name, tab = "messages"], signal) {
+export async function show(main, [name, asked], signal) {
+  const tab = TABS.some(([known]) => known === asked) ? asked : "messages";
+  const about = later(() => summary(name).catch(() => ""), "");
+  every(10_000, signal, about.refresh);
   const buttons = h("div", { class: "bar" },
     h("button", { onclick: () => extend(name) }, "Add partitions"),
     h("button", { class: "danger", onclick: () => empty(name).catch((error) => note(error.message)) }, "Empty"),
-    h("button", { class: "danger", onclick: () => remove(name) }, "Delete"));
-  main.append(h("h1", {}, name), buttons, tabs(TABS, tab, "topics", name));
+    h("button", { class: "danger", onclick: () => remove(name).catch((error) => note(error.message)) }, "Delete"));
+  main.append(h("h1", {}, name), about, buttons, tabs(TABS, tab, "topics", name));
   /** @type {Record<string, (name: string) => Promise<Child>>} */
   const parts = { messages: () => messages(name, signal), settings: () => settings("topic", name), partitions, consumers, masks };
   const place = later(() => parts[tab](name));

@@ -1,6 +1,7 @@
 // All topics, and new ones.
 
 import { call } from "./api.js";
+import { details, keepFresh } from "./details.js";
 import { ask } from "./dialog.js";
 import { h, later, link, note, to } from "./dom.js";
 import { bytes, number } from "./format.js";
@@ -36,13 +37,14 @@ async function create() {
 /** @param {Topic} topic */
 function state(topic) {
   if (topic.leaderless > 0) return h("span", { class: "tag bad" }, `${topic.leaderless} without leader`);
-  if (topic.lagging > 0) return h("span", { class: "tag warn" }, `${topic.lagging} lagging`);
+  if (topic.lagging > 0) return h("span", { class: "tag warn" }, `${topic.lagging} under-replicated`);
   return h("span", { class: "good" }, "healthy");
 }
 
 /** @param {AbortSignal} signal */
 async function list(signal) {
-  const { topics } = await call("topics");
+  let { topics } = await call("topics");
+  const more = details("topic-details", () => shown.update(rows()));
   /** @type {Map<string, Long>} */
   let sizes = new Map();
   const hide = h("input", {
@@ -52,7 +54,7 @@ async function list(signal) {
       shown.update(rows());
     },
   });
-  const rows = () => topics.filter((topic) => !(hide.checked && topic.internal));
+  const rows = () => topics.filter((topic) => !(hide.checked && (topic.internal || topic.name === "_schemas")));
   /** @param {Topic} topic */
   const rate = (topic) => samples.rates(`topic:${topic.name}`).at(-1)?.[1];
   /** @type {Column<Topic>[]} */
@@ -61,6 +63,8 @@ async function list(signal) {
     { title: "Partitions", value: (topic) => topic.partitions, number: true },
     { title: "Replicas", value: (topic) => topic.replicas, number: true },
     { title: "State", value: (topic) => topic.leaderless * 1e6 + topic.lagging, show: state },
+    { title: "Cleanup", show: (topic) => more.of(topic.name)?.settings?.["cleanup.policy"] ?? "–" },
+    { title: "Records", show: (topic) => number(more.of(topic.name)?.records), number: true },
     { title: "Size", value: (topic) => sizes.get(topic.name), show: (topic) => bytes(sizes.get(topic.name)), number: true },
     { title: "Records/s", value: rate, show: (topic) => number(rate(topic)), number: true },
   ];
@@ -70,16 +74,23 @@ async function list(signal) {
   ];
   const shown = table({ label: "topics", columns, rows: rows(), tools, empty: "There are no topics that you may see." });
   // The list does not wait for the disks.
-  call("disks").then((disks) => {
+  const measure = () => call("disks").then((disks) => {
     sizes = new Map(Object.entries(disks.topics));
     shown.update(rows());
   }).catch(() => {});
+  measure();
   let isFirst = true;
   samples.watch(signal, () => {
     if (!isFirst) shown.update(rows());
     isFirst = false;
   });
-  return shown;
+  const notice = keepFresh(signal, async () => {
+    ({ topics } = await call("topics"));
+    more.expire();
+    shown.update(rows());
+    await measure();
+  });
+  return [notice, shown];
 }
 
 /**

@@ -2,7 +2,7 @@
 
 import { call } from "./api.js";
 import { ask } from "./dialog.js";
-import { h, later, link, note, panel } from "./dom.js";
+import { every, h, later, link, note, panel } from "./dom.js";
 import { duration, time } from "./format.js";
 import { table } from "./table.js";
 
@@ -40,10 +40,15 @@ async function list(again) {
   return table({ label: "transactions", columns, rows: open, sort: 2, empty: "No transaction is open." });
 }
 
-/** @param {HTMLElement} main */
-export async function show(main) {
+/**
+ * @param {HTMLElement} main
+ * @param {string[]} _path
+ * @param {AbortSignal} signal
+ */
+export async function show(main, _path, signal) {
   /** @type {Later} */
   const place = later(() => list(() => place.again()));
+  every(10_000, signal, place.refresh);
   const text = "A transaction hangs when no coordinator will end it. Consumers of committed records wait for it.";
   main.append(h("h1", {}, "Transactions"), panel("", h("p", { class: "faint" }, text), place));
   return place.ready;

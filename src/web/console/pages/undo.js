@@ -2,7 +2,7 @@
 
 import { call } from "./api.js";
 import { ask } from "./dialog.js";
-import { h, later, note, panel } from "./dom.js";
+import { every, h, later, note, panel } from "./dom.js";
 import { duration, time } from "./format.js";
 import { table } from "./table.js";
 
@@ -50,10 +50,15 @@ async function list(again) {
     table({ label: "acts", columns, rows: acts, sort: 0, empty: "There is nothing to undo." }));
 }
 
-/** @param {HTMLElement} main */
-export async function show(main) {
+/**
+ * @param {HTMLElement} main
+ * @param {string[]} _path
+ * @param {AbortSignal} signal
+ */
+export async function show(main, _path, signal) {
   /** @type {Later} */
   const place = later(() => list(() => place.again()));
+  every(10_000, signal, place.refresh);
   main.append(h("h1", {}, "Undo"), panel("", place));
   return place.ready;
 }

@@ -5,8 +5,6 @@ use std::collections::BTreeMap;
 use regex::{Regex, RegexBuilder};
 use serde_json::value::RawValue;
 
-use super::fault::Fault;
-
 /// The longest path, and the longest value.
 const TEXT_BYTES_MAX: usize = 1_000;
 /// How many objects and lists deep a field is looked for. Each level reads its text again.
@@ -14,7 +12,7 @@ const DEPTH_MAX: usize = 16;
 
 /// A condition on one field.
 #[derive(Clone)]
-pub(super) struct Field {
+pub struct Field {
     /// Names with dots between them. Lists on the way count with each of their elements.
     path: String,
     /// None if any value but null will do.
@@ -23,10 +21,10 @@ pub(super) struct Field {
 
 impl Field {
     /// `value` is the field's whole text, in upper or lower case; `*` in it stands for any text.
-    pub(super) fn new(path: &str, value: &str) -> Result<Self, Fault> {
+    pub fn new(path: &str, value: &str) -> Result<Self, String> {
         if path.len().max(value.len()) > TEXT_BYTES_MAX {
             let why = format!("A field's name and its value have at most {TEXT_BYTES_MAX} bytes.");
-            return Err(Fault::too_large(why));
+            return Err(why);
         }
         let parts: Vec<String> = value.split('*').map(regex::escape).collect();
         let pattern = format!("(?s)^{}$", parts.join(".*"));
@@ -34,12 +32,12 @@ impl Field {
         let value = (!value.is_empty()).then(pattern).transpose();
         Ok(Self {
             path: path.strip_prefix("$.").unwrap_or(path).to_owned(),
-            value: value.map_err(|error| Fault::wrong(error.to_string()))?,
+            value: value.map_err(|error| error.to_string())?,
         })
     }
 
     /// Whether these bytes are JSON that has the field with its value.
-    pub(super) fn is_in(&self, json: &[u8]) -> bool {
+    pub fn is_in(&self, json: &[u8]) -> bool {
         serde_json::from_slice::<&RawValue>(json)
             .is_ok_and(|json| self.is_at(json.get(), Some(&self.path), DEPTH_MAX))
     }

@@ -1,0 +1,152 @@
+//! Text between programs and people: names that clients have chosen, words that people have mistyped, and amounts.
+
+use std::borrow::Cow;
+use std::fmt::{self, Write};
+
+use crate::types::Millis;
+
+/// The units of time, in milliseconds.
+const SPANS: [(&str, i64); 7] = [
+    ("ms", 1),
+    ("s", 1_000),
+    ("m", 60_000),
+    ("min", 60_000),
+    ("h", 3_600_000),
+    ("d", 86_400_000),
+    ("w", 604_800_000),
+];
+/// The units of size, in bytes and in lower case.
+const SIZES: [(&str, i64); 9] = [
+    ("b", 1),
+    ("kb", 1_000),
+    ("mb", 1_000_000),
+    ("gb", 1_000_000_000),
+    ("tb", 1_000_000_000_000),
+    ("kib", 1 << 10),
+    ("mib", 1 << 20),
+    ("gib", 1 << 30),
+    ("tib", 1 << 40),
+];
+
+/// Prints a name that a client chose on one line. Control characters are escaped, so that no name can forge a line.
+#[derive(Clone, Copy, Debug)]
+pub struct OnOneLine<'a>(pub &'a str);
+
+impl fmt::Display for OnOneLine<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.chars().try_for_each(|c| match c.is_control() {
+            true => write!(f, "{}", c.escape_default()),
+            false => f.write_char(c),
+        })
+    }
+}
+
+/// Escapes the characters that control a terminal, but not line ends and tabs. JSON keeps its meaning.
+pub fn for_terminal(text: &str) -> Cow<'_, str> {
+    let controls = |letter: char| letter.is_control() && !matches!(letter, '\n' | '\t');
+    if !text.contains(controls) {
+        return text.into();
+    }
+    let shown = |letter: char| match controls(letter) {
+        true => format!("\\u{:04x}", u32::from(letter)),
+        false => letter.to_string(),
+    };
+    text.chars().map(shown).collect()
+}
+
+/// The Levenshtein distance between two names; 99 if it is certain to be large.
+pub fn distance(left: &str, right: &str) -> usize {
+    if left.len().abs_diff(right.len()) > 3 {
+        return 99;
+    }
+    let right: Vec<char> = right.chars().collect();
+    let mut row: Vec<usize> = (0..=right.len()).collect();
+    for (at, letter) in left.chars().enumerate() {
+        let mut diagonal = at;
+        let mut before = at + 1;
+        for (cell, other) in row.iter_mut().skip(1).zip(&right) {
+            let substituted = diagonal + usize::from(letter != *other);
+            diagonal = *cell;
+            *cell = substituted.min(*cell + 1).min(before + 1);
+            before = *cell;
+        }
+        if let Some(first) = row.first_mut() {
+            *first = at + 1;
+        }
+    }
+    row.last().copied().unwrap_or(99)
+}
+
+/// ` Did you mean WORD?` with the known word that `typed` most likely stands for; empty if none is near. A word that
+/// begins or ends with `typed` is near too.
+pub fn did_you_mean<'a>(typed: &str, known: impl IntoIterator<Item = &'a str>) -> String {
+    let typed = typed.to_lowercase();
+    let bare = typed.trim_start_matches('-');
+    let most = (bare.len() / 2).min(3);
+    let rank = |word: &str| {
+        let word = word.to_lowercase();
+        let is_part = bare.len() > 3 && (word.starts_with(&typed) || word.ends_with(bare));
+        let away = distance(&typed, &word);
+        // A whole part of a word is likelier than a word with three other letters.
+        (is_part || away <= most).then_some(if is_part { away.min(2) } else { away })
+    };
+    let nearest = known.into_iter().filter_map(|word| Some((rank(word)?, word))).min();
+    nearest.map(|(_, word)| format!(" Did you mean {word}?")).unwrap_or_default()
+}
+
+/// The milliseconds of a span of time with its unit, such as `15m` or `7d`.
+pub fn parse_span(text: &str) -> Option<Millis> {
+    with_unit(text, &SPANS)
+}
+
+/// The bytes of a size with its unit, such as `50MB` or `1GiB`.
+pub fn parse_size(text: &str) -> Option<i64> {
+    with_unit(&text.to_lowercase(), &SIZES)
+}
+
+fn with_unit(text: &str, units: &[(&str, i64)]) -> Option<i64> {
+    let text = text.trim();
+    let (count, unit) = text.split_at(text.find(|letter: char| !letter.is_ascii_digit())?);
+    let (_, factor) = units.iter().find(|(name, _)| *name == unit.trim_start())?;
+    count.parse::<i64>().ok()?.checked_mul(*factor)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn control_characters_are_escaped() {
+        assert_eq!(OnOneLine("g\u{1b}[2J\né").to_string(), "g\\u{1b}[2J\\né");
+        assert_eq!(for_terminal("g\u{1b}[2J\r\u{9b}é\t\n"), "g\\u001b[2J\\u000d\\u009bé\t\n");
+    }
+
+    #[test]
+    fn only_a_near_word_is_suggested() {
+        let known = ["--list", "--topic", "--bootstrap-server", "--to-latest"];
+        for (typed, meant) in [
+            ("--lsit", "--list"),
+            ("--topics", "--topic"),
+            ("--bootstrap", "--bootstrap-server"),
+            ("--latest", "--to-latest"),
+        ] {
+            assert_eq!(did_you_mean(typed, known), format!(" Did you mean {meant}?"));
+        }
+        assert_eq!(did_you_mean("--all", known), "");
+    }
+
+    #[test]
+    fn amounts_need_a_whole_number_and_a_unit() {
+        assert_eq!(
+            ["7d", "15 min", "250ms"].map(parse_span),
+            [604_800_000, 900_000, 250].map(Some)
+        );
+        assert_eq!(
+            ["50MB", "1 GiB", "2kb"].map(parse_size),
+            [50_000_000, 1 << 30, 2_000].map(Some)
+        );
+        for text in ["", "7", "d", "-1h", "1.5h", "1M", "9999999999999999d", "7 days"] {
+            assert_eq!((parse_span(text), parse_size(text)), (None, None), "{text}");
+        }
+    }
+}

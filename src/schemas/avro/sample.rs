@@ -1,0 +1,59 @@
+//! A sample record. It is made as bytes and then decoded, so that unions and logical types get their usual JSON.
+
+use serde_json::Value;
+
+use super::logical::Logical;
+use super::{AvroSchema, Id, Kind, Primitive};
+use crate::sample::Budget;
+
+const NIL_UUID: &str = "00000000-0000-0000-0000-000000000000";
+const FIXED_BYTES_MAX: usize = 1_024;
+
+impl AvroSchema {
+    pub(crate) fn sample(&self) -> Option<Value> {
+        let mut bytes = Vec::new();
+        self.write_sample(self.root, 0, &Budget::default(), &mut bytes)?;
+        self.decode_readable(&bytes).ok()
+    }
+
+    /// Avro writes a small number as one byte with twice its value.
+    fn write_sample(&self, id: Id, depth: usize, budget: &Budget, out: &mut Vec<u8>) -> Option<()> {
+        let is_full = budget.spend(depth)?;
+        let inner = |id: &Id, out: &mut Vec<u8>| self.write_sample(*id, depth + 1, budget, out);
+        let zeros = match (&self.types[id].kind, self.types[id].logical) {
+            (Kind::Primitive(Primitive::String), Some(Logical::Uuid)) => {
+                out.push(2 * NIL_UUID.len() as u8);
+                out.extend(NIL_UUID.bytes());
+                0
+            }
+            (Kind::Primitive(Primitive::Bytes), Some(Logical::Decimal { .. })) => {
+                out.push(2);
+                1
+            }
+            (Kind::Primitive(Primitive::Null), _) => 0,
+            (Kind::Primitive(Primitive::Float), _) => 4,
+            (Kind::Primitive(Primitive::Double), _) => 8,
+            (Kind::Fixed(size), _) => Some(*size).filter(|size| *size <= FIXED_BYTES_MAX)?,
+            (Kind::Record(record), _) => {
+                return record.fields.iter().try_for_each(|field| inner(&field.id, out));
+            }
+            (Kind::Union(branches), _) => {
+                let fits = |id: &Id| self.types[*id].is(Primitive::Null) != is_full;
+                let at = branches.iter().take(64).position(fits).unwrap_or(0);
+                out.push(2 * at as u8);
+                return inner(branches.get(at)?, out);
+            }
+            (Kind::Array(item), _) if is_full => {
+                out.push(2);
+                inner(item, out).map(|()| 1)?
+            }
+            (Kind::Map(value), _) if is_full => {
+                out.extend(b"\x02\x06key");
+                inner(value, out).map(|()| 1)?
+            }
+            _ => 1,
+        };
+        out.resize(out.len() + zeros, 0);
+        Some(())
+    }
+}

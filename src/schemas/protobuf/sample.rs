@@ -1,0 +1,49 @@
+//! A sample of a message, with the first field of each oneof.
+
+use std::collections::BTreeSet;
+
+use serde_json::{Map, Value, json};
+
+use super::names::{Kind, Scope};
+use super::table::Special;
+use super::tree::Scalar;
+use crate::sample::Budget;
+
+pub(super) fn message(scope: Scope<'_>, depth: usize, budget: &Budget) -> Option<Value> {
+    let (table, is_full) = (scope.table(), budget.spend(depth)?);
+    let (mut fields, mut oneofs) = (Map::new(), BTreeSet::new());
+    for (at, column) in table.columns.iter().enumerate() {
+        let is_wanted = is_full && column.oneof.is_none_or(|oneof| oneofs.insert(oneof));
+        if !is_wanted && !table.required.contains(&at) {
+            continue;
+        }
+        let one = match column.kind {
+            Kind::Scalar(kind) => scalar(kind),
+            Kind::Enum(id) => json!(scope.at(id).enumeration()?.constants.first()?.name),
+            Kind::Message(id) => match scope.at(id).table().special {
+                None => message(scope.at(id), depth + 1, budget)?,
+                Some(Special::Timestamp) => json!("1970-01-01T00:00:00Z"),
+                Some(Special::Duration) => json!("0s"),
+                Some(_) => Value::Null,
+            },
+            Kind::Unknown => Value::Null,
+        };
+        let value = match column.key {
+            _ if one.is_null() => one,
+            Some(Scalar::String) => json!({"key": one}),
+            Some(key) => json!({scalar(key).to_string(): one}),
+            None if column.is_repeated => json!([one]),
+            None => one,
+        };
+        fields.insert(column.json_name.clone(), value);
+    }
+    Some(fields.into())
+}
+
+fn scalar(kind: Scalar) -> Value {
+    match kind {
+        Scalar::Bool => json!(false),
+        Scalar::String | Scalar::Bytes => json!(""),
+        _ => json!(0),
+    }
+}

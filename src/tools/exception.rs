@@ -1,0 +1,140 @@
+//! The error of a tool. One from a broker has the name that Kafka's tools print for it, because scripts look for that.
+
+use std::fmt;
+
+use crate::output::{complain, note_failure};
+use vltava_client::ClientError;
+use vltava_protocol::error::ErrorCode;
+
+/// The reason why a tool fails.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Exception {
+    /// The Java class of a broker's error, package included; empty for others.
+    pub(crate) class: String,
+    /// The cause, for people.
+    pub message: String,
+}
+
+impl Exception {
+    /// An error of the tool itself.
+    pub(crate) fn plain(message: impl Into<String>) -> Self {
+        Self::new("", message)
+    }
+
+    /// An error that has a class in Kafka's clients.
+    pub(crate) fn new(class: &str, message: impl Into<String>) -> Self {
+        Self { class: class.to_owned(), message: message.into() }
+    }
+
+    /// The error for a text that should be a number.
+    pub(crate) fn not_a_number(text: &str) -> Self {
+        Self::plain(format!("'{text}' is not a whole number."))
+    }
+
+    /// Prints the error and the next step on standard error. Returns the exit code, which the tool gets even if it goes
+    /// on.
+    pub(crate) fn report(&self) -> i32 {
+        let next = ADVICE.iter().find(|(code, _)| exception_class(*code) == self.class);
+        complain(&format!("{self}\n{}", next.map(|(_, it)| format!("{it}\n")).unwrap_or_default()));
+        note_failure();
+        1
+    }
+}
+
+impl fmt::Display for Exception {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let joint = if self.class.is_empty() || self.message.is_empty() { "" } else { ": " };
+        write!(f, "{}{joint}{}", self.class, self.message)
+    }
+}
+
+const WHY_ACL: &str =
+    "An administrator can find the missing ACL with 'vltava why acl PRINCIPAL OPERATION RESOURCE'.";
+
+/// The next step after the errors that people meet most.
+const ADVICE: [(ErrorCode, &str); 10] = [
+    (ErrorCode::TopicAuthorizationFailed, WHY_ACL),
+    (ErrorCode::GroupAuthorizationFailed, WHY_ACL),
+    (ErrorCode::ClusterAuthorizationFailed, WHY_ACL),
+    (ErrorCode::UnknownTopicOrPartition, "'vltava topics --list' shows the topics."),
+    (ErrorCode::GroupIdNotFound, "'vltava groups --list' shows the groups."),
+    (ErrorCode::TopicAlreadyExists, "With --if-not-exists, 'vltava topics --create' accepts that."),
+    (
+        ErrorCode::InvalidReplicationFactor,
+        "Give a lower --replication-factor, or start more brokers. 'vltava cluster status' counts them.",
+    ),
+    (
+        ErrorCode::MessageTooLarge,
+        "The limits are max.request.size of the producer, and max.message.bytes of the topic.",
+    ),
+    (
+        ErrorCode::NotEnoughReplicas,
+        "Fewer replicas are in sync than min.insync.replicas. 'vltava why isr TOPIC' tells why.",
+    ),
+    (
+        ErrorCode::SecurityDisabled,
+        "ACLs need authorizer.class.name on all nodes. 'vltava dev --secure' starts a node that has it.",
+    ),
+];
+
+/// The class of Java's exception for an error code.
+pub(crate) fn exception_class(code: ErrorCode) -> String {
+    let name = match code {
+        ErrorCode::UnknownServerError => "UnknownServer",
+        ErrorCode::CorruptMessage => "CorruptRecord",
+        ErrorCode::RequestTimedOut => "Timeout",
+        ErrorCode::MessageTooLarge => "RecordTooLarge",
+        ErrorCode::StaleControllerEpoch => "ControllerMoved",
+        ErrorCode::NetworkException => "Network",
+        ErrorCode::InvalidTopicException => "InvalidTopic",
+        ErrorCode::RecordListTooLarge => "RecordBatchTooLarge",
+        ErrorCode::TopicAuthorizationFailed => "TopicAuthorization",
+        ErrorCode::GroupAuthorizationFailed => "GroupAuthorization",
+        ErrorCode::ClusterAuthorizationFailed => "ClusterAuthorization",
+        ErrorCode::TopicAlreadyExists => "TopicExists",
+        ErrorCode::InvalidConfig => "InvalidConfiguration",
+        ErrorCode::OutOfOrderSequenceNumber => "OutOfOrderSequence",
+        ErrorCode::DuplicateSequenceNumber => "DuplicateSequence",
+        ErrorCode::InvalidProducerIdMapping => "InvalidPidMapping",
+        ErrorCode::InvalidTransactionTimeout => "InvalidTxnTimeout",
+        ErrorCode::TransactionalIdAuthorizationFailed => "TransactionalIdAuthorization",
+        ErrorCode::KafkaStorageError => "KafkaStorage",
+        ErrorCode::SaslAuthenticationFailed => "SaslAuthentication",
+        ErrorCode::DelegationTokenAuthDisabled => "DelegationTokenDisabled",
+        ErrorCode::DelegationTokenRequestNotAllowed => "UnsupportedByAuthentication",
+        ErrorCode::DelegationTokenAuthorizationFailed => "DelegationTokenAuthorization",
+        ErrorCode::NonEmptyGroup => "GroupNotEmpty",
+        ErrorCode::InvalidRecord => return "org.apache.kafka.common.InvalidRecordException".into(),
+        ErrorCode::PrincipalDeserializationFailure => "PrincipalDeserialization",
+        ErrorCode::FetchSessionTopicIdError => "FetchSessionTopicId",
+        ErrorCode::InvalidRegularExpression => {
+            return "org.apache.kafka.common.errors.InvalidRegularExpression".into();
+        }
+        ErrorCode::OffsetMetadataTooLarge => {
+            return "org.apache.kafka.common.errors.OffsetMetadataTooLarge".into();
+        }
+        other => return format!("org.apache.kafka.common.errors.{other:?}Exception"),
+    };
+    format!("org.apache.kafka.common.errors.{name}Exception")
+}
+
+impl From<ClientError> for Exception {
+    fn from(error: ClientError) -> Self {
+        let class = match &error {
+            ClientError::Api(error) => exception_class(error.code),
+            ClientError::Timeout(_) => exception_class(ErrorCode::RequestTimedOut),
+            ClientError::Disconnected(_) => {
+                "org.apache.kafka.common.errors.DisconnectException".to_owned()
+            }
+            ClientError::Unsupported(_) => exception_class(ErrorCode::UnsupportedVersion),
+            ClientError::Login(_) => exception_class(ErrorCode::SaslAuthenticationFailed),
+            ClientError::Tls(_) => {
+                "org.apache.kafka.common.errors.SslAuthenticationException".to_owned()
+            }
+            ClientError::Protocol(_) => {
+                "org.apache.kafka.common.protocol.types.SchemaException".to_owned()
+            }
+        };
+        Self::new(&class, error.to_string())
+    }
+}

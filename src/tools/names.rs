@@ -1,0 +1,41 @@
+//! The names of profiles, topics and groups, for the completion in a shell.
+
+use std::time::Duration;
+
+use crate::help::commands::topics::UNDO;
+use crate::profiles::file;
+use crate::tool;
+use vltava_client::admin::groups;
+
+/// A person waits for the answer.
+const ANSWER_MAX: Duration = Duration::from_secs(2);
+/// The options that choose a cluster. Any tool's declaration of them will do.
+const CONNECTION: [&str; 4] = ["-b", "--bootstrap-server", "--profile", "--command-config"];
+
+/// The values that may follow the last of these words of a command line; none if the cluster does not tell them.
+pub fn after(words: &[String]) -> Vec<String> {
+    let mut names = match words.last().map(String::as_str) {
+        Some("--profile") => file::names(),
+        Some(option @ ("--topic" | "--group")) => of_cluster(words, option).unwrap_or_default(),
+        _ => Vec::new(),
+    };
+    // Clients choose the names of groups, and a shell would run what is in them.
+    names.retain(|name| name.chars().all(|it| it.is_alphanumeric() || "._-".contains(it)));
+    names.sort_unstable();
+    names
+}
+
+fn of_cluster(words: &[String], option: &str) -> Option<Vec<String>> {
+    let pairs = words.windows(2).filter(|pair| CONNECTION.contains(&pair[0].as_str()));
+    let parsed = UNDO.parse(&Vec::from_iter(pairs.flatten().cloned())).ok()?;
+    let mut cluster = tool::cluster_of(&parsed, parsed.value("command-config")).ok()?;
+    let asking = async {
+        if option == "--topic" {
+            let topics = cluster.metadata(None, false).await.ok()?.topics;
+            return Some(topics.into_iter().filter_map(|topic| topic.name).collect());
+        }
+        let groups = groups::every_group(&mut cluster).await.ok()?;
+        Some(groups.into_iter().map(|group| group.group_id).collect())
+    };
+    tool::run(async { tokio::time::timeout(ANSWER_MAX, asking).await.ok()? })
+}
