@@ -1,0 +1,17 @@
+# Runs scripts/check, which needs no root. .ci/run has the tests with real clients, packages and containers.
+name: check
+on:
+  pull_request:
+  push:
+    branches: [main]
+permissions:
+  contents: read
+jobs:
+  check:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v4
+      # A newer clippy has new warnings, which would fail changes that have nothing to do with them.
+      - run: rustup toolchain install 1.95.0 --profile minimal --component clippy,rustfmt && rustup default 1.95.0
+      - run: scripts/check
