@@ -292,6 +292,7 @@ def test_a_topic_is_made_changed_and_deleted(node: Node, page: Browser) -> None:
     page.button("Save", "dialog").click()
     page.shows("7654321")
     page.button("Delete").click()
+    page.shows("Type the name of the topic", "dialog")
     page.fill(topic="by-hand")
     page.button("Delete", "dialog").click()
     page.shows("Topics", "h1")
@@ -483,7 +484,7 @@ def test_the_keyboard_is_enough(page: Browser) -> None:
     page.find("tbody button").send_keys(Keys.ENTER)
     assert page.find("tbody button").get_attribute("aria-expanded") == "true"
     page.button("Delete").send_keys(Keys.ENTER)
-    assert "Only if undo.window.ms is set can this be undone" in page.text("dialog")
+    page.shows("The page Undo can take this back for 6 h", "dialog")
     page.press(Keys.ESCAPE)
     until("the dialog is gone", lambda: page.driver.find_elements(By.CSS_SELECTOR, "dialog") == [])
     assert page.driver.switch_to.active_element.text == "Delete"

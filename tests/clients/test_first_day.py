@@ -114,7 +114,8 @@ def test_a_failure_does_not_end_with_0(laptop: Laptop, tmp_path: Path) -> None:
     for line in f"delete-records --offset-json-file {file}", "consumer-groups --delete --group nobody":
         assert laptop.run(line).returncode == 1, line
     assert laptop.run("console-producer --topic small", "x" * 2000).returncode == 1
-    in_seconds = laptop.run("console-producer --topic small --json --keep-timestamps", '{"timestamp": 1767254400}')
+    record = '{"value": "tea", "timestamp": 1767254400}'
+    in_seconds = laptop.run("console-producer --topic small --json --keep-timestamps", record)
     assert in_seconds.returncode == 1 and "is in seconds" in in_seconds.stderr
 
 

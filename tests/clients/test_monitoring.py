@@ -149,9 +149,9 @@ def test_rules_are_sound() -> None:
 def test_every_name_in_an_alert_is_there(watched: tuple[Prometheus, Work, int]) -> None:
     names = set(re.findall(r"\b(?:kafka|vltava|process)_[a-z_]+\b", re.sub(r"#.*", "", ALERTS.read_text())))
     assert len(names) > 10
-    # Only nodes with tiered storage, mirrors or other services have these. The page lists their series.
+    # Only nodes with tiered storage, mirrors, masks or other services have these. The page lists their series.
     starts = ("vltava_remote_", "vltava_diskless_", "vltava_mirror_", "vltava_master_key_", "vltava_service_")
-    rare = {name for name in names if name.startswith(starts)}
+    rare = {name for name in names if name.startswith((*starts, "vltava_masked_reader_"))}
     assert all(f"| `{name}` |" in (TOP / "docs/metrics.md").read_text() for name in rare)
     for name in sorted(names - rare):
         until_answered(watched[0], name)

@@ -76,13 +76,16 @@ def stored(address: str, topic: str) -> list[tuple[Any, ...]]:
     return found
 
 
-@pytest.mark.parametrize(("page", "start"), [("docs/commands.md", "# Short"), ("README.md", "## Next steps")])
+@pytest.mark.parametrize(("page", "start"), [("docs/commands.md", "# Commands"), ("README.md", "## Next steps")])
 def test_the_commands_of_the_manual_work(site: MaskedSite, tmp_path: Path, page: str, start: str) -> None:
     text = (TOP / page).read_text().partition(start)[2].partition("## What works")[0]
     script = "\n".join(re.findall(r"^    (.*)", text, re.MULTILINE)).replace("orders", Path(page).stem)
     script = script.replace("localhost:9092", site.address).replace("http://localhost:8081", site.web_as("ann").url)
     (tmp_path / "vltava").symlink_to(Path(binary()).resolve())
     variables = os.environ | {"PATH": f"{tmp_path}:{os.environ['PATH']}"}
+    if page == "README.md":
+        # In the place of `vltava dev`, which test_first_day.py finds.
+        variables["VLTAVA_BOOTSTRAP_SERVER"] = site.address
     command = ["bash", "-euo", "pipefail", "-c", script]
     done = subprocess.run(
         command, cwd=tmp_path, env=variables, capture_output=True, text=True, timeout=120, check=False
@@ -122,7 +125,7 @@ def test_a_line_with_a_cluster_ignores_the_variables(
         run(f"{load} {own}")
     run(f"{load} --command-config /dev/stdin", given=file.read_text())
     assert len(printed(f"own-address -b {other} --exit-at-end")) == 3 and "own-address" not in run("topics --list")
-    assert "--bootstrap-server must be" in run(f"topics --delete --topic chosen --command-config {file}", code=1)
+    assert "No cluster is named" in run(f"topics --delete --topic chosen --command-config {file}", code=1)
     assert "excludes other properties" in run(f"topics --list --profile admin --command-config {file}", code=1)
     save(profiles, "moved", f"bootstrap.servers={other}\n")
     assert "chosen" in run(f"topics --list --profile moved -b {site.address}")
@@ -154,7 +157,7 @@ def test_a_wrong_profile_gets_file_line_and_cause(profiles: Path, lines: str, mo
     for line, code in (("topics --list", 1), ("why healer", 2)):
         said = run(f"{line} --profile wrong", code=code)
         assert f"{file}, {cause}" in said and "hunter2" not in said and said.count("\n") == 1
-    assert run("topics --list --profile none", code=1).endswith(f"{profiles} has wrong\n")
+    assert f"{profiles} has wrong. " in run("topics --list --profile none", code=1)
 
 
 def test_errors_of_configs_have_no_password(site: MaskedSite) -> None:

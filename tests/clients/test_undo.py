@@ -288,7 +288,8 @@ def test_only_an_administrator_who_may_read_a_topic_restores_it(tmp_path: Path) 
         node.acl("alice", "ALTER", "kafka-cluster", "CLUSTER")
         assert "and Read on the topic" in as_user("alice", "undo", "pay", "--execute")
         node.acl("alice", "READ", "pay")
-        assert "Done" in as_user("alice", "undo", "pay", "--execute")
+        assert "restore its ACLs first" in as_user("alice", "undo", "pay", "--execute")
+        assert "Done" in as_user("alice", "undo", "pay", "--execute", "--force")
 
 
 def test_a_purge_leaves_no_byte_on_any_node_and_is_not_proved_while_one_is_down(tmp_path: Path) -> None:

@@ -176,7 +176,7 @@ def test_clients_can_neither_see_nor_name_a_secret(vault: Vault, cluster_with: C
     for secret in (SECRET, SECRET_ID):
         assert secret not in str(described()) + cluster.log(1)
     vault.seal()
-    assert "running" in run("status", "--config", cluster.servers[1].file)
+    assert "running" in run("status", "--actors", "--config", cluster.servers[1].file)
 
 
 def test_a_key_outlasts_outages_and_goes_when_it_is_refused(
@@ -206,7 +206,9 @@ def test_a_key_outlasts_outages_and_goes_when_it_is_refused(
     vault.withdraw_below(version)
     until_key(cluster, available=0, confirmed=0)
     assert_offline(topic)
-    until("the status has the reason", lambda: "too old" in run("status", "--config", cluster.servers[1].file))
+    until(
+        "the status has the reason", lambda: "too old" in run("status", "--actors", "--config", cluster.servers[1].file)
+    )
     newer.replace(keys)
     assert topic.produce(4, 6).read() == values(0, 6)
     assert b"record" not in stored_records(cluster.segments(topic, 1)[0].parent)

@@ -162,7 +162,11 @@ def drill(folder: Path, rounds: int, seconds: float = 120) -> str:
             assert len(admin.list_topics(timeout=60).topics[TOPIC].partitions) == PARTITIONS
         written = applications.written()
         until("all that was acknowledged is stored", lambda: written <= counted(admin, nodes.address).keys())
-        assert max(counted(admin, nodes.address).values()) == 1, "a record is stored twice"
+        for name, values in stored(admin, nodes.address).items():
+            assert len(values) == len(set(values)), f"{name} has a record twice"
+        # A batch that the deletion has left without an answer is sent again, to the namesake.
+        in_two = [value for value, count in counted(admin, nodes.address).items() if count > 1]
+        assert all("idempotent" in value for value in in_two), f"a transaction is in two topics: {in_two}"
         wanted = written & set(stored(admin, nodes.address)[TOPIC])
         for name in READERS:
             until(f"{name} has read all of the topic", partial(wanted.issubset, applications.values[name]), seconds)

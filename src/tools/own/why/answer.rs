@@ -85,7 +85,9 @@ impl Answer {
 
     /// The answer as text. Writing to a string cannot fail.
     pub(crate) fn text(&self) -> String {
-        let mut text = format!("{}\n", self.state);
+        // Only the healer's state has further lines, which are indented.
+        let lines = self.state.split("\n  ").map(|line| OnOneLine(line).to_string());
+        let mut text = format!("{}\n", Vec::from_iter(lines).join("\n  "));
         for cause in &self.causes {
             let _ = writeln!(text, "\ncause: {}", OnOneLine(&cause.what));
             for line in cause.evidence.iter().take(EVIDENCE_MAX) {
