@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::machine::TransactionMachine;
+use crate::request::TransactionReply;
 use crate::state::{Status, Transaction};
 use vltava_metadata::{Image, undo};
 use vltava_protocol::types::{Millis, TopicId};
@@ -26,6 +27,19 @@ impl TransactionMachine {
     pub fn with_keeper(mut self, keep: Keep) -> Self {
         self.keep = Some(keep);
         self
+    }
+
+    /// Lets the producer abort a transaction that has not begun here. librdkafka does that, and ends if it is refused.
+    pub(super) fn note_attempt(&mut self, id: String) -> TransactionReply {
+        self.attempted.insert(id);
+        self.attempted.retain(|id| self.transactions.contains_key(id.as_str()));
+        TransactionReply::Done
+    }
+
+    /// Whether the producer is in such a transaction.
+    pub(super) fn is_attempt(&self, id: &str, known: &Transaction) -> bool {
+        matches!(known.status, Status::Empty | Status::CompleteCommit)
+            && self.attempted.contains(id)
     }
 
     /// Handles the topics that were deleted since the image `before`.

@@ -63,7 +63,11 @@ impl TransactionMachine {
         let raises = end.client_version >= EPOCH_BUMP;
         let verdict = if raises { decide_raising(known, end) } else { decide_plain(known, end) };
         let nobody = (NO_PRODUCER_ID, NO_PRODUCER_EPOCH);
+        let aborts_attempt = !raises && !end.committed && self.is_attempt(transactional_id, known);
         let (status, begun) = match verdict {
+            Verdict::Refused(ErrorCode::InvalidTxnState) if aborts_attempt => {
+                return TransactionReply::End(Ok(nobody));
+            }
             Verdict::Refused(code) => {
                 if code == ErrorCode::InvalidTxnState {
                     let status = known.status.name();
@@ -89,7 +93,10 @@ impl TransactionMachine {
                     false => ErrorCode::UnknownProducerId,
                 });
             }
-            Verdict::Prepare(status) => (status, true),
+            Verdict::Prepare(status) => {
+                self.attempted.remove(transactional_id);
+                (status, true)
+            }
             Verdict::PrepareEmpty => (Status::PrepareAbort, false),
         };
         let mut next = known.next(status, now);

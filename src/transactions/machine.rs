@@ -51,6 +51,8 @@ pub struct TransactionMachine {
     pub(super) early: BTreeMap<Arc<str>, Vec<(Ticket, TransactionRequest)>>,
     /// The ids whose open transaction has lost a deleted topic.
     pub(super) incomplete: BTreeSet<Arc<str>>,
+    /// The ids whose producers have a transaction that could not begin here, because its topic was deleted.
+    pub(super) attempted: BTreeSet<String>,
     pub(super) image: Arc<Image>,
     pub(super) keep: Option<Keep>,
 }
@@ -70,6 +72,7 @@ impl TransactionMachine {
             wanting_id: BTreeSet::new(),
             early: BTreeMap::new(),
             incomplete: BTreeSet::new(),
+            attempted: BTreeSet::new(),
             image: Arc::new(image.clone()),
             keep: None,
         }
@@ -234,6 +237,7 @@ impl TransactionMachine {
                 reply
             }
             TransactionRequest::ProducerId(id) => self.abort_with_fresh_id(id, now, out),
+            TransactionRequest::Attempted(id) => self.note_attempt(id),
             TransactionRequest::Survey => TransactionReply::Survey(self.survey()),
         };
         out.replies.push((ticket, reply));

@@ -83,6 +83,8 @@ pub enum TransactionRequest {
     MarkersWritten(Vec<Written>),
     /// A new producer id, for a producer beyond its time limit whose epochs are exhausted.
     ProducerId(i64),
+    /// The producer with this transactional id has tried to add a topic that does not exist.
+    Attempted(String),
     /// Count the transactions in each state, for the metrics.
     Survey,
 }

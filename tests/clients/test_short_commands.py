@@ -80,7 +80,8 @@ def stored(address: str, topic: str) -> list[tuple[Any, ...]]:
 def test_the_commands_of_the_manual_work(site: MaskedSite, tmp_path: Path, page: str, start: str) -> None:
     text = (TOP / page).read_text().partition(start)[2].partition("## What works")[0]
     script = "\n".join(re.findall(r"^    (.*)", text, re.MULTILINE)).replace("orders", Path(page).stem)
-    script = script.replace("localhost:9092", site.address).replace("http://localhost:8081", site.web_as("ann").url)
+    registry = f"{site.web_as('ann').url} --set basic.auth.user.info=ann:ann"
+    script = script.replace("localhost:9092", site.address).replace("http://localhost:8081", registry)
     (tmp_path / "vltava").symlink_to(Path(binary()).resolve())
     variables = os.environ | {"PATH": f"{tmp_path}:{os.environ['PATH']}"}
     if page == "README.md":

@@ -103,6 +103,21 @@ def test_a_topic_does_not_return_to_a_new_reader_without_a_warning(nodes: Cluste
     assert not topic.state()
 
 
+def test_a_transaction_that_could_not_add_its_deleted_topic_can_be_aborted(nodes: Cluster) -> None:
+    tool("topics", "--create", "--topic", "attempted", "--bootstrap-server", nodes.address)
+    producer = nodes.producer(transactional_id="attempted")
+    producer.init_transactions(60)
+    producer.begin_transaction()
+    producer.produce("attempted", "first", partition=0)
+    producer.commit_transaction(60)
+    tool("topics", "--delete", "--topic", "attempted", "--bootstrap-server", nodes.address)
+    producer.begin_transaction()
+    producer.produce("attempted", "second", partition=0)
+    assert producer.flush(3) == 1
+    producer.abort_transaction(60)
+    producer.begin_transaction()
+
+
 def test_a_transaction_that_has_lost_a_topic_cannot_commit(nodes: Cluster) -> None:
     lost, other = (nodes.create([1], settings=KEPT).produce(0, 1) for _ in range(2))
     producer = nodes.producer(transactional_id=lost.name)

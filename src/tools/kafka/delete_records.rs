@@ -40,7 +40,7 @@ fn execute(args: &[String]) -> Result<(), Stop> {
         }
         say(&match mark {
             Ok(mark) => format!("partition: {partition}\tlow_watermark: {mark}\n"),
-            Err(thrown) => format!("partition: {partition}\terror: {}\n", thrown.to_string()),
+            Err(thrown) => format!("partition: {partition}\terror: {thrown}\n"),
         });
     }
     tool::run(crate::destroyed::tell(&mut cluster, "Deleted the records of", &shortened));

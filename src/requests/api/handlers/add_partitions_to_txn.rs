@@ -88,6 +88,11 @@ async fn add(
         return results(named(topics).map(|one| (one, code)));
     }
     let mut judged = judge(call, topics, is_client).await;
+    if is_client && judged.values().any(|code| *code == ErrorCode::UnknownTopicOrPartition) {
+        let note = |_| TransactionRequest::Attempted(transactional_id.clone());
+        // The client's answer is the same if the coordinator is elsewhere.
+        let _ = ask(call, transactional_id, note).await;
+    }
     if judged.values().any(|code| *code != ErrorCode::None) {
         let attempted = judged.values_mut().filter(|code| **code == ErrorCode::None);
         attempted.for_each(|code| *code = ErrorCode::OperationNotAttempted);

@@ -98,7 +98,7 @@ pub(crate) async fn delete_offsets_of(
     }
     let status = |code| match ClientError::check(code, None) {
         Ok(()) => "Successful".to_owned(),
-        Err(error) => format!("Error: {}", Exception::from(error).to_string()),
+        Err(error) => format!("Error: {}", Exception::from(error)),
     };
     let table = Table::of(&rows)
         .fixed("TOPIC", 15, |(topic, ..)| topic)

@@ -146,7 +146,7 @@ impl Dump<'_> {
         let Some(path) = &self.options.encryption_keys else { return Ok(None) };
         let masters =
             master_keys::open(path, || vault_settings(self.options.vault_config.as_deref()));
-        let masters = masters.map_err(|why| exception(why))?;
+        let masters = masters.map_err(exception)?;
         let file = absolute(file);
         let dir = Path::new(&file).parent().unwrap_or(Path::new("/"));
         Ok(KeyReader::open(dir, MasterKeys::of(masters)))
@@ -173,7 +173,7 @@ impl Dump<'_> {
         file: &Path,
         last_offset: &mut i64,
     ) -> Result<(), Failure> {
-        let reference = Reference::of(batch).map_err(|error| exception(error))?;
+        let reference = Reference::of(batch).map_err(exception)?;
         if let Some(Reference { object, position, size, crc, .. }) = reference {
             *last_offset = batch.header().last_offset();
             writeln!(
@@ -218,7 +218,7 @@ impl Dump<'_> {
 fn decrypted(batch: &Batch<'_>, keys: Option<&KeyReader>) -> Result<Option<Vec<u8>>, Failure> {
     let Some(keys) = keys.filter(|_| is_encrypted(batch.header())) else { return Ok(None) };
     let plain = keys.decrypt(batch);
-    plain.map(Some).map_err(|error| exception(error))
+    plain.map(Some).map_err(exception)
 }
 
 /// The offset and the epoch in a snapshot's name: twenty digits, a dash, ten digits.

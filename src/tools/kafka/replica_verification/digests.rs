@@ -36,12 +36,9 @@ pub(super) async fn compare(cluster: &mut Cluster, topics: &IncludeList) -> Resu
             let number = partition.partition_index;
             let question =
                 Question { topic_id: topic.topic_id, partition: number, subject: Subject::Verdict };
-            let answer = match ask(cluster, partition.leader_id, question).await {
-                None => {
-                    say("Unknown: --compare needs the permission Alter on the cluster.\n");
-                    return Ok(UNKNOWN);
-                }
-                Some(answer) => answer,
+            let Some(answer) = ask(cluster, partition.leader_id, question).await else {
+                say("Unknown: --compare needs the permission Alter on the cluster.\n");
+                return Ok(UNKNOWN);
             };
             let why = match answer {
                 Answer::Different(difference) => {

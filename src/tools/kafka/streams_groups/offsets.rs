@@ -185,10 +185,7 @@ async fn delete_internal_topics(
         print_error(&match is_missing {
             true => format!("The group '{group}' has no such internal topics to delete."),
             false => {
-                format!(
-                    "The internal topics of the group '{group}' were not deleted: {}",
-                    thrown.to_string()
-                )
+                format!("The internal topics of the group '{group}' were not deleted: {}", thrown)
             }
         });
     }
