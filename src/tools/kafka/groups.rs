@@ -7,6 +7,7 @@ use crate::options::{Exception, Given, Stop, Usage};
 use crate::{say, tool};
 use vltava_client::Cluster;
 use vltava_client::admin::groups::every_group;
+use vltava_protocol::text::OnOneLine;
 use vltava_protocol::wire::messages::list_groups::ListedGroup;
 
 const USAGE: Usage = Usage::new(&GROUPS);
@@ -90,7 +91,7 @@ fn show(groups: &[ListedGroup]) {
     let rows = groups
         .iter()
         .map(|group| [group.group_id.as_str(), type_of(group), group.protocol_type.as_str()]);
-    let rows: Vec<_> = rows.collect();
+    let rows = Vec::from_iter(rows.map(|row| row.map(|cell| OnOneLine(cell).to_string())));
     let width = rows.iter().flatten().map(|text| text.chars().count()).max().unwrap_or(0).max(20);
     let [name, kind, protocol] = ["GROUP", "TYPE", "PROTOCOL"];
     say(&format!("{name:<width$} {kind:<width$} {protocol:<width$}\n"));
