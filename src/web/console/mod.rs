@@ -43,7 +43,7 @@
 //! | `message-send-again` | as `message`, `timestamp`, \[`tombstone`\] | `partition`, `offset` |
 //! | `topic-details`, `group-details` | `names` | for each name its `records` and main `settings`, or its `members` |
 //! | `undo-window` | | `windowMs` |
-//! | `message-sample` | `subject`, `version`, [`message`] | a record with all fields as `text` |
+//! | `message-sample` | `subject`, `version`, perhaps `message` | a record with all fields as `text` |
 //! | `message-schemas` | `topic` | the versions of subjects that may encode a `key` and a `value` |
 //! | `schemas` | | `subjects` with their latest versions, null without a registry; its `level` and `mode` |
 //! | `subject` | `subject` | its `versions`, the latest first, its `level` and its `mode` |
