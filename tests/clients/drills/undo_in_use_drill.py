@@ -1,6 +1,7 @@
 """A topic is deleted under running clients of Java and librdkafka, and one command gives it its name back."""
 
 import argparse
+import io
 import itertools
 import tempfile
 import threading
@@ -10,6 +11,7 @@ from collections.abc import Callable
 from contextlib import ExitStack, closing
 from functools import partial
 from pathlib import Path
+from typing import cast
 
 from confluent_kafka import Consumer, KafkaError, KafkaException, Message, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient
@@ -57,7 +59,7 @@ class Applications(ExitStack):
             thread.join()
 
     def listen(self) -> None:
-        for line in self.java.stdout or ():
+        for line in io.BufferedReader(cast(io.RawIOBase, self.java.stdout)):
             name, value = line.decode().split()
             self.values[name].append(value)
 
@@ -125,12 +127,15 @@ def stored(admin: AdminClient, address: str) -> dict[str, list[str]]:
     places = [TopicPartition(it.topic, partition, -2) for it in topics for partition in it.partitions]
     found, ends = defaultdict(list), set[tuple[str, int]]()
     with closing(Consumer({"bootstrap.servers": address, "group.id": "x", "enable.partition.eof": True})) as consumer:
+        # A partition that is written all the time may never be seen at its end.
+        highs = {(it.topic, it.partition): consumer.get_watermark_offsets(it, timeout=60)[1] for it in places}
         consumer.assign(places)
         while len(ends) < len(places):
             message = consumer.poll(60)
             assert message is not None
-            if message.error():
-                ends.add((message.topic(), message.partition()))
+            place = (message.topic(), message.partition())
+            if message.error() or message.offset() >= highs[place]:
+                ends.add(place)
             else:
                 found[message.topic()].append(message.value().decode())
     return found
