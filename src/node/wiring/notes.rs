@@ -5,8 +5,9 @@ use std::sync::{Arc, Weak};
 use tokio::sync::Semaphore;
 
 use crate::parts::NodeParts;
+use vltava_metadata::{Image, undo};
 use vltava_protocol::java::partition_for;
-use vltava_protocol::types::TopicPartition;
+use vltava_protocol::types::{Millis, TopicPartition};
 use vltava_protocol::undo::Cause;
 use vltava_replicas::partition::undo::keep_note;
 use vltava_runtime::task;
@@ -32,22 +33,27 @@ pub(super) fn keeper(
         let replica = table.find(&TopicPartition::new(topic, partition_for(key, partitions)));
         let now = table.deletions().stamp(&clock);
         let Some((replica, place)) = replica.zip(waiting.clone().try_acquire_owned().ok()) else {
-            table.miss_note(now);
+            table.miss_note(after_deletions(&image.load(), now));
             tracing::warn!(topic, "a note for undo cannot be kept: too many wait for the disk");
             return Weak::new();
         };
         let guards = (Arc::new(()), place, table.keeping());
         let waits = Arc::downgrade(&guards.0);
-        let (logs, table, turn) = (logs.clone(), table.clone(), turn.clone());
+        let (logs, table, turn, image) = (logs.clone(), table.clone(), turn.clone(), image.clone());
         task::spawn(async move {
             let _guards = (guards, turn.acquire().await);
             let (device, missing) = (replica.device().clone(), table.notes_from());
             let kept = device.run(move || keep_note(&logs, &replica, cause, now, missing)).await;
             if !matches!(kept, Ok(Ok(()))) {
-                table.miss_note(now);
+                table.miss_note(after_deletions(&image.load(), now));
                 tracing::warn!(topic, error = ?kept, "a note for undo cannot be kept");
             }
         });
         waits
     }
+}
+
+/// Plans compare the time of a missing note with that of a deletion, and the controller's clock may be ahead.
+fn after_deletions(image: &Image, now: Millis) -> Millis {
+    undo::acts(image, "topic").map(|(_, act)| act.time).fold(now, Millis::max)
 }
