@@ -114,12 +114,11 @@ impl Machine {
         filter: &AclFilter,
         gone: &mut BTreeSet<Uuid>,
     ) -> Vec<DeleteAclsMatchingAcl> {
-        let found = self.image().acls.by_id().iter().filter(|(_, acl)| filter.matches(acl));
         let mut matched = Vec::new();
-        for (id, acl) in found {
+        for (id, acl) in filter.find(&self.image().acls) {
             matched.push(shown(acl));
-            gone.insert(*id);
-            // Stop searching: a request that deletes more than `RECORDS_MAX` ACLs is refused.
+            gone.insert(id);
+            // A request that deletes more than `RECORDS_MAX` ACLs is refused.
             if gone.len() > RECORDS_MAX {
                 break;
             }

@@ -1,10 +1,11 @@
 //! ACLs by id and by pattern: a search finds the ACLs of one request without a look at the others. Decisions are in
 //! `security`.
 
+use std::cmp::Ordering;
 use std::ops::Bound;
 use std::sync::Arc;
 
-use imbl::OrdMap;
+use imbl::{OrdMap, OrdSet};
 
 use vltava_protocol::acl::Acl;
 use vltava_protocol::principal::is_group_or_role;
@@ -92,16 +93,6 @@ impl Patterns {
         })
     }
 
-    /// Every literal resource name with its ACLs.
-    pub fn literals(&self) -> impl Iterator<Item = (&str, &Rules)> {
-        self.literal.iter().map(|(name, rules)| (&**name, rules))
-    }
-
-    /// Every prefix with its ACLs.
-    pub fn prefixes(&self) -> impl Iterator<Item = (&str, &Rules)> {
-        self.prefixed.iter().map(|(name, rules)| (&**name, rules))
-    }
-
     /// The ACLs of exactly this prefix.
     pub(crate) fn prefixed(&self, prefix: &str) -> Option<&Rules> {
         self.prefixed.get(prefix)
@@ -129,6 +120,28 @@ fn common_prefix<'a>(one: &'a str, other: &str) -> &'a str {
     one.get(..bytes).unwrap_or_default()
 }
 
+/// An ACL with its id, ordered by principal, operation and resource.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct OfPrincipal(Arc<Acl>, Uuid);
+
+impl Ord for OfPrincipal {
+    fn cmp(&self, other: &Self) -> Ordering {
+        let (Self(one, id), Self(other, other_id)) = (self, other);
+        (&one.principal, one.operation, one, id).cmp(&(
+            &other.principal,
+            other.operation,
+            other,
+            other_id,
+        ))
+    }
+}
+
+impl PartialOrd for OfPrincipal {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
 /// All ACLs.
 #[derive(Clone, Debug, Default)]
 pub struct AclsImage {
@@ -136,6 +149,7 @@ pub struct AclsImage {
     by_id: OrdMap<Uuid, Arc<Acl>>,
     /// The ACLs of `by_id`, indexed by resource type for searches. Two images are equal if `by_id` is equal.
     by_kind: OrdMap<i8, Patterns>,
+    by_principal: OrdSet<OfPrincipal>,
     /// The ACLs of `by_id` that give or withhold roles, so that a login finds its roles without a look at the others.
     bindings: Rules,
 }
@@ -167,6 +181,30 @@ impl AclsImage {
         self.by_kind.get(&resource_type)
     }
 
+    /// The ACLs of `principal` with exactly this operation and kind of resource, and with `name` in their pattern, if
+    /// it is given.
+    pub fn of<'a>(
+        &'a self,
+        principal: &'a str,
+        (operation, resource_type): (i8, i8),
+        name: Option<&'a str>,
+    ) -> impl Iterator<Item = (&'a Uuid, &'a Arc<Acl>)> {
+        let resource_name = name.unwrap_or_default().to_owned();
+        let first = Acl {
+            principal: principal.to_owned(),
+            operation,
+            resource_type,
+            resource_name,
+            ..Acl::default()
+        };
+        let rest = self.by_principal.range(OfPrincipal(Arc::new(first), Uuid::ZERO)..);
+        rest.map(|OfPrincipal(acl, id)| (id, acl)).take_while(move |(_, acl)| {
+            (acl.principal.as_str(), acl.operation, acl.resource_type)
+                == (principal, operation, resource_type)
+                && name.is_none_or(|name| name == acl.resource_name)
+        })
+    }
+
     /// Whether there is an equal ACL, under any id.
     pub fn contains(&self, acl: &Acl) -> bool {
         let Some(patterns) = self.patterns(acl.resource_type) else { return false };
@@ -183,8 +221,9 @@ impl AclsImage {
     pub fn insert(&mut self, id: Uuid, acl: Acl) {
         let acl = Arc::new(acl);
         if let Some(before) = self.by_id.insert(id, acl.clone()) {
-            self.forget(&before);
+            self.forget(id, &before);
         }
+        self.by_principal.insert(OfPrincipal(acl.clone(), id));
         self.change(&acl, |acls| {
             let place = acls.partition_point(|known| **known < *acl);
             acls.insert(place, acl.clone());
@@ -194,7 +233,7 @@ impl AclsImage {
     /// Removes a rule. Returns whether there was one.
     pub(crate) fn remove(&mut self, id: &Uuid) -> bool {
         let Some(acl) = self.by_id.remove(id) else { return false };
-        self.forget(&acl);
+        self.forget(*id, &acl);
         true
     }
 
@@ -205,9 +244,10 @@ impl AclsImage {
         self.by_kind.entry(acl.resource_type).or_default().change(acl, change);
     }
 
-    fn forget(&mut self, acl: &Acl) {
+    fn forget(&mut self, id: Uuid, acl: &Arc<Acl>) {
+        self.by_principal.remove(&OfPrincipal(acl.clone(), id));
         self.change(acl, |acls| {
-            if let Ok(place) = acls.binary_search_by(|known| (**known).cmp(acl)) {
+            if let Ok(place) = acls.binary_search(acl) {
                 acls.remove(place);
             }
         });

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use imbl::OrdMap;
+use imbl::ordmap::DiffItem;
 
 /// A kind of resource with a configuration, as the number in records and requests.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -82,6 +83,18 @@ impl ConfigsImage {
     /// The settings of the topic `name`; none if it has none.
     pub fn topic(&self, name: &str) -> Option<&Arc<ConfigMap>> {
         self.get(ResourceType::TOPIC, name)
+    }
+
+    /// The topics whose settings differ from those in `other`. If one image follows from the other, this costs only as
+    /// much as has changed between them.
+    pub fn topics_unlike(&self, other: &Self) -> Vec<Arc<str>> {
+        let [own, other] =
+            [self, other].map(|it| it.kinds.get(&ResourceType::TOPIC).cloned().unwrap_or_default());
+        let name = |item: DiffItem<'_, '_, Arc<str>, _>| match item {
+            DiffItem::Add(name, _) | DiffItem::Update { new: (name, _), .. } => name.clone(),
+            DiffItem::Remove(name, _) => name.clone(),
+        };
+        own.diff(&other).map(name).collect()
     }
 
     /// The resources of the kind `kind` that have settings, in the order of names.

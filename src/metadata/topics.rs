@@ -3,6 +3,7 @@
 use std::ops::Bound;
 use std::sync::Arc;
 
+use imbl::ordmap::DiffItem;
 use imbl::{HashMap, OrdMap};
 
 use vltava_protocol::types::{
@@ -252,13 +253,31 @@ impl Partitions {
     }
 }
 
+/// A topic's id, and a mark that is new after each change of the topic.
+#[derive(Clone, Debug)]
+struct Revision(TopicId, Arc<()>);
+
+impl PartialEq for Revision {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.1, &other.1)
+    }
+}
+
 /// Every topic, by id and by name.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct TopicsImage {
     /// The topics by id. `by_name` holds the same topics.
     by_id: HashMap<TopicId, Arc<TopicImage>>,
-    by_name: OrdMap<Arc<str>, TopicId>,
+    by_name: OrdMap<Arc<str>, Revision>,
 }
+
+impl PartialEq for TopicsImage {
+    fn eq(&self, other: &Self) -> bool {
+        self.by_id == other.by_id
+    }
+}
+
+impl Eq for TopicsImage {}
 
 impl TopicsImage {
     /// Whether this image and `other` are the same. May return false for equal images, if a topic was changed and
@@ -279,7 +298,7 @@ impl TopicsImage {
 
     /// The topic called `name`.
     pub fn by_name(&self, name: &str) -> Option<&Arc<TopicImage>> {
-        self.by_id.get(self.by_name.get(name)?)
+        self.by_id.get(&self.by_name.get(name)?.0)
     }
 
     /// The topic whose id is `id`.
@@ -289,7 +308,7 @@ impl TopicsImage {
 
     /// The id of the topic called `name`.
     pub fn id(&self, name: &str) -> Option<TopicId> {
-        self.by_name.get(name).copied()
+        self.by_name.get(name).map(|it| it.0)
     }
 
     /// The name of the topic whose id is `id`.
@@ -313,14 +332,47 @@ impl TopicsImage {
 
     /// Every topic, in the order of names.
     pub fn iter(&self) -> impl Iterator<Item = &Arc<TopicImage>> {
-        self.by_name.values().filter_map(|id| self.by_id.get(id))
+        self.by_name.values().filter_map(|it| self.by_id.get(&it.0))
+    }
+
+    /// The topics that `other` lacks or may have in another state, in the order of names. If one image follows from the
+    /// other, this costs only as much as has changed between them.
+    pub fn unlike<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a Arc<TopicImage>> {
+        other.by_name.diff(&self.by_name).filter_map(|item| match item {
+            DiffItem::Add(_, own) | DiffItem::Update { new: (_, own), .. } => {
+                self.by_id.get(&own.0)
+            }
+            DiffItem::Remove(..) => None,
+        })
+    }
+
+    /// The topics of this image that `later` lacks. It costs as much as [`Self::unlike`].
+    pub fn gone_in<'a>(&'a self, later: &'a Self) -> impl Iterator<Item = &'a Arc<TopicImage>> {
+        self.unlike(later).filter(|topic| later.by_id(topic.id).is_none())
+    }
+
+    /// Whether both images have the same partitions on the same brokers, whoever leads them or is in sync. It costs as
+    /// much as [`Self::unlike`].
+    pub fn has_layout_of(&self, other: &Self) -> bool {
+        fn layout(topic: &TopicImage) -> impl Iterator<Item = &[NodeId]> {
+            topic.partitions.iter().map(|(_, partition)| &*partition.replicas)
+        }
+        let is_same = |own: &Arc<TopicImage>| {
+            other.by_name(&own.name).is_some_and(|it| it.id == own.id && layout(it).eq(layout(own)))
+        };
+        self.len() == other.len() && self.unlike(other).all(is_same)
+    }
+
+    /// The names of all topics, in their order.
+    pub fn names(&self) -> impl Iterator<Item = &Arc<str>> {
+        self.by_name.keys()
     }
 
     /// The topics whose names are `first` or later, in the order of names.
     pub fn starting_at<'a>(&'a self, first: &str) -> impl Iterator<Item = &'a Arc<TopicImage>> {
         self.by_name
             .range::<_, str>((Bound::Included(first), Bound::Unbounded))
-            .filter_map(|(_, id)| self.by_id.get(id))
+            .filter_map(|(_, it)| self.by_id.get(&it.0))
     }
 
     /// Adds `topic`, and removes an older one with the same id or name.
@@ -331,7 +383,7 @@ impl TopicsImage {
         {
             self.by_name.remove(&old.name);
         }
-        if let Some(old) = self.by_name.insert(name, id)
+        if let Some(Revision(old, _)) = self.by_name.insert(name, Revision(id, Arc::default()))
             && old != id
         {
             self.by_id.remove(&old);
@@ -352,6 +404,36 @@ impl TopicsImage {
 
     /// The topic `id`, to be changed. Its name and id must stay.
     pub fn get_mut(&mut self, id: TopicId) -> Option<&mut TopicImage> {
-        self.by_id.get_mut(&id).map(Arc::make_mut)
+        let topic = self.by_id.get_mut(&id)?;
+        self.by_name.insert(topic.name.clone(), Revision(id, Arc::default()));
+        Some(Arc::make_mut(topic))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn two_images_tell_what_has_changed_between_them() {
+        let id = |n: u8| Uuid::from_bytes([n; 16]);
+        let mut before = TopicsImage::default();
+        for n in 1..=200 {
+            let mut topic = TopicImage::new(format!("t{n}"), id(n));
+            topic.partitions.insert(0, PartitionRegistration::default());
+            before.insert(topic);
+        }
+        let mut now = before.clone();
+        fn first(topics: &mut TopicsImage, id: TopicId) -> &mut PartitionRegistration {
+            topics.get_mut(id).and_then(|it| it.partitions.get_mut(0)).expect("it exists")
+        }
+        first(&mut now, id(7)).leader = 3;
+        assert!(now.unlike(&before).map(|it| it.id).eq([id(7)]) && now.has_layout_of(&before));
+        first(&mut now, id(7)).replicas.push(3);
+        assert!(!now.has_layout_of(&before));
+        now.insert(TopicImage::new("t9", id(201)));
+        now.remove(id(8));
+        assert!(now.unlike(&before).map(|it| it.id).eq([id(7), id(201)]));
+        assert!(before.gone_in(&now).map(|it| it.id).eq([id(8), id(9)]));
     }
 }

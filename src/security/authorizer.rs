@@ -24,7 +24,7 @@ use crate::vocabulary::{
 };
 use vltava_config::Config;
 use vltava_metadata::Image;
-use vltava_metadata::acls::{AclsImage, Patterns, Rules};
+use vltava_metadata::acls::{AclsImage, PREFIXED, Patterns, Rules};
 use vltava_protocol::acl::{Acl, TAGS};
 use vltava_protocol::principal::Principal;
 use vltava_protocol::text::OnOneLine;
@@ -271,13 +271,21 @@ impl Authorizer {
         }
         let overruled =
             |name: &str| patterns.prefixes_of(name).any(|rules| says(rules, PermissionType::Deny));
-        let by_name = patterns.literals().any(|(name, rules)| {
-            says(rules, PermissionType::Allow) && !denied(Some(rules)) && !overruled(name)
-        });
-        by_name
-            || patterns
-                .prefixes()
-                .any(|(name, rules)| says(rules, PermissionType::Allow) && !overruled(name))
+        let is_granted = |acl: &Acl| {
+            acl.pattern_type == PREFIXED || !denied(patterns.literal(&acl.resource_name))
+        };
+        let held = who.membership.into_iter().flat_map(Membership::principals);
+        let mut principals = [who.principal, WILDCARD_PRINCIPAL].into_iter().chain(held);
+        principals.any(|principal| {
+            let of =
+                |it: Operation| image.acls.of(principal, (it.code(), resource_type.code()), None);
+            of(operation).chain(of(Operation::All)).any(|(_, acl)| {
+                acl.permission_type == PermissionType::Allow.code()
+                    && is_host(acl, who.host)
+                    && is_granted(acl)
+                    && !overruled(&acl.resource_name)
+            })
+        })
     }
 
     /// The operations that `who` may perform on a resource, as responses carry them.

@@ -1,8 +1,13 @@
 //! A filter for ACLs: Kafka's AclBindingFilter. Pure.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
 use crate::vocabulary::{Operation, PatternType, PermissionType, ResourceType, WILDCARD};
+use vltava_metadata::acls::AclsImage;
 use vltava_metadata::acls::LITERAL;
 use vltava_protocol::acl::Acl;
+use vltava_protocol::types::Uuid;
 
 /// Conditions on an ACL. A field that is none matches everything.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,6 +29,20 @@ pub struct AclFilter {
 }
 
 impl AclFilter {
+    /// The ACLs that match, by their ids. A filter that names a principal, an operation and a kind of resource needs no
+    /// look at the others.
+    pub fn find<'a>(&'a self, acls: &'a AclsImage) -> BTreeMap<Uuid, &'a Acl> {
+        let is_exact = self.operation != Operation::Any && self.resource_type != ResourceType::Any;
+        let matching =
+            |(id, acl): (&Uuid, &'a Arc<Acl>)| self.matches(acl).then_some((*id, &**acl));
+        let Some(principal) = self.principal.as_deref().filter(|_| is_exact) else {
+            return acls.by_id().iter().filter_map(matching).collect();
+        };
+        let name = self.name.as_deref().filter(|_| self.pattern_type != PatternType::Match);
+        let codes = (self.operation.code(), self.resource_type.code());
+        acls.of(principal, codes, name).filter_map(matching).collect()
+    }
+
     /// Whether `acl` meets all conditions.
     pub fn matches(&self, acl: &Acl) -> bool {
         let same = |wanted: &Option<String>, found: &str| {

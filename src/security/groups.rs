@@ -98,6 +98,11 @@ impl Membership {
         self.roles.iter().map(|(role, holder)| (role.as_str(), holder.as_str()))
     }
 
+    /// The groups and roles that the login certainly has.
+    pub(crate) fn principals(&self) -> impl Iterator<Item = &str> {
+        self.groups.principals().iter().chain(self.roles.keys()).map(String::as_str)
+    }
+
     /// Whether the login certainly has this group or role.
     pub fn has(&self, principal: &str) -> bool {
         self.roles.contains_key(principal)

@@ -225,9 +225,10 @@ impl<'a> Target<'a> {
     fn restore_eligible(&self, after: &Settings) -> Vec<VersionedRecord> {
         let version = self.image.features.metadata_version().partition_record_version();
         let mut records = Vec::new();
-        for topic in self.image.topics.iter() {
+        let first = if self.kind == ResourceType::TOPIC { self.name } else { "" };
+        for topic in self.image.topics.starting_at(first) {
             if self.kind == ResourceType::TOPIC && *topic.name != *self.name {
-                continue;
+                break;
             }
             let isr_min = self.isr_min_of(&topic.name, after);
             let changes = topic
