@@ -64,6 +64,8 @@ pub mod tag {
     /// Empty, in Metadata for all topics: asks for those too that the user may not describe, each with its error. The
     /// response has the field if it names them, which needs `Describe` on the cluster, as DescribeLogDirs does.
     pub const HIDDEN_TOPICS: u32 = 30_393;
+    /// In DescribeLogDirs: asks for the broker's clients, and returns them ([`crate::usage`]).
+    pub const CLIENTS: u32 = 30_394;
 }
 
 /// Supported features in the registrations of nodes. They are never finalized. A controller of Kafka stores them too,

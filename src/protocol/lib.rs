@@ -32,6 +32,9 @@ pub mod calendar;
 // The delays between retries.
 pub mod backoff;
 
+// The token bucket of all quotas and throttles.
+pub mod bucket;
+
 // The regular expressions that clients send, in RE2's syntax.
 pub mod re2;
 
@@ -82,3 +85,6 @@ pub mod stream;
 
 // The questions and answers by which replicas are compared.
 pub mod comparison;
+
+// What a broker tells about its clients.
+pub mod usage;

@@ -6,8 +6,8 @@
 //!
 //! # Reading order
 //!
-//! [`keys`] (the names of quotas), `limits` (the quota of a client), `bucket` (the token bucket), `sensors` (one bucket
-//! for each client), then this file, which combines them. `mutations` is the only quota that can refuse requests.
+//! [`keys`] (the names of quotas), `limits` (the quota of a client), `sensors` (one token bucket for each client), then
+//! this file, which combines them. `mutations` is the only quota that can refuse requests.
 //! `rate`, `average` and `series` are for metrics only.
 //!
 //! ```text
@@ -21,16 +21,16 @@
 //!
 //! - A request is executed first and charged afterwards: quotas delay clients and do not refuse them. Only new
 //!   connections, strict creations and deletions of partitions, and records while producers are stopped, are refused.
-//! - A client gains nothing by changing its client id: the number of sensors is limited, and all others share one.
+//! - A client gains nothing by changing its client id: beyond a limit, invented ids share one sensor.
 //! - A client's throttle time is predictable, however far the client is over its quota.
 //!
 //! # Different from Kafka
 //!
-//! Kafka compares a rate over sliding windows with the quota; here it is a bucket (see `bucket`). As in Kafka, each
+//! Kafka compares a rate over sliding windows with the quota; here it is a [`vltava_protocol::bucket`].
+//! As in Kafka, each
 //! broker applies the quota by itself.
 
 mod average;
-mod bucket;
 pub mod keys;
 mod limits;
 mod mutations;
@@ -44,13 +44,13 @@ use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 
 use arc_swap::ArcSwap;
 
-use bucket::Fill;
 use limits::Limits;
 pub use limits::SharedLimits;
 pub use mutations::{Mutations, Permits};
 use rate::Shape;
 use sensors::Sensors;
 use vltava_metadata::quotas::ClientQuotasImage;
+use vltava_protocol::bucket::Fill;
 use vltava_protocol::principal::Principal;
 use vltava_protocol::types::Millis;
 

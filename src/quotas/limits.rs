@@ -19,18 +19,21 @@ pub(super) struct Found<'a> {
     pub(super) client_id: &'a str,
     /// The limit, per second.
     pub(super) limit: Option<f64>,
+    /// Whether the quota is a user's, or is set for this very client id or address. No client can invent such names.
+    pub(super) is_explicit: bool,
 }
 
 /// The quota of an address.
 #[derive(Clone, Debug)]
 pub(super) struct FoundAddress {
     ip: String,
+    is_explicit: bool,
     pub(super) limit: Option<f64>,
 }
 
 impl FoundAddress {
     pub(super) fn as_found(&self) -> Found<'_> {
-        Found { user: "", client_id: &self.ip, limit: self.limit }
+        Found { user: "", client_id: &self.ip, limit: self.limit, is_explicit: self.is_explicit }
     }
 }
 
@@ -43,11 +46,10 @@ struct Clients {
 }
 
 impl Clients {
-    fn find(&self, client_id: &str) -> Option<f64> {
-        if client_id.is_empty() {
-            return None;
-        }
-        self.named.get(client_id).copied().or(self.default)
+    fn find<'a>(&self, user: &'a str, client_id: &'a str) -> Option<Found<'a>> {
+        let named = self.named.get(client_id).copied();
+        let limit = named.or(self.default).filter(|_| !client_id.is_empty())?;
+        Some(Found { user, client_id, limit: Some(limit), is_explicit: named.is_some() })
     }
 
     fn set(&mut self, name: Option<&String>, limit: f64) {
@@ -99,21 +101,21 @@ impl OfKind {
     fn find<'a>(&self, client: Client<'a>) -> Found<'a> {
         let Client { user, client_id } = client;
         for level in self.users.get(user).into_iter().chain([&self.default_user]) {
-            if let Some(limit) = level.clients.find(client_id) {
-                return Found { user, client_id, limit: Some(limit) };
+            if let Some(found) = level.clients.find(user, client_id) {
+                return found;
             }
             if let Some(limit) = level.own {
-                return Found { user, client_id: "", limit: Some(limit) };
+                return Found { user, client_id: "", limit: Some(limit), is_explicit: true };
             }
         }
-        if let Some(limit) = self.clients.find(client_id) {
-            return Found { user: "", client_id, limit: Some(limit) };
+        if let Some(found) = self.clients.find("", client_id) {
+            return found;
         }
         // No quota applies to this client. The quota levels in use decide how its usage is grouped in metrics.
         match self.levels {
-            [true, false, false] => Found { user, client_id: "", limit: None },
-            [false, true, false] => Found { user, client_id, limit: None },
-            _ => Found { user: "", client_id, limit: None },
+            [true, false, false] => Found { user, client_id: "", limit: None, is_explicit: false },
+            [false, true, false] => Found { user, client_id, limit: None, is_explicit: false },
+            _ => Found { user: "", client_id, limit: None, is_explicit: false },
         }
     }
 }
@@ -189,15 +191,17 @@ impl Limits {
     pub(super) fn find<'a>(&self, kind: Kind, client: Client<'a>) -> Found<'a> {
         match &self.shared {
             Some(shared) if shared.excludes(client) => {
-                Found { user: client.user, client_id: "", limit: None }
+                Found { user: client.user, client_id: "", limit: None, is_explicit: false }
             }
-            Some(shared) => Found { user: "", client_id: "", limit: shared.limit(kind) },
+            Some(shared) => {
+                Found { user: "", client_id: "", limit: shared.limit(kind), is_explicit: true }
+            }
             None => self.kinds[kind as usize].find(client),
         }
     }
 
     pub(super) fn find_address(&self, ip: IpAddr) -> FoundAddress {
         let limit = self.addresses.get(&ip).copied().or(self.default_address);
-        FoundAddress { ip: ip.to_string(), limit }
+        FoundAddress { ip: ip.to_string(), is_explicit: self.addresses.contains_key(&ip), limit }
     }
 }

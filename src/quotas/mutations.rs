@@ -7,9 +7,9 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
-use crate::bucket::Fill;
 use crate::rate::Shape;
 use crate::sensors::Sensor;
+use vltava_protocol::bucket::Fill;
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::types::Millis;
 

@@ -1,7 +1,7 @@
 //! The usage of each client. The number of sensors is limited, and unused ones are removed after an hour.
 //!
-//! A client can choose any client id. When the limit is reached, all new ones share one sensor for each quota, so that
-//! invented names gain nothing.
+//! A client can choose any client id. When the limit is reached, all new ones under a default quota share one sensor,
+//! so that invented names gain nothing. An explicit quota always has its own.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -10,12 +10,12 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use parking_lot::Mutex;
 
 use crate::average::Average;
-use crate::bucket::{Bucket, Fill};
 use crate::limits::Found;
 use crate::rate::{Rate, Shape};
+use vltava_protocol::bucket::{Bucket, Fill};
 use vltava_protocol::types::Millis;
 
-/// The largest number of sensors for one kind of quota.
+/// From this number of sensors on, clients without a quota get none. Those under a default quota have twice the room.
 const SENSORS_MAX: usize = 10_000;
 /// The longest client id with a sensor of its own, in bytes. A request can have one of 32 KiB.
 const CLIENT_ID_BYTES_MAX: usize = 512;
@@ -126,7 +126,8 @@ impl Sensors {
         if now - table.swept >= SWEEP_MS || table.count >= SENSORS_MAX {
             table.sweep(now);
         }
-        if table.count < SENSORS_MAX && found.client_id.len() <= CLIENT_ID_BYTES_MAX {
+        let most = if found.limit.is_some() { 2 * SENSORS_MAX } else { SENSORS_MAX };
+        if found.is_explicit || table.count < most && found.client_id.len() <= CLIENT_ID_BYTES_MAX {
             return Some(table.make(found.user, found.client_id, now));
         }
         let limit = found.limit?.to_string();

@@ -174,19 +174,40 @@ fn addresses_are_held_to_their_rate() {
 #[test]
 fn names_that_are_made_up_share_one_sensor_beyond_the_bound() {
     let sensors = Sensors::default();
-    let names: Vec<String> = (0..12_000).map(|n| format!("client-{n}")).collect();
-    let found = |n: usize| limits::Found { user: "", client_id: &names[n], limit: Some(5.0) };
+    let names: Vec<String> = (0..22_000).map(|n| format!("client-{n}")).collect();
+    let found = |n: usize| limits::Found {
+        user: "",
+        client_id: &names[n],
+        limit: Some(5.0),
+        is_explicit: false,
+    };
     for n in 0..names.len() {
         assert!(sensors.get(&found(n), 1).is_some());
     }
-    assert_eq!(sensors.len(), 10_001);
-    let (one, other) = (sensors.get(&found(11_000), 2), sensors.get(&found(11_001), 2));
+    assert_eq!(sensors.len(), 20_001);
+    let (one, other) = (sensors.get(&found(21_000), 2), sensors.get(&found(21_001), 2));
     assert!(one.zip(other).is_some_and(|(one, other)| Arc::ptr_eq(&one, &other)));
-    let unlimited = limits::Found { limit: None, ..found(11_002) };
+    let unlimited = limits::Found { limit: None, ..found(21_002) };
     assert!(sensors.get(&unlimited, 2).is_none());
     // The other sensors have been unused for an hour, so their removal makes room.
     assert!(sensors.get(&unlimited, 3_700_000).is_some());
     assert_eq!(sensors.len(), 1);
+}
+
+#[test]
+fn explicit_quotas_are_never_shared() {
+    let rate = |entity| (entity, "producer_byte_rate", 100.0);
+    let quotas = quotas(&[rate("client-id=shop"), rate("client-id=billing"), rate("client-id=*")]);
+    for job in 0..21_000 {
+        quotas.record(
+            Kind::Produce,
+            Client { user: "u", client_id: &format!("job-{job}") },
+            1.0,
+            0,
+        );
+    }
+    assert!(quotas.record(Kind::Produce, named("u", "shop"), 100_000.0, 0) > 0);
+    assert_eq!(quotas.record(Kind::Produce, named("u", "billing"), 3.0, 0), 0);
 }
 
 #[test]

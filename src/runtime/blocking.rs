@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use tokio::task::{JoinError, JoinHandle};
 
+use vltava_protocol::error::{Error, ErrorCode};
 use vltava_protocol::random::{self, Random};
 
 thread_local! {
@@ -62,6 +63,13 @@ impl<T: Send + 'static> Drop for DropAside<T> {
 /// Runs `work` on the blocking pool. Works only within a tokio runtime.
 pub fn spawn_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Blocking<T> {
     Blocking(start(Box::new(move || Box::new(work()))), PhantomData)
+}
+
+/// Runs `work` on the blocking pool, and takes a panic in it for an error.
+pub async fn aside<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, Error> + Send + 'static,
+) -> Result<T, Error> {
+    spawn_blocking(work).await.unwrap_or_else(|_| Err(ErrorCode::UnknownServerError.into()))
 }
 
 /// The result of any work. Tokio's machinery is compiled for each type of work and result, so all share one.

@@ -4,6 +4,12 @@
 //!
 //! * `supervision/supervisor.rs` restarts actors.
 
+// Long and short work on one thread.
+pub mod turns;
+
+// Waiting with a deadline.
+pub mod pause;
+
 // The calls that differ between operating systems.
 pub mod system;
 

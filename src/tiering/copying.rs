@@ -9,7 +9,6 @@ use bytes::Bytes;
 use tokio::time::{sleep, timeout};
 
 use crate::machine::ids;
-use crate::machine::pace::deadline_ms;
 use crate::{Tiering, duration};
 use vltava_log::epochs::{EpochEntry, Epochs};
 use vltava_log::original::Original;
@@ -18,6 +17,7 @@ use vltava_log::segment::Segment;
 use vltava_log::view::PartitionView;
 use vltava_metrics::RemoteEvent;
 use vltava_objects::archive::{Error as StoreError, SegmentUpload, with_masters};
+use vltava_protocol::bucket::Fill;
 use vltava_protocol::error::Error;
 use vltava_protocol::types::{Millis, Offset, Uuid};
 use vltava_replicas::partition::replica::Replica;
@@ -90,11 +90,20 @@ impl Tiering {
             let windows = Millis::from(config.remote_log_manager_copy_quota_window_num() - 1);
             let seconds =
                 windows * Millis::from(config.remote_log_manager_copy_quota_window_size_seconds());
-            let quota = (
+            let quota = Fill::of_rate(
                 config.remote_log_manager_copy_max_bytes_per_second(),
                 seconds.saturating_mul(1_000),
             );
-            let Err(pause_ms) = self.pace.lock().take(bytes, quota, now) else { return };
+            // As in Kafka a segment is never slowed down: the next one waits.
+            let pause_ms = {
+                let mut pace = self.pace.lock();
+                let pause_ms = pace.wait_ms(quota, now);
+                if pause_ms == 0 {
+                    pace.spend(bytes as f64, quota, now);
+                    return;
+                }
+                pause_ms
+            };
             self.tier().metrics.tiering.copy_throttled(pause_ms.min(i32::MAX.into()), now);
             // Sleeps at most a second at a time, because the upload quota may be raised meanwhile.
             sleep(duration(pause_ms.min(1_000))).await;
@@ -271,4 +280,10 @@ fn epochs_in(epochs: &Epochs, start: Offset, end: Offset) -> Vec<EpochEntry> {
         entries.iter().skip(first + 1).copied().take_while(|entry| entry.start_offset < end);
     let first = entries.get(first).map(|entry| EpochEntry { start_offset: start, ..*entry });
     first.into_iter().chain(later).collect()
+}
+
+/// The time limit for uploading `bytes`: five minutes plus a second per MiB. It doubles with the number of `failures`,
+/// so that an upload over a slow network succeeds eventually.
+fn deadline_ms(bytes: u64, failures: u32) -> Millis {
+    (300_000 + (bytes >> 20) as Millis * 1_000) << failures.min(4)
 }

@@ -8,8 +8,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::sleep;
-
 use crate::Tiering;
 use crate::machine::ids::is_of_cluster;
 use vltava_metrics::RemoteEvent;
@@ -20,6 +18,7 @@ use vltava_protocol::wire::messages::describe_quorum::{
 };
 use vltava_replicas::partition::replica::Replica;
 use vltava_replicas::remote_log::{Catalog, RemoteSegment, RemoteSegmentState, RemoteSegments};
+use vltava_runtime::pause::poll_until;
 
 /// The most remote segments in one batch of records, and in one request to the store.
 const AT_ONCE: usize = 300;
@@ -187,14 +186,12 @@ impl Tiering {
         let end = end.ok_or_else(|| {
             format!("DescribeQuorum has failed ({})", crate::reading::code(response.error_code))
         })?;
-        for _ in 0..50 {
-            let image = self.node.image.load_full();
-            if image.provenance.offset + 1 >= end {
-                missing.retain(|id| image.topics.by_id(id.topic_id).is_none());
-                return Ok(missing);
-            }
-            sleep(Duration::from_millis(100)).await;
+        let has_all = || self.node.image.load().provenance.offset + 1 >= end;
+        if !poll_until(Duration::from_secs(5), has_all).await {
+            return Err("this node's metadata lags".to_owned());
         }
-        Err("this node's metadata lags".to_owned())
+        let image = self.node.image.load();
+        missing.retain(|id| image.topics.by_id(id.topic_id).is_none());
+        Ok(missing)
     }
 }

@@ -38,7 +38,7 @@
 //!
 //! # Other files
 //!
-//! * `machine/backlog.rs` decides which segments are due for upload, `machine/pace.rs` how fast, and `copying.rs`
+//! * `machine/backlog.rs` decides which segments are due for upload, and `copying.rs`
 //!   uploads one.
 //! * `machine/expiry.rs` decides which remote segments expire, and `deleting.rs` deletes them.
 
@@ -109,7 +109,7 @@ pub struct Tiering {
     node: Dependencies,
     progress_table: progress::ProgressTable,
     /// The quota of all uploads.
-    pace: Mutex<machine::pace::Pace>,
+    pace: Mutex<vltava_protocol::bucket::Bucket>,
     /// The partitions whose remote segments are all being deleted. They are not compared with logs meanwhile.
     purging: Mutex<BTreeSet<TopicIdPartition>>,
     /// When each kind of warning was last logged.

@@ -15,6 +15,7 @@ use actix::{Actor, AsyncContext, Context};
 use crate::reading::{self, News, ReadRequest};
 use crate::{Tiering, snapshot};
 use vltava_metadata::Image;
+use vltava_metadata::configs::ResourceType;
 use vltava_metadata::topics::TopicImage;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{
@@ -331,8 +332,8 @@ fn needed(tiering: &Tiering, image: &Image, topic: &TopicImage) -> BTreeSet<Part
     let me = tiering.node.node_id;
     let led = topic.partitions.iter().filter(|(_, partition)| partition.leader == me);
     let mut needed: BTreeSet<_> = led.map(|(number, _)| number).collect();
-    for topic in image.topics.iter() {
-        let Some(own) = image.configs.topic(&topic.name) else { continue };
+    for (name, own) in image.configs.of_kind(ResourceType::TOPIC) {
+        let Some(topic) = image.topics.by_name(name) else { continue };
         let is_set =
             |key: &str| own.get(key).is_some_and(|text| text.trim().eq_ignore_ascii_case("true"));
         if is_set("remote.storage.enable") || is_set("remote.log.delete.on.disable") {

@@ -4,7 +4,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use vltava_client::admin::groups;
-use vltava_client::cluster::Pause;
 use vltava_client::offsets::{self, Committed, Committer, Positions};
 use vltava_client::{ClientError, Cluster};
 use vltava_protocol::collect::CollectMap;
@@ -16,6 +15,7 @@ use vltava_protocol::wire::messages::list_groups::ListGroupsRequest;
 use vltava_protocol::wire::messages::offset_fetch::{
     OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchResponseGroup,
 };
+use vltava_runtime::pause::Pause;
 
 const GROUPS_MAX: usize = 1_000_000;
 /// The first version of OffsetFetch with several groups, and the last that names topics.

@@ -6,8 +6,6 @@
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-use rustix::process::{Resource, getrlimit};
-
 use super::pool::{Held, Pool};
 use super::workers::{Job, Workers};
 
@@ -42,7 +40,7 @@ struct Pools {
 impl Budget {
     /// The budget for the memory that this process may take.
     pub fn of_this_process() -> Self {
-        static MEMORY: LazyLock<usize> = LazyLock::new(memory_limit);
+        static MEMORY: LazyLock<usize> = LazyLock::new(vltava_runtime::system::memory_limit);
         Self::new(*MEMORY)
     }
 
@@ -120,14 +118,6 @@ impl Share {
         place.wait_for(1).await;
         self.budget.0.workers.run(place, JOB_MAX, work).await
     }
-}
-
-/// The least of the machine's memory, the limits of the process, and those of its control groups.
-fn memory_limit() -> usize {
-    let of_process = [Resource::Data, Resource::As].map(|kind| getrlimit(kind).current);
-    let limits =
-        of_process.into_iter().flatten().chain(vltava_runtime::system::system().memory_limits());
-    limits.min().and_then(|bytes| usize::try_from(bytes).ok()).unwrap_or(usize::MAX)
 }
 
 #[cfg(test)]

@@ -1,9 +1,9 @@
 //! The actor of one coordinator shard: one partition of an internal topic with its state machine.
 //!
-//! The first request makes the shard replay its partition. From then on it passes requests and timers to its machine,
-//! appends the records of the machine's decisions, and holds replies back until the records are committed. When an
-//! append fails or lands at an unexpected offset, the shard stops as failed. Its successor replays the log, which is
-//! the only way to recover. The actor itself decides nothing.
+//! The shard first replays its partition. From then on it passes requests and timers to its machine, appends the
+//! records of the machine's decisions, and holds replies back until the records are committed. When an append fails or
+//! lands at an unexpected offset, the shard stops as failed. Its successor replays the log, which is the only way to
+//! recover. The actor itself decides nothing.
 //!
 //! A shard works for one leader epoch of its partition. Its appends carry that epoch, and the partition refuses them
 //! once the metadata has a later one. The shard then resigns: every open request gets NOT_COORDINATOR, and nothing is
@@ -23,19 +23,23 @@ use super::transactional::EndTransaction;
 use crate::deletions::Deletions;
 use crate::partition::append::{Acks, Append, AppendResult};
 use crate::partition::replica::Replica;
-use vltava_coordinator::{Decision, Machine, MakeMachine, StoredRecord, Ticket};
+use vltava_coordinator::{Decision, Machine, MakeMachine, StoredRecord, Ticket, batch};
 use vltava_log::append::Appended;
 use vltava_metadata::Image;
 use vltava_metrics::{Counted, ShardMetrics};
 use vltava_protocol::clock::Clock;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{LeaderEpoch, Millis, Offset};
-use vltava_protocol::wire::records::BatchBuilder;
 use vltava_runtime::supervision::{DeathWatch, Stop};
+use vltava_runtime::turns::Stopwatch;
 
 /// The delay before a shard fails after a rejected write: the supervisor gives up on a shard that fails ten times in a
 /// minute.
 const STORAGE_PAUSE: Duration = Duration::from_secs(7);
+
+/// A shard without a request loads after this time, so that its timers run: sessions of dead members, and transactions.
+/// Until then the node's start and the shards with requests have the disk.
+const LOAD_AFTER: Duration = Duration::from_secs(2);
 
 pub(super) const MAILBOX: usize = 4096;
 
@@ -131,8 +135,8 @@ pub(super) enum Work<M: Machine> {
 }
 
 pub(super) enum ShardPhase<M: Machine> {
-    /// Idle, with nothing replayed. The first request starts the replay. The image is the last metadata that the shard
-    /// saw; it ignores later changes while idle.
+    /// Idle, with nothing replayed. A request or a timer starts the replay. The image is the last metadata that the
+    /// shard saw; it ignores later changes while idle.
     AtRest(Arc<Image>),
     /// Replaying the partition. Requests wait here, but not for long.
     Loading { waiting: Vec<Work<M>>, limit: Option<SpawnHandle> },
@@ -173,7 +177,7 @@ pub struct Shard<M: Machine> {
 }
 
 impl<M: Machine> Shard<M> {
-    /// Creates an idle shard. Its first request starts the replay of its partition.
+    /// Creates an idle shard.
     pub fn new(spec: ShardSpec<M>, watch: DeathWatch) -> Self {
         Self {
             phase: ShardPhase::AtRest(spec.image.load_full()),
@@ -367,13 +371,10 @@ impl<M: Machine> Shard<M> {
     /// Applies the records at once and sends them to the partition. Replies wait until they are committed.
     fn append(&mut self, records: &[StoredRecord], ctx: &mut Context<Self>) -> bool {
         let now = self.spec.now();
-        let mut batch = BatchBuilder::new();
-        let base = self.next_offset;
-        for record in records {
-            batch.append(now, Some(&record.key), record.value.as_deref());
-        }
+        let ShardPhase::Ready(machine) = &self.phase else { return false };
+        let (base, batch) = (self.next_offset, batch(records.iter(), machine.codec(), now));
         let (reply, appended) = oneshot::channel();
-        if self.send(Append::from_coordinator(batch.build(), reply)).is_err() {
+        if self.send(Append::from_coordinator(batch, reply)).is_err() {
             self.fail(ctx, "the partition does not accept appends");
             return false;
         }
@@ -480,6 +481,14 @@ impl<M: Machine> Shard<M> {
 
 impl<M: Machine> Actor for Shard<M> {
     type Context = Context<Self>;
+
+    fn started(&mut self, ctx: &mut Context<Self>) {
+        ctx.run_later(LOAD_AFTER, |shard, ctx| {
+            if let (ShardPhase::AtRest(since), true) = (&shard.phase, shard.spec.leads()) {
+                shard.load(None, since.clone(), ctx);
+            }
+        });
+    }
 }
 
 impl<M: Machine> Work<M> {
@@ -500,7 +509,7 @@ impl<M: Machine> Shard<M> {
         match &mut self.phase {
             ShardPhase::AtRest(since) => {
                 let since = since.clone();
-                self.load(work, since, ctx);
+                self.load(Some(work), since, ctx);
             }
             ShardPhase::Loading { waiting, limit: Some(_) } if waiting.len() < MAILBOX => {
                 waiting.push(work)
@@ -519,7 +528,11 @@ impl<M: Machine> Handler<Ask<M>> for Shard<M> {
     type Result = ();
 
     fn handle(&mut self, ask: Ask<M>, ctx: &mut Context<Self>) {
+        let watch = Stopwatch::start(tokio::time::Instant::now());
         self.take_on(Work::Ask(ask), ctx);
+        if let ((took, true), Some((held, name))) = (watch.stop(), self.spec.metrics.held.get()) {
+            held.add(name, self.spec.clock.monotonic(), took);
+        }
     }
 }
 

@@ -7,6 +7,7 @@ use super::*;
 use vltava_coordinator::Transaction;
 use vltava_log::append::pending;
 use vltava_log::producers::Origin;
+use vltava_protocol::wire::records::BatchBuilder;
 
 /// A test machine that produces another write after each write.
 struct Restless(Arc<AtomicUsize>);

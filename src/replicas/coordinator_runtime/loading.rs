@@ -39,9 +39,14 @@ pub(super) const DAMAGE_PAUSE: Duration = Duration::from_millis(500);
 impl<M: Machine> Shard<M> {
     /// Replays the partition into a fresh machine. This runs as a task of its own, so that other actors of the thread
     /// can work meanwhile.
-    pub(super) fn load(&mut self, first: Work<M>, since: Arc<Image>, ctx: &mut Context<Self>) {
+    pub(super) fn load(
+        &mut self,
+        first: Option<Work<M>>,
+        since: Arc<Image>,
+        ctx: &mut Context<Self>,
+    ) {
         let limit = ctx.run_later(LOAD_WAIT, |shard, _| shard.end_load_wait());
-        self.phase = ShardPhase::Loading { waiting: vec![first], limit: Some(limit) };
+        self.phase = ShardPhase::Loading { waiting: Vec::from_iter(first), limit: Some(limit) };
         // After a failed load the shard stays counted as failed in the metrics until a load succeeds.
         self.standing.get_or_insert_with(|| self.spec.metrics.count_shard(ShardState::Loading));
         let spec = self.spec.clone();

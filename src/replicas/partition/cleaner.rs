@@ -1,4 +1,4 @@
-//! Decides which log is compacted next, at what speed, and when a failed compaction is repeated. Pure.
+//! Decides which log is compacted next, and when a failed compaction is repeated. Pure.
 //!
 //! The cleaner's state outlives its actor. So a restarted actor does not touch a log that an old thread still compacts,
 //! and knows the partitions that could not be compacted.
@@ -11,8 +11,6 @@ use vltava_protocol::types::{Millis, TopicIdPartition};
 
 /// The backoff before a failed compaction is retried.
 const BACKOFF: Backoff = Backoff::new(60_000, 60 * 60_000);
-/// The bytes that may be read and written at once, as ms of the allowed rate.
-const BURST_MS: f64 = 300.0;
 
 /// A partition that could not be compacted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -94,27 +92,6 @@ pub(super) fn in_order<T>(mut found: Vec<(T, Candidate)>) -> Vec<(T, Candidate)>
     found
 }
 
-/// Limits all threads of the cleaner together to `log.cleaner.io.max.bytes.per.second`.
-#[derive(Debug, Default)]
-pub(super) struct Throttle {
-    /// The time in ms at which the bytes processed so far no longer exceed the allowed rate.
-    paid_at: f64,
-}
-
-impl Throttle {
-    /// Adds bytes at the time `now`, and gives the time in ms to wait after them.
-    pub(super) fn take(&mut self, bytes: u64, rate: f64, now: Millis) -> Millis {
-        if !(rate > 0.0 && rate < f64::MAX) {
-            return 0;
-        }
-        let now = now as f64;
-        // Idle time beyond one burst earns no more credit.
-        self.paid_at = self.paid_at.max(now - BURST_MS) + bytes as f64 * 1_000.0 / rate;
-        // If the clock was set back, the cleaner must not wait for long.
-        (self.paid_at - now).clamp(0.0, 10_000.0) as Millis
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -134,17 +111,5 @@ mod tests {
         assert_eq!(registry.uncleanable(|_| true).count(), 1);
         assert_eq!(registry.uncleanable(|_| false).count(), 0);
         assert!(registry.is_free(&id, 0));
-    }
-
-    #[test]
-    fn the_throttle_keeps_to_its_rate() {
-        let mut throttle = Throttle::default();
-        let (mut now, mut bytes) = (1_000_000, 0u64);
-        while now < 1_010_000 {
-            bytes += 64_000;
-            now += throttle.take(64_000, 1_000_000.0, now).max(1);
-        }
-        assert!((9_900_000..10_500_000).contains(&bytes), "{bytes}");
-        assert_eq!(Throttle::default().take(1 << 40, f64::MAX, 0), 0);
     }
 }

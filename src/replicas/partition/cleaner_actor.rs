@@ -25,7 +25,7 @@ use actix::{Actor, ActorContext, AsyncContext, Context, Handler, SpawnHandle};
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 
-use super::cleaner::{Registry, Throttle, in_order};
+use super::cleaner::{Registry, in_order};
 use super::compaction::Compaction;
 use super::purge::purge;
 use super::replica::Replica;
@@ -34,6 +34,7 @@ use vltava_config::Config;
 use vltava_log::cleaner::{Candidate, candidate};
 use vltava_log::manager::LogManager;
 use vltava_metrics::Metrics;
+use vltava_protocol::bucket::Bucket;
 use vltava_protocol::clock::Clock;
 use vltava_protocol::types::{Millis, TopicIdPartition};
 use vltava_runtime::supervision::{DeathWatch, Stop};
@@ -64,7 +65,7 @@ pub struct CleanerSpec {
 #[derive(Debug, Default)]
 pub struct CleanerState {
     pub(super) registry: Mutex<Registry>,
-    pub(super) throttle: Mutex<Throttle>,
+    pub(super) throttle: Mutex<Bucket>,
 }
 
 /// The actor for compaction.

@@ -18,11 +18,14 @@ use vltava_log::cleaner::{
     Basis, Candidate, Inlining, Limits, Replacement, Stats, Work, erase_deleted, is_stopped,
 };
 use vltava_metrics::Cleaned;
+use vltava_protocol::bucket::Fill;
 use vltava_protocol::error::{Error, ErrorCode};
 use vltava_protocol::types::{Millis, TopicIdPartition};
 
 /// The number of bytes between two checks of the rate.
 const STRIDE: u64 = 256 << 10;
+/// The bytes that may be read and written at once, as ms of the allowed rate.
+const BURST_MS: Millis = 300;
 /// The longest sleep of a thread for the rate, in ms. After that it checks whether its work is still wanted.
 const NAP_MAX_MS: Millis = 300;
 /// The bytes of real batches that are read from shared objects at once.
@@ -326,9 +329,9 @@ impl Pacer {
             return true;
         }
         let rate = self.spec.config.load().log_cleaner_io_max_bytes_per_second();
-        let now = self.spec.clock.now();
-        let mut wait_ms =
-            self.spec.state.throttle.lock().take(std::mem::take(&mut self.passed), rate, now);
+        let fill = Fill::new(if rate > 0.0 { rate } else { f64::MAX }, BURST_MS);
+        let (bytes, now) = (std::mem::take(&mut self.passed) as f64, self.spec.clock.monotonic());
+        let mut wait_ms = fill.time(-self.spec.state.throttle.lock().spend(bytes, fill, now));
         while wait_ms > 0 && self.is_wanted() {
             let nap_ms = wait_ms.min(NAP_MAX_MS);
             std::thread::sleep(Duration::from_millis(nap_ms.unsigned_abs()));

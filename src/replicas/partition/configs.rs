@@ -64,7 +64,15 @@ impl PartitionManager {
         };
         // Replicas of deleted topics keep their settings until they are removed.
         let stays = |replica: &Arc<Replica>| image.topics.by_id(replica.id.topic_id).is_some();
-        for replica in self.spec.table.all().into_iter().filter(stays) {
+        let replicas = if broker_changed || !same_mirrors {
+            self.spec.table.all()
+        } else {
+            let changed = image.configs.topics_unlike(&before.configs);
+            let topics = changed.iter().filter_map(|name| image.topics.by_name(name));
+            let ids = topics.flat_map(|topic| topic.registrations().map(|(id, _)| id));
+            ids.filter_map(|id| self.spec.table.get(&id)).collect()
+        };
+        for replica in replicas.into_iter().filter(stays) {
             let topic = &replica.name.topic;
             let same_mirror = same_mirrors
                 || replica.settings().is_mirrored == mirrors::is_mirrored(image, topic);

@@ -220,13 +220,11 @@ impl PartitionManager {
     }
 
     fn apply_topics(&mut self, before: &Image, image: &Image) {
-        for topic in before.topics.iter() {
-            if image.topics.by_id(topic.id).is_none() {
-                self.topic_gone(topic);
-                self.spec.metrics.topics.forget(&topic.name);
-            }
+        for topic in before.topics.gone_in(&image.topics) {
+            self.topic_gone(topic);
+            self.spec.metrics.topics.forget(&topic.name);
         }
-        for topic in image.topics.iter() {
+        for topic in image.topics.unlike(&before.topics) {
             let old = before.topics.by_id(topic.id);
             if !old.is_some_and(|old| Arc::ptr_eq(old, topic)) {
                 self.topic_changed(image, topic, old);

@@ -90,7 +90,6 @@ pub mod table;
 pub mod testing;
 #[cfg(test)]
 mod tests;
-pub(crate) mod throttle;
 pub mod undo;
 mod upkeep;
 pub mod upkeep_actor;

@@ -27,15 +27,16 @@ use super::future_log::{self, FutureLog, Move, Swapped};
 use super::replica::Replica;
 use super::reports::{Announce, Placed, directory_to_announce};
 use super::table::PartitionTable;
-use super::throttle::Throttle;
 use super::undo;
 use vltava_config::{Config, paths};
 use vltava_log::manager::LogManager;
 use vltava_log::names;
 use vltava_log::view::PartitionView;
+use vltava_protocol::bucket::{Bucket, Fill};
 use vltava_protocol::clock::Clock;
 use vltava_protocol::error::{Error, ErrorCode};
 use vltava_protocol::types::{Millis, TopicPartition, Uuid};
+use vltava_runtime::blocking::aside;
 use vltava_runtime::supervision::{DeathWatch, Port};
 use vltava_runtime::task;
 
@@ -90,7 +91,7 @@ pub struct Mover {
     turns: Arc<Semaphore>,
     last_turns: Arc<Semaphore>,
     making: Arc<Semaphore>,
-    throttle: Arc<Mutex<Throttle>>,
+    throttle: Arc<Mutex<Bucket>>,
     watch: DeathWatch,
 }
 
@@ -186,7 +187,7 @@ struct Copying {
     last_turns: Arc<Semaphore>,
     /// Held while the directory of a copy is created, before the move gets its permit.
     making: Arc<Semaphore>,
-    throttle: Arc<Mutex<Throttle>>,
+    throttle: Arc<Mutex<Bucket>>,
     moving: Arc<Move>,
 }
 
@@ -312,7 +313,11 @@ impl Copying {
             };
             copy = back;
             let rate = self.rate();
-            self.throttle.lock().spend(copied, rate, self.spec.clock.monotonic());
+            self.throttle.lock().spend(
+                copied as f64,
+                Fill::of_rate(rate, 0),
+                self.spec.clock.monotonic(),
+            );
             if copied == 0 {
                 return Ok(Some(copy));
             }
@@ -392,7 +397,10 @@ impl Copying {
 
     /// Sleeps if the throttle requires it. True if more than one sleep is needed.
     async fn waits(&self) -> bool {
-        let wait_ms = self.throttle.lock().wait_ms(self.rate(), self.spec.clock.monotonic());
+        let wait_ms = self
+            .throttle
+            .lock()
+            .wait_ms(Fill::of_rate(self.rate(), 0), self.spec.clock.monotonic());
         if wait_ms > 0 {
             let wait = Duration::from_millis(wait_ms.min(SLEEP_MAX_MS).unsigned_abs());
             tokio::time::sleep(wait).await;
@@ -460,14 +468,6 @@ async fn remove(logs: Arc<LogManager>, path: PathBuf) {
         }
         Ok(()) => {}
     }
-}
-
-/// Runs `work` on the blocking pool.
-async fn aside<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T, Error> + Send + 'static,
-) -> Result<T, Error> {
-    let done = vltava_runtime::blocking::spawn_blocking(work).await;
-    done.unwrap_or_else(|_| Err(ErrorCode::UnknownServerError.into()))
 }
 
 impl Actor for Mover {

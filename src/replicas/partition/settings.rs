@@ -76,6 +76,10 @@ impl ReplicaSettings {
         now: Millis,
     ) -> records::Options<'a> {
         let config = &self.config;
+        let max_record_bytes = match config.max_decompressed_message_bytes {
+            DECOMPRESSED_DEFAULT => times(config.max_message_bytes, RECORD_RATIO_MAX),
+            chosen => times(chosen, 1),
+        };
         records::Options {
             compression: target(config.compression),
             timestamp_type: match config.message_timestamp_type {
@@ -88,9 +92,9 @@ impl ReplicaSettings {
             segment_bytes: config.segment_bytes,
             compacted: config.compact,
             depth: records::Depth::Records,
-            max_unpacked_bytes: times(config.max_message_bytes, BATCH_RATIO_MAX),
-            max_record_bytes: times(config.max_message_bytes, RECORD_RATIO_MAX)
-                .min(times(config.max_decompressed_message_bytes, 1)),
+            max_unpacked_bytes: times(config.max_message_bytes, BATCH_RATIO_MAX)
+                .max(max_record_bytes.saturating_add(times(config.max_message_bytes, 1))),
+            max_record_bytes,
             ..records::Options::new(topic, partition, now)
         }
     }
@@ -161,6 +165,8 @@ fn ignored_lz4_level(overrides: &BTreeMap<String, String>) -> Option<&String> {
 const BATCH_RATIO_MAX: usize = 64;
 /// How many times `max.message.bytes` one record may unpack to; every consumer must hold it in memory.
 const RECORD_RATIO_MAX: usize = 8;
+/// The default of `max.decompressed.message.bytes`. Any other value takes the place of `RECORD_RATIO_MAX`.
+const DECOMPRESSED_DEFAULT: i32 = i32::MAX - 8;
 
 fn times(bytes: i32, ratio: usize) -> usize {
     usize::try_from(bytes).unwrap_or(0).saturating_mul(ratio)

@@ -43,6 +43,7 @@ use vltava_log::view::PartitionView;
 use vltava_objects::archive::{self, IndexKind, SegmentKey};
 use vltava_protocol::error::{ApiError, Error, ErrorCode};
 use vltava_protocol::types::Offset;
+use vltava_runtime::blocking::aside;
 
 /// One partition with its remote segments.
 #[derive(Clone)]
@@ -148,14 +149,6 @@ pub(crate) fn store_error(error: archive::Error) -> Error {
         archive::Error::Damaged(why) => Error::Corrupt(why),
         other => ApiError::new(ErrorCode::KafkaStorageError, other.to_string()).into(),
     }
-}
-
-/// Runs work that takes long, or waits for the disk, on another thread.
-async fn aside<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T, Error> + Send + 'static,
-) -> Result<T, Error> {
-    let done = vltava_runtime::blocking::spawn_blocking(work).await;
-    done.unwrap_or_else(|_| Err(ErrorCode::UnknownServerError.into()))
 }
 
 /// The error for a reader that needs the remote segment with `offset`, although it reads other records.

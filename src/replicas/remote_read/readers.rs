@@ -15,9 +15,9 @@ use tokio::time::{Instant, timeout};
 
 use super::repairing::Repairs;
 use super::{Records, Remote};
-use crate::partition::throttle::Throttle;
 use crate::remote_log::Tier;
 use vltava_metrics::RemoteEvent;
+use vltava_protocol::bucket::{Bucket, Fill};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{LeaderEpoch, Millis, Offset, TopicIdPartition};
 use vltava_runtime::task;
@@ -84,7 +84,7 @@ struct State {
     admitted: usize,
     /// The number of permits that exist.
     turns: usize,
-    quota: Throttle,
+    quota: Bucket,
 }
 
 impl Default for Readers {
@@ -243,7 +243,8 @@ impl Readers {
         let rate = config.remote_log_manager_fetch_max_bytes_per_second();
         let windows = Millis::from(config.remote_log_manager_fetch_quota_window_num()) - 1;
         let seconds = Millis::from(config.remote_log_manager_fetch_quota_window_size_seconds());
-        let owed_ms = self.state.lock().quota.wait_ms(rate, tier.clock.monotonic());
+        let owed_ms =
+            self.state.lock().quota.wait_ms(Fill::of_rate(rate, 0), tier.clock.monotonic());
         owed_ms - (windows * seconds).max(0).saturating_mul(1_000)
     }
 }
@@ -294,7 +295,11 @@ impl Task {
             Ok(Records { bytes, .. }) => {
                 counts.count(topic, RemoteEvent::FetchBytes, bytes.len() as u64);
                 let rate = tier.config.load().remote_log_manager_fetch_max_bytes_per_second();
-                self.readers.state.lock().quota.spend(bytes.len(), rate, now);
+                self.readers.state.lock().quota.spend(
+                    bytes.len() as f64,
+                    Fill::of_rate(rate, 0),
+                    now,
+                );
             }
             Err(_) => counts.count(topic, RemoteEvent::FetchError, 1),
         }

@@ -4,24 +4,23 @@
 
 use parking_lot::Mutex;
 
-use crate::partition::throttle::Throttle;
+use vltava_protocol::bucket::{Bucket, Fill};
 use vltava_protocol::types::{Millis, NodeId, PartitionId};
 
 /// The quota of throttled replicas, as leader or as follower: their bytes are a debt that the rate pays off.
 #[derive(Debug, Default)]
-pub struct ReplicationQuota(Mutex<Throttle>);
+pub struct ReplicationQuota(Mutex<Bucket>);
 
 impl ReplicationQuota {
     /// Counts `bytes` of a throttled replica, and returns how long it must pause. `rate` is in bytes per second.
     pub fn spend(&self, bytes: usize, rate: i64, now: Millis) -> Millis {
-        let mut throttle = self.0.lock();
-        throttle.spend(bytes, rate, now);
-        throttle.wait_ms(rate, now)
+        self.0.lock().spend(bytes as f64, Fill::of_rate(rate, 0), now);
+        self.wait_ms(rate, now)
     }
 
     /// How long throttled replicas must pause for earlier bytes.
     pub fn wait_ms(&self, rate: i64, now: Millis) -> Millis {
-        self.0.lock().wait_ms(rate, now)
+        self.0.lock().wait_ms(Fill::of_rate(rate, 0), now)
     }
 }
 

@@ -74,12 +74,12 @@ impl Plan {
         if image.topics.is_same(&before.topics) {
             return;
         }
-        for topic in before.topics.iter() {
+        for topic in before.topics.unlike(&image.topics) {
             if image.topics.by_id(topic.id).is_none_or(|now| !Arc::ptr_eq(now, topic)) {
                 self.remove(topic);
             }
         }
-        for topic in image.topics.iter() {
+        for topic in image.topics.unlike(&before.topics) {
             if before.topics.by_id(topic.id).is_none_or(|old| !Arc::ptr_eq(old, topic)) {
                 self.add(topic);
             }

@@ -166,6 +166,13 @@ pub fn system() -> &'static dyn System {
     &Portable
 }
 
+/// The least of the machine's memory, the limits of the process, and those of its control groups.
+pub fn memory_limit() -> usize {
+    let of_process = [Resource::Data, Resource::As].map(|kind| getrlimit(kind).current);
+    let limits = of_process.into_iter().flatten().chain(system().memory_limits());
+    limits.min().and_then(|bytes| usize::try_from(bytes).ok()).unwrap_or(usize::MAX)
+}
+
 /// Raises the limit on open files as far as the system allows, as Java does, and returns it.
 pub fn raise_open_files_limit() -> u64 {
     let current = || getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);

@@ -171,7 +171,7 @@ impl Machine for ShareMachine {
     fn image_changed(&mut self, image: &Arc<Image>, now: Millis) -> Decision<Self> {
         self.settings = self.settings_now.as_ref().map_or(self.settings, |now| now());
         let before = std::mem::replace(&mut self.image, image.clone());
-        if image.topics.is_same(&before.topics) {
+        if image.topics.has_layout_of(&before.topics) {
             return Decision::default();
         }
         self.end_deleted_topics(now)

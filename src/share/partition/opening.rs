@@ -6,8 +6,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use tokio::time::Instant;
-
 use super::cut::{cut, cut_at};
 use super::dependencies::Dependencies;
 use super::handle::{SharePartition, SharedState};
@@ -24,14 +22,13 @@ use vltava_protocol::wire::messages::read_share_group_state::{
 use vltava_protocol::wire::messages::read_share_group_state_summary as summary;
 use vltava_replicas::partition::replica::Replica;
 use vltava_replicas::remote_read::first_since;
+use vltava_runtime::pause::poll_until;
 
 /// The start offset of a group that has not begun to read the partition.
 const UNDECIDED: Offset = -1;
 /// How long a new group waits for a new leader to learn its high watermark. That usually takes one fetch of its
 /// followers.
 const COMMIT_WAIT: Duration = Duration::from_secs(5);
-/// The interval between two checks of the high watermark.
-const COMMIT_CHECK: Duration = Duration::from_millis(20);
 
 /// Opens the share partition of `group` for the leader of `leader_epoch`. `former` is its previous instance on this
 /// broker.
@@ -226,12 +223,8 @@ async fn until_committed_is_known(
     replica: &Replica,
     leader_epoch: LeaderEpoch,
 ) -> Result<(), ErrorCode> {
-    let deadline = Instant::now() + COMMIT_WAIT;
-    while !replica.knows_committed() {
-        if Instant::now() >= deadline {
-            return Err(ErrorCode::OffsetNotAvailable);
-        }
-        tokio::time::sleep(COMMIT_CHECK).await;
+    if !poll_until(COMMIT_WAIT, || replica.knows_committed()).await {
+        return Err(ErrorCode::OffsetNotAvailable);
     }
     if replica.check_reader(NONE, false) != Ok(leader_epoch) {
         return Err(ErrorCode::NotLeaderOrFollower);

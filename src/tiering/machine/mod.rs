@@ -5,5 +5,4 @@ pub(super) mod census;
 pub(super) mod expiry;
 pub(super) mod ids;
 pub(super) mod ledger;
-pub(super) mod pace;
 pub(super) mod schedule;

@@ -1,0 +1,108 @@
+//! Shares a thread between long and short work: between two pieces of long work, all short work that is ready runs.
+//! So the wait of a light client does not grow with the number of heavy ones.
+
+use std::cell::Cell;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use rustix::time::{ClockId, clock_gettime};
+use tokio::sync::{AcquireError, OwnedSemaphorePermit, Semaphore};
+use tokio::time::Instant;
+
+/// Work of this length is long.
+const LONG: Duration = Duration::from_millis(1);
+/// Reading the CPU time is a system call, so one reading serves for this long.
+const READING_MAX: Duration = Duration::from_micros(250);
+
+thread_local! {
+    static TURNS: Arc<Semaphore> = Arc::new(Semaphore::new(1));
+    static READING: Cell<Option<(Instant, Duration)>> = const { Cell::new(None) };
+}
+
+type Waiting = Pin<Box<dyn Future<Output = Result<OwnedSemaphorePermit, AcquireError>>>>;
+
+/// A task's place in the queue for long work on its thread.
+#[derive(Default)]
+pub struct Turn(Option<Waiting>);
+
+impl Turn {
+    /// Ready when the task may do one piece of long work, before it returns from this poll.
+    pub fn poll_take(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        let queue = || -> Waiting { Box::pin(TURNS.with(Arc::clone).acquire_owned()) };
+        let permit = ready!(self.0.get_or_insert_with(queue).as_mut().poll(cx));
+        self.0 = None;
+        // The runtime resumes a task that yields only after it has looked at the sockets.
+        tokio::spawn(async move {
+            tokio::task::yield_now().await;
+            drop(permit);
+        });
+        Poll::Ready(())
+    }
+
+    /// Whether the task is in the queue. It must poll until it gets its turn, or all others wait for ever.
+    pub const fn is_waiting(&self) -> bool {
+        self.0.is_some()
+    }
+}
+
+/// Measures a piece of work in the CPU time of its thread, so that a busy machine does not make it look long.
+pub struct Stopwatch {
+    began: Instant,
+    cpu: Duration,
+}
+
+impl Stopwatch {
+    /// Begins at `now`.
+    pub fn start(now: Instant) -> Self {
+        let fresh = READING.get().filter(|(at, _)| now.duration_since(*at) < READING_MAX);
+        let (at, cpu) = fresh.unwrap_or_else(|| (now, cpu_time()));
+        READING.set(Some((at, cpu)));
+        Self { began: now, cpu: cpu + now.duration_since(at) }
+    }
+
+    /// The time that the work has taken, and whether that is long.
+    pub fn stop(self) -> (Duration, bool) {
+        let mut took = self.began.elapsed();
+        if took >= LONG {
+            took = took.min(cpu_time().saturating_sub(self.cpu));
+        }
+        (took, took >= LONG)
+    }
+}
+
+fn cpu_time() -> Duration {
+    clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::poll_fn;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn short_work_runs_between_two_turns() {
+        let order = Arc::new(parking_lot::Mutex::new(String::new()));
+        let long = async || {
+            let mut turn = Turn::default();
+            poll_fn(|cx| turn.poll_take(cx)).await;
+            order.lock().push('L');
+        };
+        let shared = order.clone();
+        let short = async { tokio::spawn(async move { shared.lock().push('s') }).await };
+        tokio::join!(long(), long(), short).2.expect("it runs");
+        assert_eq!(*order.lock(), "LsL");
+    }
+
+    #[test]
+    fn only_the_time_on_the_processor_counts() {
+        let watch = Stopwatch::start(Instant::now());
+        std::thread::sleep(50 * LONG);
+        assert!(watch.stop().0 < 50 * LONG);
+        let (watch, end) = (Stopwatch::start(Instant::now()), cpu_time() + 2 * LONG);
+        while cpu_time() < end {}
+        assert!(watch.stop().1);
+    }
+}
