@@ -195,6 +195,9 @@ accessors! {
     pub queued_max_request_bytes: i64 = "queued.max.request.bytes";
     pub request_timeout_ms: i32 = "request.timeout.ms";
     pub num_network_threads: i32 = "num.network.threads";
+    pub metrics_series_max: i32 = "metrics.series.max";
+    pub proxy_protocol_addresses: list = "proxy.protocol.addresses";
+    pub proxy_protocol_listeners: list = "proxy.protocol.listeners";
     pub serving_threads: i32 = "serving.threads";
     pub undo_initial_window_ms: i64 = "undo.initial.window.ms";
     pub undo_window_ms: i64 = "undo.window.ms";

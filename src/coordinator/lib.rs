@@ -22,6 +22,8 @@ use vltava_log::producers::VerificationGuard;
 use vltava_metadata::Image;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{Millis, Offset};
+use vltava_protocol::wire::compression::Codec;
+use vltava_protocol::wire::records::BatchBuilder;
 
 /// Identifies a request whose reply is still due.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -42,6 +44,19 @@ impl StoredRecord {
         const AROUND_LEN: usize = 32;
         self.key.len() + self.value.as_ref().map_or(0, Bytes::len) + AROUND_LEN
     }
+}
+
+/// The batch of a decision's records. A small one is not worth compressing.
+pub fn batch<'a>(
+    records: impl Iterator<Item = &'a StoredRecord> + Clone,
+    codec: Codec,
+    now: Millis,
+) -> Bytes {
+    const COMPRESSED_FROM: usize = 1 << 10;
+    let is_large = records.clone().map(StoredRecord::bytes).sum::<usize>() >= COMPRESSED_FROM;
+    let mut batch = BatchBuilder::new().compression(if is_large { codec } else { Codec::None });
+    records.for_each(|record| batch.append(now, Some(&record.key), record.value.as_deref()));
+    batch.build()
 }
 
 /// The result of a machine's decision: records to append, replies to send, timers to set.
@@ -126,6 +141,11 @@ pub trait Machine: Sized + Unpin + 'static {
     fn expires(timer: &Self::Timer) -> bool {
         let _ = timer;
         false
+    }
+
+    /// The codec for the batches of its decisions, outside of transactions.
+    fn codec(&self) -> Codec {
+        Codec::None
     }
 
     /// Decides on a request. State that is written in records changes only in [`Machine::apply`], which the caller runs

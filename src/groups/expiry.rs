@@ -128,7 +128,9 @@ impl GroupMachine {
             is_gone
                 .then(|| (topic.clone(), DeletedTopic { id_now, was_seen: true, is_noted: false }))
         });
-        self.deleted_topics.extend(gone);
+        if before.topics.gone_in(topics).next().is_some() {
+            self.deleted_topics.extend(gone);
+        }
         self.deleted_topics.iter_mut().for_each(|(topic, what)| what.id_now = topics.id(topic));
     }
 

@@ -27,15 +27,19 @@ use crate::machine::{Group, GroupMachine};
 use crate::member::{Member, keep, metadata_bytes, rebalance_timeout_ms};
 use crate::records;
 use crate::request::{GroupReply, RequestContext};
-use crate::step::Step;
+use crate::step::{Step, UNPACKED_BYTES_MAX};
 use vltava_coordinator::Ticket;
 use vltava_protocol::encoding::hex;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::Millis;
+use vltava_protocol::wire::compression::Codec;
 use vltava_protocol::wire::messages::join_group::{JoinGroupRequest, JoinGroupResponse};
 
-/// The limit for the metadata of all members in a shard, in bytes. Kafka has none.
-const METADATA_BYTES_MAX: usize = 16 << 20;
+/// The members of a shard may have metadata of this size, or of so many of the largest batches. Kafka has no limit.
+const METADATA_BYTES: usize = 16 << 20;
+const METADATA_BATCHES: usize = 16;
+/// Members are refused only at this multiple of the limit: they count twice when they rejoin.
+const FOR_MEMBERS: usize = 4;
 /// Metadata up to this size is always accepted, in bytes. A consumer of a hundred topics sends less.
 const SMALL_METADATA_BYTES: usize = 8 << 10;
 
@@ -78,8 +82,11 @@ impl GroupMachine {
         {
             return step.refuse_join(ticket, &request.member_id, ErrorCode::InvalidSessionTimeout);
         }
-        if !self.has_room_for(&request) {
-            warn!(group = request.group_id, "a member cannot join: its metadata is too large");
+        if !self.has_room_for(&request, step) {
+            warn!(
+                group = request.group_id,
+                "a member cannot join: the metadata of all members is too large; raise max.message.bytes of __consumer_offsets"
+            );
             return step.refuse_join(ticket, &request.member_id, ErrorCode::GroupMaxSizeReached);
         }
         let is_new = match self.groups.get(request.group_id.as_str()) {
@@ -109,7 +116,7 @@ impl GroupMachine {
 
     /// Whether there is memory for the member's metadata. Small metadata is always accepted, because `group.max.size`
     /// limits the number of members.
-    fn has_room_for(&self, request: &JoinGroupRequest) -> bool {
+    fn has_room_for(&self, request: &JoinGroupRequest, step: &Step) -> bool {
         let bytes = metadata_bytes(&request.protocols);
         if bytes <= SMALL_METADATA_BYTES {
             return true;
@@ -118,7 +125,18 @@ impl GroupMachine {
             Group::Classic(group) => group.metadata_bytes,
             _ => 0,
         });
-        held.sum::<usize>() + bytes <= METADATA_BYTES_MAX
+        let least =
+            if step.settings.codec == Codec::None { METADATA_BYTES } else { UNPACKED_BYTES_MAX };
+        let most = least.max(step.settings.batch_bytes_max.saturating_mul(METADATA_BATCHES));
+        let is_member = match self.groups.get(request.group_id.as_str()) {
+            Some(Group::Classic(group)) => {
+                let instance = request.group_instance_id.as_deref();
+                group.members.contains_key(request.member_id.as_str())
+                    || instance.is_some_and(|it| group.instances.contains_key(it))
+            }
+            _ => false,
+        };
+        held.sum::<usize>() + bytes <= most.saturating_mul(if is_member { FOR_MEMBERS } else { 1 })
     }
 
     /// Creates a group, and writes its first snapshot. It replaces an empty group of another protocol.

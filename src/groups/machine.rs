@@ -29,6 +29,7 @@ use vltava_metrics::GroupMetrics;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{Millis, OFFSETS_TOPIC, Offset, Uuid};
 use vltava_protocol::undo::How;
+use vltava_protocol::wire::compression::Codec;
 
 /// A source of sixteen random bytes.
 pub type Randomness = Box<dyn FnMut() -> [u8; 16] + Send>;
@@ -238,6 +239,10 @@ impl Machine for GroupMachine {
     type Reply = GroupReply;
     type Timer = Timer;
 
+    fn codec(&self) -> Codec {
+        self.settings.codec
+    }
+
     fn surveys(request: &GroupRequest) -> bool {
         matches!(request, GroupRequest::Survey | GroupRequest::HasApplied(_))
     }
@@ -426,7 +431,7 @@ impl Machine for GroupMachine {
         let mut step = self.step(now);
         let before = std::mem::replace(&mut self.image, image.clone());
         let racks_are_same = image.cluster.brokers.ptr_eq(&before.cluster.brokers);
-        if image.topics.is_same(&before.topics) && racks_are_same {
+        if image.topics.has_layout_of(&before.topics) && racks_are_same {
             // A new image arrives every half second, and most have no changes for groups.
             return step.out;
         }

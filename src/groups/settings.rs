@@ -10,6 +10,7 @@ use crate::streams::settings::StreamsSettings;
 use vltava_config::Config;
 use vltava_metadata::Image;
 use vltava_protocol::types::Millis;
+use vltava_protocol::wire::compression::Codec;
 
 /// The directions in which groups may migrate (`group.consumer.migration.policy`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -127,6 +128,8 @@ pub struct GroupSettings {
     pub retention_check_interval_ms: Millis,
     /// `message.max.bytes`: the largest batch, if the offsets topic has no limit of its own.
     pub batch_bytes_max: usize,
+    /// `offsets.topic.compression.codec`.
+    pub codec: Codec,
     /// The settings for consumer groups.
     pub consumer: ConsumerSettings,
     /// The settings for share groups.
@@ -148,6 +151,10 @@ impl GroupSettings {
             offsets_retention_ms: Millis::from(config.offsets_retention_minutes()) * 60_000,
             retention_check_interval_ms: config.offsets_retention_check_interval_ms(),
             batch_bytes_max: usize::try_from(config.message_max_bytes()).unwrap_or(0),
+            codec: u8::try_from(config.offsets_topic_compression_codec())
+                .ok()
+                .and_then(Codec::from_id)
+                .unwrap_or_default(),
             consumer: ConsumerSettings::of(config),
             share: ShareSettings::of(config),
             streams: StreamsSettings::of(config),
@@ -169,6 +176,7 @@ impl Default for GroupSettings {
             offsets_retention_ms: 7 * 24 * 60 * 60 * 1_000,
             retention_check_interval_ms: 10 * 60 * 1_000,
             batch_bytes_max: 1_048_588,
+            codec: Codec::None,
             consumer: ConsumerSettings::default(),
             share: ShareSettings::default(),
             streams: StreamsSettings::default(),

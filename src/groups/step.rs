@@ -10,7 +10,7 @@ use bytes::Bytes;
 use crate::machine::{GroupMachine, Timer};
 use crate::request::GroupReply;
 use crate::settings::GroupSettings;
-use vltava_coordinator::{Decision, StoredRecord, Ticket};
+use vltava_coordinator::{Decision, StoredRecord, Ticket, batch};
 use vltava_metrics::GroupMetrics;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::Millis;
@@ -19,6 +19,8 @@ use vltava_protocol::wire::messages::sync_group::SyncGroupResponse;
 
 /// The size of an empty batch.
 const BATCH_HEADER_BYTES: usize = 61;
+/// The largest batch before compression. A shard that loads must unpack it.
+pub(super) const UNPACKED_BYTES_MAX: usize = 128 << 20;
 
 /// Collects the records, replies and timers of the decision in progress.
 pub(crate) struct Step {
@@ -59,8 +61,12 @@ impl Step {
 
     /// Whether the batch still fits with one more record.
     pub(super) fn has_room_for(&self, record: &StoredRecord) -> bool {
-        let bytes: usize = self.out.records.iter().chain([record]).map(StoredRecord::bytes).sum();
-        bytes + BATCH_HEADER_BYTES <= self.settings.batch_bytes_max
+        let (records, most) =
+            (self.out.records.iter().chain([record]), self.settings.batch_bytes_max);
+        let bytes: usize = records.clone().map(StoredRecord::bytes).sum();
+        bytes + BATCH_HEADER_BYTES <= most
+            || bytes <= UNPACKED_BYTES_MAX
+                && batch(records, self.settings.codec, self.now).len() <= most
     }
 
     pub(super) fn record(&mut self, record: StoredRecord) {

@@ -44,7 +44,7 @@ impl TransactionMachine {
 
     /// Handles the topics that were deleted since the image `before`.
     pub(super) fn topics_changed(&mut self, before: &Image) {
-        if self.image.topics.is_same(&before.topics) {
+        if before.topics.gone_in(&self.image.topics).next().is_none() {
             return;
         }
         let image = self.image.clone();

@@ -144,8 +144,8 @@ const IDLE: Reasons = &[
         &["offsets.commit.timeout.ms"],
     ),
     (
-        "coordinators do not compress their records",
-        &["offsets.topic.compression.codec", "share.coordinator.state.topic.compression.codec"],
+        "the share coordinator does not compress its records",
+        &["share.coordinator.state.topic.compression.codec"],
     ),
     ("LZ4 has one level here, the fastest", &["compression.lz4.level"]),
     (

@@ -111,6 +111,8 @@ pub static OWN: &[Key] = keys! {
     "metrics.prometheus.listener": String = "", Endpoint, Medium, ReadOnly,
         "The address of the monitoring endpoints (GET /metrics, /status, /healthz, /readyz): host:port, or :port for \
          every address. Empty: disabled.";
+    "metrics.series.max": Int = "-1", AtLeast(-1), Low, ReadOnly,
+        "A metric with more series than this is left out of scrapes, such as one for each partition or group. -1: no limit.";
     "opa.authorizer.allow.on.error": Boolean = "false", Any, Medium, ReadOnly,
         "Whether a request is allowed if Open Policy Agent cannot be reached and no answer is cached.";
     "opa.authorizer.cache.expire.after.seconds": Int = "3600", AtLeast(0), Medium, ReadOnly,
@@ -131,6 +133,10 @@ pub static OWN: &[Key] = keys! {
         "The format of opa.authorizer.truststore.path: PKCS12, JKS or PEM.";
     "opa.authorizer.url": String = "", Any, Medium, ReadOnly,
         "The URL of the rule in Open Policy Agent that decides, if authorizer.class.name names its plug-in.";
+    "proxy.protocol.addresses": List = "", List, Low, ReadOnly,
+        "The load balancers that begin each connection with the PROXY protocol: IP addresses, or ranges such as 10.0.0.0/24.";
+    "proxy.protocol.listeners": List = "", List, Low, ReadOnly,
+        "The listeners that expect the PROXY protocol, version 1 or 2, from proxy.protocol.addresses.";
     "remote.log.orphan.sweep.interval.ms": Long = "86400000", AtLeast(-1), Low, ReadOnly,
         "How often a leader looks for leftovers of unfinished uploads in remote storage. -1: never.";
     "replica.comparison.interval.ms": Long = "86400000", AtLeast(-1), Low, ClusterWide,

@@ -71,7 +71,7 @@ pub static TOPIC: &[Key] = keys! {
     "max.compaction.lag.ms": Long = "9223372036854775807", AtLeast(1), Medium, ClusterWide, [Mirrored],
         "How long a record may go uncompacted at most.";
     "max.decompressed.message.bytes": Int = "2147483639", Between(1, 2_147_483_639), Medium, ClusterWide, [Mirrored],
-        "Largest record after decompression.";
+        "Largest record after decompression. With the default it is 8 times the largest batch.";
     "max.message.bytes": Int = "1048588", AtLeast(0), Medium, ClusterWide, [Mirrored],
         "Largest batch of records, after compression.";
     "message.timestamp.after.max.ms": Long = "3600000", AtLeast(0), Medium, ClusterWide, [Mirrored],

@@ -108,6 +108,8 @@ impl GroupMachine {
     }
 }
 
+const STANDARD_ASSIGNORS: [&str; 4] = ["range", "roundrobin", "sticky", "cooperative-sticky"];
+
 fn check_upgrade(group: &ClassicGroup, settings: &ConsumerSettings) -> Result<(), ApiError> {
     let why = if !settings.migration.may_upgrade {
         "online upgrade is disabled"
@@ -122,6 +124,8 @@ fn check_upgrade(group: &ClassicGroup, settings: &ConsumerSettings) -> Result<()
 }
 
 fn refused(group: &ClassicGroup, why: &str) -> ApiError {
+    // Clients show only that the group does not exist.
+    tracing::warn!(group = %group.id, "a member with group.protocol=consumer cannot join this classic group {why}");
     not_found(format!("Cannot upgrade classic group {} to consumer group {why}", group.id))
 }
 
@@ -141,8 +145,10 @@ fn upgraded(
         let metadata = metadata_of(member, &protocol);
         let wanted = classic_protocol::subscription(&metadata).map_err(malformed)?;
         let assignment = classic_protocol::assignment(&member.assignment).map_err(malformed)?;
-        // Assignors of clients can send user data with the partitions. The coordinator's assignors cannot.
-        if assignment.user_data.as_ref().is_some_and(|data| !data.is_empty()) {
+        // Assignors of clients can send user data with the partitions. The coordinator's assignors cannot. Those of
+        // librdkafka echo the member's own data, which nobody reads.
+        let is_standard = STANDARD_ASSIGNORS.contains(&&*protocol);
+        if !is_standard && assignment.user_data.as_ref().is_some_and(|data| !data.is_empty()) {
             return Err(refused(
                 classic,
                 "because an unsupported custom assignor is in use. Please refer to the documentation or switch to a \

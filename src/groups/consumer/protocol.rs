@@ -45,6 +45,8 @@ pub(crate) struct Volatile {
     pub(crate) called: BTreeSet<Arc<str>>,
     /// When the first and the last member left, among those that the target assignment still includes.
     pub(super) leaving: Option<(Millis, Millis)>,
+    /// For each regular expression the topics that it has matched, and those that are new since then.
+    pub(super) candidates: BTreeMap<String, Option<BTreeSet<Arc<str>>>>,
 }
 
 impl ConsumerGroup {
@@ -111,6 +113,14 @@ impl Protocol for Consumer {
 
     fn settings(all: &GroupSettings) -> CommonSettings {
         all.consumer.common
+    }
+
+    fn topics_changed(group: &mut ConsumerGroup, before: &Image, image: &Image, _: &mut Step) {
+        let (regexes, candidates) = (&group.own.regexes, &mut group.volatile.candidates);
+        candidates.retain(|expression, _| regexes.contains_key(expression));
+        for names in candidates.values_mut().flatten() {
+            names.extend(image.topics.unlike(&before.topics).map(|topic| topic.name.clone()));
+        }
     }
 
     fn instance_id(profile: &Subscription) -> Option<&Arc<str>> {

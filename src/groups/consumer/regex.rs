@@ -57,29 +57,43 @@ pub(crate) fn compile(expression: &str) -> Result<Pattern, ApiError> {
 
 /// The matching topics that the client may see. Empty if the expression cannot be compiled (an earlier release may have
 /// accepted it) or needs too much memory. None while a permission is not known.
+///
+/// `candidates` are the names that can match, whoever may see them; none if all topics must be tried. Those that do
+/// match are left in it.
 pub(crate) fn resolve(
     expression: &str,
+    candidates: &mut Option<BTreeSet<Arc<str>>>,
     filter: &TopicFilter,
     image: &Image,
 ) -> Option<BTreeSet<String>> {
     let Ok(pattern) = re2::compile(expression) else { return Some(BTreeSet::new()) };
+    let matching = |name: &Arc<str>| match pattern.is_match(name) {
+        Ok(is_match) => is_match.then(|| Ok(name.clone())),
+        Err(why) => Some(Err(why)),
+    };
+    let found: Result<_, _> = match candidates.take() {
+        None => image.topics.names().filter_map(matching).collect(),
+        Some(few) => {
+            few.iter().filter(|it| image.topics.id(it).is_some()).filter_map(matching).collect()
+        }
+    };
+    let names = match found {
+        Ok(names) => candidates.insert(names),
+        Err(why) => {
+            tracing::warn!(
+                expression,
+                why,
+                "cannot match a subscription's regular expression; it matches no topics"
+            );
+            return Some(BTreeSet::new());
+        }
+    };
     let (mut topics, mut is_known) = (BTreeSet::new(), true);
-    for name in image.topics.iter().map(|topic| &*topic.name) {
-        match pattern.is_match(name) {
-            Ok(true) => match (filter.0)(name) {
-                Some(may_see) => topics.extend(may_see.then(|| name.to_owned())),
-                // Goes on, so that the filter learns of all topics that the next attempt needs.
-                None => is_known = false,
-            },
-            Ok(false) => {}
-            Err(why) => {
-                tracing::warn!(
-                    expression,
-                    why,
-                    "cannot match a subscription's regular expression; it matches no topics"
-                );
-                return Some(BTreeSet::new());
-            }
+    for name in names.iter() {
+        match (filter.0)(name) {
+            Some(may_see) => topics.extend(may_see.then(|| name.to_string())),
+            // Goes on, so that the filter learns of all topics that the next attempt needs.
+            None => is_known = false,
         }
     }
     is_known.then_some(topics)

@@ -73,9 +73,11 @@ impl ConsumerGroup {
             .filter(|expression| is_due(expression, self.own.resolved.get(*expression)))
             .cloned()
             .collect();
+        self.volatile.candidates.retain(|expression, _| self.own.regexes.contains_key(expression));
         let (mut changed, mut is_complete) = (false, true);
         for expression in due {
-            let Some(topics) = regex::resolve(&expression, filter, inputs.image) else {
+            let candidates = self.volatile.candidates.entry(expression.clone()).or_default();
+            let Some(topics) = regex::resolve(&expression, candidates, filter, inputs.image) else {
                 is_complete = false;
                 continue;
             };

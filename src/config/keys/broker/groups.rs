@@ -159,7 +159,7 @@ pub(super) const GROUPS: &[Key] = keys! {
     "offsets.retention.minutes": Int = "10080", AtLeast(1), High, ReadOnly,
         "How long the offsets of an empty group are kept.";
     "offsets.topic.compression.codec": Int = "0", Any, High, ReadOnly,
-        "Codec of the offsets topic, by number. 0 is none.";
+        "Codec for large batches of the offsets topic, by number: 0 none, 1 gzip, 2 snappy, 3 lz4, 4 zstd.";
     "offsets.topic.num.partitions": Int = "50", AtLeast(1), High, ReadOnly,
         "Partitions of the offsets topic. Never to be changed after it exists.";
     "offsets.topic.replication.factor": Short = "3", AtLeast(1), High, ReadOnly,

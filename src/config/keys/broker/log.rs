@@ -108,7 +108,7 @@ pub(super) const LOG: &[Key] = keys! {
     "log.segment.delete.delay.ms": Long = "60000", AtLeast(0), High, ClusterWide,
         "How long the file of a deleted segment is kept for reads in progress.";
     "max.decompressed.message.bytes": Int = "2147483639", Between(1, 2_147_483_639), Medium, ClusterWide,
-        "Largest record after decompression.";
+        "Largest record after decompression. With the default it is 8 times the largest batch.";
     "message.max.bytes": Int = "1048588", AtLeast(0), High, ClusterWide,
         "Largest batch of records, after compression.";
     "num.partitions": Int = "1", AtLeast(1), Medium, ReadOnly,

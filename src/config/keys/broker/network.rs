@@ -43,7 +43,7 @@ pub(super) const NETWORK: &[Key] = keys! {
     "num.network.threads": Int = "3", AtLeast(1), High, ClusterWide,
         "Threads of each listener that read requests and write answers.";
     "queued.max.request.bytes": Long = "-1", Any, Medium, ReadOnly,
-        "Bytes of waiting requests at which reading stops. -1 means no limit.";
+        "Bytes of waiting requests at which reading stops. -1: a sixteenth of the memory, from 32 MiB to 1 GiB.";
     "queued.max.requests": Int = "500", AtLeast(1), High, ReadOnly,
         "Waiting requests at which reading stops.";
     "quota.window.num": Int = "11", AtLeast(1), Low, ReadOnly,
