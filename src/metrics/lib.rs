@@ -11,6 +11,7 @@ mod cleaner;
 mod counters;
 mod dead_letters;
 mod groups;
+mod held;
 mod histogram;
 mod logs;
 mod meter;
@@ -30,11 +31,12 @@ mod tiering;
 mod topics;
 mod transactions;
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use parking_lot::RwLock;
 
@@ -44,6 +46,7 @@ pub use authentication::AuthenticationMetrics;
 pub use cleaner::{Cleaned, CleanerMetrics};
 pub use dead_letters::DeadLetterMetrics;
 pub use groups::GroupMetrics;
+pub use held::Held;
 pub use logs::LogMetrics;
 pub use meter::{Meter, Rate};
 pub use partitions::PartitionCounts;
@@ -139,6 +142,21 @@ impl Page {
         self.tables.extend(other.tables);
     }
 
+    /// Leaves out each metric with more than `most` series, since a part would give wrong sums, and names it.
+    fn limit(&mut self, most: usize) {
+        let large = self.families.extract_if(.., |it| it.samples.len() > most);
+        let mut left_out = BTreeMap::from_iter(large.map(|it| (it.name, it.samples.len())));
+        for table in self.tables.extract_if(.., |it| it.row_count() > most) {
+            left_out.extend(
+                table.columns().iter().map(|(name, _)| ((*name).to_owned(), table.row_count())),
+            );
+        }
+        let samples =
+            left_out.into_iter().map(|(name, count)| Sample::of("metric", name, count as f64));
+        let help = "The series of each metric that metrics.series.max leaves out.";
+        self.families.push(Family::gauges("vltava_metrics_left_out_series", help, samples));
+    }
+
     /// The page in Prometheus' text format.
     pub fn to_text(&self) -> String {
         Exposition::new(self.clone()).into_text()
@@ -164,6 +182,8 @@ pub struct Metrics {
     pub topics: TopicMetrics,
     /// Requests, by API.
     pub requests: RequestMetrics,
+    /// Long work on the serving threads.
+    pub held: Arc<Held>,
     /// Background work on logs.
     pub logs: LogMetrics,
     /// Logins and TLS handshakes.
@@ -192,6 +212,8 @@ pub struct Metrics {
     pub fetched_partitions: AtomicU64,
     /// How often the metadata log could not be applied.
     pub metadata_errors: AtomicU64,
+    /// `metrics.series.max`, if it is set.
+    pub series_max: OnceLock<usize>,
     collectors: RwLock<Vec<Arc<Collect>>>,
     askers: RwLock<Vec<Arc<Ask>>>,
 }
@@ -228,6 +250,7 @@ impl Metrics {
             self.fetched_partitions.load(Ordering::Relaxed) as f64,
         ));
         families.extend(self.requests.families(now));
+        families.push(self.held.family(now));
         families.extend(self.authentication.families());
         families.extend(self.software.families());
         families.extend(self.logs.families());
@@ -267,6 +290,7 @@ impl Metrics {
             let mut page = metrics.counted(now);
             found.into_iter().for_each(|found| page.extend(found()));
             collectors.iter().for_each(|collect| page.extend(collect()));
+            metrics.series_max.get().into_iter().for_each(|most| page.limit(*most));
             finish(page)
         });
         reading.await.unwrap_or_default()
@@ -281,6 +305,23 @@ impl Metrics {
 #[cfg(test)]
 mod tests {
     use crate::*;
+
+    #[tokio::test]
+    async fn a_metric_with_too_many_series_is_left_out_and_named() {
+        let metrics = Metrics::new();
+        metrics.series_max.get_or_init(|| 5);
+        (0..6).for_each(|n| metrics.topics.of(&format!("t{n}")).records_in(100, 3));
+        let text = metrics.render(0).await;
+        assert!(
+            !text.contains("topic=\"t0\"") && text.contains("vltava_fetch_partition_reads_total")
+        );
+        assert!(
+            text.contains(
+                "left_out_series{metric=\"kafka_server_brokertopicmetrics_bytesin_total\"}"
+            ),
+            "{text}"
+        );
+    }
 
     #[tokio::test]
     async fn series_have_the_names_of_the_dashboards() {

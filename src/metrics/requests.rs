@@ -39,6 +39,11 @@ impl ApiSlot {
             _ => Self { at: at.min(SLOTS - 2), name },
         }
     }
+
+    /// The API's name in metrics.
+    pub const fn name(self) -> &'static str {
+        self.name
+    }
 }
 
 /// How long a request took until its response was ready, in µs.

@@ -1,11 +1,12 @@
 //! The shards of a coordinator: their states, the duration of their loads, the requests that wait for them.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 
+use crate::held::Held;
 use crate::{Family, Sample};
 use vltava_protocol::types::{Millis, Offset, TopicPartition};
 
@@ -43,6 +44,8 @@ pub struct ShardMetrics {
     loads: Mutex<VecDeque<Load>>,
     /// The start offsets of partitions whose redundant records were pruned.
     pruned: Mutex<BTreeMap<TopicPartition, Offset>>,
+    /// Where long decisions are recorded, and under which name.
+    pub held: OnceLock<(Arc<Held>, &'static str)>,
 }
 
 /// A guard that counts as one in a gauge until it is dropped.

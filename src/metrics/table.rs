@@ -65,6 +65,10 @@ impl Table {
         self.values.extend(values.map(|value| value.unwrap_or(f64::NAN)));
     }
 
+    pub(super) const fn row_count(&self) -> usize {
+        self.ends.len()
+    }
+
     /// The series names with their help texts.
     pub const fn columns(&self) -> &'static [Column] {
         self.columns

@@ -18,7 +18,9 @@ use vltava_network::transport::{self, Transport};
 use vltava_protocol::error::Error;
 use vltava_protocol::wire::api_key::ListenerKind;
 use vltava_requests::net::handshake::CurrentSecurity;
+use vltava_requests::net::proxy;
 use vltava_runtime::host_name::preferred;
+use vltava_security::cidr::Range;
 use vltava_security::listener::ListenerSecurity;
 
 /// How many connections may wait to be accepted.
@@ -29,6 +31,7 @@ pub(super) struct Bound {
     pub(super) kind: ListenerKind,
     pub(super) socket: transport::Listener,
     pub(super) security: CurrentSecurity,
+    pub(super) balancers: Arc<[Range]>,
     pub(super) address: SocketAddr,
 }
 
@@ -53,6 +56,7 @@ pub(super) fn bind_one(
     let security = ListenerSecurity::load(config, &listener.name).map_err(|why| {
         Error::Config(format!("the listener {listener} cannot be protected: {why}"))
     })?;
+    let balancers = proxy::balancers(config, &listener.name).map_err(Error::Config)?.into();
     let socket = match transport {
         Transport::Tcp => bind_host(&listener.host, listener.port, config).and_then(|socket| {
             let backlog = backlog(config);
@@ -70,7 +74,7 @@ pub(super) fn bind_one(
     let controller = config.is_controller_listener(&listener.name);
     let kind = if controller { ListenerKind::Controller } else { ListenerKind::Broker };
     let security = Arc::new(ArcSwap::from_pointee(security));
-    Ok(Bound { listener: listener.clone(), kind, socket, security, address })
+    Ok(Bound { listener: listener.clone(), kind, socket, security, balancers, address })
 }
 
 /// Binds the endpoint of `metrics.prometheus.listener`, if there is to be one.

@@ -86,7 +86,7 @@ impl Controls {
     /// The number of a topic's partitions that this node leads.
     fn led_count(&self, name: &str) -> usize {
         let image = self.0.image.load();
-        let topics = image.topics.iter().filter(|topic| &*topic.name == name);
+        let topics = image.topics.by_name(name).into_iter();
         let partitions = topics.flat_map(|topic| topic.partitions.iter());
         partitions.filter(|(_, one)| one.leader == self.0.config.node_id()).count()
     }

@@ -19,6 +19,7 @@ use vltava_protocol::types::{NodeId, TopicIdPartition};
 use vltava_replicas::partition::fitness::all_yield;
 use vltava_requests::api::problems;
 use vltava_requests::net::metrics_actor::Checks;
+use vltava_runtime::blocking::spawn_blocking;
 
 /// How long a thread may take to answer. No healthy thread is busy with one task for that long.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
@@ -34,7 +35,9 @@ pub(super) fn checks(parts: &Arc<NodeParts>) -> Checks {
             let parts = parts.clone();
             Box::pin(async move {
                 problems::check_free_space(&parts.context).await;
-                unready(&parts)
+                // It looks at all partitions, and this thread also accepts connections and sends heartbeats.
+                let causes = spawn_blocking(move || unready(&parts)).await;
+                causes.unwrap_or_else(|error| vec![error.to_string()])
             })
         }),
     }

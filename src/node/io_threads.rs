@@ -9,6 +9,8 @@ use actix_rt::{Arbiter, ArbiterHandle};
 use vltava_config::Config;
 use vltava_log::manager::LogManager;
 use vltava_replicas::partition::writers::Writers;
+use vltava_requests::api::long::LongRequests;
+use vltava_requests::net::memory;
 use vltava_runtime::supervision::Host;
 
 /// The default of `num.network.threads`, which Kafka's sample files repeat.
@@ -39,6 +41,15 @@ impl Threads {
             thread
         };
         (0..serving_count(config, cores())).map(start).collect()
+    }
+
+    /// Starts the threads for long requests: one for every four that serve connections.
+    pub(super) fn long(&mut self, config: &Config, requests: &Arc<LongRequests>) {
+        let count =
+            if self.given.is_some() { 0 } else { serving_count(config, cores()).div_ceil(4) };
+        for number in 0..count {
+            requests.serve_on(&self.start(&format!("long-{number}")), memory::default_bytes());
+        }
     }
 
     /// The threads that write the partitions of each log directory.

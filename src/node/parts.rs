@@ -104,6 +104,7 @@ impl NodeParts {
         let features =
             Features::prepare((&context, controller), dirs, remote, &routes, &mut all_threads)?;
         let threads = all_threads.serving(&config);
+        all_threads.long(&config, &context.long);
         logs.begin();
         Ok(Self {
             status: StatusTree::new("node", clock.clone()),

@@ -66,6 +66,7 @@ impl Answering {
                 kind: bound.kind,
                 socket: bound.socket,
                 security: bound.security,
+                balancers: bound.balancers,
                 context: context.clone(),
                 threads: [Arbiter::current()].into(),
                 limits: limits.clone(),

@@ -249,6 +249,7 @@ pub(super) fn session(kind: ListenerKind, principal: &str) -> Arc<Session> {
         successor: Default::default(),
         is_on_behalf: false,
         watched: Default::default(),
+        usage: Default::default(),
     })
 }
 

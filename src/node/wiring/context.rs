@@ -27,6 +27,7 @@ use vltava_replicas::coordinator_runtime::broker_batches::BrokerBatches;
 use vltava_replicas::coordinator_runtime::shards::Shards;
 use vltava_replicas::deletions::Deletions;
 use vltava_replicas::partition::table::PartitionTable;
+use vltava_requests::api::clients::Clients;
 use vltava_requests::api::context::Context;
 use vltava_requests::api::fetch_session::FetchSessions;
 use vltava_requests::api::policy::Policy;
@@ -45,6 +46,9 @@ pub(crate) fn build(
     let current = Arc::new(ArcSwap::new(config.clone()));
     let (image, quorum) = (Arc::<ArcSwap<Image>>::default(), Quorum::default());
     let metrics = Metrics::new();
+    if let Ok(most) = usize::try_from(config.metrics_series_max()) {
+        metrics.series_max.get_or_init(|| most);
+    }
     let tier = remote.map(|remote| remote.tier(cluster_id, &current, clock, &metrics));
     let partitions = Arc::new(PartitionTable::new(tier, Deletions::new(current.clone())));
     let share_coordinator = share::coordinator(&current, clock, &metrics);
@@ -73,6 +77,9 @@ pub(crate) fn build(
             logs: Some(logs.clone()),
             mover: Handle::default(),
             in_sync: Handle::default(),
+            clients: Clients::new(clock.clone()),
+            long: Arc::default(),
+            shared_metadata: Default::default(),
             fetch_sessions: Mutex::new(fetch_sessions(config)),
             readers: Arc::default(),
             share_sessions: Default::default(),

@@ -56,6 +56,7 @@ pub(crate) fn child_of(parts: &NodeParts, bound: &Bound) -> Child {
         kind: bound.kind,
         socket: bound.socket.clone(),
         security: bound.security.clone(),
+        balancers: bound.balancers.clone(),
         context: parts.context.clone(),
         threads: parts.threads.clone(),
         limits: parts.features.listeners.limits.clone(),

@@ -21,6 +21,7 @@ pub(super) fn manager<M: Machine>(
     (topic, shards): (&'static str, &Shards<M>),
     machine: impl Fn(&Arc<Image>) -> M + Send + Sync + 'static,
 ) -> Child {
+    shards.metrics().held.get_or_init(|| (parts.context.metrics.held.clone(), topic));
     let spec = ManagerSpec {
         node_id: parts.config.node_id(),
         incarnation_id: parts.incarnation_id,

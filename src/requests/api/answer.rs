@@ -62,3 +62,13 @@ impl From<BytesMut> for Outgoing {
         Self { head, tail: Vec::new(), errors: Vec::new() }
     }
 }
+
+impl Part {
+    pub(super) fn len(&self) -> usize {
+        match self {
+            Self::Bytes(bytes) => bytes.len(),
+            Self::Shared(bytes) => bytes.len(),
+            Self::File(piece) => piece.len,
+        }
+    }
+}

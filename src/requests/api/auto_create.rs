@@ -13,19 +13,17 @@ use super::context::{Call, Context};
 use super::{forward, topic_rules};
 use vltava_controller::internal_topics::new_topic;
 use vltava_controller::requests::RequestContext;
-use vltava_protocol::backoff::Backoff;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::wire::messages::create_topics::{CreateTopicsRequest, CreateTopicsResponse};
 use vltava_quotas::Mutations;
 use vltava_runtime::logging::LogRateLimit;
+use vltava_runtime::pause::poll_until;
 
 /// The timeout for the controller to create a topic, and for this node's metadata to include it.
 const CREATE_TIMEOUT_MS: i64 = 5_000;
 const CREATE_TIMEOUT: Duration = Duration::from_millis(CREATE_TIMEOUT_MS as u64);
 /// The version of the CreateTopics request.
 const CREATE_VERSION: i16 = 7;
-/// The backoff between two checks of the metadata.
-const BACKOFF: Backoff = Backoff::new(1, 16);
 
 /// Rate-limits the log line, because refused clients retry at once.
 static REFUSED: LogRateLimit = LogRateLimit::new();
@@ -124,9 +122,5 @@ pub async fn wait_until_known(context: &Context, names: impl Iterator<Item = &St
             })
         })
     };
-    let deadline = context.clock.monotonic() + CREATE_TIMEOUT_MS;
-    let mut backoff = BACKOFF;
-    while !there() && context.clock.monotonic() < deadline {
-        tokio::time::sleep(backoff.next_delay()).await;
-    }
+    poll_until(CREATE_TIMEOUT, there).await;
 }

@@ -19,7 +19,9 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::authentication::Authentication;
+use super::clients::{Clients, Connected};
 use super::fetch_session::FetchSessions;
+use super::long::LongRequests;
 use super::policy::Policy;
 use super::producer_ids::ProducerIds;
 use super::refused_batches::RefusedBatches;
@@ -115,6 +117,8 @@ pub struct Session {
     pub is_on_behalf: bool,
     /// The socket, only on a node of `vltava dev --test`: its faults are for clients that are still connected.
     pub watched: Weak<tokio::net::TcpStream>,
+    /// The counts of the client, from its first request after the login on.
+    pub usage: OnceLock<Connected>,
 }
 
 /// Longer client ids are not kept between requests, in bytes.
@@ -338,6 +342,12 @@ pub struct Context {
     pub mover: Handle<Mover>,
     /// Proposes in-sync sets to the controller.
     pub in_sync: Handle<InSync>,
+    /// What each client costs.
+    pub clients: Clients,
+    /// The requests that run on threads of their own.
+    pub long: Arc<LongRequests>,
+    /// The latest responses with all topics.
+    pub shared_metadata: super::SharedMetadata,
     /// Fetch sessions.
     pub fetch_sessions: Mutex<FetchSessions>,
     /// The reads from remote storage.

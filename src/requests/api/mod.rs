@@ -36,7 +36,7 @@
 //! # Invariants
 //!
 //! - Handlers run on the connection's thread, beside thousands of others, and never block. Work that may wait for a
-//!   disk goes to the blocking pool.
+//!   disk goes to the blocking pool. Requests whose work grows with the cluster run on other threads ([`long`]).
 //! - Permissions are checked first, so that a refusal does not reveal whether the resource exists.
 //! - A permission check that gets no answer from a [`policy`] never returns, and the connection is closed.
 //! - The image may change at every `await`. Values that must be consistent come from one load.
@@ -58,6 +58,7 @@
 //! * `injected/`: the faults of `dev --test`.
 //! * `masks/` masks fields for readers without the right.
 //! * `auto_create.rs` creates topics on demand.
+//! * `clients.rs` counts what each client costs.
 
 pub mod answer;
 pub mod authentication;
@@ -69,6 +70,7 @@ pub mod problems;
 mod table;
 
 pub mod auto_create;
+pub mod clients;
 mod config_changes;
 mod coordinating;
 mod deadline;
@@ -79,6 +81,7 @@ pub mod forward;
 pub mod injected;
 mod isolation;
 mod latest_offsets;
+pub mod long;
 pub mod masks;
 pub mod node_topics;
 mod only_vltava;
@@ -99,6 +102,8 @@ mod topic_rules;
 pub mod transactions;
 mod undo;
 pub(crate) mod verification;
+
+pub use handlers::metadata_of_all::SharedMetadata;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -167,6 +172,15 @@ pub(crate) fn is_pipelined(session: &Session, frame: &[u8]) -> bool {
     is(ApiKey::Produce) || is(ApiKey::Fetch) && session.stream.is_on()
 }
 
+/// A Produce request with a body of this size frees its memory when its batches are written, and so holds none while it
+/// waits for followers.
+const OWN_MEMORY_FROM: usize = 32 << 10;
+
+/// Whether `frame` is such a request. Its header is far smaller than that.
+pub(crate) fn is_large_produce(frame: &[u8]) -> bool {
+    frame.len() >= 2 * OWN_MEMORY_FROM && frame.starts_with(&(ApiKey::Produce as i16).to_be_bytes())
+}
+
 const LONG_POLLS: [ApiKey; 4] =
     [ApiKey::Fetch, ApiKey::JoinGroup, ApiKey::SyncGroup, ApiKey::ShareFetch];
 
@@ -175,6 +189,22 @@ const LONG_POLLS: [ApiKey; 4] =
 pub(crate) fn is_long_poll(session: &Session, frame: &[u8]) -> bool {
     session.kind == ListenerKind::Broker
         && LONG_POLLS.iter().any(|key| frame.starts_with(&(*key as i16).to_be_bytes()))
+}
+
+/// The API and the version of a request.
+fn find_row(
+    context: &Context,
+    session: &Session,
+    frame: &[u8],
+) -> Result<(&'static table::Row, i16), Refusal> {
+    // All header versions begin with these four bytes, and they determine the version of the header.
+    let Some(&[k0, k1, v0, v1]) = frame.first_chunk::<4>() else {
+        return Err(Refusal::Malformed(DecodeError::Truncated));
+    };
+    let (api_key, version) = (i16::from_be_bytes([k0, k1]), i16::from_be_bytes([v0, v1]));
+    let row = ApiKey::from_code(api_key).and_then(|key| table::find(key, session.kind));
+    let row = row.or_else(|| schemas::envelope::row(context, session, api_key));
+    Ok((row.ok_or(Refusal::Unsupported { api_key, version })?, version))
 }
 
 /// Starts the request in `frame`, which arrived at `began`.
@@ -187,18 +217,11 @@ pub fn dispatch(
     if session.authentication.expects_message() {
         return handlers::sasl::bare(context, session, frame, began);
     }
-    // All header versions begin with these four bytes, and they determine the version of the header.
-    let Some(&[k0, k1, v0, v1]) = frame.first_chunk::<4>() else {
-        return Err(Refusal::Malformed(DecodeError::Truncated));
-    };
-    let (api_key, version) = (i16::from_be_bytes([k0, k1]), i16::from_be_bytes([v0, v1]));
-    let row = ApiKey::from_code(api_key).and_then(|key| table::find(key, session.kind));
-    let row = row.or_else(|| schemas::envelope::row(context, session, api_key));
-    let Some(row) = row else { return Err(Refusal::Unsupported { api_key, version }) };
+    let (row, version) = find_row(context, session, &frame)?;
     admit(context, session, row.key, began)?;
+    let (api_key, supported) = (row.key.code(), row.key.versions().contains(&version));
     // ApiVersions is answered in any version, or a newer client could not connect. Its header may be newer than version
     // 1, but begins in the same way, and the rest is not read.
-    let supported = row.key.versions().contains(&version);
     if !supported && row.key != ApiKey::ApiVersions {
         return Err(Refusal::Unsupported { api_key, version });
     }
@@ -209,7 +232,7 @@ pub fn dispatch(
     #[cfg(debug_assertions)]
     vltava_runtime::faults::pass("request", client_id.as_deref().unwrap_or_default());
     // Measuring reads the clock for each poll, so it is done only if there is a quota on request time.
-    let meter = context.quotas.enabled(Kind::Request).then(Arc::<Meter>::default);
+    let mut meter = context.quotas.enabled(Kind::Request).then(Arc::<Meter>::default);
     #[cfg(feature = "otel")]
     let asked = vltava_observers::traces::begin(|| vltava_observers::traces::Asked {
         api: row.key.name(),
@@ -231,7 +254,20 @@ pub fn dispatch(
     };
     let software = session.software.get().map(|(name, _)| name.as_str());
     let away = (row.key == ApiKey::Metadata).then(|| outdated::send_away(&call, software));
-    let answer = away.flatten().map_or_else(|| injected::serve(row, call, reader), Ok)?;
+    let is_logged_in = || session.authentication.frame_bytes_max().is_none();
+    if session.usage.get().is_none() && row.key != ApiKey::ApiVersions && is_logged_in() {
+        session.usage.get_or_init(|| context.clients.connect(session));
+    }
+    let is_long = context.long.is_on() && long::is_long(row.key, version, &reader);
+    let answer = match (away.flatten(), session.usage.get().filter(|_| is_long)) {
+        (Some(answer), _) => answer,
+        (None, Some(client)) => {
+            // The other thread measures its own time.
+            meter.take().iter().for_each(|meter| meter.leave());
+            context.long.start(Arc::clone(client), row, call, reader)
+        }
+        (None, None) => injected::serve(row, call, reader)?,
+    };
     // On a broker listener, the fetch handler records whether the sender is a follower.
     let by_follower = session.is_controllers() || session.by_follower.load(Ordering::Relaxed);
     let slot = ApiSlot::new(api_key, row.key.name(), by_follower);

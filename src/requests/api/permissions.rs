@@ -151,6 +151,7 @@ permissions! {
     LIFT_TAG:                IncrementalAlterConfigs,    Read,            Topic,           TopicDenied,       Decisive;
     ALTER_REPLICA_LOG_DIRS:  AlterReplicaLogDirs,        Alter,           Cluster,         ClusterDenied,     Decisive;
     DESCRIBE_LOG_DIRS:       DescribeLogDirs,            Describe,        Cluster,         ClusterDenied,     Decisive;
+    TOPIC_USAGE:             DescribeLogDirs,            Describe,        Topic,           TopicDenied,       Decisive;
     COMPARE_REPLICAS:        DescribeLogDirs,            Alter,           Cluster,         ClusterDenied,     Decisive;
     DIGEST_REPLICA:          DescribeLogDirs,            ClusterAction,   Cluster,         ClusterDenied,     Decisive;
     UNDO_LIST:               DescribeLogDirs,            Alter,           Cluster,         ClusterDenied,     Decisive;

@@ -105,12 +105,7 @@ impl Rope {
     pub(super) fn finish(mut self) -> Outgoing {
         let errors = self.writer.take_errors();
         self.pieces.push(Part::Bytes(self.writer.into_buffer()));
-        let length = |part: &Part| match part {
-            Part::Bytes(bytes) => bytes.len(),
-            Part::Shared(bytes) => bytes.len(),
-            Part::File(piece) => piece.len,
-        };
-        let more_bytes = self.pieces.iter().skip(1).map(length).sum();
+        let more_bytes = self.pieces.iter().skip(1).map(Part::len).sum();
         let mut pieces = self.pieces.into_iter();
         let head = match pieces.next() {
             Some(Part::Bytes(head)) => end_frame(head, more_bytes),

@@ -72,7 +72,7 @@ static TABLE: &[Row] = &[
         ListenerKind::Controller => simple(call, reader, fetch_quorum::handle),
     }),
     simple!(ListOffsets, list_offsets::handle),
-    simple!(Metadata, metadata::handle),
+    row(ApiKey::Metadata, metadata_of_all::serve),
     simple!(OffsetCommit, offset_commit::handle),
     simple!(OffsetFetch, offset_fetch::handle),
     simple!(FindCoordinator, find_coordinator::handle),

@@ -119,6 +119,7 @@ impl Call {
 fn mute(context: &Context, session: &Session, client: Client<'_>, kind: Kind, throttle_ms: Millis) {
     let Some(time) = u64::try_from(throttle_ms).ok().filter(|ms| *ms > 0) else { return };
     context.quotas.throttled(kind, client, throttle_ms, context.clock.monotonic());
+    session.usage.get().inspect(|usage| usage.throttled(time));
     session.mute.hold(Duration::from_millis(time));
 }
 

@@ -28,7 +28,7 @@ impl TimeSlice {
 
     /// Lets other connections on this thread run if the slice is over, and begins the next one.
     pub(super) async fn pause_at_end(&mut self) {
-        if self.ends() {
+        if self.ends() && !super::long::is_here() {
             *self = Self::default();
             tokio::task::yield_now().await;
         }

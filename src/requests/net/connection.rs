@@ -16,7 +16,7 @@ use std::io;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use tokio::sync::watch;
@@ -37,7 +37,9 @@ use crate::api::time_slice::TIME_SLICE_MAX;
 use crate::api::{self, Refusal, share_end};
 use vltava_metrics::ApiSlot;
 use vltava_network::transport::Stream;
+use vltava_protocol::wire::api_key::ApiKey;
 use vltava_runtime::relay::before_copying;
+use vltava_runtime::turns::{Stopwatch, Turn};
 
 /// The most requests in flight on one connection. Kafka's clients have five.
 const IN_FLIGHT_MAX: usize = 64;
@@ -53,6 +55,11 @@ const UNREAD_BYTES_MAX: usize = 64 << 10;
 const CLOCKLESS_REQUESTS_MAX: usize = 8;
 /// The time slice is also checked after each request of this many bytes: compressed ones can take long.
 const CLOCKLESS_BYTES_MAX: usize = 64 << 10;
+
+/// A connection is slow if a request takes this long to arrive.
+const SLOW_AFTER: Duration = Duration::from_millis(500);
+/// A client's connection that has done long work takes turns with the others of its kind for this long.
+const HEAVY_FOR: Duration = Duration::from_secs(5);
 
 /// The settings that a listener gives its connections.
 #[derive(Clone, Copy, Debug)]
@@ -112,6 +119,8 @@ struct InFlight {
     bytes: usize,
     /// The part of `bytes` that counts towards the request memory limit.
     charged: usize,
+    /// Whether it is a fetch of the metadata log, during which the end of the peer must be noticed at once.
+    is_quorum_fetch: bool,
 }
 
 pub(crate) struct Connection {
@@ -123,7 +132,6 @@ pub(crate) struct Connection {
     input: Input,
     /// Answers that are not sent yet.
     output: Output,
-    /// An error means that the listener is gone, which also counts as a shutdown.
     unsent: Unsent,
     /// Requests without an answer, in the order of arrival.
     in_flight: VecDeque<InFlight>,
@@ -144,6 +152,10 @@ pub(crate) struct Connection {
     frame_began: Option<Instant>,
     /// Set once the connection reads nothing more. It closes with this reason when all answers are sent.
     closing: Option<Closed>,
+    /// The API of the latest request.
+    slot: Option<ApiSlot>,
+    heavy_until: Option<Instant>,
+    turn: Turn,
 }
 
 impl Connection {
@@ -176,6 +188,9 @@ impl Connection {
             ready_since: now,
             frame_began: None,
             closing: None,
+            slot: None,
+            heavy_until: None,
+            turn: Turn::default(),
         }
     }
 
@@ -213,19 +228,34 @@ impl Connection {
 
     /// Reads, starts and answers requests as far as possible without waiting. Ready when the connection ends.
     fn poll_work(&mut self, cx: &mut Context<'_>, stopping: bool) -> Poll<Closed> {
-        match self.work(cx, stopping) {
-            Ok(()) => Poll::Pending,
-            Err(closed) => Poll::Ready(closed),
+        let began = Instant::now();
+        if self.heavy_until.is_some_and(|until| began < until) || self.turn.is_waiting() {
+            ready!(self.turn.poll_take(cx));
         }
+        let watch = Stopwatch::start(began);
+        let worked = self.work(cx, stopping, began.into());
+        let (took, is_long) = watch.stop();
+        self.session.usage.get().inspect(|usage| usage.worked(took));
+        if let Some(slot) = self.slot.filter(|_| is_long) {
+            self.context.metrics.held.add(slot.name(), self.context.clock.monotonic(), took);
+            let is_node =
+                self.session.is_controllers() || self.session.by_follower.load(Ordering::Relaxed);
+            self.heavy_until = (!is_node).then(|| began + HEAVY_FOR);
+        }
+        worked.map_or_else(Poll::Ready, |()| Poll::Pending)
     }
 
-    fn work(&mut self, cx: &mut Context<'_>, stopping: bool) -> Result<(), Closed> {
+    /// One reading of the clock, `moment`, serves for everything up to the next wait.
+    fn work(
+        &mut self,
+        cx: &mut Context<'_>,
+        stopping: bool,
+        mut moment: Moment,
+    ) -> Result<(), Closed> {
         if self.session.mute.is_on() {
             self.ready_since = Instant::now();
             self.session.mute.lift(self.ready_since);
         }
-        // One reading of the clock serves for everything up to the next wait.
-        let mut moment = Moment::default();
         let mut until = None;
         loop {
             if stopping || self.closing.is_some() {
@@ -239,7 +269,7 @@ impl Connection {
                 };
             }
             if self.share.is_held() {
-                self.share.keep(self.charged_bytes + self.input.len());
+                self.share.keep(self.charged_bytes + self.input_bytes());
             }
             let is_over = until.is_some_and(|until| moment.now() >= until);
             if progress && !is_over {
@@ -272,11 +302,20 @@ impl Connection {
                     Err(Closed::ByPeer) => self.close_when_answered(Closed::ByPeer),
                     read => read?,
                 };
+            } else if self.input.is_empty()
+                && self.in_flight.front().is_some_and(|it| it.is_quorum_fetch)
+            {
+                progress |= self.poll_read(&mut moment, cx)?;
             }
             if !progress {
                 return Ok(());
             }
         }
+    }
+
+    /// The memory for the frame that is being received.
+    fn input_bytes(&self) -> usize {
+        if self.share.is_slow { self.input.promised() } else { self.input.len() }
     }
 
     /// Reads nothing more, and closes when the requests in flight are answered. Always true, because that is progress.
@@ -354,7 +393,9 @@ impl Connection {
         if let Answer::Frame(outgoing) | Answer::Last(outgoing) = answer {
             let before = self.output.queued_bytes();
             self.output.push(outgoing);
-            self.unsent.push(slot, self.output.queued_bytes() - before, moment.now());
+            let bytes = self.output.queued_bytes() - before;
+            self.unsent.push(slot, bytes, moment.now());
+            self.session.usage.get().inspect(|usage| usage.answered(bytes));
         }
         if is_last { Err(Closed::Asked) } else { Ok(()) }
     }
@@ -398,9 +439,12 @@ impl Connection {
             let Some(frame) = self.input.take(bytes_max).map_err(Closed::Frame)? else {
                 break;
             };
-            self.frame_began = None;
+            let began = self.frame_began.take();
             let until = *until.get_or_insert_with(|| moment.now() + TIME_SLICE_MAX);
             let is_large = frame.len() >= CLOCKLESS_BYTES_MAX;
+            if is_large {
+                self.share.is_slow = began.is_some_and(|began| moment.now() >= began + SLOW_AFTER);
+            }
             self.start(frame, moment, cx)?;
             begun += 1;
             if is_large || begun % CLOCKLESS_REQUESTS_MAX == 0 {
@@ -421,11 +465,14 @@ impl Connection {
         cx: &mut Context<'_>,
     ) -> Result<(), Closed> {
         let key: [u8; 2] = frame.first_chunk().copied().unwrap_or_default();
-        let mut bytes = frame.len();
-        if self.share.is_held() && api::is_long_poll(&self.session, &frame) {
+        let (bytes, mut own_share) = (frame.len(), None);
+        if self.share.is_held()
+            && (api::is_large_produce(&frame) || api::is_long_poll(&self.session, &frame))
+        {
             self.input.part();
-            frame = self.share.hand_over(frame);
-            bytes = 0;
+            let share;
+            (frame, share) = self.share.hand_over(frame);
+            own_share = Some(share);
         }
         if let Some(successor) = self.session.successor.get().cloned() {
             self.session = successor;
@@ -435,6 +482,8 @@ impl Connection {
         let mut answer = api::dispatch(&self.context, &self.session, frame, moment.now())
             .map_err(Closed::Refused)?;
         answer.set_ready_since(self.ready_since);
+        self.slot = Some(answer.slot());
+        self.session.usage.get().inspect(|usage| usage.asked(bytes));
         if self.in_flight.is_empty() {
             let slot = answer.slot();
             *moment = Moment::default();
@@ -446,7 +495,12 @@ impl Connection {
         // Asked only now: the request may have begun or ended a stream.
         let barrier = !api::is_pipelined(&self.session, &key);
         let is_starting = self.session.is_long.load(Ordering::Relaxed);
-        let charged = bytes.saturating_sub(self.session.collected.load(Ordering::Relaxed));
+        let mut charged = bytes.saturating_sub(self.session.collected.load(Ordering::Relaxed));
+        if let Some(share) = own_share {
+            share.lock().keep(std::mem::take(&mut charged));
+        }
+        let is_quorum_fetch =
+            self.session.is_controllers() && i16::from_be_bytes(key) == ApiKey::Fetch.code();
         self.in_flight.push_back(InFlight {
             answer,
             barrier,
@@ -454,6 +508,7 @@ impl Connection {
             early: None,
             bytes,
             charged,
+            is_quorum_fetch,
         });
         self.in_flight_bytes += bytes;
         self.charged_bytes += charged;
@@ -470,9 +525,13 @@ impl Connection {
             }
         }
         let room = self.input.room_wanted();
-        if !self.share.may_hold(self.charged_bytes + self.input.len() + room, cx) {
-            // The client is waiting for the node, so it does not count as idle.
+        self.share.is_slow |=
+            self.frame_began.is_some_and(|began| moment.now() >= began + SLOW_AFTER);
+        let wanted = self.input_bytes().max(self.input.len() + room);
+        if !self.share.may_hold(self.charged_bytes + wanted, cx) {
+            // The client is waiting for the node, so it does not count as idle, nor as slow unless it holds memory.
             self.last_active = Instant::now();
+            self.frame_began = self.frame_began.filter(|_| self.share.is_held());
             return Ok(false);
         }
         before_copying(room);
@@ -494,10 +553,12 @@ impl Connection {
         }
     }
 
-    /// The deadline of a client that does not send the rest of a request, or does not read its last answers. None for
-    /// all others.
+    /// The deadline of a client that does not send the rest of a request, or does not read its last answers or a long
+    /// one. None for all others.
     fn stalls_at(&self) -> Option<Instant> {
-        if self.closing.is_some() {
+        let holds_long =
+            || self.session.usage.get().is_some_and(|it| it.unsent.load(Ordering::Relaxed) > 0);
+        if self.closing.is_some() || self.output.queued_bytes() > UNREAD_BYTES_MAX && holds_long() {
             return (!self.output.is_empty()).then(|| self.last_active + STALL_MAX);
         }
         if !self.in_flight.is_empty() || self.input.is_empty() || self.session.mute.is_on() {
@@ -532,7 +593,8 @@ impl Connection {
                 return Poll::Pending;
             }
             if stalls_at.is_some_and(|at| now >= at) {
-                return Poll::Ready(self.closing.take().unwrap_or(Closed::SlowFrame));
+                let why = if self.output.is_empty() { Closed::SlowFrame } else { Closed::Idle };
+                return Poll::Ready(self.closing.take().unwrap_or(why));
             }
             // A client that waits for the node is not idle. A client that does not read its answers is, whatever it
             // sends.

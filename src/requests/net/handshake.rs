@@ -4,16 +4,14 @@
 //! one at a time, and serves its other connections in between. A handshake that waits for its peer does not block the
 //! others.
 
-use std::cell::OnceCell;
 use std::future::poll_fn;
 use std::io;
-use std::pin::{Pin, pin};
+use std::pin::pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, ready};
+use std::task::ready;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use tokio::sync::{AcquireError, OwnedSemaphorePermit, Semaphore};
 
 use super::closing;
 use super::listener_actor::ListenerSpec;
@@ -21,6 +19,7 @@ use crate::api::authentication::Authentication;
 use vltava_network::tls;
 use vltava_network::transport::Stream;
 use vltava_protocol::principal::Principal;
+use vltava_runtime::turns::Turn;
 use vltava_security::listener::ListenerSecurity;
 
 /// How long a peer has for its handshake.
@@ -74,30 +73,20 @@ async fn protect(stream: Stream, tls: &tls::Server, limit: Duration) -> io::Resu
     }
 }
 
-type Turn = Pin<Box<dyn Future<Output = Result<OwnedSemaphorePermit, AcquireError>>>>;
-
-/// Polls `work` (a TLS handshake) only while no other handshake is polled on this thread. The next waiting handshake
-/// runs after all other ready tasks.
+/// Polls a TLS handshake as long work.
 async fn in_turn<T>(work: impl Future<Output = T>) -> T {
-    thread_local! {
-        static TURNS: OnceCell<Arc<Semaphore>> = const { OnceCell::new() };
-    }
-    let turns = TURNS.with(|turns| turns.get_or_init(|| Arc::new(Semaphore::new(1))).clone());
-    let mut work = pin!(work);
-    let mut turn: Option<Turn> = None;
-    poll_fn(move |cx: &mut Context<'_>| {
-        let waiting = turn.get_or_insert_with(|| Box::pin(turns.clone().acquire_owned()));
-        // The semaphore is never closed.
-        let _permit = ready!(waiting.as_mut().poll(cx));
-        turn = None;
-        let polled: Poll<T> = work.as_mut().poll(cx);
-        polled
+    let (mut work, mut turn) = (pin!(work), Turn::default());
+    poll_fn(move |cx| {
+        ready!(turn.poll_take(cx));
+        work.as_mut().poll(cx)
     })
     .await
 }
 
 #[cfg(test)]
 mod tests {
+    use std::task::Context;
+
     use super::*;
 
     #[tokio::test]

@@ -20,6 +20,10 @@ const READ_BYTES_MIN: usize = 16 * 1024;
 /// Larger frames get a buffer of their own. The length's bytes are included.
 const LARGE_FROM: usize = 128 * 1024;
 
+/// An announced size is believed up to `BELIEVED_BYTES` once `BELIEVED_FROM` bytes have arrived.
+const BELIEVED_FROM: usize = 32 << 10;
+const BELIEVED_BYTES: usize = 2 << 20;
+
 /// A frame that is being received into its own buffer.
 struct Large {
     buffer: Buffer,
@@ -81,6 +85,13 @@ impl Input {
             Some(large) => large.end - large.filled,
             None => frame::room_wanted(&self.small, READ_BYTES_MIN, self.earned),
         }
+    }
+
+    /// The size that the frame at the front will have, as far as its announcement is believed.
+    pub(super) fn promised(&self) -> usize {
+        let end = self.large.as_ref().map(|large| large.end).or_else(|| frame::end(&self.small));
+        let believed = BELIEVED_BYTES.max(self.earned).max(2 * self.len());
+        end.filter(|_| self.len() >= BELIEVED_FROM).unwrap_or(0).min(believed).max(self.len())
     }
 
     /// Frees the buffer if it is empty.

@@ -7,8 +7,11 @@
 //! address has too many connections, the new one is accepted and closed. If an address connects too often (a quota,
 //! KIP-612), the connection is held unread and closed later, so that the client does not reconnect at once.
 
+use std::cell::Cell;
+use std::io::ErrorKind;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::rc::Rc;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -21,6 +24,7 @@ use tokio::sync::{mpsc, watch};
 use super::connection::{Closed, Connection, ConnectionSettings};
 use super::handshake::{CurrentSecurity, greet};
 use super::limits::{ConnectionLimits, Counted};
+use super::proxy;
 use crate::api::context::{Context as ApiContext, Mute, Session};
 use crate::api::{Refusal, authorize, share_end};
 use vltava_network::tls::PeerChain;
@@ -29,12 +33,16 @@ use vltava_protocol::types::Millis;
 use vltava_protocol::wire::api_key::ListenerKind;
 use vltava_runtime::supervision::{DeathWatch, Stop};
 use vltava_runtime::task;
+use vltava_security::cidr::Range;
 
 /// The backoff before accepting again if there is no free file descriptor.
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// The most connections that are held unread at a time because their address exceeds its connection rate.
 const HELD_MAX: usize = 1_024;
+
+/// The most connections of load balancers whose header has not arrived yet. Further ones are closed.
+const HEADERS_MAX: usize = 4_096;
 
 /// The dependencies of a listener's actor.
 #[derive(Clone)]
@@ -47,6 +55,8 @@ pub struct ListenerSpec {
     pub socket: Listener,
     /// The listener's current TLS and SASL settings.
     pub security: CurrentSecurity,
+    /// The load balancers that begin their connections with the PROXY protocol.
+    pub balancers: Arc<[Range]>,
     /// The node's components that request handlers use.
     pub context: Arc<ApiContext>,
     /// The threads that serve the listener's connections, assigned round-robin.
@@ -120,8 +130,6 @@ async fn accept(
     shutdown: watch::Receiver<bool>,
     alive: mpsc::Sender<()>,
 ) -> std::io::Result<()> {
-    let next_thread = AtomicUsize::new(0);
-    let held = Arc::new(());
     let mut stopping = shutdown.clone();
     if !may(&spec, Admission::Queue, &mut stopping).await {
         return drained(&spec.socket, alive).await;
@@ -130,6 +138,13 @@ async fn accept(
     if !may(&spec, Admission::Serve, &mut stopping).await {
         return drained(&spec.socket, alive).await;
     }
+    let door = Rc::new(Door {
+        spec: spec.clone(),
+        shutdown,
+        alive: alive.downgrade(),
+        next_thread: Cell::new(0),
+        held: Arc::default(),
+    });
     loop {
         while let Some(wait) = spec.limits.wait(&spec.name, std::time::Instant::now()) {
             tokio::select! {
@@ -147,18 +162,11 @@ async fn accept(
                 let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
                 #[cfg(debug_assertions)]
                 vltava_runtime::faults::pass("accept", &spec.name);
-                let Some(counted) = spec.limits.admit(&spec.name, peer.ip()) else {
-                    tracing::info!(listener = %spec.name, %peer, "refused: too many connections from this address");
-                    continue;
-                };
-                let now = spec.context.clock.monotonic();
-                if let Some(hold_ms) = spec.context.quotas.connect(peer.ip(), now) {
-                    hold(stream, hold_ms, counted, &held);
-                    continue;
+                if !spec.balancers.iter().any(|range| range.contains(peer.ip())) {
+                    door.admit(stream, peer);
+                } else if Rc::strong_count(&door) <= HEADERS_MAX {
+                    task::spawn(door.clone().admit_proxied(stream, peer));
                 }
-                let thread =
-                    &spec.threads[next_thread.fetch_add(1, Ordering::Relaxed) % spec.threads.len()];
-                hand_over(&spec, thread, stream, peer, counted, shutdown.clone(), alive.clone());
             }
             // The peer has gone before the accept, or there are no free file descriptors. The listener must survive
             // both.
@@ -201,25 +209,53 @@ async fn drained(socket: &Listener, alive: mpsc::Sender<()>) -> std::io::Result<
     std::future::pending().await
 }
 
-/// Passes a connection to the thread that will serve it.
-fn hand_over(
-    spec: &ListenerSpec,
-    thread: &ArbiterHandle,
-    stream: Stream,
-    peer: SocketAddr,
-    counted: Counted,
+/// Takes the accepted connections of a listener.
+struct Door {
+    spec: ListenerSpec,
     shutdown: watch::Receiver<bool>,
-    alive: mpsc::Sender<()>,
-) {
-    let Ok(stream) = prepared(stream) else { return };
-    let spec = spec.clone();
-    thread.spawn_fn(move || {
-        let Ok(stream) = stream.attach() else { return };
-        task::spawn(async move {
-            let _held = (counted, alive);
-            serve(spec, stream, peer, shutdown).await;
+    alive: mpsc::WeakSender<()>,
+    next_thread: Cell<usize>,
+    held: Arc<()>,
+}
+
+impl Door {
+    /// Admits a connection of a load balancer under the address of its client.
+    async fn admit_proxied(self: Rc<Self>, mut stream: Stream, balancer: SocketAddr) {
+        let header = tokio::time::timeout(proxy::HEADER_MAX, proxy::client(&mut stream)).await;
+        match header.unwrap_or_else(|late| Err(late.into())) {
+            Ok(client) => self.admit(stream, client.unwrap_or(balancer)),
+            // A health check sends nothing.
+            Err(why)
+                if matches!(why.kind(), ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset) => {}
+            Err(why) => {
+                tracing::info!(listener = %self.spec.name, %balancer, %why, "refused: a connection from proxy.protocol.addresses");
+            }
+        }
+    }
+
+    /// Passes a connection to the thread that will serve it, if the limits of its address allow it.
+    fn admit(&self, stream: Stream, peer: SocketAddr) {
+        let spec = &self.spec;
+        let Some(counted) = spec.limits.admit(&spec.name, peer.ip()) else {
+            return tracing::info!(listener = %spec.name, %peer, "refused: too many connections from this address");
+        };
+        if let Some(hold_ms) =
+            spec.context.quotas.connect(peer.ip(), spec.context.clock.monotonic())
+        {
+            return hold(stream, hold_ms, counted, &self.held);
+        }
+        let (Ok(stream), Some(alive)) = (prepared(stream), self.alive.upgrade()) else { return };
+        let thread = &spec.threads[self.next_thread.get()];
+        self.next_thread.set((self.next_thread.get() + 1) % spec.threads.len());
+        let (spec, shutdown) = (spec.clone(), self.shutdown.clone());
+        thread.spawn_fn(move || {
+            let Ok(stream) = stream.attach() else { return };
+            task::spawn(async move {
+                let _held = (counted, alive);
+                serve(spec, stream, peer, shutdown).await;
+            });
         });
-    });
+    }
 }
 
 /// Serves one connection until it ends.
@@ -259,6 +295,7 @@ async fn serve(
         misdirected: None,
         successor: OnceLock::new(),
         is_on_behalf: false,
+        usage: OnceLock::new(),
         watched: watched.as_ref().map(Arc::downgrade).unwrap_or_default(),
     });
     let settings =

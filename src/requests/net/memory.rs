@@ -3,14 +3,15 @@
 //!
 //! A connection is charged for received bytes, not for announced ones, and small requests are free. If the memory is
 //! used up, connections stop reading until others release some. One connection at a time may exceed the limit, so that
-//! a request that has begun can end. Buffers of finished large requests are recycled while there are connections that
-//! send such requests. Never closes a connection.
+//! a request that has begun can end. Slow connections leave a part of the memory to the others, and ask for a whole
+//! request at once: otherwise all would begin one, and none would end it. Buffers of finished large requests are
+//! recycled while there are connections that send such requests. Never closes a connection.
 //!
 //! ```text
 //! bytes of a connection    charged to
 //! up to 64 KiB             nobody: ten thousand idle clients with small requests never reach the limit
-//! more                     the connection, in the sum `held`, up to `max`
-//! beyond `max`             the one overdrawn connection; without it two half-read requests could block each other
+//! more                     the connection, in the sum `held`, up to `max`; for a slow one, three quarters of it
+//! beyond that              the one overdrawn connection; without it two half-read requests could block each other
 //! ```
 
 use std::ops::{Deref, DerefMut};
@@ -21,14 +22,17 @@ use std::task::{Context, Waker};
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-/// The default limit without `queued.max.request.bytes`: enough to saturate any network, and small for any machine.
-const BYTES_MAX: usize = 32 << 20;
 /// The bytes that each connection may use without counting towards the limit.
 const FREE_BYTES: usize = 64 << 10;
 /// Buffer sizes are multiples of this, so that a buffer fits slightly larger requests too.
 const BUFFER_STEP: usize = 128 << 10;
 /// The largest size of all recycled buffers.
 const SPARE_MAX: usize = 8 << 20;
+
+/// The limit for requests without `queued.max.request.bytes`, and that for the responses to long requests.
+pub fn default_bytes() -> usize {
+    (vltava_runtime::system::memory_limit() / 16).clamp(32 << 20, 1 << 30)
+}
 
 /// The request memory that all connections share.
 #[derive(Debug)]
@@ -56,7 +60,7 @@ struct Spare {
 impl RequestMemory {
     pub(crate) fn new(max: Option<usize>) -> Arc<Self> {
         let (held, overdrawn) = (AtomicUsize::new(0), AtomicBool::new(false));
-        let max = max.unwrap_or(BYTES_MAX);
+        let max = max.unwrap_or_else(default_bytes);
         let (waiting, spare) = (Mutex::default(), Mutex::default());
         Arc::new(Self { max, held, overdrawn, waiting, spare })
     }
@@ -85,8 +89,9 @@ impl RequestMemory {
         self.waiting.lock().len()
     }
 
-    fn take(&self, bytes: usize) -> bool {
-        let add = |held: usize| held.checked_add(bytes).filter(|held| *held <= self.max);
+    fn take(&self, bytes: usize, is_slow: bool) -> bool {
+        let max = if is_slow { self.max - self.max / 4 } else { self.max };
+        let add = |held: usize| held.checked_add(bytes).filter(|held| *held <= max);
         self.held.fetch_update(Ordering::AcqRel, Ordering::Acquire, add).is_ok()
     }
 
@@ -106,11 +111,13 @@ pub(crate) struct Share {
     overdrawn: bool,
     /// Whether this connection has used a recycled buffer.
     uses_buffers: bool,
+    /// Whether the connection's requests take long to arrive.
+    pub(super) is_slow: bool,
 }
 
 impl Share {
     pub(crate) fn new(memory: Arc<RequestMemory>) -> Self {
-        Self { memory, held: 0, overdrawn: false, uses_buffers: false }
+        Self { memory, held: 0, overdrawn: false, uses_buffers: false, is_slow: false }
     }
 
     /// Whether this connection uses more than its free allowance.
@@ -137,7 +144,7 @@ impl Share {
     }
 
     fn try_hold(&mut self, bytes: usize) -> bool {
-        if self.memory.take(bytes - self.held) {
+        if self.memory.take(bytes - self.held, self.is_slow) {
             self.held = bytes;
         } else if !self.memory.overdrawn.swap(true, Ordering::AcqRel) {
             self.overdrawn = true;
@@ -155,14 +162,15 @@ impl Share {
         self.memory.buffer(bytes)
     }
 
-    /// Moves the frame's memory charge from the connection to the frame. The memory is released when the last reference
-    /// to the frame is dropped.
-    pub(crate) fn hand_over(&mut self, frame: Bytes) -> Bytes {
-        let held = self.held.min(frame.len());
-        self.held -= held;
-        let overdrawn = std::mem::take(&mut self.overdrawn);
-        let share = Self { memory: self.memory.clone(), held, overdrawn, uses_buffers: false };
-        Bytes::from_owner(Paid { frame, _share: share })
+    /// Moves the frame's memory charge from the connection to the frame, and returns both. The memory is released when
+    /// the last reference to either is dropped.
+    pub(crate) fn hand_over(&mut self, frame: Bytes) -> (Bytes, Arc<Mutex<Self>>) {
+        let mut share = Self::new(self.memory.clone());
+        (share.held, share.overdrawn) =
+            (self.held.min(frame.len()), std::mem::take(&mut self.overdrawn));
+        self.held -= share.held;
+        let share = Arc::new(Mutex::new(share));
+        (Bytes::from_owner(Paid { frame, _share: share.clone() }), share)
     }
 
     /// Releases the request memory that this connection holds beyond `bytes`.
@@ -170,7 +178,7 @@ impl Share {
         let bytes = if bytes <= FREE_BYTES { 0 } else { bytes };
         let more = bytes.saturating_sub(self.held);
         let given_back = self.held.saturating_sub(bytes);
-        let settled = self.overdrawn && (more == 0 || self.memory.take(more));
+        let settled = self.overdrawn && (more == 0 || self.memory.take(more, self.is_slow));
         if given_back > 0 {
             let before = self.memory.held.fetch_sub(given_back, Ordering::AcqRel);
             debug_assert!(before >= given_back, "gives back {given_back} of {before} bytes");
@@ -190,7 +198,7 @@ impl Share {
 struct Paid {
     frame: Bytes,
     /// The frame's memory charge. Declared after the frame, so that it is released after the frame is freed.
-    _share: Share,
+    _share: Arc<Mutex<Share>>,
 }
 
 impl AsRef<[u8]> for Paid {
@@ -275,7 +283,7 @@ mod tests {
         let mut cx = Context::from_waker(Waker::noop());
         let (mut share, mut other) = (Share::new(memory.clone()), Share::new(memory.clone()));
         assert!(share.may_hold(2 << 20, &mut cx) && other.may_hold(900 << 10, &mut cx));
-        let frame = share.hand_over(vec![0; 2 << 20].into());
+        let (frame, _) = share.hand_over(vec![0; 2 << 20].into());
         assert!(!share.is_held());
         let part = frame.slice(7..9);
         drop(frame);
@@ -285,6 +293,17 @@ mod tests {
         drop((share, other));
         assert_eq!(memory.held.load(Ordering::Relaxed), 0);
         assert!(!memory.overdrawn.load(Ordering::Relaxed));
+    }
+
+    #[test]
+    fn slow_connections_leave_room_for_the_others() {
+        let memory = RequestMemory::new(Some(4 << 20));
+        let mut cx = Context::from_waker(Waker::noop());
+        let mut slow = Vec::from_iter((0..10).map(|_| Share::new(memory.clone())));
+        slow.iter_mut().for_each(|share| share.is_slow = true);
+        let admitted = slow.iter_mut().map(|share| share.may_hold(1 << 20, &mut cx));
+        assert_eq!(admitted.filter(|is| *is).count(), 4, "three, and the one beyond the limit");
+        assert!(Share::new(memory).may_hold(1 << 20, &mut cx));
     }
 
     #[test]

@@ -35,6 +35,7 @@
 //! # Other files
 //!
 //! * `handshake.rs`: TLS.
+//! * `proxy.rs`: the client's address behind a load balancer.
 
 mod closing;
 mod connection;
@@ -43,9 +44,10 @@ pub mod handshake;
 mod input;
 pub mod limits;
 pub mod listener_actor;
-mod memory;
+pub mod memory;
 pub mod metrics_actor;
 mod output;
+pub mod proxy;
 mod sendfile;
 mod time_limit;
 mod unsent;

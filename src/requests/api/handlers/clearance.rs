@@ -59,7 +59,7 @@ impl Cleared<Vec<Read>> {
 
 /// One reader's masks for one response.
 pub(super) struct Clearance<'a> {
-    call: &'a Call,
+    pub(super) call: &'a Call,
     /// The mask for each masked topic; none if the reader may see all.
     masks: BTreeMap<TopicId, Result<Option<Arc<Mask>>, ErrorCode>>,
     /// The rest of the response's limit.

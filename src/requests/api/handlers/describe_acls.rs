@@ -69,7 +69,7 @@ fn filter(request: DescribeAclsRequest) -> Option<AclFilter> {
 /// The matching entries, by resource.
 fn matching(acls: &AclsImage, filter: &AclFilter) -> Vec<DescribeAclsResource> {
     let mut found: BTreeMap<(i8, &str, i8), Vec<&Acl>> = BTreeMap::new();
-    for acl in acls.by_id().values().filter(|acl| filter.matches(acl)) {
+    for acl in filter.find(acls).into_values() {
         let resource = (acl.resource_type, acl.resource_name.as_str(), acl.pattern_type);
         found.entry(resource).or_default().push(acl);
     }

@@ -8,6 +8,8 @@
 //! UNKNOWN_TOPIC_OR_PARTITION, INVALID_TOPIC_EXCEPTION. Passwords are listed without their values. The keys of each
 //! resource type are in the same table that validates changes: `config::describe`.
 
+use std::borrow::Cow;
+use std::cell::LazyCell;
 use std::collections::HashSet;
 
 use crate::api::config_changes::{check_granted, current_config, meant};
@@ -97,6 +99,8 @@ fn answer(view: &View<'_>, request: &DescribeConfigsRequest) -> DescribeConfigsR
         ResourceType(resource.resource_type).name() != "UNKNOWN"
     };
     let sane = request.resources.iter().all(known);
+    // Most topics have no settings of their own.
+    let usual = LazyCell::new(|| describe::describe_topic(view.config, &Settings::new()));
     let mut unset = 0;
     let describe = |resource: &DescribeConfigsResource| {
         let (kind, name) = (ResourceType(resource.resource_type), resource.resource_name.as_str());
@@ -107,7 +111,8 @@ fn answer(view: &View<'_>, request: &DescribeConfigsRequest) -> DescribeConfigsR
                 let why = "Too many groups and client metrics subscriptions without settings in one request";
                 Err(invalid_request(why.to_owned()))
             }
-            true => view.entries(kind, name),
+            true if view.is_usual_topic(kind, name) => Ok(Cow::Borrowed(&usual[..])),
+            true => view.entries(kind, name).map(Cow::Owned),
             false => {
                 Err(ApiError::new(ErrorCode::InvalidRequest, ErrorCode::InvalidRequest.message()))
             }
@@ -118,13 +123,13 @@ fn answer(view: &View<'_>, request: &DescribeConfigsRequest) -> DescribeConfigsR
             ..Default::default()
         };
         match entries {
-            Ok(mut entries) => {
+            Ok(entries) => {
                 let wanted: HashSet<_> = resource.configuration_keys.iter().flatten().collect();
-                if kind == ResourceType::TOPIC && wanted.iter().any(|key| *key == ENCRYPTION_KEY) {
-                    entries.extend(view.inherited_key(name));
-                }
-                let is_wanted = |entry: &Entry| wanted.is_empty() || wanted.contains(&entry.name);
-                let chosen = entries.into_iter().filter(is_wanted);
+                let wants_key =
+                    kind == ResourceType::TOPIC && wanted.iter().any(|key| *key == ENCRYPTION_KEY);
+                let inherited = wants_key.then(|| view.inherited_key(name)).flatten();
+                let is_wanted = |entry: &&Entry| wanted.is_empty() || wanted.contains(&entry.name);
+                let chosen = entries.iter().filter(is_wanted).cloned().chain(inherited);
                 result.configs = chosen.map(|entry| shown(entry, request)).collect();
             }
             Err(error) => {
@@ -143,6 +148,12 @@ impl View<'_> {
     fn is_unset(&self, kind: ResourceType, name: &str) -> bool {
         [ResourceType::GROUP, ResourceType::CLIENT_METRICS].contains(&kind)
             && self.image.configs.get(kind, name).is_none()
+    }
+
+    fn is_usual_topic(&self, kind: ResourceType, name: &str) -> bool {
+        kind == ResourceType::TOPIC
+            && self.image.configs.topic(name).is_none()
+            && self.image.topics.id(name).is_some()
     }
 
     fn entries(&self, kind: ResourceType, name: &str) -> Result<Vec<Entry>, ApiError> {

@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::path::Path;
 use std::sync::Arc;
 
+use crate::api::clients;
 use crate::api::context::Call;
 use crate::api::{permissions, problems, undo};
 use vltava_client::problems::attach_services;
@@ -22,6 +23,7 @@ use vltava_protocol::extensions::tag;
 use vltava_protocol::log_ends::{self, Report};
 use vltava_protocol::problems::attach;
 use vltava_protocol::types::PartitionId;
+use vltava_protocol::undo::{decode, encode};
 use vltava_protocol::wire::messages::describe_log_dirs::{
     DescribableLogDirTopic, DescribeLogDirsPartition, DescribeLogDirsRequest,
     DescribeLogDirsResponse, DescribeLogDirsResult, DescribeLogDirsTopic,
@@ -45,6 +47,11 @@ pub(crate) async fn handle(
     }
     call.check_cluster(&permissions::DESCRIBE_LOG_DIRS).await?;
     let mut response = DescribeLogDirsResponse::default();
+    if let Some(question) = request.unknown_tags.get(tag::CLIENTS).and_then(decode) {
+        let report = clients::answer(&call, question).await?;
+        response.unknown_tags.push(tag::CLIENTS, encode(&report).as_bytes());
+        return Ok(response);
+    }
     let Some(logs) = &call.context.logs else { return Ok(response) };
     problems::check_free_space(&call.context).await;
     let wanted = request.topics.as_deref().map(by_name);

@@ -107,6 +107,7 @@ pub(in crate::api) fn session(
         successor: Default::default(),
         is_on_behalf: false,
         watched: call.session.watched.clone(),
+        usage: Default::default(),
     })
 }
 

@@ -36,6 +36,7 @@ use super::fetch_follower::Follower;
 use super::fetch_read::{Limits, Read};
 use super::{clearance, fetch_answer, fetch_nearby, fetch_rounds, fetch_stream};
 use crate::api::answer::{Answer, Pending};
+use crate::api::clients::Use;
 use crate::api::context::Call;
 use crate::api::fetch_session::{Plan, SessionRequest, TopicRef, Wanted};
 use crate::api::table::decode;
@@ -114,6 +115,7 @@ async fn serve(
     }
     if limits.follower.is_none() {
         charge(call, reads.iter().map(Read::bytes).sum());
+        note_topics(call, &plan.wanted, reads.iter());
     }
     let replication = limits.follower.is_some().then_some(&call.context.metrics.replication);
     reads.iter().for_each(|read| read.count(replication));
@@ -125,6 +127,20 @@ async fn serve(
     let (session_id, included) =
         call.context.fetch_sessions.lock().finish(&mut plan, session, &outcomes, now);
     fetch_answer::build(call, session_id, &plan.wanted, reads, &included)
+}
+
+/// Notes the topics of which the client gets records.
+fn note_topics<'a>(call: &Call, wanted: &[Wanted], reads: impl Iterator<Item = &'a Read>) {
+    let mut last = None;
+    for (Wanted { topic, .. }, _) in wanted.iter().zip(reads).filter(|(_, read)| read.bytes() > 0) {
+        if last.replace(topic) != Some(topic) {
+            let id = match topic {
+                TopicRef::Id(id) => Some(*id),
+                TopicRef::Name(name) => call.context.image.load().topics.id(name),
+            };
+            id.into_iter().for_each(|id| call.uses(id, Use::Reads));
+        }
+    }
 }
 
 /// The throttle time of a client that is over its quota because of earlier fetches. It gets no records until then.

@@ -5,7 +5,6 @@ use std::time::Duration;
 use crate::api::context::Call;
 use crate::api::forward;
 use crate::api::permissions::{self, Permission};
-use vltava_client::cluster::Pause;
 use vltava_controller::requests::Exchange;
 use vltava_metadata::features::KRAFT_VERSION;
 use vltava_protocol::error::{ApiError, ErrorCode};
@@ -34,6 +33,7 @@ use vltava_protocol::wire::messages::unregister_controller::{
 use vltava_protocol::wire::messages::update_features::{
     UpdateFeaturesRequest, UpdateFeaturesResponse,
 };
+use vltava_runtime::pause::Pause;
 
 /// Asks the active controller, if the caller has the permission for the cluster.
 pub(super) async fn ask_if_allowed<E>(

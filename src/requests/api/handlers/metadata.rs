@@ -67,18 +67,29 @@ pub(crate) async fn handle(call: Call, request: MetadataRequest) -> MetadataResp
             }
         }
     }
-    let image = call.context.image();
+    let response = response(&call, &call.context.image(), topics);
     MetadataResponse {
-        brokers: brokers(&image, &call.session.listener, call.context.node_id),
-        cluster_id: Some(call.context.cluster_id.clone()),
-        controller_id: call.context.some_controller(),
-        topics,
         cluster_authorized_operations: if request.include_cluster_authorized_operations {
             call.cluster_operations(&permissions::METADATA_OPERATIONS).await
         } else {
             i32::MIN
         },
         unknown_tags,
+        ..response
+    }
+}
+
+pub(super) fn response(
+    call: &Call,
+    image: &Image,
+    topics: Vec<MetadataResponseTopic>,
+) -> MetadataResponse {
+    MetadataResponse {
+        brokers: brokers(image, &call.session.listener, call.context.node_id),
+        cluster_id: Some(call.context.cluster_id.clone()),
+        controller_id: call.context.some_controller(),
+        topics,
+        cluster_authorized_operations: i32::MIN,
         ..Default::default()
     }
 }
@@ -246,7 +257,7 @@ fn unknown(
     }
 }
 
-fn describe(call: &Call, image: &Image, topic: &TopicImage) -> MetadataResponseTopic {
+pub(super) fn describe(call: &Call, image: &Image, topic: &TopicImage) -> MetadataResponseTopic {
     let listener = &*call.session.listener;
     let partition = |(index, partition): (i32, &PartitionRegistration)| {
         let code = leader_code(&image.cluster, partition.leader(), listener, call.version);

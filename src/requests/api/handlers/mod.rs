@@ -69,6 +69,7 @@ pub(super) mod list_offsets;
 pub(super) mod list_partition_reassignments;
 pub(super) mod list_transactions;
 pub(super) mod metadata;
+pub(super) mod metadata_of_all;
 pub(super) mod offset_commit;
 pub(super) mod offset_delete;
 pub(super) mod offset_fetch;

@@ -45,13 +45,14 @@ use super::produce_answer::ProduceAnswer;
 use super::produce_check::{self, Check};
 use super::produce_errors::{failure, note_failure, rejection, tell_leaders};
 use crate::api::answer::{Answer, Pending};
+use crate::api::clients::Use;
 use crate::api::context::{Call, Head};
 use crate::api::refused_batches::{self, Sequence};
 use crate::api::schemas::validation::Supplier;
 use crate::api::table::decode;
 use crate::api::time_slice::TimeSlice;
 use crate::api::verification::{Supports, add_or_verify_with_retries};
-use crate::api::{Refusal, deadline, frame, framed, permissions};
+use crate::api::{OWN_MEMORY_FROM, Refusal, deadline, frame, framed, permissions};
 use vltava_log::append::Appended;
 use vltava_log::producers::{Beginning, VerificationGuard};
 use vltava_metadata::Image;
@@ -174,18 +175,19 @@ pub(crate) fn handle(call: Call, reader: Reader) -> Result<Pending, Refusal> {
     // Charged before the next request is read, so that requests in a row cannot all exceed the quota.
     let throttle_ms = call.charge(Kind::Produce, bytes as f64);
     if call.context.policy.is_some() {
-        let then =
-            move |call, request, grants: &Grants| start(call, request, throttle_ms, Some(grants));
+        let then = move |call, request, grants: &Grants| {
+            start(call, request, (bytes, throttle_ms), Some(grants))
+        };
         return Ok(produce_access::when_granted(call, request, then));
     }
-    Ok(start(call, request, throttle_ms, None))
+    Ok(start(call, request, (bytes, throttle_ms), None))
 }
 
 /// Passes the batches to their partitions. Without `grants` the ACLs decide, which never have to wait.
 fn start(
     call: Call,
     mut request: ProduceRequest,
-    throttle_ms: Millis,
+    (bytes, throttle_ms): (usize, Millis),
     grants: Option<&Grants>,
 ) -> Pending {
     let image = call.context.image.load();
@@ -206,8 +208,8 @@ fn start(
         let granted = grants.map(|grants| grants.topics[at]);
         topics.push(start_topic(&call, &image, terms, granted, topic, &mut slice));
     }
-    if call.session.collected.load(Ordering::Relaxed) > 0 {
-        // Copy the topic names: they borrow from the request frame, and would keep it in memory after the upload.
+    if bytes >= OWN_MEMORY_FROM || call.session.collected.load(Ordering::Relaxed) > 0 {
+        // The topic names borrow from the request frame, and would keep it in memory after the write or the upload.
         for topic in topics.iter_mut() {
             topic.name = Text::from(topic.name.as_str());
         }
@@ -476,6 +478,7 @@ fn send(
     };
     sent.map_err(|code| refused(Some(&replica), code))?;
     replica.traffic().records_in(bytes, count);
+    call.uses(replica.id.topic_id, Use::Writes);
     Ok(Started::Sent { index, replica, answer, sequence })
 }
 

@@ -21,6 +21,7 @@ use super::clearance::{Clearance, Cleared};
 use super::fetch_read::{self, Limits, Read, Room};
 use super::fetch_remote::{RemoteReads, Source};
 use super::share_pick;
+use crate::api::clients::Use;
 use crate::api::context::Call;
 use crate::api::fetch_session::{TopicRef, Wanted};
 use crate::api::share_access::Topics;
@@ -412,6 +413,9 @@ async fn acquire(
         }
     };
     read.count_part(&taken.slices);
+    if !taken.slices.is_empty() {
+        clearance.call.uses(id.topic_id, Use::Reads);
+    }
     (read, taken)
 }
 

@@ -1,0 +1,254 @@
+//! Counts what each client costs this node, and which topics it uses, for `vltava clients`.
+//!
+//! Clients choose their own names, so the table is bounded. Those without a connection make room first. What is left of
+//! them, and of those that find no room, is in one shared entry.
+
+use std::collections::{BTreeMap, HashMap};
+use std::ops::Deref;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+
+use super::context::{Call, Session};
+use super::permissions;
+use vltava_metadata::Image;
+use vltava_protocol::clock::Clock;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{Millis, TopicId};
+use vltava_protocol::usage::{Client, Identity, Question, Report};
+
+const CLIENTS_MAX: usize = 10_000;
+/// The most pairs of a client and a topic.
+const USES_MAX: usize = 200_000;
+/// The longest name that is kept, in characters.
+const NAME_MAX: usize = 256;
+/// The shortest time between two searches for room.
+const SWEEP_MS: Millis = 1_000;
+
+/// How a client uses a topic.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Use {
+    Writes,
+    Reads,
+}
+
+/// The time of the last use of each kind.
+type LastUses = [Option<Millis>; 2];
+
+/// The counts of one client, which its connections share.
+#[derive(Debug, Default)]
+pub struct Usage {
+    connections: AtomicU64,
+    requests: AtomicU64,
+    bytes_in: AtomicU64,
+    bytes_out: AtomicU64,
+    busy_ns: AtomicU64,
+    throttled_ms: AtomicU64,
+    topics: Mutex<HashMap<TopicId, LastUses>>,
+    /// The bytes of its responses to long requests that are not sent yet.
+    pub(crate) unsent: AtomicUsize,
+    /// Its time on the threads for long requests, by which it gets its turn.
+    pub(super) long_ns: AtomicU64,
+}
+
+impl Usage {
+    pub(crate) fn asked(&self, bytes: usize) {
+        self.requests.fetch_add(1, Relaxed);
+        self.bytes_in.fetch_add(bytes as u64, Relaxed);
+    }
+
+    pub(crate) fn answered(&self, bytes: usize) {
+        self.bytes_out.fetch_add(bytes as u64, Relaxed);
+    }
+
+    pub(crate) fn worked(&self, time: Duration) {
+        self.busy_ns.fetch_add(u64::try_from(time.as_nanos()).unwrap_or(0), Relaxed);
+    }
+
+    pub(super) fn throttled(&self, time_ms: u64) {
+        self.throttled_ms.fetch_add(time_ms, Relaxed);
+    }
+
+    fn read(&self, identity: Identity, [wrote, read]: LastUses) -> Client {
+        Client {
+            identity,
+            connections: self.connections.load(Relaxed),
+            requests: self.requests.load(Relaxed),
+            bytes_in: self.bytes_in.load(Relaxed),
+            bytes_out: self.bytes_out.load(Relaxed),
+            busy_ns: self.busy_ns.load(Relaxed),
+            throttled_ms: self.throttled_ms.load(Relaxed),
+            wrote,
+            read,
+        }
+    }
+}
+
+/// One connection of a client, which is counted until this is dropped.
+#[derive(Debug)]
+pub struct Connected(Arc<Usage>);
+
+impl Deref for Connected {
+    type Target = Arc<Usage>;
+
+    fn deref(&self) -> &Arc<Usage> {
+        &self.0
+    }
+}
+
+impl Drop for Connected {
+    fn drop(&mut self) {
+        self.0.connections.fetch_sub(1, Relaxed);
+    }
+}
+
+#[derive(Debug, Default)]
+struct Table {
+    by_identity: BTreeMap<Identity, Arc<Usage>>,
+    next_sweep: Millis,
+}
+
+/// The clients of a node.
+#[derive(Debug)]
+pub struct Clients {
+    table: Mutex<Table>,
+    others: Arc<Usage>,
+    uses: AtomicUsize,
+    /// The start of the node, or the last time at which a use found no room.
+    since: AtomicI64,
+    clock: Clock,
+}
+
+impl Clients {
+    /// A table without clients.
+    pub fn new(clock: Clock) -> Self {
+        let (table, others, uses) = Default::default();
+        Self { table, others, uses, since: AtomicI64::new(clock.now()), clock }
+    }
+
+    /// Counts a connection that has logged in.
+    pub(super) fn connect(&self, session: &Session) -> Connected {
+        let short = |name: &str| name.chars().take(NAME_MAX).collect();
+        let software = session.software.get().map(|(name, version)| format!("{name} {version}"));
+        self.add(Identity {
+            user: short(&session.principal().to_string()),
+            client_id: short(session.client_id.get().map_or("", |id| id)),
+            software: short(software.unwrap_or_default().trim()),
+            address: session.peer.ip().to_string(),
+        })
+    }
+
+    fn add(&self, identity: Identity) -> Connected {
+        let mut table = self.table.lock();
+        let is_full = |table: &Table| {
+            table.by_identity.len() >= CLIENTS_MAX && !table.by_identity.contains_key(&identity)
+        };
+        if is_full(&table) {
+            self.sweep(&mut table);
+        }
+        let usage = match is_full(&table) {
+            true => self.others.clone(),
+            false => table.by_identity.entry(identity).or_default().clone(),
+        };
+        usage.connections.fetch_add(1, Relaxed);
+        Connected(usage)
+    }
+
+    /// Forgets the clients without a connection, but not that their topics were used.
+    fn sweep(&self, table: &mut Table) {
+        let now = self.clock.monotonic();
+        if now < table.next_sweep {
+            return;
+        }
+        table.next_sweep = now + SWEEP_MS;
+        let mut left = self.others.topics.lock();
+        table.by_identity.retain(|_, usage| {
+            if usage.connections.load(Relaxed) > 0 {
+                return true;
+            }
+            for (topic, [wrote, read]) in usage.topics.lock().drain() {
+                self.uses.fetch_sub(usize::from(left.contains_key(&topic)), Relaxed);
+                let last = left.entry(topic).or_default();
+                *last = [last[0].max(wrote), last[1].max(read)];
+            }
+            false
+        });
+    }
+
+    fn note(&self, usage: &Usage, topic: TopicId, how: Use) {
+        let (now, mut topics) = (self.clock.now(), usage.topics.lock());
+        if let Some(last) = topics.get_mut(&topic) {
+            last[how as usize] = Some(now);
+        } else if self.uses.load(Relaxed) < USES_MAX {
+            self.uses.fetch_add(1, Relaxed);
+            topics.entry(topic).or_default()[how as usize] = Some(now);
+        } else {
+            self.since.store(now, Relaxed);
+        }
+    }
+
+    /// All clients, or those that have used `topic`. Deleted topics are forgotten on the way.
+    fn report(&self, image: &Image, topic: Option<TopicId>) -> Report {
+        let mut all = Vec::from_iter(self.table.lock().by_identity.clone());
+        all.push((Identity::default(), self.others.clone()));
+        let read = |(identity, usage): (Identity, Arc<Usage>)| {
+            let mut topics = usage.topics.lock();
+            let before = topics.len();
+            topics.retain(|id, _| image.topics.by_id(*id).is_some());
+            self.uses.fetch_sub(before - topics.len(), Relaxed);
+            match topic {
+                Some(topic) => Some(usage.read(identity, *topics.get(&topic)?)),
+                None => Some(usage.read(identity, [None; 2])).filter(|it| it.requests > 0),
+            }
+        };
+        let clients = all.into_iter().filter_map(read).collect();
+        Report { taken_ms: self.clock.monotonic(), since: self.since.load(Relaxed), clients }
+    }
+}
+
+impl Call {
+    /// Notes that the client has written records to `topic`, or got some.
+    pub(crate) fn uses(&self, topic: TopicId, how: Use) {
+        if let Some(usage) = self.session.usage.get() {
+            self.context.clients.note(usage, topic, how);
+        }
+    }
+}
+
+/// The answer for a caller who may describe the cluster.
+pub(super) async fn answer(call: &Call, question: Question) -> Result<Report, ErrorCode> {
+    let Some(name) = question.topic else {
+        return Ok(call.context.clients.report(&call.context.image(), None));
+    };
+    if !call.may(&permissions::TOPIC_USAGE, &name).await {
+        return Err(permissions::TOPIC_USAGE.error);
+    }
+    let image = call.context.image();
+    let topic = image.topics.id(&name).ok_or(ErrorCode::UnknownTopicOrPartition)?;
+    Ok(call.context.clients.report(&image, Some(topic)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use vltava_protocol::types::Uuid;
+
+    #[test]
+    fn the_table_is_bounded_and_keeps_the_last_use_of_those_it_forgets() {
+        let clients = Clients::new(Clock::manual(7));
+        let named = |n: usize| Identity { client_id: n.to_string(), ..Identity::default() };
+        clients.note(&clients.add(named(0)), Uuid::ONE, Use::Reads);
+        let connected = Vec::from_iter((1..CLIENTS_MAX + 3).map(|n| clients.add(named(n))));
+        let table = clients.table.lock();
+        assert!(
+            table.by_identity.len() == CLIENTS_MAX && !table.by_identity.contains_key(&named(0))
+        );
+        assert_eq!(clients.others.connections.load(Relaxed), 2);
+        assert_eq!(clients.others.topics.lock()[&Uuid::ONE], [None, Some(7)]);
+        drop(connected);
+        assert_eq!(clients.others.connections.load(Relaxed), 0);
+    }
+}

@@ -1,0 +1,116 @@
+//! Metadata for all topics. When a leader moves, every consumer with a pattern asks at once, so the response is built
+//! once and shared by all who may see the same topics.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+
+use super::metadata;
+use crate::api::answer::{Outgoing, Part, Pending};
+use crate::api::context::Call;
+use crate::api::table::{decode, run};
+use crate::api::throttle::TimeCharge;
+use crate::api::{Refusal, begin_frame, end_frame, framed, permissions};
+use vltava_metadata::Image;
+use vltava_protocol::extensions::tag;
+use vltava_protocol::wire::codec::{EncodeError, ErrorCounts, Reader, Writer};
+use vltava_protocol::wire::message::Message;
+use vltava_protocol::wire::messages::metadata::{MetadataRequest, MetadataResponse};
+
+/// The first version whose response begins with the throttle time.
+const THROTTLE_SINCE: i16 = 3;
+/// So many responses are kept, since clients differ in their versions and permissions.
+const KEPT_MAX: usize = 3;
+
+/// All that a response depends on.
+struct Basis {
+    image: Arc<Image>,
+    listener: Arc<str>,
+    version: i16,
+    /// Whether the client may see each topic, in the order of names.
+    visible: Vec<bool>,
+}
+
+impl Basis {
+    fn has_image_of(&self, other: &Self) -> bool {
+        self.image.topics.is_same(&other.image.topics)
+            && self.image.cluster.brokers.ptr_eq(&other.image.cluster.brokers)
+    }
+
+    fn is(&self, other: &Self) -> bool {
+        self.has_image_of(other)
+            && (&self.listener, self.version) == (&other.listener, other.version)
+            && self.visible == other.visible
+    }
+}
+
+/// An encoded response without its throttle time, and its errors.
+type Body = (Bytes, ErrorCounts);
+
+/// The latest responses.
+#[derive(Default)]
+pub struct SharedMetadata(Mutex<Vec<(Basis, Body)>>);
+
+/// Whether the `body` of a request has null for its topics, or in version 0 none.
+pub(in crate::api) fn is_asked(version: i16, body: &Reader) -> bool {
+    match MetadataRequest::is_flexible(version) {
+        true => body.clone().uvarint().is_ok_and(|count| count == 0),
+        false => body.clone().i32().is_ok_and(|count| count < 0 || count == 0 && version == 0),
+    }
+}
+
+pub(crate) fn serve(call: Call, reader: Reader) -> Result<Pending, Refusal> {
+    let request: MetadataRequest = decode(&call, reader)?;
+    let is_plain = request.topics.is_none()
+        && !request.include_topic_authorized_operations
+        && !request.include_cluster_authorized_operations
+        && request.unknown_tags.get(tag::HIDDEN_TOPICS).is_none();
+    if !is_plain {
+        return Ok(run(call, request, metadata::handle));
+    }
+    Ok(Box::pin(async move { framed::<MetadataRequest>(call.head(), respond(&call).await) }))
+}
+
+async fn respond(call: &Call) -> Result<Outgoing, EncodeError> {
+    let (image, permission) = (call.context.image(), &permissions::METADATA_OF_ALL);
+    let mut visible = Vec::new();
+    if call.is_guarded() {
+        call.look_ahead(permission, image.topics.iter().map(|topic| (&*topic.name, 1))).await;
+        for topic in image.topics.iter() {
+            visible.push(call.may(permission, &topic.name).await);
+        }
+    }
+    let listener = call.session.listener.clone();
+    let (body, errors) = body(call, Basis { image, listener, version: call.version, visible })?;
+    let mut own = MetadataResponse::default();
+    TimeCharge::of::<MetadataRequest>(call).into_iter().for_each(|charge| charge.take(&mut own));
+    let mut head = begin_frame::<MetadataRequest>(call.head())?;
+    if call.version >= THROTTLE_SINCE {
+        head.i32(own.throttle_time_ms);
+    }
+    let head = end_frame(head.into_buffer(), body.len());
+    Ok(Outgoing { head, tail: vec![Part::Shared(body)], errors })
+}
+
+fn body(call: &Call, basis: Basis) -> Result<Body, EncodeError> {
+    // Others wait for the lock meanwhile, instead of building the same.
+    let mut kept = call.context.shared_metadata.0.lock();
+    if let Some((_, body)) = kept.iter().find(|(known, _)| known.is(&basis)) {
+        return Ok(body.clone());
+    }
+    kept.retain(|(known, _)| known.has_image_of(&basis));
+    let surplus = kept.len().saturating_sub(KEPT_MAX - 1);
+    kept.drain(..surplus);
+    let image = &basis.image;
+    let topics = image.topics.iter().enumerate();
+    let topics = topics.filter(|(at, _)| basis.visible.get(*at).is_none_or(|is| *is));
+    let topics = topics.map(|(_, topic)| metadata::describe(call, image, topic)).collect();
+    let mut writer = Writer::with_capacity(256);
+    metadata::response(call, image, topics).encode(&mut writer, call.version)?;
+    let errors = writer.take_errors();
+    let start = if call.version >= THROTTLE_SINCE { size_of::<i32>() } else { 0 };
+    let body = (writer.into_buffer().freeze().slice(start..), errors);
+    kept.push((basis, body.clone()));
+    Ok(body)
+}
