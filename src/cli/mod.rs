@@ -60,6 +60,7 @@ the server
   link check                       say what would go wrong in a fail-over to this cluster
   undo [ACT]                       bring back deleted topics, records, offsets and ACLs, or erase them for good
   why QUESTION                     explain the state of a group, a partition or a permission, and what to do
+  clients                          list the clients by what they cost, or the writers and readers of a topic
   schemas …                        list, compare, check, register, export and import the schemas of a registry
   storage …                        format and inspect log directories
   master-keys …                    make, wrap and check the master keys for encryption at rest

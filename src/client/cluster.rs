@@ -9,12 +9,11 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
 use crate::connection::{Connection, Settings};
 use crate::controllers;
 use crate::failure::ClientError;
-use vltava_protocol::backoff::Backoff;
 use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{
@@ -28,9 +27,9 @@ use vltava_protocol::wire::messages::find_coordinator::FindCoordinatorRequest;
 use vltava_protocol::wire::messages::metadata::{
     MetadataRequest, MetadataRequestTopic, MetadataResponse,
 };
+use vltava_runtime::pause::Pause;
 use vltava_runtime::together::together;
 
-const BACKOFF: Backoff = Backoff::new(100, 1_000);
 /// How long a connection attempt runs before another node is tried in parallel. Most logins finish sooner, so a wrong
 /// password is rarely sent twice.
 const LEAD: Duration = Duration::from_secs(1);
@@ -578,28 +577,4 @@ impl Cluster {
 /// Whether a connection error must not be retried: it would recur, and might lock the user out.
 const fn is_final(error: &ClientError) -> bool {
     matches!(error, ClientError::Login(_) | ClientError::Tls(_))
-}
-
-/// Exponential backoff with a deadline.
-#[derive(Debug)]
-pub struct Pause {
-    end: Instant,
-    backoff: Backoff,
-}
-
-impl Pause {
-    /// A backoff that ends after `deadline`.
-    pub fn until(deadline: Duration) -> Self {
-        Self { end: Instant::now() + deadline, backoff: BACKOFF }
-    }
-
-    /// Sleeps for the next backoff. Returns false at once if that would exceed the deadline.
-    pub async fn again(&mut self) -> bool {
-        let pause = self.backoff.next_delay();
-        if Instant::now() + pause >= self.end {
-            return false;
-        }
-        tokio::time::sleep(pause).await;
-        true
-    }
 }

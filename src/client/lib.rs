@@ -51,6 +51,7 @@ mod security;
 pub mod survey;
 pub mod traffic;
 pub mod undo;
+pub mod usage;
 
 pub mod testing;
 #[cfg(test)]

@@ -122,6 +122,11 @@ interface PrincipalRow { principal: string; assigned: Acl[]; acls: number }
 interface Verdict { operation: string; isAllowed: boolean; hasAcl: boolean; reason: string; through: string | null }
 interface ResourceVerdicts { resourceType: string; patternType: string; name: string; decisions: Verdict[] }
 interface Credentials { user: string; mechanism: string }
+interface Client {
+  user: string; clientId: string; software: string; address: string; connections: number;
+  requestsPerSecond: number; bytesInPerSecond: number; bytesOutPerSecond: number; threadPercent: number;
+  throttledMsPerSecond: number; lastWrite: Long | null; lastRead: Long | null;
+}
 interface Transaction {
   topic: string; partition: number; producerId: Long; transactionalId: string | null;
   startOffset: Long; lastTimestamp: Long; hangs: boolean;
@@ -195,6 +200,7 @@ interface Answers {
   "users": { users: { user: string; mechanisms: string[] }[] };
   "user-set": unknown;
   "user-delete": unknown;
+  "clients": { clients: Client[]; since: Long; unknownBrokers: Record<string, string> };
   "transactions": { open: Transaction[] };
   "transaction-abort": unknown;
   "acts": { acts: Act[]; notes: string[]; windowMs: number };

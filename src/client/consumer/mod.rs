@@ -26,7 +26,6 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::cluster::Pause;
 use crate::offsets::{Committer, Positions, commit_positions};
 use crate::{ClientError, Cluster};
 pub use assignors::Assignor;
@@ -40,6 +39,7 @@ pub use settings::{Protocol, Reset, Settings, Start, Subject};
 use subscription::Found;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{NodeId, Offset, TopicPartition};
+use vltava_runtime::pause::Pause;
 
 /// The longest wait for the coordinator when a consumer ends.
 pub const CLOSE_WAIT: Duration = Duration::from_secs(5);

@@ -8,10 +8,10 @@ use tokio::time::timeout;
 
 use super::batch::Queue;
 use super::{Producer, ProducerError, RETRY, metrics};
-use crate::cluster::Pause;
 use crate::{ClientError, produce};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::random;
+use vltava_runtime::pause::Pause;
 
 /// The initial and the maximum timeout for connecting to one leader.
 pub(super) const CONNECT_MAX: (Duration, Duration) =

@@ -35,7 +35,6 @@ pub use acts::Entry;
 pub use plan::{Names, Plan};
 pub use purge::purge;
 
-use crate::cluster::Pause;
 use crate::{ClientError, Cluster};
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::extensions::tag;
@@ -43,6 +42,7 @@ use vltava_protocol::types::{Millis, NodeId, Offset};
 use vltava_protocol::undo::{Act, Change, Held, Holdings, Source, Topic, decode};
 use vltava_protocol::wire::messages::describe_log_dirs::DescribeLogDirsRequest;
 use vltava_protocol::wire::messages::metadata::MetadataRequest;
+use vltava_runtime::pause::Pause;
 
 /// The longest wait for brokers that are still carrying out an act.
 const CARRIED_OUT_WITHIN: Duration = Duration::from_secs(10);

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use super::{Survey, refusal};
 use crate::admin::settings::{self, BROKER};
-use crate::cluster::Pause;
 use crate::{ClientError, Cluster};
 use vltava_protocol::types::{Offset, PartitionId};
 use vltava_protocol::undo::{Change, ORDERS, Order, Topic};
 use vltava_protocol::wire::messages::incremental_alter_configs::AlterableConfig;
+use vltava_runtime::pause::Pause;
 
 /// The longest wait for the brokers that answer.
 const ERASED_WITHIN: Duration = Duration::from_secs(120);

@@ -10,7 +10,6 @@ use super::acts::{Kind, Lost, rank};
 use super::plan::{Names, Plan, commit};
 use super::{Survey, counted, reason, refusal};
 use crate::admin::{TIMEOUT_MS, acls, topics};
-use crate::cluster::Pause;
 use crate::offsets::{LATEST, list_offsets};
 use crate::{ClientError, Cluster};
 use vltava_protocol::collect::CollectMap;
@@ -21,6 +20,7 @@ use vltava_protocol::types::{LeaderEpoch, NodeId, Offset, PartitionId, TopicId, 
 use vltava_protocol::undo::{Position, Restoring, Source, encode};
 use vltava_protocol::wire::codec::UnknownTags;
 use vltava_protocol::wire::messages::create_topics::CreateTopicsRequest;
+use vltava_runtime::pause::Pause;
 
 /// The elections that the records' topic may have between the plan and the copy.
 const EPOCH_MARGIN: LeaderEpoch = 1_000;

@@ -10,11 +10,11 @@ use crate::options::{Exception, Given, Stop, Usage};
 use crate::tool::{duplicates, joined};
 use crate::{json, say, tool, user_file};
 use vltava_client::admin::{partitions, topics};
-use vltava_client::cluster::Pause;
 use vltava_client::{ClientError, Cluster};
 use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{NodeId, Offset, TopicPartition};
+use vltava_runtime::pause::Pause;
 
 const USAGE: Usage = Usage::new(&DELETE_RECORDS);
 const TIMEOUT_MS: i32 = 30_000;

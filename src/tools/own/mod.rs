@@ -2,6 +2,7 @@
 
 pub(super) mod backup;
 pub(super) mod brokers;
+pub(super) mod clients;
 pub(super) mod cluster_status;
 pub(super) mod command;
 pub(super) mod drain;

@@ -9,10 +9,10 @@ use crate::argparse::Parsed;
 use crate::help::commands::topics::UNDO as TOOL;
 use crate::tool::IncludeList;
 use crate::{complain, say};
-use vltava_client::cluster::Pause;
 use vltava_client::undo::{self, Entry, Names, Plan, Survey};
 use vltava_client::{ClientError, Cluster};
 use vltava_protocol::undo::WINDOW;
+use vltava_runtime::pause::Pause;
 use vltava_security::vocabulary::in_words;
 
 /// Runs the command and returns the exit code.

@@ -61,6 +61,7 @@ static FILES: &[File] = files! {
     "/roles.js", SCRIPT, "roles.js";
     "/permissions.js", SCRIPT, "permissions.js";
     "/security.js", SCRIPT, "security.js";
+    "/clients.js", SCRIPT, "clients.js";
     "/transactions.js", SCRIPT, "transactions.js";
     "/undo.js", SCRIPT, "undo.js";
     "/actors.js", SCRIPT, "actors.js";

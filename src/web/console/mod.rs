@@ -68,6 +68,7 @@
 //! | `users` | | `users` with their SCRAM mechanisms |
 //! | `user-set` | `user`, `password`, `mechanism` | |
 //! | `user-delete` | `user`, `mechanism` | |
+//! | `clients` | `topic`, or nothing | as `vltava clients --json` |
 //! | `transactions` | | `open`: transactions of partitions, and whether a coordinator knows them |
 //! | `transaction-abort` | one of `open` | |
 //! | `acts` | | as `vltava undo --json` |
@@ -82,6 +83,7 @@
 //! - Calls, answers, sessions and connections are bounded.
 
 mod beside_kafka;
+mod clients;
 mod cluster;
 mod configs;
 mod counters;

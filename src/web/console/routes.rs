@@ -6,8 +6,9 @@ use serde_json::Value;
 use super::fault::Fault;
 use super::service::Node;
 use super::{
-    cluster as brokers, configs, counters, details, emptying, encoding, groups, messages, mirrors,
-    permissions, reset, rights, schema_changes, schemas, sending, topics, transactions, undo,
+    clients, cluster as brokers, configs, counters, details, emptying, encoding, groups, messages,
+    mirrors, permissions, reset, rights, schema_changes, schemas, sending, topics, transactions,
+    undo,
 };
 use crate::local_registry::Schemas;
 use vltava_client::Cluster;
@@ -69,6 +70,7 @@ pub(super) async fn answer(
         "users" => rights::users(cluster).await,
         "user-set" => rights::set_user(cluster, read(body)?).await,
         "user-delete" => rights::delete_user(cluster, read(body)?).await,
+        "clients" => clients::list(cluster, read(body)?).await,
         "transactions" => transactions::list(cluster, node.clock.now()).await,
         "transaction-abort" => transactions::abort(cluster, &read(body)?, node.clock.now()).await,
         "acts" => undo::list(cluster).await,
@@ -95,7 +97,7 @@ pub(super) fn memory(name: &str) -> usize {
     match name {
         "messages" | "message" | "schemas" | "schema" | "schema-check" | "permissions" | "acts"
         | "act-undo" | "masks" | "message-send" | "message-send-again" | "message-schemas"
-        | "message-sample" => 24 << 20,
+        | "message-sample" | "clients" => 24 << 20,
         _ => 2 << 20,
     }
 }

@@ -1,8 +1,10 @@
 //! Samples the counters for the [`History`], also while no page is open, with the node's own login.
 //!
+//! Each broker may have a console. Those that nobody looks at sample so seldom that together they cost as much as one.
+//!
 //! The offsets of this node's in-sync replicas are read from memory, so a single node without groups sends no request.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::io;
 use std::time::Duration;
@@ -21,6 +23,8 @@ use vltava_requests::api::context::Context;
 
 /// The pause between two samples grows with the node's age, so that a new node has a plot soon.
 const PAUSE: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(60));
+/// A console samples at its full pace for so long after somebody has looked at a plot.
+const WATCHED_FOR: Duration = Duration::from_secs(3_600);
 /// The time limit of each question to the brokers.
 const ASKING_MAX: Duration = Duration::from_secs(10);
 
@@ -28,7 +32,7 @@ const ASKING_MAX: Duration = Duration::from_secs(10);
 pub(super) async fn run(
     access: &Access,
     route: Route,
-    history: &RefCell<History>,
+    (history, looked_at): (&RefCell<History>, &Cell<Option<Instant>>),
 ) -> io::Result<()> {
     let (context, began) = (access.spec.registry.context(), Instant::now());
     let mut cluster = None;
@@ -41,7 +45,13 @@ pub(super) async fn run(
                 history.borrow_mut().add(context.clock.monotonic(), counters, has_lags);
             }
         }
-        sleep((began.elapsed() / 4).clamp(PAUSE.0, PAUSE.1)).await;
+        let pause = (began.elapsed() / 4).clamp(PAUSE.0, PAUSE.1);
+        for _ in 0..context.image().cluster.brokers.len().max(1) {
+            sleep(pause).await;
+            if looked_at.get().is_some_and(|at| at.elapsed() < WATCHED_FOR) {
+                break;
+            }
+        }
     }
 }
 

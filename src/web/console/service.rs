@@ -1,6 +1,6 @@
 //! Answers the requests of browsers: pages to everybody, calls to those who have logged in.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::io;
 use std::net::IpAddr;
 use std::pin::Pin;
@@ -75,6 +75,7 @@ pub async fn serve_console(
         access,
         sessions: Sessions::new(id, gate.needs_login(), clock.monotonic()),
         history: RefCell::default(),
+        looked_at: Cell::default(),
         cookie: format!("vltava-console-{port}"),
         node: Node { id, status, clock, registry, gate, programs: Programs::default(), users },
     });
@@ -87,7 +88,7 @@ pub async fn serve_console(
     tokio::select! {
         ended = service.access.listener(CONNECTIONS_MAX).run(service.clone()) => ended,
         ended = forgetting => ended,
-        ended = sampler::run(&service.access, route, &service.history) => ended,
+        ended = sampler::run(&service.access, route, (&service.history, &service.looked_at)) => ended,
     }
 }
 
@@ -96,6 +97,8 @@ struct Service {
     node: Node,
     sessions: Sessions,
     history: RefCell<History>,
+    /// When somebody has last asked for the history.
+    looked_at: Cell<Option<Instant>>,
     sign_on: Option<Rc<SignOn>>,
     /// The name of the session's cookie. Consoles of several nodes on one machine must not share one.
     cookie: String,
@@ -274,6 +277,7 @@ impl Service {
             if name == "counters" {
                 return Ok(counters);
             }
+            self.looked_at.set(Some(Instant::now()));
             let now_ms = self.node.clock.monotonic();
             Ok(self.history.borrow().points(&routes::read(body)?, &counters, now_ms))
         };

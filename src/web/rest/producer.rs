@@ -8,7 +8,6 @@ use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::time::Duration;
 
 use super::failure::{Failure, check};
-use vltava_client::cluster::Pause;
 use vltava_client::consumer::is_transient;
 use vltava_client::partition::no_leader;
 use vltava_client::partitioner::partition_of;
@@ -22,6 +21,7 @@ use vltava_protocol::wire::messages::produce::{
     BatchIndexAndErrorMessage, PartitionProduceResponse, ProduceRequest,
 };
 use vltava_protocol::wire::records::{BatchBuilder, RecordHeader};
+use vltava_runtime::pause::Pause;
 
 /// The last version of InitProducerId that every broker has without further settings.
 const INIT_VERSION_MAX: i16 = 4;

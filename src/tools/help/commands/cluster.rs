@@ -119,6 +119,24 @@ pub(crate) const WHY: Program = Program::new("vltava why",
     .notes("Exit codes: 0 nothing is wrong, 1 there is a cause, or a request fails, 2 the command line is invalid, \
             3 no broker answers.");
 
+pub(crate) const CLIENTS: Program = Program::new("vltava clients",
+    "Lists the clients of the cluster by what they cost, or the writers and readers of a topic.")
+    .examples(&[
+        ("Who is loud", "vltava clients -b localhost:9092"),
+        ("Whether a topic is still in use", "vltava clients -b localhost:9092 --topic orders"),
+    ])
+    .options(&[
+        OWN_CONNECTION,
+        ("Report", &[
+            opt("--topic NAME", "Only the clients that have written or got records of this topic."),
+            opt("--seconds N", "How long to measure the rates. (default: 3)"),
+            opt("--top N", "How many clients the table shows. (default: 20)"),
+            opt("--json", "Print all clients as JSON, for programs."),
+        ]),
+    ])
+    .notes("Exit codes: 0 all brokers have answered, 1 a request is refused, 2 the command line is invalid, \
+            3 the clients of a broker are missing.");
+
 pub(crate) const BROKER_API_VERSIONS: Program = Program::new("vltava broker-api-versions",
     "Prints the requests and versions that each broker understands.")
     .joptsimple()

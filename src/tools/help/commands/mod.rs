@@ -22,6 +22,7 @@ use super::Program;
 pub static ALL: &[Program] = &[
     cluster::BROKER_API_VERSIONS,
     cluster::CLIENT_METRICS,
+    cluster::CLIENTS,
     cluster::CLUSTER,
     cluster::LOG_DIRS,
     cluster::PROFILES,

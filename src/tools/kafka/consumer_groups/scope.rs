@@ -9,12 +9,12 @@ use crate::tool::{call_timed_out, exception_class};
 use vltava_client::Cluster;
 use vltava_client::admin::partitions::known_offsets;
 use vltava_client::admin::topics;
-use vltava_client::cluster::Pause;
 use vltava_client::offsets::{EARLIEST, LATEST, committed, list_offsets};
 use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::java;
 use vltava_protocol::types::{Millis, PartitionId, TopicPartition};
+use vltava_runtime::pause::Pause;
 
 /// Parses `topic` or `topic:0,1`.
 fn parse(text: &str) -> Result<(String, Option<Vec<PartitionId>>), Failure> {

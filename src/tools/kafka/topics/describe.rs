@@ -210,10 +210,9 @@ async fn describe_some(
 
 async fn add_configs(cluster: &mut Cluster, topics: &mut [Topic]) -> Result<(), Exception> {
     let request = settings::describe_request(TOPIC, topics.iter().map(|it| &it.name), Scope::All);
+    let mut topics = BTreeMap::from_iter(topics.iter_mut().map(|it| (it.name.clone(), it)));
     for result in cluster.call(&request).await?.results {
-        let Some(topic) = topics.iter_mut().find(|topic| topic.name == result.resource_name) else {
-            continue;
-        };
+        let Some(topic) = topics.get_mut(&result.resource_name) else { continue };
         let configs = result.configs.into_iter().map(|config| {
             let is_default = config.config_source == ConfigSource::Default.code();
             (config.name, config.value.unwrap_or_else(|| "null".to_owned()), is_default)
@@ -227,9 +226,10 @@ async fn add_configs(cluster: &mut Cluster, topics: &mut [Topic]) -> Result<(), 
 
 /// Adds the reassignments in progress. A node that refuses the request is taken to have none.
 async fn add_reassignments(cluster: &mut Cluster, topics: &mut [Topic]) {
+    let mut topics = BTreeMap::from_iter(topics.iter_mut().map(|it| (it.name.clone(), it)));
     for (place, moving) in partitions::reassignments(cluster, TIMEOUT_MS).await.unwrap_or_default()
     {
-        let topic = topics.iter_mut().find(|topic| topic.name == place.topic);
+        let topic = topics.get_mut(&place.topic);
         let mut all = topic.into_iter().flat_map(|topic| &mut topic.partitions);
         if let Some(partition) = all.find(|partition| partition.index == place.partition) {
             partition.reassignment = Some((moving.adding, moving.removing));

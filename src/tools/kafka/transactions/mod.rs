@@ -10,7 +10,7 @@ use crate::say;
 use crate::tool::{self, KAFKA_VERSION};
 use vltava_client::admin::topics;
 use vltava_client::admin::transactions::{self, producers_request};
-use vltava_client::cluster::{CoordinatorKind, Pause};
+use vltava_client::cluster::CoordinatorKind;
 use vltava_client::{ClientError, Cluster};
 use vltava_protocol::clock::Clock;
 use vltava_protocol::error::ErrorCode;
@@ -22,6 +22,7 @@ use vltava_protocol::wire::messages::describe_transactions::{
 use vltava_protocol::wire::messages::init_producer_id::InitProducerIdRequest;
 use vltava_protocol::wire::messages::list_transactions::{self, ListTransactionsRequest};
 use vltava_protocol::wire::messages::write_txn_markers::WritableTxnMarker;
+use vltava_runtime::pause::Pause;
 
 mod hanging;
 

@@ -6,10 +6,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use vltava_client::cluster::Pause;
 use vltava_client::offsets::{LATEST, list_offsets};
 use vltava_client::{ClientError, Cluster};
 use vltava_protocol::types::{Offset, TopicId, TopicPartition};
+use vltava_runtime::pause::Pause;
 
 /// The most partitions that an error names.
 const NAMED_MAX: usize = 5;

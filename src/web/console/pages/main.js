@@ -16,6 +16,7 @@ const PAGES = {
   schemas: ["Schemas", "./schemas.js"],
   groups: ["Groups", "./groups.js"],
   brokers: ["Brokers", "./brokers.js"],
+  clients: ["Clients", "./clients.js"],
   security: ["Security", "./security.js"],
   transactions: ["Transactions", "./transactions.js"],
   undo: ["Undo", "./undo.js"],

@@ -151,6 +151,7 @@ export async function show(main, [name, asked], signal) {
   const about = later(() => summary(name).catch(() => ""), "");
   every(10_000, signal, about.refresh);
   const buttons = h("div", { class: "bar" },
+    link("Writers and readers", "clients", name),
     h("button", { onclick: () => extend(name) }, "Add partitions"),
     h("button", { class: "danger", onclick: () => empty(name).catch((error) => note(error.message)) }, "Empty"),
     h("button", { class: "danger", onclick: () => remove(name).catch((error) => note(error.message)) }, "Delete"));

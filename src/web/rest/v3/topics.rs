@@ -12,12 +12,12 @@ use crate::rest::call::{Answer, Call, number};
 use crate::rest::failure::{Failure, check};
 use vltava_client::Cluster;
 use vltava_client::admin::{partitions, topics};
-use vltava_client::cluster::Pause;
 use vltava_client::offsets::{EARLIEST, LATEST, list_offsets};
 use vltava_protocol::types::{NodeId, Offset, PartitionId, TopicPartition};
 use vltava_protocol::wire::messages::metadata::{
     MetadataRequest, MetadataRequestTopic, MetadataResponsePartition, MetadataResponseTopic,
 };
+use vltava_runtime::pause::Pause;
 use vltava_security::vocabulary::Operation;
 
 /// How long a change may take, in ms.

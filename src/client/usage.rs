@@ -1,0 +1,139 @@
+//! The clients of a whole cluster and their rates, from two reports of each broker ([`vltava_protocol::usage`]).
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use crate::{ClientError, Cluster};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::extensions::tag;
+use vltava_protocol::types::{Millis, NodeId};
+use vltava_protocol::undo::{decode, encode};
+use vltava_protocol::usage::{Client, Identity, Question, Report};
+use vltava_protocol::wire::messages::describe_log_dirs::DescribeLogDirsRequest;
+
+/// The time that each broker has to accept a connection and a login, and to answer.
+const ANSWER_MAX: Duration = Duration::from_secs(5);
+
+/// One client, summed up over the brokers. The rates are per second.
+#[derive(Clone, Debug, Default)]
+pub struct Rates {
+    /// Its open connections.
+    pub connections: u64,
+    /// Its requests.
+    pub requests: f64,
+    /// The bytes of its requests.
+    pub bytes_in: f64,
+    /// The bytes of its responses.
+    pub bytes_out: f64,
+    /// The brokers' work for it, in percent of one thread, as `request_percentage` counts.
+    pub thread_percent: f64,
+    /// The delays by quotas, in ms.
+    pub throttled_ms: f64,
+    /// When it has last written to the topic.
+    pub wrote: Option<Millis>,
+    /// When it has last got records of the topic.
+    pub read: Option<Millis>,
+}
+
+impl Rates {
+    fn add(&mut self, now: &Client, before: &Client, seconds: f64) {
+        let rate =
+            |count: fn(&Client) -> u64| count(now).saturating_sub(count(before)) as f64 / seconds;
+        self.connections += now.connections;
+        self.requests += rate(|it| it.requests);
+        self.bytes_in += rate(|it| it.bytes_in);
+        self.bytes_out += rate(|it| it.bytes_out);
+        self.thread_percent += rate(|it| it.busy_ns) / 1e7;
+        self.throttled_ms += rate(|it| it.throttled_ms);
+        (self.wrote, self.read) = (self.wrote.max(now.wrote), self.read.max(now.read));
+    }
+}
+
+/// What the brokers have told.
+#[derive(Debug, Default)]
+pub struct Usage {
+    /// The clients, the most expensive one first.
+    pub clients: Vec<(Identity, Rates)>,
+    /// The time since which all brokers that have answered know every use of a topic.
+    pub since: Millis,
+    /// The brokers whose clients are missing, with the reason.
+    pub unknown: BTreeMap<NodeId, String>,
+}
+
+impl Usage {
+    /// The same for programs and the console.
+    pub fn json(&self) -> Value {
+        let client = |(identity, rates): &(Identity, Rates)| {
+            let mut row = json!(identity);
+            row["connections"] = json!(rates.connections);
+            row["requestsPerSecond"] = json!(rates.requests.round());
+            row["bytesInPerSecond"] = json!(rates.bytes_in.round());
+            row["bytesOutPerSecond"] = json!(rates.bytes_out.round());
+            row["threadPercent"] = json!((rates.thread_percent * 100.0).round() / 100.0);
+            row["throttledMsPerSecond"] = json!(rates.throttled_ms.round());
+            (row["lastWrite"], row["lastRead"]) = (json!(rates.wrote), json!(rates.read));
+            row
+        };
+        let clients = Vec::from_iter(self.clients.iter().map(client));
+        json!({"clients": clients, "since": self.since, "unknownBrokers": self.unknown})
+    }
+}
+
+/// Watches the clients for `time`: all that are connected or active, or all that have ever used `topic`.
+pub async fn watch(
+    cluster: &mut Cluster,
+    topic: Option<String>,
+    time: Duration,
+) -> Result<Usage, ClientError> {
+    let (brokers, question) = (cluster.node_ids().await?, Question { topic });
+    let mut usage = Usage::default();
+    let first = ask(cluster, &brokers, &question, &mut usage).await?;
+    tokio::time::sleep(time).await;
+    let answering = Vec::from_iter(first.keys().copied());
+    let mut clients: BTreeMap<Identity, Rates> = BTreeMap::new();
+    for (broker, report) in ask(cluster, &answering, &question, &mut usage).await? {
+        let earlier = &first[&broker];
+        let seconds = (report.taken_ms - earlier.taken_ms).max(1) as f64 / 1e3;
+        let before = BTreeMap::from_iter(earlier.clients.iter().map(|it| (&it.identity, it)));
+        let new = Client::default();
+        for now in &report.clients {
+            let before = before.get(&now.identity).copied().unwrap_or(&new);
+            clients.entry(now.identity.clone()).or_default().add(now, before, seconds);
+        }
+        usage.since = usage.since.max(report.since);
+    }
+    clients.retain(|_, it| question.topic.is_some() || it.connections > 0 || it.requests > 0.0);
+    usage.clients.extend(clients);
+    usage
+        .clients
+        .sort_by(|(_, one), (_, other)| other.thread_percent.total_cmp(&one.thread_percent));
+    Ok(usage)
+}
+
+async fn ask(
+    cluster: &mut Cluster,
+    brokers: &[NodeId],
+    question: &Question,
+    usage: &mut Usage,
+) -> Result<BTreeMap<NodeId, Report>, ClientError> {
+    let mut request = DescribeLogDirsRequest { topics: Some(Vec::new()), ..Default::default() };
+    request.unknown_tags.push(tag::CLIENTS, encode(question).as_bytes());
+    let mut reports = BTreeMap::new();
+    for (broker, answer) in cluster.ask_each(brokers, &request, ANSWER_MAX).await {
+        let report = match answer {
+            Ok(answer) if answer.error_code != ErrorCode::None.code() => {
+                return Err(ClientError::api(answer.error_code, None));
+            }
+            Ok(answer) => (answer.unknown_tags.get(tag::CLIENTS).and_then(decode))
+                .ok_or_else(|| "it runs Apache Kafka, or Vltava before 0.3.0".to_owned()),
+            Err(error) => Err(error.to_string()),
+        };
+        match report {
+            Ok(report) => drop(reports.insert(broker, report)),
+            Err(why) => drop(usage.unknown.insert(broker, why)),
+        }
+    }
+    Ok(reports)
+}

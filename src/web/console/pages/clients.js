@@ -1,0 +1,52 @@
+// The cluster's clients and what each costs; with a topic in the address, its writers and readers.
+
+import { call } from "./api.js";
+import { every, h, later, panel } from "./dom.js";
+import { bytes, number, time } from "./format.js";
+import { table } from "./table.js";
+
+/** @type {Column<Client>[]} */
+const WHO = [
+  { title: "User", value: (one) => one.user || "(others)" },
+  { title: "Client id", value: (one) => one.clientId },
+  { title: "Library", value: (one) => one.software },
+  { title: "Address", value: (one) => one.address },
+  { title: "Connections", value: (one) => one.connections, number: true },
+];
+
+/** @type {Column<Client>[]} */
+const COSTS = [
+  { title: "Requests/s", value: (one) => one.requestsPerSecond, number: true },
+  { title: "In/s", value: (one) => one.bytesInPerSecond, show: (one) => bytes(one.bytesInPerSecond), number: true },
+  { title: "Out/s", value: (one) => one.bytesOutPerSecond, show: (one) => bytes(one.bytesOutPerSecond), number: true },
+  { title: "Thread", value: (one) => one.threadPercent, show: (one) => `${one.threadPercent.toFixed(1)} %`, number: true },
+  { title: "Throttled", value: (one) => one.throttledMsPerSecond, show: (one) => `${number(one.throttledMsPerSecond)} ms/s`, number: true },
+];
+
+/** @type {Column<Client>[]} */
+const USES = [
+  { title: "Last write", value: (one) => one.lastWrite, show: (one) => (one.lastWrite ? time(one.lastWrite) : "") },
+  { title: "Last read", value: (one) => one.lastRead, show: (one) => (one.lastRead ? time(one.lastRead) : "") },
+];
+
+/** @param {string | undefined} topic */
+async function list(topic) {
+  const { clients, since, unknownBrokers } = await call("clients", { topic });
+  const missing = Object.entries(unknownBrokers).map(([id, why]) => h("p", { class: "bad" }, `The clients of broker ${id} are missing: ${why}`));
+  const columns = [...WHO, ...(topic ? USES : COSTS)];
+  const text = topic ? `Uses before ${time(since)} may be missing.` : "Thread is the brokers' work for a client, in percent of one thread.";
+  const rows = table({ label: topic ? "clients of the topic" : "clients", columns, rows: clients, sort: topic ? 5 : 8, down: true, empty: "No client is known." });
+  return h("div", {}, ...missing, h("p", { class: "faint" }, text), rows);
+}
+
+/**
+ * @param {HTMLElement} main
+ * @param {string[]} path
+ * @param {AbortSignal} signal
+ */
+export async function show(main, [topic], signal) {
+  const place = later(() => list(topic));
+  every(10_000, signal, place.refresh);
+  main.append(h("h1", {}, topic ? `Clients of ${topic}` : "Clients"), panel("", place));
+  return place.ready;
+}
