@@ -24,7 +24,7 @@ pytestmark = needs_chromium
 
 TOPICS = 1000
 PAGES = ["", "topics", "groups", "brokers", "brokers/1", "brokers/1/loggers", "security", "transactions", "actors"]
-PAGES += ["schemas", "mirrors", "undo", "security/roles", "security/permissions"]
+PAGES += ["schemas", "mirrors", "undo", "security/roles", "security/permissions", "clients", "clients/orders-0000"]
 MARKUP = "<img src=x onerror=\"document.title='caught'\"><script>document.title='caught'</script>&amp;"
 # JSON that changes when it is parsed and printed, and a timestamp that a JavaScript number cannot hold.
 EXACT = r'{"id":9007199254740993,"price":1.10,"a":1,"a":[],"2":"\u00e9,  {"}'
