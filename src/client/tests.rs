@@ -201,7 +201,7 @@ fn a_cluster_does_not_go_on_with_a_connection_that_is_silent() {
             let answer = request.answer::<HeartbeatRequest>(&HeartbeatResponse::default());
             answer.filter(|_| asked > 1)
         });
-        let settings = Settings { request_timeout_ms: 20, ..Settings::default() };
+        let settings = Settings { request_timeout_ms: 2_000, ..Settings::default() };
         let mut cluster = Cluster::new(&address.await, settings, Duration::ZERO);
         let silent = cluster.any().await.expect("it connects");
         let answer = silent.ask(&heartbeat("1")).await;

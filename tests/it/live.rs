@@ -192,7 +192,8 @@ fn settings_changed_for_all_brokers_or_for_one_act_without_a_restart() {
 
 #[test]
 fn deleted_topics_leave_nothing_and_stray_partitions_are_set_aside() {
-    let node = Node::start(&QUICK);
+    let without_undo = [&QUICK[..], &["undo.initial.window.ms=0"]].concat();
+    let node = Node::start(&without_undo);
     node.create("gone", &["file.delete.delay.ms=100"]);
     node.create("kept", &["cleanup.policy=compact", "retention.ms=1"]);
     node.produce("gone", "a\n");
@@ -236,7 +237,7 @@ fn deleted_topics_leave_nothing_and_stray_partitions_are_set_aside() {
     }
     let id = "version: 0\ntopic_id: AAAAAAAAAAAAAAAAAAAAZQ";
     std::fs::write(data.join("kept-0").join("partition.metadata"), id).expect("written");
-    let node = Node::start_in(dir, &QUICK);
+    let node = Node::start_in(dir, &without_undo);
     let data = node.dir.path().join("data");
     let has = |start: &str, end: &str| {
         names(&data).iter().any(|name| name.starts_with(start) && name.ends_with(end))

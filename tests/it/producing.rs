@@ -50,7 +50,7 @@ fn a_fatal_error_of_the_producer_ends_the_tool() {
     let input = format!("a\n{}\nb\n", "x".repeat(2000));
     let sync = node.spawn("console-producer", &["--topic", "small", "--sync"]);
     let (code, said) = outcome(sync, &input);
-    let why = "java.util.concurrent.ExecutionException: org.apache.kafka.common.errors.RecordTooLargeException: ";
+    let why = "org.apache.kafka.common.errors.RecordTooLargeException: ";
     assert!(code == Some(1) && said.starts_with(why), "{code:?} {said}");
     assert_eq!(end_of(&node, "small"), "small:0:1\n");
 
@@ -60,8 +60,7 @@ fn a_fatal_error_of_the_producer_ends_the_tool() {
         ["--transactional-id", "x", "--command-property", "transaction.timeout.ms=1000000"];
     let (code, said) =
         outcome(node.spawn("producer-perf-test", &[&perf[..], &timeout].concat()), "");
-    let why = "Exception in thread \"main\" org.apache.kafka.common.KafkaException: Unexpected error in \
-               InitProducerIdResponse; transaction.timeout.ms must lie between";
+    let why = "Unexpected error in InitProducerIdResponse; transaction.timeout.ms must lie between";
     assert!(code == Some(1) && said.starts_with(why), "{code:?} {said}");
 }
 

@@ -45,10 +45,7 @@ pub(crate) fn build(
     let policy = Policy::of(config, clock).map_err(Error::Config)?;
     let current = Arc::new(ArcSwap::new(config.clone()));
     let (image, quorum) = (Arc::<ArcSwap<Image>>::default(), Quorum::default());
-    let metrics = Metrics::new();
-    if let Ok(most) = usize::try_from(config.metrics_series_max()) {
-        metrics.series_max.get_or_init(|| most);
-    }
+    let metrics = metrics(config);
     let tier = remote.map(|remote| remote.tier(cluster_id, &current, clock, &metrics));
     let partitions = Arc::new(PartitionTable::new(tier, Deletions::new(current.clone())));
     let share_coordinator = share::coordinator(&current, clock, &metrics);
@@ -61,18 +58,14 @@ pub(crate) fn build(
         let peers = to_brokers();
         let share_partitions =
             share::partitions(context, &partitions, sources, keeper, (clock, &metrics), peers);
+        let comparer = Comparer::new(cluster.0, partitions.clone(), logs.clone(), to_brokers());
         Context {
             node_id: config.node_id(),
             cluster_id: cluster_id.to_owned(),
             stage: Mutex::default(),
             clock: clock.clone(),
             shown: Arc::new(watch::Sender::new(-1)),
-            comparer: Some(Comparer::new(
-                config.node_id(),
-                partitions.clone(),
-                logs.clone(),
-                to_brokers(),
-            )),
+            comparer: Some(comparer),
             partitions,
             logs: Some(logs.clone()),
             mover: Handle::default(),
@@ -111,6 +104,14 @@ pub(crate) fn build(
             quorum,
         }
     }))
+}
+
+fn metrics(config: &Config) -> Arc<Metrics> {
+    let metrics = Metrics::new();
+    if let Ok(most) = usize::try_from(config.metrics_series_max()) {
+        metrics.series_max.get_or_init(|| most);
+    }
+    metrics
 }
 
 fn fetch_sessions(config: &Config) -> FetchSessions {

@@ -19,6 +19,7 @@ use vltava_protocol::clock::Clock;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{Millis, TopicId};
 use vltava_protocol::usage::{Client, Identity, Question, Report};
+use vltava_protocol::wire::api_key::ApiKey;
 
 const CLIENTS_MAX: usize = 10_000;
 /// The most pairs of a client and a topic.
@@ -129,8 +130,15 @@ impl Clients {
         Self { table, others, uses, since: AtomicI64::new(clock.now()), clock }
     }
 
-    /// Counts a connection that has logged in.
-    pub(super) fn connect(&self, session: &Session) -> Connected {
+    /// Counts a connection at its first request after the login. By then it has told its library.
+    pub(super) fn meet(&self, session: &Session, api: ApiKey) {
+        let is_logged_in = || session.authentication.frame_bytes_max().is_none();
+        if session.usage.get().is_none() && api != ApiKey::ApiVersions && is_logged_in() {
+            session.usage.get_or_init(|| self.connect(session));
+        }
+    }
+
+    fn connect(&self, session: &Session) -> Connected {
         let short = |name: &str| name.chars().take(NAME_MAX).collect();
         let software = session.software.get().map(|(name, version)| format!("{name} {version}"));
         self.add(Identity {

@@ -254,10 +254,7 @@ pub fn dispatch(
     };
     let software = session.software.get().map(|(name, _)| name.as_str());
     let away = (row.key == ApiKey::Metadata).then(|| outdated::send_away(&call, software));
-    let is_logged_in = || session.authentication.frame_bytes_max().is_none();
-    if session.usage.get().is_none() && row.key != ApiKey::ApiVersions && is_logged_in() {
-        session.usage.get_or_init(|| context.clients.connect(session));
-    }
+    context.clients.meet(session, row.key);
     let is_long = context.long.is_on() && long::is_long(row.key, version, &reader);
     let answer = match (away.flatten(), session.usage.get().filter(|_| is_long)) {
         (Some(answer), _) => answer,
