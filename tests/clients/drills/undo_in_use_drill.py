@@ -49,14 +49,15 @@ class Applications(ExitStack):
         works: list[Callable[[], None]] = [self.listen, self.write, self.transact]
         works += [partial(self.read, "classic"), partial(self.read, "consumer")]
         for work in works:
-            self.threads.append(threading.Thread(target=work))
+            self.threads.append(threading.Thread(target=work, daemon=True))
             self.threads[-1].start()
 
     def stop(self) -> None:
         self.is_over.set()
         self.java.kill()
         for thread in self.threads:
-            thread.join()
+            # A client that hangs must not hide the failure.
+            thread.join(10)
 
     def listen(self) -> None:
         for line in io.BufferedReader(cast(io.RawIOBase, self.java.stdout)):
