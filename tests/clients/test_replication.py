@@ -3,6 +3,7 @@
 import re
 import signal
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -36,7 +37,10 @@ def status(nodes: Cluster) -> str:
 
 
 def journal(nodes: Cluster, broker: int) -> bytes:
-    return b"".join(file.read_bytes() for file in nodes.directory.glob(f"{broker}/*/journal/*"))
+    while True:
+        # A node that runs may remove the folder meanwhile.
+        with suppress(FileNotFoundError):
+            return b"".join(file.read_bytes() for file in nodes.directory.glob(f"{broker}/*/journal/*"))
 
 
 def fill_journal(nodes: Cluster, topic: Topic, broker: int) -> int:

@@ -1,7 +1,6 @@
 //! Answers of a whole node to clients without rights, and to requests that are too large.
 
 use std::sync::Arc;
-use std::time::Instant;
 
 use bytes::Bytes;
 
@@ -11,8 +10,9 @@ use super::peer::Peer;
 use super::requests::{COMMIT, COMMITTED, CREATE, PRODUCE, commit, committed, create, produce};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::wire::api_key::ListenerKind;
-use vltava_protocol::wire::codec::DecodeError;
+use vltava_protocol::wire::codec::{DecodeError, Reader};
 use vltava_protocol::wire::exchange;
+use vltava_protocol::wire::message::Message;
 use vltava_protocol::wire::messages::create_acls::{AclCreation, CreateAclsRequest};
 use vltava_protocol::wire::messages::delete_topics::{DeleteTopicState, DeleteTopicsRequest};
 use vltava_protocol::wire::messages::describe_groups::DescribeGroupsRequest;
@@ -21,7 +21,6 @@ use vltava_protocol::wire::messages::find_coordinator::FindCoordinatorRequest;
 use vltava_protocol::wire::messages::metadata::{MetadataRequest, MetadataRequestTopic};
 use vltava_protocol::wire::messages::vote::VoteRequest;
 use vltava_protocol::wire::records::BatchBuilder;
-use vltava_requests::api::Refusal;
 use vltava_security::vocabulary::{Operation, PatternType, PermissionType, ResourceType};
 
 /// The settings of a node with an authorizer. A resource without ACLs is open to everybody.
@@ -198,10 +197,11 @@ fn a_key_named_twice_in_a_request_is_answered_once() {
         let groups = vec![String::new(); 3_000_000];
         let request = DescribeGroupsRequest { groups, ..Default::default() };
         let frame: Bytes = exchange::encode(&request, 5, 7, None).expect("encodes");
-        let who = session(ListenerKind::Broker, "User:ANONYMOUS");
-        let answer =
-            vltava_requests::api::dispatch(&node.parts.context, &who, frame, Instant::now().into());
-        assert!(matches!(answer, Err(Refusal::Malformed(DecodeError::Room))));
+        // The header has 11 bytes without a client id.
+        let decoded =
+            DescribeGroupsRequest::decode(&mut Reader::within(frame.slice(11..), 64 << 20), 5);
+        assert!(matches!(decoded, Err(DecodeError::Room)));
+        assert!(node.ask(&request, 5).await.is_none(), "the connection is closed");
     });
 }
 
