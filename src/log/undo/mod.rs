@@ -44,9 +44,12 @@ pub struct Settings {
     pub restored_in: Option<LeaderEpoch>,
 }
 
-/// The note in a folder.
-pub fn read_note(files: &dyn Files, folder: &Path) -> Option<Note> {
-    decode(files.read(&folder.join(NOTE)).ok()?)
+/// The note in a folder; none if it has none that this release understands.
+pub fn read_note(files: &dyn Files, folder: &Path) -> io::Result<Option<Note>> {
+    match files.read(&folder.join(NOTE)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        read => read.map(decode),
+    }
 }
 
 /// Whether a folder has a note, or may have one that cannot be read now.
@@ -79,9 +82,10 @@ pub fn folder_paths(files: &dyn Files, dir: &Path) -> io::Result<Vec<PathBuf>> {
 
 /// The folders in a partition's directory with their notes, the oldest first.
 pub fn folders(files: &dyn Files, dir: &Path) -> io::Result<Vec<(PathBuf, Note)>> {
-    let paths = folder_paths(files, dir)?.into_iter();
-    let mut all: Vec<_> =
-        paths.filter_map(|path| read_note(files, &path).map(|note| (path, note))).collect();
+    let mut all = Vec::new();
+    for path in folder_paths(files, dir)? {
+        all.extend(read_note(files, &path)?.map(|note| (path, note)));
+    }
     all.sort_by_key(|(_, note)| note.since);
     Ok(all)
 }

@@ -34,7 +34,7 @@ impl LogManager {
     /// Removes the oldest segments of a folder with deleted records, until they add up to `bytes`. Waits for the disk.
     pub fn give_up_oldest(&self, kept: &Kept, bytes: u64) -> io::Result<()> {
         let (_alone, files) = (self.dirs()[kept.log_dir].undoing.lock(), &**self.files());
-        let note = read_note(files, &kept.path).ok_or(io::ErrorKind::NotFound)?;
+        let note = read_note(files, &kept.path)?.ok_or(io::ErrorKind::NotFound)?;
         // The log of a deleted topic may have folders of earlier acts.
         let earlier = folder_paths(files, &kept.path)?;
         let mut freed = 0;

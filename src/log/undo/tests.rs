@@ -3,7 +3,7 @@
 use super::*;
 use crate::Owner;
 use crate::cache::Limits;
-use crate::files::memory::{MemoryFiles, Quirks};
+use crate::files::memory::{Call, MemoryFiles, Quirks};
 use crate::manager::LogManager;
 use crate::settings::LogSettings;
 use crate::view::PartitionView;
@@ -70,12 +70,12 @@ fn a_deleted_log_returns_with_its_start_after_a_power_failure_at_any_step() {
     let restore = |logs: &LogManager| {
         for found in logs.discover()? {
             if let Some(kept) =
-                logs.note_deleted(0, found.path).filter(|it| !it.path.ends_with("t-0"))
+                logs.note_deleted(0, found.path)?.filter(|it| !it.path.ends_with("t-0"))
             {
                 logs.restore_whole(&kept, &at, NEW, true)?;
             }
         }
-        let note = logs.before_restored(0, &at);
+        let note = logs.before_restored(0, &at)?;
         let mut log = open(logs, "t", NEW)?;
         note.iter().try_for_each(|note| logs.finish_restored((0, &mut log), note, &[], 9, 0))?;
         Ok::<_, Error>((log.log_start_offset(), log.log_end_offset()))
@@ -87,7 +87,7 @@ fn a_deleted_log_returns_with_its_start_after_a_power_failure_at_any_step() {
         let mut log = filled(&logs);
         log.note_deletion(Whole { topic_id: Uuid::ONE, ..Whole::default() }, 0).unwrap();
         let path = log.rename_for_delete(Uuid::ONE).unwrap();
-        logs.settle(&logs.note_deleted(0, path).unwrap(), 0).unwrap();
+        logs.settle(&logs.note_deleted(0, path).unwrap().unwrap(), 0).unwrap();
         files.crash_at(files.changes() + step);
         let is_done = restore(&logs).is_ok();
         for seed in 0..5 {
@@ -123,4 +123,14 @@ fn a_short_disk_takes_the_oldest_segments_and_counts_those_that_are_about_to_go(
     give_up(u64::MAX);
     assert!(left().is_empty());
     assert_eq!(folders(&files, &dir).unwrap()[0].1.start, 1, "the note says what was taken");
+}
+
+#[test]
+fn a_note_that_cannot_be_read_is_not_taken_for_absent() {
+    let files = MemoryFiles::with(Quirks { has_links: true, ..Quirks::default() });
+    let mut log = filled(&manager(&files));
+    log.delete_records_for("User:a", 10, 5).unwrap();
+    files.fail_next(Call::Read, io::ErrorKind::Other);
+    assert!(folders(&files, &log.dir()).is_err());
+    assert_eq!(folders(&files, &log.dir()).unwrap().len(), 1);
 }

@@ -23,10 +23,11 @@ const CHUNK: u64 = 1 << 20;
 /// How often the segments of a log are gathered, if it gives some up meanwhile.
 const ATTEMPTS_MAX: usize = 5;
 
-fn whole_note(files: &dyn Files, dir: &Path) -> Option<(Note, Whole)> {
-    let note = read_note(files, dir)?;
-    let Cause::Topic(whole) = note.cause.clone() else { return None };
-    Some((note, whole))
+fn whole_note(files: &dyn Files, dir: &Path) -> io::Result<Option<(Note, Whole)>> {
+    Ok(read_note(files, dir)?.and_then(|note| match note.cause.clone() {
+        Cause::Topic(whole) => Some((note, whole)),
+        _ => None,
+    }))
 }
 
 fn copy(files: &dyn Files, from: &Path, to: &Path) -> io::Result<()> {
@@ -95,7 +96,7 @@ impl LogManager {
     ) -> Result<PathBuf, Error> {
         let (files, dir) = (&**self.files(), self.path_of(log_dir, at)?);
         // A crash may have come between the note and the new name.
-        if whole_note(files, &dir).is_none_or(|(_, known)| known.topic_id != whole.topic_id) {
+        if whole_note(files, &dir)?.is_none_or(|(_, known)| known.topic_id != whole.topic_id) {
             let LogOffsets { recovery_point, log_start_offset, high_watermark } =
                 self.offsets_at_rest(log_dir, at);
             let cause = Cause::Topic(Whole { recovery_point, high_watermark, ..whole });
@@ -117,25 +118,25 @@ impl LogManager {
         }
         self.forget(log_dir, at);
         let path = self.set_aside(log_dir, at, |at| names::deleted(at, Uuid::random()))?;
-        self.note_deleted(log_dir, path.clone());
+        self.note_deleted(log_dir, path.clone())?;
         Ok(path)
     }
 
     /// Adds the directory of a deleted log to the list, if it has a note.
-    pub fn note_deleted(&self, log_dir: usize, path: PathBuf) -> Option<Kept> {
-        let (note, whole) = whole_note(&**self.files(), &path)?;
+    pub fn note_deleted(&self, log_dir: usize, path: PathBuf) -> io::Result<Option<Kept>> {
+        let Some((note, whole)) = whole_note(&**self.files(), &path)? else { return Ok(None) };
         let (partition, bytes) =
             (TopicPartition::new(note.topic, note.partition), self.size_of(&path, 1));
         let (kind, since, whole) = (Kind::Undo, note.since, Some(whole));
         let kept = Kept { kind, log_dir, path, partition, topic_id: None, since, bytes, whole };
         self.list_kept(kept.clone());
-        Some(kept)
+        Ok(Some(kept))
     }
 
     /// Checks and syncs the log of a deleted topic, and notes its end. Waits for the disk.
     pub fn settle(&self, kept: &Kept, now: Millis) -> Result<(), Error> {
         let (_alone, files) = (self.dirs()[kept.log_dir].undoing.lock(), &**self.files());
-        let found = whole_note(files, &kept.path).filter(|(_, whole)| whole.epoch.is_none());
+        let found = whole_note(files, &kept.path)?.filter(|(_, whole)| whole.epoch.is_none());
         let (Some((note, whole)), Some(name)) = (found, kept.path.file_name()) else {
             return Ok(());
         };
@@ -158,7 +159,7 @@ impl LogManager {
         let is_complete = whole.is_complete && end >= note.end && log.gap().is_none();
         log.note_deletion(Whole { epoch, is_complete, ..whole }, note.since)?;
         if note.kept_from.is_some()
-            && let Some(new) = read_note(files, &kept.path)
+            && let Some(new) = read_note(files, &kept.path)?
         {
             write_note(
                 files,
@@ -167,7 +168,7 @@ impl LogManager {
             )?;
         }
         files.fsync_dir(self.dirs()[kept.log_dir].path())?;
-        self.note_deleted(kept.log_dir, kept.path.clone());
+        self.note_deleted(kept.log_dir, kept.path.clone())?;
         Ok(())
     }
 
@@ -180,7 +181,7 @@ impl LogManager {
         leads: bool,
     ) -> Result<(), Error> {
         let (_alone, files) = (self.dirs()[kept.log_dir].undoing.lock(), &**self.files());
-        let Some((note, whole)) = whole_note(files, &kept.path) else { return Ok(()) };
+        let Some((note, whole)) = whole_note(files, &kept.path)? else { return Ok(()) };
         // The leader's copy may begin earlier, and a follower never lowers its log start.
         if note.kept_from.is_some() && !leads {
             return Ok(());
@@ -259,8 +260,14 @@ impl LogManager {
     }
 
     /// If the log of `at` is being restored, prepares its opening, and returns its note.
-    pub fn before_restored(&self, log_dir: usize, at: &TopicPartition) -> Option<(Note, Whole)> {
-        let (note, whole) = whole_note(&**self.files(), &self.path_of(log_dir, at).ok()?)?;
+    pub fn before_restored(
+        &self,
+        log_dir: usize,
+        at: &TopicPartition,
+    ) -> io::Result<Option<(Note, Whole)>> {
+        let Some((note, whole)) = whole_note(&**self.files(), &self.path_of(log_dir, at)?)? else {
+            return Ok(None);
+        };
         let Whole { recovery_point, high_watermark, .. } = whole;
         self.doubt(log_dir, at);
         self.note(log_dir, at, || LogOffsets {
@@ -268,7 +275,7 @@ impl LogManager {
             high_watermark,
             log_start_offset: note.kept_from.max(Some(note.start)),
         });
-        Some((note, whole))
+        Ok(Some((note, whole)))
     }
 
     /// Makes a restored log ready for use, durably.

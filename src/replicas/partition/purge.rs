@@ -82,8 +82,10 @@ fn erase_folders(
     for found in logs.discover_in(log_dir)? {
         let Some(at) = partition_of(&found) else { continue };
         // A long name is shortened in the directory's name.
-        let is_named = |path| files::read_note(disk, path).is_some_and(|note| note.topic == topic);
-        if at.topic != topic && !(topic.starts_with(&at.topic) && is_named(&found.path)) {
+        let name = |path| files::read_note(disk, path).map(|note| note.map(|it| it.topic));
+        if at.topic != topic
+            && !(topic.starts_with(&at.topic) && name(&found.path)?.as_deref() == Some(topic))
+        {
             continue;
         }
         let id = partition_metadata::read(disk, &found.path).ok().flatten();

@@ -105,7 +105,7 @@ fn held(
 ) -> io::Result<Vec<Held>> {
     let (disk, mut all) = (&**logs.files(), Vec::new());
     for kept in logs.kept().iter().filter(|kept| kept.log_dir == log_dir && kept.whole.is_some()) {
-        let Some(mut note) = files::read_note(disk, &kept.path) else { continue };
+        let Some(mut note) = files::read_note(disk, &kept.path)? else { continue };
         let Cause::Topic(Whole { epoch, is_complete, .. }) = note.cause else { continue };
         let given_up = note.kept_from.map_or(0, |from| (from - note.start).max(0));
         note.start += given_up;
@@ -173,7 +173,7 @@ pub fn keep_note(
 ) -> io::Result<()> {
     let (disk, dir) = (&**logs.files(), logs.path_of(replica.log_dir(), &replica.name)?);
     let paths = files::folder_paths(disk, &dir)?;
-    let read = |path: &PathBuf| Some((path.clone(), files::read_note(disk, path)?));
+    let read = |path: &PathBuf| Some((path.clone(), files::read_note(disk, path).ok()??));
     let mut recent =
         Vec::from_iter(paths[paths.len().saturating_sub(RECENT_MAX)..].iter().filter_map(read));
     let is_alike = |note: &Note| series(&cause).is_some() && series(&note.cause) == series(&cause);

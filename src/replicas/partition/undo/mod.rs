@@ -143,9 +143,11 @@ impl Undo {
     pub(super) async fn list(&self, replica: &Replica, path: PathBuf) -> bool {
         let (logs, log_dir, device) =
             (self.logs.clone(), replica.log_dir(), replica.device().clone());
-        let Ok(Some(kept)) = device.run_to_end(move || logs.note_deleted(log_dir, path)).await
-        else {
-            return false;
+        let kept = match device.run_to_end(move || logs.note_deleted(log_dir, path)).await {
+            Ok(Ok(Some(kept))) => kept,
+            Ok(Ok(None)) => return false,
+            // It may have a note, so it stays, and the next start lists it.
+            _ => return true,
         };
         let (logs, now) = (self.logs.clone(), self.clock.now());
         task::spawn(async move { device.run(move || settle(&logs, &kept, now)).await });
@@ -233,7 +235,7 @@ impl Undo {
                 "the kept records with which {name} must begin are gone"
             )));
         }
-        Ok(logs.before_restored(log_dir, name))
+        Ok(logs.before_restored(log_dir, name)?)
     }
 }
 
