@@ -17,7 +17,7 @@
 //! Partitions with pending offsets are kept whatever their age. One batch holds some thousands of tombstones. If there
 //! are more, the next check follows after a short pause.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use tracing::info;
@@ -28,6 +28,7 @@ use crate::losses::Sender;
 use crate::machine::{Group, GroupMachine, Timer};
 use crate::modern::any::ModernGroup;
 use crate::offsets::Committed;
+use crate::receipts;
 use crate::records;
 use crate::step::Step;
 use vltava_metadata::Image;
@@ -53,9 +54,9 @@ enum Since {
 pub(super) struct DeletedTopic {
     /// The id of the current topic with the same name.
     id_now: Option<TopicId>,
-    /// Whether the shard has seen the deletion. Then offsets without a topic id belong to the deleted topic; otherwise
-    /// they may belong to the current one.
-    was_seen: bool,
+    /// The id of the deleted topic, if the shard has seen the deletion. Then offsets without a topic id belong to it;
+    /// otherwise they may belong to the current one.
+    id_before: Option<TopicId>,
     /// Whether its offsets were handed on for `vltava undo`.
     is_noted: bool,
 }
@@ -65,7 +66,7 @@ impl DeletedTopic {
     /// known.
     pub(super) fn takes(self, committed_for: TopicId) -> bool {
         match self.id_now {
-            Some(_) if committed_for.is_zero() => self.was_seen,
+            Some(_) if committed_for.is_zero() => self.id_before.is_some(),
             id_now => id_now != Some(committed_for),
         }
     }
@@ -123,10 +124,9 @@ impl GroupMachine {
     pub(super) fn find_deleted_topics(&mut self, before: &Image) {
         let topics = &self.image.topics;
         let gone = self.offsets.topics().filter_map(|topic| {
-            let id_now = topics.id(topic);
-            let is_gone = before.topics.id(topic).is_some_and(|id| id_now != Some(id));
-            is_gone
-                .then(|| (topic.clone(), DeletedTopic { id_now, was_seen: true, is_noted: false }))
+            let (id_before, id_now) = (before.topics.id(topic), topics.id(topic));
+            let is_gone = id_before.is_some() && id_now != id_before;
+            is_gone.then(|| (topic.clone(), DeletedTopic { id_now, id_before, is_noted: false }))
         });
         if before.topics.gone_in(topics).next().is_some() {
             self.deleted_topics.extend(gone);
@@ -142,7 +142,7 @@ impl GroupMachine {
             return;
         }
         let gone =
-            |topic| DeletedTopic { id_now: topics.id(topic), was_seen: false, is_noted: false };
+            |topic| DeletedTopic { id_now: topics.id(topic), id_before: None, is_noted: false };
         let unknown = self.offsets.topics().filter(|topic| topics.id(topic).is_none());
         let committed = self.offsets.groups().flat_map(|(_, topics)| topics);
         let replaced = committed.filter(|(topic, partitions)| {
@@ -173,9 +173,19 @@ impl GroupMachine {
 
     /// Writes tombstones for the offsets of a deleted topic.
     fn expire_topic(&self, topic: &str, what: DeletedTopic, step: &mut Step) {
+        let mut returns = BTreeMap::new();
         for (group_id, partition) in self.offsets_of(topic, what) {
             if step.is_full() {
                 return;
+            }
+            if let Some(known) = self.offsets.get(group_id, topic, partition) {
+                let mut lost = known.position(topic.to_owned(), partition);
+                if lost.topic_id.is_zero() {
+                    lost.topic_id = what.id_before.unwrap_or_default();
+                }
+                if *returns.entry(lost.topic_id).or_insert_with(|| self.can_return(lost.topic_id)) {
+                    step.record(receipts::receipt(group_id, lost));
+                }
             }
             step.metrics.deletions.add(1);
             step.record(records::offset_tombstone(group_id, topic, partition));

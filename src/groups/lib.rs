@@ -69,6 +69,7 @@ pub mod member_count;
 pub(crate) mod modern;
 pub(crate) mod offsets;
 mod rebalance;
+mod receipts;
 mod records;
 mod replay;
 pub mod request;

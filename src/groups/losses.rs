@@ -33,6 +33,15 @@ pub struct Sender {
     pub undoes: Option<String>,
 }
 
+impl Committed {
+    /// This offset as one that is lost.
+    pub(super) fn position(&self, topic: String, partition: PartitionId) -> Position {
+        let Self { offset, leader_epoch, topic_id, .. } = *self;
+        let metadata = self.metadata.to_string();
+        Position { topic, topic_id, partition, offset, leader_epoch, metadata, after: None }
+    }
+}
+
 impl GroupMachine {
     /// Sets the receiver of destroyed offsets.
     pub fn with_keeper(mut self, keep: Keep) -> Self {
@@ -94,19 +103,9 @@ impl GroupMachine {
             let Some(known) = known.filter(|known| Some(known.offset) != after) else { continue };
             let is_loss =
                 sender.is_admin || none.is_some() || !self.is_progress(&group, known, after);
-            let Committed { offset, leader_epoch, topic_id, .. } = *known;
             let (counts, positions) = groups.entry(group).or_default();
             *counts |= is_loss;
-            let metadata = known.metadata.to_string();
-            positions.push(Position {
-                topic,
-                topic_id,
-                partition,
-                offset,
-                leader_epoch,
-                metadata,
-                after,
-            });
+            positions.push(Position { after, ..known.position(topic, partition) });
         }
         let mut all = Vec::new();
         for (group, (_, positions)) in groups.into_iter().filter(|(_, (counts, _))| *counts) {
@@ -120,6 +119,11 @@ impl GroupMachine {
             tracing::info!(who, group, topic, partitions, skipped, "offsets are {}", how.words());
             all.push(LostOffsets { group, how, who, positions, undoes: sender.undoes.clone() });
         }
+        self.hand_on(all)
+    }
+
+    /// Gives lost offsets to the keeper, if there are any.
+    pub(super) fn hand_on(&self, all: Vec<LostOffsets>) -> Weak<()> {
         let group = all.first().map(|it| it.group.clone());
         self.keep.as_ref().zip(group).map_or_else(Weak::new, |(keep, group)| keep(&group, all))
     }

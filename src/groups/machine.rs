@@ -16,6 +16,7 @@ use crate::losses::{Keep, Sender};
 use crate::member_count::MemberCount;
 use crate::modern::any::ModernGroup;
 use crate::offsets::{Offsets, ProducerId};
+use crate::receipts::Receipts;
 use crate::request::{GroupReply, GroupRequest};
 use crate::restoring::Ahead;
 use crate::settings::GroupSettings;
@@ -165,6 +166,7 @@ pub struct GroupMachine {
     pub(super) keep: Option<Keep>,
     /// The notes on the offsets of deleted topics that are not on the disk yet.
     pub(super) noting: Vec<Weak<()>>,
+    pub(super) receipts: Receipts,
     pub(super) ahead: Vec<Ahead>,
 }
 
@@ -184,6 +186,7 @@ impl GroupMachine {
             member_count: MemberCount::default(),
             keep: None,
             noting: Vec::new(),
+            receipts: Receipts::new(),
             ahead: Vec::new(),
         }
     }
@@ -418,6 +421,7 @@ impl Machine for GroupMachine {
             }
         }
         step.wake(Timer::Expiry, self.settings.retention_check_interval_ms);
+        self.note_receipts();
         self.find_topics_deleted_before();
         self.find_deleted_topics(since);
         self.expire_deleted_topics(&mut step);

@@ -25,6 +25,7 @@ impl GroupMachine {
             }
             Ok(Entry::Offset { group, topic, partition, value: None }) => {
                 self.offsets.remove(&group, &topic, partition);
+                self.read_receipt(group, &topic);
             }
             Ok(Entry::Group { group, picture }) => {
                 self.apply_group(&group, picture.map(|picture| *picture))

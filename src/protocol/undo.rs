@@ -290,6 +290,9 @@ pub struct Holdings {
     /// Whether it is still putting something into its folders.
     #[serde(default)]
     pub is_keeping: bool,
+    /// The partitions of `__consumer_offsets` that it does not lead, and so has not asked.
+    #[serde(default)]
+    pub unasked: Vec<PartitionId>,
     /// The acts in its metadata, by their keys.
     pub acts: BTreeMap<String, Act>,
     /// Its folders.

@@ -38,7 +38,7 @@ pub use purge::purge;
 use crate::{ClientError, Cluster};
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::extensions::tag;
-use vltava_protocol::types::{Millis, NodeId, Offset};
+use vltava_protocol::types::{Millis, NodeId, OFFSETS_TOPIC, Offset};
 use vltava_protocol::undo::{Act, Change, Held, Holdings, Source, Topic, decode};
 use vltava_protocol::wire::messages::describe_log_dirs::DescribeLogDirsRequest;
 use vltava_protocol::wire::messages::metadata::MetadataRequest;
@@ -86,7 +86,13 @@ impl Survey {
     /// A line for each broker whose folders may lack something of the acts up to this offset of the metadata.
     fn late(&self, offset: Offset) -> Vec<String> {
         let late = self.brokers.iter().filter(|(_, it)| it.is_keeping || it.offset < offset);
-        late.map(|(id, _)| format!("broker {id} has not caught up with the deletions")).collect()
+        let late = late.map(|(id, _)| format!("broker {id} has not caught up with the deletions"));
+        // Without an answer from each broker, the plan has a warning already.
+        let is_complete = self.brokers.len() == self.registered.len();
+        let has_none =
+            |at: &&_| is_complete && self.brokers.values().all(|it| it.unasked.contains(at));
+        let orphan = self.newest().unasked.iter().find(has_none);
+        late.chain(orphan.map(|at| format!("{OFFSETS_TOPIC}-{at} has no coordinator"))).collect()
     }
 
     async fn ask(cluster: &mut Cluster, traced: Option<&str>) -> Result<Self, ClientError> {
@@ -244,5 +250,16 @@ mod tests {
             late,
             [2, 3].map(|id| format!("broker {id} has not caught up with the deletions"))
         );
+    }
+
+    #[test]
+    fn a_survey_is_late_until_each_coordinator_has_answered() {
+        let late = |second| {
+            let answer = |unasked| Holdings { unasked, ..Holdings::default() };
+            let brokers = [(1, answer(vec![0, 7])), (2, answer(second))].into();
+            Survey { brokers, registered: vec![1, 2], ..Survey::default() }.late(0)
+        };
+        assert_eq!(late(vec![3]), [""; 0]);
+        assert_eq!(late(vec![3, 7]), ["__consumer_offsets-7 has no coordinator"]);
     }
 }

@@ -6,9 +6,11 @@ use super::builders::commit_of;
 use super::shard::Shard;
 use crate::request::{GroupReply, GroupRequest};
 use crate::settings::GroupSettings;
-use vltava_metadata::Image;
+use vltava_metadata::configs::ResourceType;
 use vltava_metadata::topics::TopicImage;
+use vltava_metadata::{Image, undo};
 use vltava_protocol::types::{OFFSETS_TOPIC, TopicId, Uuid};
+use vltava_protocol::undo::{Act, Change, Topic, encode};
 use vltava_protocol::wire::messages::offset_fetch::OffsetFetchRequestGroup;
 
 fn id(number: u8) -> TopicId {
@@ -63,4 +65,26 @@ fn topics_deleted_while_the_node_was_down_are_recognized_by_id() {
     assert_eq!(left(&unseen, cluster(2)), [0], "it may be of the second topic");
     assert_eq!(left(&unseen, cluster(0)), [0i32; 0]);
     assert_eq!(left(&unseen, Arc::new(Image::default())), [0, 1], "these metadata are too old");
+}
+
+#[test]
+fn each_later_coordinator_knows_the_offsets_of_a_topic_that_can_return() {
+    let topic = Topic { name: "topic".into(), id: id(1), ..Topic::default() };
+    let change = Change::Topic(topic);
+    let act = Act { time: 0, who: String::new(), change, undoes: None, account: None };
+    let mut deleted = (*cluster(2)).clone();
+    deleted.configs.set(ResourceType::BROKER, "", &undo::topic_key(id(1)), Some(&encode(&act)));
+    let mut shard = shard();
+    let mut noted_on_load = |image: Arc<Image>, since: &Image| {
+        shard.ground.image = image;
+        shard.reload_since(since);
+        let noted = std::mem::take(&mut *shard.ground.noted.lock().unwrap());
+        let positions = noted.into_iter().flat_map(|lost| lost.positions);
+        Vec::from_iter(positions.map(|it| (it.topic, it.partition, it.topic_id)))
+    };
+    let deleted = Arc::new(deleted);
+    assert_eq!(noted_on_load(deleted.clone(), &cluster(1)).len(), 2);
+    let both = [0, 1].map(|partition| ("topic".to_owned(), partition, id(1)));
+    assert_eq!(noted_on_load(deleted.clone(), &deleted), both);
+    assert_eq!(noted_on_load(cluster(2), &deleted), [], "the window has ended");
 }

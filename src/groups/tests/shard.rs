@@ -1,8 +1,8 @@
 //! A shard of groups without an actor, and the short names of its members.
 
 use std::ops::{Deref, DerefMut};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, Weak};
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -13,6 +13,7 @@ use crate::settings::GroupSettings;
 pub(super) use vltava_coordinator::testing::BEGIN;
 use vltava_coordinator::testing::{self, Ground};
 use vltava_metadata::Image;
+use vltava_protocol::undo::LostOffsets;
 
 pub(super) type Replies = testing::Replies<GroupMachine>;
 
@@ -38,6 +39,8 @@ impl DerefMut for Shard {
 pub(crate) struct Groups {
     pub(super) settings: GroupSettings,
     pub(super) image: Arc<Image>,
+    /// The offsets that were handed on for `vltava undo`.
+    pub(super) noted: Arc<Mutex<Vec<LostOffsets>>>,
     /// The number of member ids generated so far.
     names: Arc<AtomicU64>,
 }
@@ -48,7 +51,13 @@ impl Ground for Groups {
     fn empty(&self) -> GroupMachine {
         let names = self.names.clone();
         let next = move || u128::from(names.fetch_add(1, Ordering::Relaxed) + 1).to_be_bytes();
+        let noted = self.noted.clone();
+        let keep = move |_: &str, lost: Vec<LostOffsets>| {
+            noted.lock().unwrap().extend(lost);
+            Weak::new()
+        };
         GroupMachine::new(self.settings.clone(), self.image.clone(), Box::new(next))
+            .with_keeper(Arc::new(keep))
     }
 }
 

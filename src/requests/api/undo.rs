@@ -29,10 +29,14 @@ pub(super) async fn list(
     let (image, config) = (context.image(), context.config.load_full());
     let (window_ms, orders) = (config.undo_window_ms(), config.undo_purge_orders().to_vec());
     // A purge reads the disks themselves, and needs no offsets.
-    let is_keeping = window_ms > 0 && topic.is_none() && !has_kept(context, &image).await;
+    let needs_offsets = window_ms > 0 && topic.is_none();
+    let is_keeping = needs_offsets && !has_kept(context, &image).await;
+    let offsets = image.topics.by_name(OFFSETS_TOPIC).filter(|_| needs_offsets);
+    let shards = offsets.into_iter().flat_map(|it| it.partitions.iter());
+    let unasked = shards.filter(|(_, it)| it.leader != context.node_id).map(|(at, _)| at).collect();
     let found = holdings((&context.partitions, logs), &image, topic).await;
     let (now, offset) = (context.clock.now(), shown.max(image.provenance.offset));
-    let all = Holdings { now, window_ms, orders, offset, is_keeping, ..found };
+    let all = Holdings { now, window_ms, orders, offset, is_keeping, unasked, ..found };
     answer.push(tag::UNDO, encode(&all).as_bytes());
     Ok(())
 }
