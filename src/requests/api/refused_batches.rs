@@ -63,12 +63,14 @@ impl Sequence {
 /// A topic's name and id, and a partition.
 pub(super) type Place<'a> = (&'a str, TopicId, PartitionId);
 
-/// A hash of the topic as the request names it, because this node may not know the topic yet, and the partition.
+/// A hash of the topic as the request names it, because this node may not know the topic yet, and the partition. A
+/// batch that was refused for an earlier topic of that name may be in that topic by now, and holds nothing back.
 type Hashed = (u64, PartitionId);
 
 fn hash(call: &Call, (name, id, partition): Place<'_>) -> Hashed {
     let hasher = BuildHasherDefault::<DefaultHasher>::default();
-    (if call.version >= 13 { hasher.hash_one(id) } else { hasher.hash_one(name) }, partition)
+    let by_name = || hasher.hash_one((name, call.context.image().topics.id(name)));
+    (if call.version >= 13 { hasher.hash_one(id) } else { by_name() }, partition)
 }
 
 /// Records that a batch is in its log: the refusals up to it are settled. Usually it costs one atomic load.
