@@ -117,6 +117,14 @@ impl ConfigsImage {
         &self.copies
     }
 
+    /// The names of the duplicates that differ from those in `other`.
+    pub fn copies_unlike<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a String> {
+        self.copies.diff(&other.copies).map(|item| match item {
+            DiffItem::Add(name, _) | DiffItem::Update { new: (name, _), .. } => name,
+            DiffItem::Remove(name, _) => name,
+        })
+    }
+
     pub(super) fn set_copy(&mut self, name: &str, value: Option<&str>) {
         match value {
             Some(value) => self.copies.insert(name.to_owned(), value.to_owned()),

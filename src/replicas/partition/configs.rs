@@ -1,6 +1,6 @@
 //! Applies changed configurations, of the broker and of topics, to the replicas and their open logs.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
 use super::manager_actor::PartitionManager;
@@ -8,7 +8,9 @@ use super::replica::Replica;
 use super::settings::ReplicaSettings;
 use vltava_config::Config;
 use vltava_log::settings::LogSettings;
+use vltava_metadata::configs::ResourceType;
 use vltava_metadata::{Image, healer_journal, mirrors, own_settings};
+use vltava_protocol::extensions::setting::UNDO;
 use vltava_runtime::task;
 
 impl PartitionManager {
@@ -36,16 +38,24 @@ impl PartitionManager {
         }
     }
 
-    /// Gives the replicas their new settings. There are few configurations beside topics, and they rarely change, so
-    /// all are compared.
+    /// Gives the replicas their new settings. Only a change of the broker's, or of a mirror, visits all replicas.
     pub(super) fn apply_configs(&mut self, before: &Image, image: &Image) {
         let config = self.spec.config.load_full();
         // The healer writes its journal every few seconds while it works, and no log depends on that.
         let broker_changed = !Arc::ptr_eq(&config, &self.config)
             && !healer_journal::is_only_change(&self.config, &config);
-        let broker_changed = self.update_limits(before, image) || broker_changed;
-        let same_mirrors = image.configs.copies().ptr_eq(before.configs.copies());
-        if !broker_changed && same_mirrors && image.configs.is_same(&before.configs) {
+        let limits = self.update_limits(before, image);
+        let broker_changed = broker_changed
+            || limits.iter().any(|it| ResourceType(it.resource_type) != ResourceType::TOPIC);
+        let limited =
+            HashSet::<Arc<str>>::from_iter(limits.into_iter().map(|it| it.resource.into()));
+        let same_mirrors =
+            image.configs.copies_unlike(&before.configs).all(|key| key.starts_with(UNDO));
+        if !broker_changed
+            && limited.is_empty()
+            && same_mirrors
+            && image.configs.is_same(&before.configs)
+        {
             return;
         }
         self.config = config;
@@ -68,7 +78,8 @@ impl PartitionManager {
             self.spec.table.all()
         } else {
             let changed = image.configs.topics_unlike(&before.configs);
-            let topics = changed.iter().filter_map(|name| image.topics.by_name(name));
+            let changed = BTreeSet::from_iter(changed.iter().chain(&limited));
+            let topics = changed.into_iter().filter_map(|name| image.topics.by_name(name));
             let ids = topics.flat_map(|topic| topic.registrations().map(|(id, _)| id));
             ids.filter_map(|id| self.spec.table.get(&id)).collect()
         };
@@ -76,7 +87,8 @@ impl PartitionManager {
             let topic = &replica.name.topic;
             let same_mirror = same_mirrors
                 || replica.settings().is_mirrored == mirrors::is_mirrored(image, topic);
-            if broker_changed || !same(topic) || !same_former_key(topic) || !same_mirror {
+            let is_same = same(topic) && same_former_key(topic) && same_mirror;
+            if broker_changed || limited.contains(topic.as_str()) || !is_same {
                 let settings =
                     settings.entry(topic.clone()).or_insert_with(|| self.settings_of(image, topic));
                 self.configure(&replica, settings.clone());

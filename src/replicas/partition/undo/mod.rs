@@ -4,6 +4,7 @@
 
 mod holdings;
 
+use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -46,8 +47,8 @@ impl PartitionManager {
         Undo { logs, table, config, clock: self.spec.clock.clone() }
     }
 
-    /// Finds the changes of limits that can be undone now. True if they are others than before.
-    pub(super) fn update_limits(&mut self, before: &Image, image: &Image) -> bool {
+    /// Finds the changes of limits that can be undone now, and returns those that are new or have ended.
+    pub(super) fn update_limits(&mut self, before: &Image, image: &Image) -> Vec<Limits> {
         let window_ms = self.spec.config.load().undo_window_ms();
         let now = self.spec.table.deletions().expiry_time(&self.spec.clock);
         let counts = |time: Millis| {
@@ -65,7 +66,15 @@ impl PartitionManager {
             limits.sort_by_key(|(_, time, _)| *time);
         }
         limits.retain(|(_, time, _)| counts(*time));
-        std::mem::replace(&mut self.limits, limits) != self.limits
+        let mut changed = BTreeMap::new();
+        for (key, _, limits) in self.limits.iter().chain(&limits) {
+            if changed.remove(key).is_none() {
+                changed.insert(key, limits);
+            }
+        }
+        let changed = changed.into_values().cloned().collect();
+        self.limits = limits;
+        changed
     }
 
     /// The settings of a topic's logs, if they keep deleted records.
