@@ -87,8 +87,13 @@ pub async fn watch(
     topic: Option<String>,
     time: Duration,
 ) -> Result<Usage, ClientError> {
-    let (brokers, question) = (cluster.node_ids().await?, Question { topic });
-    let mut usage = Usage::default();
+    let (mut usage, mut brokers, question) = (Usage::default(), Vec::new(), Question { topic });
+    for broker in cluster.registered().await?.brokers {
+        match broker.is_fenced {
+            true => drop(usage.unknown.insert(broker.broker_id, "it is down".to_owned())),
+            false => brokers.push(broker.broker_id),
+        }
+    }
     let first = ask(cluster, &brokers, &question, &mut usage).await?;
     tokio::time::sleep(time).await;
     let answering = Vec::from_iter(first.keys().copied());

@@ -109,6 +109,15 @@ def test_a_header_from_an_address_that_is_not_listed_is_refused(site: Site) -> N
         forged.ask("ApiVersions", 0, {})
 
 
+def test_a_topic_is_not_called_unused_while_a_broker_is_down(site: Site) -> None:
+    site.servers[3].stop()
+    until("the broker is fenced", lambda: site.run("broker-api-versions").count("(id: ") == 2)
+    done = tool("clients", "--topic", "unused", "--bootstrap-server", site.address)
+    assert (done.returncode, done.stdout) == (3, "It is unknown whether a client uses unused.\n")
+    assert "broker 3" in done.stderr
+    site.servers[3].start()
+
+
 def test_a_crowd_gets_an_answer_to_the_large_requests_of_every_api(tmp_path: Path) -> None:
     assert crowd.drill(tmp_path, scale=0.01, seconds=1, few=2).waits_ms.keys() == {
         "each at once",
