@@ -28,7 +28,7 @@ const NAMED_MAX: usize = 3;
 
 /// The health and readiness checks of this node.
 pub(super) fn checks(parts: &Arc<NodeParts>) -> Checks {
-    let (threads, parts) = (parts.threads.clone(), parts.clone());
+    let (threads, parts) = (parts.vital_threads(), parts.clone());
     Checks {
         works: Arc::new(move || Box::pin(stuck(threads.clone()))),
         is_ready: Arc::new(move || {

@@ -52,6 +52,15 @@ impl Threads {
         }
     }
 
+    /// The threads of the group coordinators, as many. The assignment of a large group cannot be cut into slices.
+    pub(super) fn groups(&mut self, config: &Config) -> Arc<[ArbiterHandle]> {
+        if let Some(given) = &self.given {
+            return given.clone();
+        }
+        let count = if config.is_broker() { serving_count(config, cores()).div_ceil(4) } else { 0 };
+        (0..count).map(|number| self.start_relayed(&format!("groups-{number}"))).collect()
+    }
+
     /// The threads that write the partitions of each log directory.
     pub(super) fn writers(&mut self, config: &Config, logs: &LogManager) -> Writers {
         let own = config.log_dirs();

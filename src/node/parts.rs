@@ -79,6 +79,8 @@ pub(super) struct NodeParts {
     pub(super) lost: watch::Sender<Option<String>>,
     /// Connections, fetchers and shards are spread over these threads; each stays on its own.
     pub(super) threads: Arc<[ArbiterHandle]>,
+    /// The same for the shards of groups.
+    pub(super) group_threads: Arc<[ArbiterHandle]>,
     /// The current listeners.
     pub(super) bound: Arc<Mutex<Vec<Bound>>>,
     /// The context of the handlers of requests.
@@ -105,6 +107,7 @@ impl NodeParts {
             Features::prepare((&context, controller), dirs, remote, &routes, &mut all_threads)?;
         let threads = all_threads.serving(&config);
         all_threads.long(&config, &context.long);
+        let group_threads = all_threads.groups(&config);
         logs.begin();
         Ok(Self {
             status: StatusTree::new("node", clock.clone()),
@@ -122,11 +125,17 @@ impl NodeParts {
             admission: Arc::default(),
             lost: watch::Sender::new(None),
             threads,
+            group_threads,
             bound,
             context,
             features,
             _arbiters: Mutex::new(all_threads.own),
         })
+    }
+
+    /// The threads without which no client is served.
+    pub(super) fn vital_threads(&self) -> Arc<[ArbiterHandle]> {
+        self.threads.iter().chain(&*self.group_threads).cloned().collect()
     }
 
     /// The bound address of each listener, those of the broker first.

@@ -11,6 +11,8 @@ use rustix::time::{ClockId, clock_gettime};
 use tokio::sync::{AcquireError, OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
+/// The time after which a connection lets the others of its thread run.
+pub const TIME_SLICE_MAX: Duration = Duration::from_millis(2);
 /// Work of this length is long.
 const LONG: Duration = Duration::from_millis(1);
 /// Reading the CPU time is a system call, so one reading serves for this long.
@@ -19,6 +21,17 @@ const READING_MAX: Duration = Duration::from_micros(250);
 thread_local! {
     static TURNS: Arc<Semaphore> = Arc::new(Semaphore::new(1));
     static READING: Cell<Option<(Instant, Duration)>> = const { Cell::new(None) };
+    /// The end of the time slice, while a [`Stopwatch`] runs.
+    static SLICE_END: Cell<Option<Instant>> = const { Cell::new(None) };
+}
+
+/// Lets the thread's other tasks run if the present time slice is over. A loop that grows with a request calls this
+/// in each round. It never pauses outside of a [`Stopwatch`], as on the threads for long requests.
+pub async fn pause_if_due() {
+    // A connection polls a request several times in one slice.
+    while SLICE_END.get().is_some_and(|end| Instant::now() >= end) {
+        tokio::task::yield_now().await;
+    }
 }
 
 type Waiting = Pin<Box<dyn Future<Output = Result<OwnedSemaphorePermit, AcquireError>>>>;
@@ -54,11 +67,12 @@ pub struct Stopwatch {
 }
 
 impl Stopwatch {
-    /// Begins at `now`.
+    /// Begins a piece of work, and its time slice, at `now`.
     pub fn start(now: Instant) -> Self {
         let fresh = READING.get().filter(|(at, _)| now.duration_since(*at) < READING_MAX);
         let (at, cpu) = fresh.unwrap_or_else(|| (now, cpu_time()));
         READING.set(Some((at, cpu)));
+        SLICE_END.set(Some(now + TIME_SLICE_MAX));
         Self { began: now, cpu: cpu + now.duration_since(at) }
     }
 
@@ -72,6 +86,12 @@ impl Stopwatch {
     }
 }
 
+impl Drop for Stopwatch {
+    fn drop(&mut self) {
+        SLICE_END.set(None);
+    }
+}
+
 fn cpu_time() -> Duration {
     clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap_or_default()
 }
@@ -79,6 +99,7 @@ fn cpu_time() -> Duration {
 #[cfg(test)]
 mod tests {
     use std::future::poll_fn;
+    use std::pin::pin;
 
     use super::*;
 
@@ -94,6 +115,20 @@ mod tests {
         let short = async { tokio::spawn(async move { shared.lock().push('s') }).await };
         tokio::join!(long(), long(), short).2.expect("it runs");
         assert_eq!(*order.lock(), "LsL");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn work_pauses_from_the_end_of_its_slice_until_the_next_one() {
+        let mut cx = Context::from_waker(std::task::Waker::noop());
+        let watch = Stopwatch::start(Instant::now());
+        assert!(pin!(pause_if_due()).poll(&mut cx).is_ready());
+        tokio::time::advance(TIME_SLICE_MAX).await;
+        let mut pause = pin!(pause_if_due());
+        assert!((0..3).all(|_| pause.as_mut().poll(&mut cx).is_pending()));
+        drop(watch);
+        assert!(pin!(pause_if_due()).poll(&mut cx).is_ready());
+        let _next = Stopwatch::start(Instant::now());
+        assert!(pause.poll(&mut cx).is_ready());
     }
 
     #[test]

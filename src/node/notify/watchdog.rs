@@ -20,7 +20,7 @@ use vltava_runtime::supervision::{Settle, Supervisor};
 /// Sends keep-alives to the service manager until the supervision tree has ended.
 pub(crate) async fn attend(notifier: Rc<Notifier>, parts: Arc<NodeParts>, root: Addr<Supervisor>) {
     let Some(pause) = notifier.pause() else { return };
-    while root.send(Settle).await.is_ok() && all_answer(&parts.threads).await {
+    while root.send(Settle).await.is_ok() && all_answer(&parts.vital_threads()).await {
         notifier.alive(missing(&parts));
         tokio::time::sleep(pause).await;
     }

@@ -10,6 +10,7 @@ use crate::parts::NodeParts;
 use vltava_config::Config;
 use vltava_coordinator::{Machine, SettingsNow};
 use vltava_metadata::Image;
+use vltava_protocol::types::OFFSETS_TOPIC;
 use vltava_replicas::coordinator_runtime::manager_actor::{ManagerSpec, ShardManager};
 use vltava_replicas::coordinator_runtime::shards::Shards;
 use vltava_runtime::supervision::{Child, Handle};
@@ -22,6 +23,7 @@ pub(super) fn manager<M: Machine>(
     machine: impl Fn(&Arc<Image>) -> M + Send + Sync + 'static,
 ) -> Child {
     shards.metrics().held.get_or_init(|| (parts.context.metrics.held.clone(), topic));
+    let threads = if topic == OFFSETS_TOPIC { &parts.group_threads } else { &parts.threads };
     let spec = ManagerSpec {
         node_id: parts.config.node_id(),
         incarnation_id: parts.incarnation_id,
@@ -30,7 +32,7 @@ pub(super) fn manager<M: Machine>(
         shards: shards.clone(),
         table: parts.table.clone(),
         image: parts.image.clone(),
-        threads: parts.threads.clone(),
+        threads: threads.clone(),
         clock: parts.clock.clone(),
     };
     child(name, MAILBOX, handle, spec, ShardManager::new)

@@ -4,7 +4,6 @@
 //! that wait to be sent share a limit. Above half of it, only clients without such a response get a turn, so that one
 //! that reads slowly holds up only itself.
 
-use std::cell::Cell;
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -34,21 +33,12 @@ const HUGE_REQUEST_BYTES: usize = 64 << 10;
 /// Smaller responses do not count towards the limit: each connection has one at most.
 const FREE_BYTES: usize = 64 << 10;
 
-thread_local! {
-    static IS_HERE: Cell<bool> = const { Cell::new(false) };
-}
-
-/// Whether this thread is one for long requests, on which nobody waits for a pause.
-pub(super) fn is_here() -> bool {
-    IS_HERE.get()
-}
-
 /// Whether the work for a request with this `body` may take more than a time slice.
 pub(super) fn is_long(api: ApiKey, version: i16, body: &Reader) -> bool {
     use ApiKey::*;
     let is_large = body.remaining() > LARGE_REQUEST_BYTES;
     match api {
-        // These wait for others, and the connection must know what they hold meanwhile.
+        // These carry records or wait for others, and run in slices.
         Produce | Fetch | JoinGroup | SyncGroup | ShareFetch | Envelope => false,
         // Replication must not wait behind clients.
         OffsetForLeaderEpoch => false,
@@ -100,7 +90,6 @@ impl LongRequests {
         self.is_on.store(true, Relaxed);
         let this = self.clone();
         thread.spawn(async move {
-            IS_HERE.set(true);
             loop {
                 let changed = this.changed.notified();
                 match this.next() {

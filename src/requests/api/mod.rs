@@ -97,7 +97,7 @@ mod share_access;
 pub(crate) mod share_end;
 pub(crate) mod share_session;
 pub(crate) mod throttle;
-pub(crate) mod time_slice;
+mod time_slice;
 mod topic_rules;
 pub mod transactions;
 mod undo;
@@ -146,6 +146,13 @@ pub enum Refusal {
 
 /// The memory limit for the elements of a request's arrays: a million of the largest. Records do not count.
 const ARRAYS_BYTES_MAX: usize = 64 << 20;
+
+/// That limit grows with a `socket.request.max.bytes` above its default of 100 MiB. Small frames cannot reach it.
+fn arrays_bytes_max(context: &Context, frame: &[u8]) -> usize {
+    let allowed = (frame.len() > ARRAYS_BYTES_MAX >> 8)
+        .then(|| context.config.load().socket_request_max_bytes());
+    ARRAYS_BYTES_MAX.max(allowed.and_then(|it| usize::try_from(it).ok()).unwrap_or(0) / 100 * 64)
+}
 
 /// Checks that the connection and the node are in a state for this API.
 fn admit(context: &Context, session: &Session, key: ApiKey, now: Instant) -> Result<(), Refusal> {
@@ -225,7 +232,8 @@ pub fn dispatch(
     if !supported && row.key != ApiKey::ApiVersions {
         return Err(Refusal::Unsupported { api_key, version });
     }
-    let mut reader = Reader::within(frame, ARRAYS_BYTES_MAX);
+    let arrays_bytes_max = arrays_bytes_max(context, &frame);
+    let mut reader = Reader::within(frame, arrays_bytes_max);
     let header_version = if supported { row.key.request_header_version(version) } else { 1 };
     let known_as = |client_id: &[u8]| session.known_as(client_id);
     let (correlation_id, client_id) = RequestHeader::open(&mut reader, header_version, known_as)?;

@@ -9,6 +9,7 @@ use vltava_groups::share::settings::ShareSettings;
 use vltava_metadata::features::SHARE_VERSION;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{TopicId, TopicIdPartition};
+use vltava_runtime::turns::pause_if_due;
 
 /// Whether a member id is valid: not empty, and at most as long as a uuid in its long form.
 pub(super) fn is_member_id(id: &str) -> bool {
@@ -66,6 +67,7 @@ impl Topics {
         }
         let mut all = HashMap::with_capacity(counts.len());
         for (id, count) in counts {
+            pause_if_due().await;
             let access = match image.topics.name(id) {
                 None => Access::Unknown,
                 Some(name) if call.may_all(permission, name, count).await => Access::Granted,

@@ -1,11 +1,8 @@
-//! Limits the time for which one connection occupies its thread while others wait.
-
-use std::time::Duration;
+//! Limits the time in which a Produce request hands its batches over before it is answered.
 
 use tokio::time::Instant;
 
-/// The length of a time slice.
-pub(crate) const TIME_SLICE_MAX: Duration = Duration::from_millis(2);
+use vltava_runtime::turns::TIME_SLICE_MAX;
 
 /// The thread time that a request with several pieces of work may use before it yields.
 #[derive(Debug, Default)]
@@ -26,14 +23,6 @@ impl TimeSlice {
         self.is_over
     }
 
-    /// Lets other connections on this thread run if the slice is over, and begins the next one.
-    pub(super) async fn pause_at_end(&mut self) {
-        if self.ends() && !super::long::is_here() {
-            *self = Self::default();
-            tokio::task::yield_now().await;
-        }
-    }
-
     /// Ends the slice now: one piece of work has to wait, and the later ones must not overtake it.
     pub(super) const fn cut(&mut self) {
         self.is_over = true;
@@ -47,10 +36,6 @@ impl TimeSlice {
 
 #[cfg(test)]
 mod tests {
-    use std::future::poll_fn;
-    use std::pin::pin;
-    use std::task::Poll;
-
     use super::*;
 
     #[tokio::test(start_paused = true)]
@@ -65,16 +50,9 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_slice_ends_by_time_and_not_by_the_number_of_pieces() {
-        async fn pauses(slice: &mut TimeSlice) -> bool {
-            let mut end = pin!(slice.pause_at_end());
-            poll_fn(|cx| Poll::Ready(end.as_mut().poll(cx).is_pending())).await
-        }
         let mut slice = TimeSlice::default();
-        for _ in 0..10_000 {
-            assert!(!pauses(&mut slice).await);
-        }
+        assert!((0..10_000).all(|_| !slice.ends()));
         tokio::time::advance(TIME_SLICE_MAX).await;
-        assert!(pauses(&mut slice).await);
-        assert!(!pauses(&mut slice).await, "the next slice has begun");
+        assert!(slice.ends());
     }
 }

@@ -33,13 +33,12 @@ use super::unsent::Unsent;
 use crate::api::answer::Answer;
 use crate::api::context::{Context as ApiContext, Session};
 use crate::api::measured::{Measured, Moment};
-use crate::api::time_slice::TIME_SLICE_MAX;
 use crate::api::{self, Refusal, share_end};
 use vltava_metrics::ApiSlot;
 use vltava_network::transport::Stream;
 use vltava_protocol::wire::api_key::ApiKey;
 use vltava_runtime::relay::before_copying;
-use vltava_runtime::turns::{Stopwatch, Turn};
+use vltava_runtime::turns::{Stopwatch, TIME_SLICE_MAX, Turn};
 
 /// The most requests in flight on one connection. Kafka's clients have five.
 const IN_FLIGHT_MAX: usize = 64;

@@ -7,7 +7,6 @@
 use super::metadata::{LISTENER_ERROR_SINCE, leader_code, offline_replicas};
 use crate::api::context::Call;
 use crate::api::permissions;
-use crate::api::time_slice::TimeSlice;
 use vltava_controller::names;
 use vltava_metadata::Image;
 use vltava_metadata::topics::{PartitionRegistration, TopicImage};
@@ -18,6 +17,7 @@ use vltava_protocol::wire::messages::describe_topic_partitions::{
     DescribeTopicPartitionsResponsePartition as ResponsePartition,
     DescribeTopicPartitionsResponseTopic as ResponseTopic, TopicRequest,
 };
+use vltava_runtime::turns::pause_if_due;
 use vltava_security::vocabulary::ResourceType;
 
 pub(crate) async fn handle(
@@ -38,10 +38,10 @@ pub(crate) async fn handle(
         let topics = request.topics.into_iter().map(refuse).collect();
         return DescribeTopicPartitionsResponse { topics, ..Default::default() };
     }
-    let (mut names, mut hidden, mut slice) = (Vec::new(), Vec::new(), TimeSlice::default());
+    let (mut names, mut hidden) = (Vec::new(), Vec::new());
     for name in listed(&image, request.topics, &first_topic) {
         // Yields to other tasks, because there may be a million topics.
-        slice.pause_at_end().await;
+        pause_if_due().await;
         match call.may(&permissions::DESCRIBE_TOPICS, &name).await {
             true => names.push(name),
             false => hidden.push(name),
@@ -57,7 +57,7 @@ pub(crate) async fn handle(
     let mut left = usize::try_from(limit).unwrap_or(0);
     let mut response = DescribeTopicPartitionsResponse::default();
     for name in names {
-        slice.pause_at_end().await;
+        pause_if_due().await;
         let start = if name == first_topic { first_partition } else { 0 };
         first_partition = 0;
         let Some(topic) = image.topics.by_name(&name) else {

@@ -51,6 +51,7 @@ use vltava_protocol::wire::messages::fetch::{
     FetchPartition, FetchRequest, FetchResponse, FetchTopic, FetchableTopicResponse, PartitionData,
 };
 use vltava_quotas::Kind;
+use vltava_runtime::turns::pause_if_due;
 
 /// The high watermark of a partition that was not read.
 const NO_OFFSET: Offset = -1;
@@ -81,6 +82,7 @@ pub(crate) fn handle(call: Call, reader: Reader) -> Result<Pending, Refusal> {
         if limits.streams() && !call.session.stream.works() {
             return refuse(&call, fetch_stream::ENDED);
         }
+        pause_if_due().await;
         let now = call.context.clock.monotonic();
         // The session's epoch changes before anything is read, so that a repeated request is detected.
         let (sessions, connection) = (&call.context.fetch_sessions, &call.session.alive);
@@ -117,15 +119,18 @@ async fn serve(
         charge(call, reads.iter().map(Read::bytes).sum());
         note_topics(call, &plan.wanted, reads.iter());
     }
+    pause_if_due().await;
     let replication = limits.follower.is_some().then_some(&call.context.metrics.replication);
     reads.iter().for_each(|read| read.count(replication));
     let outcomes: Vec<_> = reads.iter().map(Read::outcome).collect();
     if limits.streams() {
         call.session.stream.answered(outcomes.iter().any(|outcome| outcome.error));
     }
+    pause_if_due().await;
     let now = call.context.clock.monotonic();
     let (session_id, included) =
         call.context.fetch_sessions.lock().finish(&mut plan, session, &outcomes, now);
+    pause_if_due().await;
     fetch_answer::build(call, session_id, &plan.wanted, reads, &included)
 }
 

@@ -10,6 +10,7 @@ use vltava_metadata::Image;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{TopicIdPartition, Uuid};
 use vltava_replicas::partition::replica::Replica;
+use vltava_runtime::turns::pause_if_due;
 
 /// For each partition the error if the caller may not read it; empty without an authorizer. Checked once for each
 /// topic, however long the request waits.
@@ -31,9 +32,11 @@ pub(super) async fn refused(
     for name in names.iter().flatten() {
         *counts.entry(name).or_default() += 1;
     }
+    pause_if_due().await;
     call.look_ahead(&permissions::FETCH, counts.iter().map(|(name, count)| (*name, *count))).await;
     let mut denied = BTreeSet::new();
     for (name, count) in counts {
+        pause_if_due().await;
         if !call.may_all(&permissions::FETCH, name, count).await {
             denied.insert(name);
         }

@@ -23,6 +23,7 @@ use crate::api::fetch_session::{Interest, Plan, Wanted};
 use vltava_log::news::{News, Slot, Subscription};
 use vltava_protocol::error::ErrorCode;
 use vltava_replicas::partition::replica::Replica;
+use vltava_runtime::turns::pause_if_due;
 
 /// How long a response without records waits for records that are being loaded from disk, whatever `max_wait_ms` says.
 const LOAD_WAIT_MAX: Duration = Duration::from_secs(2);
@@ -125,6 +126,7 @@ impl Rounds<'_> {
             if is_quiet && !interest.has_changed(plan.level) {
                 continue;
             }
+            pause_if_due().await;
             let found = match self.steps[at].refusal {
                 Some(code) => Err(code),
                 None => find(self.call, wanted, self.limits.follower.is_some()),

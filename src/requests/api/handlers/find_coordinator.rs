@@ -12,7 +12,6 @@
 use std::sync::Arc;
 
 use crate::api::context::Call;
-use crate::api::time_slice::TimeSlice;
 use crate::api::{auto_create, dedup, permissions};
 use vltava_metadata::topics::{PartitionRegistration, TopicImage};
 use vltava_protocol::error::ErrorCode;
@@ -21,6 +20,7 @@ use vltava_protocol::types::{NONE, OFFSETS_TOPIC, SHARE_TOPIC, TRANSACTION_TOPIC
 use vltava_protocol::wire::messages::find_coordinator::{
     Coordinator, FindCoordinatorRequest, FindCoordinatorResponse,
 };
+use vltava_runtime::turns::pause_if_due;
 use vltava_share::coordinator::state::SharePartition;
 
 const GROUP: i8 = 0;
@@ -32,12 +32,12 @@ pub(crate) async fn handle(call: Call, request: FindCoordinatorRequest) -> FindC
     if call.version < 4 {
         return for_one(find(&call, request.key_type, request.key, &mut topic).await);
     }
-    let (mut response, mut slice) = (FindCoordinatorResponse::default(), TimeSlice::default());
+    let mut response = FindCoordinatorResponse::default();
     let mut keys = request.coordinator_keys;
     dedup::keep_first(&mut keys, String::clone);
     for key in keys {
         // Yields to other tasks: there may be many keys, and usually no look-up has to wait.
-        slice.pause_at_end().await;
+        pause_if_due().await;
         let mut found = find(&call, request.key_type, key, &mut topic).await;
         // As in Kafka, there is a message only if the whole request was refused.
         let whole = found.error_code == permissions::FIND_SHARE.error.code();

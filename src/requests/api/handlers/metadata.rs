@@ -15,7 +15,6 @@
 use std::collections::{BTreeSet, HashMap, HashSet};
 
 use crate::api::context::Call;
-use crate::api::time_slice::TimeSlice;
 use crate::api::{auto_create, permissions};
 use vltava_controller::names;
 use vltava_metadata::Image;
@@ -29,6 +28,7 @@ use vltava_protocol::wire::messages::metadata::{
     MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponseBroker,
     MetadataResponsePartition, MetadataResponseTopic,
 };
+use vltava_runtime::turns::pause_if_due;
 use vltava_security::vocabulary::ResourceType;
 
 /// The first version that can name topics by id. Versions 10 and 11 have the field and ignore it.
@@ -152,10 +152,9 @@ async fn some_topics(
     call.look_ahead(&permissions::METADATA, names).await;
     let mut image = call.context.image();
     let (mut seen, mut visible, mut hidden) = (HashSet::new(), Vec::new(), Vec::new());
-    let mut slice = TimeSlice::default();
     for topic in topics {
         // Yields to other tasks, because there may be a million topics.
-        slice.pause_at_end().await;
+        pause_if_due().await;
         // A name beside an id is ignored. Otherwise a million different names could request the same topic a million
         // times.
         let name = topic.name.as_deref().filter(|_| topic.topic_id.is_zero());
@@ -197,7 +196,7 @@ async fn some_topics(
     };
     let mut described = Vec::with_capacity(visible.len() + hidden.len());
     for topic in visible {
-        slice.pause_at_end().await;
+        pause_if_due().await;
         described.push(describe(topic));
     }
     described.extend(hidden.into_iter().map(refused));

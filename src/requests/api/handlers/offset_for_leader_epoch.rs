@@ -14,6 +14,7 @@ use vltava_protocol::wire::messages::offset_for_leader_epoch::{
     EpochEndOffset, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse,
     OffsetForLeaderTopicResult,
 };
+use vltava_runtime::turns::pause_if_due;
 
 pub(crate) async fn handle(
     call: Call,
@@ -29,6 +30,7 @@ pub(crate) async fn handle(
         let topic_id = call.context.image().topics.id(&topic.topic).unwrap_or(Uuid::ZERO);
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for wanted in topic.partitions {
+            pause_if_due().await;
             let id = TopicIdPartition { topic_id, partition: wanted.partition };
             let found = match granted {
                 Ok(()) => find(&call, id, wanted.current_leader_epoch, wanted.leader_epoch).await,

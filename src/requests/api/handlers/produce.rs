@@ -70,6 +70,7 @@ use vltava_quotas::Kind;
 use vltava_replicas::partition::append::{Acks, Append, AppendResult, Transactional, Verified};
 use vltava_replicas::partition::replica::Replica;
 use vltava_runtime::device::{CHECK_EVERY, Health};
+use vltava_runtime::turns::pause_if_due;
 
 /// The state of one partition's part of the request.
 enum Started {
@@ -204,9 +205,13 @@ fn start(
     // All partitions get their batch before any reply is awaited. So they write at the same time, and the batches of
     // the next request come behind these in every inbox.
     let (mut topics, mut slice) = (SmallVec::<[StartedTopic; 1]>::new(), TimeSlice::default());
+    let mut late = Vec::new();
     for (at, topic) in request.topic_data.iter_mut().enumerate() {
         let granted = grants.map(|grants| grants.topics[at]);
-        topics.push(start_topic(&call, &image, terms, granted, topic, &mut slice));
+        match slice.is_over() {
+            true => late.push((std::mem::take(topic), granted)),
+            false => topics.push(start_topic(&call, &image, terms, granted, topic, &mut slice)),
+        }
     }
     if bytes >= OWN_MEMORY_FROM || call.session.collected.load(Ordering::Relaxed) > 0 {
         // The topic names borrow from the request frame, and would keep it in memory after the write or the upload.
@@ -221,12 +226,17 @@ fn start(
     }
     Box::pin(async move {
         if is_long {
-            start_late(&call, acks, id.as_ref(), &mut topics).await;
+            let transactional_id = id.as_ref();
+            let terms = Terms { acks, transactional_id, granted, has_latest_schemas: false };
+            start_late(&call, terms, &mut topics, late).await;
             call.session.is_long.store(false, Ordering::Relaxed);
         }
         let (mut all_appended, mut is_sure) = (true, true);
         for StartedTopic { name, topic_id, partitions } in topics.iter_mut() {
             for started in partitions.iter_mut() {
+                if is_long {
+                    pause_if_due().await;
+                }
                 let sent =
                     if let Started::Sent { sequence, .. } = started { *sequence } else { None };
                 all_appended &= started.wait(deadline, &mut is_sure).await;
@@ -323,11 +333,26 @@ fn start_topic(
 /// Starts the appends of the partitions that did not fit into the first time slice, one slice after the other.
 async fn start_late(
     call: &Call,
-    acks: i16,
-    transactional_id: Option<&Arc<str>>,
-    topics: &mut [StartedTopic],
+    terms: Terms<'_>,
+    topics: &mut SmallVec<[StartedTopic; 1]>,
+    late: Vec<(TopicProduceData, Option<Result<(), ErrorCode>>)>,
 ) {
-    let (mut slice, mut supplier) = (TimeSlice::default(), Supplier::default());
+    let mut over = TimeSlice::default();
+    over.cut();
+    for (mut topic, granted) in late {
+        pause_if_due().await;
+        // The name borrows from the request frame.
+        topic.name = Text::from(topic.name.as_str());
+        topics.push(start_topic(
+            call,
+            &call.context.image.load(),
+            terms,
+            granted,
+            &mut topic,
+            &mut over,
+        ));
+    }
+    let mut supplier = Supplier::default();
     for StartedTopic { name, topic_id, partitions } in topics.iter_mut() {
         let image = call.context.image.load_full();
         let name = if call.version >= 13 {
@@ -354,9 +379,9 @@ async fn start_late(
                 };
                 let granted = granted.and(supplied);
                 let has_latest_schemas = supplier.has_caught_up();
-                let terms = Terms { acks, transactional_id, granted, has_latest_schemas };
+                let terms = Terms { granted, has_latest_schemas, ..terms };
                 *started = start_partition(call, name, *topic_id, terms, data, check);
-                slice.pause_at_end().await;
+                pause_if_due().await;
             }
         }
     }

@@ -39,6 +39,7 @@ use vltava_protocol::types::TopicIdPartition;
 use vltava_protocol::wire::codec::Reader;
 use vltava_protocol::wire::messages::share_fetch::{ShareFetchRequest, ShareFetchResponse};
 use vltava_quotas::Kind;
+use vltava_runtime::turns::pause_if_due;
 
 pub(crate) fn handle(call: Call, reader: Reader) -> Result<Pending, Refusal> {
     let request: ShareFetchRequest = decode(&call, reader)?;
@@ -61,6 +62,7 @@ async fn serve(call: &Call, mut request: ShareFetchRequest) -> Result<Answer, Er
     let is_renewal = request.is_renew_ack;
     let is_strict = request.share_acquire_mode;
     let (named, acknowledged) = split(request);
+    pause_if_due().await;
     let mut plan = begin(call, &member, named, limits.max_wait).await?;
     let known = plan.partitions.iter().copied();
     let topics = Topics::of(
@@ -85,11 +87,13 @@ async fn serve(call: &Call, mut request: ShareFetchRequest) -> Result<Answer, Er
         let order = Order { is_strict, read_committed: settings.is_read_committed, ..limits };
         taken = acquire(call, &member, &mut plan, topics, &order).await;
         fetch::charge(call, taken.iter().map(Taken::bytes).sum());
+        pause_if_due().await;
         taken = told(call, &member, &plan, taken)?;
     }
     if plan.is_last() {
         share_end::end(&call.context, &member);
     }
+    pause_if_due().await;
     Ok(share_answer::build(call, frame, taken, &applied))
 }
 

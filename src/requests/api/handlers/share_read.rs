@@ -34,6 +34,7 @@ use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{NONE, Offset, TopicIdPartition};
 use vltava_protocol::wire::messages::share_fetch::AcquiredRecords;
 use vltava_runtime::together::together;
+use vltava_runtime::turns::pause_if_due;
 use vltava_share::partition::handle::{AcquireOrder, SharePartition};
 
 /// The most share partitions that are opened concurrently.
@@ -167,6 +168,7 @@ pub(in crate::api) async fn take(
             places.iter().filter_map(|place| place.open_share().cloned()).collect();
         // Subscribes before reading, so that no change is missed in between.
         let changes = Changes::of(&shares, order).await;
+        pause_if_due().await;
         let is_enough = read_all(call, &mut places, order, &mut remote).await;
         let is_over = Instant::now() >= deadline || shares.is_empty();
         if (is_enough || is_over) && !(asker.is_awaited)() {
@@ -240,11 +242,16 @@ async fn open(
         };
         Place { id: *id, share, from: None, read: None }
     };
-    let mut places: Vec<Place> = partitions.iter().map(place).collect();
+    let mut places = Vec::with_capacity(partitions.len());
+    for id in partitions {
+        pause_if_due().await;
+        places.push(place(id));
+    }
     let has_open = places.iter().any(|place| place.open_share().is_some());
     let mut closed: Vec<_> = places.iter_mut().filter(|place| place.share.is_none()).collect();
     let until = if has_open { deadline.min(Instant::now() + OPENING_MAX) } else { deadline };
     for some in closed.chunks_mut(AT_ONCE) {
+        pause_if_due().await;
         let each = some.iter_mut().map(async |place| {
             place.share = deadline::until(until, shares.open(&member.group, place.id)).await;
         });
@@ -280,6 +287,7 @@ async fn read_all(
     let (mut found, mut is_urgent) = (0, false);
     for place in places {
         let Some(fetch_offset) = place.from else { continue };
+        pause_if_due().await;
         let wanted = Wanted {
             topic: TopicRef::Id(place.id.topic_id),
             partition: place.id.partition,
@@ -332,6 +340,7 @@ async fn acquire_all(
     let mut left = order.records_max;
     let mut all = Vec::with_capacity(places.len());
     for place in places {
+        pause_if_due().await;
         let taken = match (&place.share, place.read.take()) {
             (Some(Err(code)), _) => unopened(place.id, *code),
             (Some(Ok(share)), Some(read)) if left > 0 => {

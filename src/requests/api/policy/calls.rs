@@ -7,10 +7,10 @@ use super::{AT_ONCE, Key, Policy, Verdict};
 use crate::api::context::Call;
 use crate::api::decision::Decision;
 use crate::api::permissions::{AuditLevel, Permission};
-use crate::api::time_slice::TimeSlice;
 use vltava_metadata::masks;
 use vltava_protocol::types::host_port;
 use vltava_protocol::wire::api_key::ApiKey;
+use vltava_runtime::turns::pause_if_due;
 use vltava_security::authorizer::Rule;
 use vltava_security::opa::{self, HTTP, Header, Question, Sender};
 use vltava_security::vocabulary::{Operation, ResourceType, bits};
@@ -183,10 +183,10 @@ impl Call {
         names: impl Iterator<Item = (&'a str, usize)>,
     ) {
         let room = if self.is_super_user() { 0 } else { policy.state.lock().cache.room_ahead() };
-        let (mut open, mut slice) = (std::collections::VecDeque::new(), TimeSlice::default());
+        let mut open = std::collections::VecDeque::new();
         for (name, references) in names.take(room) {
             match self.ask(policy, &question(permission, Some(name), references)) {
-                Decision::Known(Some(_)) => slice.pause_at_end().await,
+                Decision::Known(Some(_)) => pause_if_due().await,
                 verdict => open.push_back(verdict),
             }
             if open.len() == AT_ONCE
