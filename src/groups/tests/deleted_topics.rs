@@ -6,12 +6,13 @@ use super::builders::commit_of;
 use super::shard::Shard;
 use crate::request::{GroupReply, GroupRequest};
 use crate::settings::GroupSettings;
-use vltava_metadata::configs::ResourceType;
+use vltava_metadata::delta::Delta;
 use vltava_metadata::topics::TopicImage;
-use vltava_metadata::{Image, undo};
+use vltava_metadata::{Image, own_settings, undo};
 use vltava_protocol::types::{OFFSETS_TOPIC, TopicId, Uuid};
 use vltava_protocol::undo::{Act, Change, Topic, encode};
 use vltava_protocol::wire::messages::offset_fetch::OffsetFetchRequestGroup;
+use vltava_protocol::wire::stored::metadata::MetadataRecord;
 
 fn id(number: u8) -> TopicId {
     Uuid::from_bytes([number; 16])
@@ -72,8 +73,10 @@ fn each_later_coordinator_knows_the_offsets_of_a_topic_that_can_return() {
     let topic = Topic { name: "topic".into(), id: id(1), ..Topic::default() };
     let change = Change::Topic(topic);
     let act = Act { time: 0, who: String::new(), change, undoes: None, account: None };
-    let mut deleted = (*cluster(2)).clone();
-    deleted.configs.set(ResourceType::BROKER, "", &undo::topic_key(id(1)), Some(&encode(&act)));
+    let record = own_settings::record(undo::topic_key(id(1)), Some(encode(&act)));
+    let mut delta = Delta::new(&cluster(2));
+    delta.replay(&MetadataRecord::Config(record)).unwrap();
+    let deleted = Arc::new(delta.apply(Default::default()).0);
     let mut shard = shard();
     let mut noted_on_load = |image: Arc<Image>, since: &Image| {
         shard.ground.image = image;
@@ -82,7 +85,6 @@ fn each_later_coordinator_knows_the_offsets_of_a_topic_that_can_return() {
         let positions = noted.into_iter().flat_map(|lost| lost.positions);
         Vec::from_iter(positions.map(|it| (it.topic, it.partition, it.topic_id)))
     };
-    let deleted = Arc::new(deleted);
     assert_eq!(noted_on_load(deleted.clone(), &cluster(1)).len(), 2);
     let both = [0, 1].map(|partition| ("topic".to_owned(), partition, id(1)));
     assert_eq!(noted_on_load(deleted.clone(), &deleted), both);

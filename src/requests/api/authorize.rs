@@ -11,6 +11,7 @@ use vltava_metadata::Image;
 use vltava_observers::audit::Event;
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::text::OnOneLine;
+use vltava_runtime::turns::pause_if_due;
 use vltava_security::authorizer::{Action, Authorizer, Rule, Subject};
 use vltava_security::vocabulary::{CLUSTER_NAME, Operation, ResourceType, bits};
 
@@ -95,6 +96,7 @@ impl Call {
         if self.is_guarded() {
             self.look_ahead(permission, names.clone().map(|name| (name, 1))).await;
             for name in names {
+                pause_if_due().await;
                 if !self.may(permission, name).await {
                     denied.insert(name.to_owned());
                 }

@@ -49,6 +49,7 @@ pub(super) fn is_long(api: ApiKey, version: i16, body: &Reader) -> bool {
         | DescribeDelegationToken
         | DescribeGroups
         | DescribeLogDirs
+        | DescribeShareGroupOffsets
         | DescribeTopicPartitions
         | DescribeUserScramCredentials
         | ConsumerGroupDescribe

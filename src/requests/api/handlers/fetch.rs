@@ -105,6 +105,7 @@ async fn serve(
     mut plan: Plan,
     explains_gaps: bool,
 ) -> Answer {
+    pause_if_due().await;
     if limits.follower.is_none()
         && let Some(throttle_ms) = owed(call)
     {
@@ -130,8 +131,10 @@ async fn serve(
     let now = call.context.clock.monotonic();
     let (session_id, included) =
         call.context.fetch_sessions.lock().finish(&mut plan, session, &outcomes, now);
+    let answer = fetch_answer::build(call, session_id, &plan.wanted, reads, &included).await;
+    // A plan without a session ends its subscriptions when it is dropped.
     pause_if_due().await;
-    fetch_answer::build(call, session_id, &plan.wanted, reads, &included)
+    answer
 }
 
 /// Notes the topics of which the client gets records.

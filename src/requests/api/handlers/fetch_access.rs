@@ -30,9 +30,9 @@ pub(super) async fn refused(
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
     let names: Vec<Option<&str>> = wanted.iter().map(|wanted| topic_of(&image, wanted)).collect();
     for name in names.iter().flatten() {
+        pause_if_due().await;
         *counts.entry(name).or_default() += 1;
     }
-    pause_if_due().await;
     call.look_ahead(&permissions::FETCH, counts.iter().map(|(name, count)| (*name, *count))).await;
     let mut denied = BTreeSet::new();
     for (name, count) in counts {

@@ -28,9 +28,10 @@ use vltava_protocol::wire::codec::{EncodeError, Wire};
 use vltava_protocol::wire::messages::fetch::{
     FetchRequest, LeaderIdAndEpoch, NodeEndpoint, PartitionData,
 };
+use vltava_runtime::turns::pause_if_due;
 
 /// Encodes the partitions that are marked in `included`.
-pub(in crate::api) fn build(
+pub(in crate::api) async fn build(
     call: &Call,
     session_id: i32,
     wanted: &[Wanted],
@@ -45,7 +46,7 @@ pub(in crate::api) fn build(
         .map(|(shown, _)| shown)
         .collect();
     let nodes = if call.version >= 16 { tell_leaders(call, &mut shown) } else { Vec::new() };
-    match encode(call.head(), session_id, shown, nodes) {
+    match encode(call.head(), session_id, shown, nodes).await {
         Ok(outgoing) => Answer::Frame(outgoing),
         Err(error) => {
             tracing::error!(version = call.version, %error, "fetch response cannot be encoded");
@@ -78,7 +79,7 @@ fn tell_leaders(call: &Call, shown: &mut [(&Wanted, Read)]) -> Vec<NodeEndpoint>
     leaders.into_iter().filter_map(endpoint).collect()
 }
 
-fn encode(
+async fn encode(
     head: Head,
     session_id: i32,
     mut shown: Vec<(&Wanted, Read)>,
@@ -108,6 +109,7 @@ fn encode(
         topic(&mut rope, &wanted.topic)?;
         rope.count(group.len());
         for read in group {
+            pause_if_due().await;
             partition(&mut rope, read)?;
         }
         rope.no_tags();
@@ -277,8 +279,8 @@ mod tests {
         bytes
     }
 
-    #[test]
-    fn the_hand_encoded_response_equals_the_generated_encoding() {
+    #[tokio::test]
+    async fn the_hand_encoded_response_equals_the_generated_encoding() {
         let records = Records::new();
         for version in FetchResponse::VERSIONS {
             for shape in [&[][..], &[1], &[5], &[3, 1, 130], &[1; 130]] {
@@ -321,22 +323,22 @@ mod tests {
                     panic!("the schema writes it")
                 };
                 let shown = wanted.iter().zip(reads).collect();
-                let hand = encode(head, session_id, shown, nodes).unwrap();
+                let hand = encode(head, session_id, shown, nodes).await.unwrap();
                 assert!(flat(hand) == flat(schema), "version {version}, {shape:?}");
             }
         }
     }
 
     /// Old clients treat an unknown error code as fatal.
-    #[test]
-    fn old_clients_get_no_storage_error() {
+    #[tokio::test]
+    async fn old_clients_get_no_storage_error() {
         let storage = ErrorCode::KafkaStorageError;
         for (version, included) in [(4, ErrorCode::NotLeaderOrFollower), (6, storage)] {
             let head = Head { version, correlation_id: 7 };
             let data = PartitionData { error_code: storage.code(), ..Default::default() };
             let wanted = wanted_of(TopicRef::Name("t".into()), 0);
             let shown = vec![(&wanted, Read::of(data, Vec::new()))];
-            let answer = encode(head, 0, shown, Vec::new()).unwrap();
+            let answer = encode(head, 0, shown, Vec::new()).await.unwrap();
             let answer = Bytes::from(flat(answer)).slice(LENGTH_BYTES..);
             let answer = exchange::decode::<FetchRequest>(answer, version).unwrap();
             assert_eq!(answer.responses[0].partitions[0].error_code, included.code());

@@ -21,6 +21,7 @@ use vltava_protocol::wire::messages::offset_fetch::{
     OffsetFetchResponse, OffsetFetchResponseGroup, OffsetFetchResponsePartition,
     OffsetFetchResponsePartitions, OffsetFetchResponseTopic, OffsetFetchResponseTopics,
 };
+use vltava_runtime::turns::pause_if_due;
 
 pub(crate) async fn handle(call: Call, mut request: OffsetFetchRequest) -> OffsetFetchResponse {
     let require_stable = request.require_stable;
@@ -97,6 +98,7 @@ async fn fetch(
     response
         .topics
         .extend(unknown.iter().map(|topic| with_code(topic, ErrorCode::UnknownTopicId.code())));
+    pause_if_due().await;
     if call.version >= 10 {
         identify_topics(&image, &mut response);
     }

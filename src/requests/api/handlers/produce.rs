@@ -231,22 +231,7 @@ fn start(
             start_late(&call, terms, &mut topics, late).await;
             call.session.is_long.store(false, Ordering::Relaxed);
         }
-        let (mut all_appended, mut is_sure) = (true, true);
-        for StartedTopic { name, topic_id, partitions } in topics.iter_mut() {
-            for started in partitions.iter_mut() {
-                if is_long {
-                    pause_if_due().await;
-                }
-                let sent =
-                    if let Started::Sent { sequence, .. } = started { *sequence } else { None };
-                all_appended &= started.wait(deadline, &mut is_sure).await;
-                if let Started::Refused(response) = started {
-                    note_failure(&call, (name.as_str(), *topic_id), sent, response);
-                } else if let Started::Appended(index, _) = started {
-                    refused_batches::settle(&call, (name.as_str(), *topic_id, *index), sent);
-                }
-            }
-        }
+        let all_appended = wait_for_all(&call, &mut topics, deadline, is_long).await;
         if acks == 0 {
             // There is no response with `acks=0`. An error can only be reported by closing the connection.
             return if all_appended { Answer::Nothing } else { Answer::Close };
@@ -261,6 +246,34 @@ fn start(
             frame::<ProduceRequest>(call.head(), &response)
         }
     })
+}
+
+/// Waits for the replies of all partitions. True if every batch is written.
+async fn wait_for_all(
+    call: &Call,
+    topics: &mut [StartedTopic],
+    deadline: Instant,
+    is_long: bool,
+) -> bool {
+    let (mut all_appended, mut is_sure) = (true, true);
+    for StartedTopic { name, topic_id, partitions } in topics {
+        for started in partitions.iter_mut() {
+            if is_long {
+                pause_if_due().await;
+            }
+            let sent = if let Started::Sent { sequence, .. } = started { *sequence } else { None };
+            all_appended &= started.wait(deadline, &mut is_sure).await;
+            if let Started::Refused(response) = started {
+                note_failure(call, (name.as_str(), *topic_id), sent, response);
+            } else if let Started::Appended(index, _) = started {
+                refused_batches::settle(call, (name.as_str(), *topic_id, *index), sent);
+            }
+        }
+    }
+    if is_long {
+        pause_if_due().await;
+    }
+    all_appended
 }
 
 /// Checks the permission for the transaction of the batches, if any, and that they have one producer. Invalid batches

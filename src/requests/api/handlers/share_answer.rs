@@ -17,6 +17,7 @@ use vltava_protocol::wire::codec::{EncodeError, Wire};
 use vltava_protocol::wire::messages::share_fetch::{
     LeaderIdAndEpoch, NodeEndpoint, PartitionData, ShareFetchRequest,
 };
+use vltava_runtime::turns::pause_if_due;
 
 /// The fields of a response beside its partitions.
 #[derive(Clone, Copy, Debug, Default)]
@@ -67,7 +68,7 @@ impl Leaders {
 /// One partition of the response, with its records as byte ranges in files.
 type Row = (PartitionData, Vec<RecordsSlice>);
 
-pub(in crate::api) fn build(
+pub(in crate::api) async fn build(
     call: &Call,
     frame: Frame,
     taken: Vec<Taken>,
@@ -76,6 +77,7 @@ pub(in crate::api) fn build(
     let mut leaders = Leaders::default();
     let mut topics: BTreeMap<TopicId, BTreeMap<i32, Row>> = BTreeMap::new();
     for taken in taken {
+        pause_if_due().await;
         let data = PartitionData {
             partition_index: taken.id.partition,
             error_code: taken.error.map_or(0, ErrorCode::code),
@@ -97,7 +99,7 @@ pub(in crate::api) fn build(
         data.acknowledge_error_code = applied.code();
         data.acknowledge_error_message = applied.message();
     }
-    match encode(call.head(), frame, topics, &leaders.endpoints(call)) {
+    match encode(call.head(), frame, topics, &leaders.endpoints(call)).await {
         Ok(outgoing) => Answer::Frame(outgoing),
         Err(error) => {
             tracing::error!(version = call.version, %error, "share fetch response cannot be encoded");
@@ -106,7 +108,7 @@ pub(in crate::api) fn build(
     }
 }
 
-fn encode(
+async fn encode(
     head: Head,
     frame: Frame,
     topics: BTreeMap<TopicId, BTreeMap<i32, Row>>,
@@ -123,6 +125,7 @@ fn encode(
         rope.writer.put(id.as_bytes());
         rope.count(rows.len());
         for row in rows.into_values() {
+            pause_if_due().await;
             partition(&mut rope, row)?;
         }
         rope.no_tags();
@@ -168,8 +171,8 @@ mod tests {
     use vltava_protocol::wire::exchange::{self, LENGTH_BYTES};
     use vltava_protocol::wire::messages::share_fetch::AcquiredRecords;
 
-    #[test]
-    fn the_generated_decoder_reads_the_hand_encoded_response() {
+    #[tokio::test]
+    async fn the_generated_decoder_reads_the_hand_encoded_response() {
         let dir = tempfile::tempdir().unwrap();
         let file = Disk.create(&dir.path().join("records")).unwrap();
         let stored: Vec<u8> = (0..9_000_u32).map(|at| (at % 251) as u8).collect();
@@ -202,7 +205,7 @@ mod tests {
             let frame = Frame { throttle_time_ms: 5, lock_timeout_ms: 30_000 };
             let topics = BTreeMap::from([(topic_id, rows.clone())]);
             let outgoing =
-                encode(Head { version, correlation_id: 1 }, frame, topics, &nodes).unwrap();
+                encode(Head { version, correlation_id: 1 }, frame, topics, &nodes).await.unwrap();
             let mut bytes = outgoing.head.to_vec();
             for part in outgoing.tail {
                 let Part::Bytes(more) = part else { panic!("small records are copied") };

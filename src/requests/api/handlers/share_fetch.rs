@@ -93,8 +93,7 @@ async fn serve(call: &Call, mut request: ShareFetchRequest) -> Result<Answer, Er
     if plan.is_last() {
         share_end::end(&call.context, &member);
     }
-    pause_if_due().await;
-    Ok(share_answer::build(call, frame, taken, &applied))
+    Ok(share_answer::build(call, frame, taken, &applied).await)
 }
 
 /// Acquires records of the plan's partitions. The plan grows by those that are woken while the request waits.

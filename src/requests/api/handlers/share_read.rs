@@ -167,6 +167,7 @@ pub(in crate::api) async fn take(
         let shares: Vec<_> =
             places.iter().filter_map(|place| place.open_share().cloned()).collect();
         // Subscribes before reading, so that no change is missed in between.
+        pause_if_due().await;
         let changes = Changes::of(&shares, order).await;
         pause_if_due().await;
         let is_enough = read_all(call, &mut places, order, &mut remote).await;
@@ -185,6 +186,7 @@ pub(in crate::api) async fn take(
             let has_some = taken.iter().any(|taken| taken.outcome() == Outcome::Records);
             if is_over || has_some || order.min_bytes == 0 || places.iter().any(Place::has_failed) {
                 // Unsubscribes first, so that this member does not consume a wake-up that is meant for another.
+                pause_if_due().await;
                 drop(changes);
                 pass_on(&places, &taken, order);
                 return Some(taken);
