@@ -338,7 +338,7 @@ fn check_early_start(config: &Config) -> Checked {
 /// Warnings for settings that work, but are probably a mistake.
 pub(super) fn dubious(config: &Config) -> Vec<String> {
     let mut warnings: Vec<String> = secured::idle(config).chain(idle::idle(config)).collect();
-    warnings.extend(refused_by_kafka(config));
+    warnings.extend(refused_by_kafka(config).into_iter().chain(small_buffers(config)));
     if !config.has_authorizer() && config.super_users().next().is_some() {
         warnings.push("super.users has no effect without authorizer.class.name".to_string());
     }
@@ -385,6 +385,29 @@ pub(super) fn dubious(config: &Config) -> Vec<String> {
         );
     }
     warnings
+}
+
+/// Warnings for socket buffers that limit a distant link, as those of Kafka's sample files do. A connection carries one
+/// buffer for each round trip.
+fn small_buffers(config: &Config) -> impl Iterator<Item = String> {
+    const ENOUGH_BYTES: i32 = 1 << 20;
+    let buffers = [
+        ("socket.send.buffer.bytes", config.socket_send_buffer_bytes()),
+        ("socket.receive.buffer.bytes", config.socket_receive_buffer_bytes()),
+        ("replica.socket.receive.buffer.bytes", config.replica_socket_receive_buffer_bytes()),
+    ];
+    let is_small = |(key, bytes): &(&str, i32)| {
+        config.is_broker()
+            && config.originals().contains_key(*key)
+            && (0..ENOUGH_BYTES).contains(bytes)
+    };
+    buffers.into_iter().filter(is_small).map(|(key, bytes)| {
+        format!(
+            "{key}={bytes} limits a connection with a round trip of 10 ms to about {} MB/s: remove the line, and the \
+             buffer grows by itself",
+            (bytes / 10_000).max(1)
+        )
+    })
 }
 
 /// Warnings for settings that Kafka refuses. Existing nodes may have them, because earlier releases accepted them

@@ -109,6 +109,15 @@ fn a_foreign_selector_of_replicas_does_not_keep_a_node_from_starting() {
 }
 
 #[test]
+fn a_socket_buffer_that_limits_a_distant_link_gets_a_warning() {
+    let sizes = "socket.send.buffer.bytes=102400 socket.receive.buffer.bytes=-1 \
+                 replica.socket.receive.buffer.bytes=4194304";
+    let warning = "socket.send.buffer.bytes=102400 limits a connection with a round trip of 10 ms to about 10 MB/s: \
+                   remove the line, and the buffer grows by itself";
+    assert_eq!(changed(sizes).expect("a configuration").warnings(), [warning]);
+}
+
+#[test]
 fn the_authorizer_is_taken_with_its_keys() {
     let config = changed(
         "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer \
