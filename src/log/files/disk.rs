@@ -28,7 +28,7 @@ const OVERHEAD: u64 = 64 << 10;
 /// Whether the files of this process are removed when it has ended.
 static IS_TEMPORARY: AtomicBool = AtomicBool::new(false);
 
-fn is_temporary() -> bool {
+pub(super) fn is_temporary() -> bool {
     IS_TEMPORARY.load(Ordering::Relaxed)
 }
 

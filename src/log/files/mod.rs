@@ -23,6 +23,7 @@ pub mod disk;
 pub mod memory;
 pub mod page_cache;
 pub(crate) mod watched;
+mod writeback;
 
 /// An entry of a directory.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -15,7 +15,8 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use rustix::io::Errno;
 
-use super::{Entry, File, Files, Volume, page_cache};
+use super::writeback::{Paced, Writeback};
+use super::{Entry, File, Files, Volume, disk, page_cache};
 use crate::failed_sync;
 use crate::journal::Journal;
 use crate::room::{Room, holds_records};
@@ -35,6 +36,7 @@ type Told = Box<dyn Fn() + Send + Sync>;
 pub(crate) struct Failures {
     dirs: Vec<(PathBuf, AtomicBool)>,
     rooms: Vec<Room>,
+    writebacks: Vec<Arc<Writeback>>,
     devices: Arc<[Arc<Device>]>,
     /// The underlying file system, without failure reporting.
     files: Arc<dyn Files>,
@@ -78,9 +80,10 @@ impl Failures {
     pub(crate) fn new(dirs: &[PathBuf], files: &Arc<dyn Files>) -> Arc<Self> {
         let rooms = dirs.iter().map(|dir| Room::new(dir.clone(), files.clone())).collect();
         let devices = dirs.iter().map(|_| Arc::default()).collect();
+        let writebacks = dirs.iter().map(|_| Arc::default()).collect();
         let dirs = dirs.iter().map(|dir| (dir.clone(), AtomicBool::new(false))).collect();
         let (told, journals) = Default::default();
-        Arc::new(Self { dirs, rooms, devices, files: files.clone(), told, journals })
+        Arc::new(Self { dirs, rooms, writebacks, devices, files: files.clone(), told, journals })
     }
 
     /// The free-space tracker of the directory with the index `at`.
@@ -176,7 +179,10 @@ impl WatchedFiles {
     fn watched(&self, path: &Path, file: Arc<dyn File>) -> Arc<dyn File> {
         let (holder, failures) = (self.failures.holder(path), self.failures.clone());
         let (holds_records, written_end) = (holds_records(path), AtomicU64::new(0));
-        Arc::new(WatchedFile { file, holder, holds_records, written_end, failures })
+        let is_paced = holds_records && self.files.is_disk() && !disk::is_temporary();
+        let writeback = holder.filter(|_| is_paced).map(|at| failures.writebacks[at].clone());
+        let paced = writeback.map(|all| Paced::new(file.clone(), all));
+        Arc::new(WatchedFile { file, holder, holds_records, written_end, paced, failures })
     }
 }
 
@@ -269,6 +275,7 @@ struct WatchedFile {
     holds_records: bool,
     /// The end of the last write.
     written_end: AtomicU64,
+    paced: Option<Arc<Paced>>,
     failures: Arc<Failures>,
 }
 
@@ -328,11 +335,13 @@ impl File for WatchedFile {
             room.ran_out(bytes);
         }
         self.written_end.store(position + bytes, Ordering::Relaxed);
+        self.paced.iter().for_each(|paced| paced.wrote(bytes, position + bytes));
         self.heed(written)
     }
 
     fn fdatasync(&self) -> io::Result<()> {
         let _running = self.begin(Call::Long)?;
+        self.paced.iter().for_each(|paced| paced.synced());
         let (synced, failures) = (self.file.fdatasync(), &self.failures);
         if let (Err(error), Some(at)) = (&synced, self.holder) {
             // The `.sync-failed` marker may need the reserved space, and must exist before the process ends.

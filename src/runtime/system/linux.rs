@@ -54,6 +54,14 @@ impl System for Linux {
         let _ = rustix::fs::fadvise(file, position, len, advice);
     }
 
+    /// With a flag that waits, the call would use up the error that the next sync must report.
+    #[expect(unsafe_code, reason = "rustix has no sync_file_range")]
+    fn start_writeback(&self, file: &File, len: NonZeroU64) {
+        let len = len.get().try_into().unwrap_or(0);
+        // SAFETY: the call takes no pointers, and `file` keeps the descriptor open.
+        unsafe { libc::sync_file_range(file.as_raw_fd(), 0, len, libc::SYNC_FILE_RANGE_WRITE) };
+    }
+
     fn allocate(&self, file: &File, position: u64, len: u64) -> io::Result<()> {
         match rustix::fs::fallocate(file, FallocateFlags::KEEP_SIZE, position, len) {
             Err(Errno::OPNOTSUPP | Errno::NOSYS) => Ok(()),

@@ -91,6 +91,10 @@ pub trait System: Sync {
     /// Gives a hint for `len` bytes, or for the rest of the file. A hint that fails costs only time or memory.
     fn advise(&self, _file: &File, _position: u64, _len: Option<NonZeroU64>, _advice: Advice) {}
 
+    /// Starts writing the first `len` bytes to the disk, and keeps them in the page cache. It does not wait for the
+    /// writes, and leaves their errors to the next sync.
+    fn start_writeback(&self, _file: &File, _len: NonZeroU64) {}
+
     /// Reserves space where that is possible. The size stays, so that a reader never finds zeros after the last batch.
     fn allocate(&self, _file: &File, _position: u64, _len: u64) -> io::Result<()> {
         Ok(())
