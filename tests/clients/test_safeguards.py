@@ -71,13 +71,18 @@ def test_no_batch_overtakes_a_refused_one(tmp_path: Path) -> None:
             connection.ask("DeleteTopics", 4, {"topic_names": ["t"], "timeout_ms": 20_000})
         dev.do("topic t")
         assert send(dev, "t", 1, 2, 2) == [RETRY, 0]
-        # Nor does one that was refused for an earlier topic of this name: another leader may have taken it.
-        dev.do("fail Produce error=NOT_LEADER_OR_FOLLOWER times=1")
-        assert send(dev, "t", 6, 0) == [NOT_LEADER]
-        with closing(dev.connect()) as connection:
-            connection.ask("DeleteTopics", 4, {"topic_names": ["t"], "timeout_ms": 20_000})
+
+
+def test_a_batch_that_a_namesake_may_have_taken_holds_nothing_back_after_an_undo(tmp_path: Path) -> None:
+    with closing(Dev(tmp_path, *overrides("undo.window.ms=600000"))) as dev, closing(dev.connect()) as connection:
         dev.do("topic t")
-        assert send(dev, "t", 6, 1, 1) == [RETRY, 0]
+        assert send(dev, "t", 1, 0) == [0]
+        connection.ask("DeleteTopics", 4, {"topic_names": ["t"], "timeout_ms": 20_000})
+        assert send(dev, "t", 1, 1) == [UNKNOWN_TOPIC]
+        dev.do("topic t")
+        undone = tool("undo", "t", "--execute", "--bootstrap-server", dev.client()["bootstrap.servers"])
+        assert undone.returncode == 0, undone.stdout + undone.stderr
+        assert send(dev, "t", 1, 2, 2) == [RETRY, 0]
 
 
 def test_a_forgotten_producer_goes_on_and_loses_nothing(tmp_path: Path) -> None:

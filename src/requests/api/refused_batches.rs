@@ -20,6 +20,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use parking_lot::Mutex;
 
 use super::context::Call;
+use vltava_metadata::undo;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{Millis, PartitionId, TopicId};
 use vltava_protocol::wire::messages::produce::{PartitionProduceData, ProduceRequest};
@@ -63,13 +64,18 @@ impl Sequence {
 /// A topic's name and id, and a partition.
 pub(super) type Place<'a> = (&'a str, TopicId, PartitionId);
 
-/// A hash of the topic as the request names it, because this node may not know the topic yet, and the partition. A
-/// batch that was refused for an earlier topic of that name may be in that topic by now, and holds nothing back.
+/// A hash of the topic as the request names it, because this node may not know the topic yet, and the partition.
 type Hashed = (u64, PartitionId);
 
 fn hash(call: &Call, (name, id, partition): Place<'_>) -> Hashed {
     let hasher = BuildHasherDefault::<DefaultHasher>::default();
-    let by_name = || hasher.hash_one((name, call.context.image().topics.id(name)));
+    let by_name = || {
+        // If undo has replaced a namesake, that may have taken the batches that were refused here before.
+        let image = call.context.image();
+        let has_replaced =
+            |id: &TopicId| undo::source(&image, *id).is_some_and(|it| it.namesake.is_some());
+        hasher.hash_one((name, image.topics.id(name).filter(has_replaced)))
+    };
     (if call.version >= 13 { hasher.hash_one(id) } else { by_name() }, partition)
 }
 

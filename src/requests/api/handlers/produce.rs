@@ -196,7 +196,7 @@ fn start(
     let timeout_ms = u64::try_from(request.timeout_ms).unwrap_or(0);
     let deadline = Instant::now() + Duration::from_millis(timeout_ms);
     let id: Option<Arc<str>> = request.transactional_id.as_deref().map(Into::into);
-    let mut granted = check_transaction(&call, id.as_deref(), &request, grants);
+    let mut granted = produce_access::check_transaction(&call, id.as_deref(), &request, grants);
     if call.context.quotas.is_stopped(call.quota_client()) {
         // As for a full disk: producers retry.
         granted = granted.and(Err(ErrorCode::KafkaStorageError));
@@ -274,33 +274,6 @@ async fn wait_for_all(
         pause_if_due().await;
     }
     all_appended
-}
-
-/// Checks the permission for the transaction of the batches, if any, and that they have one producer. Invalid batches
-/// are refused later.
-fn check_transaction(
-    call: &Call,
-    id: Option<&str>,
-    request: &ProduceRequest,
-    grants: Option<&Grants>,
-) -> Result<(), ErrorCode> {
-    let (mut any, mut producer) = (false, None);
-    for header in produce_access::transactional(request) {
-        if !any {
-            let ask = &permissions::PRODUCE_TRANSACTION;
-            let id = id.ok_or(ask.error)?;
-            if !grants.map_or_else(|| call.may(ask, id).known() == Some(true), |it| it.transaction)
-            {
-                return Err(ask.error);
-            }
-            any = true;
-        }
-        let this = (header.producer_id, header.producer_epoch);
-        if header.has_producer_id() && *producer.get_or_insert(this) != this {
-            return Err(ErrorCode::InvalidProducerIdMapping);
-        }
-    }
-    Ok(())
 }
 
 fn start_topic(

@@ -1,4 +1,4 @@
-//! The permissions of a Produce request where a policy server decides.
+//! The permissions of a Produce request: for its transaction, and for everything where a policy server decides.
 //!
 //! All are known before the first batch is passed on. So a request that gets no answer has written nothing, and the
 //! producer's retry makes no duplicates.
@@ -49,7 +49,7 @@ pub(super) fn when_granted(
 }
 
 /// The headers of the request's batches that are in a transaction.
-pub(super) fn transactional(request: &ProduceRequest) -> impl Iterator<Item = BatchHeader> {
+fn transactional(request: &ProduceRequest) -> impl Iterator<Item = BatchHeader> {
     let partitions = request.topic_data.iter().flat_map(|topic| topic.partition_data.iter());
     partitions.filter_map(|partition| match BatchHeader::parse(partition.records.as_deref()?) {
         Ok(Some(header)) if header.is_transactional() => Some(header),
@@ -86,4 +86,31 @@ async fn grants(call: &Call, request: &ProduceRequest) -> Grants {
         });
     }
     grants
+}
+
+/// Checks the permission for the transaction of the batches, if any, and that they have one producer. Invalid batches
+/// are refused later.
+pub(super) fn check_transaction(
+    call: &Call,
+    id: Option<&str>,
+    request: &ProduceRequest,
+    grants: Option<&Grants>,
+) -> Result<(), ErrorCode> {
+    let (mut any, mut producer) = (false, None);
+    for header in transactional(request) {
+        if !any {
+            let ask = &PRODUCE_TRANSACTION;
+            let id = id.ok_or(ask.error)?;
+            if !grants.map_or_else(|| call.may(ask, id).known() == Some(true), |it| it.transaction)
+            {
+                return Err(ask.error);
+            }
+            any = true;
+        }
+        let this = (header.producer_id, header.producer_epoch);
+        if header.has_producer_id() && *producer.get_or_insert(this) != this {
+            return Err(ErrorCode::InvalidProducerIdMapping);
+        }
+    }
+    Ok(())
 }
