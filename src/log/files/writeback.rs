@@ -145,8 +145,9 @@ mod tests {
     /// Writes 1 GiB to `count` files in turn. Returns the number of steps, and the most bytes that waited for one.
     fn pace(count: usize, is_synced: bool) -> (u64, u64) {
         const WRITE_BYTES: u64 = 16 << 10;
-        let (all, file) =
-            (Arc::<Writeback>::default(), MemoryFiles::new().create(Path::new("/f")).unwrap());
+        let (all, disk) = (Arc::<Writeback>::default(), MemoryFiles::new());
+        disk.create_dir(Path::new("/d")).unwrap();
+        let file = disk.create(Path::new("/d/f")).unwrap();
         let files = Vec::from_iter((0..count).map(|_| Paced::new(file.clone(), all.clone())));
         let (mut steps, mut dirty_max) = (0, 0);
         for file in files.iter().cycle().take((1 << 30) / WRITE_BYTES as usize) {

@@ -73,8 +73,10 @@ def fill(nodes: Nodes, scale: float) -> Names:
     few, ids = topics[: int(crowd_requests.FEW_TOPICS * scale)], []
     places = {name: [1 if at < len(few) else 2 + at % 2] for at, name in enumerate(topics)} | {"live": [1, 2, 3]}
     for some in chunks(list(places), 2_000):
-        new = [{"name": it, "assignments": [{"broker_ids": places[it]}]} for it in some]
+        new: list[Fields] = [{"name": it, "assignments": [{"broker_ids": places[it]}]} for it in some]
         unsized = {"num_partitions": -1, "replication_factor": -1}
+        # The light client's records have a time of long ago.
+        new[-1]["configs"] = [{"name": "retention.ms", "value": "-1"}]
         told = admin.ask("CreateTopics", 7, {"topics": [it | unsized for it in new], "timeout_ms": 300_000})
         assert not has_errors(told), told["topics"][0]
         ids += [topic["topic_id"] for topic in told["topics"]]
