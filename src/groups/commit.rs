@@ -110,7 +110,13 @@ impl GroupMachine {
             None | Some(Group::Share(_)) => Ok(false),
             Some(group) => match group.modern() {
                 None => Ok(true),
-                Some(group) => check_fetch(group, member_id, request.member_epoch).map(|()| true),
+                Some(group) => match check_fetch(group, member_id, request.member_epoch) {
+                    // Undo has made the members join again, and Java's consumer would end with this error.
+                    Err(ErrorCode::UnknownMemberId) if self.names_replaced_topic(request) => {
+                        Ok(true)
+                    }
+                    checked => checked.map(|()| true),
+                },
             },
         }
     }

@@ -14,6 +14,7 @@ use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{Millis, TopicId};
 use vltava_protocol::undo::Restoring;
 use vltava_protocol::wire::messages::offset_commit::{OffsetCommitRequest, OffsetCommitResponse};
+use vltava_protocol::wire::messages::offset_fetch::OffsetFetchRequestGroup;
 
 /// For how long offsets wait for their topic, and how many commits may wait.
 const AHEAD_MS: Millis = 5 * 60 * 1_000;
@@ -83,6 +84,12 @@ impl GroupMachine {
                 self.rejoin_readers(&topic.name, step);
             }
         }
+    }
+
+    /// Whether a request names a topic that has returned in the place of a namesake.
+    pub(super) fn names_replaced_topic(&self, request: &OffsetFetchRequestGroup) -> bool {
+        let ids = request.topics.iter().flatten().filter_map(|it| self.image.topics.id(&it.name));
+        ids.filter_map(|id| undo::source(&self.image, id)).any(|source| source.namesake.is_some())
     }
 
     /// Members have their positions in the namesake, and would go on from those. When they join again, they begin at

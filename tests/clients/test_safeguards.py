@@ -73,16 +73,24 @@ def test_no_batch_overtakes_a_refused_one(tmp_path: Path) -> None:
         assert send(dev, "t", 1, 2, 2) == [RETRY, 0]
 
 
-def test_a_batch_that_a_namesake_may_have_taken_holds_nothing_back_after_an_undo(tmp_path: Path) -> None:
+def test_clients_of_a_namesake_go_on_after_an_undo(tmp_path: Path) -> None:
     with closing(Dev(tmp_path, *overrides("undo.window.ms=600000"))) as dev, closing(dev.connect()) as connection:
         dev.do("topic t")
         assert send(dev, "t", 1, 0) == [0]
         connection.ask("DeleteTopics", 4, {"topic_names": ["t"], "timeout_ms": 20_000})
         assert send(dev, "t", 1, 1) == [UNKNOWN_TOPIC]
         dev.do("topic t")
+        member = {"group_id": "g", "member_id": "m", "member_epoch": 0}
+        join = member | {"rebalance_timeout_ms": 60_000, "subscribed_topic_names": ["t"], "topic_partitions": []}
+        until("a coordinator", lambda: not connection.ask("FindCoordinator", 3, {"key": "g"})["error_code"])
+        until("it has joined", lambda: not connection.ask("ConsumerGroupHeartbeat", 1, join)["error_code"])
         undone = tool("undo", "t", "--execute", "--bootstrap-server", dev.client()["bootstrap.servers"])
         assert undone.returncode == 0, undone.stdout + undone.stderr
+        # The namesake may have taken the batch that was refused.
         assert send(dev, "t", 1, 2, 2) == [RETRY, 0]
+        # The member must join again, but a question for its offsets is no fatal error.
+        asked = member | {"topics": [{"name": "t", "partition_indexes": [0]}]}
+        assert connection.ask("OffsetFetch", 9, {"groups": [asked]})["groups"][0]["error_code"] == 0
 
 
 def test_a_forgotten_producer_goes_on_and_loses_nothing(tmp_path: Path) -> None:
