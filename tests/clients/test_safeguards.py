@@ -2,6 +2,7 @@
 
 import base64
 import itertools
+import json
 import os
 import struct
 import subprocess
@@ -91,6 +92,21 @@ def test_clients_of_a_namesake_go_on_after_an_undo(tmp_path: Path) -> None:
         # The member must join again, but a question for its offsets is no fatal error.
         asked = member | {"topics": [{"name": "t", "partition_indexes": [0]}]}
         assert connection.ask("OffsetFetch", 9, {"groups": [asked]})["groups"][0]["error_code"] == 0
+
+
+def test_a_second_undo_does_not_take_the_restored_topic_for_a_namesake(tmp_path: Path) -> None:
+    with closing(Dev(tmp_path, *overrides("undo.window.ms=600000"))) as dev, closing(dev.connect()) as connection:
+        dev.do("topic t")
+        assert send(dev, "t", 1, 0) == [0]
+        id_ = connection.ask("Metadata", 12, {"topics": [{"name": "t"}]})["topics"][0]["topic_id"]
+        connection.ask("DeleteTopics", 4, {"topic_names": ["t"], "timeout_ms": 20_000})
+        assert tool("undo", "t", "--execute", "--bootstrap-server", dev.client()["bootstrap.servers"]).returncode == 0
+        source = {"topic": "t", "topic_id": base64.urlsafe_b64encode(id_).decode().rstrip("="), "epoch": 2_000}
+        source |= {"namesake_as": "t-interim", "times_restored": 1}
+        again = {"name": "t", "num_partitions": -1, "replication_factor": -1, "assignments": [{"broker_ids": [1]}]}
+        again["configs"] = [{"name": "vltava.undo.source", "value": json.dumps(source)}]
+        [told] = connection.ask("CreateTopics", 7, {"topics": [again], "timeout_ms": 20_000})["topics"]
+        assert told["error_message"] == "Another command has restored these records meanwhile."
 
 
 def test_a_forgotten_producer_goes_on_and_loses_nothing(tmp_path: Path) -> None:

@@ -61,7 +61,13 @@ impl Machine {
         let former =
             former.ok_or_else(|| refuse("The topic of the records is unknown.".to_owned()))?;
         let is_same = |other: &Source| (other.topic_id, other.since) == (former.id, source.since);
-        if source.times_restored.is_some_and(|it| it < undo::sources(image).filter(is_same).count())
+        // A sender whose broker lags may take the restored topic for a namesake.
+        let present = image.topics.id(name).and_then(|id| undo::source(image, id));
+        let is_back = source.namesake_as.is_some() && present.is_some_and(|it| is_same(&it));
+        if is_back
+            || source
+                .times_restored
+                .is_some_and(|it| it < undo::sources(image).filter(is_same).count())
         {
             let text = "Another command has restored these records meanwhile.";
             return Err(ApiError::new(ErrorCode::TopicAlreadyExists, text));
