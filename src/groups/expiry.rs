@@ -35,8 +35,7 @@ use vltava_metadata::Image;
 use vltava_protocol::types::{Millis, OFFSETS_TOPIC, PartitionId, TopicId};
 use vltava_protocol::undo::How;
 
-/// The pause between two batches of tombstones. The partition writes them on the same thread, which serves connections
-/// too.
+/// The pause between two batches of tombstones, in which the shard's thread serves other groups.
 pub(super) const PAUSE_MS: Millis = 5;
 
 /// The start of an offset's retention time.

@@ -4,7 +4,7 @@
 //!
 //! 1. The controller stores the act beside the deletion, with the topic's ACLs (`controller::undo`). Each broker keeps
 //!    its log (`log::undo`). Each coordinator notes the offsets of its groups, and how open transactions end
-//!    (`groups::losses`, `transactions::deleted_topics`).
+//!    (`groups::losses`, `groups::receipts`, `transactions::deleted_topics`).
 //! 2. [`Survey::take`] asks all brokers until they have done that, and `acts` makes one list of their answers.
 //! 3. [`Plan::of`] chooses the best log of each partition, has the controller check the new topic, and names each
 //!    difference between what the act took and what is left.
