@@ -77,12 +77,16 @@ impl GroupMachine {
         by: Committer<'_>,
         request: &impl CommitRequest,
     ) -> Result<(), ErrorCode> {
-        let group = group.modern().filter(|group| group.kind() != GroupKind::Share);
-        let partitions = request.offsets().map(|sent| {
+        let id = |sent: &SentOffset<'_>| {
             let id = Some(sent.topic_id).filter(|id| !id.is_zero());
-            let id = id.or_else(|| self.image.topics.id(sent.topic)).unwrap_or_default();
-            (sent.topic, id, sent.partition)
-        });
+            id.or_else(|| self.image.topics.id(sent.topic)).unwrap_or_default()
+        };
+        // Clients take this error for a lost assignment. After STALE_MEMBER_EPOCH they would send the commit again.
+        if self.commits_to_namesake(group, by.member_id, request.offsets().map(|sent| id(&sent))) {
+            return Err(ErrorCode::UnknownMemberId);
+        }
+        let group = group.modern().filter(|group| group.kind() != GroupKind::Share);
+        let partitions = request.offsets().map(|sent| (sent.topic, id(&sent), sent.partition));
         check_commit(group.ok_or(ErrorCode::GroupIdNotFound)?, by, partitions)
     }
 

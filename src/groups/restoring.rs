@@ -6,8 +6,7 @@
 
 use crate::commit::write_offsets;
 use crate::commit_messages::CommitRequest;
-use crate::kind::GroupKind;
-use crate::machine::GroupMachine;
+use crate::machine::{Group, GroupMachine};
 use crate::step::Step;
 use vltava_metadata::{Image, undo};
 use vltava_protocol::error::ErrorCode;
@@ -88,17 +87,39 @@ impl GroupMachine {
 
     /// Whether a request names a topic that has returned in the place of a namesake.
     pub(super) fn names_replaced_topic(&self, request: &OffsetFetchRequestGroup) -> bool {
-        let ids = request.topics.iter().flatten().filter_map(|it| self.image.topics.id(&it.name));
-        ids.filter_map(|id| undo::source(&self.image, id)).any(|source| source.namesake.is_some())
+        let mut ids = request.topics.iter().flatten().filter_map(|it| self.image.topics.id(&it.name));
+        ids.any(|id| self.has_replaced_namesake(id))
+    }
+
+    fn has_replaced_namesake(&self, id: TopicId) -> bool {
+        undo::source(&self.image, id).is_some_and(|source| source.namesake.is_some())
+    }
+
+    /// Whether a member commits positions that it has in a namesake, which it has not yet given up.
+    pub(super) fn commits_to_namesake(
+        &self,
+        group: &Group,
+        member_id: &str,
+        mut topics: impl Iterator<Item = TopicId>,
+    ) -> bool {
+        let Group::Consumer(group) = group else { return false };
+        let Some(member) = group.members.get(member_id) else { return false };
+        let held = || member.current.assigned.keys().chain(member.current.revoking.keys());
+        held().any(|id| self.image.topics.by_id(*id).is_none())
+            && topics.any(|id| self.has_replaced_namesake(id) && held().all(|held| *held != id))
     }
 
     /// Members have their positions in the namesake, and would go on from those. When they join again, they begin at
-    /// the committed offsets.
+    /// the committed offsets. Members of the consumer protocol need not: their partitions have topic ids, so they give
+    /// up the namesake's before they get the topic's. Java's consumer can end if it loses partitions without notice.
     fn rejoin_readers(&mut self, topic: &str, step: &mut Step) {
         for group_id in self.group_ids() {
-            let has_offsets =
-                self.groups.get(&group_id).is_some_and(|it| it.kind() != GroupKind::Share);
-            if has_offsets && self.is_subscribed(&group_id, topic) {
+            let goes_by_name = match self.groups.get(&group_id) {
+                Some(Group::Classic(_) | Group::Streams(_)) => true,
+                Some(Group::Consumer(group)) => group.members.values().any(|it| it.is_classic()),
+                Some(Group::Share(_)) | None => false,
+            };
+            if goes_by_name && self.is_subscribed(&group_id, topic) {
                 tracing::info!(group = %group_id, topic, "the members must join again: their topic was replaced by undo");
                 self.expire_sessions(&group_id, step);
             }

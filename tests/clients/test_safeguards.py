@@ -24,7 +24,7 @@ from support.released_data import has_error
 from support.tiered_cluster import BROKER, EAGER, EARLIEST, LATEST, TIERED, Brokers, Cluster, Topic, values
 from support.web import tool
 
-UNKNOWN_TOPIC, NOT_LEADER, RETRY, INVALID_RECORD = 3, 6, 19, 87
+UNKNOWN_TOPIC, NOT_LEADER, RETRY, UNKNOWN_MEMBER, INVALID_RECORD = 3, 6, 19, 25, 87
 DAY_MS = 86_400_000
 # Moves the wall clock of a process by 30 days while the file in AHEAD or in BEHIND exists.
 WRONG_CLOCK = """
@@ -81,16 +81,33 @@ def test_clients_of_a_namesake_go_on_after_an_undo(tmp_path: Path) -> None:
         connection.ask("DeleteTopics", 4, {"topic_names": ["t"], "timeout_ms": 20_000})
         assert send(dev, "t", 1, 1) == [UNKNOWN_TOPIC]
         dev.do("topic t")
-        member = {"group_id": "g", "member_id": "m", "member_epoch": 0}
+        member: dict[str, Any] = {"group_id": "g", "member_id": "m", "member_epoch": 0}
+
+        def assigned(fields: dict[str, Any]) -> Any:
+            told = connection.ask("ConsumerGroupHeartbeat", 1, fields)
+            member["member_epoch"] = told["member_epoch"]
+            return told["assignment"] and told["assignment"]["topic_partitions"]
+
+        def commit() -> Any:
+            topics = [{"name": "t", "partitions": [{"partition_index": 0, "committed_offset": 7}]}]
+            fields = {"group_id": "g", "member_id": "m", "generation_id_or_member_epoch": member["member_epoch"]}
+            return connection.ask("OffsetCommit", 9, fields | {"topics": topics})["topics"][0]["partitions"][0]
+
         join = member | {"rebalance_timeout_ms": 60_000, "subscribed_topic_names": ["t"], "topic_partitions": []}
         until("a coordinator", lambda: not connection.ask("FindCoordinator", 3, {"key": "g"})["error_code"])
-        until("it has joined", lambda: not connection.ask("ConsumerGroupHeartbeat", 1, join)["error_code"])
+        until("it has joined", lambda: assigned(join))
+        namesake = assigned(join)
         undone = tool("undo", "t", "--execute", "--bootstrap-server", dev.client()["bootstrap.servers"])
         assert undone.returncode == 0, undone.stdout + undone.stderr
         # The namesake may have taken the batch that was refused.
         assert send(dev, "t", 1, 2, 2) == [RETRY, 0]
-        # The member must join again, but a question for its offsets is no fatal error.
-        asked = member | {"topics": [{"name": "t", "partition_indexes": [0]}]}
+        # The member gives up the namesake, whose positions it cannot commit, and gets the topic.
+        until("it is told to revoke", lambda: assigned(member) == [])
+        assert commit()["error_code"] == UNKNOWN_MEMBER
+        assert assigned(member | {"topic_partitions": []}) not in (None, [], namesake)
+        assert commit()["error_code"] == 0
+        # A member that was made to join again gets its offsets, since the error would end it.
+        asked = member | {"member_id": "expelled", "topics": [{"name": "t", "partition_indexes": [0]}]}
         assert connection.ask("OffsetFetch", 9, {"groups": [asked]})["groups"][0]["error_code"] == 0
 
 
