@@ -115,5 +115,5 @@ fn differing<K: Ord + Clone, V: PartialEq>(
     old: &OrdMap<K, Arc<V>>,
     new: &OrdMap<K, Arc<V>>,
 ) -> BTreeSet<K> {
-    old.keys().chain(new.keys()).filter(|key| old.get(key) != new.get(key)).cloned().collect()
+    old.keys().chain(new.keys()).filter(|key| old.get(*key) != new.get(*key)).cloned().collect()
 }

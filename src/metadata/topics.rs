@@ -436,4 +436,20 @@ mod tests {
         assert!(now.unlike(&before).map(|it| it.id).eq([id(7), id(201)]));
         assert!(before.gone_in(&now).map(|it| it.id).eq([id(8), id(9)]));
     }
+
+    #[test]
+    fn no_change_is_missed_wherever_it_is_in_the_tree() {
+        let id = |n: u128| Uuid::from_bytes(n.to_be_bytes());
+        let mut before = TopicsImage::default();
+        (1..=5_000).for_each(|n| before.insert(TopicImage::new(format!("t{n}"), id(n))));
+        for n in 1..=5_000 {
+            let (mut changed, mut without) = (before.clone(), before.clone());
+            changed.get_mut(id(n));
+            without.remove(id(n));
+            for other in [changed, without] {
+                assert!(before.unlike(&other).map(|it| it.id).eq([id(n)]), "topic {n}");
+                assert!(other.unlike(&before).all(|it| it.id == id(n)), "topic {n}");
+            }
+        }
+    }
 }
