@@ -63,6 +63,8 @@ pub struct ProducerEntry {
     count: u8,
     /// Whether the log may have earlier batches than `batches`, because these come from a snapshot.
     pub(super) may_lack_batches: bool,
+    /// Whether the last batch is a marker, and batches of its transaction may never have come here. It is not stored.
+    pub(super) may_leave_gap: bool,
 }
 
 impl Default for ProducerEntry {
@@ -75,6 +77,7 @@ impl Default for ProducerEntry {
             batches: [AppendedBatch::default(); BATCHES_MAX],
             count: 0,
             may_lack_batches: false,
+            may_leave_gap: false,
         }
     }
 }
@@ -162,6 +165,14 @@ impl ProducerEntry {
         (header.producer_epoch == self.epoch && is_earlier).then_some(*first)
     }
 
+    /// Whether the batch leaves out only sequence numbers of an ended transaction. librdkafka does that after it has
+    /// lost a partition, and ends if it is refused.
+    pub(super) fn leaves_gap(&self, header: &BatchHeader) -> bool {
+        self.may_leave_gap
+            && header.producer_epoch == self.epoch
+            && header.base_sequence > self.last_sequence().saturating_add(1)
+    }
+
     /// Adds a batch of records with the offsets in `header`. Errors, which do not occur for batches that are read from
     /// the log: `INVALID_PRODUCER_EPOCH`, `OUT_OF_ORDER_SEQUENCE_NUMBER`, `INVALID_TXN_STATE`. An error changes
     /// nothing. With `may_skip`, the batch need not continue the last one.
@@ -193,6 +204,7 @@ impl ProducerEntry {
             _ => {}
         }
         self.set_epoch(header.producer_epoch);
+        self.may_leave_gap = false;
         // The producer counts anew, so its next batches would pass for retries of the earlier ones.
         if header.base_sequence <= self.last_sequence() && self.last_sequence() != i32::MAX {
             self.count = 0;

@@ -226,6 +226,8 @@ impl Producers {
         match candidate.marker {
             Some(marker) => {
                 let (epoch, version) = (marker.coordinator_epoch, candidate.transaction_version);
+                entry.may_leave_gap = entry.epoch == NO_PRODUCER_EPOCH
+                    || marker.aborted && entry.epoch == header.producer_epoch;
                 let first = entry.end_transaction(header, epoch, version, candidate.origin)?;
                 self.completed.extend(first.map(|first_offset| CompletedTxn {
                     producer_id: id,
@@ -238,8 +240,8 @@ impl Producers {
             None if header.is_control() => return Ok(Staged::Fresh),
             None => {
                 self.check_verification_guard(candidate, &entry)?;
-                let is_unknown = entry.epoch == NO_PRODUCER_EPOCH;
-                let may_skip = was_away && !candidate.may_overtake;
+                let is_unknown = entry.epoch == NO_PRODUCER_EPOCH || entry.leaves_gap(header);
+                let may_skip = is_unknown || was_away && !candidate.may_overtake;
                 match entry.append(header, candidate.origin, self.verifications.get(id), may_skip) {
                     // The producer must retry in order, as one that the log does not know.
                     Err(error) if was_away && error.code == ErrorCode::OutOfOrderSequenceNumber => {

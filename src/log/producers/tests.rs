@@ -349,3 +349,26 @@ fn a_producer_that_has_written_to_a_namesake_goes_on_in_the_restored_topic() {
     assert_eq!(offer(header(1, 0, 50, 1, 1), false), Ok(Staged::Fresh));
     assert_eq!(offer(header(1, 0, 60, 2, 1), false), Err(ErrorCode::OutOfOrderSequenceNumber));
 }
+
+#[test]
+fn a_producer_may_leave_out_the_numbers_of_an_aborted_transaction() {
+    let mut producers = Producers::default();
+    let mut offer = |header: BatchHeader, aborted: Option<bool>, may_overtake| {
+        producers.begin();
+        let marker = aborted.map(|aborted| Marker { aborted, coordinator_epoch: 0 });
+        let staged = producers.stage(&Candidate { marker, may_overtake, ..candidate(&header) });
+        producers.keep();
+        staged.map(drop).map_err(|error| error.code)
+    };
+    let out_of_order = Err(ErrorCode::OutOfOrderSequenceNumber);
+    // The transaction's batches have gone to a deleted topic of this name, and only its marker has come here.
+    assert_eq!(offer(header(1, 0, -1, 0, 1), Some(true), false), Ok(()));
+    assert_eq!(offer(header(1, 0, 32, 1, 1), None, true), Err(ErrorCode::UnknownProducerId));
+    assert_eq!(offer(header(1, 0, 32, 1, 1), None, false), Ok(()));
+    assert_eq!(offer(header(1, 0, 40, 2, 1), None, false), out_of_order);
+    assert_eq!(offer(header(1, 0, -1, 2, 1), Some(false), false), Ok(()));
+    assert_eq!(offer(header(1, 0, 40, 3, 1), None, false), out_of_order, "it has committed");
+    assert_eq!(offer(header(1, 0, -1, 3, 1), Some(true), false), Ok(()));
+    assert_eq!(offer(header(1, 0, 7, 4, 1), None, false), out_of_order);
+    assert_eq!(offer(header(1, 0, 40, 4, 1), None, false), Ok(()));
+}
