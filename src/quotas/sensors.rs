@@ -4,10 +4,11 @@
 //! so that invented names gain nothing. An explicit quota always has its own.
 
 use std::collections::HashMap;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::average::Average;
 use crate::limits::Found;
@@ -101,84 +102,88 @@ impl Sensor {
     }
 }
 
-#[derive(Debug, Default)]
-struct Table {
-    /// The sensors by user, then by client id. Nested, so that a look-up need not allocate a key.
-    by_user: HashMap<Box<str>, HashMap<Box<str>, Arc<Sensor>>>,
-    count: usize,
-    /// The time of the last search for unused sensors.
-    swept: Millis,
-}
+/// Sensors by user, then by client id. Nested, so that a look-up need not allocate a key.
+type Table = HashMap<Box<str>, HashMap<Box<str>, Arc<Sensor>>>;
 
 /// The sensors of one kind, by user and client id.
 #[derive(Debug, Default)]
-pub(super) struct Sensors(Mutex<Table>);
+pub(super) struct Sensors {
+    /// Each has its own lock, so that the requests of different clients seldom wait for each other.
+    shards: [Mutex<Table>; 32],
+    count: AtomicUsize,
+    /// The time of the last search for unused sensors.
+    swept: AtomicI64,
+}
 
 impl Sensors {
     /// The sensor for a quota, created if necessary; none if the limit is reached and the client has no quota.
     pub(super) fn get(&self, found: &Found<'_>, now: Millis) -> Option<Arc<Sensor>> {
-        let mut table = self.0.lock();
-        let known = table.by_user.get(found.user).and_then(|clients| clients.get(found.client_id));
-        if let Some(sensor) = known {
+        let Found { user, client_id, .. } = *found;
+        if let Some(sensor) = self.shard(user, client_id).get(user).and_then(|it| it.get(client_id))
+        {
             sensor.used.store(now, Ordering::Relaxed);
             return Some(sensor.clone());
         }
-        if now - table.swept >= SWEEP_MS || table.count >= SENSORS_MAX {
-            table.sweep(now);
+        if now - self.swept.load(Ordering::Relaxed) >= SWEEP_MS || self.len() >= SENSORS_MAX {
+            self.sweep(now);
         }
         let most = if found.limit.is_some() { 2 * SENSORS_MAX } else { SENSORS_MAX };
-        if found.is_explicit || table.count < most && found.client_id.len() <= CLIENT_ID_BYTES_MAX {
-            return Some(table.make(found.user, found.client_id, now));
+        if found.is_explicit || self.len() < most && client_id.len() <= CLIENT_ID_BYTES_MAX {
+            return Some(self.make(user, client_id, now));
         }
-        let limit = found.limit?.to_string();
-        Some(table.make(OTHERS, &limit, now))
+        Some(self.make(OTHERS, &found.limit?.to_string(), now))
     }
 
     /// All sensors: user, client id, and values.
     pub(super) fn read(&self, shape: Shape, now: Millis) -> Vec<(String, String, Reading)> {
-        let mut table = self.0.lock();
-        table.sweep(now);
-        let mut readings = Vec::with_capacity(table.count);
-        for (user, clients) in &table.by_user {
-            readings.extend(clients.iter().map(|(client_id, sensor)| {
-                let user = if &**user == OTHERS { "<others>" } else { user };
-                (user.to_owned(), client_id.to_string(), sensor.read(shape, now))
-            }));
+        self.sweep(now);
+        let mut readings = Vec::with_capacity(self.len());
+        for table in self.shards.iter().map(Mutex::lock) {
+            for (user, clients) in &*table {
+                readings.extend(clients.iter().map(|(client_id, sensor)| {
+                    let user = if &**user == OTHERS { "<others>" } else { user };
+                    (user.to_owned(), client_id.to_string(), sensor.read(shape, now))
+                }));
+            }
         }
         readings
     }
 
-    #[cfg(test)]
     pub(super) fn len(&self) -> usize {
-        self.0.lock().count
+        self.count.load(Ordering::Relaxed)
     }
-}
 
-impl Table {
-    fn make(&mut self, user: &str, client_id: &str, now: Millis) -> Arc<Sensor> {
-        let clients = self.by_user.entry(user.into()).or_default();
+    fn shard(&self, user: &str, client_id: &str) -> MutexGuard<'_, Table> {
+        let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one((user, client_id));
+        self.shards[hash as usize % self.shards.len()].lock()
+    }
+
+    fn make(&self, user: &str, client_id: &str, now: Millis) -> Arc<Sensor> {
+        let mut table = self.shard(user, client_id);
+        let clients = table.entry(user.into()).or_default();
         if let Some(sensor) = clients.get(client_id) {
             return sensor.clone();
         }
         let sensor = Arc::new(Sensor::default());
         sensor.used.store(now, Ordering::Relaxed);
         clients.insert(client_id.into(), sensor.clone());
-        self.count += 1;
+        self.count.fetch_add(1, Ordering::Relaxed);
         sensor
     }
 
-    fn sweep(&mut self, now: Millis) {
+    fn sweep(&self, now: Millis) {
         // At the sensor limit, unused sensors are searched for more often, but at most once a second.
-        if now - self.swept < SWEEP_MS.min(1_000) {
+        let begin = |swept| (now - swept >= 1_000).then_some(now);
+        if self.swept.fetch_update(Ordering::Relaxed, Ordering::Relaxed, begin).is_err() {
             return;
         }
-        self.swept = now;
-        let mut count = 0;
-        self.by_user.retain(|_, clients| {
-            clients.retain(|_, sensor| now - sensor.used.load(Ordering::Relaxed) < IDLE_MS);
-            count += clients.len();
-            !clients.is_empty()
-        });
-        self.count = count;
+        for mut table in self.shards.iter().map(Mutex::lock) {
+            table.retain(|_, clients| {
+                let before = clients.len();
+                clients.retain(|_, sensor| now - sensor.used.load(Ordering::Relaxed) < IDLE_MS);
+                self.count.fetch_sub(before - clients.len(), Ordering::Relaxed);
+                !clients.is_empty()
+            });
+        }
     }
 }
