@@ -1,20 +1,26 @@
 """Measures programs in turns, with the same clients. A cell has the median of the blocks, and their range.
 
-Each sample gets new nodes below TMPDIR, which must be on a disk with 10 GB of room. Run nothing beside it.
+Each sample gets new nodes below TMPDIR, which must be on a disk with 10 GB of room. Run nothing beside it. The nodes
+have the settings of config/broker.properties and controller.properties. Only `production` and `synced` keep the line
+that syncs each record, which Kafka's users seldom have.
 """
 
 import argparse
 import os
 import statistics
+import subprocess
 import sys
 import tempfile
 from collections import defaultdict
 from contextlib import closing
 from pathlib import Path
 
-from comparison.measures import MEASURES
+from comparison.measures import APART, MEASURES
 from comparison.nodes import KAFKA, Sample
-from support import TOP
+from support import TOP, apache_kafka
+
+# Names the one measure of a process that has a network namespace of its own.
+INSIDE = "BENCH_MEASURE_APART"
 
 
 def number(value: float) -> str:
@@ -65,8 +71,18 @@ def main() -> None:
     for program in set(sides.values()) - {KAFKA}:
         if not os.access(program, os.X_OK):
             parser.error(f"{program} is no program: `cargo build --release` makes one")
+    if measure := os.environ.get(INSIDE):
+        subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
+        return print_table(measure, sides, options)
+    if KAFKA in sides.values():
+        # A namespace has no way to Maven's servers.
+        apache_kafka.class_path()
     for measure in options.only or MEASURES:
-        print_table(measure, sides, options)
+        if measure in APART:
+            command = ["unshare", "--map-root-user", "--net", sys.executable, *sys.orig_argv[1:]]
+            subprocess.run(command, env=os.environ | {INSIDE: measure}, check=True)
+        else:
+            print_table(measure, sides, options)
 
 
 main()

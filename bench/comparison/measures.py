@@ -1,20 +1,19 @@
 """The measures. Each gives the rows of one table, and its docstring stands above that table."""
 
-import os
 import socket
 import statistics
-import subprocess
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
-from comparison.nodes import Sample, result
-from support import TOP
+from comparison.nodes import SYNC, Sample, result
 from support.nodes import combined, split
 
 Rows = Iterator[tuple[str, float]]
 MEASURES: dict[str, Callable[[Sample], Rows]] = {}
+# These need a network namespace of their own.
+APART = ("distance", "zones")
 
 
 def measure(function: Callable[[Sample], Rows]) -> Callable[[Sample], Rows]:
@@ -22,8 +21,8 @@ def measure(function: Callable[[Sample], Rows]) -> Callable[[Sample], Rows]:
     return function
 
 
-def start(nodes: Sample, count: int, *, is_split: bool = False, apart: bool = False) -> None:
-    nodes.format((split if is_split else combined)(count), apart=apart)
+def start(nodes: Sample, count: int, *, is_split: bool = False, **more: Any) -> None:
+    nodes.format((split if is_split else combined)(count), **more)
     nodes.start()
     nodes.load("ready", t="ready", rf=count)
 
@@ -56,7 +55,7 @@ def steady(nodes: Sample, name: str, rate: int, **options: object) -> Rows:
     count, writes = 8 * rate, nodes.disk_writes()
     found, cpu = with_cpu(nodes, "flood", n=count, **options)
     yield f"{name}: CPU a record, µs", cpu / count * 1e6
-    if "log.flush.interval.messages" in nodes.settings:
+    if SYNC in nodes.cluster.servers[1].settings:
         yield f"{name}: disk writes a record", (nodes.disk_writes() - writes) / count
     yield from latencies(name, found["produce"])
 
@@ -68,6 +67,8 @@ def one_node(nodes: Sample) -> Rows:
     nodes.warm_up(lambda: nodes.load("flood", t="warm", n=40_000, rate=20_000, readers=1, linger=0))
     yield from throughput(nodes, "produce", "flood", 1_000_000, t="plain")
     yield from throughput(nodes, "consume", "drain", 1_000_000, t="plain")
+    nodes.evict("plain")
+    yield from throughput(nodes, "consume from the disk", "drain", 1_000_000, t="plain")
     yield from throughput(nodes, "produce with zstd", "flood", 300_000, t="packed", codec="zstd")
     yield from latencies("to a consumer, 1,000/s", nodes.load("latency", t="single", n=5_000)["e2e"])
 
@@ -78,21 +79,25 @@ def catch_up(nodes: Sample) -> Rows:
     start(nodes, 1)
     nodes.load("flood", t="old", n=1_500_000, rate=0)
     nodes.warm_up(lambda: nodes.load("flood", t="warm", n=10_000, rate=5_000, readers=1, linger=0))
-
-    def evict() -> None:
-        for segment in nodes.cluster.servers[1].data.glob("old-0/*.log"):
-            with segment.open() as file:
-                os.fsync(file)
-                os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
-
-    evict()
+    nodes.evict("old")
     yield from latencies("alone", nodes.load("latency", t="alone", n=5_000)["e2e"])
     live, speeds = nodes.spawn("latency", t="beside", n=5_000), []
     while live.poll() is None:
         speeds.append(nodes.load("drain", t="old", n=1_500_000)["MB_s"])
-        evict()
+        nodes.evict("old")
     yield from latencies("beside the old records", result(live)["e2e"])
     yield "the old records, MB/s", statistics.median(speeds)
+
+
+@measure
+def sustained(nodes: Sample) -> Rows:
+    """One node takes 50 MB/s into 16 partitions for 90 seconds, from four producers with `linger.ms=1`."""
+    start(nodes, 1)
+    options: dict[str, Any] = {"size": 1_000, "rate": 50_000, "p": 16, "producers": 4, "linger": "1ms"}
+    nodes.warm_up(lambda: nodes.load("flood", n=500_000, **options))
+    before = nodes.disk_bytes()
+    yield from latencies("50 MB/s", nodes.load("flood", n=4_500_000, **options)["produce"])
+    yield "bytes to the disk for a byte of the records", (nodes.disk_bytes() - before) / 4.5e9
 
 
 @measure
@@ -115,13 +120,10 @@ def administration(nodes: Sample) -> Rows:
 
 @measure
 def production(nodes: Sample) -> Rows:
-    """Three nodes and replicas, TLS for clients and replication, 24 partitions, four producers, two consumers."""
-    subprocess.check_output([TOP / "scripts/make-certs", nodes.folder])
-    for store, file in (("keystore", "node.pem"), ("truststore", "trust.pem")):
-        nodes.settings |= {f"ssl.{store}.type": "PEM", f"ssl.{store}.location": nodes.folder / file}
-    nodes.format(combined(3), protocol="SSL")
+    """Three nodes and replicas, TLS for clients and replication, `flush.messages=1`, four producers, two consumers."""
+    options: dict[str, Any] = {"p": 24, "rf": 3, "producers": 4, "readers": 2, **nodes.secure()}
+    nodes.format(combined(3), is_synced=True)
     nodes.start()
-    options: dict[str, Any] = {"p": 24, "rf": 3, "producers": 4, "readers": 2, "ca": nodes.folder / "trust.pem"}
     nodes.load("ready", t="ready", **options)
     nodes.warm_up(lambda: nodes.load("flood", n=100_000, rate=0, **options))
     yield from throughput(nodes, "records of 1 KB", "flood", 400_000, **options)
@@ -159,15 +161,15 @@ def unsynced(nodes: Sample) -> Rows:
 @measure
 def synced(nodes: Sample) -> Rows:
     """The load of `unsynced` with `flush.messages=1`, and ten times that load."""
-    nodes.settings["log.flush.interval.messages"] = 1
-    yield from unsynced(nodes)
-    yield from steady(nodes, "20,000 records/s", 20_000, p=300, producers=2)
+    start(nodes, 3, is_synced=True)
+    for rate in (2_000, 20_000):
+        yield from steady(nodes, f"{rate:,} records/s", rate, p=300, producers=2)
 
 
-def round_trip_us(port: int) -> float:
+def round_trip_us(address: tuple[str, int]) -> float:
     """The median time of an ApiVersions request."""
     times = []
-    with socket.create_connection(("127.0.0.1", port)) as link, link.makefile("rb") as answers:
+    with socket.create_connection(address) as link, link.makefile("rb") as answers:
         for _ in range(400):
             begun = time.perf_counter()
             link.sendall(bytes.fromhex("0000000a 0012 0000 00000001 0000"))
@@ -179,17 +181,35 @@ def round_trip_us(port: int) -> float:
 @measure
 def distance(nodes: Sample) -> Rows:
     """Three nodes and replicas, with 20 ms for a round trip between them. The clients are near."""
-    start(nodes, 3, apart=True)
+    start(nodes, 3, round_trip_ms=20)
     options = {"t": "small", "size": 512, "rate": 200, "p": 24, "rf": 3, "producers": 20, "linger": 0, "staggered": 1}
     nodes.warm_up(lambda: nodes.load("flood", n=600, **options))
     with ThreadPoolExecutor() as pool:
-        trip = pool.submit(round_trip_us, nodes.far_port)
+        trip = pool.submit(round_trip_us, nodes.far)
         acknowledged = nodes.load("flood", n=1_600, **options)["produce"]
     for quantile in ("p50", "p99"):
         yield f"round trips to an acknowledgement, {quantile}", acknowledged[f"{quantile}_us"] / trip.result()
     whole = nodes.load("transact", t="whole", n=40, p=3, rf=3)["transaction"]
     yield "round trips for a transaction in three partitions", whole["p50_us"] / trip.result()
     yield from throughput(nodes, "one partition", "flood", 300_000, t="large", rf=3)
+
+
+@measure
+def zones(nodes: Sample) -> Rows:
+    """Three nodes and replicas in the zones of one region, 600 single records a second. The clients are near."""
+    options = {"t": "small", "size": 512, "rate": 600, "p": 24, "rf": 3, "producers": 20, "linger": 0, "staggered": 1}
+    near_us, warm_up_seconds = 0.0, nodes.warm_up_seconds
+    for ms in (0, 0.5, 1, 2):
+        start(nodes, 3, round_trip_ms=ms)
+        nodes.warm_up_seconds = warm_up_seconds
+        nodes.warm_up(lambda: nodes.load("flood", n=1_200, **options))
+        found, cpu = with_cpu(nodes, "flood", n=3_000, **options)
+        p50_us = found["produce"]["p50_us"]
+        near_us = near_us or p50_us
+        yield f"{ms} ms apart: p50, ms", p50_us / 1e3
+        if ms:
+            yield f"{ms} ms apart: further round trips", (p50_us - near_us) / round_trip_us(nodes.far)
+        yield f"{ms} ms apart: CPU a record, µs", cpu / 3_000 * 1e6
 
 
 @measure

@@ -6,6 +6,7 @@ import re
 import shutil
 import signal
 import subprocess
+import tempfile
 import time
 from collections.abc import Callable, Mapping
 from pathlib import Path
@@ -17,40 +18,66 @@ from support.nodes import Nodes
 
 # As Kafka's start script has them. The tests' switches would turn the optimising compiler off.
 JVM = ["-Xms1g", "-Xmx1g", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20", "-XX:InitiatingHeapOccupancyPercent=35"]
+# The two ends of the link that the load `distance` makes.
+NEAR, FAR = "10.9.0.1", "10.9.0.2"
+SYNC = "log.flush.interval.messages"
+
+
+def shipped(roles: str, is_synced: bool) -> dict[str, object]:
+    """The settings in config/ for these roles, without addresses."""
+    text = "".join((TOP / f"config/{role}.properties").read_text() for role in roles.split(","))
+    unwanted = ["advertised.listeners", "controller.quorum.bootstrap.servers"] + [SYNC] * (not is_synced)
+    return {key: value for key, value in re.findall(r"(?m)^([\w.]+)=(.*)$", text) if key not in unwanted}
 
 
 class Sample:
     """A cluster of one program. Brokers have the ids from 1 on."""
 
     def __init__(self, program: str, folder: Path, settings: Mapping[str, object], warm_up_seconds: float) -> None:
+        folder.mkdir(exist_ok=True)
         self.program, self.folder, self.settings = program, folder, dict(settings)
         self.warm_up_seconds = warm_up_seconds if program == KAFKA else 0
         self.cluster = Nodes(folder, {}, {})
         self.loads: list[subprocess.Popen[str]] = []
-        # The port of the first broker behind its delay, if the brokers are apart.
-        self.far_port = 0
+        self.protocol = "PLAINTEXT"
+        # The address of the first broker behind its delay, if the brokers are apart.
+        self.far = ("", 0)
 
-    def format(self, roles: Mapping[int, str], *, apart: bool = False, protocol: str = "PLAINTEXT") -> None:
-        """Prepares the nodes. `apart` delays replication."""
+    def secure(self) -> dict[str, object]:
+        """Gives clients and replication TLS. Returns the option for the loads."""
+        subprocess.check_output([TOP / "scripts/make-certs", self.folder])
+        for store, file in (("keystore", "node.pem"), ("truststore", "trust.pem")):
+            self.settings |= {f"ssl.{store}.type": "PEM", f"ssl.{store}.location": self.folder / file}
+        self.protocol = "SSL"
+        return {"ca": self.folder / "trust.pem"}
+
+    def format(self, roles: Mapping[int, str], *, round_trip_ms: float = 0, is_synced: bool = False) -> None:
+        """Prepares new nodes from the sample files for production. `round_trip_ms` delays replication."""
+        self.close()
         count = sum("broker" in its for its in roles.values())
         settings: dict[str, object] = {
-            "listener.security.protocol.map": f"BROKER:{protocol},CONTROLLER:PLAINTEXT",
-            "inter.broker.listener.name": "FAR" if apart else "BROKER",
+            "listener.security.protocol.map": f"BROKER:{self.protocol},CONTROLLER:PLAINTEXT",
+            "inter.broker.listener.name": "FAR" if round_trip_ms else "BROKER",
             "min.insync.replicas": min(count, 2),
             "offsets.topic.replication.factor": count,
             "offsets.topic.num.partitions": 8,
+            "transaction.state.log.replication.factor": count,
             "transaction.state.log.num.partitions": 8,
+            "share.coordinator.state.topic.replication.factor": count,
             "group.initial.rebalance.delay.ms": 0,
         }
-        self.cluster = Nodes(self.folder, roles, settings | self.settings, listener="BROKER")
-        for server in self.cluster.servers.values():
+        folder = Path(tempfile.mkdtemp(dir=self.folder))
+        self.cluster = Nodes(folder, roles, settings | self.settings, listener="BROKER")
+        for id_, server in self.cluster.servers.items():
             server.kafka = apache_kafka.Jvm(switches=JVM)
-        if apart:
-            links = {id_: free_ports(2) for id_ in self.cluster.ports}
-            self.begin("distance", limit="1h", links=",".join(f"{far}:{near}" for far, near in links.values()))
-            self.far_port = links[1][0]
-            for id_, (far, near) in links.items():
-                self.cluster.servers[id_].add_listener("FAR", near, far, protocol)
+            server.settings = shipped(roles[id_], is_synced) | server.settings
+        if round_trip_ms:
+            self.begin("distance", limit="1h", **{"one-way": f"{round_trip_ms / 2}ms"})
+            for broker, port in zip(reversed(self.cluster.brokers), free_ports(count), strict=True):
+                broker.add_listener("FAR", port, port, self.protocol)
+                for key, host in (("listeners", NEAR), ("advertised.listeners", FAR)):
+                    broker.settings[key] = broker.settings[key].replace("FAR://127.0.0.1", f"FAR://{host}")
+                self.far = (FAR, port)
         self.cluster.format(self.program)
 
     def start(self) -> None:
@@ -110,11 +137,28 @@ class Sample:
         sizes = (Path(f"/proc/{node.process.pid}/statm").read_text() for node in self.cluster.servers.values())
         return sum(int(pages.split()[1]) for pages in sizes) * os.sysconf("SC_PAGESIZE") / 2**20
 
+    def disk_counts(self) -> list[int]:
+        device = self.folder.stat().st_dev
+        file = Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/stat")
+        # A directory in memory has no device.
+        return [int(it) for it in file.read_text().split()] if file.exists() else [0] * 16
+
     def disk_writes(self) -> int:
         """The writes and flushes that the nodes' disk has completed."""
-        device = self.folder.stat().st_dev
-        counts = Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/stat").read_text().split()
-        return int(counts[4]) + int(counts[15])
+        counts = self.disk_counts()
+        return counts[4] + counts[15]
+
+    def disk_bytes(self) -> int:
+        """The bytes that the nodes' disk has got, after a sync."""
+        os.sync()
+        return self.disk_counts()[6] * 512
+
+    def evict(self, topic: str) -> None:
+        """Takes the first node's records of a topic out of the page cache."""
+        for segment in self.cluster.servers[1].data.glob(f"{topic}-*/*.log"):
+            with segment.open() as file:
+                os.fsync(file)
+                os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
 
 
 def result(load: subprocess.Popen[str]) -> Any:
