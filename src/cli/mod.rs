@@ -152,7 +152,8 @@ fn dispatch(command: &str, arguments: &[String]) -> i32 {
     match command {
         "--version" | "version" => {
             let (version, commit) = (env!("CARGO_PKG_VERSION"), env!("BUILT_FROM"));
-            say(&format!("vltava {version} (Apache Kafka 4.4.0 protocol), commit {commit}\n"));
+            let about = concat!("Apache Kafka 4.4.0 protocol, ", env!("BUILT_AS"), " build");
+            say(&format!("vltava {version} ({about}), commit {commit}\n"));
             0
         }
         "--help" | "-h" | "help" => match help_of(arguments) {
