@@ -87,7 +87,8 @@ impl GroupMachine {
 
     /// Whether a request names a topic that has returned in the place of a namesake.
     pub(super) fn names_replaced_topic(&self, request: &OffsetFetchRequestGroup) -> bool {
-        let mut ids = request.topics.iter().flatten().filter_map(|it| self.image.topics.id(&it.name));
+        let mut ids =
+            request.topics.iter().flatten().filter_map(|it| self.image.topics.id(&it.name));
         ids.any(|id| self.has_replaced_namesake(id))
     }
 

@@ -22,7 +22,6 @@ use parking_lot::Mutex;
 use crate::reserve::Reserves;
 use crate::segment::Segment;
 use crate::segment::recent::RECENT_BYTES;
-use crate::trust::Budget;
 use crate::write_buffer::WriteBuffer;
 
 /// How many unused write buffers are kept. Each thread that writes needs one at a time.
@@ -121,8 +120,6 @@ pub struct Cache {
     pub(super) reserves: Reserves,
     /// The bytes that followers have appended so far: see [`crate::eviction`].
     pub(super) followed_bytes: AtomicU64,
-    /// The budget for checking records on serving threads.
-    pub(super) budget: Budget,
 }
 
 impl fmt::Debug for Cache {

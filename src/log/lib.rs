@@ -31,7 +31,7 @@
 //!
 //! 1. [`files`]: the guarantees of a disk, and an in-memory file system that injects faults.
 //! 2. [`segment`] with [`index`], [`txn_index`] and [`scan`]: one segment, and how a batch is found in it.
-//! 3. [`view`], [`waiters`] and [`news`]: the log state that readers share; `verify` and `trust`: its checks.
+//! 3. [`view`], [`waiters`] and [`news`]: the log state that readers share; `verify`: its checks.
 //! 4. `writer` ([`Log`]), then its methods: [`append`], `commit`, `roll`, [`flush`], [`retention`], `truncate`,
 //!    `replace`, `repair`.
 //! 5. [`producers`]: idempotence, and the begin and end of transactions.
@@ -141,7 +141,6 @@ pub mod settings;
 mod tidy;
 mod tiered;
 mod truncate;
-mod trust;
 pub mod txn_index;
 pub mod undo;
 pub mod used_producer_ids;

@@ -389,7 +389,6 @@ impl Loading<'_> {
         if offset <= self.options.recovery_point {
             or_later(segment.sync_aborted().map_err(Error::from))?;
         }
-        segment.verified().cut(kept);
         tracing::info!(bytes = size - kept, "truncated the damaged end of the log");
         let gone = self.segments.split_off(at + 1);
         self.remove(&gone)?;
@@ -493,7 +492,6 @@ impl Loading<'_> {
         };
         segment.set_newest(newest);
         segment.set_size(end);
-        segment.verified().note(position, end);
         Ok(Checked { next_offset, has_skips, last_skip, aborted, bad })
     }
 

@@ -67,9 +67,13 @@ pub struct Scanner<'a> {
     window: usize,
     /// Bytes from this position on are read only when they are asked for.
     ahead_end: u64,
+    /// Its first `filled` bytes were read. It never shrinks, so that it need not be cleared for each read.
     buffer: Vec<u8>,
+    filled: usize,
     /// The position of the buffer in the file.
     buffer_at: u64,
+    /// Whether the buffer keeps all bytes of the walk.
+    keeps_all: bool,
 }
 
 impl<'a> Scanner<'a> {
@@ -84,7 +88,9 @@ impl<'a> Scanner<'a> {
             window,
             ahead_end: end,
             buffer,
+            filled: 0,
             buffer_at: position,
+            keeps_all: false,
         }
     }
 
@@ -98,12 +104,13 @@ impl<'a> Scanner<'a> {
         Self { ahead_end: self.end.min(position + BatchHeader::SIZE as u64), ..self }
     }
 
-    /// Checks the crc of all remaining batches.
-    pub fn check_all(mut self) -> Result<(), Bad> {
-        while let Some(found) = self.next_header()? {
-            self.batch(&found)?.check_crc()?;
-        }
-        Ok(())
+    /// For a walk whose batches are needed afterwards: [`Scanner::into_buffer`] then begins with them.
+    pub(crate) fn keeping_in(self, buffer: Vec<u8>) -> Self {
+        Self { buffer, keeps_all: true, ..self }
+    }
+
+    pub(crate) fn into_buffer(self) -> Vec<u8> {
+        self.buffer
     }
 
     /// The position after the last valid batch.
@@ -147,16 +154,24 @@ impl<'a> Scanner<'a> {
     /// `len` bytes at `at`, from the buffer if it has them.
     fn bytes(&mut self, at: u64, len: usize) -> Result<&[u8], Bad> {
         let offset = at.checked_sub(self.buffer_at).and_then(|from| usize::try_from(from).ok());
-        if let Some(from) = offset.filter(|from| from + len <= self.buffer.len()) {
-            return Ok(&self.buffer[from..from + len]);
-        }
+        let (from, least) = match offset {
+            Some(from) if from + len <= self.filled => return Ok(&self.buffer[from..from + len]),
+            // The next header comes with the same read.
+            Some(from) if self.keeps_all => (from, len + BatchHeader::SIZE),
+            _ => {
+                (self.buffer_at, self.filled) = (at, 0);
+                (0, len)
+            }
+        };
         let left = usize::try_from(self.end - at).unwrap_or(usize::MAX);
         let ahead = usize::try_from(self.ahead_end.saturating_sub(at)).unwrap_or(usize::MAX);
-        let wanted = self.window.min(ahead).max(len).min(left);
-        self.buffer.resize(wanted, 0);
-        self.buffer_at = at;
-        let read = self.file.read_at(&mut self.buffer, at)?;
-        self.buffer.truncate(read);
-        self.buffer.get(..len).ok_or(Bad::Short)
+        let end = from + self.window.min(ahead).max(least).min(left);
+        if let Some(more) = end.checked_sub(self.buffer.len()) {
+            self.buffer.reserve_exact(more);
+            self.buffer.resize(end, 0);
+        }
+        let position = self.buffer_at + self.filled as u64;
+        self.filled += self.file.read_at(&mut self.buffer[self.filled..end], position)?;
+        self.buffer[..self.filled].get(from..from + len).ok_or(Bad::Short)
     }
 }

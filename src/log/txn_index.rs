@@ -231,6 +231,11 @@ impl TxnIndex {
         self.is_suspected.store(true, Ordering::Release);
     }
 
+    /// Whether the entries may only be assumed, because there is no file. Never waits.
+    pub(super) fn may_be_assumed(&self) -> bool {
+        self.state.try_read().is_none_or(|state| !state.is_loaded || state.is_assumed)
+    }
+
     /// Makes the next reader compare the entries with the batches, as if they were from a file.
     pub(super) fn uncheck(&self) {
         let mut state = self.state.write();

@@ -505,15 +505,14 @@ impl Quorum {
 async fn read(view: &Arc<PartitionView>, query: LogQuery) -> Result<FetchOutcome, ErrorCode> {
     let (from, up_to) = (query.position.offset, view.log_end_offset());
     let range = ReadRange { from, up_to, max_bytes: query.max_bytes, min_one: true };
-    let found =
-        match view.read_cached(range, range.max_bytes, tokio::time::Instant::now().into_std()) {
-            Some(found) => found,
-            None => {
-                let view = view.clone();
-                let loading = vltava_runtime::blocking::spawn_blocking(move || view.load(range, 0));
-                loading.await.map_err(|_| ErrorCode::UnknownServerError)?.map(|(found, _)| found)
-            }
-        };
+    let found = match view.read_cached(range, range.max_bytes) {
+        Some(found) => found,
+        None => {
+            let view = view.clone();
+            let loading = vltava_runtime::blocking::spawn_blocking(move || view.load(range, 0));
+            loading.await.map_err(|_| ErrorCode::UnknownServerError)?.map(|(found, _)| found)
+        }
+    };
     match found {
         Ok(data) => Ok(FetchOutcome::Records(data)),
         Err(Error::Api(error)) => Err(error.code),

@@ -7,11 +7,15 @@ from typing import Any
 import pytest
 from confluent_kafka import KafkaException
 
+from drills import undo_in_use_drill
 from drills.undo_drill import act, commit, committed, delete, run, running, undo
-from support.node import Node, until
+from support import apache_kafka
+from support.acl_requests import BATCH
+from support.node import KAFKA, Node, until
 from support.tiered_cluster import BROKER, Cluster, Topic, value, values
 from support.web import tool
 
+UNKNOWN_TOPIC, INVALID_TXN_STATE = 3, 48
 KEPT = {"retention.ms": -1}
 ACLS = {"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer"}
 ACLS |= {"super.users": "User:ANONYMOUS"}
@@ -21,6 +25,27 @@ ACLS |= {"super.users": "User:ANONYMOUS"}
 def nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     with running(tmp_path_factory.mktemp("account"), 2, **ACLS) as nodes:
         yield nodes
+
+
+@pytest.mark.skipif(bool(apache_kafka.missing()), reason=apache_kafka.missing())
+def test_running_clients_go_on_when_their_topic_gets_its_name_back(tmp_path: Path) -> None:
+    undo_in_use_drill.drill(tmp_path, 1)
+
+
+@pytest.mark.skipif(bool(apache_kafka.missing()), reason=apache_kafka.missing())
+def test_kafka_passes_over_the_kept_offsets_of_a_deleted_topic(tmp_path: Path) -> None:
+    with running(tmp_path, 1) as nodes:
+        gone, other = (nodes.create([1], settings=KEPT).produce(0, 6) for _ in range(2))
+        commit(gone, "readers", 4)
+        commit(other, "readers", 5)
+        delete(gone)
+        logs = [file for folder in nodes.log_dirs(1) for file in folder.glob("__consumer_offsets-*/*.log")]
+        until("they are in the log", lambda: any(b"vltava.undo:" in file.read_bytes() for file in logs))
+        nodes.stop()
+        nodes.start(KAFKA)
+        assert committed(other, "readers") == [5]
+        [group] = nodes.ask("OffsetFetch", 8, {"groups": [{"group_id": "readers", "topics": None}]})["groups"]
+        assert [topic["name"] for topic in group["topics"]] == [other.name]
 
 
 def test_the_records_of_a_namesake_move_to_another_name(nodes: Cluster) -> None:
@@ -109,6 +134,18 @@ def test_a_transaction_that_could_not_add_its_deleted_topic_can_be_aborted(nodes
     assert producer.flush(3) == 1
     producer.abort_transaction(60)
     producer.begin_transaction()
+
+
+def test_a_transaction_does_not_retry_a_batch_for_its_deleted_topic(nodes: Cluster) -> None:
+    def refusal(name: str, transactional_id: str | None) -> int:
+        data = [{"name": name, "partition_data": [{"index": 0, "records": BATCH}]}]
+        told = nodes.ask("Produce", 10, {"transactional_id": transactional_id, "acks": -1, "topic_data": data})
+        return int(told["responses"][0]["partition_responses"][0]["error_code"])
+
+    topic = nodes.create([1], settings=KEPT).produce(0, 1)
+    delete(topic)
+    until("the error is final", lambda: refusal(topic.name, "some") == INVALID_TXN_STATE, 20)
+    assert refusal(topic.name, None) == refusal("never", "some") == UNKNOWN_TOPIC
 
 
 def test_a_transaction_that_has_lost_a_topic_cannot_commit(nodes: Cluster) -> None:

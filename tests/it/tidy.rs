@@ -189,15 +189,7 @@ fn only_the_clock_reads_real_time() {
 fn only_one_module_needs_linux() {
     // `takeover` looks at the process of a Kafka on a server.
     let allowed = ["runtime/system", "testing", "tools/own/takeover"];
-    let names = [
-        "/proc/",
-        "target_os",
-        "fadvise(",
-        "fallocate(",
-        "::sendfile(",
-        "preadv2(",
-        "rustix::thread",
-    ];
+    let names = ["/proc/", "target_os", "fadvise(", "fallocate(", "preadv2(", "rustix::thread"];
     let mut complaints = Vec::new();
     for (path, text) in sources() {
         if is_test(&path) || is_in(&path, &allowed) {

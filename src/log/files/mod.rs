@@ -81,7 +81,7 @@ pub trait File: Send + Sync + fmt::Debug {
         Ok(self.len()? == 0)
     }
 
-    /// The underlying OS file, for `sendfile`; none for a file in memory.
+    /// The underlying OS file, for hints to the kernel; none for a file in memory.
     fn as_std(&self) -> Option<&std::fs::File> {
         None
     }

@@ -1,19 +1,19 @@
-//! Tells whether records are in the page cache or need a disk read, and loads the latter.
+//! Tells whether records are in the page cache or need a disk read, and reads ahead of the latter.
 //!
 //! A thread that serves sockets reads within [`cached_only`], where any call that could wait for the disk fails
-//! instead. The caller then has another thread [`load`] the records.
+//! instead. The caller then has another thread read the records.
 
 use std::cell::Cell;
 use std::io;
 use std::num::NonZeroU64;
 
-use super::{File, read_exact_at};
+use super::File;
 use vltava_runtime::system::{Advice, system};
 
 /// The distance between the bytes that are sampled to tell whether a range is cached. The kernel reads and evicts
 /// neighbouring pages together.
 const PROBE_BYTES: u64 = 512 << 10;
-/// The size of one read or hint. The kernel cuts larger hints at its own limit for read-ahead.
+/// The size of one hint. The kernel cuts larger hints at its own limit for read-ahead.
 const STEP_BYTES: u64 = 128 << 10;
 /// The most that is read ahead of one reader.
 const AHEAD_BYTES_MAX: u64 = 8 << 20;
@@ -98,17 +98,4 @@ pub(crate) fn read_ahead(file: &dyn File, position: u64, len: usize) -> bool {
         }
     }
     is_old
-}
-
-/// Loads these bytes into the page cache, and starts read-ahead. True if the following bytes were not cached either.
-///
-/// # Errors
-/// I/O errors of the disk.
-pub fn load(file: &dyn File, position: u64, len: usize) -> io::Result<bool> {
-    let (end, is_old) = (position + len as u64, read_ahead(file, position, len));
-    let mut buffer = vec![0; len.min(STEP_BYTES as usize)];
-    for from in (position..end).step_by(STEP_BYTES as usize) {
-        read_exact_at(file, &mut buffer[..(end - from).min(STEP_BYTES) as usize], from)?;
-    }
-    Ok(is_old)
 }

@@ -56,6 +56,11 @@ impl Segment {
         self.aborted.suspect();
     }
 
+    /// Whether the segment may have aborted transactions that only [`Segment::suspect_no_file`] would bring to light.
+    pub(crate) fn may_hide_aborted(&self) -> bool {
+        !self.findings.has_transactions() && self.aborted.may_be_assumed()
+    }
+
     /// Makes the next reader compare the aborted transactions of this new segment with its batches.
     pub(crate) fn uncheck_aborted(&self) {
         self.aborted.uncheck();

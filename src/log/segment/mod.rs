@@ -27,8 +27,8 @@ use crate::flush::SyncFailures;
 use crate::index::{self, Index, OffsetEntry, TimeEntry};
 use crate::reserve::Reserve;
 use crate::scan::{Bad, Found, Scanner};
-use crate::trust::Verified;
 use crate::txn_index::{AbortedTxn, TxnIndex};
+use crate::verify::Findings;
 use crate::{names, old_format};
 use vltava_protocol::error::Error;
 use vltava_protocol::types::{Millis, Offset};
@@ -112,7 +112,7 @@ pub struct Segment {
     /// The lowest first offset of the transactions that a scan of the batches found open at the segment's end.
     first_open: AtomicI64,
     newest: Mutex<Option<Newest>>,
-    verified: Verified,
+    pub(super) findings: Findings,
     recent: Mutex<Option<Box<recent::Recent>>>,
     /// The totals of the segment's references to shared objects; none until they are needed.
     referred: Mutex<Option<Box<referred::Referred>>>,
@@ -143,8 +143,7 @@ impl Segment {
 
     /// An existing segment whose file has `size` bytes. No file is opened.
     pub(crate) fn existing(place: &Arc<Place>, base_offset: Offset, size: u64) -> Arc<Self> {
-        let verified = Verified::new(size, place.cache.budget.period());
-        Arc::new(Self { verified, ..Self::resting(place, base_offset, size) })
+        Arc::new(Self::resting(place, base_offset, size))
     }
 
     /// A segment that the cleaner has written, and checked.
@@ -159,7 +158,7 @@ impl Segment {
         Arc::new(Self { newest, aborted, ..Self::resting(place, base_offset, size) })
     }
 
-    /// A segment that counts as verified, with no open file and no loaded indexes.
+    /// A segment with no open file and no loaded indexes.
     fn resting(place: &Arc<Place>, base_offset: Offset, size: u64) -> Self {
         Self {
             place: place.clone(),
@@ -174,7 +173,7 @@ impl Segment {
             comparing: Mutex::default(),
             first_open: AtomicI64::new(Offset::MAX),
             newest: Mutex::new(None),
-            verified: Verified::new(0, place.cache.budget.period()),
+            findings: Findings::default(),
             recent: Mutex::default(),
             referred: Mutex::default(),
             unsynced: AtomicBool::new(false),
@@ -197,24 +196,12 @@ impl Segment {
     }
 
     pub(crate) fn set_size(&self, size: u64) {
-        // Before the size changes, so that appended bytes belong to this period.
-        self.age();
         let is_cut = size < self.size();
         self.size.store(size, Ordering::Release);
         if is_cut {
             *self.referred.lock() = None;
             self.forget_recent();
         }
-    }
-
-    fn age(&self) {
-        self.verified.age(self.place.cache.budget.period(), self.size());
-    }
-
-    /// The parts of the segment that are trusted now.
-    pub(crate) fn verified(&self) -> &Verified {
-        self.age();
-        &self.verified
     }
 
     /// Whether the segment has left its log.

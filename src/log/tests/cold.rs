@@ -1,7 +1,5 @@
 //! Records that the disk has changed are not served. These tests flip every bit of a log's files of records.
 
-use std::time::{Duration, Instant};
-
 use super::*;
 use crate::cache::Limits;
 use crate::files::memory::Quirks;
@@ -53,20 +51,26 @@ fn served(log: &Log) -> Result<Batches, (Batches, Error)> {
 }
 
 #[test]
-fn a_busy_node_trusts_only_batches_that_it_has_just_checked_or_appended() {
-    let (files, batches) = closed();
-    let mut log = reopened(&files);
-    assert!(needs_disk(&log, 0) && needs_disk(&log, BATCHES * 2 - 1));
-    assert!(!needs_disk(&log, BATCHES * 2));
-    assert_eq!(served(&log).expect("sound"), batches);
-    assert!(!needs_disk(&log, 0) && !needs_disk(&log, BATCHES * 2 - 1));
-    let at = append(&mut log, batch(2, 20, NOW)).unwrap().base_offset;
-    assert!(!needs_disk(&log, at));
-    let later = Instant::now() + Duration::from_secs(60);
-    assert!(read_when_busy(&log, 0, later).is_none() && read_when_busy(&log, at, later).is_none());
-    let at = append(&mut log, batch(2, 20, NOW)).unwrap().base_offset;
-    let fresh = read_when_busy(&log, at, later).unwrap().unwrap();
-    assert!(fresh.slices[0].file().is_some(), "it can go by sendfile");
+fn batches_are_checked_when_they_are_sent_and_the_next_read_stops_before_the_damage() {
+    let (files, mut log) = new_log(small());
+    append_many(&mut log, 3, &batch(1, 20, NOW));
+    let all = crate::view::ReadRange { max_bytes: usize::MAX, ..one_batch(0) };
+    let found = log.view().read_cached(all, 0).unwrap().unwrap();
+    let (slice, whole, mut buffer) = (&found.slices[0], found.to_vec().unwrap(), Vec::new());
+    let each = whole.len() / 3;
+    // A piece ends with a batch, wherever its room ends.
+    for (from, room, len) in [(0, 1, each), (0, each + 1, 2 * each), (each, 9_000, 2 * each)] {
+        assert_eq!(slice.read_piece(from, room, &mut buffer).unwrap(), len);
+        assert_eq!(buffer[..len], whole[from..from + len]);
+    }
+    files.flip_bit(&dir().join(names::file(0, names::LOG)), 8 * (each as u64 + 70)).unwrap();
+    assert!(slice.read_piece(0, 1, &mut buffer).is_ok());
+    assert!(slice.read_piece(each, 1, &mut buffer).is_err() && found.to_vec().is_err());
+    let mut walk = crate::view::BatchWalk::new(&found.slices);
+    assert!(walk.next_batch().is_err(), "nothing is skipped for a header that may be damaged");
+    let again = log.view().read_cached(all, 0).unwrap().unwrap();
+    assert_eq!(again.to_vec().unwrap(), whole[..each]);
+    assert_eq!(code(log.view().read_cached(one_batch(1), 0).unwrap()), ErrorCode::CorruptMessage);
 }
 
 #[test]
@@ -75,7 +79,7 @@ fn every_reader_finds_damage_to_an_open_log() {
     let readers: [Reader; 3] = [
         |log| log.view().read(0, 500, true, Offset::MAX).map(drop),
         |log| log.view().load(one_batch(0), 0).map(drop),
-        |log| log.view().read_cached(one_batch(0), 0, Instant::now()).unwrap().map(drop),
+        |log| log.view().read_cached(one_batch(0), 500).unwrap().map(drop),
     ];
     // The base offset, the length, and a record.
     for byte in [7, 11, 70] {
@@ -85,22 +89,13 @@ fn every_reader_finds_damage_to_an_open_log() {
             read(&log).unwrap();
             files.flip_bit(&dir().join(names::file(0, names::LOG)), 8 * byte).unwrap();
             assert_eq!(code(read(&log)), ErrorCode::CorruptMessage, "byte {byte}");
-            assert!(!matches!(read_when_busy(&log, 0, Instant::now()), Some(Ok(_))));
+            assert!(!matches!(log.view().read_cached(one_batch(0), 0), Some(Ok(_))));
             if byte != 7 {
                 assert!(log.view().segments()[0].is_damaged());
                 assert!(log.view().offset_for_timestamp(NOW).is_err());
             }
         }
     }
-}
-
-#[test]
-fn fresh_batches_are_cold_once_one_had_to_be_loaded() {
-    let (_, mut log) = new_log(small());
-    append_many(&mut log, 2, &batch(1, 20, NOW));
-    assert!(!needs_disk(&log, 1));
-    log.view().load(one_batch(0), 0).unwrap();
-    assert!(!needs_disk(&log, 0) && needs_disk(&log, 1));
 }
 
 #[test]

@@ -209,21 +209,9 @@ pub(super) fn code<T: std::fmt::Debug>(result: Result<T, Error>) -> ErrorCode {
 
 /// Whether a read of the batch at `from` would have to wait.
 fn needs_disk(log: &Log, from: Offset) -> bool {
-    read_when_busy(log, from, std::time::Instant::now()).is_none()
+    log.view().read_cached(one_batch(from), 0).is_none()
 }
 
 fn one_batch(from: Offset) -> crate::view::ReadRange {
     crate::view::ReadRange { from, up_to: Offset::MAX, max_bytes: 0, min_one: true }
-}
-
-/// Reads one batch like a serving thread of a node whose budget for checks is spent.
-fn read_when_busy(
-    log: &Log,
-    from: Offset,
-    now: std::time::Instant,
-) -> Option<Result<crate::view::FetchData, Error>> {
-    let budget = &log.place.cache.budget;
-    budget.advance(now);
-    while budget.take(0) {}
-    log.view().read_cached(one_batch(from), 0, now)
 }

@@ -1,6 +1,7 @@
 //! Transactions and idempotence through the whole log, and across restarts.
 
 use super::*;
+use crate::names;
 use crate::producers::VerificationGuard;
 
 fn append_marker(log: &mut Log, id: i64, kind: ControlType) {
@@ -220,10 +221,29 @@ fn aborted_transactions_of_a_log_at_rest_are_read_once() {
     let closed = OpenOptions { clean_shutdown: true, now: NOW, ..OpenOptions::default() };
     let log = open_with(&files, small(), &closed);
     let found = read(&log);
-    // The records are cached and checked, but finding their aborted transactions still needs the disk.
+    // The records are cached, but finding their aborted transactions still needs the disk.
     assert!(!needs_disk(&log, 0) && found.known_aborted_transactions(0).is_none());
     assert_eq!(found.aborted_transactions(0).unwrap().len(), 1);
     assert_eq!(read(&log).known_aborted_transactions(0).unwrap().len(), 1);
+}
+
+#[test]
+fn a_transaction_that_shows_only_when_it_is_sent_is_compared_with_a_lost_index() {
+    let (files, mut log) = new_log(LogSettings { segment_bytes: 500, ..small() });
+    append(&mut log, batch(1, 20, NOW)).unwrap();
+    append(&mut log, producer_batch(1, 0, 0, 1, true)).unwrap();
+    append_marker(&mut log, 1, ControlType::Abort);
+    append(&mut log, batch(1, 400, NOW)).unwrap();
+    log.close(NOW).unwrap();
+    files.remove(&dir().join(names::file(0, names::TXN_INDEX))).unwrap();
+    let closed = OpenOptions { clean_shutdown: true, now: NOW, ..OpenOptions::default() };
+    let log = open_with(&files, small(), &closed);
+    log.view().read(0, 0, true, 1).unwrap();
+    let range = crate::view::ReadRange { up_to: 3, max_bytes: usize::MAX, ..one_batch(0) };
+    let first = log.view().read_cached(range, 0).unwrap().unwrap();
+    assert!(first.aborted_transactions(0).unwrap().is_empty() && first.to_vec().is_err());
+    let second = log.view().read_cached(range, 0).unwrap().unwrap();
+    assert!(second.aborted_transactions(0).unwrap().len() == 1 && second.to_vec().is_ok());
 }
 
 #[test]

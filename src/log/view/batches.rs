@@ -1,10 +1,14 @@
 //! Splits the result of a read into batches, by their headers, for readers that keep only some of them.
 
+use std::ops::Range;
+
 use super::RecordsSlice;
-use super::reading::Form;
-use crate::scan::{Bad, Scanner};
+use super::slice::Form;
 use vltava_protocol::error::Error;
 use vltava_protocol::wire::records::BatchHeader;
+
+/// The size of a read. A walk may end early, and then has read little in vain.
+const STEP_BYTES: usize = 16 << 10;
 
 /// A batch within the result of a read: its header and location.
 #[derive(Clone, Copy, Debug)]
@@ -23,21 +27,23 @@ impl PlacedBatch {
     }
 }
 
-/// Walks over the batches of a read, which must be decrypted. Reads little more than their headers.
+/// Walks over the batches of a read, which must be decrypted. It checks them, since their headers decide
+/// which records are skipped.
 pub struct BatchWalk<'a> {
     slices: &'a [RecordsSlice],
     /// The index of the current slice.
     at: usize,
     /// The position in the current slice, in bytes.
     from: usize,
-    /// Reads the current slice, if that is a file.
-    scanner: Option<Scanner<'a>>,
+    /// If that is a file: the bytes of the slice that are at the front of `buffer`.
+    piece: Range<usize>,
+    buffer: Vec<u8>,
 }
 
 impl<'a> BatchWalk<'a> {
     /// Begins with the first batch of `slices`.
-    pub fn new(slices: &'a [RecordsSlice]) -> Self {
-        Self { slices, at: 0, from: 0, scanner: None }
+    pub const fn new(slices: &'a [RecordsSlice]) -> Self {
+        Self { slices, at: 0, from: 0, piece: 0..0, buffer: Vec::new() }
     }
 
     /// The next batch; none at the end.
@@ -52,26 +58,23 @@ impl<'a> BatchWalk<'a> {
                 self.from = placed.end();
                 return Ok(Some(placed));
             }
-            (self.at, self.from, self.scanner) = (self.at + 1, 0, None);
+            (self.at, self.from, self.piece) = (self.at + 1, 0, 0..0);
         }
     }
 
-    fn next_in(&mut self, slice: &'a RecordsSlice) -> Result<Option<BatchHeader>, Error> {
-        let file = match &slice.form {
-            Form::Plain(file) | Form::Encrypted(file, _) => &**file,
-            Form::InMemory(bytes) => {
-                let left = bytes.get(self.from..).unwrap_or_default();
-                return BatchHeader::parse(left).map_err(|error| Error::Corrupt(error.to_string()));
+    fn next_in(&mut self, slice: &RecordsSlice) -> Result<Option<BatchHeader>, Error> {
+        let left = match slice.bytes() {
+            _ if self.from >= slice.len => return Ok(None),
+            Some(bytes) => &bytes[self.from..],
+            None => {
+                if self.from >= self.piece.end {
+                    let len = slice.read_piece(self.from, STEP_BYTES, &mut self.buffer)?;
+                    self.piece = self.from..self.from + len;
+                }
+                &self.buffer[self.from - self.piece.start..self.piece.len()]
             }
         };
-        let end = slice.position + slice.len as u64;
-        let scanner =
-            self.scanner.get_or_insert_with(|| Scanner::headers(file, slice.position, end, 0));
-        match scanner.next_header() {
-            Ok(found) => Ok(found.map(|found| found.header)),
-            Err(Bad::Io(error)) => Err(error.into()),
-            Err(bad) => Err(Error::Corrupt(bad.to_string())),
-        }
+        BatchHeader::parse(left).map_err(|error| Error::Corrupt(error.to_string()))
     }
 }
 
@@ -94,7 +97,7 @@ fn part(slice: &RecordsSlice, from: usize, end: usize) -> RecordsSlice {
         form => form.clone(),
     };
     let position = slice.position + from as u64;
-    RecordsSlice { position, len: end - from, form, hold: slice.hold.clone() }
+    RecordsSlice { position, len: end - from, form, origin: slice.origin.clone() }
 }
 
 #[cfg(test)]

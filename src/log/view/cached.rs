@@ -1,8 +1,8 @@
 //! The two ways in which a request reads: at once from the page cache, or on a thread that may wait for the disk.
 
-use std::time::Instant;
+use std::io;
 
-use super::reading::Form;
+use super::slice::Form;
 use super::{FetchData, PartitionView, RecordsSlice};
 use crate::files::page_cache::{self, cached_only};
 use vltava_protocol::error::Error;
@@ -22,18 +22,13 @@ pub struct ReadRange {
 }
 
 impl PartitionView {
-    /// Reads without waiting; none if the records, or their index entries, are not in memory, or if their
-    /// check is left to another thread. Plain slices of up to `copy_max` bytes are copied, which costs no more than
-    /// asking whether they are cached.
+    /// Reads without waiting; none if the records, or their index entries, are not in memory. Plain slices of up to
+    /// `copy_max` bytes are copied, which costs no more than asking whether they are cached.
     pub fn read_cached(
         &self,
         range: ReadRange,
         copy_max: usize,
-        now: Instant,
     ) -> Option<Result<FetchData, Error>> {
-        if let Some(segment) = self.segments.load().last() {
-            segment.place().cache.budget.advance(now);
-        }
         let read = || {
             let mut found = self.read_range(range, false)?;
             for slice in &mut found.slices {
@@ -43,7 +38,10 @@ impl PartitionView {
             }
             Ok(found)
         };
-        cached_only(read)
+        cached_only(|| match read() {
+            Err(Error::Io(error)) if error.kind() == io::ErrorKind::InvalidData => read(),
+            found => found,
+        })
     }
 
     /// Reads, and brings the records into the page cache; small slices are copied as by [`PartitionView::read_cached`].
@@ -67,11 +65,11 @@ impl PartitionView {
 
 impl RecordsSlice {
     /// Moves up to `copy_max` plain bytes into memory, which lets go of the file. False if the slice stays as it is.
-    fn copy_if_small(&mut self, copy_max: usize) -> std::io::Result<bool> {
+    fn copy_if_small(&mut self, copy_max: usize) -> io::Result<bool> {
         if !matches!(self.form, Form::Plain(_)) || self.len > copy_max {
             return Ok(false);
         }
-        let mut bytes = Vec::with_capacity(self.len);
+        let mut bytes = Vec::new();
         self.read_into(&mut bytes)?;
         *self = Self::in_memory(bytes.into());
         Ok(true)

@@ -10,6 +10,7 @@
 mod batches;
 mod cached;
 mod reading;
+mod slice;
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -19,9 +20,11 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
 use arc_swap::ArcSwap;
 use parking_lot::{Mutex, RwLock};
 
+pub use crate::verify::PIECE_BYTES;
 pub use batches::{BatchWalk, PlacedBatch, slices_of};
 pub use cached::ReadRange;
-pub use reading::{FetchData, RecordsSlice, decrypt};
+pub use reading::FetchData;
+pub use slice::{RecordsSlice, decrypt};
 
 use crate::epochs::{EpochEntry, Epochs};
 use crate::segment::Segment;

@@ -1,16 +1,16 @@
-//! Reading a partition: finds the whole batches from an offset on, as ranges of files. It waits for no other thread,
-//! and has `verify` check the records.
+//! Reading a partition: finds the whole batches from an offset on, as ranges of files. It waits for no other thread.
+//! `verify` says when the records are checked.
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
-use bytes::Bytes;
-
-use super::{End, PartitionView, ReadRange};
-use crate::files::{File, read_exact_at};
+use super::slice::Form;
+use super::{End, PartitionView, ReadRange, RecordsSlice};
 use crate::scan::Found;
-use crate::segment::{Place, Segment};
+use crate::segment::Segment;
 use crate::txn_index::AbortedTxn;
+use crate::verify::Origin;
 use vltava_protocol::error::{ApiError, Error, ErrorCode};
 use vltava_protocol::types::Offset;
 use vltava_runtime::faults;
@@ -22,115 +22,6 @@ const SLICES_MAX: usize = 16;
 /// decrypted in memory.
 const DECRYPTED_MAX: usize = 4 << 20;
 
-/// A run of whole batches, in a file or in memory.
-#[derive(Clone, Debug)]
-pub struct RecordsSlice {
-    /// The position of the first batch, in bytes.
-    pub position: u64,
-    /// The length in bytes.
-    pub len: usize,
-    pub(super) form: Form,
-    /// Counts a segment's file against the node's limit.
-    pub(super) hold: Option<Arc<()>>,
-}
-
-/// The form of the batches of a slice. Its file stays open as long as the slice exists.
-#[derive(Clone, Debug)]
-pub(super) enum Form {
-    /// The batches are in this file, ready to be served.
-    Plain(Arc<dyn File>),
-    /// The batches are in this file, and some may be encrypted with this partition directory's data keys.
-    Encrypted(Arc<dyn File>, Arc<Place>),
-    /// Unencrypted batches in memory: decrypted ones, or those of a remote segment.
-    InMemory(Bytes),
-}
-
-impl RecordsSlice {
-    /// Plain batches in a file.
-    pub const fn new(file: Arc<dyn File>, position: u64, len: usize) -> Self {
-        Self { position, len, form: Form::Plain(file), hold: None }
-    }
-
-    /// Plain batches in memory.
-    pub const fn in_memory(bytes: Bytes) -> Self {
-        Self { position: 0, len: bytes.len(), form: Form::InMemory(bytes), hold: None }
-    }
-
-    /// The file, unless the batches are in memory.
-    pub const fn file(&self) -> Option<&Arc<dyn File>> {
-        match &self.form {
-            Form::Plain(file) | Form::Encrypted(file, _) => Some(file),
-            Form::InMemory(_) => None,
-        }
-    }
-
-    /// Whether batches may be encrypted: see [`decrypt`].
-    pub const fn is_encrypted(&self) -> bool {
-        matches!(self.form, Form::Encrypted(..))
-    }
-
-    /// The batches, if they are in memory.
-    pub const fn bytes(&self) -> Option<&Bytes> {
-        if let Form::InMemory(bytes) = &self.form { Some(bytes) } else { None }
-    }
-
-    /// Appends the plain batches to `out`.
-    pub fn read_into(&self, out: &mut Vec<u8>) -> io::Result<()> {
-        match &self.form {
-            Form::Plain(file) => self.read_file(&**file, out),
-            Form::Encrypted(file, place) => {
-                let mut stored = Vec::new();
-                self.read_file(&**file, &mut stored)?;
-                place.decrypt(&stored, out).map_err(|error| match error {
-                    Error::Io(error) => error,
-                    error => io::Error::new(io::ErrorKind::InvalidData, error.to_string()),
-                })
-            }
-            Form::InMemory(bytes) => {
-                out.extend_from_slice(bytes);
-                Ok(())
-            }
-        }
-    }
-
-    fn read_file(&self, file: &dyn File, out: &mut Vec<u8>) -> io::Result<()> {
-        let from = out.len();
-        out.resize(from + self.len, 0);
-        let read = read_exact_at(file, &mut out[from..], self.position);
-        if read.is_err() {
-            out.truncate(from);
-        }
-        read
-    }
-}
-
-/// Decrypts the slices of a read that need it, up to the first batch that cannot be decrypted. Errors: `Io`; `Corrupt`,
-/// or `KAFKA_STORAGE_ERROR` for a key that Vault has not given, if that is the first batch of all.
-/// Waits for the disk.
-pub fn decrypt(slices: Vec<RecordsSlice>) -> Result<Vec<RecordsSlice>, Error> {
-    let mut plain = Vec::with_capacity(slices.len());
-    for slice in slices {
-        let Form::Encrypted(file, place) = &slice.form else {
-            plain.push(slice);
-            continue;
-        };
-        let (mut stored, mut bytes) = (Vec::new(), Vec::with_capacity(slice.len));
-        slice.read_file(&**file, &mut stored)?;
-        let decrypted = place.decrypt(&stored, &mut bytes);
-        let has_some = !bytes.is_empty() || !plain.is_empty();
-        if !bytes.is_empty() {
-            plain.push(RecordsSlice::in_memory(bytes.into()));
-        }
-        match decrypted {
-            Ok(()) => {}
-            // Return the batches so far; the next read begins with the undecryptable one, and gets the error.
-            Err(Error::Corrupt(_) | Error::Api(_)) if has_some => break,
-            Err(error) => return Err(error),
-        }
-    }
-    Ok(plain)
-}
-
 /// The result of a read.
 #[derive(Clone, Debug, Default)]
 pub struct FetchData {
@@ -140,8 +31,8 @@ pub struct FetchData {
     pub next_offset: Offset,
     /// The segments at the time of the read. The cleaner may have replaced them since, with fewer aborted transactions.
     segments: Arc<Vec<Arc<Segment>>>,
-    /// Whether the page cache alone could not serve this read.
-    has_missed: bool,
+    /// Whether the read itself checks the batches of all segments, and not only of suspect ones.
+    checks_now: bool,
 }
 
 impl FetchData {
@@ -149,6 +40,7 @@ impl FetchData {
     /// `from_offset` on. They come from the segments that the batches are in, so retention and the cleaner cannot hide
     /// any of them.
     pub fn aborted_transactions(&self, from_offset: Offset) -> Result<Vec<AbortedTxn>, Error> {
+        self.note_assumptions();
         aborted_in(&self.segments, from_offset, self.next_offset, Segment::aborted)
     }
 
@@ -156,7 +48,18 @@ impl FetchData {
     /// batches of a segment, on a thread that may wait for the disk.
     pub fn known_aborted_transactions(&self, from_offset: Offset) -> Option<Vec<AbortedTxn>> {
         let known = |segment: &Arc<Segment>| segment.known_aborted().ok_or(());
+        self.note_assumptions();
         aborted_in(&self.segments, from_offset, self.next_offset, known).ok()
+    }
+
+    /// A lost index is noticed only in a closed segment in which a read has met a transaction. These batches may be the
+    /// first to show one, when they are sent.
+    fn note_assumptions(&self) {
+        for origin in self.slices.iter().filter_map(|slice| slice.origin.as_ref()) {
+            let is_active = self.segments.last().is_some_and(|it| Arc::ptr_eq(it, &origin.segment));
+            let assumes = !is_active && origin.segment.may_hide_aborted();
+            origin.assumes_no_transactions.store(assumes, Ordering::Relaxed);
+        }
     }
 
     /// The length of all batches in bytes.
@@ -177,11 +80,11 @@ impl FetchData {
         mut len: usize,
         mut next_offset: Offset,
     ) -> Result<bool, Error> {
-        if self.has_missed && self.slices.is_empty() {
-            segment.verified().missed(position, segment.size());
-        }
         let offsets = self.next_offset..next_offset;
-        let checked = segment.verify(position, position + len as u64, &offsets)?;
+        let checked = match self.checks_now || segment.findings.is_suspect() {
+            true => segment.verify(position, position + len as u64, &offsets)?,
+            false => None,
+        };
         if let Some(sound) = checked {
             len = usize::try_from(sound.end - position).unwrap_or(usize::MAX);
             next_offset = sound.next_offset;
@@ -191,7 +94,13 @@ impl FetchData {
             true => Form::Encrypted(file, place.clone()),
             false => Form::Plain(file),
         };
-        self.slices.push(RecordsSlice { position, len, form, hold: Some(place.cache.hold()) });
+        let origin = Origin {
+            segment: segment.clone(),
+            offsets,
+            assumes_no_transactions: false.into(),
+            _hold: place.cache.hold(),
+        };
+        self.slices.push(RecordsSlice { position, len, form, origin: Some(Arc::new(origin)) });
         self.next_offset = next_offset;
         Ok(checked.is_none())
     }
@@ -216,7 +125,7 @@ impl PartitionView {
         up_to_offset: Offset,
     ) -> Result<FetchData, Error> {
         let (from, up_to, min_one) = (start_offset, up_to_offset, min_one_message);
-        self.read_range(ReadRange { from, up_to, max_bytes, min_one }, false)
+        self.read_range(ReadRange { from, up_to, max_bytes, min_one }, true)
     }
 
     /// Reads the newest records from memory; none unless all of `range` is there, and fits.
@@ -238,22 +147,22 @@ impl PartitionView {
             && !active.place().data_keys.in_use();
         let bytes = is_served.then(|| active.recent(begin.position..stop.position))??;
         let slices = vec![RecordsSlice::in_memory(bytes.into())];
-        Some(FetchData { slices, next_offset: up_to, segments, has_missed: false })
+        Some(FetchData { slices, next_offset: up_to, segments, checks_now: false })
     }
 
     /// Damage must show twice, because a truncation during a read looks the same.
     pub(super) fn read_range(
         &self,
         range: ReadRange,
-        has_missed: bool,
+        checks_now: bool,
     ) -> Result<FetchData, Error> {
-        match self.read_once(range, has_missed) {
-            Err(Error::Corrupt(_)) => self.read_once(range, has_missed),
+        match self.read_once(range, checks_now) {
+            Err(Error::Corrupt(_)) => self.read_once(range, checks_now),
             read => read,
         }
     }
 
-    fn read_once(&self, range: ReadRange, has_missed: bool) -> Result<FetchData, Error> {
+    fn read_once(&self, range: ReadRange, checks_now: bool) -> Result<FetchData, Error> {
         let ReadRange { from: start_offset, max_bytes, .. } = range;
         let ends = self.ends.lock();
         let end = ends.now;
@@ -275,7 +184,7 @@ impl PartitionView {
             slices: Vec::new(),
             next_offset: start_offset,
             segments: Arc::clone(&segments),
-            has_missed,
+            checks_now,
         };
         let first = segments
             .partition_point(|segment| segment.base_offset() <= start_offset)
@@ -344,7 +253,7 @@ fn aborted_in<E>(
     for (at, segment) in segments.iter().enumerate().skip(first) {
         // A transaction index may be lost. Checking for that is too costly where the reader has met no transaction, and
         // in the active segment, from which all consumers read at once after a start.
-        let is_read = segment.base_offset() < to_offset && segment.verified().has_transactions();
+        let is_read = segment.base_offset() < to_offset && segment.findings.has_transactions();
         let may_end_one = match at > first {
             true => segments[at - 1].leaves_open_below(to_offset),
             // The read began before the first local segment, so its records came from remote storage.
@@ -436,6 +345,7 @@ fn read_segment(
         data.next_offset = data.next_offset.max(limit.offset);
         return Ok(true);
     };
+    segment.findings.note(&found);
     let Some((stop, next_offset)) = whole_batches(segment, &found, limit.position, *left, one)?
     else {
         return Ok(false);

@@ -106,7 +106,7 @@ impl Rates {
 
 /// The sessions of fetches (KIP-227).
 fn sessions(parts: &NodeParts) -> [Family; 3] {
-    let counts = parts.context.fetch_sessions.lock().counts();
+    let counts = parts.context.fetch_sessions.counts();
     let name = |name: &str| format!("kafka_server_fetchsessioncache_{name}");
     [
         Family::gauge(

@@ -259,7 +259,11 @@ fn bytes_of(outgoing: Outgoing) -> BytesMut {
         match part {
             Part::Bytes(more) => bytes.put(more),
             Part::Shared(more) => bytes.put(more),
-            Part::File(_) => unreachable!("memory has no descriptors"),
+            Part::File(slice) => {
+                let mut records = Vec::new();
+                slice.read_into(&mut records).unwrap();
+                bytes.put(&records[..]);
+            }
         }
     }
     bytes

@@ -56,7 +56,7 @@ fn subscribers(parts: &NodeParts) -> Vec<Port<Published>> {
             images(&parts.features.groups, coordinator_runtime::manager_actor::ImageChanged),
             images(&parts.features.transactions, coordinator_runtime::manager_actor::ImageChanged),
             images(&parts.features.share, coordinator_runtime::manager_actor::ImageChanged),
-            fetch_sessions_port(parts),
+            requests_port(parts),
             parts.features.broker.lifecycle.port(),
         ]);
     }
@@ -64,13 +64,14 @@ fn subscribers(parts: &NodeParts) -> Vec<Port<Published>> {
 }
 
 /// Makes fetch sessions re-check their idle partitions when permissions change, so that readers learn at once of a lost
-/// permission.
-fn fetch_sessions_port(parts: &NodeParts) -> Port<Published> {
+/// permission. Tells producers' requests of deleted topics.
+fn requests_port(parts: &NodeParts) -> Port<Published> {
     let context = parts.context.clone();
     Port::from_fn(move |published: Published| {
         if !published.changes.acls.is_empty() {
-            context.fetch_sessions.lock().review_all();
+            context.fetch_sessions.review_all();
         }
+        context.lost_topics.note(&published.image, &published.changes, context.clock.monotonic());
         Ok(())
     })
 }

@@ -5,11 +5,10 @@
 
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 
-use vltava_log::files::File;
+use vltava_log::view::RecordsSlice;
 use vltava_protocol::wire::codec::ErrorCounts;
 
 /// An answer that may not be ready yet.
@@ -43,18 +42,8 @@ pub enum Part {
     Bytes(BytesMut),
     /// Bytes that are shared with other answers.
     Shared(Bytes),
-    /// Bytes of a file, sent without being copied.
-    File(FilePiece),
-}
-
-/// `len` bytes of `file` from `position`.
-pub struct FilePiece {
-    /// The file, kept open until the piece is sent.
-    pub file: Arc<dyn File>,
-    /// Where the piece begins, in bytes.
-    pub position: u64,
-    /// How long it is, in bytes.
-    pub len: usize,
+    /// Records that are read from their file while they are sent.
+    File(RecordsSlice),
 }
 
 impl From<BytesMut> for Outgoing {

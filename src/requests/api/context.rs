@@ -22,6 +22,7 @@ use super::authentication::Authentication;
 use super::clients::{Clients, Connected};
 use super::fetch_session::FetchSessions;
 use super::long::LongRequests;
+use super::lost_topics::LostTopics;
 use super::policy::Policy;
 use super::producer_ids::ProducerIds;
 use super::refused_batches::RefusedBatches;
@@ -349,7 +350,7 @@ pub struct Context {
     /// The latest responses with all topics.
     pub shared_metadata: super::SharedMetadata,
     /// Fetch sessions.
-    pub fetch_sessions: Mutex<FetchSessions>,
+    pub fetch_sessions: FetchSessions,
     /// The reads from remote storage.
     pub readers: Arc<Readers>,
     /// Share sessions.
@@ -368,6 +369,8 @@ pub struct Context {
     pub producer_ids: ProducerIds,
     /// The refused batches that their producers may send again.
     pub refused_batches: RefusedBatches,
+    /// The topics that open transactions may have lost.
+    pub lost_topics: LostTopics,
     /// Lines for `cluster status` about clocks, settings without effect and paused deletions.
     pub notices: Mutex<Vec<String>>,
     /// The group coordinator's shards.

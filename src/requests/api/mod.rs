@@ -82,6 +82,7 @@ pub mod injected;
 mod isolation;
 mod latest_offsets;
 pub mod long;
+pub(crate) mod lost_topics;
 pub mod masks;
 pub mod node_topics;
 mod only_vltava;

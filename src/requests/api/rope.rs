@@ -1,14 +1,14 @@
-//! A frame with stored records in it, which are sent from their files without a copy.
+//! A frame with stored records in it, which are read from their files only while they are sent.
 //!
 //! The caller writes the fields around the records by the generated codec. Only the lengths that span several pieces
 //! are written here. After the frame's length is written, exactly so many bytes must follow. A file that has become
-//! shorter ends the connection (see `net::output`).
+//! shorter, or is damaged, ends the connection (see `net::output`).
 
 use std::io;
 
 use bytes::{Bytes, BytesMut};
 
-use super::answer::{FilePiece, Outgoing, Part};
+use super::answer::{Outgoing, Part};
 use super::context::Head;
 use super::{begin_frame, end_frame};
 use vltava_log::view::RecordsSlice;
@@ -38,7 +38,7 @@ pub(super) struct Rope {
 pub(super) enum Loaded {
     Copied(Bytes),
     Shared(Bytes),
-    File(FilePiece),
+    File(RecordsSlice),
 }
 
 impl Loaded {
@@ -121,15 +121,14 @@ fn load(slice: &RecordsSlice, copied_bytes: &mut usize) -> io::Result<Loaded> {
     if let Some(bytes) = slice.bytes().filter(|_| is_large) {
         return Ok(Loaded::Shared(bytes.clone()));
     }
-    if let Some(file) = slice.file().filter(|file| is_large && file.as_std().is_some()) {
-        let file = file.clone();
-        return Ok(Loaded::File(FilePiece { file, position: slice.position, len: slice.len }));
+    if is_large {
+        return Ok(Loaded::File(slice.clone()));
     }
     *copied_bytes += slice.len;
     if let Some(bytes) = slice.bytes() {
         return Ok(Loaded::Copied(bytes.clone()));
     }
-    let mut bytes = Vec::with_capacity(slice.len);
+    let mut bytes = Vec::new();
     slice.read_into(&mut bytes)?;
     Ok(Loaded::Copied(bytes.into()))
 }

@@ -18,7 +18,7 @@
 //! ```
 //!
 //! Read [`listener_actor`] first, then `connection`, which is one task with one `poll`. `input`, `frame`, `output`,
-//! `sendfile`, `memory`, `time_limit` and `closing` are its parts. [`limits`] counts the connections of all listeners.
+//! `pieces`, `memory`, `time_limit` and `closing` are its parts. [`limits`] counts the connections of all listeners.
 //! [`metrics_actor`] is separate: HTTP for Prometheus, with limits of its own.
 //!
 //! # Invariants
@@ -47,7 +47,7 @@ pub mod listener_actor;
 pub mod memory;
 pub mod metrics_actor;
 mod output;
+mod pieces;
 pub mod proxy;
-mod sendfile;
 mod time_limit;
 mod unsent;

@@ -2,33 +2,42 @@
 //!
 //! Answers that are ready together are sent in one write.
 //!
-//! A piece of a file is sent from the page cache to the socket (`sendfile`). The file stays open, so it can still be
-//! sent after its segment was deleted. If the file was truncated in the meantime, it has fewer bytes than the frame's
-//! length says, and the connection must end, because the client would misread the rest of the stream.
+//! Records are read when the bytes before them are sent, so a slow reader holds only one piece in memory. Their file
+//! stays open, so they can still be sent after their segment was deleted. If the file was truncated in the meantime, or
+//! is damaged, the connection must end, because the client would misread the rest of the stream.
 
 use std::collections::VecDeque;
-use std::io;
-use std::sync::Arc;
+use std::io::{self, IoSlice};
+use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
-use bytes::{Buf, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
+use smallvec::SmallVec;
 use tokio::io::AsyncWrite;
 
-use super::sendfile::{self, Residence, SendFile, Sent};
-use crate::api::answer::{FilePiece, Outgoing, Part};
-use vltava_log::files::File;
+use super::pieces::Pieces;
+use crate::api::answer::{Outgoing, Part};
 use vltava_network::transport::Stream;
+
+/// The most chunks of one write.
+const GATHERED_MAX: usize = 8;
+/// The bytes after which a connection lets the others of its thread run.
+const FLUSH_BYTES_MAX: usize = 1 << 20;
 
 enum Chunk {
     Bytes(BytesMut),
-    Shared(bytes::Bytes),
-    /// Whole batches, which begin at `unchecked`. That is none once they were checked again.
-    File {
-        file: Arc<dyn File>,
-        position: u64,
-        left: usize,
-        unchecked: Option<u64>,
-    },
+    Shared(Bytes),
+    File(Box<Pieces>),
+}
+
+impl Chunk {
+    fn bytes(&self) -> Option<&[u8]> {
+        match self {
+            Self::Bytes(bytes) => Some(bytes),
+            Self::Shared(bytes) => Some(bytes),
+            Self::File(_) => None,
+        }
+    }
 }
 
 /// A queue of bytes and file pieces, sent in order.
@@ -40,8 +49,6 @@ pub(crate) struct Output {
     queued_bytes: usize,
     /// Whether a TLS session may hold bytes that the socket has not taken.
     is_held_back: bool,
-    /// Whether the pieces of files are still in the page cache.
-    residence: Residence,
 }
 
 impl Output {
@@ -61,12 +68,8 @@ impl Output {
             match part {
                 Part::Bytes(bytes) => self.push_bytes(bytes),
                 Part::Shared(bytes) => self.push_chunk(bytes.len(), Chunk::Shared(bytes)),
-                Part::File(FilePiece { file, position, len }) => {
-                    self.residence.queued();
-                    self.push_chunk(
-                        len,
-                        Chunk::File { file, position, left: len, unchecked: Some(position) },
-                    );
+                Part::File(slice) => {
+                    self.push_chunk(slice.len, Chunk::File(Box::new(Pieces::new(slice))));
                 }
             }
         }
@@ -96,76 +99,70 @@ impl Output {
         stream: &mut Stream,
         cx: &mut Context<'_>,
     ) -> Poll<io::Result<()>> {
-        self.poll_flush_by(sendfile::system, stream, cx)
-    }
-
-    fn poll_flush_by(
-        &mut self,
-        sendfile: SendFile,
-        stream: &mut Stream,
-        cx: &mut Context<'_>,
-    ) -> Poll<io::Result<()>> {
-        while let Some(chunk) = self.chunks.front_mut() {
-            let sent = match chunk {
-                Chunk::Bytes(bytes) => {
-                    ready!(std::pin::Pin::new(&mut *stream).poll_write(cx, bytes))?
-                }
-                Chunk::Shared(bytes) => {
-                    ready!(std::pin::Pin::new(&mut *stream).poll_write(cx, bytes))?
-                }
-                Chunk::File { file, position, left, unchecked } => {
-                    ready!(self.residence.poll_cached(file, *position, *left, unchecked, cx))?;
-                    let step = match stream.as_tcp() {
-                        Some(socket) => ready!(sendfile::poll_send(
-                            socket, &**file, *position, *left, cx, sendfile
-                        ))?,
-                        None => sendfile::read(&**file, *position, *left)?,
-                    };
-                    match step {
-                        Sent::Bytes(sent) => sent,
-                        Sent::Read(bytes) => {
-                            // The bytes that were read are queued in front of the rest of the file piece.
-                            self.sent(bytes.len());
-                            self.chunks.push_front(Chunk::Bytes(bytes));
-                            continue;
-                        }
-                    }
-                }
-            };
+        let before = self.queued_bytes;
+        while !self.chunks.is_empty() {
+            if before - self.queued_bytes >= FLUSH_BYTES_MAX {
+                cx.waker().wake_by_ref();
+                return Poll::Pending;
+            }
+            // The bytes before a piece leave with it.
+            let at = usize::from(matches!(self.chunks[0], Chunk::Bytes(_)));
+            if self.poll_piece(at, cx)?.is_pending() && at == 0 {
+                return Poll::Pending;
+            }
+            let sent = ready!(self.poll_write(Pin::new(stream), cx))?;
             if sent == 0 {
                 return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
             }
-            self.queued_bytes -= sent;
             self.sent(sent);
             self.is_held_back = matches!(stream, Stream::Tls(_));
         }
-        self.residence = Residence::default();
         if self.is_held_back {
-            ready!(std::pin::Pin::new(stream).poll_flush(cx))?;
+            ready!(Pin::new(stream).poll_flush(cx))?;
             self.is_held_back = false;
         }
         Poll::Ready(Ok(()))
     }
 
-    fn sent(&mut self, sent: usize) {
-        let done = match self.chunks.front_mut() {
-            Some(Chunk::Bytes(bytes)) => {
-                bytes.advance(sent);
-                bytes.is_empty()
+    /// If the chunk at `at` is in a file, queues its next piece in front of it.
+    fn poll_piece(&mut self, at: usize, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if let Some(Chunk::File(pieces)) = self.chunks.get_mut(at) {
+            let piece = Chunk::Shared(ready!(pieces.poll_next(cx))?);
+            match pieces.is_done() {
+                true => self.chunks[at] = piece,
+                false => self.chunks.insert(at, piece),
             }
-            Some(Chunk::Shared(bytes)) => {
-                bytes.advance(sent);
-                bytes.is_empty()
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_write(
+        &self,
+        stream: Pin<&mut Stream>,
+        cx: &mut Context<'_>,
+    ) -> Poll<io::Result<usize>> {
+        if let (1, Chunk::Bytes(bytes)) = (self.chunks.len(), &self.chunks[0]) {
+            return stream.poll_write(cx, bytes);
+        }
+        let ready = self.chunks.iter().take(GATHERED_MAX).map_while(Chunk::bytes);
+        let slices: SmallVec<[_; GATHERED_MAX]> = ready.map(IoSlice::new).collect();
+        stream.poll_write_vectored(cx, &slices)
+    }
+
+    fn sent(&mut self, mut sent: usize) {
+        self.queued_bytes -= sent;
+        while sent > 0 {
+            let bytes: &mut dyn Buf = match self.chunks.front_mut() {
+                Some(Chunk::Bytes(bytes)) => bytes,
+                Some(Chunk::Shared(bytes)) => bytes,
+                Some(Chunk::File(_)) | None => return,
+            };
+            let step = sent.min(bytes.remaining());
+            bytes.advance(step);
+            sent -= step;
+            if !bytes.has_remaining() {
+                self.chunks.pop_front();
             }
-            Some(Chunk::File { position, left, .. }) => {
-                *position += sent as u64;
-                *left -= sent;
-                *left == 0
-            }
-            None => false,
-        };
-        if done {
-            self.chunks.pop_front();
         }
     }
 }
@@ -173,21 +170,21 @@ impl Output {
 #[cfg(test)]
 mod tests {
     use std::io::Read;
-    use std::sync::atomic::{AtomicUsize, Ordering};
 
     use super::*;
     use vltava_log::files::Files;
     use vltava_log::files::disk::Disk;
+    use vltava_log::view::RecordsSlice;
 
-    /// Sends an answer of bytes and pieces of files, and returns what the peer receives.
-    async fn received(sendfile: SendFile) -> String {
+    #[tokio::test]
+    async fn adjacent_file_pieces_are_sent_whole() {
         let dir = tempfile::tempdir().expect("a directory");
         let file = Disk.create(&dir.path().join("records")).expect("a file");
         file.write_at(b"0123456789", 0).expect("written");
-        let piece = |position, len| Part::File(FilePiece { file: file.clone(), position, len });
+        let piece = |position, len| Part::File(RecordsSlice::new(file.clone(), position, len));
         let mut output = Output::default();
         let nothing = || Part::Bytes(BytesMut::new());
-        let tail = vec![piece(2, 3), nothing(), piece(7, 3), Part::Shared(bytes::Bytes::new())];
+        let tail = vec![piece(2, 3), nothing(), piece(7, 3), Part::Shared(Bytes::new())];
         output.push(Outgoing { head: BytesMut::from(&b"head"[..]), tail, errors: Vec::new() });
         assert_eq!(output.queued_bytes(), 10);
 
@@ -196,30 +193,12 @@ mod tests {
         let mut peer = std::net::TcpStream::connect(address).expect("connected");
         let (stream, _) = listener.accept().await.expect("accepted");
         let mut stream = Stream::Tcp(stream);
-        let sent = std::future::poll_fn(|cx| output.poll_flush_by(sendfile, &mut stream, cx));
+        let sent = std::future::poll_fn(|cx| output.poll_flush(&mut stream, cx));
         sent.await.expect("sent");
         assert!(output.is_empty() && output.queued_bytes() == 0);
         drop(stream);
         let mut got = String::new();
         peer.read_to_string(&mut got).expect("read");
-        got
-    }
-
-    #[tokio::test]
-    async fn adjacent_file_pieces_are_sent_whole() {
-        assert_eq!(received(sendfile::system).await, "head234789");
-    }
-
-    #[tokio::test]
-    async fn files_are_read_where_sendfile_is_refused() {
-        static CALLS: AtomicUsize = AtomicUsize::new(0);
-        let refuse: SendFile = |_, _, _, _| {
-            CALLS.fetch_add(1, Ordering::Relaxed);
-            Err(rustix::io::Errno::INVAL.into())
-        };
-        for _ in 0..2 {
-            assert_eq!(received(refuse).await, "head234789");
-        }
-        assert_eq!(CALLS.load(Ordering::Relaxed), 1, "the file system is remembered");
+        assert_eq!(got, "head234789");
     }
 }

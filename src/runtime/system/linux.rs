@@ -1,11 +1,11 @@
-//! Linux: `sendfile`, control of the page cache, and the files of `/proc` and of control groups.
+//! Linux: control of the page cache, and the files of `/proc` and of control groups.
 
 use std::ffi::CString;
-use std::fs::{File, read_link, read_to_string};
+use std::fs::{File, read_to_string};
 use std::io::{self, IoSliceMut};
 use std::num::NonZeroU64;
 use std::os::fd::{AsRawFd as _, BorrowedFd};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::LazyLock;
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -25,16 +25,6 @@ pub(super) fn is_turned_off() -> bool {
 }
 
 impl System for Linux {
-    fn send_file(
-        &self,
-        socket: BorrowedFd<'_>,
-        file: &File,
-        mut position: u64,
-        count: usize,
-    ) -> io::Result<usize> {
-        Ok(rustix::fs::sendfile(socket, file, Some(&mut position), count)?)
-    }
-
     fn read_cached(&self, file: &File, buffer: &mut [u8], position: u64) -> io::Result<usize> {
         let buffers = &mut [IoSliceMut::new(buffer)];
         match rustix::io::preadv2(file, buffers, position, ReadWriteFlags::NOWAIT) {
@@ -86,10 +76,6 @@ impl System for Linux {
             Errno::ILSEQ,
             Errno::BADE,
         ]
-    }
-
-    fn path_of(&self, file: &File) -> Option<PathBuf> {
-        read_link(format!("/proc/self/fd/{}", file.as_raw_fd())).ok()
     }
 
     fn file_system(&self, directory: &Path) -> io::Result<FileSystem> {

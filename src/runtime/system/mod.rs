@@ -13,14 +13,11 @@ use std::fs::File;
 use std::io;
 use std::num::NonZeroU64;
 use std::os::fd::BorrowedFd;
-use std::os::unix::fs::FileExt as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use rustix::io::Errno;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// The most bytes that the alternative to `sendfile` copies at once. Those that the socket refuses are read again.
-const COPY_BYTES_MAX: usize = 64 << 10;
 /// `OPEN_MAX` of macOS, whose hard limit on open files is "unlimited" but refuses that as the soft limit.
 const OPEN_FILES_FALLBACK: u64 = 10_240;
 
@@ -69,19 +66,6 @@ pub struct Usage {
 
 /// An operating system.
 pub trait System: Sync {
-    /// Sends up to `count` bytes of `file` from `position`, and returns how many. 0 at the end of the file.
-    fn send_file(
-        &self,
-        socket: BorrowedFd<'_>,
-        file: &File,
-        position: u64,
-        count: usize,
-    ) -> io::Result<usize> {
-        let mut bytes = vec![0; count.min(COPY_BYTES_MAX)];
-        let read = file.read_at(&mut bytes, position)?;
-        Ok(rustix::io::write(socket, &bytes[..read])?)
-    }
-
     /// Reads without waiting for the disk. Errors: `WouldBlock` if the bytes are not in the page cache; `Unsupported`
     /// if the system cannot tell.
     fn read_cached(&self, _file: &File, _buffer: &mut [u8], _position: u64) -> io::Result<usize> {
@@ -106,11 +90,6 @@ pub trait System: Sync {
     /// The errors by which only this system reports a broken device or file system.
     fn device_errors(&self) -> &'static [Errno] {
         &[]
-    }
-
-    /// The path of an open file, for messages.
-    fn path_of(&self, _file: &File) -> Option<PathBuf> {
-        None
     }
 
     /// The kind of file system under an existing directory.

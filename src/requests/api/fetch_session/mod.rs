@@ -42,16 +42,19 @@
 //! memory is limited too. When memory is short, sessions that are stale or have lost their connection are removed.
 
 mod session;
+mod shards;
 
 #[cfg(test)]
 mod tests;
 
 use std::collections::HashMap;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
 use tokio::task::AbortHandle;
 
 use self::session::{OVERHEAD, Remembered, Session, next_epoch};
+pub use self::shards::FetchSessions;
 use vltava_log::news::{Level, News, Slot, Subscription};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::stream::Sent;
@@ -165,7 +168,8 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
-    fn full(wanted: Vec<Wanted>, connection: Weak<()>, kind: Kind) -> Self {
+    fn full(named: Vec<Wanted>, connection: &Arc<()>, kind: Kind) -> Self {
+        let (wanted, connection) = (distinct(named), Arc::downgrade(connection));
         let interests = (0..).zip(&wanted).map(|(slot, _)| (slot, Interest::default())).collect();
         Self {
             is_empty: wanted.is_empty(),
@@ -224,15 +228,26 @@ pub(crate) struct SessionRequest {
 }
 
 impl SessionRequest {
+    /// The kind of a request that names all its partitions.
+    const fn kind_of_full(&self) -> Option<Kind> {
+        match self.epoch {
+            FINAL_EPOCH => Some(Kind::Sessionless),
+            INITIAL_EPOCH => Some(Kind::New),
+            _ => None,
+        }
+    }
+
     /// Whether this fetch request and `other` can see the same records.
     const fn reads_like(&self, other: &Self) -> bool {
         self.from_follower == other.from_follower && self.read_committed == other.read_committed
     }
 }
 
-/// All sessions of a node.
+/// A part of a node's sessions.
 #[derive(Debug)]
-pub struct FetchSessions {
+struct Shard {
+    /// The shard's index and the number of shards. Its ids leave the first when they are divided by the second.
+    place: (i32, i32),
     /// The sessions by id. Never more than `slots`.
     sessions: HashMap<i32, Session>,
     /// The maximal number of sessions.
@@ -242,8 +257,8 @@ pub struct FetchSessions {
     /// Generates session ids; only positive ones are used. They must be hard to guess, because anybody who knows an id
     /// can end the session.
     random: fn() -> i32,
-    /// The memory of all partitions, in bytes.
-    weight: usize,
+    /// The memory of the partitions in all shards, in bytes.
+    weight: Arc<AtomicUsize>,
     /// The limit for `weight`. A new session must fit, and a session that grows beyond the limit ends.
     weight_max: usize,
     /// The number of sessions that were replaced.
@@ -251,7 +266,7 @@ pub struct FetchSessions {
 }
 
 /// The numbers of sessions, for the metrics.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SessionCounts {
     /// The open sessions.
     pub sessions: usize,
@@ -261,40 +276,29 @@ pub struct SessionCounts {
     pub evictions: u64,
 }
 
-impl FetchSessions {
-    /// `slots` is `max.incremental.fetch.session.cache.slots`. A session that was not used for `eviction_ms` can be
-    /// replaced.
-    pub fn new(slots: usize, eviction_ms: Millis, random: fn() -> i32) -> Self {
+impl Shard {
+    fn new(slots: usize, eviction_ms: Millis, random: fn() -> i32) -> Self {
         Self {
+            place: (0, 1),
             sessions: HashMap::new(),
             slots,
             eviction_ms,
             random,
-            weight: 0,
+            weight: Arc::default(),
             weight_max: WEIGHT_MAX,
             evictions: 0,
         }
     }
 
-    /// The current session counts.
-    pub fn counts(&self) -> SessionCounts {
-        SessionCounts {
-            sessions: self.sessions.len(),
-            partitions: self.sessions.values().map(Session::len).sum(),
-            evictions: self.evictions,
-        }
-    }
-
-    /// Whether a session exists.
-    pub(crate) fn has(&self, id: i32) -> bool {
-        self.sessions.contains_key(&id)
+    fn weight(&self) -> usize {
+        self.weight.load(Ordering::Relaxed)
     }
 
     /// Turns a request into a plan. `connection` lives as long as the request's connection.
     ///
     /// # Errors
     /// `FETCH_SESSION_ID_NOT_FOUND`, `INVALID_FETCH_SESSION_EPOCH`, `FETCH_SESSION_TOPIC_ID_ERROR`.
-    pub(crate) fn begin(
+    fn begin(
         &mut self,
         request: SessionRequest,
         partitions: Vec<Wanted>,
@@ -302,12 +306,9 @@ impl FetchSessions {
         connection: &Arc<()>,
         now: Millis,
     ) -> Result<Plan, ErrorCode> {
-        if request.epoch == FINAL_EPOCH || request.epoch == INITIAL_EPOCH {
-            if request.id != INVALID_SESSION_ID {
-                self.remove(request.id);
-            }
-            let kind = if request.epoch == FINAL_EPOCH { Kind::Sessionless } else { Kind::New };
-            return Ok(Plan::full(distinct(partitions), Arc::downgrade(connection), kind));
+        if let Some(kind) = request.kind_of_full() {
+            self.remove(request.id);
+            return Ok(Plan::full(partitions, connection, kind));
         }
         let session =
             self.sessions.get_mut(&request.id).ok_or(ErrorCode::FetchSessionIdNotFound)?;
@@ -329,8 +330,10 @@ impl FetchSessions {
         let before = session.weight;
         session.change(partitions, forgotten);
         let after = session.weight;
-        self.weight = self.weight - before + after;
-        if after > before && self.weight > self.weight_max {
+        if after != before {
+            self.weight.fetch_add(after.wrapping_sub(before), Ordering::Relaxed);
+        }
+        if after > before && self.weight.load(Ordering::Relaxed) > self.weight_max {
             // A client that repeats its first request gets a response without a session.
             self.remove(request.id);
             return Err(ErrorCode::FetchSessionIdNotFound);
@@ -356,20 +359,19 @@ impl FetchSessions {
     }
 
     /// Collects the change notifications for a waiting request, and adds their partitions to its plan.
-    pub(crate) fn extend(&mut self, plan: &mut Plan, now: Millis) {
+    fn extend(&mut self, plan: &mut Plan, now: Millis) {
         match self.session_of(plan) {
             Some(session) => session.extend(plan, now),
             None => plan.news.take(Level::Routine, drop),
         }
     }
 
-    /// Makes each session read all its partitions again, because permissions have changed.
-    pub fn review_all(&mut self) {
+    fn review_all(&mut self) {
         self.sessions.values_mut().for_each(|session| session.is_outdated = true);
     }
 
     /// The partitions of the plan that the response includes, and the session id. `outcomes` are in the plan's order.
-    pub(crate) fn finish(
+    fn finish(
         &mut self,
         plan: &mut Plan,
         request: SessionRequest,
@@ -405,17 +407,18 @@ impl FetchSessions {
             return INVALID_SESSION_ID;
         }
         let weight: usize = plan.wanted.iter().map(Wanted::weight).sum();
-        self.remove_dead(self.weight + weight > self.weight_max, now);
+        self.remove_dead(self.weight() + weight > self.weight_max, now);
         let id = loop {
-            let id = (self.random)();
-            if id > INVALID_SESSION_ID && !self.sessions.contains_key(&id) {
+            let (index, count) = self.place;
+            let id = ((self.random)() / count * count).saturating_add(index);
+            if id > INVALID_SESSION_ID && id % count == index && !self.sessions.contains_key(&id) {
                 break id;
             }
         };
-        if self.weight + weight > self.weight_max {
+        if self.weight() + weight > self.weight_max {
             return INVALID_SESSION_ID;
         }
-        self.weight += weight;
+        self.weight.fetch_add(weight, Ordering::Relaxed);
         self.sessions.insert(id, Session::new(request, plan, outcomes, now));
         id
     }
@@ -428,14 +431,16 @@ impl FetchSessions {
                 true => session.is_abandoned() || now - session.last_used > self.eviction_ms,
                 false => session.is_abandoned() && session.privileged,
             };
-            self.weight -= if is_dead { session.weight } else { 0 };
+            if is_dead {
+                self.weight.fetch_sub(session.weight, Ordering::Relaxed);
+            }
             !is_dead
         });
     }
 
     fn remove(&mut self, id: i32) -> bool {
         let removed = self.sessions.remove(&id);
-        self.weight -= removed.as_ref().map_or(0, |session| session.weight);
+        self.weight.fetch_sub(removed.as_ref().map_or(0, |it| it.weight), Ordering::Relaxed);
         removed.is_some()
     }
 

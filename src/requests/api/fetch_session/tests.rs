@@ -26,7 +26,7 @@ fn wanted(partition: PartitionId, fetch_offset: Offset) -> Wanted {
 
 #[test]
 fn sessions_take_no_more_memory_than_is_set_aside_for_them() {
-    let mut sessions = FetchSessions::new(1_000, 120_000, next_id);
+    let mut sessions = Shard::new(1_000, 120_000, next_id);
     sessions.weight_max = 25 * (size_of::<Remembered>() + OVERHEAD + 1_000);
     let long = |n: usize| Wanted {
         topic: TopicRef::Name(format!("{n:01000}").into()),
@@ -44,26 +44,26 @@ fn sessions_take_no_more_memory_than_is_set_aside_for_them() {
     let more: Vec<_> = (0..10).map(|n| long(100 + n)).collect();
     let grown = sessions.begin(request(made[0], 1), more, &[], &any(), 0);
     assert_eq!(grown.unwrap_err(), ErrorCode::FetchSessionIdNotFound);
-    assert_eq!((sessions.len(), sessions.weight * 5), (1, sessions.weight_max * 2));
+    assert_eq!((sessions.len(), sessions.weight() * 5), (1, sessions.weight_max * 2));
     // Removed partitions need no memory.
     let forgotten: Vec<_> = (10..15).map(|n| (long(n).topic, long(n).partition)).collect();
     sessions.begin(request(made[1], 1), Vec::new(), &forgotten, &any(), 0).unwrap();
-    assert_eq!(sessions.weight * 5, sessions.weight_max);
+    assert_eq!(sessions.weight() * 5, sessions.weight_max);
     sessions.begin(request(made[1], FINAL_EPOCH), Vec::new(), &[], &any(), 0).unwrap();
-    assert_eq!((sessions.len(), sessions.weight), (0, 0));
+    assert_eq!((sessions.len(), sessions.weight()), (0, 0));
 }
 
 #[test]
 fn abandoned_sessions_leave_their_memory_to_new_ones() {
     for (from_follower, kept) in [(true, 1), (false, 2)] {
-        let mut sessions = FetchSessions::new(1_000, 120_000, next_id);
+        let mut sessions = Shard::new(1_000, 120_000, next_id);
         sessions.weight_max = 2 * wanted(0, 0).weight();
         let first = SessionRequest { from_follower, ..request(0, 0) };
         for _ in 0..10 {
             let mut plan = sessions.begin(first, vec![wanted(0, 0)], &[], &any(), 0).unwrap();
             assert!(sessions.finish(&mut plan, first, &[outcome(0, 0)], 0).0 > 0);
         }
-        assert_eq!((sessions.len(), sessions.weight), (kept, kept * wanted(0, 0).weight()));
+        assert_eq!((sessions.len(), sessions.weight()), (kept, kept * wanted(0, 0).weight()));
     }
 }
 
@@ -99,7 +99,7 @@ fn request(id: i32, epoch: i32) -> SessionRequest {
 
 #[test]
 fn a_session_includes_only_changed_partitions() {
-    let mut sessions = FetchSessions::new(10, 1_000, next_id);
+    let mut sessions = Shard::new(10, 1_000, next_id);
     let first = request(0, 0);
     let mut plan =
         sessions.begin(first, vec![wanted(0, 0), wanted(1, 0)], &[], &any(), 0).expect("new");
@@ -137,7 +137,7 @@ fn a_session_includes_only_changed_partitions() {
 
 #[test]
 fn partitions_changed_by_a_concurrent_request_are_included_again() {
-    let mut sessions = FetchSessions::new(10, 120_000, next_id);
+    let mut sessions = Shard::new(10, 120_000, next_id);
     let first = request(0, 0);
     let mut plan = sessions.begin(first, vec![wanted(0, 0)], &[], &any(), 0).expect("new");
     let (id, _) = sessions.finish(&mut plan, first, &[outcome(0, 5)], 0);
@@ -152,7 +152,7 @@ fn partitions_changed_by_a_concurrent_request_are_included_again() {
 
 #[test]
 fn a_session_is_used_by_one_connection_at_a_time() {
-    let mut sessions = FetchSessions::new(10, 1_000, next_id);
+    let mut sessions = Shard::new(10, 1_000, next_id);
     let (first, second) = (any(), any());
     let mut plan = sessions.begin(request(0, 0), vec![wanted(0, 0)], &[], &first, 0).expect("new");
     let (id, _) = sessions.finish(&mut plan, request(0, 0), &[outcome(0, 5)], 0);
@@ -168,8 +168,8 @@ fn a_session_is_used_by_one_connection_at_a_time() {
 
 #[test]
 fn slots_are_bounded() {
-    let mut sessions = FetchSessions::new(1, 1_000, next_id);
-    let open = |sessions: &mut FetchSessions, now| {
+    let mut sessions = Shard::new(1, 1_000, next_id);
+    let open = |sessions: &mut Shard, now| {
         let mut plan =
             sessions.begin(request(0, 0), vec![wanted(0, 0)], &[], &any(), now).expect("new");
         sessions.finish(&mut plan, request(0, 0), &[outcome(0, 0)], now).0
@@ -182,7 +182,7 @@ fn slots_are_bounded() {
 
 #[test]
 fn a_partition_that_is_named_twice_is_read_once() {
-    let mut sessions = FetchSessions::new(10, 1_000, next_id);
+    let mut sessions = Shard::new(10, 1_000, next_id);
     let named = vec![wanted(3, 1), wanted(0, 1), wanted(3, 2), wanted(1, 1), wanted(3, 4)];
     let once = [wanted(3, 4), wanted(0, 1), wanted(1, 1)];
     for epoch in [INITIAL_EPOCH, FINAL_EPOCH] {
@@ -195,14 +195,14 @@ fn a_partition_that_is_named_twice_is_read_once() {
 
 /// A session of a thousand idle partitions, whose requests are served as the handler would.
 struct Wide {
-    sessions: FetchSessions,
+    sessions: Shard,
     partitions: Vec<Arc<Waiters>>,
     place: (i32, i32),
 }
 
 impl Wide {
     fn new() -> Self {
-        let sessions = FetchSessions::new(1, 1_000, next_id);
+        let sessions = Shard::new(1, 1_000, next_id);
         let mut wide = Self {
             sessions,
             partitions: (0..1_000).map(|_| Arc::default()).collect(),
@@ -260,4 +260,20 @@ fn notifications_reach_a_session_that_has_forgotten_most_of_its_partitions() {
     assert!(wide.partitions[0].is_empty(), "its subscription has ended");
     wide.partitions[999].moved(Watch::HighWatermark, 1);
     assert_eq!(wide.fetch(vec![], &[], 0), [999]);
+}
+
+#[test]
+fn the_shards_have_all_slots_together_and_find_their_sessions() {
+    let (sessions, connection) = (FetchSessions::new(1_000, 120_000, next_id), any());
+    let open = |_| {
+        let begun = sessions.begin(request(0, 0), vec![wanted(0, 0)], &[], &connection, 0);
+        sessions.finish(&mut begun.unwrap(), request(0, 0), &[outcome(0, 0)], 0).0
+    };
+    let ids: Vec<_> = (0..1_100).map(open).filter(|id| *id != 0).collect();
+    assert_eq!((ids.len(), sessions.counts().partitions), (1_000, 1_000));
+    for id in ids {
+        assert!(sessions.begin(request(id, 1), vec![], &[], &connection, 0).is_ok());
+        assert!(sessions.begin(request(id, -1), vec![], &[], &connection, 0).is_ok());
+    }
+    assert_eq!(sessions.counts().sessions, 0);
 }

@@ -1,7 +1,7 @@
 //! Fetch (1), versions 4–18.
 //!
 //! Records are read through the partitions' views, without a message to their actors. If there are fewer than
-//! `min_bytes`, the request waits until the views grow or `max_wait_ms` is over. Records are not copied: the response
+//! `min_bytes`, the request waits until the views grow or `max_wait_ms` is over. The response
 //! is a head and pieces of files. v7 sessions (KIP-227); v12 diverging epochs (KIP-595) and leader hints; v13 topic ids
 //! (KIP-516); v16 endpoints.
 //!
@@ -86,7 +86,7 @@ pub(crate) fn handle(call: Call, reader: Reader) -> Result<Pending, Refusal> {
         let now = call.context.clock.monotonic();
         // The session's epoch changes before anything is read, so that a repeated request is detected.
         let (sessions, connection) = (&call.context.fetch_sessions, &call.session.alive);
-        let begun = sessions.lock().begin(session, wanted, &forgotten, connection, now);
+        let begun = sessions.begin(session, wanted, &forgotten, connection, now);
         drop(forgotten);
         match begun {
             Ok(plan) => serve(&call, limits, session, plan, explains_gaps).await,
@@ -130,10 +130,12 @@ async fn serve(
     pause_if_due().await;
     let now = call.context.clock.monotonic();
     let (session_id, included) =
-        call.context.fetch_sessions.lock().finish(&mut plan, session, &outcomes, now);
+        call.context.fetch_sessions.finish(&mut plan, session, &outcomes, now);
     let answer = fetch_answer::build(call, session_id, &plan.wanted, reads, &included).await;
     // A plan without a session ends its subscriptions when it is dropped.
-    pause_if_due().await;
+    while plan.interests.pop().is_some() {
+        pause_if_due().await;
+    }
     answer
 }
 

@@ -1,10 +1,10 @@
-//! Encodes the fetch response by hand, so that records are sent from their files without a copy.
+//! Encodes the fetch response by hand, so that records stay in their files until they are sent.
 //!
 //! The fields around the records use the generated codec. Only the lengths that span several pieces are written here.
 //!
 //! ```text
 //! head   length │ header │ throttle time │ error │ session │ topics… │ partition … length of records │
-//! tail   ├ a piece of a file: records      (sendfile)
+//! tail   ├ a piece of a file: records
 //!        ├ bytes: tags, the next partition … length of records
 //!        ├ a piece of a file
 //!        └ bytes: the last tags
@@ -193,7 +193,7 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::api::answer::{FilePiece, Part};
+    use crate::api::answer::Part;
     use crate::api::frame;
     use crate::api::rope::COPY_BYTES_MAX;
     use vltava_log::files::{File, Files, disk::Disk};
@@ -269,11 +269,7 @@ mod tests {
             match part {
                 Part::Bytes(more) => bytes.extend(more),
                 Part::Shared(more) => bytes.extend(more),
-                Part::File(FilePiece { file, position, len }) => {
-                    let from = bytes.len();
-                    bytes.resize(from + len, 0);
-                    assert_eq!(file.read_at(&mut bytes[from..], position).unwrap(), len);
-                }
+                Part::File(slice) => slice.read_into(&mut bytes).unwrap(),
             }
         }
         bytes

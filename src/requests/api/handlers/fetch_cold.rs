@@ -100,8 +100,7 @@ pub(super) async fn read(
     }
     // Even probing for uncached pages makes the kernel start to read them, on this thread.
     if state != Some(State::Needed)
-        && let Some(found) =
-            view.read_cached(range, copy_max, tokio::time::Instant::now().into_std())
+        && let Some(found) = view.read_cached(range, copy_max)
     {
         return found.map(Some);
     }

@@ -81,7 +81,7 @@ pub(in crate::api) async fn gather(call: &Call, plan: &mut Plan, limits: &Limits
             false => rounds.news.poll_urgent(cx),
         }));
         deadline::until(end, rounds.remote.ended_or(news)).await;
-        call.context.fetch_sessions.lock().extend(plan, call.context.clock.monotonic());
+        call.context.fetch_sessions.extend(plan, call.context.clock.monotonic());
     }
 }
 

@@ -112,7 +112,7 @@ impl State {
     ) -> Result<(), ErrorCode> {
         self.waiting += 1;
         // The follower may have left this connection, and reported later positions on another.
-        if !call.context.fetch_sessions.lock().has(follower.session_id()) {
+        if !call.context.fetch_sessions.has(follower.session_id()) {
             return Err(ENDED);
         }
         for wanted in named {

@@ -47,6 +47,7 @@ use super::produce_errors::{failure, note_failure, rejection, tell_leaders};
 use crate::api::answer::{Answer, Pending};
 use crate::api::clients::Use;
 use crate::api::context::{Call, Head};
+use crate::api::lost_topics;
 use crate::api::refused_batches::{self, Sequence};
 use crate::api::schemas::validation::Supplier;
 use crate::api::table::decode;
@@ -427,6 +428,9 @@ fn admit(
     let id = TopicIdPartition { topic_id, partition: data.index };
     let replica = call.context.replica(&id).map_err(|code| match code {
         ErrorCode::UnknownTopicOrPartition if name.is_empty() => refused(None, unknown),
+        ErrorCode::UnknownTopicOrPartition if terms.transactional_id.is_some() => {
+            refused(None, lost_topics::refusal(call, name, data.index))
+        }
         code => refused(None, code),
     })?;
     let records = data.records.as_deref().unwrap_or_default();

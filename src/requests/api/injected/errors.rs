@@ -169,11 +169,10 @@ fn response_in<R: Request>(answer: Answer, version: i16) -> Option<R::Response> 
         match part {
             Part::Bytes(bytes) => head.extend_from_slice(&bytes),
             Part::Shared(bytes) => head.extend_from_slice(&bytes),
-            Part::File(piece) => {
-                let start = head.len();
-                head.resize(start + piece.len, 0);
-                let read = piece.file.read_at(&mut head[start..], piece.position);
-                read.ok().filter(|read| *read == piece.len)?;
+            Part::File(slice) => {
+                let mut records = Vec::new();
+                slice.read_into(&mut records).ok()?;
+                head.extend_from_slice(&records);
             }
         }
     }
