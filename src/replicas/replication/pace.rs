@@ -13,8 +13,6 @@ pub(super) const UNDER_WAY_MAX: usize = 2 * DEPTH;
 pub(super) const RESPONSE_BYTES_MAX: i32 = 2 << 20;
 /// The requests of a stream in one round trip, at most. The rest of [`DEPTH`] covers the time of the writes.
 const PER_ROUND_TRIP: Millis = 20;
-/// On a shorter link a confirmation leaves at once: the shortest pause of a timer would cost as much as a round trip.
-const SPACED_FROM_MS: Millis = 3;
 /// The time without a doubt before a stream begins. Each end of one costs a full request.
 const CALM_MS: Millis = 250;
 /// For so many partitions, that time grows by a millisecond.
@@ -81,12 +79,8 @@ impl Pace {
             (false, true) => DEPTH / 2,
             (false, false) => DEPTH,
         };
-        let round_trip_ms = self.round_trip_ms.unwrap_or(0);
-        let spacing_ms = match machine.has_progress() && round_trip_ms < SPACED_FROM_MS {
-            true => 0,
-            false => ((round_trip_ms + PER_ROUND_TRIP / 2) / PER_ROUND_TRIP).max(1),
-        };
-        (under_way < wanted && !machine.is_full()).then_some(self.asked_at + spacing_ms)
+        let spacing_ms = (self.round_trip_ms.unwrap_or(0) + PER_ROUND_TRIP / 2) / PER_ROUND_TRIP;
+        (under_way < wanted && !machine.is_full()).then_some(self.asked_at + spacing_ms.max(1))
     }
 }
 
