@@ -24,6 +24,7 @@ use super::injected;
 use super::table::Row;
 use vltava_protocol::wire::api_key::ApiKey;
 use vltava_protocol::wire::codec::Reader;
+use vltava_runtime::blocking::DropAside;
 use vltava_runtime::task;
 
 /// A request of this size names hundreds of topics, groups or ACLs.
@@ -195,7 +196,8 @@ async fn run(usage: &Usage, row: &'static Row, call: Call, body: Reader) -> Answ
 
 /// The last piece of a response. The whole response counts as unsent until it is dropped.
 struct Unsent {
-    piece: Bytes,
+    /// Freeing a hundred megabytes takes ten milliseconds.
+    piece: DropAside<Bytes>,
     bytes: usize,
     all: Arc<LongRequests>,
     client: Arc<Usage>,
@@ -215,6 +217,7 @@ impl Unsent {
         };
         all.unsent.fetch_add(bytes, Relaxed);
         client.unsent.fetch_add(bytes, Relaxed);
+        let piece = DropAside::new(piece);
         outgoing.tail.push(Part::Shared(Bytes::from_owner(Self { piece, bytes, all, client })));
     }
 }
