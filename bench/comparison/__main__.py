@@ -73,7 +73,8 @@ def main() -> None:
             parser.error(f"{program} is no program: `cargo build --release` makes one")
     if measure := os.environ.get(INSIDE):
         subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
-        return print_table(measure, sides, options)
+        print_table(measure, sides, options)
+        return
     if KAFKA in sides.values():
         # A namespace has no way to Maven's servers.
         apache_kafka.class_path()

@@ -196,20 +196,20 @@ def distance(nodes: Sample) -> Rows:
 
 @measure
 def zones(nodes: Sample) -> Rows:
-    """Three nodes and replicas in the zones of one region, 600 single records a second. The clients are near."""
-    options = {"t": "small", "size": 512, "rate": 600, "p": 24, "rf": 3, "producers": 20, "linger": 0, "staggered": 1}
+    """Three nodes and replicas in the zones of one region, 1,000 single records a second. The clients are near."""
+    options = {"t": "small", "size": 512, "rate": 1_000, "p": 24, "rf": 3, "producers": 20, "linger": 0, "staggered": 1}
     near_us, warm_up_seconds = 0.0, nodes.warm_up_seconds
     for ms in (0, 0.5, 1, 2):
         start(nodes, 3, round_trip_ms=ms)
         nodes.warm_up_seconds = warm_up_seconds
-        nodes.warm_up(lambda: nodes.load("flood", n=1_200, **options))
-        found, cpu = with_cpu(nodes, "flood", n=3_000, **options)
+        nodes.warm_up(lambda: nodes.load("flood", n=2_000, **options))
+        found, cpu = with_cpu(nodes, "flood", n=4_000, **options)
         p50_us = found["produce"]["p50_us"]
         near_us = near_us or p50_us
         yield f"{ms} ms apart: p50, ms", p50_us / 1e3
         if ms:
             yield f"{ms} ms apart: further round trips", (p50_us - near_us) / round_trip_us(nodes.far)
-        yield f"{ms} ms apart: CPU a record, µs", cpu / 3_000 * 1e6
+        yield f"{ms} ms apart: CPU a record, µs", cpu / 4_000 * 1e6
 
 
 @measure

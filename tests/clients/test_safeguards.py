@@ -15,6 +15,7 @@ from typing import Any
 import pytest
 from confluent_kafka import KafkaError, Producer
 
+from drills.undo_drill import running
 from support.acl_requests import BATCH
 from support.dev_test import Dev, offset, produce_request
 from support.gcs_server import crc32c
@@ -24,7 +25,7 @@ from support.released_data import has_error
 from support.tiered_cluster import BROKER, EAGER, EARLIEST, LATEST, TIERED, Brokers, Cluster, Topic, values
 from support.web import tool
 
-UNKNOWN_TOPIC, NOT_LEADER, RETRY, UNKNOWN_MEMBER, INVALID_RECORD = 3, 6, 19, 25, 87
+CORRUPT, UNKNOWN_TOPIC, NOT_LEADER, RETRY, UNKNOWN_MEMBER, INVALID_RECORD = 2, 3, 6, 19, 25, 87
 DAY_MS = 86_400_000
 # Moves the wall clock of a process by 30 days while the file in AHEAD or in BEHIND exists.
 WRONG_CLOCK = """
@@ -333,3 +334,29 @@ def test_settings_without_effect_are_reported(tmp_path: Path) -> None:
         status = ["cluster", "status", "--bootstrap-server", brokers.address]
         until("the report ends", lambda: remedies[0] not in tool(*status).stdout)
         assert remedies[0] not in tool("config", "check", servers[1].file).stdout
+
+
+def test_a_large_response_never_has_bytes_that_were_overwritten_a_moment_ago(tmp_path: Path) -> None:
+    with running(tmp_path, 1) as nodes:
+        topic, producer = nodes.create([1], settings={}), nodes.producer()
+        for _ in range(30):
+            producer.produce(topic.name, bytes(800_000))
+        assert producer.flush(60) == 0
+        [segment] = nodes.segments(topic, 1)
+        whole = segment.read_bytes()
+        with segment.open("r+b") as file:
+            file.seek(len(whole) // 3 + 1_000)
+            file.write(b"damage")
+
+        def fetch(offset: int) -> dict[str, Any]:
+            partitions = [{"partition": 0, "fetch_offset": offset, "partition_max_bytes": 1 << 30}]
+            told = nodes.ask("Fetch", 12, {"topics": [{"topic": topic.name, "partitions": partitions}]})
+            return dict(told["responses"][0]["partitions"][0])
+
+        try:
+            first = fetch(0)
+        except EOFError:
+            # The damage has shown while the records were sent.
+            first = fetch(0)
+        assert len(first["records"]) == len(whole) // 3 and whole.startswith(first["records"])
+        assert fetch(10)["error_code"] == CORRUPT

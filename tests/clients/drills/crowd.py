@@ -23,7 +23,6 @@ from support.messages import Connection, Fields, encode
 from support.node import free_ports, until
 from support.nodes import Nodes, combined
 
-HELD_MAX_MS = 10
 MEMORY_MAX = 3 << 30
 PLAIN = "org.apache.kafka.common.security.plain.PlainLoginModule"
 LOGIN = [
@@ -268,13 +267,16 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--scale", type=float, default=1, help="1 is 50,000 topics and ACLs, and 30,000 groups")
     parser.add_argument("--seconds", type=float, default=25, help="how long each crowd stays")
+    parser.add_argument("--held-ms", type=float, default=10, help="the longest hold of a serving thread that passes")
     options = parser.parse_args()
     with tempfile.TemporaryDirectory() as folder:
         watch = drill(Path(folder), options.scale, options.seconds)
     longest = sorted(watch.held_ms.items(), key=lambda it: -it[1])
     print("held, in ms of CPU:", ", ".join(f"{name} {ms:.1f}" for name, ms in longest if ms >= 1))
     assert watch.waits_ms["many"] <= 2 * watch.waits_ms["few"], "the wait grows with the loud clients"
-    assert longest[0][1] <= HELD_MAX_MS, f"a serving thread was held for more than {HELD_MAX_MS} ms"
+    # Group coordinators have threads of their own.
+    late = [name for name, ms in longest if ms > options.held_ms and name != "__consumer_offsets"]
+    assert not late, f"{late} have held a serving thread for more than {options.held_ms} ms"
 
 
 if __name__ == "__main__":
