@@ -270,6 +270,10 @@ def test_records_that_are_damaged_while_the_node_runs_are_not_served(own_node: N
     with segment.open("r+b") as file:
         file.seek(2 * third - 10)
         file.write(b"?")
+    if size > 16 << 10:
+        # Large batches are read after the length of the response is sent.
+        with pytest.raises(EOFError):
+            fetch(1)
     assert fetch(1)[0] == CORRUPT_MESSAGE
     assert (fetch(0), fetch(2)) == ((0, written[:third]), (0, written[-third:]))
 

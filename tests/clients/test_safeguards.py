@@ -26,6 +26,7 @@ from support.tiered_cluster import BROKER, EAGER, EARLIEST, LATEST, TIERED, Brok
 from support.web import tool
 
 CORRUPT, UNKNOWN_TOPIC, NOT_LEADER, RETRY, UNKNOWN_MEMBER, INVALID_RECORD = 2, 3, 6, 19, 25, 87
+FENCED = 110
 DAY_MS = 86_400_000
 # Moves the wall clock of a process by 30 days while the file in AHEAD or in BEHIND exists.
 WRONG_CLOCK = """
@@ -102,10 +103,11 @@ def test_clients_of_a_namesake_go_on_after_an_undo(tmp_path: Path) -> None:
         assert undone.returncode == 0, undone.stdout + undone.stderr
         # The namesake may have taken the batch that was refused.
         assert send(dev, "t", 1, 2, 2) == [RETRY, 0]
-        # The member gives up the namesake, whose positions it cannot commit, and gets the topic.
+        # The member cannot commit its positions in the namesake. It does not give that up, so it must join again.
         until("it is told to revoke", lambda: assigned(member) == [])
         assert commit()["error_code"] == UNKNOWN_MEMBER
-        assert assigned(member | {"topic_partitions": []}) not in (None, [], namesake)
+        until("it is fenced", lambda: connection.ask("ConsumerGroupHeartbeat", 1, member)["error_code"] == FENCED)
+        assert assigned(join) not in (None, [], namesake)
         assert commit()["error_code"] == 0
         # A member that was made to join again gets its offsets, since the error would end it.
         asked = member | {"member_id": "expelled", "topics": [{"name": "t", "partition_indexes": [0]}]}

@@ -10,6 +10,7 @@ import threading
 import time
 from collections.abc import Iterator
 from contextlib import closing
+from functools import partial
 from itertools import zip_longest
 from pathlib import Path
 from typing import Any
@@ -515,9 +516,16 @@ def test_nothing_is_lost_or_doubled_while_the_store_fails(nodes: Cluster, store:
 
         until("the consumer has all records", has_all)
     assert not errors
+
+    def has_left(partition: int, offset: int) -> bool:
+        return topic.at(partition).offset(EARLIEST_LOCAL) > offset
+
     for partition, written in enumerate(acknowledged):
         pairs = enumerate(zip_longest(got[partition], written))
         differences = [(at, read, sent) for at, (read, sent) in pairs if read != sent]
         assert not differences, f"partition {partition} (index, read, acknowledged): {differences[:10]}"
+        # A busy machine has made a segment of nearly each record, and copies a few of them in a second.
+        for end in range(0, len(written), 20):
+            until("the copies go on", partial(has_left, partition, end))
         topic.at(partition).until_offset(EARLIEST_LOCAL, len(written))
         assert topic.at(partition).read() == written

@@ -18,12 +18,16 @@ use crate::modern::settings::has_changed_recently;
 use crate::request::RequestContext;
 use crate::settings::ConsumerSettings;
 use crate::step::Step;
-use vltava_metadata::Image;
-use vltava_protocol::error::ApiError;
-use vltava_protocol::types::TopicId;
+use vltava_metadata::{Image, undo};
+use vltava_protocol::error::{ApiError, ErrorCode};
+use vltava_protocol::types::{Millis, TopicId};
 use vltava_protocol::wire::messages::consumer_group_heartbeat::{
     Assignment, ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, TopicPartitions,
 };
+
+/// The time in which a member must give up a namesake. librdkafka sometimes never does, and would get its topic back
+/// only after its rebalance timeout.
+const NAMESAKE_MS: Millis = 10_000;
 
 /// A ConsumerGroupHeartbeat request with its client context.
 #[derive(Clone, Debug, Default)]
@@ -126,7 +130,7 @@ impl ConsumerGroup {
         let sender = sender(request);
         self.check_room(sender.member_id, sender.instance_id, inputs.settings.common.size_max)?;
         let replaced = self.check_sender(sender, |assigned| claims_only(request, assigned))?;
-        // From here on the only possible error is a member with an unknown state.
+        // From here on the only possible errors make the member join again.
         let member_id: Arc<str> =
             if sender.member_id.is_empty() { random_id } else { sender.member_id }.into();
         if let Some(old) = replaced {
@@ -140,6 +144,10 @@ impl ConsumerGroup {
         self.reconcile(&member_id, changed, request.topic_partitions.as_deref(), inputs, step)?;
         step.watch(&self.id, &member_id, inputs.settings.common.session_ms());
         let member = self.member(&member_id)?;
+        if step.now - self.changed_at > NAMESAKE_MS && self.keeps_namesake(member, inputs.image) {
+            let why = "The member has not given up a topic that undo has replaced. Join again.";
+            return Err(ApiError::new(ErrorCode::FencedMemberEpoch, why));
+        }
         // A member that joins, or sends all its fields because it has lost a response, gets its whole assignment.
         // Others get it only after a change.
         let is_full = request.member_epoch == 0
@@ -159,6 +167,13 @@ impl ConsumerGroup {
             assignment: (is_full || has_changed).then(|| answer(member)),
             ..ConsumerGroupHeartbeatResponse::default()
         })
+    }
+
+    /// Whether a member must still revoke a deleted topic, and subscribes to one that has replaced a namesake.
+    fn keeps_namesake(&self, member: &Member, image: &Image) -> bool {
+        let mut subscribed = self.topics_of(&member.profile).filter_map(|it| image.topics.id(it));
+        member.current.revoking.keys().any(|id| image.topics.by_id(*id).is_none())
+            && subscribed.any(|id| undo::source(image, id).is_some_and(|it| it.namesake.is_some()))
     }
 
     /// Moves a returning static member to its new member id, keeping its resolved regular expression.
