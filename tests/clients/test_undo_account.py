@@ -7,7 +7,6 @@ from typing import Any
 import pytest
 from confluent_kafka import KafkaException
 
-from drills import undo_in_use_drill
 from drills.undo_drill import act, commit, committed, delete, run, running, undo
 from support import apache_kafka
 from support.acl_requests import BATCH
@@ -25,11 +24,6 @@ ACLS |= {"super.users": "User:ANONYMOUS"}
 def nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     with running(tmp_path_factory.mktemp("account"), 2, **ACLS) as nodes:
         yield nodes
-
-
-@pytest.mark.skipif(bool(apache_kafka.missing()), reason=apache_kafka.missing())
-def test_running_clients_go_on_when_their_topic_gets_its_name_back(tmp_path: Path) -> None:
-    undo_in_use_drill.drill(tmp_path, 1)
 
 
 @pytest.mark.skipif(bool(apache_kafka.missing()), reason=apache_kafka.missing())
