@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use super::Segment;
 
-/// The memory of one segment. Longer runs of records are sent from the file, without a copy.
+/// The memory of one segment. Longer runs of records are read from the file.
 pub(crate) const RECENT_BYTES: usize = 16 << 10;
 
 /// A copy of the bytes of a file before the position `end`.

@@ -35,6 +35,8 @@
 //!
 //! # Slots
 //!
+//! The slots are divided among `shards`, and what follows holds within each.
+//!
 //! As in Kafka's FetchSessionCache, any request for partitions gets a free slot. When all are taken, a new session can
 //! replace one that was not used for `eviction_ms`, or one that is older than that and has a lower priority: a
 //! consumer's session gives way to a follower's, and a smaller one to a larger one of the same kind. A client without a

@@ -1,4 +1,4 @@
-//! Encodes the response to ShareFetch by hand, so that records are sent from their files without a copy.
+//! Encodes the response to ShareFetch by hand, so that records stay in their files until they are sent.
 //!
 //! Each row combines the records that were read with the result of the acknowledgements: a partition may have either,
 //! or both.
