@@ -12,7 +12,6 @@
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
-use std::io;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -22,8 +21,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, Sleep};
 
-use super::closing;
-use super::frame::FrameError;
+use super::closing::{self, Closed};
 use super::input::Input;
 use super::limits::ConnectionLimits;
 use super::memory::{RequestMemory, Share};
@@ -33,7 +31,7 @@ use super::unsent::Unsent;
 use crate::api::answer::Answer;
 use crate::api::context::{Context as ApiContext, Session};
 use crate::api::measured::{Measured, Moment};
-use crate::api::{self, Refusal, share_end};
+use crate::api::{self, share_end};
 use vltava_metrics::ApiSlot;
 use vltava_network::transport::Stream;
 use vltava_protocol::wire::api_key::ApiKey;
@@ -67,44 +65,6 @@ pub(crate) struct ConnectionSettings {
     pub(crate) request_bytes_max: usize,
     /// `connections.max.idle.ms`, which also limits the time for receiving one frame.
     pub(crate) idle_max: Duration,
-}
-
-/// The reason why a connection ends.
-#[derive(Debug)]
-pub(crate) enum Closed {
-    /// The peer has closed its side.
-    ByPeer,
-    /// The client has sent no request for `connections.max.idle.ms`.
-    Idle,
-    /// A request was not completely received in time.
-    SlowFrame,
-    /// The node or the listener stops, and all requests are answered.
-    ShuttingDown,
-    /// A handler had an error that no response can report: Produce with `acks=0`, or an unknown permission.
-    Asked,
-    /// The stream has an invalid frame.
-    Frame(FrameError),
-    /// A frame is not a request that is served here.
-    Refused(Refusal),
-    /// The socket failed.
-    Io(io::Error),
-}
-
-impl std::fmt::Display for Closed {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::ByPeer => f.write_str("the peer closed the connection"),
-            Self::Idle => f.write_str("idle for too long"),
-            Self::SlowFrame => f.write_str("a request took too long to arrive"),
-            Self::ShuttingDown => f.write_str("the listener is shutting down"),
-            Self::Asked => {
-                f.write_str("a request failed, and only closing the connection can report that")
-            }
-            Self::Frame(error) => error.fmt(f),
-            Self::Refused(refusal) => refusal.fmt(f),
-            Self::Io(error) => error.fmt(f),
-        }
-    }
 }
 
 struct InFlight {
@@ -308,6 +268,11 @@ impl Connection {
             }
             if !progress {
                 return Ok(());
+            }
+            // A fast peer never lets a large request or response wait for the socket.
+            if unsent + self.input.len() >= CLOCKLESS_BYTES_MAX {
+                until.get_or_insert(moment.now() + TIME_SLICE_MAX);
+                moment = Moment::default();
             }
         }
     }

@@ -21,7 +21,8 @@ use actix_rt::ArbiterHandle;
 use socket2::SockRef;
 use tokio::sync::{mpsc, watch};
 
-use super::connection::{Closed, Connection, ConnectionSettings};
+use super::closing::Closed;
+use super::connection::{Connection, ConnectionSettings};
 use super::handshake::{CurrentSecurity, greet};
 use super::limits::{ConnectionLimits, Counted};
 use super::proxy;

@@ -141,12 +141,22 @@ impl Output {
         stream: Pin<&mut Stream>,
         cx: &mut Context<'_>,
     ) -> Poll<io::Result<usize>> {
-        if let (1, Chunk::Bytes(bytes)) = (self.chunks.len(), &self.chunks[0]) {
-            return stream.poll_write(cx, bytes);
+        match &self.next_write()[..] {
+            [only] => stream.poll_write(cx, only),
+            slices => stream.poll_write_vectored(cx, slices),
         }
+    }
+
+    /// The kernel goes on with one write for as long as the peer keeps up, so its size needs a limit.
+    fn next_write(&self) -> SmallVec<[IoSlice<'_>; GATHERED_MAX]> {
+        let mut room = FLUSH_BYTES_MAX;
         let ready = self.chunks.iter().take(GATHERED_MAX).map_while(Chunk::bytes);
-        let slices: SmallVec<[_; GATHERED_MAX]> = ready.map(IoSlice::new).collect();
-        stream.poll_write_vectored(cx, &slices)
+        let fitting = ready.map_while(|bytes| {
+            let len = bytes.len().min(room);
+            room -= len;
+            (len > 0).then(|| IoSlice::new(&bytes[..len]))
+        });
+        fitting.collect()
     }
 
     fn sent(&mut self, mut sent: usize) {
@@ -175,6 +185,15 @@ mod tests {
     use vltava_log::files::Files;
     use vltava_log::files::disk::Disk;
     use vltava_log::view::RecordsSlice;
+
+    #[test]
+    fn a_large_response_takes_several_writes() {
+        let mut output = Output::default();
+        let tail = Vec::from_iter((0..3).map(|_| Part::Shared(vec![0; FLUSH_BYTES_MAX].into())));
+        output.push(Outgoing { head: BytesMut::from(&b"head"[..]), tail, errors: Vec::new() });
+        let lengths = Vec::from_iter(output.next_write().iter().map(|slice| slice.len()));
+        assert_eq!(lengths, [4, FLUSH_BYTES_MAX - 4]);
+    }
 
     #[tokio::test]
     async fn adjacent_file_pieces_are_sent_whole() {
