@@ -71,12 +71,21 @@ pub(crate) fn may_wait() -> io::Result<()> {
     Err(io::ErrorKind::WouldBlock.into())
 }
 
-/// Whether the page cache has these bytes, as far as samples show. Never waits.
-pub fn is_cached(file: &dyn File, position: u64, len: usize) -> bool {
+/// The positions of the bytes that stand for a range.
+fn samples(position: u64, len: usize) -> impl Iterator<Item = u64> {
     let end = position + len as u64;
     let last = end.checked_sub(1).filter(|_| len > 1);
-    let mut samples = (position..end).step_by(PROBE_BYTES as usize).chain(last);
-    samples.all(|at| file.read_cached_at(&mut [0], at).is_ok())
+    (position..end).step_by(PROBE_BYTES as usize).chain(last)
+}
+
+/// Whether the page cache has these bytes, as far as samples show. Never waits.
+pub fn is_cached(file: &dyn File, position: u64, len: usize) -> bool {
+    samples(position, len).all(|at| file.read_cached_at(&mut [0], at).is_ok())
+}
+
+/// Waits until [`is_cached`] holds for bytes that are being read ahead.
+pub(crate) fn wait_for(file: &dyn File, position: u64, len: usize) -> io::Result<()> {
+    samples(position, len).try_for_each(|at| file.read_at(&mut [0], at).map(drop))
 }
 
 /// Starts the read-ahead for a reader of these bytes. True if the following bytes were not cached: then the reader is

@@ -74,6 +74,16 @@ fn batches_are_checked_when_they_are_sent_and_the_next_read_stops_before_the_dam
 }
 
 #[test]
+fn prefetched_records_are_checked_only_when_they_are_sent() {
+    let (files, mut log) = new_log(small());
+    append(&mut log, batch(2, 20, NOW)).unwrap();
+    files.flip_bit(&dir().join(names::file(0, names::LOG)), 8 * 70).unwrap();
+    log.view().prefetch(one_batch(0)).unwrap();
+    assert!(log.view().read_cached(one_batch(0), 0).unwrap().unwrap().to_vec().is_err());
+    assert_eq!(code(log.view().prefetch(one_batch(0))), ErrorCode::CorruptMessage);
+}
+
+#[test]
 fn every_reader_finds_damage_to_an_open_log() {
     type Reader = fn(&Log) -> Result<(), Error>;
     let readers: [Reader; 3] = [

@@ -61,6 +61,22 @@ impl PartitionView {
         }
         Ok((found, is_old))
     }
+
+    /// Brings records into the page cache without a copy: they are checked when they are sent. True if the following
+    /// records were not cached either. Waits for the disk.
+    ///
+    /// # Errors
+    /// As for [`PartitionView::read`].
+    pub fn prefetch(&self, range: ReadRange) -> Result<bool, Error> {
+        let mut is_old = false;
+        for slice in self.read_range(range, false)?.slices {
+            if let Some(file) = slice.file() {
+                is_old = page_cache::read_ahead(&**file, slice.position, slice.len);
+                page_cache::wait_for(&**file, slice.position, slice.len)?;
+            }
+        }
+        Ok(is_old)
+    }
 }
 
 impl RecordsSlice {

@@ -475,4 +475,10 @@ impl Replica {
         let view = self.view.clone();
         self.device().read(move || view.load(range, copy_max)).await?
     }
+
+    /// Like [`Replica::load`], for [`PartitionView::prefetch`].
+    pub async fn prefetch(&self, range: ReadRange) -> Result<bool, Error> {
+        let view = self.view.clone();
+        self.device().read(move || view.prefetch(range)).await?
+    }
 }

@@ -108,7 +108,10 @@ pub(super) async fn read(
         Some(mut loader) => {
             let replica = replica.clone();
             loader.start(range.from, async move {
-                replica.load(range, 0).await.is_ok_and(|(_, is_old)| is_old)
+                match state {
+                    Some(State::Needed) => replica.prefetch(range).await.unwrap_or(false),
+                    _ => replica.load(range, 0).await.is_ok_and(|(_, is_old)| is_old),
+                }
             });
             Ok(None)
         }
