@@ -16,6 +16,7 @@ use crate::producers::{
     marker,
 };
 use crate::reference::bytes_elsewhere;
+use crate::write_buffer::WriteBuffer;
 use vltava_protocol::error::{ApiError, Error, ErrorCode};
 use vltava_protocol::types::{LeaderEpoch, Millis, Offset};
 use vltava_protocol::wire::records::{Batch, BatchHeader, NO_TIMESTAMP, TimestampType, split};
@@ -101,9 +102,9 @@ impl Log {
         let mut summary = AppendSummary::default();
         // No other replica can supply records that the leader lacks, so any gap in its log is accepted.
         self.accept_gap();
-        self.buffer = self.place.cache.take_buffer();
+        self.buffer = WriteBuffer::spare();
         let done = self.append_all(appends, leader_epoch, now, &mut summary);
-        self.place.cache.put_buffer(std::mem::take(&mut self.buffer));
+        self.buffer.recycle();
         let done = self.without_refusal(done, appends);
         if done.is_err() {
             // Fail the written appends too: after a failed sync their records may be lost.

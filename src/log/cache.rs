@@ -22,10 +22,6 @@ use parking_lot::Mutex;
 use crate::reserve::Reserves;
 use crate::segment::Segment;
 use crate::segment::recent::RECENT_BYTES;
-use crate::write_buffer::WriteBuffer;
-
-/// How many unused write buffers are kept. Each thread that writes needs one at a time.
-const BUFFERS_MAX: usize = 16;
 
 /// The memory for the newest records of all logs: enough for 4,096 busy partitions.
 const RECENT_BYTES_MAX: usize = 64 << 20;
@@ -114,8 +110,6 @@ pub struct Cache {
     recent: Mutex<Ring>,
     /// Each slice of a file has a clone.
     holds: Arc<()>,
-    /// Write buffers that are not in use. The logs share them: a node has many logs, and few write at once.
-    buffers: Mutex<Vec<WriteBuffer>>,
     /// The disk space that is preallocated for growing segments.
     pub(super) reserves: Reserves,
     /// The bytes that followers have appended so far: see [`crate::eviction`].
@@ -163,20 +157,6 @@ impl Cache {
     pub(super) fn keeps_recent(&self, segment: &Arc<Segment>) {
         let (cost, limit) = (RECENT_BYTES, RECENT_BYTES_MAX);
         self.recent.lock().admit(segment, cost, limit, |_| false, Segment::forget_recent);
-    }
-
-    /// A buffer for one write. The log gives it back afterwards.
-    pub(super) fn take_buffer(&self) -> WriteBuffer {
-        self.buffers.lock().pop().unwrap_or_default()
-    }
-
-    /// Takes back a buffer of [`Cache::take_buffer`].
-    pub(super) fn put_buffer(&self, mut buffer: WriteBuffer) {
-        buffer.clear();
-        let mut buffers = self.buffers.lock();
-        if buffers.len() < BUFFERS_MAX && buffer.is_reusable() {
-            buffers.push(buffer);
-        }
     }
 
     /// Upper bounds of the number of open files and of the bytes of loaded indexes.

@@ -9,6 +9,7 @@ use crate::encryption::is_encrypted;
 use crate::epochs::Epochs;
 use crate::producers::Origin;
 use crate::reference::bytes_elsewhere;
+use crate::write_buffer::WriteBuffer;
 use vltava_protocol::error::{ApiError, Error, ErrorCode};
 use vltava_protocol::types::{LeaderEpoch, Millis, NONE, Offset};
 use vltava_protocol::wire::records::{BatchHeader, NO_TIMESTAMP, RecordsError, split};
@@ -41,7 +42,7 @@ impl Log {
         if self.active.segment.size() == 0 && self.size() == 0 {
             self.first_copy = Some((leader_epoch_max, now));
         }
-        self.buffer = self.place.cache.take_buffer();
+        self.buffer = WriteBuffer::spare();
         // If a batch is refused, the collected ones are dropped, except for those that a roll has written already.
         // These are in the log, in order, and the leader continues after them.
         let first = self.collect(records, leader_epoch_max, now).and_then(|first| {
@@ -49,7 +50,7 @@ impl Log {
             Ok(first)
         });
         let last_offset = self.buffer.next_offset - 1;
-        self.place.cache.put_buffer(std::mem::take(&mut self.buffer));
+        self.buffer.recycle();
         // Staged batches are left over only after an error; drop them from the producers' state.
         self.producers.drop_staged();
         if first.is_err() {

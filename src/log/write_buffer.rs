@@ -10,6 +10,7 @@
 //! The crc does not cover the offset, so a batch gets its offset without a new crc. Only `LogAppendTime` changes bytes
 //! that the crc covers. Encrypted batches are always copied.
 
+use std::cell::Cell;
 use std::io::IoSlice;
 use std::ops::Range;
 use std::sync::Arc;
@@ -26,6 +27,11 @@ use vltava_protocol::wire::records::{BatchHeader, checksum_of};
 const COPY_MAX: usize = 2 << 10;
 /// A buffer with more memory than this, in bytes, is not reused.
 const KEPT_MAX: usize = 4 << 20;
+
+thread_local! {
+    /// The logs of a thread share one buffer, because only one of them writes at a time.
+    static SPARE: Cell<WriteBuffer> = Cell::default();
+}
 
 #[derive(Debug)]
 enum Piece {
@@ -129,9 +135,18 @@ impl WriteBuffer {
         slices.collect()
     }
 
-    /// Whether the buffer is small enough to be reused.
-    pub(super) const fn is_reusable(&self) -> bool {
-        self.copied.capacity() <= KEPT_MAX
+    /// A buffer for one write.
+    pub(super) fn spare() -> Self {
+        SPARE.take()
+    }
+
+    /// Gives the buffer's memory to the next write of this thread.
+    pub(super) fn recycle(&mut self) {
+        let mut buffer = std::mem::take(self);
+        if buffer.copied.capacity() <= KEPT_MAX {
+            buffer.clear();
+            SPARE.set(buffer);
+        }
     }
 
     pub(super) fn clear(&mut self) {
