@@ -1,5 +1,6 @@
-//! Members of a share group that wait for records.
+//! Members of a share group that wait for records, or find a backlog.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::dead_letters::GROUP;
@@ -65,5 +66,34 @@ fn each_member_is_woken_for_a_record() {
         let mut all: Vec<_> = all.expect("nobody waits in vain").into_iter().flatten().collect();
         all.sort_unstable();
         assert_eq!(all, (0..MEMBERS).map(|offset| (offset, offset)).collect::<Vec<_>>());
+    });
+}
+
+#[test]
+fn a_backlog_costs_one_read_and_no_partition_starves() {
+    with_node(&[], async |node| {
+        node.create_topic("jobs", 4).await;
+        let mut ids = Vec::new();
+        for partition in 0..4 {
+            ids.push(node.initialize_share(GROUP, "jobs", partition, 1).await);
+        }
+        let mut first = fetch(0, ids[0], 0, 0);
+        for id in &ids {
+            node.parts.context.share_partitions.open(GROUP, *id).await.expect("it opens");
+            let records = batch(&vec!["job".to_owned(); 30], None);
+            let written = node.ask(&produce("jobs", id.partition, records), PRODUCE).await;
+            assert_eq!(produced(&written.expect("an answer")).error_code, 0);
+            let named = FetchPartition { partition_index: id.partition, ..Default::default() };
+            first.topics[0].partitions.push(named);
+        }
+        assert_eq!(acquired(&node.answer(&first, 2).await), [(0, 0)]);
+        let reads = || node.parts.context.metrics.fetched_partitions.load(Ordering::Relaxed);
+        let before = reads();
+        let mut taken = Vec::new();
+        for epoch in 1..=20 {
+            taken.extend(acquired(&node.answer(&fetch(0, ids[0], epoch, 600_000), 2).await));
+        }
+        assert_eq!((taken.len(), reads() - before), (20, 20));
+        assert_eq!(taken.iter().filter(|range| **range == (0, 0)).count(), 3, "{taken:?}");
     });
 }

@@ -109,6 +109,8 @@ pub(in crate::api) struct Read {
     pub(super) data: PartitionData,
     /// The records, as byte ranges in files or in memory.
     pub(super) slices: Vec<RecordsSlice>,
+    /// The offset after the records of a read of the local log; otherwise −1.
+    pub(super) next_offset: Offset,
     /// The bytes that count towards `min_bytes`. A partition that has reached its limit counts as full: waiting would
     /// not bring more.
     pub(super) counted: usize,
@@ -150,6 +152,7 @@ impl Read {
         Self {
             data,
             slices: Vec::new(),
+            next_offset: NONE.into(),
             counted: 0,
             is_behind: false,
             gap_end: NONE.into(),
@@ -414,7 +417,8 @@ async fn try_read(
     let complete_from = limits.follower.filter(|_| !found.is_empty());
     let complete_from = complete_from.and_then(|it| it.complete_from(replica, &view, from));
     let (slices, end) = (found.slices, Some(up_to));
-    let empty = Read { sent, complete_from, ..Read::without_records(data) };
+    let empty =
+        Read { sent, complete_from, next_offset: found.next_offset, ..Read::without_records(data) };
     Ok(Read { slices, counted, is_behind, gap_end, leader_epoch, end, traffic, rest, ..empty })
 }
 

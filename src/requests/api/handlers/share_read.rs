@@ -3,7 +3,8 @@
 //!
 //! Each attempt has two steps. First every partition is read from its next available offset, which only locates batches
 //! in files. If that finds enough, the share partitions decide which of those records the member gets, up to
-//! `max_records` in all. Batches without an acquired record are left out of the response.
+//! `max_records` in all. Batches without an acquired record are left out of the response. If the first
+//! partition has a backlog that fills the response, the others are not read.
 //!
 //! A member waits for new records, and for those that others give back. An event wakes one member, which wakes the next
 //! if it leaves records behind. So the cost of a record does not grow with the number of members that wait.
@@ -44,6 +45,8 @@ const OPENING_MAX: Duration = Duration::from_millis(50);
 /// The most that is read of a partition in remote storage, in bytes. It is checked whole, and a member takes few
 /// records of it.
 const REMOTE_BYTES_MAX: i32 = 1 << 20;
+/// The bytes of a backlog that are tried first. Clients allow 50 MiB, and take a few hundred records.
+const BACKLOG_BYTES: usize = 512 << 10;
 
 /// The pause before records that could not be masked are read again.
 const MASKING_PAUSE: Duration = Duration::from_millis(500);
@@ -91,6 +94,18 @@ impl Order {
         self.min_bytes <= 1
     }
 
+    const fn limits(&self) -> Limits {
+        Limits {
+            max_bytes: self.max_bytes,
+            min_bytes: self.min_bytes,
+            max_wait: self.max_wait,
+            read_committed: self.read_committed,
+            follower: None,
+            from_any_replica: false,
+            rack: None,
+        }
+    }
+
     /// The log offset up to which the member may read, and on which it waits.
     const fn watch(&self) -> Watch {
         if self.read_committed { Watch::LastStable } else { Watch::HighWatermark }
@@ -135,6 +150,18 @@ impl Place {
         self.share.as_ref()?.as_ref().ok()
     }
 
+    fn wanted(&self, fetch_offset: Offset, max_bytes: usize) -> Wanted {
+        Wanted {
+            topic: TopicRef::Id(self.id.topic_id),
+            partition: self.id.partition,
+            fetch_offset,
+            max_bytes: i32::try_from(max_bytes).unwrap_or(i32::MAX),
+            leader_epoch: NONE,
+            last_fetched_epoch: NONE,
+            log_start_offset: -1,
+        }
+    }
+
     /// Whether the group's next offset has moved since this read began, so that reading again may find more at once.
     fn has_moved(&self) -> bool {
         let now = self.open_share().and_then(|share| share.next_fetch_offset());
@@ -162,6 +189,7 @@ pub(in crate::api) async fn take(
         return Some(Vec::new());
     }
     let mut remote = RemoteReads::default();
+    let mut tries_backlog = order.is_eager();
     loop {
         let mut places = open(call, asker, partitions, deadline).await;
         let shares: Vec<_> =
@@ -170,7 +198,9 @@ pub(in crate::api) async fn take(
         pause_if_due().await;
         let changes = Changes::of(&shares, order).await;
         pause_if_due().await;
-        let is_enough = read_all(call, &mut places, order, &mut remote).await;
+        let is_backlog = std::mem::take(&mut tries_backlog)
+            && read_backlog(call, &mut places[0], order).await.is_some();
+        let is_enough = is_backlog || read_all(call, &mut places, order, &mut remote).await;
         let is_over = Instant::now() >= deadline || shares.is_empty();
         if (is_enough || is_over) && !(asker.is_awaited)() {
             // Records that a disconnected member acquires count as delivered. Many such members would exhaust their
@@ -184,11 +214,14 @@ pub(in crate::api) async fn take(
             // As in Kafka, the error of a share partition that cannot be opened is sent with the other partitions'
             // records.
             let has_some = taken.iter().any(|taken| taken.outcome() == Outcome::Records);
+            if is_backlog && !has_some {
+                continue;
+            }
             if is_over || has_some || order.min_bytes == 0 || places.iter().any(Place::has_failed) {
                 // Unsubscribes first, so that this member does not consume a wake-up that is meant for another.
                 pause_if_due().await;
                 drop(changes);
-                pass_on(&places, &taken, order);
+                pass_on(&places, &taken, order, is_backlog);
                 return Some(taken);
             }
         }
@@ -215,13 +248,13 @@ pub(in crate::api) async fn take(
     }
 }
 
-/// Wakes another member for each partition in which this member has left records. Where it got nothing, there is
-/// nothing for others either.
-fn pass_on(places: &[Place], taken: &[Taken], order: &Order) {
+/// Wakes another member for each partition in which this member has left records. Where it has looked and got nothing,
+/// there is nothing for others either.
+fn pass_on(places: &[Place], taken: &[Taken], order: &Order, has_skipped: bool) {
     let count: usize = taken.iter().flat_map(|taken| &taken.acquired).map(count).sum();
     let is_full = count >= order.records_max;
     for (place, taken) in places.iter().zip(taken) {
-        if (is_full || taken.outcome() != Outcome::Nothing)
+        if (is_full || has_skipped || taken.outcome() != Outcome::Nothing)
             && let Some(share) = place.open_share()
         {
             share.pass_on(order.watch());
@@ -262,6 +295,25 @@ async fn open(
     places
 }
 
+/// Reads a partition whose next few batches have all the records that the member wants. None for any other.
+async fn read_backlog(call: &Call, place: &mut Place, order: &Order) -> Option<()> {
+    let share = place.open_share().filter(|share| share.selection().is_none())?;
+    let from = share.next_fetch_offset().filter(|from| *from >= share.untouched())?;
+    let replica = call.context.replica(&place.id).ok().filter(|it| !it.is_diskless())?;
+    let end = from.saturating_add_unsigned(order.records_max as u64);
+    if order.records_max > share.in_flight_max() || replica.open_view()?.offset(order.watch()) < end
+    {
+        return None;
+    }
+    call.context.metrics.fetched_partitions.fetch_add(1, Ordering::Relaxed);
+    let room = Room { left: order.max_bytes.min(BACKLOG_BYTES), min_one: true, from_memory: false };
+    let read =
+        fetch_read::read(&replica, &place.wanted(from, room.left), &order.limits(), room, None)
+            .await;
+    place.from = Some(from);
+    (read.next_offset >= end).then(|| place.read = Some(read))
+}
+
 /// Reads each partition from where its next record may be. Says whether that is enough for an answer.
 async fn read_all(
     call: &Call,
@@ -277,28 +329,12 @@ async fn read_all(
     let open = places.iter().filter(|place| place.from.is_some()).count();
     // As in Kafka, each partition gets an equal share of the response's bytes.
     let bytes_each = (order.max_bytes / open.max(1)).max(1);
-    let limits = Limits {
-        max_bytes: order.max_bytes,
-        min_bytes: order.min_bytes,
-        max_wait: order.max_wait,
-        read_committed: order.read_committed,
-        follower: None,
-        from_any_replica: false,
-        rack: None,
-    };
+    let limits = order.limits();
     let (mut found, mut is_urgent) = (0, false);
     for place in places {
         let Some(fetch_offset) = place.from else { continue };
         pause_if_due().await;
-        let wanted = Wanted {
-            topic: TopicRef::Id(place.id.topic_id),
-            partition: place.id.partition,
-            fetch_offset,
-            max_bytes: i32::try_from(bytes_each).unwrap_or(i32::MAX),
-            leader_epoch: NONE,
-            last_fetched_epoch: NONE,
-            log_start_offset: -1,
-        };
+        let wanted = place.wanted(fetch_offset, bytes_each);
         let read = match call.context.replica(&place.id) {
             Ok(replica) => {
                 let room = Room { left: bytes_each, min_one: found == 0, from_memory: false };
