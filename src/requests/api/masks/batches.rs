@@ -10,6 +10,7 @@ use super::{UNPACKED_BYTES_MAX, WITHHELD};
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::extensions::header::MASKED;
 use vltava_protocol::types::Offset;
+use vltava_protocol::wire::compression::{Codec, Compression};
 use vltava_protocol::wire::records::{
     Batch, BatchBuilder, BatchHeader, Record, RecordHeader, RecordsError, split,
 };
@@ -128,8 +129,10 @@ impl Work<'_, '_> {
             return Ok(None);
         }
         let codec = header.codec().map_err(corrupt)?;
-        let mut builder =
-            BatchBuilder::like(header, codec.into()).last_offset(header.last_offset());
+        // The batch is packed again for each reader, so speed counts for more than size.
+        let level = (codec == Codec::Zstd).then_some(1);
+        let mut builder = BatchBuilder::like(header, Compression { codec, level })
+            .last_offset(header.last_offset());
         self.is_changed = false;
         match batch.payload(UNPACKED_BYTES_MAX) {
             Ok(payload) => {
