@@ -129,7 +129,7 @@ fn sessions(parts: &NodeParts) -> [Family; 3] {
 
 /// The sessions of share groups' members.
 fn share_sessions(parts: &NodeParts) -> [Family; 3] {
-    let counts = parts.context.share_sessions.lock().counts();
+    let counts = parts.context.share_sessions.counts();
     let name = |name: &str| format!("kafka_server_sharesessioncache_{name}");
     [
         Family::gauge(

@@ -354,7 +354,7 @@ pub struct Context {
     /// The reads from remote storage.
     pub readers: Arc<Readers>,
     /// Share sessions.
-    pub share_sessions: Mutex<ShareSessions>,
+    pub share_sessions: ShareSessions,
     /// The metadata quorum.
     pub quorum: Quorum,
     /// The active controller, in this process or in another.

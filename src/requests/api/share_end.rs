@@ -6,7 +6,7 @@ use vltava_protocol::types::TopicIdPartition;
 
 /// Ends a member's session, if there is one.
 pub(super) fn end(context: &Context, member: &Member) {
-    let ended = context.share_sessions.lock().end(member);
+    let ended = context.share_sessions.of(member).end(member);
     if let Some(partitions) = ended {
         release(context, member, &partitions);
     }
@@ -14,7 +14,7 @@ pub(super) fn end(context: &Context, member: &Member) {
 
 /// Ends the share sessions that a closed connection has started.
 pub(crate) fn disconnected(context: &Context, session: &Session) {
-    let ended = context.share_sessions.lock().disconnected(&session.alive);
+    let ended = context.share_sessions.disconnected(&session.alive);
     for (member, partitions) in ended {
         release(context, &member, &partitions);
     }
@@ -27,7 +27,7 @@ fn release(context: &Context, member: &Member, partitions: &[TopicIdPartition]) 
         partitions.iter().filter_map(|id| context.share_partitions.get(&member.group, *id));
     shares.for_each(|share| share.release(&member.id));
     // Holding the sessions lock keeps a new member from opening a share partition meanwhile.
-    let sessions = context.share_sessions.lock();
+    let sessions = context.share_sessions.of(member);
     if !sessions.has_group(&member.group) {
         context.share_partitions.forget_group(&member.group);
     }

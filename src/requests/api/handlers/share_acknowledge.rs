@@ -65,7 +65,7 @@ pub(in crate::api) async fn handle(
     let (group, id) = (request.group_id, request.member_id);
     let member = share_access::member(&call, &permissions::SHARE_ACKNOWLEDGE, group, id).await?;
     let epoch = request.share_session_epoch;
-    call.context.share_sessions.lock().acknowledge(&member, epoch)?;
+    call.context.share_sessions.of(&member).acknowledge(&member, epoch)?;
     let named: Vec<_> = request.topics.into_iter().flat_map(named).collect();
     let partitions = named.iter().map(|named| named.id);
     let topics = Topics::of(&call, &permissions::SHARE_ACKNOWLEDGE_TOPIC, partitions).await;

@@ -107,13 +107,13 @@ async fn acquire(
     let (sessions, deadline) = (&call.context.share_sessions, Instant::now() + order.max_wait);
     loop {
         let known = plan.partitions.len();
-        let news = sessions.lock().extend(member, plan);
+        let news = sessions.of(member).extend(member, plan);
         if plan.partitions.len() > known {
             topics =
                 Topics::of(call, &permissions::SHARE_FETCH_TOPIC, plan.partitions.iter().copied())
                     .await;
         }
-        let is_awaited = || sessions.lock().is_awaited(member, plan, &call.session.alive);
+        let is_awaited = || sessions.of(member).is_awaited(member, plan, &call.session.alive);
         let asker = Acquirer { member, topics: &topics, is_awaited: &is_awaited };
         if let Some(taken) =
             share_read::take(call, &asker, &plan.partitions, (order, deadline), news.as_deref())
@@ -187,7 +187,7 @@ async fn begin(
     let sessions_max = call.context.config.load().group_share_max_share_sessions();
     let sessions_max = usize::try_from(sessions_max).unwrap_or(0);
     let begun = {
-        let mut sessions = call.context.share_sessions.lock();
+        let mut sessions = call.context.share_sessions.of(member);
         sessions.fetch(member, request, &call.session.alive, sessions_max)
     };
     if begun == Err(ErrorCode::ShareSessionLimitReached) {
@@ -204,7 +204,7 @@ fn told(
     taken: Vec<Taken>,
 ) -> Result<Vec<Taken>, ErrorCode> {
     let outcomes: Vec<Outcome> = taken.iter().map(Taken::outcome).collect();
-    let mut sessions = call.context.share_sessions.lock();
+    let mut sessions = call.context.share_sessions.of(member);
     let included = sessions.finish(member, plan, &outcomes)?;
     sessions.let_sleep(member, plan, |id, news, slot| subscribe(call, member, id, news, slot));
     let told = taken.into_iter().zip(included).filter(|(_, included)| *included);

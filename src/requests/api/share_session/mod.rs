@@ -19,13 +19,17 @@
 //! In a large session, partitions that stay idle are put to sleep: they are left out of the plans until they change
 //! (`sleepers`).
 
+mod shards;
 mod sleepers;
 #[cfg(test)]
 mod tests;
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
 
+pub(crate) use self::shards::ShareSessions;
 use self::sleepers::Sleepers;
 use vltava_log::news::{News, Slot, Subscription};
 use vltava_protocol::error::ErrorCode;
@@ -126,14 +130,21 @@ pub struct SessionCounts {
     pub evictions: u64,
 }
 
-/// All share sessions of a node.
+/// The [`SessionCounts`] of all shards together.
 #[derive(Debug, Default)]
-pub struct ShareSessions {
+struct Totals {
+    sessions: AtomicUsize,
+    partitions: AtomicUsize,
+    evictions: AtomicUsize,
+}
+
+/// The share sessions of some groups.
+#[derive(Debug, Default)]
+pub(crate) struct Shard {
     sessions: HashMap<Member, Session>,
     /// The members whose sessions each connection has started. A connection is identified by the address of its `Arc`.
     connections: HashMap<usize, Vec<Member>>,
-    partitions: usize,
-    evictions: u64,
+    totals: Arc<Totals>,
 }
 
 /// Identifies a connection as long as it exists.
@@ -141,12 +152,13 @@ fn address(connection: &Arc<()>) -> usize {
     Arc::as_ptr(connection).addr()
 }
 
-impl ShareSessions {
-    pub fn counts(&self) -> SessionCounts {
+impl Shard {
+    /// The counts of the whole node.
+    fn counts(&self) -> SessionCounts {
         SessionCounts {
-            sessions: self.sessions.len(),
-            partitions: self.partitions,
-            evictions: self.evictions,
+            sessions: self.totals.sessions.load(Relaxed),
+            partitions: self.totals.partitions.load(Relaxed),
+            evictions: self.totals.evictions.load(Relaxed) as u64,
         }
     }
 
@@ -182,13 +194,15 @@ impl ShareSessions {
     ) -> Result<Plan, ErrorCode> {
         self.end(member);
         let partitions = distinct(named);
-        let is_full = self.sessions.len() >= sessions_max;
-        if is_full || self.partitions + partitions.len() > PARTITIONS_MAX {
+        let one_more = |count| (count < sessions_max).then_some(count + 1);
+        if self.counts().partitions + partitions.len() > PARTITIONS_MAX
+            || self.totals.sessions.fetch_update(Relaxed, Relaxed, one_more).is_err()
+        {
             return Err(ErrorCode::ShareSessionLimitReached);
         }
         let known = partitions.iter().map(|id| Known::new(*id, false)).collect();
         let (epoch, connection) = (next_epoch(INITIAL_EPOCH), address(connection));
-        self.partitions += partitions.len();
+        self.totals.partitions.fetch_add(partitions.len(), Relaxed);
         self.connections.entry(connection).or_default().push(member.clone());
         self.sessions.insert(
             member.clone(),
@@ -205,12 +219,14 @@ impl ShareSessions {
         let before = session.len();
         session.change(request.named, &request.forgotten);
         let after = session.len();
-        let rest = self.partitions - before;
+        let rest = self.totals.partitions.load(Relaxed) - before;
         if after > before && rest + after > PARTITIONS_MAX {
             session.partitions.truncate(before.saturating_sub(session.sleepers.len()));
             return Err(ErrorCode::ShareSessionLimitReached);
         }
-        self.partitions = rest + after;
+        if after != before {
+            self.totals.partitions.fetch_add(after.wrapping_sub(before), Relaxed);
+        }
         session.epoch = next_epoch(epoch);
         session.wake();
         let mut partitions: Vec<_> = session.partitions.iter().map(|known| known.id).collect();
@@ -311,7 +327,8 @@ impl ShareSessions {
     /// Ends a member's session. Returns its partitions; none if there is no session.
     pub(crate) fn end(&mut self, member: &Member) -> Option<Vec<TopicIdPartition>> {
         let session = self.sessions.remove(member)?;
-        self.partitions -= session.len();
+        self.totals.sessions.fetch_sub(1, Relaxed);
+        self.totals.partitions.fetch_sub(session.len(), Relaxed);
         if let Some(members) = self.connections.get_mut(&session.connection) {
             members.retain(|known| known != member);
             if members.is_empty() {
@@ -323,12 +340,9 @@ impl ShareSessions {
     }
 
     /// Ends the sessions that a closed connection has started, and returns them with their partitions.
-    pub(crate) fn disconnected(
-        &mut self,
-        connection: &Arc<()>,
-    ) -> Vec<(Member, Vec<TopicIdPartition>)> {
+    fn disconnected(&mut self, connection: &Arc<()>) -> Vec<(Member, Vec<TopicIdPartition>)> {
         let members = self.connections.remove(&address(connection)).unwrap_or_default();
-        self.evictions += members.len() as u64;
+        self.totals.evictions.fetch_add(members.len(), Relaxed);
         let end = |member: Member| {
             let partitions = self.end(&member)?;
             Some((member, partitions))

@@ -29,7 +29,7 @@ fn numbers(plan: &Plan) -> Vec<i32> {
 
 #[test]
 fn a_session_accepts_only_the_next_epoch() {
-    let (mut sessions, connection, m) = (ShareSessions::default(), Arc::default(), member("m"));
+    let (mut sessions, connection, m) = (Shard::default(), Arc::default(), member("m"));
     let not_found = sessions.fetch(&m, request(1, &[0], &[]), &connection, MANY);
     assert_eq!(not_found, Err(ErrorCode::ShareSessionNotFound));
     let plan = sessions.fetch(&m, request(0, &[0, 1, 0], &[]), &connection, MANY).unwrap();
@@ -49,10 +49,9 @@ fn a_session_accepts_only_the_next_epoch() {
 
 #[test]
 fn the_last_request_does_not_end_the_session_by_itself() {
-    let (mut sessions, connection, m) = (ShareSessions::default(), Arc::default(), member("m"));
-    let last = |sessions: &mut ShareSessions| {
-        sessions.fetch(&m, request(-1, &[], &[]), &Arc::default(), MANY)
-    };
+    let (mut sessions, connection, m) = (Shard::default(), Arc::default(), member("m"));
+    let last =
+        |sessions: &mut Shard| sessions.fetch(&m, request(-1, &[], &[]), &Arc::default(), MANY);
     assert_eq!(last(&mut sessions), Err(ErrorCode::ShareSessionNotFound));
     assert_eq!(sessions.acknowledge(&m, -1), Err(ErrorCode::ShareSessionNotFound));
     sessions.fetch(&m, request(0, &[4, 5], &[]), &connection, MANY).unwrap();
@@ -66,7 +65,7 @@ fn the_last_request_does_not_end_the_session_by_itself() {
 
 #[test]
 fn a_first_request_acknowledges_nothing() {
-    let mut sessions = ShareSessions::default();
+    let mut sessions = Shard::default();
     let request = Request { has_acknowledgements: true, ..request(0, &[0], &[]) };
     let refused = sessions.fetch(&member("m"), request, &Arc::default(), MANY);
     assert_eq!(refused, Err(ErrorCode::InvalidRequest));
@@ -74,7 +73,7 @@ fn a_first_request_acknowledges_nothing() {
 
 #[test]
 fn there_are_no_more_sessions_than_the_limit() {
-    let (mut sessions, connection) = (ShareSessions::default(), Arc::default());
+    let (mut sessions, connection) = (Shard::default(), Arc::default());
     let mut start = |id: &str| {
         sessions
             .fetch(&member(id), request(0, &[0], &[]), &connection, 2)
@@ -88,7 +87,7 @@ fn there_are_no_more_sessions_than_the_limit() {
 
 #[test]
 fn sessions_end_with_the_connection_that_has_started_them() {
-    let mut sessions = ShareSessions::default();
+    let mut sessions = Shard::default();
     let (one, other) = (Arc::new(()), Arc::new(()));
     for (id, connection) in [("a", &one), ("b", &other), ("c", &one)] {
         sessions.fetch(&member(id), request(0, &[0], &[]), connection, MANY).unwrap();
@@ -106,7 +105,7 @@ fn sessions_end_with_the_connection_that_has_started_them() {
 #[test]
 fn later_responses_include_only_changed_partitions() {
     use Outcome::{Error, Nothing, Records};
-    let (mut sessions, connection, m) = (ShareSessions::default(), Arc::default(), member("m"));
+    let (mut sessions, connection, m) = (Shard::default(), Arc::default(), member("m"));
     let plan = sessions.fetch(&m, request(0, &[0, 1], &[]), &connection, MANY).unwrap();
     assert_eq!(sessions.finish(&m, &plan, &[Nothing, Nothing]), Ok(vec![true, true]));
     let mut next = |epoch, named: &[i32], outcomes: &[Outcome]| {
@@ -125,7 +124,7 @@ fn later_responses_include_only_changed_partitions() {
 
 #[test]
 fn a_request_of_an_earlier_session_or_epoch_is_not_awaited() {
-    let (mut sessions, m) = (ShareSessions::default(), member("m"));
+    let (mut sessions, m) = (Shard::default(), member("m"));
     let (one, other) = (Arc::new(()), Arc::new(()));
     let first = sessions.fetch(&m, request(0, &[0], &[]), &one, MANY).unwrap();
     assert!(sessions.is_awaited(&m, &first, &one));
@@ -141,7 +140,7 @@ fn a_request_of_an_earlier_session_or_epoch_is_not_awaited() {
 
 #[test]
 fn a_response_that_was_overtaken_is_refused() {
-    let (mut sessions, connection, m) = (ShareSessions::default(), Arc::default(), member("m"));
+    let (mut sessions, connection, m) = (Shard::default(), Arc::default(), member("m"));
     sessions.fetch(&m, request(0, &[0], &[]), &connection, MANY).unwrap();
     let plan = sessions.fetch(&m, request(1, &[], &[]), &connection, MANY).unwrap();
     sessions.acknowledge(&m, 2).unwrap();
@@ -151,7 +150,7 @@ fn a_response_that_was_overtaken_is_refused() {
 
 #[test]
 fn idle_partitions_of_a_large_session_sleep_until_they_change() {
-    let (mut sessions, connection, m) = (ShareSessions::default(), Arc::default(), member("m"));
+    let (mut sessions, connection, m) = (Shard::default(), Arc::default(), member("m"));
     let (all, logs): (Vec<i32>, Vec<Arc<Waiters>>) =
         (0..100).map(|at| (at, Arc::default())).unzip();
     let subscribe = |id: TopicIdPartition, news: &Arc<News>, slot| {
@@ -173,4 +172,18 @@ fn idle_partitions_of_a_large_session_sleep_until_they_change() {
     let plan =
         sessions.fetch(&m, request(epoch + 1, &[], &numbers(&plan)), &connection, MANY).unwrap();
     assert_eq!(plan.partitions.len(), 100 - AWAKE_MIN - 1);
+}
+
+#[test]
+fn the_limit_and_the_end_of_a_connection_reach_all_shards() {
+    let sessions = ShareSessions::default();
+    let connection = Arc::default();
+    let starts = |group: &usize| {
+        let member = Member { group: group.to_string(), id: "m".into() };
+        sessions.of(&member).fetch(&member, request(0, &[0, 1], &[]), &connection, MANY).is_ok()
+    };
+    assert_eq!((0..100).filter(starts).count(), MANY);
+    assert_eq!(sessions.counts(), SessionCounts { sessions: 10, partitions: 20, evictions: 0 });
+    assert_eq!(sessions.disconnected(&connection).len(), MANY);
+    assert_eq!(sessions.counts(), SessionCounts { sessions: 0, partitions: 0, evictions: 10 });
 }
