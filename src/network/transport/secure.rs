@@ -10,6 +10,9 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 use super::Stream;
 use super::buffered::Buffered;
 
+/// The most that a server encrypts for one system call. The default of rustls is a quarter of this.
+const WRITE_BYTES: usize = 256 << 10;
+
 /// A socket with TLS.
 pub type TlsStream = tokio_rustls::TlsStream<Buffered>;
 
@@ -22,7 +25,10 @@ impl Stream {
             return Err((error, Self::Tcp(stream)));
         }
         match TlsAcceptor::from(config).accept(Buffered::new(stream)).into_fallible().await {
-            Ok(stream) => Ok(Self::Tls(Box::new(stream.into()))),
+            Ok(mut stream) => {
+                stream.get_mut().1.set_buffer_limit(Some(WRITE_BYTES));
+                Ok(Self::Tls(Box::new(stream.into())))
+            }
             Err((error, stream)) => Err((error, Self::Tcp(stream.socket))),
         }
     }
