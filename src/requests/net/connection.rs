@@ -235,18 +235,7 @@ impl Connection {
                 continue;
             }
             let unsent = self.output.queued_bytes();
-            if !self.output.is_empty() {
-                before_copying(unsent);
-                if let Poll::Ready(Err(error)) = self.output.poll_flush(&mut self.stream, cx) {
-                    return Err(Closed::Io(error));
-                }
-                self.unsent.sent(self.output.queued_bytes(), &mut moment);
-                // Sending counts as activity, so a client that reads slowly is not closed as idle.
-                if self.output.queued_bytes() < unsent {
-                    self.last_active = moment.now();
-                    progress = true;
-                }
-            }
+            progress |= self.poll_send(&mut moment, cx)?;
             if is_over {
                 cx.waker().wake_by_ref();
                 return Ok(());
@@ -275,6 +264,25 @@ impl Connection {
                 moment = Moment::default();
             }
         }
+    }
+
+    /// Sends queued answers. True if the socket has taken any bytes.
+    fn poll_send(&mut self, moment: &mut Moment, cx: &mut Context<'_>) -> Result<bool, Closed> {
+        if self.output.is_empty() {
+            return Ok(false);
+        }
+        let unsent = self.output.queued_bytes();
+        before_copying(unsent);
+        if let Poll::Ready(Err(error)) = self.output.poll_flush(&mut self.stream, cx) {
+            return Err(Closed::Io(error));
+        }
+        self.unsent.sent(self.output.queued_bytes(), moment);
+        let has_sent = self.output.queued_bytes() < unsent;
+        // Sending counts as activity, so a client that reads slowly is not closed as idle.
+        if has_sent {
+            self.last_active = moment.now();
+        }
+        Ok(has_sent)
     }
 
     /// The memory for the frame that is being received.
