@@ -277,9 +277,9 @@ impl LifecycleActor {
     }
 
     /// Whether the replicas without a leader may be others than with the topics `before`. A survey looks at all.
-    fn may_need_survey(&self, before: &TopicsImage) -> bool {
-        let mut changed = self.topics.unlike(before).flat_map(|topic| topic.partitions.iter());
-        !self.log_ends.is_empty() && !self.topics.is_same(before)
+    pub(crate) fn may_need_survey(&self, before: &TopicsImage, now: &TopicsImage) -> bool {
+        let mut changed = now.unlike(before).flat_map(|topic| topic.partitions.iter());
+        !self.log_ends.is_empty() && !now.is_same(before)
             || changed.any(|(_, it)| it.leader().is_none() && it.is_replica(self.spec.node_id))
     }
 
@@ -374,7 +374,9 @@ impl Handler<Published> for LifecycleActor {
         }
         let topics = std::mem::replace(&mut self.topics, published.image.topics.clone());
         // The replicas start with the image that has the registration, in which no topic need have changed.
-        if self.may_need_survey(&topics) || self.spec.standing.borrow().0 != State::Running {
+        if self.may_need_survey(&topics, &self.topics)
+            || self.spec.standing.borrow().0 != State::Running
+        {
             self.survey(ctx);
         }
         let offset: Offset = published.image.provenance.offset;

@@ -17,6 +17,7 @@ use vltava_controller::testing::{TestQuorum, client};
 use vltava_log::files::memory::MemoryFiles;
 use vltava_metadata::Image;
 use vltava_metadata::cluster::BrokerRegistration;
+use vltava_metadata::topics::{PartitionRegistration, TopicImage, TopicsImage};
 use vltava_network::transport::Admission;
 use vltava_protocol::clock::Clock;
 use vltava_protocol::error::ErrorCode;
@@ -244,5 +245,26 @@ fn connections_wait_until_the_image_shows_the_broker_as_unfenced() {
         assert_eq!(*admission.borrow(), Admission::Serve);
         publish(true).await.expect("the actor lives");
         assert_eq!(*admission.borrow(), Admission::Serve, "an open port stays open");
+    });
+}
+
+#[test]
+fn only_an_own_partition_without_a_leader_starts_a_survey() {
+    actix_rt::System::new().block_on(async {
+        let actor =
+            LifecycleActor::new(spec(&Arc::default(), &Clock::System).await, DeathWatch::nobody());
+        let surveys = |leader, replicas: [i32; 2]| {
+            let replicas = replicas.into_iter().collect();
+            let mut topic = TopicImage::new("t", Uuid::ONE);
+            topic
+                .partitions
+                .insert(0, PartitionRegistration { leader, replicas, ..Default::default() });
+            let mut topics = TopicsImage::default();
+            topics.insert(topic);
+            actor.may_need_survey(&TopicsImage::default(), &topics)
+        };
+        assert!(surveys(-1, [1, 2]));
+        assert!(!surveys(2, [1, 2]));
+        assert!(!surveys(-1, [2, 3]));
     });
 }

@@ -6,7 +6,8 @@
 //! The length of a response is sent before its records, so damage that shows then can only end the connection. It also
 //! makes the segment *suspect*, and reads of a suspect segment are checked at once. The client that asks again gets the
 //! records before the damage, then `CORRUPT_MESSAGE`, and the node's log names the file and the byte. Threads that may
-//! wait for the disk always check at once. Kafka leaves the crc to the consumer, which stops at the damage for good.
+//! wait for the disk check at once, unless they only prefetch. Kafka leaves the crc to the consumer, which stops at the
+//! damage for good.
 
 use std::io;
 use std::ops::Range;

@@ -242,6 +242,29 @@ mod tests {
 
     use super::*;
 
+    #[tokio::test]
+    async fn a_serving_thread_does_not_free_a_large_response() {
+        /// Tells whether a serving thread has dropped it.
+        struct Body(std::sync::mpsc::SyncSender<bool>);
+        impl AsRef<[u8]> for Body {
+            fn as_ref(&self) -> &[u8] {
+                &[0; FREE_BYTES + 1]
+            }
+        }
+        impl Drop for Body {
+            fn drop(&mut self) {
+                self.0.send(vltava_runtime::blocking::is_serving()).unwrap();
+            }
+        }
+        let (tell, told) = std::sync::mpsc::sync_channel(1);
+        let mut response = Outgoing::from(BytesMut::new());
+        response.tail.push(Part::Shared(Bytes::from_owner(Body(tell))));
+        Unsent::charge(Arc::default(), Arc::default(), &mut response);
+        vltava_runtime::blocking::set_serving(true);
+        drop(response);
+        assert_eq!(told.recv(), Ok(false));
+    }
+
     #[test]
     fn clients_take_turns_and_a_slow_reader_holds_up_only_itself() {
         let all = Arc::new(LongRequests { unsent_max: (2 << 20).into(), ..Default::default() });
