@@ -16,7 +16,8 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from drills import crowd_requests
-from drills.crowd_requests import Names, acl
+from drills.crowd_changes import costs_ms
+from drills.crowd_requests import Names, acl, has_errors
 from support.acl_cases import served
 from support.acl_requests import BATCH, partitions
 from support.messages import Connection, Fields, encode
@@ -57,10 +58,6 @@ class Loud(NamedTuple):
 
 def chunks(items: list[Any], size: int) -> list[list[Any]]:
     return [items[at : at + size] for at in range(0, len(items), size)]
-
-
-def has_errors(response: Fields) -> bool:
-    return re.search(r"error_code': (?!0)", repr(response)) is not None
 
 
 def fill(nodes: Nodes, scale: float) -> Names:
@@ -263,12 +260,32 @@ def drill(folder: Path, scale: float, seconds: float, few: int = 5) -> Watch:
         return watch
 
 
+def compare_changes(scale: float) -> None:
+    costs = []
+    for size in (scale / 10, scale):
+        with tempfile.TemporaryDirectory() as folder, ExitStack() as stack:
+            nodes = Nodes(Path(folder), combined(3), SETTINGS)
+            stack.callback(nodes.end)
+            nodes.format().start()
+            fill(nodes, size)
+            costs.append(costs_ms(nodes))
+    small, large = costs
+    for kind in small:
+        print(f"{kind}: {large[kind]:.1f} ms of a node's CPU, and {small[kind]:.1f} in a tenth of the cluster")
+    growing = [kind for kind in small if large[kind] > 2 * small[kind]]
+    assert not growing, f"the cost of {growing} grows with the cluster"
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--scale", type=float, default=1, help="1 is 50,000 topics and ACLs, and 30,000 groups")
     parser.add_argument("--seconds", type=float, default=25, help="how long each crowd stays")
     parser.add_argument("--held-ms", type=float, default=10, help="the longest hold of a serving thread that passes")
+    parser.add_argument("--changes", action="store_true", help="only measure the cost of one change of the metadata")
     options = parser.parse_args()
+    if options.changes:
+        compare_changes(options.scale)
+        return
     with tempfile.TemporaryDirectory() as folder:
         watch = drill(Path(folder), options.scale, options.seconds)
     longest = sorted(watch.held_ms.items(), key=lambda it: -it[1])

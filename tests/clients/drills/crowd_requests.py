@@ -3,6 +3,7 @@
 They grow from the requests in `support.acl_requests`: a list of its topics, groups or transactions gets real ones.
 """
 
+import re
 from typing import Any, NamedTuple
 
 from support.acl_cases import served
@@ -26,6 +27,10 @@ class Names(NamedTuple):
 def acl(topic: str, user: str) -> dict[str, Any]:
     allowed = {"principal": f"User:{user}", "host": "*", "operation": 2, "permission_type": 3}
     return {"resource_type": 2, "resource_name": topic, "resource_pattern_type": 3, **allowed}
+
+
+def has_errors(response: dict[str, Any]) -> bool:
+    return re.search(r"error_code': (?!0)", repr(response)) is not None
 
 
 def replaced(value: Any, old: object, new: object) -> Any:
