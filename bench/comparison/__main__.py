@@ -15,7 +15,7 @@ from collections import defaultdict
 from contextlib import closing
 from pathlib import Path
 
-from comparison.measures import APART, MEASURES
+from comparison.measures import APART, LONG, MEASURES
 from comparison.nodes import KAFKA, Sample
 from support import TOP, apache_kafka
 
@@ -78,7 +78,7 @@ def main() -> None:
     if KAFKA in sides.values():
         # A namespace has no way to Maven's servers.
         apache_kafka.class_path()
-    for measure in options.only or MEASURES:
+    for measure in options.only or [name for name in MEASURES if name not in LONG]:
         if measure in APART:
             command = ["unshare", "--map-root-user", "--net", sys.executable, *sys.orig_argv[1:]]
             subprocess.run(command, env=os.environ | {INSIDE: measure}, check=True)

@@ -1,5 +1,6 @@
 """The measures. Each gives the rows of one table, and its docstring stands above that table."""
 
+import itertools
 import socket
 import statistics
 import time
@@ -14,6 +15,8 @@ Rows = Iterator[tuple[str, float]]
 MEASURES: dict[str, Callable[[Sample], Rows]] = {}
 # These need a network namespace of their own.
 APART = ("distance", "zones")
+# These run only if they are named.
+LONG = ("retention",)
 
 
 def measure(function: Callable[[Sample], Rows]) -> Callable[[Sample], Rows]:
@@ -62,13 +65,15 @@ def steady(nodes: Sample, name: str, rate: int, **options: object) -> Rows:
 
 @measure
 def one_node(nodes: Sample) -> Rows:
-    """One node and one partition, records of 1 KB."""
+    """One node and one partition, records of 1 KB. Each block has four samples of consuming."""
     start(nodes, 1)
     nodes.warm_up(lambda: nodes.load("flood", t="warm", n=40_000, rate=20_000, readers=1, linger=0))
-    yield from throughput(nodes, "produce", "flood", 1_000_000, t="plain")
-    yield from throughput(nodes, "consume", "drain", 1_000_000, t="plain")
-    nodes.evict("plain")
-    yield from throughput(nodes, "consume from the disk", "drain", 1_000_000, t="plain")
+    yield from throughput(nodes, "produce", "flood", 600_000, t="plain")
+    for _ in range(4):
+        yield from throughput(nodes, "consume", "drain", 600_000, t="plain")
+    for _ in range(4):
+        nodes.evict("plain")
+        yield from throughput(nodes, "consume from the disk", "drain", 600_000, t="plain")
     yield from throughput(nodes, "produce with zstd", "flood", 300_000, t="packed", codec="zstd")
     yield from latencies("to a consumer, 1,000/s", nodes.load("latency", t="single", n=5_000)["e2e"])
 
@@ -89,15 +94,54 @@ def catch_up(nodes: Sample) -> Rows:
     yield "the old records, MB/s", statistics.median(speeds)
 
 
+def sustain(nodes: Sample, seconds: int) -> Rows:
+    start(nodes, 1)
+    options: dict[str, Any] = {"size": 1_000, "rate": 50_000, "p": 16, "producers": 4, "linger": "1ms", "limit": "1h"}
+    nodes.warm_up(lambda: nodes.load("flood", n=150_000, **options))
+    before = nodes.disk_bytes()
+    acknowledged = nodes.load("flood", n=50_000 * seconds, **options)["produce"]
+    yield from latencies("50 MB/s", acknowledged)
+    yield "50 MB/s: p99.9, ms", acknowledged["p999_us"] / 1e3
+    yield "bytes to the disk for a byte of the records", (nodes.disk_bytes() - before) / (50e6 * seconds)
+
+
 @measure
 def sustained(nodes: Sample) -> Rows:
-    """One node takes 50 MB/s into 16 partitions for 90 seconds, from four producers with `linger.ms=1`."""
+    """One node takes 50 MB/s into 16 partitions for a minute, from four producers with `linger.ms=1`."""
+    yield from sustain(nodes, 60)
+
+
+@measure
+def retention(nodes: Sample) -> Rows:
+    """The load of `sustained` for 15 minutes, while segments of 128 MiB are rolled and deleted."""
+    nodes.settings |= {"log.segment.bytes": 128 << 20, "log.retention.bytes": 128 << 20}
+    nodes.settings |= {"log.retention.check.interval.ms": 10_000}
+    yield from sustain(nodes, 900)
+    nodes.close()
+    yield "GB that are left", sum(it.stat().st_size for it in nodes.folder.glob("**/load-*/*.log")) / 1e9
+
+
+@measure
+def sustained_wide(nodes: Sample) -> Rows:
+    """Three nodes and replicas on one disk take 16 MB/s into 3,000 partitions for a minute, in records of 16 KB."""
+    start(nodes, 3)
+    nodes.load("topics", t="wide", n=1, p=3_000, rf=3)
+    nodes.load("flood", t="wide-0", n=60_000, size=64, rate=0)
+    options: dict[str, Any] = {"t": "wide-0", "size": 16_000, "rate": 1_000, "producers": 4, "linger": "1ms"}
+    nodes.warm_up(lambda: nodes.load("flood", n=3_000, **options))
+    yield from latencies("16 MB/s", nodes.load("flood", n=60_000, **options)["produce"])
+
+
+@measure
+def queues(nodes: Sample) -> Rows:
+    """One node, six partitions with records of 100 bytes, and Kafka's Java share consumer with default settings."""
     start(nodes, 1)
-    options: dict[str, Any] = {"size": 1_000, "rate": 50_000, "p": 16, "producers": 4, "linger": "1ms"}
-    nodes.warm_up(lambda: nodes.load("flood", n=500_000, **options))
-    before = nodes.disk_bytes()
-    yield from latencies("50 MB/s", nodes.load("flood", n=4_500_000, **options)["produce"])
-    yield "bytes to the disk for a byte of the records", (nodes.disk_bytes() - before) / 4.5e9
+    count, groups = 2_000_000, itertools.count()
+    nodes.load("flood", t="jobs", p=6, n=count, size=100, rate=0, linger="1ms")
+    nodes.warm_up(lambda: nodes.share("jobs", f"warm-{next(groups)}", count // 4))
+    before = nodes.cpu_seconds()
+    nodes.share("jobs", "workers", count)
+    yield "CPU for a million records, s", (nodes.cpu_seconds() - before) / count * 1e6
 
 
 @measure

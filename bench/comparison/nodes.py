@@ -20,6 +20,7 @@ from support.nodes import Nodes
 JVM = ["-Xms1g", "-Xmx1g", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20", "-XX:InitiatingHeapOccupancyPercent=35"]
 # The two ends of the link that the load `distance` makes.
 NEAR, FAR = "10.9.0.1", "10.9.0.2"
+TOOLS = (f"org.apache.kafka:kafka-tools:{apache_kafka.RELEASE}",)
 SYNC = "log.flush.interval.messages"
 
 
@@ -64,6 +65,7 @@ class Sample:
             "transaction.state.log.replication.factor": count,
             "transaction.state.log.num.partitions": 8,
             "share.coordinator.state.topic.replication.factor": count,
+            "share.coordinator.state.topic.min.isr": min(count, 2),
             "group.initial.rebalance.delay.ms": 0,
         }
         folder = Path(tempfile.mkdtemp(dir=self.folder))
@@ -104,6 +106,19 @@ class Sample:
 
     def load(self, verb: str, **options: object) -> Any:
         return result(self.spawn(verb, **options))
+
+    def share(self, topic: str, group: str, count: int) -> None:
+        """Has a new share group read `count` records from the start of a topic."""
+
+        def run(main: str, line: str) -> str:
+            common = ["--bootstrap-server", self.cluster.address, "--group", group]
+            command = apache_kafka.java(main, *common, *line.split(), more=TOOLS)
+            return subprocess.run(command, capture_output=True, text=True, check=True).stdout
+
+        run("org.apache.kafka.tools.ConfigCommand", "--alter --add-config share.auto.offset.reset=earliest")
+        line = f"--topic {topic} --num-records {count} --timeout 60000"
+        printed = run("org.apache.kafka.tools.ShareConsumerPerformance", line)
+        assert "WARNING" not in printed, printed
 
     def warm_up(self, work: Callable[[], object]) -> None:
         """Does the work once, and for a new Kafka until its JVM has had time to compile."""
