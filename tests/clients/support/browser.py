@@ -89,10 +89,14 @@ class Browser:
         return Element(lambda: self.driver.find_element(by, selector))
 
     def button(self, text: str, within: str = "main") -> Any:
-        return self.find(f"//{within}//button[normalize-space()='{text}']", By.XPATH)
+        """A button, once it is there: some dialogs open only after a call to the node."""
+        path = f"//{within}//button[normalize-space()='{text}']"
+        until(f"the page has the button {text!r}", lambda: self.driver.find_elements(By.XPATH, path))
+        return self.find(path, By.XPATH)
 
     def fill(self, **fields: str) -> None:
         """Fills in the open dialog."""
+        until("a dialog is open", lambda: self.driver.find_elements(By.CSS_SELECTOR, "dialog"))
         for name, text in fields.items():
             field = self.find(f"dialog [name={name}]")
             if field.tag_name == "select":
