@@ -3,7 +3,7 @@
 //! Read this file first, then `framing` (how a record names its schema) and `limits`. Each format has a folder with a
 //! parser, a printer, a comparer and a codec. Avro and JSON Schema share `document` (JSON as Java reads and prints it),
 //! `comparison` (the walk over two schemas), `decimal` and `mismatch`. `spelling` keeps the digits of numbers in
-//! records. `masking` hides tagged fields.
+//! records. `masking` hides tagged fields, and `typed` reads records for the columns of a table.
 //!
 //! Invariants:
 //! * No input or output, and no clock. A reference is resolved only among the texts that the caller passes in.
@@ -34,6 +34,7 @@ mod sample;
 mod spelling;
 #[cfg(test)]
 mod tests;
+pub mod typed;
 mod weight;
 
 use serde_json::Value;
@@ -298,7 +299,7 @@ impl Schema {
     }
 
     /// The schema's approximate memory after parsing, before patterns are compiled.
-    pub(crate) fn parsed_bytes(&self) -> usize {
+    pub fn parsed_bytes(&self) -> usize {
         1_024 + 32 * self.1
     }
 
@@ -372,11 +373,7 @@ impl Schema {
     }
 
     /// A payload as JSON for people: Avro's unions have no wrapper, and its logical types are dates and decimals.
-    pub(crate) fn decode_readable(
-        &self,
-        indexes: &[i32],
-        payload: &[u8],
-    ) -> Result<Value, SchemaError> {
+    pub fn decode_readable(&self, indexes: &[i32], payload: &[u8]) -> Result<Value, SchemaError> {
         match &self.0 {
             Parsed::Avro(schema) => schema.decode_readable(payload),
             _ => self.decode(indexes, payload),
@@ -384,7 +381,7 @@ impl Schema {
     }
 
     /// Appends the payload of a value, without a prefix. After an error `out` is as it was.
-    pub(crate) fn encode(
+    pub fn encode(
         &self,
         indexes: &[i32],
         value: &Value,

@@ -32,11 +32,11 @@ pub(super) fn decode(
     Ok(decoder.value(schema.root, 0)?)
 }
 
-struct Decoder<'a> {
-    types: &'a [Type],
-    rest: &'a [u8],
-    form: Form,
-    budget: Budget,
+pub(super) struct Decoder<'a> {
+    pub(super) types: &'a [Type],
+    pub(super) rest: &'a [u8],
+    pub(super) form: Form,
+    pub(super) budget: Budget,
 }
 
 fn cut_off() -> Mismatch {
@@ -44,7 +44,7 @@ fn cut_off() -> Mismatch {
 }
 
 impl<'a> Decoder<'a> {
-    fn value(&mut self, id: Id, depth: usize) -> Result<Value, Mismatch> {
+    pub(super) fn value(&mut self, id: Id, depth: usize) -> Result<Value, Mismatch> {
         self.budget.spend(64)?;
         if depth > VALUE_DEPTH_MAX {
             return Err(Mismatch::fatal(format!(
@@ -74,7 +74,7 @@ impl<'a> Decoder<'a> {
         }
     }
 
-    fn primitive(
+    pub(super) fn primitive(
         &mut self,
         primitive: Primitive,
         logical: Option<Logical>,
@@ -134,7 +134,7 @@ impl<'a> Decoder<'a> {
     }
 
     /// Whether an array or map has another element. Blocks begin with a count; a negative one is followed by a size.
-    fn has_next(&mut self, left: &mut u64) -> Result<bool, Mismatch> {
+    pub(super) fn has_next(&mut self, left: &mut u64) -> Result<bool, Mismatch> {
         if *left == 0 {
             let count = self.long()?;
             if count < 0 {
@@ -145,7 +145,11 @@ impl<'a> Decoder<'a> {
         Ok(left.checked_sub(1).map(|fewer| *left = fewer).is_some())
     }
 
-    fn choose<'c, T>(&mut self, choices: &'c [T], noun: &str) -> Result<&'c T, Mismatch> {
+    pub(super) fn choose<'c, T>(
+        &mut self,
+        choices: &'c [T],
+        noun: &str,
+    ) -> Result<&'c T, Mismatch> {
         let index = self.long()?;
         let choice = usize::try_from(index).ok().and_then(|index| choices.get(index));
         choice.ok_or_else(|| Mismatch::new(format!("no {noun} has the index {index}")))
@@ -178,19 +182,19 @@ impl<'a> Decoder<'a> {
         self.text(name)
     }
 
-    fn long(&mut self) -> Result<i64, Mismatch> {
+    pub(super) fn long(&mut self) -> Result<i64, Mismatch> {
         read_zigzag(&mut self.rest).ok_or_else(cut_off)
     }
 
-    fn length(&mut self) -> Result<usize, Mismatch> {
+    pub(super) fn length(&mut self) -> Result<usize, Mismatch> {
         usize::try_from(self.long()?).map_err(|_| cut_off())
     }
 
-    fn take(&mut self, length: usize) -> Result<&'a [u8], Mismatch> {
+    pub(super) fn take(&mut self, length: usize) -> Result<&'a [u8], Mismatch> {
         self.rest.split_off(..length).ok_or_else(cut_off)
     }
 
-    fn chunk<const N: usize>(&mut self) -> Result<[u8; N], Mismatch> {
+    pub(super) fn chunk<const N: usize>(&mut self) -> Result<[u8; N], Mismatch> {
         self.take(N)?.try_into().map_err(|_| cut_off())
     }
 }

@@ -165,12 +165,12 @@ impl Logical {
     }
 }
 
-fn has_room(unscaled: i128, precision: u32) -> bool {
+pub(super) fn has_room(unscaled: i128, precision: u32) -> bool {
     unscaled.unsigned_abs().checked_ilog10().unwrap_or(0) < precision
 }
 
 /// A big-endian number in two's complement, if it has at most 38 digits.
-fn unscaled(bytes: &[u8]) -> Option<i128> {
+pub(super) fn unscaled(bytes: &[u8]) -> Option<i128> {
     let (first, rest) = bytes.split_first()?;
     let append = |number: i128, byte: &u8| Some(number.checked_mul(256)? + i128::from(*byte));
     rest.iter().try_fold(i128::from(*first as i8), append)

@@ -20,6 +20,7 @@ mod print;
 mod sample;
 #[cfg(test)]
 mod tests;
+mod typed;
 
 use std::collections::{HashMap, HashSet};
 

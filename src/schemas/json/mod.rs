@@ -23,6 +23,7 @@ mod sample;
 pub(crate) mod tags;
 #[cfg(test)]
 mod tests;
+pub(crate) mod typed;
 mod validate;
 #[cfg(test)]
 mod vector_tests;

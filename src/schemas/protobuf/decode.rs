@@ -16,7 +16,7 @@ use crate::document::double_value;
 use crate::limits::{Budget, VALUE_DEPTH_MAX};
 
 /// The memory of a value of JSON, without its text.
-const VALUE_BYTES: usize = 64;
+pub(super) const VALUE_BYTES: usize = 64;
 
 pub(super) fn record(message: Scope<'_>, payload: &[u8]) -> Result<Value> {
     let mut decoder = Decoder { budget: Budget::for_payload(payload.len()) };
@@ -26,8 +26,8 @@ pub(super) fn record(message: Scope<'_>, payload: &[u8]) -> Result<Value> {
     })
 }
 
-struct Decoder {
-    budget: Budget,
+pub(super) struct Decoder {
+    pub(super) budget: Budget,
 }
 
 impl Decoder {
@@ -43,7 +43,10 @@ impl Decoder {
             self.budget.spend(VALUE_BYTES + column.json_name.len())?;
             let value = match column.key {
                 Some(key) => self.map(scope, key, column.kind, &values, depth + 1)?,
-                None if column.is_repeated => self.list(scope, column.kind, &values, depth + 1)?,
+                None if column.is_repeated => {
+                    let element = |raw| self.single(scope, column.kind, &[raw], depth + 1);
+                    Value::Array(each_element(column.kind, &values, element)?)
+                }
                 None => self.single(scope, column.kind, &values, depth)?,
             };
             object.insert(column.json_name.clone(), value);
@@ -56,7 +59,7 @@ impl Decoder {
     }
 
     /// Groups the wire values in `parts` by field, for the fields that the JSON output shows.
-    fn sort_out<'a>(
+    pub(super) fn sort_out<'a>(
         &mut self,
         table: &Table,
         parts: &[Raw<'a>],
@@ -84,26 +87,25 @@ impl Decoder {
         Ok(found)
     }
 
-    fn list(
+    /// The key of a map's entry, and the occurrences of its value.
+    pub(super) fn entry<'a>(
         &mut self,
-        scope: Scope<'_>,
+        key_type: Scalar,
         kind: Kind,
-        values: &[Raw<'_>],
-        depth: usize,
-    ) -> Result<Value> {
-        let mut list = Vec::new();
-        for raw in values {
-            if kind.arrives_as(*raw) {
-                list.push(self.single(scope, kind, &[*raw], depth)?);
-                continue;
-            }
-            let mut packed = Input(raw.bytes());
-            while !packed.0.is_empty() {
-                let raw = packed.bare(kind.zero().wire_type())?;
-                list.push(self.single(scope, kind, &[raw], depth)?);
+        entry: Raw<'a>,
+    ) -> Result<(Raw<'a>, Vec<Raw<'a>>)> {
+        let mut key = Raw::zero(key_type);
+        let mut values = Vec::new();
+        let mut input = Input(entry.bytes());
+        while let Some((number, raw)) = input.field()? {
+            if number == 1 && Kind::Scalar(key_type).arrives_as(raw) {
+                key = raw;
+            } else if number == 2 && kind.arrives_as(raw) {
+                self.budget.spend(size_of::<Raw<'_>>())?;
+                values.push(raw);
             }
         }
-        Ok(Value::Array(list))
+        Ok((key, values))
     }
 
     fn map(
@@ -116,16 +118,7 @@ impl Decoder {
     ) -> Result<Value> {
         let mut object = Map::new();
         for entry in entries {
-            let (mut key, mut values) = (Raw::zero(key_type), Vec::new());
-            let mut input = Input(entry.bytes());
-            while let Some((number, raw)) = input.field()? {
-                if number == 1 && Kind::Scalar(key_type).arrives_as(raw) {
-                    key = raw;
-                } else if number == 2 && kind.arrives_as(raw) {
-                    self.budget.spend(size_of::<Raw<'_>>())?;
-                    values.push(raw);
-                }
-            }
+            let (key, values) = self.entry(key_type, kind, *entry)?;
             let key = match self.single(scope, Kind::Scalar(key_type), &[key], depth)? {
                 Value::String(text) => text,
                 other => other.to_string(),
@@ -135,7 +128,7 @@ impl Decoder {
         Ok(Value::Object(object))
     }
 
-    fn single(
+    pub(super) fn single(
         &mut self,
         scope: Scope<'_>,
         kind: Kind,
@@ -192,6 +185,30 @@ impl Decoder {
     }
 }
 
+/// Decodes each element of a repeated field, whether it is packed or not.
+pub(super) fn each_element<'a, T>(
+    kind: Kind,
+    values: &[Raw<'a>],
+    mut decode: impl FnMut(Raw<'a>) -> Result<T>,
+) -> Result<Vec<T>> {
+    let mut list = Vec::new();
+    for raw in values {
+        if kind.arrives_as(*raw) {
+            list.push(decode(*raw)?);
+            continue;
+        }
+        let mut packed = Input(raw.bytes());
+        while !packed.0.is_empty() {
+            list.push(decode(packed.bare(kind.zero().wire_type())?)?);
+        }
+    }
+    Ok(list)
+}
+
+pub(super) const fn zigzag(bits: u64) -> i64 {
+    (bits >> 1) as i64 ^ -((bits & 1) as i64)
+}
+
 /// Whether a value has the wire type of its field. Otherwise it counts as an unknown field.
 fn fits(column: &Column, raw: Raw<'_>) -> bool {
     match raw {
@@ -202,7 +219,6 @@ fn fits(column: &Column, raw: Raw<'_>) -> bool {
 
 fn scalar(scalar: Scalar, raw: Raw<'_>) -> Result<Value> {
     let bits = raw.bits();
-    let zigzag = |bits: u64| (bits >> 1) as i64 ^ -((bits & 1) as i64);
     Ok(match scalar {
         Scalar::Double => double_value(f64::from_bits(bits)),
         // Converts through the decimal digits, so that 0.1 does not become 0.10000000149011612.

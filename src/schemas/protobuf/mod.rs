@@ -38,6 +38,7 @@ mod tests;
 mod time;
 mod to_descriptor;
 mod tree;
+mod typed;
 mod wire;
 
 use std::collections::HashMap;

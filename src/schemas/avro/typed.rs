@@ -1,0 +1,205 @@
+//! Avro's types and records for the columns of a table.
+//!
+//! A union of null and one type is that type. Any other is a struct, in which only the chosen branch has a value.
+
+use super::decode::{Decoder, Form};
+use super::logical::{has_room, unscaled};
+use super::{AvroSchema, Field, Id, Kind, Logical, Primitive, Type, split_name};
+use crate::SchemaError;
+use crate::framing::show_guid;
+use crate::limits::Budget;
+use crate::mismatch::Mismatch;
+use crate::typed::{Cell, Member, Scalar, Shape, Walk};
+
+const DAY_MICROSECONDS: i64 = 86_400_000_000;
+
+impl AvroSchema {
+    pub(crate) fn shape(&self) -> Result<Shape, SchemaError> {
+        match self.is_bare_bytes() {
+            true => Ok(Shape::Scalar(Scalar::Binary)),
+            false => self.shape_of(self.root, &mut Walk::new()),
+        }
+    }
+
+    fn shape_of(&self, id: Id, walk: &mut Walk<Id>) -> Result<Shape, SchemaError> {
+        let this = &self.types[id];
+        if let Kind::Union(branches) = &this.kind
+            && let [only] = Vec::from_iter(filled(&self.types, branches))[..]
+        {
+            return self.shape_of(only, walk);
+        }
+        walk.enter(id, |walk| match &this.kind {
+            Kind::Array(id) => Ok(Shape::List(self.shape_of(*id, walk)?.into())),
+            Kind::Map(id) => Ok(Shape::Map(Scalar::String, self.shape_of(*id, walk)?.into())),
+            Kind::Record(record) => {
+                let member = |field: &Field| {
+                    let mut member = Member::named(&field.name, self.shape_of(field.id, walk)?);
+                    let aliases = field.aliases.iter().filter(|it| record.field(it).is_none());
+                    member.keys.extend(aliases.cloned());
+                    Ok(member)
+                };
+                record.fields.iter().map(member).collect::<Result<_, _>>().map(Shape::Struct)
+            }
+            Kind::Union(branches) => {
+                let members = filled(&self.types, branches).map(|id| {
+                    let label = self.types[id].label();
+                    let member = Member::named(split_name(label).1, self.shape_of(id, walk)?);
+                    Ok(Member { keys: vec![format!("branch {label}")], ..member })
+                });
+                members.collect::<Result<_, _>>().map(Shape::Struct)
+            }
+            _ => Ok(Shape::Scalar(scalar(this))),
+        })
+    }
+
+    pub(crate) fn cell<'a>(
+        &'a self,
+        shape: &Shape,
+        payload: &'a [u8],
+    ) -> Result<Cell<'a>, SchemaError> {
+        if self.is_bare_bytes() {
+            return Ok(Cell::Bytes(payload.into()));
+        }
+        let budget = Budget::for_payload(payload.len());
+        let mut decoder =
+            Decoder { types: &self.types, rest: payload, form: Form::Readable, budget };
+        let cell = decoder.cell(self.root, shape)?;
+        match decoder.rest.len() {
+            0 => Ok(cell),
+            left => Err(SchemaError::invalid(format!("{left} bytes follow the end of the record"))),
+        }
+    }
+}
+
+/// The branches of a union that are not null.
+fn filled(types: &[Type], branches: &[Id]) -> impl Iterator<Item = Id> {
+    branches.iter().copied().filter(|id| !types[*id].is(Primitive::Null))
+}
+
+/// Times in nanoseconds and decimals of more than 38 digits stay as they are stored: no column could hold them.
+fn scalar(this: &Type) -> Scalar {
+    match (this.logical, &this.kind) {
+        (Some(Logical::Decimal { precision: digits @ ..=38, scale }), _) => {
+            Scalar::Decimal(digits, scale)
+        }
+        (Some(Logical::Date), _) => Scalar::Date,
+        (Some(Logical::Time { .. }), _) => Scalar::Time,
+        (Some(Logical::Timestamp { digits: ..=6, is_local: true }), _) => Scalar::LocalTime,
+        (Some(Logical::Timestamp { digits: ..=6, .. }), _) => Scalar::Instant,
+        (Some(Logical::Uuid), _) => Scalar::String,
+        (_, Kind::Primitive(Primitive::Boolean)) => Scalar::Boolean,
+        (_, Kind::Primitive(Primitive::Int)) => Scalar::Int,
+        (_, Kind::Primitive(Primitive::Long)) => Scalar::Long,
+        (_, Kind::Primitive(Primitive::Float)) => Scalar::Float,
+        (_, Kind::Primitive(Primitive::Double)) => Scalar::Double,
+        (_, Kind::Primitive(Primitive::Bytes) | Kind::Fixed(_)) => Scalar::Binary,
+        _ => Scalar::String,
+    }
+}
+
+fn out_of_range() -> Mismatch {
+    Mismatch::new("the value is outside of the range of its type")
+}
+
+impl<'a> Decoder<'a> {
+    fn cell(&mut self, id: Id, shape: &Shape) -> Result<Cell<'a>, Mismatch> {
+        self.budget.spend(64)?;
+        let this = &self.types[id];
+        let mut left = 0;
+        match (&this.kind, shape) {
+            (_, Shape::Json) => {
+                let value = self.value(id, 0)?;
+                Ok(if value.is_null() { Cell::Null } else { Cell::text(value) })
+            }
+            (Kind::Union(branches), _) => self.branch(branches, shape),
+            (Kind::Array(id), Shape::List(element)) => {
+                let mut items = Vec::new();
+                while self.has_next(&mut left)? {
+                    items.push(self.cell(*id, element)?);
+                }
+                Ok(Cell::Items(items))
+            }
+            (Kind::Map(id), Shape::Map(_, value)) => {
+                let mut entries = Vec::new();
+                while self.has_next(&mut left)? {
+                    self.budget.spend(128)?;
+                    entries.push([self.checked_text()?, self.cell(*id, value)?]);
+                }
+                Ok(Cell::map(entries))
+            }
+            (Kind::Record(record), Shape::Struct(members)) => {
+                let mut items = Vec::with_capacity(members.len() + 1);
+                for (field, member) in record.fields.iter().zip(members) {
+                    let cell = self.cell(field.id, &member.shape);
+                    items.push(cell.map_err(|error| error.within(&field.name))?);
+                }
+                Ok(Cell::Items(items))
+            }
+            _ => self.single(this),
+        }
+    }
+
+    fn branch(&mut self, branches: &[Id], shape: &Shape) -> Result<Cell<'a>, Mismatch> {
+        let types = self.types;
+        let chosen = *self.choose(branches, "branch of the union")?;
+        let Some(at) = filled(types, branches).position(|id| id == chosen) else {
+            return Ok(Cell::Null);
+        };
+        match shape {
+            Shape::Struct(members) if filled(types, branches).count() > 1 => {
+                self.budget.spend(size_of::<Cell<'_>>() * members.len())?;
+                let mut items = vec![Cell::Null; members.len()];
+                items[at] = self.cell(chosen, &members[at].shape)?;
+                Ok(Cell::Items(items))
+            }
+            _ => self.cell(chosen, shape),
+        }
+    }
+
+    fn single(&mut self, this: &'a Type) -> Result<Cell<'a>, Mismatch> {
+        Ok(match (&this.kind, scalar(this)) {
+            (Kind::Primitive(Primitive::Null), _) => Cell::Null,
+            (Kind::Primitive(Primitive::String), _) => self.checked_text()?,
+            (Kind::Primitive(Primitive::Int | Primitive::Long), _) => {
+                Cell::Long(number(this, self.long()?).ok_or_else(out_of_range)?)
+            }
+            (Kind::Enum(this), _) => {
+                Cell::Bytes(self.choose(&this.symbols, "symbol of the enum")?.as_bytes().into())
+            }
+            (Kind::Fixed(_), Scalar::String) => Cell::text(show_guid(&self.chunk()?)),
+            (_, Scalar::Boolean) => {
+                Cell::Long((self.primitive(Primitive::Boolean, None)? == true).into())
+            }
+            (_, Scalar::Float) => Cell::Double(f32::from_le_bytes(self.chunk()?).into()),
+            (_, Scalar::Double) => Cell::Double(f64::from_le_bytes(self.chunk()?)),
+            (kind, scalar) => {
+                let length = if let Kind::Fixed(size) = kind { *size } else { self.length()? };
+                let bytes = self.take(length)?;
+                let Scalar::Decimal(precision, _) = scalar else {
+                    return Ok(Cell::Bytes(bytes.into()));
+                };
+                let digits = unscaled(bytes).filter(|digits| has_room(*digits, precision));
+                Cell::Decimal(digits.ok_or_else(out_of_range)?)
+            }
+        })
+    }
+
+    fn checked_text(&mut self) -> Result<Cell<'a>, Mismatch> {
+        let length = self.length()?;
+        let text = str::from_utf8(self.take(length)?);
+        Ok(Cell::Bytes(text.map_err(|_| Mismatch::new("a string is not UTF-8"))?.as_bytes().into()))
+    }
+}
+
+/// A stored number in the unit of its column; none if it is out of range.
+fn number(this: &Type, stored: i64) -> Option<i64> {
+    let microseconds = |digits: u32| stored.checked_mul(10_i64.pow(6 - digits));
+    match this.logical {
+        _ if this.is(Primitive::Int) && i32::try_from(stored).is_err() => None,
+        Some(Logical::Time { digits }) => {
+            microseconds(digits).filter(|time| (0..DAY_MICROSECONDS).contains(time))
+        }
+        Some(Logical::Timestamp { digits: digits @ ..=6, .. }) => microseconds(digits),
+        _ => Some(stored),
+    }
+}

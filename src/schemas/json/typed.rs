@@ -1,0 +1,160 @@
+//! The types of a JSON Schema, and its records, for the columns of a table.
+//!
+//! Only types count: a record is not validated. The properties that an open object does not declare go together into
+//! one more member, as JSON. So does a value that may have several types.
+
+use std::collections::BTreeMap;
+
+use super::JsonSchema;
+use super::model::{Additional, Criterion, Id, Kind, Object, Rules, Typed};
+use crate::SchemaError;
+use crate::decimal::Decimal;
+use crate::document::{Fractions, Json, read_payload};
+use crate::limits::Budget;
+use crate::mismatch::Mismatch;
+use crate::typed::{Cell, Member, Scalar, Shape, Walk};
+
+/// The name of the member for undeclared properties, and its key.
+const OTHER: &str = "_other";
+const OTHER_KEY: &str = "other properties";
+
+fn is_other(member: &Member) -> bool {
+    member.name == OTHER && member.keys == [OTHER_KEY]
+}
+
+impl JsonSchema {
+    pub(crate) fn shape(&self) -> Result<Shape, SchemaError> {
+        self.shape_of(self.root, &mut Walk::new())
+    }
+
+    fn shape_of(&self, id: Id, walk: &mut Walk<Id>) -> Result<Shape, SchemaError> {
+        let is_text = |key: &String| key.starts_with('"') || key == "null";
+        walk.enter(self.follow(id), |walk| match self.kind(id) {
+            Kind::Typed(typed) => self.typed_shape(typed, walk),
+            Kind::Enum(keys) if keys.iter().all(is_text) => Ok(Shape::Scalar(Scalar::String)),
+            Kind::Const(key) if is_text(key) => Ok(Shape::Scalar(Scalar::String)),
+            Kind::Combined(criterion, branches) => {
+                let filled = branches.iter().filter(|branch| {
+                    !matches!(self.kind(branch.id), Kind::Typed(Typed { rules: Rules::Null, .. }))
+                });
+                let shapes = filled.map(|branch| self.shape_of(branch.id, walk));
+                Ok(combined(*criterion, shapes.collect::<Result<_, _>>()?))
+            }
+            _ => Ok(Shape::Json),
+        })
+    }
+
+    fn typed_shape(&self, typed: &Typed, walk: &mut Walk<Id>) -> Result<Shape, SchemaError> {
+        Ok(match &typed.rules {
+            Rules::Object(object) => self.object_shape(object, walk)?,
+            _ if !typed.is_demanded => Shape::Json,
+            Rules::Null => Shape::Json,
+            Rules::Boolean => Shape::Scalar(Scalar::Boolean),
+            Rules::String { .. } => Shape::Scalar(Scalar::String),
+            Rules::Number { is_integer: true, .. } => Shape::Scalar(Scalar::Long),
+            Rules::Number { .. } => Shape::Scalar(Scalar::Double),
+            Rules::Array(array) => match array.items.filter(|_| array.tuple.is_none()) {
+                Some(id) => Shape::List(self.shape_of(id, walk)?.into()),
+                None => Shape::Json,
+            },
+        })
+    }
+
+    /// The members of a struct are sorted by name, but the one for other properties comes last.
+    fn object_shape(&self, object: &Object, walk: &mut Walk<Id>) -> Result<Shape, SchemaError> {
+        let rest = object.patterns.is_empty().then_some(object.rest.additional);
+        if object.properties.is_empty() {
+            let Some(Additional::Schema(id)) = rest else { return Ok(Shape::Json) };
+            return Ok(Shape::Map(Scalar::String, self.shape_of(id, walk)?.into()));
+        }
+        let mut members = Vec::new();
+        for (name, id) in &object.properties {
+            members.push(Member::named(name, self.shape_of(*id, walk)?));
+        }
+        if rest != Some(Additional::False) {
+            members
+                .push(Member { name: OTHER.to_owned(), ..Member::named(OTHER_KEY, Shape::Json) });
+        }
+        Ok(Shape::Struct(members))
+    }
+}
+
+fn combined(criterion: Criterion, mut shapes: Vec<Shape>) -> Shape {
+    shapes.retain(|shape| criterion != Criterion::All || *shape != Shape::Json);
+    shapes.dedup();
+    if shapes.len() == 1 {
+        return shapes.remove(0);
+    }
+    let mut all = BTreeMap::new();
+    for shape in shapes {
+        let (Criterion::All, Shape::Struct(members)) = (criterion, shape) else {
+            return Shape::Json;
+        };
+        for member in members {
+            all.entry((is_other(&member), member.name.clone())).or_insert(member);
+        }
+    }
+    Shape::Struct(all.into_values().collect())
+}
+
+pub(crate) fn cell(shape: &Shape, payload: &[u8]) -> Result<Cell<'static>, SchemaError> {
+    Ok(convert(shape, read_payload(payload)?, &mut Budget::for_payload(payload.len()))?)
+}
+
+fn convert(shape: &Shape, json: Json, budget: &mut Budget) -> Result<Cell<'static>, Mismatch> {
+    let wrong = || Mismatch::new("the value has another type than in the schema, or is too large");
+    Ok(match (shape, json) {
+        (_, Json::Null) => Cell::Null,
+        (Shape::Json, json) => Cell::Bytes(json.print(Fractions::Spelled).into_bytes().into()),
+        (Shape::Scalar(Scalar::Boolean), Json::Bool(value)) => Cell::Long(value.into()),
+        (Shape::Scalar(Scalar::String), Json::String(text)) => {
+            Cell::Bytes(text.into_bytes().into())
+        }
+        (Shape::Scalar(Scalar::Long), Json::Number(text)) => {
+            let with_point = || Decimal::parse(&text)?.unscaled(0)?.try_into().ok();
+            Cell::Long(text.parse().ok().or_else(with_point).ok_or_else(wrong)?)
+        }
+        (Shape::Scalar(Scalar::Double), Json::Number(text)) => {
+            Cell::Double(text.parse().ok().filter(|it: &f64| it.is_finite()).ok_or_else(wrong)?)
+        }
+        (Shape::List(element), Json::Array(items)) => {
+            let items = items.into_iter().map(|item| convert(element, item, budget));
+            Cell::Items(items.collect::<Result<_, _>>()?)
+        }
+        (Shape::Map(_, shape), Json::Object(entries)) => {
+            let mut items = Vec::new();
+            for (key, value) in entries {
+                items.extend([Cell::text(key), convert(shape, value, budget)?]);
+            }
+            Cell::Items(items)
+        }
+        (Shape::Struct(members), Json::Object(entries)) => object(members, entries, budget)?,
+        _ => return Err(wrong()),
+    })
+}
+
+fn object(
+    members: &[Member],
+    entries: Vec<(String, Json)>,
+    budget: &mut Budget,
+) -> Result<Cell<'static>, Mismatch> {
+    budget.spend(size_of::<Cell<'_>>() * members.len())?;
+    let is_open = members.last().is_some_and(is_other);
+    let declared = &members[..members.len() - usize::from(is_open)];
+    let mut items = vec![Cell::Null; members.len()];
+    let mut others = Vec::new();
+    for (name, value) in entries {
+        match declared.binary_search_by(|member| member.name.cmp(&name)) {
+            Ok(at) => {
+                let cell = convert(&declared[at].shape, value, budget);
+                items[at] = cell.map_err(|error| error.within(&name))?;
+            }
+            Err(_) if is_open => others.push((name, value)),
+            Err(_) => return Err(Mismatch::new("the schema has no such property").within(&name)),
+        }
+    }
+    if !others.is_empty() {
+        items[declared.len()] = convert(&Shape::Json, Json::Object(others), budget)?;
+    }
+    Ok(Cell::Items(items))
+}

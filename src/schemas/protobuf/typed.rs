@@ -1,0 +1,169 @@
+//! Protobuf's messages and records for the columns of a table.
+//!
+//! A field is identified by its message and its number, so it may change its name. A field with presence is null when
+//! it is absent, and any other has its zero. Unknown fields are skipped, as by every reader of Protobuf.
+
+use super::decode::{Decoder, VALUE_BYTES, each_element, zigzag};
+use super::names::{Kind, Scope};
+use super::table::{Column, Special};
+use super::tree::Scalar as Declared;
+use super::wire::Raw;
+use super::{ProtobufSchema, Result, invalid};
+use crate::limits::Budget;
+use crate::typed::{Cell, Member, Scalar, Shape, Walk};
+
+impl ProtobufSchema {
+    pub(crate) fn shape(&self, indexes: &[i32]) -> Result<Shape> {
+        let scope = self.message_at(indexes)?;
+        shape_of(scope, Kind::Message(scope.id), &mut Walk::new())
+    }
+
+    pub(crate) fn cell<'a>(
+        &'a self,
+        indexes: &[i32],
+        shape: &Shape,
+        payload: &'a [u8],
+    ) -> Result<Cell<'a>> {
+        let scope = self.message_at(indexes)?;
+        let mut decoder = Decoder { budget: Budget::for_payload(payload.len()) };
+        decoder.cell(scope, Kind::Message(scope.id), shape, &[Raw::Bytes(payload)])
+    }
+}
+
+fn shape_of(scope: Scope<'_>, kind: Kind, walk: &mut Walk<Kind>) -> Result<Shape> {
+    walk.enter(kind, |walk| match kind {
+        Kind::Scalar(declared) => Ok(Shape::Scalar(scalar(declared))),
+        Kind::Enum(_) => Ok(Shape::Scalar(Scalar::String)),
+        Kind::Message(id) => message_shape(scope.at(id), walk),
+        Kind::Unknown => Ok(Shape::Json),
+    })
+}
+
+fn message_shape(scope: Scope<'_>, walk: &mut Walk<Kind>) -> Result<Shape> {
+    let table = scope.table();
+    match (table.special, table.columns.as_slice()) {
+        (Some(Special::Timestamp), _) => return Ok(Shape::Scalar(Scalar::Instant)),
+        (Some(Special::Wrapper("value")), [Column { kind: Kind::Scalar(declared), .. }]) => {
+            return Ok(Shape::Scalar(scalar(*declared)));
+        }
+        (Some(Special::Any | Special::Value | Special::Wrapper(_)), _) => return Ok(Shape::Json),
+        _ => {}
+    }
+    let members = table.columns.iter().map(|column| {
+        let single = shape_of(scope, column.kind, walk)?;
+        let shape = match column.key {
+            Some(key) => Shape::Map(scalar(key), single.into()),
+            None if column.is_repeated => Shape::List(single.into()),
+            None => single,
+        };
+        let keys = vec![format!("{} {}", scope.full_name(), column.number)];
+        Ok(Member { name: column.name.clone(), keys, shape })
+    });
+    members.collect::<Result<_>>().map(Shape::Struct)
+}
+
+const fn scalar(declared: Declared) -> Scalar {
+    match declared {
+        Declared::Double => Scalar::Double,
+        Declared::Float => Scalar::Float,
+        Declared::Int32 | Declared::Sint32 | Declared::Sfixed32 => Scalar::Int,
+        Declared::Uint32 | Declared::Fixed32 => Scalar::Long,
+        Declared::Int64 | Declared::Sint64 | Declared::Sfixed64 => Scalar::Long,
+        Declared::Uint64 | Declared::Fixed64 => Scalar::Decimal(20, 0),
+        Declared::Bool => Scalar::Boolean,
+        Declared::String => Scalar::String,
+        Declared::Bytes => Scalar::Binary,
+    }
+}
+
+fn single(declared: Declared, raw: Raw<'_>) -> Result<Cell<'_>> {
+    let bits = raw.bits();
+    Ok(match declared {
+        Declared::Double => Cell::Double(f64::from_bits(bits)),
+        Declared::Float => Cell::Double(f32::from_bits(bits as u32).into()),
+        Declared::Int32 | Declared::Sfixed32 => Cell::Long((bits as i32).into()),
+        Declared::Uint32 | Declared::Fixed32 => Cell::Long((bits as u32).into()),
+        Declared::Sint32 => Cell::Long(zigzag((bits as u32).into())),
+        Declared::Int64 | Declared::Sfixed64 => Cell::Long(bits as i64),
+        Declared::Uint64 | Declared::Fixed64 => Cell::Decimal(bits.into()),
+        Declared::Sint64 => Cell::Long(zigzag(bits)),
+        Declared::Bool => Cell::Long((bits != 0).into()),
+        Declared::String if str::from_utf8(raw.bytes()).is_err() => {
+            return invalid("a string is not UTF-8");
+        }
+        Declared::String | Declared::Bytes => Cell::Bytes(raw.bytes().into()),
+    })
+}
+
+impl Decoder {
+    /// One value, from its occurrences in the payload.
+    fn cell<'a>(
+        &mut self,
+        scope: Scope<'a>,
+        kind: Kind,
+        shape: &Shape,
+        values: &[Raw<'a>],
+    ) -> Result<Cell<'a>> {
+        self.budget.spend(VALUE_BYTES)?;
+        let raw = values.last().copied().unwrap_or(kind.zero());
+        match (kind, shape) {
+            (Kind::Scalar(declared), Shape::Scalar(_)) => single(declared, raw),
+            (Kind::Enum(id), Shape::Scalar(_)) => {
+                let number = raw.bits() as i32;
+                let name = scope.at(id).constant_name(number);
+                Ok(name.map_or_else(|| Cell::text(number), |it| Cell::Bytes(it.as_bytes().into())))
+            }
+            (Kind::Message(id), Shape::Scalar(_)) => self.well_known(scope.at(id), values),
+            (Kind::Message(id), Shape::Struct(members)) => {
+                let table = scope.at(id).table();
+                self.budget.spend(size_of::<Cell<'_>>() * members.len())?;
+                let mut items = vec![Cell::Null; members.len()];
+                for (at, values) in self.sort_out(table, values)? {
+                    items[at] =
+                        self.field(scope, &table.columns[at], &members[at].shape, &values)?;
+                }
+                Ok(Cell::Items(items))
+            }
+            _ => self.single(scope, kind, values, 0).map(Cell::text),
+        }
+    }
+
+    fn field<'a>(
+        &mut self,
+        scope: Scope<'a>,
+        column: &Column,
+        shape: &Shape,
+        values: &[Raw<'a>],
+    ) -> Result<Cell<'a>> {
+        let kind = column.kind;
+        match (shape, column.key) {
+            (Shape::Map(_, shape), Some(key_type)) => {
+                let entries = values.iter().map(|entry| {
+                    let (key, values) = self.entry(key_type, kind, *entry)?;
+                    Ok([single(key_type, key)?, self.cell(scope, kind, shape, &values)?])
+                });
+                entries.collect::<Result<_>>().map(Cell::map)
+            }
+            (Shape::List(shape), _) => {
+                each_element(kind, values, |raw| self.cell(scope, kind, shape, &[raw]))
+                    .map(Cell::Items)
+            }
+            _ => self.cell(scope, kind, shape, values),
+        }
+    }
+
+    /// A timestamp, or the value of a wrapper.
+    fn well_known<'a>(&mut self, scope: Scope<'a>, parts: &[Raw<'a>]) -> Result<Cell<'a>> {
+        let table = scope.table();
+        let found = self.sort_out(table, parts)?;
+        let last = |at| found.get(&at).and_then(|all| all.last()).copied().unwrap_or(Raw::int(0));
+        if let (Some(Special::Wrapper(_)), [Column { kind: Kind::Scalar(declared), .. }]) =
+            (table.special, table.columns.as_slice())
+        {
+            return single(*declared, last(0));
+        }
+        let seconds = i128::from(last(0).bits() as i64);
+        let microseconds = seconds * 1_000_000 + i128::from(last(1).bits() as i32 / 1_000);
+        microseconds.try_into().map(Cell::Long).or_else(|_| invalid("a timestamp is out of range"))
+    }
+}
