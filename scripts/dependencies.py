@@ -6,7 +6,7 @@ import sys
 from licences import libraries
 
 SOURCE = "registry+https://github.com/rust-lang/crates.io-index"
-LICENCES = {"Apache-2.0", "BSD-2-Clause", "BSD-3-Clause", "ISC", "MIT", "MPL-2.0", "Unicode-3.0", "Zlib"}
+LICENCES = {"Apache-2.0", "BSD-2-Clause", "BSD-3-Clause", "CC0-1.0", "ISC", "MIT", "MPL-2.0", "Unicode-3.0", "Zlib"}
 UNWANTED = {
     "openssl-sys": "the program needs no library of the system",
     "aws-lc-sys": "ring does the cryptography",

@@ -152,8 +152,14 @@ fn prepare(options: &Options) -> Result<(Config, Option<PathBuf>), Error> {
         let made = dev_secure::prepare(&options.dir, options.port, controller_port)?;
         (users, client, secured) = (vec![made.user], Some(made.client), made.settings);
     }
-    let overrides =
-        [&settings[..], &coordinator_settings(1, 1), &secured, &options.overrides].concat();
+    let overrides = [
+        &settings[..],
+        &coordinator_settings(1, 1),
+        &table_settings(&options.dir),
+        &secured,
+        &options.overrides,
+    ]
+    .concat();
     let mut sources = Sources { file: None, variables: BTreeMap::new(), overrides };
     let mut config = sources.load()?;
     if config.metadata_log_dir().join("meta.properties").exists() {
@@ -177,6 +183,15 @@ fn prepare(options: &Options) -> Result<(Config, Option<PathBuf>), Error> {
         vltava_node::format::format_with_users(&config, None, users, Clock::System.now());
     formatted.map_err(|failure| Error::Config(failure.to_string()))?;
     Ok((config, client))
+}
+
+/// The settings for Iceberg tables in `home`, which show a record within seconds.
+pub(super) fn table_settings(home: &Path) -> [String; 3] {
+    [
+        format!("iceberg.location={}", home.join("tables").display()),
+        "iceberg.commit.interval.ms=2000".to_owned(),
+        "iceberg.snapshot.retention.ms=300000".to_owned(),
+    ]
 }
 
 /// The settings of the coordinators: the replicas of their topics, and no wait before a group's first rebalance.

@@ -181,6 +181,7 @@ fn prepare(options: &Options) -> Result<Vec<Member>, Error> {
         let mut settings = settings(id, (*broker, *controller), options.nodes);
         settings.push(format!("controller.quorum.voters={}", voters.join(",")));
         settings.push(format!("log.dirs={}", dir.join("data").display()));
+        settings.extend(dev::table_settings(&home.canonicalize()?));
         if id == 1 {
             settings.push(format!("console.listener=127.0.0.1:{console}"));
             settings.push(format!("schema.registry.listener=127.0.0.1:{registry}"));

@@ -246,6 +246,7 @@ pub(super) const SIM: Program = Program::new("vltava sim",
         ]),
         ("Other simulations", &[
             opt("--undo", "Add a client that deletes topics and records during the faults, and undoes that."),
+            opt("--tables", "Give each topic an Iceberg table, and compare the two in the end."),
             opt("--disasters",
                 "Only the disasters: all nodes lose power, an election is forced, a clock is wrong, first batches \
                  are refused, controllers are erased or old, logs become strays."),

@@ -9,7 +9,8 @@ use super::help::SIM;
 use super::{complain, say};
 use vltava_runtime::faults::PLANTED;
 use vltava_simulator::{
-    Counts, Finding, Plan, find_planted, run as simulate, run_disaster, run_mirrors, run_undo,
+    Counts, Finding, Plan, find_planted, run as simulate, run_disaster, run_mirrors, run_tables,
+    run_undo,
 };
 
 /// The number of seeds that `--plant all` tries for each deliberately injected bug.
@@ -25,6 +26,7 @@ struct Options {
     has_mirrors: bool,
     only_disasters: bool,
     has_undo: bool,
+    has_tables: bool,
     planted: Option<&'static str>,
     plants_all: bool,
 }
@@ -39,6 +41,7 @@ impl Options {
         match (self.has_mirrors, self.only_disasters) {
             (true, _) => &[(run_mirrors, " --mirrors")],
             (_, true) => &[DISASTER],
+            _ if self.has_tables => &[(run_tables, " --tables")],
             _ if self.has_undo => &[(run_undo, " --undo"), DISASTER],
             _ => &[(simulate, ""), DISASTER],
         }
@@ -168,6 +171,7 @@ fn parse(arguments: &[String]) -> Result<Options, String> {
             "--jobs" => options.jobs = size(number()?).clamp(1, 1_024),
             "--verbose" | "-v" => options.is_loud = true,
             "--mirrors" => options.has_mirrors = true,
+            "--tables" => options.has_tables = true,
             "--undo" => options.has_undo = true,
             "--disasters" => options.only_disasters = true,
             "--plant" => {
@@ -182,10 +186,9 @@ fn parse(arguments: &[String]) -> Result<Options, String> {
             other => return Err(format!("there is no option {other}")),
         }
     }
-    if u8::from(options.has_mirrors) + u8::from(options.only_disasters) + u8::from(options.has_undo)
-        > 1
-    {
-        return Err("--undo, --mirrors and --disasters exclude each other".to_owned());
+    let kinds = [options.has_mirrors, options.only_disasters, options.has_undo, options.has_tables];
+    if kinds.into_iter().filter(|is_chosen| *is_chosen).count() > 1 {
+        return Err("--tables, --undo, --mirrors and --disasters exclude each other".to_owned());
     }
     options.count = count.unwrap_or(if options.plants_all { SEEDS_FOR_EACH } else { 1 });
     Ok(options)

@@ -49,6 +49,7 @@ pub mod producer;
 pub mod requests;
 mod security;
 pub mod survey;
+pub mod tables;
 pub mod traffic;
 pub mod undo;
 pub mod usage;

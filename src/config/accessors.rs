@@ -90,6 +90,20 @@ accessors! {
     pub opa_authorizer_truststore_type: text = "opa.authorizer.truststore.type";
     pub opa_authorizer_url: text = "opa.authorizer.url";
 
+    // Iceberg tables.
+    pub iceberg_buffer_bytes: i64 = "iceberg.buffer.bytes";
+    pub iceberg_catalog_credential: secret = "iceberg.catalog.credential";
+    pub iceberg_catalog_oauth2_server_uri: text = "iceberg.catalog.oauth2.server.uri";
+    pub iceberg_catalog_scope: text = "iceberg.catalog.scope";
+    pub iceberg_catalog_token: secret = "iceberg.catalog.token";
+    pub iceberg_catalog_truststore_location: text = "iceberg.catalog.truststore.location";
+    pub iceberg_catalog_uri: text = "iceberg.catalog.uri";
+    pub iceberg_catalog_warehouse: text = "iceberg.catalog.warehouse";
+    pub iceberg_commit_interval_ms: i32 = "iceberg.commit.interval.ms";
+    pub iceberg_location: text = "iceberg.location";
+    pub iceberg_namespace: text = "iceberg.namespace";
+    pub iceberg_snapshot_retention_ms: i64 = "iceberg.snapshot.retention.ms";
+
     // The quorum.
     pub(super) controller_quorum_voters_list: list = "controller.quorum.voters";
     pub(super) controller_quorum_bootstrap_servers_list: list = "controller.quorum.bootstrap.servers";

@@ -130,10 +130,7 @@ pub struct LogConfig {
 
 impl LogConfig {
     /// The settings of a topic with these overrides on this broker.
-    pub(crate) fn new(
-        broker: &Config,
-        overrides: &BTreeMap<String, String>,
-    ) -> Result<Self, String> {
+    pub fn new(broker: &Config, overrides: &BTreeMap<String, String>) -> Result<Self, String> {
         validate_topic_values(overrides)?;
         let config = Self::from_values(&resolve(broker, overrides))?;
         let (min, max) = (config.min_compaction_lag_ms, config.max_compaction_lag_ms);

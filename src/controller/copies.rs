@@ -10,7 +10,7 @@ use vltava_metadata::own_settings::{
 };
 use vltava_metadata::{Image, mirrors};
 use vltava_protocol::collect::CollectMap;
-use vltava_protocol::extensions::setting::UNDO;
+use vltava_protocol::extensions::setting::{TABLE, UNDO};
 use vltava_protocol::types::TopicId;
 use vltava_protocol::wire::stored::metadata::{ConfigRecord, MetadataRecord};
 use vltava_raft::events::VersionedRecord;
@@ -95,8 +95,10 @@ fn changes_by(
 /// The records that bring the duplicates back in line with the settings, after a controller that does not maintain them
 /// was active.
 pub(super) fn catch_up(image: &Image) -> Vec<VersionedRecord> {
-    // The entries of mirrors and of undo are stored with the duplicates of Vltava-only settings, but are none.
-    let is_duplicate = |name: &&String| !mirrors::is_in_use(image, name) && !name.starts_with(UNDO);
+    // The entries of mirrors, undo and tables are stored with the duplicates of Vltava-only settings, but are none.
+    let is_duplicate = |name: &&String| {
+        !mirrors::is_in_use(image, name) && !name.starts_with(UNDO) && !name.starts_with(TABLE)
+    };
     let present = image.configs.copies().keys().filter(is_duplicate);
     let mut wanted = present.map(|name| (name.clone(), None)).collect_map();
     for topic in image.topics.iter() {

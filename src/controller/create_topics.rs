@@ -130,6 +130,7 @@ impl Machine {
             self.check_name(&topic.name)?;
         }
         let mut overrides = overrides(topic)?;
+        crate::tables::check_new(self.image(), &self.config, &topic.name, &overrides)?;
         let source = match stamp {
             Some(stamp) => self.take_source(&topic.name, &mut overrides, stamp)?,
             None => None,

@@ -105,6 +105,7 @@ mod reassign;
 mod registration;
 mod scram;
 mod support;
+mod tables;
 mod timers;
 mod topic_configs;
 mod topics;

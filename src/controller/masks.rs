@@ -1,13 +1,13 @@
 //! Guards the setting `masked.tags`: every node must apply it, and only a user with the right to a tag may lift it.
 
+use crate::topic_configs::topic_change;
 use vltava_config::Config;
 use vltava_metadata::Image;
-use vltava_metadata::configs::{ConfigMap, ResourceType};
+use vltava_metadata::configs::ConfigMap;
 use vltava_metadata::masks::{self, MASKED_TAGS, tags_in};
 use vltava_metadata::support;
 use vltava_protocol::acl::tag_resource;
 use vltava_protocol::error::{ApiError, ErrorCode};
-use vltava_protocol::wire::stored::metadata::MetadataRecord;
 use vltava_raft::events::VersionedRecord;
 use vltava_security::vocabulary::ResourceType as AclType;
 
@@ -19,20 +19,9 @@ pub(crate) fn check_change(
     visible_tags: &[String],
     records: Vec<VersionedRecord>,
 ) -> Result<Vec<VersionedRecord>, ApiError> {
-    let changes = records.iter().filter_map(|(record, _)| match record {
-        MetadataRecord::Config(it) if it.resource_type == ResourceType::TOPIC.0 => Some(it),
-        _ => None,
-    });
-    let changes: Vec<_> = changes.filter(|change| masks::can_uncover(&change.name)).collect();
-    let Some(topic) = changes.first().map(|change| &change.resource_name) else {
+    let Some((topic, before, after)) = topic_change(image, &records, masks::can_uncover) else {
         return Ok(records);
     };
-    let before = image.configs.topic(topic).map(|it| ConfigMap::clone(it)).unwrap_or_default();
-    let mut after = before.clone();
-    for change in &changes {
-        after.remove(&change.name);
-        after.extend(change.value.clone().map(|value| (change.name.clone(), value)));
-    }
     // Other subjects may lack the tags.
     let keeps_subjects = masks::strategies(&before) == masks::strategies(&after);
     let lifted =

@@ -22,6 +22,7 @@ use vltava_metadata::features::ELR_VERSION;
 use vltava_metadata::topics::TopicImage;
 use vltava_metadata::{Image, mirrors, own_settings, records};
 use vltava_protocol::error::{ApiError, ErrorCode};
+use vltava_protocol::extensions::TABLE_RESOURCE;
 use vltava_protocol::extensions::mirror_resource::{LINK, REPORT, TOPIC};
 use vltava_protocol::extensions::setting;
 use vltava_protocol::mirrors::link::Link;
@@ -275,6 +276,11 @@ impl Machine {
         asker: configs::Asker<'_>,
         permits: Permits<'_>,
     ) -> Decision<IncrementalAlterConfigsResponse> {
+        if let [resource @ AlterConfigsResource { resource_type: TABLE_RESOURCE, .. }] =
+            &request.resources[..]
+        {
+            return crate::tables::swap(self.image(), resource, request.validate_only);
+        }
         match request.resources.iter().any(|one| is_of_mirrors(one.resource_type)) {
             true => self.alter_mirrors(request, permits),
             false => configs::incremental_alter(self.image(), &self.config, request, asker),

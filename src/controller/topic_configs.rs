@@ -9,7 +9,8 @@ use crate::elections::Rules;
 use crate::machine::Machine;
 use vltava_config::keys::topic_synonyms;
 use vltava_config::{DISKLESS_ENABLE, describe, dynamic, is_true};
-use vltava_metadata::configs::ResourceType;
+use vltava_metadata::Image;
+use vltava_metadata::configs::{ConfigMap, ResourceType};
 use vltava_metadata::features::ELR_VERSION;
 use vltava_metadata::topics::PartitionRegistration;
 use vltava_protocol::error::{ApiError, ErrorCode};
@@ -19,6 +20,27 @@ use vltava_raft::events::VersionedRecord;
 
 const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
 const UNCLEAN_LEADER_ELECTION: &str = "unclean.leader.election.enable";
+
+/// The topic that the records of one resource change, with its settings before and after; none unless they change a key
+/// that `is_meant`.
+pub(crate) fn topic_change<'a>(
+    image: &Image,
+    records: &'a [VersionedRecord],
+    is_meant: fn(&str) -> bool,
+) -> Option<(&'a String, ConfigMap, ConfigMap)> {
+    let changes = records.iter().filter_map(|(record, _)| match record {
+        MetadataRecord::Config(it) if it.resource_type == ResourceType::TOPIC.0 => Some(it),
+        _ => None,
+    });
+    let topic = &changes.clone().find(|change| is_meant(&change.name))?.resource_name;
+    let before = image.configs.topic(topic).map(|it| ConfigMap::clone(it)).unwrap_or_default();
+    let mut after = before.clone();
+    for change in changes {
+        after.remove(&change.name);
+        after.extend(change.value.clone().map(|value| (change.name.clone(), value)));
+    }
+    Some((topic, before, after))
+}
 
 impl Machine {
     /// The records of a new topic's settings, or the error in them.

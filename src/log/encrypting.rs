@@ -54,6 +54,11 @@ impl Place {
 }
 
 impl PartitionView {
+    /// Whether the log may have encrypted batches.
+    pub fn has_data_keys(&self) -> bool {
+        self.segments().first().is_some_and(|first| first.place().data_keys.in_use())
+    }
+
     /// The master key, missing or wrong, for lack of which a segment could not be read; until the keys change, or the
     /// segment is deleted.
     pub fn locked_by(&self) -> Option<Arc<str>> {

@@ -2,6 +2,7 @@
 
 use crate::configs::{ConfigMap, ResourceType};
 use crate::image::Image;
+use crate::tables::UNMASKED_TAGS;
 use crate::undo;
 use vltava_config::NameStrategy;
 use vltava_protocol::types::{Millis, list_items};
@@ -46,7 +47,7 @@ pub fn guarded_topics(image: &Image, since: Millis) -> Vec<(String, ConfigMap)> 
 
 /// Whether a change of this setting can uncover fields: it names the tags, or the subjects that have them.
 pub fn can_uncover(key: &str) -> bool {
-    key == MASKED_TAGS || key.ends_with(".subject.name.strategy")
+    key == MASKED_TAGS || key == UNMASKED_TAGS || key.ends_with(".subject.name.strategy")
 }
 
 /// The rules for the subjects of keys and of values. They count also where schema ids are not validated.

@@ -8,7 +8,7 @@ use crate::cluster::{SupportedFeatures, VersionRange};
 use crate::configs::{ConfigMap, ResourceType};
 use crate::image::Image;
 use crate::own_settings::{self, ENCRYPTION_KEY};
-use crate::{features, masks, mirrors};
+use crate::{features, masks, mirrors, tables};
 use vltava_config::{Config, DISKLESS_ENABLE, is_true, master_key};
 use vltava_protocol::extensions::feature;
 use vltava_protocol::types::NodeId;
@@ -147,6 +147,17 @@ const QUEUES: Ability = Ability {
     remedy: "delete them with `vltava configs --alter --entity-type groups`",
 };
 
+/// Iceberg tables.
+pub const TABLES: Ability = Ability {
+    name: "table",
+    feature: feature::TABLES,
+    lacked_by: "Apache Kafka or Vltava up to 0.2.0, or has no iceberg.location",
+    usage: Usage::Topic(|settings| tables::mode_in(settings).is_some()),
+    rule: Rule::Warns,
+    harm: "writes no Iceberg tables, so these fall behind",
+    remedy: "set iceberg.mode=off; the table stays as it is",
+};
+
 /// Reports of log ends, and the election of the best copy.
 pub const RECOVERY: Ability = Ability {
     name: "recovery",
@@ -192,7 +203,7 @@ pub const COMPARISON: Ability = Ability {
 };
 
 /// All abilities.
-pub const ALL: [&Ability; 11] = [
+pub const ALL: [&Ability; 12] = [
     &ENCRYPTION,
     &MIRRORS,
     &VALIDATION,
@@ -200,6 +211,7 @@ pub const ALL: [&Ability; 11] = [
     &MASKS,
     &GROUPS,
     &QUEUES,
+    &TABLES,
     &RECOVERY,
     &UNDO,
     &STREAM,
@@ -216,6 +228,7 @@ pub fn registered(config: &Config) -> impl Iterator<Item = (&'static str, Versio
         (feature::COMPARISON, true),
         (feature::GROUPS, config.authorizer_groups_enable()),
         (feature::MASKS, config.has_authorizer()),
+        (feature::TABLES, !config.iceberg_location().is_empty()),
     ];
     let own = own.into_iter().filter_map(|(name, has)| has.then_some((name, LEVELS)));
     features::supported().chain(own)

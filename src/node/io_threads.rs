@@ -91,6 +91,15 @@ impl Threads {
         thread
     }
 
+    /// A thread that lets all others come first, as do the helpers that it starts.
+    pub(super) fn start_yielding(&mut self, name: &str) -> ArbiterHandle {
+        let thread = self.start(name);
+        if self.given.is_none() {
+            thread.spawn_fn(|| vltava_runtime::system::system().lower_thread_priority());
+        }
+        thread
+    }
+
     /// A thread with a name for `top` and `perf`.
     pub(super) fn start(&mut self, name: &str) -> ArbiterHandle {
         if let Some(given) = self.given.as_ref().and_then(|given| given.first()) {

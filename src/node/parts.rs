@@ -96,6 +96,7 @@ impl NodeParts {
         let Environment { files, clock, transport, threads, store } = environment;
         let config = Arc::new(config);
         let (logs, cluster_id, directory_ids) = opening::directories(&config, files.clone())?;
+        let tables = wiring::tables::Destination::open(&config, store.clone())?;
         let remote = Opened::new(&config, &files, &clock, store)?;
         let routes = Routes::new(&config, &transport)?;
         let bound = Arc::new(Mutex::new(bind(&config, &transport)?));
@@ -103,8 +104,14 @@ impl NodeParts {
             (Handle::default(), (cluster_id.as_str(), &logs, remote.as_ref()));
         let context = wiring::context::build(&config, stored, &controller, (&clock, &routes))?;
         let (mut all_threads, dirs) = (io_threads::Threads::new(threads), (&*logs, directory_ids));
-        let features =
-            Features::prepare((&context, controller), dirs, remote, &routes, &mut all_threads)?;
+        let features = Features::prepare(
+            (&context, controller),
+            dirs,
+            remote,
+            tables,
+            &routes,
+            &mut all_threads,
+        )?;
         let threads = all_threads.serving(&config);
         all_threads.long(&config, &context.long);
         let group_threads = all_threads.groups(&config);

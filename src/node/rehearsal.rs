@@ -7,6 +7,7 @@ use std::sync::Arc;
 use crate::opening;
 use crate::wiring::console::Console;
 use crate::wiring::registry::Gateway;
+use crate::wiring::tables::Destination;
 use crate::wiring::tiering;
 use vltava_config::{Config, MetadataSettings};
 use vltava_log::encryption::MasterKeys;
@@ -45,6 +46,7 @@ pub fn rehearse(config: &Config, resolve: &dyn Fn(&str) -> Option<IpAddr>) -> Re
         console.and_then(|at| Console::protect(config, at).err()),
         registry.and_then(|at| Gateway::protect(config, at).err()),
         keys.err(),
+        Destination::open(config, None).err(),
         Policy::of(config, &Clock::System).err().map(Error::Config),
     ];
     let errors = errors.iter().flatten().map(ToString::to_string).collect();

@@ -22,7 +22,7 @@ use crate::parts::NodeParts;
 use crate::recover::rivals;
 use crate::wiring::{
     audit, broker, console, controller, groups, healer, listeners, master_keys, metrics, mirrors,
-    publisher, quorum, registry, replicas, share, strimzi, tiering, transactions,
+    publisher, quorum, registry, replicas, share, strimzi, tables, tiering, transactions,
 };
 use vltava_config::Config;
 use vltava_runtime::supervision::{Child, Handle, Intensity, Supervisor};
@@ -121,6 +121,9 @@ fn children(shape: &Shape<'_>) -> Vec<Entry> {
     }
     if config.is_broker() {
         all.push(actor("schemas", "registry: reads and writes the schemas", registry::actor));
+    }
+    if tables::is_on(config) {
+        all.push(actor("tables", "tables: writes topics as Iceberg tables", tables::actor));
     }
     if config.is_broker() && config.schema_registry_listener().is_some() {
         all.push(actor("gateway", "gateway: the schema registry over HTTP", registry::listener));

@@ -12,3 +12,6 @@ pub mod object_store;
 
 // Remote segments in a store, and their cache.
 pub mod archive;
+
+// The store of Iceberg tables.
+pub mod lake;

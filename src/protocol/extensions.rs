@@ -66,6 +66,8 @@ pub mod tag {
     pub const HIDDEN_TOPICS: u32 = 30_393;
     /// In DescribeLogDirs: asks for the broker's clients, and returns them ([`crate::usage`]).
     pub const CLIENTS: u32 = 30_394;
+    /// In DescribeLogDirs: asks for the Iceberg tables, and returns them ([`crate::tables`]).
+    pub const TABLES: u32 = 30_395;
 }
 
 /// Supported features in the registrations of nodes. They are never finalized. A controller of Kafka stores them too,
@@ -85,6 +87,8 @@ pub mod feature {
     pub const GROUPS: &str = "vltava.authorizer.groups";
     /// The node has an authorizer, and applies `masked.tags` (`api::masks`).
     pub const MASKS: &str = "vltava.masks";
+    /// The broker has `iceberg.location`, and writes tables.
+    pub const TABLES: &str = "vltava.tables";
 }
 
 /// Headers of records.
@@ -112,6 +116,9 @@ pub mod mirror_resource {
     pub const PREVIEW: i8 = 103;
 }
 
+/// The resource type of IncrementalAlterConfigs for the entry of a table ([`crate::tables`]). Kafka refuses it.
+pub const TABLE_RESOURCE: i8 = 110;
+
 /// Contents of an Envelope on the listener between brokers (`api::schemas::envelope`). They begin with a number that is
 /// no API. Kafka closes the connection.
 pub mod envelope {
@@ -131,6 +138,8 @@ pub mod setting {
     pub const MIRROR: &str = "vltava.mirror:";
     /// The prefix of the destructive acts that can be undone (`metadata::undo`).
     pub const UNDO: &str = "vltava.undo:";
+    /// The prefix of the entries of Iceberg tables (`metadata::tables`).
+    pub const TABLE: &str = "vltava.table:";
     /// Only in CreateTopics, where Kafka refuses it: the new topic begins with kept records ([`crate::undo::Source`]).
     pub const UNDO_SOURCE: &str = "vltava.undo.source";
     /// The healer's moves in progress (`healer::journal`).

@@ -88,3 +88,6 @@ pub mod comparison;
 
 // What a broker tells about its clients.
 pub mod usage;
+
+// Iceberg tables, as nodes and tools speak of them.
+pub mod tables;

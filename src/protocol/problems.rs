@@ -55,6 +55,14 @@ pub enum Code {
     ReplicasDiffer,
     /// Readers of masked records wait for a schema that the registry lacks.
     SchemaAwaited,
+    /// The writer of a table fails, or has not caught up for long.
+    TableBehind,
+    /// A table lacks records of its topic, or has some that the topic has lost.
+    TableDiffers,
+    /// A table has fields in clear that were masked later.
+    TableUnmasked,
+    /// Records have fit no columns of their table.
+    TableRejects,
     /// Stray logs, or the records behind a damaged batch, take up room.
     LogsKept,
     /// Replicas have handed over their leadership.
@@ -113,10 +121,15 @@ impl Code {
             | Self::JournalIncomplete
             | Self::ReplicasDiffer
             | Self::SchemaAwaited
+            | Self::TableBehind
+            | Self::TableDiffers
+            | Self::TableUnmasked
             | Self::Service => Severity::Attention,
-            Self::LogsKept | Self::NotLeading | Self::CompactionWaits | Self::Safeguard => {
-                Severity::Notice
-            }
+            Self::LogsKept
+            | Self::TableRejects
+            | Self::NotLeading
+            | Self::CompactionWaits
+            | Self::Safeguard => Severity::Notice,
             Self::Unanswered => Severity::Unknown,
         };
         Problem { node: NodeId::default(), code: self, severity, text: text.into() }

@@ -312,6 +312,8 @@ pub struct Holdings {
     pub starts: Vec<(TopicId, PartitionId, Offset)>,
     /// And the reason why the object store may have its records.
     pub in_store: Option<String>,
+    /// And the reason why an Iceberg table may have them.
+    pub in_table: Option<String>,
 }
 
 /// The order to erase all that was deleted from topics of one name, up to a time. It is written `NAME@TIME`.

@@ -27,6 +27,7 @@
 //! # Other files
 //!
 //! * `validator.rs` checks the schema ids of produced records.
+//! * `values.rs` finds the schemas for a topic's table.
 
 mod compatibility;
 mod content;
@@ -50,9 +51,10 @@ mod state;
 #[cfg(test)]
 mod tests;
 mod validator;
+mod values;
 
 pub use masker::{Masked, MaskedTopic, Masker};
-pub use masks::Masks;
+pub use masks::{Masks, Unusable};
 pub use readings::{Origin, Progress};
 pub use records::Record;
 pub use request::{Answer, Request};
@@ -60,3 +62,4 @@ pub use routes::{Need, Outcome, Rights, Setup, TopicMasks, answer};
 pub use sources::Fingerprints;
 pub use state::State;
 pub use validator::{Strategy, Unparsed, Validator};
+pub use values::ValueSchemas;

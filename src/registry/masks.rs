@@ -53,9 +53,9 @@ struct Found {
     versions: Vec<(Arc<Version>, LazyPlan)>,
 }
 
-/// The reason why a schema cannot mask records.
+/// The reason why a schema cannot be used for records.
 #[derive(Clone, Debug)]
-pub(super) enum Unusable {
+pub enum Unusable {
     /// No change of the registry is expected to help.
     Never(String),
     /// The registry lacks something that may still come.

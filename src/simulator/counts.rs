@@ -61,6 +61,7 @@ pub(super) enum Event {
     BrokerLoss,
     HealerMove,
     KeptRecord,
+    TableRow,
     UndoneTopic,
     UndoneRecords,
     UndoneNamesake,
@@ -109,7 +110,7 @@ pub(super) enum Event {
     SetAside,
 }
 
-const TEXTS: [(Event, &str); 71] = [
+const TEXTS: [(Event, &str); 72] = [
     (Event::PowerFailure, "power failures"),
     (Event::RepeatedBatches, "restarts with five batches under way"),
     (Event::EqualReplicas, "replicas: partitions that the brokers found equal"),
@@ -162,6 +163,7 @@ const TEXTS: [(Event, &str); 71] = [
     (Event::BrokerLoss, "healer: brokers gone for good"),
     (Event::HealerMove, "healer: moves completed"),
     (Event::KeptRecord, "records not meant to be deleted, read back at the end"),
+    (Event::TableRow, "tables: records that were found once in their table"),
     (Event::UndoneTopic, "undo: deleted topics that have returned"),
     (Event::UndoneRecords, "undo: deletions of records that were taken back"),
     (Event::UndoneNamesake, "undo: checks of a namesake's records under their new name"),

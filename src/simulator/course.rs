@@ -31,6 +31,8 @@ pub(super) struct Features {
     pub(super) lost_object: bool,
     /// A client deletes topics and records, and undoes that.
     pub(super) undo: bool,
+    /// Each topic has an Iceberg table.
+    pub(super) tables: bool,
     /// One node has the only replica of everything, and is the only voter. It excludes most other features.
     pub(super) single_node: bool,
     /// The run has a disaster. Each broker has a replica of everything, and no administrator changes that.
@@ -216,7 +218,7 @@ impl Features {
             (self.share_group, &WITH_SHARE_GROUP),
             (self.directories, &WITH_DIRECTORIES),
             (self.compaction, &WITH_COMPACTION),
-            (self.tiering, &WITH_TIERING),
+            (self.tiering || self.tables, &WITH_TIERING),
             (self.lost_object, &WITH_LOST_OBJECT),
             (self.backups, &WITH_BACKUPS),
             (self.backups && self.tiering, &WITH_BACKUPS_AND_TIERING),
@@ -235,6 +237,13 @@ impl Course {
         // Use a different seed here, because `World` draws its numbers from the seed itself.
         let mut random = Random::new(!seed);
         Self::with(Features::draw(&mut random), random, steps)
+    }
+
+    /// Like `draw`, with tables. The store loses no object: a table would wait for its records, as any consumer does.
+    pub(super) fn with_tables(seed: u64, steps: usize) -> Self {
+        let mut random = Random::new(!seed);
+        let features = Features { tables: true, lost_object: false, ..Features::draw(&mut random) };
+        Self::with(features, random, steps)
     }
 
     /// A scenario of random fault steps for these features.

@@ -11,7 +11,7 @@ use actix_rt::Arbiter;
 
 use crate::clients::{PLUMS, worker};
 use crate::course::Features;
-use crate::{deliveries, tiering};
+use crate::{deliveries, tables, tiering};
 use vltava_config::Config;
 use vltava_log::files::Files;
 use vltava_log::files::memory::{MemoryFiles, Quirks};
@@ -484,6 +484,8 @@ fn config(id: NodeId, site: &Site) -> Config {
     let settings = settings.chain(SETTINGS.iter().chain(&site.defaults).copied());
     let settings =
         settings.chain(tiering::SETTINGS.iter().copied().filter(|_| site.features.tiering));
+    let settings =
+        settings.chain(tables::SETTINGS.iter().copied().filter(|_| site.features.tables));
     let settings =
         settings.chain(SINGLE_NODE.iter().copied().filter(|_| site.features.single_node));
     Config::from_map(settings).expect("the settings of a simulated node are valid")

@@ -33,6 +33,7 @@
 //!   request. After all faults every closed segment is uploaded.
 //! * Every record whose deletion nobody has requested can be read at the end, also after old copies of the disks have
 //!   run against the store. If the store loses an object, only the records in it may be missing, and retention goes on.
+//! * A topic's table has each committed record once and no other, and all files of its snapshots are in the store.
 //! * A backup that reports success has every record that it claims, and a restore brings them back.
 //! * No reassignment by the healer raises the largest number of a partition's replicas in one rack.
 //! * A setting whose change was acknowledged keeps its value.
@@ -74,6 +75,7 @@ mod regions;
 mod replicas;
 mod run;
 mod slow_disks;
+mod tables;
 mod tiering;
 mod verdict;
 mod world;
@@ -84,4 +86,4 @@ mod founding_tests;
 mod tests;
 
 pub use counts::Counts;
-pub use run::{Finding, Plan, find_planted, run, run_disaster, run_mirrors, run_undo};
+pub use run::{Finding, Plan, find_planted, run, run_disaster, run_mirrors, run_tables, run_undo};

@@ -58,6 +58,14 @@ pub fn run_undo(plan: Plan) -> Result<Counts, Finding> {
     follow(plan, course)
 }
 
+/// Like `run`, with an Iceberg table for each topic.
+///
+/// # Errors
+/// The violated invariants.
+pub fn run_tables(plan: Plan) -> Result<Counts, Finding> {
+    follow(plan, Course::with_tables(plan.seed, plan.steps))
+}
+
 /// Like `run`, for a short run with one disaster. It takes no random steps.
 ///
 /// # Errors
@@ -84,6 +92,7 @@ pub fn find_planted(plan: Plan, mut seeds: impl Iterator<Item = u64>) -> Option<
     let run = match plan.planted.and_then(|name| name.split('-').next()) {
         Some("mirror") => run_mirrors,
         Some("disaster") => run_disaster,
+        Some("table") => run_tables,
         _ => run,
     };
     seeds.find_map(|seed| run(Plan { seed, ..plan }).err())

@@ -192,6 +192,18 @@ fn tiered_topics_survive_their_faults() {
 }
 
 #[test]
+fn tables_survive_their_faults() {
+    let features = Features { tables: true, ..Features::default() };
+    let round =
+        [Step::InjectStoreFault, Step::Wait, Step::Kill, Step::Wait, Step::Revive, Step::Repair];
+    let mut steps = round.into_iter().cycle().take(2 * round.len());
+    let plan = Plan { seed: number("SEED").unwrap_or(0), steps: 0, is_loud: false, planted: None };
+    let counts = follow(plan, Course { features, steps: Box::new(move |_| steps.next()) });
+    let counts = counts.unwrap_or_else(|finding| panic!("{}", text(&finding)));
+    assert!(counts.of(Event::TableRow) > 0, "{counts}");
+}
+
+#[test]
 fn clusters_survive_their_faults() {
     for_seeds("", 2, |seed| {
         let plan = Plan { seed, steps: 40, is_loud: false, planted: None };

@@ -24,6 +24,9 @@ impl World {
             self.event_log.count(Event::KeptRecord, found.len());
             lasting.insert(place.clone(), self.compare(&place, &found));
             self.check_copies(&place).await;
+            if self.site.features.tables {
+                self.check_table(&mut client, &place, &found).await;
+            }
             match &*place.topic {
                 INPUT => input.extend(found.into_values()),
                 OUTPUT => output.extend(found.into_values()),

@@ -101,6 +101,7 @@ pub static TOOLS: &[Command] = &[
     ("master-keys", own::master_keys::run),
     ("why", own::why::run),
     ("clients", own::clients::run),
+    ("tables", own::tables::run),
     ("schemas", own::schemas::run),
     ("avro-console-producer", |args| kafka::console_producer::run_with(Format::Avro, args)),
     ("avro-console-consumer", |args| kafka::console_consumer::run_with(Format::Avro, args)),

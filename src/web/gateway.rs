@@ -1,7 +1,7 @@
-//! The listener of `schema.registry.listener`: the schema registry and records over HTTP, behind the logins of
-//! `access`.
+//! The listener of `schema.registry.listener`: the schema registry, records over HTTP and the catalog of tables,
+//! behind the logins of `access`.
 //!
-//! It authenticates each request, and passes it to the registry or to `rest`. If any listener of the broker
+//! It authenticates each request, and passes it to one of these. If any listener of the broker
 //! authenticates its clients, so does this one, unless a setting says otherwise.
 
 use std::io;
@@ -20,6 +20,7 @@ use vltava_network::http::{AcceptedConnection, Body, Head, Reply, Service, Unrea
 use vltava_protocol::principal::Principal;
 use vltava_registry::{Answer, Request};
 use vltava_requests::api::schemas::Caller;
+use vltava_tables::served as catalog;
 
 /// How many connections there may be.
 const CONNECTIONS_MAX: usize = 4_096;
@@ -117,7 +118,7 @@ impl Gateway {
         let has_proof = header.is_some() || visit.certified().is_some();
         match (has_proof || config.schema_registry_allow_anonymous(), access.has_users()) {
             // `schema.registry.allow.anonymous` opens the schemas, never the records.
-            (true, _) if Rest::serves(&head.path) => {
+            (true, _) if Rest::serves(&head.path) || catalog::serves(&head.path) => {
                 Err(unauthorized("Unauthorized: records need a user of the cluster"))
             }
             (true, _) => Ok(login),
@@ -139,7 +140,16 @@ impl Gateway {
             let headers = vec![("Content-Type", "text/plain; version=0.0.4".to_owned())];
             return Reply { headers, ..reply(head, 200, Body::whole(body)) };
         }
-        let answer = Box::pin(self.call(head, upload, caller, &mut ticket)).await;
+        let answer = match catalog::serves(&head.path) {
+            true => {
+                upload.discard(REFUSED_BYTES_MAX, REFUSED_MAX).await;
+                ticket
+                    .while_wanted(Box::pin(catalog::answer(registry, caller, head)))
+                    .await
+                    .ok_or_else(busy)
+            }
+            false => Box::pin(self.call(head, upload, caller, &mut ticket)).await,
+        };
         let Answer { status, body } = answer.unwrap_or_else(|refusal| refusal);
         ticket.send(body).map_or_else(|| refuse(head, busy()), |body| reply(head, status, body))
     }
@@ -199,13 +209,22 @@ fn busy() -> Answer {
     Answer::error(50301, "Too many large requests are under way: try again")
 }
 
-fn refuse(head: &Head, refusal: Answer) -> Reply {
+fn refuse(head: &Head, mut refusal: Answer) -> Reply {
+    if catalog::serves(&head.path) {
+        let error: serde_json::Value = serde_json::from_slice(&refusal.body).unwrap_or_default();
+        refusal = catalog::error(
+            refusal.status,
+            "RESTException",
+            error["message"].as_str().unwrap_or_default(),
+        );
+    }
     reply(head, refusal.status, Body::whole(refusal.body))
 }
 
 fn reply(head: &Head, status: u16, body: Body) -> Reply {
     let accepted = head.header("Accept").unwrap_or_default();
-    let kind = TYPES.into_iter().find(|kind| accepted.contains(kind)).unwrap_or(TYPES[0]);
+    let usual = if catalog::serves(&head.path) { "application/json" } else { TYPES[0] };
+    let kind = TYPES.into_iter().find(|kind| accepted.contains(kind)).unwrap_or(usual);
     let mut headers =
         vec![("Content-Type", kind.to_owned()), ("X-Content-Type-Options", "nosniff".to_owned())];
     if status == 401 {

@@ -200,6 +200,7 @@ interface Answers {
   "users": { users: { user: string; mechanisms: string[] }[] };
   "user-set": unknown;
   "user-delete": unknown;
+  "tables": IcebergTable[];
   "clients": { clients: Client[]; since: Long; unknownBrokers: Record<string, string> };
   "transactions": { open: Transaction[] };
   "transaction-abort": unknown;
@@ -221,4 +222,14 @@ interface Act {
 interface UndoPlan {
   steps: string[];
   warnings: string[];
+}
+
+interface IcebergTable {
+  name: string;
+  topic: string;
+  mode: string;
+  broker: number | null;
+  entry: { folder: string } | null;
+  writer: { rows: Long | null; lag: Long | null; rejected: { total: Long }; missed: { total: Long } } | null;
+  problems: { severity: string; text: string }[];
 }

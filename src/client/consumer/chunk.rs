@@ -51,7 +51,7 @@ impl Chunk {
     }
 
     /// The leader epoch of the last batch that begins before `offset`; −1 without one.
-    pub(super) fn epoch_before(&self, offset: Offset) -> LeaderEpoch {
+    pub fn epoch_before(&self, offset: Offset) -> LeaderEpoch {
         let headers = split(&self.bytes).map_while(Result::ok).map(|batch| *batch.header());
         let last = headers.take_while(|header| header.base_offset < offset).last();
         last.map_or(-1, |header| header.partition_leader_epoch)

@@ -36,7 +36,8 @@ pub fn attach(partition: &mut PartitionData, end: Offset) {
     partition.unknown_tags.push(GAP, &end.to_be_bytes());
 }
 
-fn attached(partition: &PartitionData) -> Option<Offset> {
+/// The broker's answer, if it has given one.
+pub fn attached(partition: &PartitionData) -> Option<Offset> {
     Some(Offset::from_be_bytes(partition.unknown_tags.get(GAP)?.try_into().ok()?))
 }
 

@@ -51,6 +51,13 @@ fn lagging(
     .collect()
 }
 
+impl Survey {
+    /// The reason why an Iceberg table may have records of the topic that was asked for.
+    pub fn in_table(&self) -> Option<String> {
+        self.brokers.values().find_map(|it| it.in_table.clone())
+    }
+}
+
 /// The reasons why the brokers cannot prove that a topic's deleted records are gone.
 fn beyond_reach(survey: &Survey, topic: &str) -> Vec<String> {
     let deleted = survey.newest().acts.values().filter_map(|act| match &act.change {
@@ -66,7 +73,7 @@ fn beyond_reach(survey: &Survey, topic: &str) -> Vec<String> {
         .others
         .iter()
         .map(|id| format!("broker {id} runs Kafka or an earlier release, and cannot purge"));
-    survey.gaps.iter().cloned().chain(others).chain(remote).collect()
+    survey.gaps.iter().cloned().chain(others).chain(remote).chain(survey.in_table()).collect()
 }
 
 /// Erases for good all that was deleted from topics of this name. Returns the reasons why that is not proved; then the

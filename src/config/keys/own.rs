@@ -95,6 +95,31 @@ pub static OWN: &[Key] = keys! {
         "The healer starts no move while more than this percentage of the brokers is down.";
     "healer.moves.max": Int = "10", Between(1, 100), Medium, ClusterWide,
         "How many replicas the healer moves at the same time, in the whole cluster.";
+    "iceberg.buffer.bytes": Long = "268435456", AtLeast(134_217_728), Low, ReadOnly,
+        "The memory for the records of all tables on this broker. Each 128 MiB let one more table be written at a time.";
+    "iceberg.catalog.credential": Password = null, Any, Low, ReadOnly,
+        "CLIENT_ID:SECRET, with which the broker gets tokens for iceberg.catalog.uri by OAuth2.";
+    "iceberg.catalog.oauth2.server.uri": String = "", Any, Low, ReadOnly,
+        "The URL that gives tokens for iceberg.catalog.credential. Empty: that of the catalog itself.";
+    "iceberg.catalog.scope": String = "catalog", Any, Low, ReadOnly,
+        "The scope of the tokens for iceberg.catalog.credential.";
+    "iceberg.catalog.token": Password = null, Any, Low, ReadOnly,
+        "A fixed bearer token for iceberg.catalog.uri.";
+    "iceberg.catalog.truststore.location": String = "", Any, Low, ReadOnly,
+        "A PEM file with the authorities to trust for the catalog and its tokens. Empty: those of the system.";
+    "iceberg.catalog.uri": String = "", Any, Medium, ReadOnly,
+        "The URL of an Iceberg REST catalog for the tables. Empty: the cluster is the catalog.";
+    "iceberg.catalog.warehouse": String = "", Any, Low, ReadOnly,
+        "The name of the warehouse, if iceberg.catalog.uri has several.";
+    "iceberg.commit.interval.ms": Int = "60000", Between(100, 3_600_000), Medium, ClusterWide,
+        "How often a table gets the new records of its topic.";
+    "iceberg.location": String = "", Any, Medium, ReadOnly,
+        "The place of Iceberg tables: s3://, gs://, az:// or abfss:// with bucket and prefix, or a directory that all \
+         brokers share. Empty: no tables.";
+    "iceberg.namespace": String = "kafka", Any, Low, ReadOnly,
+        "The namespace of new tables in the catalog. Clusters that share a catalog or a location need one each.";
+    "iceberg.snapshot.retention.ms": Long = "3600000", AtLeast(1000), Low, ClusterWide,
+        "How long a table keeps a snapshot after the next one, with its files. A query must end within this time.";
     "log.aside.reserved.bytes": Long = "1073741824", AtLeast(-1), Low, ClusterWide,
         "How many bytes of records that were set aside a log directory keeps even when it is full. -1: all.";
     "log.aside.retention.ms": Long = "604800000", AtLeast(-1), Medium, ClusterWide,

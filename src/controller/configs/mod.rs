@@ -146,6 +146,9 @@ fn decide_each<C>(
                     target.check_rules(&changes, asker.may_sync_mirror).map(|()| records)
                 })
                 .and_then(|records| masks::check_change(image, config, asker.visible_tags, records))
+                .and_then(|records| {
+                    crate::tables::check_change(image, config, asker.visible_tags, records)
+                })
                 .and_then(|records| crate::support::check_change(image, records))
                 .and_then(|records| crate::mirrors::check_settings(image, records)),
             _ => Err(invalid_request("Each resource must appear at most once.")),

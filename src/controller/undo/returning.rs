@@ -5,7 +5,7 @@ use crate::machine::Machine;
 use vltava_metadata::acls::PREFIXED;
 use vltava_metadata::configs::ConfigMap;
 use vltava_metadata::topics::{TopicImage, is_reserved};
-use vltava_metadata::{Image, masks, support, undo};
+use vltava_metadata::{Image, masks, support, tables, undo};
 use vltava_protocol::acl::Acl;
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::extensions::setting::UNDO_SOURCE;
@@ -87,6 +87,8 @@ impl Machine {
             return Err(ApiError::new(ErrorCode::PolicyViolation, lines.join("\n")));
         }
         *settings = former.settings;
+        // Under another name the records would get a second table.
+        settings.retain(|key, _| key != tables::MODE || name == former.name);
         if source.since.is_some() {
             settings.extend(UNLIMITED.map(|(key, value)| (key.to_owned(), value.to_owned())));
         }

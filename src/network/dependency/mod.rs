@@ -160,19 +160,20 @@ impl Dependency {
 }
 
 /// A secret in a node's setting. While it is refused, the setting is read again, so a new one needs no restart.
-pub(crate) struct Secret {
+pub struct Secret {
     setting: &'static str,
     /// The value, and when it may be read again.
     latest: Mutex<(String, Millis)>,
 }
 
 impl Secret {
-    pub(crate) const fn new(setting: &'static str, value: String) -> Self {
+    /// The secret in `setting`, which has this value at the start.
+    pub const fn new(setting: &'static str, value: String) -> Self {
         Self { setting, latest: Mutex::new((value, Millis::MIN)) }
     }
 
     /// The value to send to the service of `dependency`.
-    pub(crate) async fn value(&self, dependency: &Dependency) -> String {
+    pub async fn value(&self, dependency: &Dependency) -> String {
         self.get(dependency.is_refusing()).await
     }
 

@@ -18,6 +18,7 @@ mod replica_list;
 mod replicas;
 mod services;
 mod share_partitions;
+mod tables;
 mod threads;
 mod transactions;
 
@@ -64,6 +65,7 @@ pub(super) fn install(metrics: &Metrics, parts: &Arc<NodeParts>) {
     metrics.on_scrape(reading(parts, healer::families));
     metrics.on_scrape(services::families);
     metrics.on_scrape(reading(parts, kept::families));
+    metrics.on_scrape(reading(parts, tables::families));
     metrics.on_scrape(reading(parts, master_keys::families));
     metrics.on_scrape(reading(parts, |parts| Registry::of(parts.context.clone()).families()));
     metrics

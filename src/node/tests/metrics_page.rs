@@ -58,6 +58,7 @@ const SECTIONS: &[(&str, &[&str])] = &[
     ("The share coordinator", &["kafka_server_share_coordinator_"]),
     ("Share partitions", &["kafka_server_share"]),
     ("The schema registry", &["kafka_schema_registry_", "vltava_schema_registry_"]),
+    ("Iceberg tables", &["vltava_table_"]),
     ("Cluster mirrors", &["vltava_mirror_"]),
     ("Controller, metadata and quorum", &[
         "kafka_broker", "kafka_controller_", "kafka_server_brokermetadata", "kafka_server_metadataloader_",
@@ -135,6 +136,8 @@ async fn use_everything(node: &Node) {
     context.metrics.tiering.count("r", RemoteEvent::CopyRequest, 1);
     let tiering = node.parts.features.tiering.as_ref().expect("it is on");
     until(|| tiering.shared.page().to_text().contains("partition=")).await;
+    node.answer(&create("i", 1, &[("iceberg.mode", "bytes")]), CREATE).await;
+    until(|| context.tables.writers.lock().values().any(|writer| writer.lag.is_some())).await;
     node.find_coordinator("g", 0).await;
     commit_start(node, 0).await;
     let id = node.initialize_share(GROUP, "t", 0, 1).await;
@@ -215,6 +218,7 @@ fn the_page_has_the_series_of_a_node() {
             ("encryption.keys.location", master_keys.path().to_str().expect("a plain path")),
             // No URL, so that nothing is asked, whatever VAULT_ADDR says.
             ("vault.address", "nowhere"),
+            ("iceberg.location", bucket),
             ("rsm.config.storage.root", bucket),
             ("log.dirs", disk.path().to_str().expect("a plain path")),
             ("listeners", "PLAINTEXT://127.0.0.1:0,SSL://127.0.0.1:0,CONTROLLER://127.0.0.1:0"),

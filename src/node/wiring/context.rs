@@ -51,9 +51,8 @@ pub(crate) fn build(
     let share_coordinator = share::coordinator(&current, clock, &metrics);
     Ok(Arc::new_cyclic(|context| {
         let to_brokers = || connections::to_brokers(&current, &image, routes);
-        let here = &share_coordinator;
         let cluster = (config.node_id(), &image);
-        let share_persister = share::persister(cluster, here, context, to_brokers);
+        let share_persister = share::persister(cluster, &share_coordinator, context, to_brokers);
         let (sources, keeper) = ((&current, &image), &share_persister);
         let peers = to_brokers();
         let share_partitions =
@@ -99,6 +98,7 @@ pub(crate) fn build(
             leader_quota: Default::default(),
             telemetry: telemetry(config),
             schemas: schemas::Store::new(routes.brokers.clone()),
+            tables: Default::default(),
             mirrors: Box::new(Mirrors::new(routes.brokers.transport.clone())),
             config: current,
             image,

@@ -23,6 +23,7 @@ pub(crate) mod replicas;
 mod shards;
 pub(crate) mod share;
 pub(crate) mod strimzi;
+pub(crate) mod tables;
 pub(crate) mod tiering;
 pub(crate) mod transactions;
 
@@ -65,6 +66,7 @@ pub(crate) struct Features {
     pub(crate) replicas: replicas::Parts,
     pub(crate) quorum: quorum::Parts,
     pub(crate) tiering: Option<tiering::Parts>,
+    tables: Option<tables::Parts>,
 }
 
 impl Features {
@@ -73,6 +75,7 @@ impl Features {
         (context, controller): (&Context, Handle<Controller>),
         (logs, directory_ids): (&LogManager, Vec<Uuid>),
         remote: Option<tiering::Opened>,
+        tables: Option<tables::Destination>,
         routes: &Routes,
         threads: &mut Threads,
     ) -> Result<Self, Error> {
@@ -91,6 +94,10 @@ impl Features {
             replicas: replicas::Parts::new(threads.writers(config, logs)),
             quorum: quorum::Parts { host: threads.quorum(config, logs), traffic: Arc::default() },
             tiering: remote.and_then(|it| it.parts(context, routes, threads.start("tiering"))),
+            tables: tables.map(|destination| {
+                context.tables.lake.get_or_init(|| destination.lake.clone());
+                (destination, threads.start_yielding("tables"))
+            }),
         })
     }
 }

@@ -39,7 +39,7 @@ pub use retry::RetryPolicy;
 pub use s3::Variables;
 pub(crate) use store::Place;
 pub use store::Store;
-pub(crate) use upload::Upload;
+pub use upload::Upload;
 
 use vltava_runtime::blocking::spawn_blocking;
 

@@ -225,7 +225,7 @@ impl Store {
     }
 
     /// Deletes objects, and returns those that are left. A missing one counts as deleted.
-    pub(crate) async fn delete(&self, mut keys: Vec<String>) -> BTreeMap<String, Error> {
+    pub async fn delete(&self, mut keys: Vec<String>) -> BTreeMap<String, Error> {
         let mut left = BTreeMap::new();
         for round in 1..=DELETION_ROUNDS {
             let (mut rest, mut again) = (keys.as_slice(), Vec::new());

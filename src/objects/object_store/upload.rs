@@ -10,7 +10,7 @@ use super::{Error, Store};
 
 /// An object that is being written. If it is dropped before its end, the upload is aborted: its parts would cost money
 /// for ever.
-pub(crate) struct Upload {
+pub struct Upload {
     store: Store,
     key: String,
     part_bytes: usize,
@@ -22,12 +22,13 @@ pub(crate) struct Upload {
 
 impl Upload {
     /// All parts but the last have exactly `part_bytes`, as some stores demand.
-    pub(crate) fn new(store: &Store, key: &str, part_bytes: usize) -> Self {
+    pub fn new(store: &Store, key: &str, part_bytes: usize) -> Self {
         let (store, key) = (store.clone(), key.to_owned());
         Self { store, key, part_bytes, buffer: Vec::new(), begun: None, unproven: Vec::new() }
     }
 
-    pub(crate) async fn write(&mut self, mut bytes: &[u8]) -> Result<(), Error> {
+    /// Appends bytes.
+    pub async fn write(&mut self, mut bytes: &[u8]) -> Result<(), Error> {
         while !bytes.is_empty() {
             if self.buffer.len() == self.part_bytes {
                 self.send_part(false).await?;
@@ -68,7 +69,7 @@ impl Upload {
     }
 
     /// Completes the upload, and returns the object's size.
-    pub(crate) async fn finish(mut self) -> Result<u64, Error> {
+    pub async fn finish(mut self) -> Result<u64, Error> {
         if self.begun.is_some() {
             self.send_part(true).await?;
         }

@@ -10,7 +10,7 @@ use vltava_config::Config;
 use vltava_log::settings::LogSettings;
 use vltava_metadata::configs::ResourceType;
 use vltava_metadata::{Image, healer_journal, mirrors, own_settings};
-use vltava_protocol::extensions::setting::UNDO;
+use vltava_protocol::extensions::setting::{TABLE, UNDO};
 use vltava_runtime::task;
 
 impl PartitionManager {
@@ -49,8 +49,10 @@ impl PartitionManager {
             || limits.iter().any(|it| ResourceType(it.resource_type) != ResourceType::TOPIC);
         let limited =
             HashSet::<Arc<str>>::from_iter(limits.into_iter().map(|it| it.resource.into()));
-        let same_mirrors =
-            image.configs.copies_unlike(&before.configs).all(|key| key.starts_with(UNDO));
+        let same_mirrors = image
+            .configs
+            .copies_unlike(&before.configs)
+            .all(|key| key.starts_with(UNDO) || key.starts_with(TABLE));
         if !broker_changed
             && limited.is_empty()
             && same_mirrors

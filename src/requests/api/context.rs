@@ -403,6 +403,8 @@ pub struct Context {
     pub telemetry: Option<Arc<Telemetry>>,
     /// This broker's in-memory state of the schema registry.
     pub schemas: Store,
+    /// The store of Iceberg tables, and the reports of their writers.
+    pub tables: super::tables::Tables,
     /// The broker's cluster mirrors.
     pub mirrors: Box<dyn MirrorService>,
 }

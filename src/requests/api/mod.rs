@@ -68,6 +68,7 @@ mod handlers;
 pub(crate) mod measured;
 pub mod problems;
 mod table;
+pub mod tables;
 
 pub mod auto_create;
 pub mod clients;

@@ -70,6 +70,7 @@ permissions! {
     FETCH_AS_FOLLOWER:       Fetch,                      ClusterAction,   Cluster,         TopicDenied,       Decisive;
     FETCH_TAG:               Fetch,                      Read,            Topic,           Hidden,            Probe;
     LIST_OFFSETS:            ListOffsets,                Describe,        Topic,           TopicDenied,       Decisive;
+    LIST_FOR_TABLE:          ListOffsets,                ClusterAction,   Cluster,         TopicDenied,       Decisive;
     METADATA:                Metadata,                   Describe,        Topic,           TopicDenied,       Decisive;
     METADATA_OF_ALL:         Metadata,                   Describe,        Topic,           Hidden,            Probe;
     METADATA_CREATE_ANY:     Metadata,                   Create,          Cluster,         TopicDenied,       Probe;
@@ -149,6 +150,9 @@ permissions! {
     INCREMENT_TOPIC_CONFIGS: IncrementalAlterConfigs,    AlterConfigs,    Topic,           TopicDenied,       Decisive;
     INCREMENT_GROUP_CONFIGS: IncrementalAlterConfigs,    AlterConfigs,    Group,           GroupDenied,       Decisive;
     LIFT_TAG:                IncrementalAlterConfigs,    Read,            Topic,           TopicDenied,       Decisive;
+    BEGIN_TABLE:             IncrementalAlterConfigs,    Read,            Topic,           TopicDenied,       Probe;
+    COMMIT_TABLE:            IncrementalAlterConfigs,    ClusterAction,   Cluster,         ClusterDenied,     Probe;
+    ALTER_TABLE:             IncrementalAlterConfigs,    Alter,           Cluster,         ClusterDenied,     Decisive;
     ALTER_REPLICA_LOG_DIRS:  AlterReplicaLogDirs,        Alter,           Cluster,         ClusterDenied,     Decisive;
     DESCRIBE_LOG_DIRS:       DescribeLogDirs,            Describe,        Cluster,         ClusterDenied,     Decisive;
     TOPIC_USAGE:             DescribeLogDirs,            Describe,        Topic,           TopicDenied,       Decisive;

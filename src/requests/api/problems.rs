@@ -64,6 +64,10 @@ pub(super) fn beside_log_dirs(context: &Context) -> Vec<Problem> {
             ))
         },
     ));
+    let mut of_tables = super::tables::problems(context);
+    // The list is cut, and its worst problem sets the verdict. `vltava tables` has all of them.
+    of_tables.sort_by_key(|problem| problem.code == Code::TableRejects);
+    problems.extend(of_tables.into_iter().take(NAMED_MAX));
     problems.extend(notices(context));
     problems
 }

@@ -34,7 +34,10 @@ pub(super) async fn list(
     let offsets = image.topics.by_name(OFFSETS_TOPIC).filter(|_| needs_offsets);
     let shards = offsets.into_iter().flat_map(|it| it.partitions.iter());
     let unasked = shards.filter(|(_, it)| it.leader != context.node_id).map(|(at, _)| at).collect();
-    let found = holdings((&context.partitions, logs), &image, topic).await;
+    let mut found = holdings((&context.partitions, logs), &image, topic).await;
+    if let Some(topic) = topic {
+        found.in_table = super::tables::with_records_of(context, topic).await;
+    }
     let (now, offset) = (context.clock.now(), shown.max(image.provenance.offset));
     let all = Holdings { now, window_ms, orders, offset, is_keeping, unasked, ..found };
     answer.push(tag::UNDO, encode(&all).as_bytes());

@@ -11,10 +11,10 @@ use std::cell::Cell;
 
 pub use points::{Held, hold, pass, plant};
 
-/// Every deliberate bug that tests can enable. Those that begin with `mirror-` need a run with two clusters, and
-/// those with `disaster-` one with a disaster.
+/// Every deliberate bug that tests can enable. Those that begin with `mirror-` need a run with two clusters,
+/// those with `disaster-` one with a disaster, and those with `table-` one with tables.
 #[cfg(any(debug_assertions, feature = "faults"))]
-pub const PLANTED: [&str; 48] = [
+pub const PLANTED: [&str; 50] = [
     "acknowledged-before-replicated",
     "no-deduplication-after-election",
     "high-watermark-ahead",
@@ -46,6 +46,8 @@ pub const PLANTED: [&str; 48] = [
     "short-read-is-end",
     "snapshot-has-one-batch",
     "tombstones-go-by-time",
+    "table-committed-twice",
+    "table-living-file-deleted",
     "disaster-last-leader-leads",
     "disaster-first-replica-leads",
     "disaster-cut-keeps-nothing",

@@ -100,6 +100,7 @@ fn creation(
         _ => &[],
     };
     let mut settings = settings.to_vec();
+    settings.extend(client.shared.site.features.tables.then_some(("iceberg.mode", "bytes")));
     if is_tiered(&client.shared.site, topic) {
         // With retention by time even the active segment is rolled, so the local log is often empty.
         let local =

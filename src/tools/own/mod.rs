@@ -16,6 +16,7 @@ pub(super) mod rebalance;
 pub(super) mod roll;
 mod rolling;
 pub(super) mod schemas;
+pub(super) mod tables;
 pub(super) mod takeover;
 pub(super) mod undo;
 pub(super) mod units;

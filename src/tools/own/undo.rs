@@ -191,7 +191,12 @@ async fn take_back(cluster: &mut Cluster, parsed: &Parsed) -> Result<i32, Failur
 async fn purge(cluster: &mut Cluster, topic: &str, executes: bool) -> Result<i32, Failure> {
     let survey = Survey::take(cluster, Some(topic)).await.map_err(failure)?;
     line(&format!("Erase for good all that was deleted from {topic}, or set aside:"));
-    survey.traces().iter().chain(&survey.gaps).for_each(|trace| line(&format!("  {trace}")));
+    survey
+        .traces()
+        .iter()
+        .chain(&survey.gaps)
+        .chain(&survey.in_table())
+        .for_each(|trace| line(&format!("  {trace}")));
     for restored in survey.restored_from(topic) {
         line(&format!(
             "  Not erased: {restored} was restored from {topic}, and may have them. Delete and purge it too."

@@ -62,6 +62,7 @@ static FILES: &[File] = files! {
     "/permissions.js", SCRIPT, "permissions.js";
     "/security.js", SCRIPT, "security.js";
     "/clients.js", SCRIPT, "clients.js";
+    "/tables.js", SCRIPT, "tables.js";
     "/transactions.js", SCRIPT, "transactions.js";
     "/undo.js", SCRIPT, "undo.js";
     "/actors.js", SCRIPT, "actors.js";

@@ -69,6 +69,7 @@
 //! | `user-set` | `user`, `password`, `mechanism` | |
 //! | `user-delete` | `user`, `mechanism` | |
 //! | `clients` | `topic`, or nothing | as `vltava clients --json` |
+//! | `tables` | | as `vltava tables --json` |
 //! | `transactions` | | `open`: transactions of partitions, and whether a coordinator knows them |
 //! | `transaction-abort` | one of `open` | |
 //! | `acts` | | as `vltava undo --json` |

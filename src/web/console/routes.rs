@@ -70,6 +70,7 @@ pub(super) async fn answer(
         "users" => rights::users(cluster).await,
         "user-set" => rights::set_user(cluster, read(body)?).await,
         "user-delete" => rights::delete_user(cluster, read(body)?).await,
+        "tables" => Ok(serde_json::json!(vltava_client::tables::list(cluster).await?)),
         "clients" => clients::list(cluster, read(body)?).await,
         "transactions" => transactions::list(cluster, node.clock.now()).await,
         "transaction-abort" => transactions::abort(cluster, &read(body)?, node.clock.now()).await,
@@ -97,7 +98,7 @@ pub(super) fn memory(name: &str) -> usize {
     match name {
         "messages" | "message" | "schemas" | "schema" | "schema-check" | "permissions" | "acts"
         | "act-undo" | "masks" | "message-send" | "message-send-again" | "message-schemas"
-        | "message-sample" | "clients" => 24 << 20,
+        | "message-sample" | "clients" | "tables" => 24 << 20,
         _ => 2 << 20,
     }
 }

@@ -28,6 +28,7 @@ use vltava_log::{Log, partition_metadata};
 use vltava_metadata::{Image, undo};
 use vltava_protocol::clock::Clock;
 use vltava_protocol::error::Error;
+use vltava_protocol::extensions::setting::UNDO;
 use vltava_protocol::types::{Millis, NONE, OFFSETS_TOPIC, TopicPartition};
 use vltava_protocol::undo::{Change, Limits, Note, Whole};
 use vltava_runtime::task;
@@ -55,7 +56,7 @@ impl PartitionManager {
             window_ms > 0 && now.is_none_or(|now| now.saturating_sub(time) <= window_ms)
         };
         let mut limits = self.limits.clone();
-        if !image.configs.copies().ptr_eq(before.configs.copies()) {
+        if image.configs.copies_unlike(&before.configs).any(|key| key.starts_with(UNDO)) {
             limits =
                 Vec::from_iter(undo::acts(image, "limits").filter_map(
                     |(key, act)| match act.change {

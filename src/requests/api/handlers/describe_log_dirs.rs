@@ -13,6 +13,7 @@ use std::sync::Arc;
 
 use crate::api::clients;
 use crate::api::context::Call;
+use crate::api::tables::statuses;
 use crate::api::{permissions, problems, undo};
 use vltava_client::problems::attach_services;
 use vltava_log::log_dir::LogDir;
@@ -50,6 +51,10 @@ pub(crate) async fn handle(
     if let Some(question) = request.unknown_tags.get(tag::CLIENTS).and_then(decode) {
         let report = clients::answer(&call, question).await?;
         response.unknown_tags.push(tag::CLIENTS, encode(&report).as_bytes());
+        return Ok(response);
+    }
+    if request.unknown_tags.get(tag::TABLES).is_some() {
+        response.unknown_tags.push(tag::TABLES, encode(&statuses(&call.context)).as_bytes());
         return Ok(response);
     }
     let Some(logs) = &call.context.logs else { return Ok(response) };

@@ -22,7 +22,7 @@ pub(super) async fn refused(
     if !call.is_guarded() {
         return Vec::new();
     }
-    if from_follower {
+    if from_follower || call.is_table_writer() {
         let is_allowed = call.may_cluster(&permissions::FETCH_AS_FOLLOWER).await;
         return vec![(!is_allowed).then_some(permissions::FETCH.error); wanted.len()];
     }

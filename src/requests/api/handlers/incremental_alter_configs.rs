@@ -10,13 +10,14 @@ use crate::api::config_changes::{self, Change, invalid_request};
 use crate::api::context::Call;
 use crate::api::masks::guards;
 use crate::api::schemas::protection::check_policy;
-use crate::api::{forward, permissions, topic_rules};
+use crate::api::{forward, permissions, tables, topic_rules};
 use vltava_config::Config;
 use vltava_config::dynamic::Operation;
 use vltava_controller::topic_rules::check_incremental_rules;
 use vltava_metadata::Image;
 use vltava_metadata::configs::ResourceType;
 use vltava_protocol::error::ApiError;
+use vltava_protocol::extensions::TABLE_RESOURCE;
 use vltava_protocol::mirrors::is_of_mirrors;
 use vltava_protocol::wire::messages::incremental_alter_configs::{
     AlterConfigsResource, AlterConfigsResourceResponse, AlterableConfig,
@@ -37,6 +38,14 @@ pub(crate) async fn handle(
 ) -> IncrementalAlterConfigsResponse {
     if request.resources.iter().any(|resource| is_of_mirrors(resource.resource_type)) {
         return call.context.mirrors.alter(&call, request).await;
+    }
+    if let [resource @ AlterConfigsResource { resource_type: TABLE_RESOURCE, .. }] =
+        &request.resources[..]
+    {
+        return tables::alter(&call, request.clone()).await.unwrap_or_else(|error| {
+            let responses = vec![refused(resource, &error)];
+            IncrementalAlterConfigsResponse { responses, ..Default::default() }
+        });
     }
     let image = call.context.image();
     let config = config_changes::current_config(&call.context, &image);

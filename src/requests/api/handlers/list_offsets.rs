@@ -24,6 +24,7 @@ use tokio::time::Instant;
 
 use crate::api::context::Call;
 use crate::api::schemas::CLIENT_PREFIX;
+use crate::api::tables::is_encrypted;
 use crate::api::{deadline, isolation, permissions};
 use vltava_log::lookup::{SearchError, TimedOffset};
 use vltava_log::view::PartitionView;
@@ -73,7 +74,10 @@ pub(crate) async fn handle(call: Call, request: ListOffsetsRequest) -> ListOffse
     let (repeated, mut remote) = (repeated(&request), Vec::new());
     for topic in &request.topics {
         let repeated = repeated.get(&*topic.name);
-        let granted = call.check(&permissions::LIST_OFFSETS, &topic.name).await;
+        let granted = match call.is_table_writer() {
+            true => call.check_cluster(&permissions::LIST_FOR_TABLE).await,
+            false => call.check(&permissions::LIST_OFFSETS, &topic.name).await,
+        };
         let topic_id = call.context.image().topics.id(&topic.name).unwrap_or(Uuid::ZERO);
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for wanted in &topic.partitions {
@@ -206,6 +210,10 @@ async fn find(
     }
     let parts = (&*call.context.partitions, &call.context.readers);
     let found = look_up(parts, &replica, wanted.timestamp, read_committed, from_client).await;
+    // Checked after the end is known, so that no record before it was written under a key.
+    if call.is_table_writer() && found.is_ok() && is_encrypted(&replica).await? {
+        return Err(ErrorCode::PolicyViolation);
+    }
     found.map_err(|code| match code {
         ErrorCode::OffsetNotAvailable if call.version < 5 => ErrorCode::LeaderNotAvailable,
         code => code,

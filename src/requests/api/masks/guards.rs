@@ -6,7 +6,7 @@
 use crate::api::context::{Call, Context};
 use crate::api::permissions::{self, Permission};
 use vltava_metadata::configs::{ConfigMap, ResourceType};
-use vltava_metadata::{masks, own_settings, support};
+use vltava_metadata::{masks, own_settings, support, tables};
 use vltava_protocol::acl::tag_resource;
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::types::Millis;
@@ -22,9 +22,15 @@ pub(in crate::api) struct Change<'a> {
 }
 
 /// The tags that the changes might lift, and that the caller may see, as names of resources.
+/// And the topics that might get a table, and that the caller may read.
 pub(in crate::api) async fn visible_tags(call: &Call, changes: &[Change<'_>]) -> Vec<String> {
     let (image, mut visible) = (call.context.image(), Vec::new());
     for change in changes.iter().filter(|change| change.kind == ResourceType::TOPIC) {
+        if change.keys.contains(&tables::MODE)
+            && call.may(&permissions::BEGIN_TABLE, change.name).await
+        {
+            visible.push(change.name.to_owned());
+        }
         let Some(settings) = masks::settings_of(&image, change.name) else { continue };
         let stored = settings.keys().map(String::as_str);
         let dropped = stored.filter(|key| change.replaces && *key != masks::MASKED_TAGS);

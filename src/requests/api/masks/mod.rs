@@ -33,12 +33,13 @@ use self::origins::{Ends, Source};
 pub use self::waits::Waits;
 use super::context::{Call, Context};
 use super::decision::Decision;
-use super::permissions::Permission;
+use super::permissions::{self, Permission};
 use super::schemas::Loaded;
 use super::throttle::Meter;
 use vltava_config::NameStrategy;
 use vltava_log::view::{BatchWalk, RecordsSlice, slices_of};
 use vltava_metadata::configs::ConfigMap;
+use vltava_metadata::tables::unmasked_in;
 use vltava_metadata::{Image, masks};
 use vltava_protocol::acl::tag_resource;
 use vltava_protocol::error::{Error, ErrorCode};
@@ -104,7 +105,14 @@ impl Call {
         let Some(settings) = masks::settings_of(&image, topic) else { return Ok(None) };
         let mut hidden = Vec::new();
         for tag in masks::tags_in(settings) {
-            if !self.may_see_tag(permission, tag, topic).await {
+            let may_see = match self.is_table_writer() {
+                true => {
+                    unmasked_in(settings).any(|it| it == tag)
+                        && self.may_cluster(&permissions::FETCH_AS_FOLLOWER).await
+                }
+                false => self.may_see_tag(permission, tag, topic).await,
+            };
+            if !may_see {
                 hidden.push(tag.to_owned());
             }
         }

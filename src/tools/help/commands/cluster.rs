@@ -137,6 +137,26 @@ pub(crate) const CLIENTS: Program = Program::new("vltava clients",
     .notes("Exit codes: 0 all brokers have answered, 1 a request is refused, 2 the command line is invalid, \
             3 the clients of a broker are missing.");
 
+pub(crate) const TABLES: Program = Program::new("vltava tables",
+    "Lists the Iceberg tables of the cluster's topics, with their lag and their problems.")
+    .examples(&[
+        ("How far the tables are", "vltava tables -b localhost:9092"),
+        ("Forget the table of a deleted topic", "vltava tables -b localhost:9092 --drop kafka.orders --execute"),
+    ])
+    .options(&[
+        OWN_CONNECTION,
+        ("Report", &[
+            opt("--json", "Print the tables as JSON, with their folders."),
+        ]),
+        ("Changes", &[
+            opt("--drop TABLE", "Forget a table that is no longer written. Its files stay."),
+            opt("--register FILE", "Go on from this metadata file, after a recovery has made the cluster forget commits."),
+            opt("--execute", "Make the change. Without this it is only shown."),
+        ]),
+    ])
+    .notes("Exit codes: 0 all is well, 1 a table needs attention or a request is refused, 2 the command line is \
+            invalid, 3 the writer of a table has not answered.");
+
 pub(crate) const BROKER_API_VERSIONS: Program = Program::new("vltava broker-api-versions",
     "Prints the requests and versions that each broker understands.")
     .joptsimple()

@@ -23,6 +23,7 @@ pub static ALL: &[Program] = &[
     cluster::BROKER_API_VERSIONS,
     cluster::CLIENT_METRICS,
     cluster::CLIENTS,
+    cluster::TABLES,
     cluster::CLUSTER,
     cluster::LOG_DIRS,
     cluster::PROFILES,

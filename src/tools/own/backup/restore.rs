@@ -17,6 +17,7 @@ use vltava_client::admin::{self, acls};
 use vltava_client::offsets::{self, Committer, Positions};
 use vltava_client::{ClientError, Cluster};
 use vltava_log::encryption::MasterKeys;
+use vltava_metadata::tables;
 use vltava_protocol::acl::Acl;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{Millis, NONE, TopicPartition};
@@ -163,6 +164,9 @@ async fn fill(
     if topic.files().any(|file| file.is_masked) {
         tell(format!("{name}: records of the backup lack fields that were masked"));
     }
+    if tables::mode_in(&topic.configs).is_some() {
+        tell(format!("{name}: {} is not restored; set it to begin a new table", tables::MODE));
+    }
     writer.limits.notes().for_each(tell);
     Ok(writer.limits.afterwards)
 }
@@ -256,7 +260,9 @@ fn creatable(topic: &Topic, replication_factor: Option<i16>) -> CreatableTopic {
         };
         (name.clone(), value)
     };
-    let is_there = |(name, _): &(&String, &String)| !REMOVED.contains(&name.as_str());
+    // A table would copy the records out of the cluster once more, which a trial restore must not do.
+    let left_out = [&REMOVED[..], &[tables::MODE, tables::UNMASKED_TAGS]].concat();
+    let is_there = |(name, _): &(&String, &String)| !left_out.contains(&name.as_str());
     let partitions = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
     admin::topics::new(
         &topic.name,

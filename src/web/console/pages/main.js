@@ -14,6 +14,7 @@ const PAGES = {
   "": ["Overview", "./overview.js"],
   topics: ["Topics", "./topics.js"],
   schemas: ["Schemas", "./schemas.js"],
+  tables: ["Tables", "./tables.js"],
   groups: ["Groups", "./groups.js"],
   brokers: ["Brokers", "./brokers.js"],
   clients: ["Clients", "./clients.js"],

@@ -1,0 +1,44 @@
+//! The Iceberg tables of a cluster, each with the report of its writer.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::{ClientError, Cluster};
+use vltava_protocol::extensions::tag;
+use vltava_protocol::problems::Code;
+use vltava_protocol::tables::Status;
+use vltava_protocol::undo::decode;
+use vltava_protocol::wire::messages::describe_log_dirs::DescribeLogDirsRequest;
+
+/// The time that each broker has to accept a connection and a login, and to answer.
+const ANSWER_MAX: Duration = Duration::from_secs(5);
+
+/// Asks all brokers. A table whose writer does not report has that as its problem.
+pub async fn list(cluster: &mut Cluster) -> Result<Vec<Status>, ClientError> {
+    let mut request = DescribeLogDirsRequest { topics: Some(Vec::new()), ..Default::default() };
+    request.unknown_tags.push(tag::TABLES, &[]);
+    let brokers = cluster.node_ids().await?;
+    let mut reports: Vec<Vec<Status>> = Vec::new();
+    let mut failure =
+        ClientError::Unsupported("the brokers run Apache Kafka, or Vltava before 0.3.0".to_owned());
+    for (_, answer) in cluster.ask_each(&brokers, &request, ANSWER_MAX).await {
+        match answer.and_then(|it| ClientError::check(it.error_code, None).map(|()| it)) {
+            Ok(answer) => reports.extend(answer.unknown_tags.get(tag::TABLES).and_then(decode)),
+            Err(error) => failure = error,
+        }
+    }
+    if reports.is_empty() {
+        return Err(failure);
+    }
+    let mut all = reports.concat();
+    all.sort_by_key(|table| table.writer.is_some());
+    let mut tables = BTreeMap::new();
+    for mut table in all {
+        if table.writer.is_none() && !["off", "deleted"].contains(&table.mode.as_str()) {
+            let text = format!("no broker says that it writes the table of {}", table.topic);
+            table.problems.push(Code::Unanswered.problem(text));
+        }
+        tables.insert((table.name.clone(), table.topic.clone()), table);
+    }
+    Ok(tables.into_values().collect())
+}

@@ -1,0 +1,128 @@
+//! Decides about Iceberg tables: the commits of the cluster's own catalog, and the settings of their topics. Pure.
+
+use crate::requests::{Decision, code_and_message};
+use crate::topic_configs::topic_change;
+use vltava_config::{Config, LogConfig};
+use vltava_metadata::configs::ConfigMap;
+use vltava_metadata::tables::{self, MODE, UNMASKED_TAGS, mode_in, unmasked_in};
+use vltava_metadata::{Image, own_settings, support};
+use vltava_protocol::acl::tag_resource;
+use vltava_protocol::error::{ApiError, ErrorCode};
+use vltava_protocol::extensions::setting::TABLE;
+use vltava_protocol::tables::{Entry, METADATA_ENDING, swapped};
+use vltava_protocol::undo::encode;
+use vltava_protocol::wire::messages::incremental_alter_configs::{
+    AlterConfigsResource, AlterConfigsResourceResponse, IncrementalAlterConfigsResponse,
+};
+use vltava_protocol::wire::stored::metadata::MetadataRecord;
+use vltava_raft::events::VersionedRecord;
+
+/// Changes the entry of a table, if it is still the one that the sender has seen.
+pub(crate) fn swap(
+    image: &Image,
+    resource: &AlterConfigsResource,
+    validate_only: bool,
+) -> Decision<IncrementalAlterConfigsResponse> {
+    let decided =
+        decide(image, resource).map_err(|why| ApiError::new(ErrorCode::InvalidRequest, why));
+    let (error_code, error_message) = code_and_message(&decided.clone().map(drop));
+    let responses = vec![AlterConfigsResourceResponse {
+        error_code,
+        error_message,
+        resource_type: resource.resource_type,
+        resource_name: resource.resource_name.clone(),
+        ..Default::default()
+    }];
+    let records = decided.into_iter().filter(|_| !validate_only).collect();
+    Decision::atomic(records, IncrementalAlterConfigsResponse { responses, ..Default::default() })
+}
+
+fn decide(image: &Image, resource: &AlterConfigsResource) -> Result<VersionedRecord, &'static str> {
+    let name = &resource.resource_name;
+    let [before, after] = swapped(resource).ok_or("The entry of the table cannot be read.")?;
+    let present = tables::entry(image, name);
+    if present != before && present != after {
+        return Err("The table has changed meanwhile.");
+    }
+    if let Some(Entry { topic_id, folder, metadata, is_external, .. }) = &after {
+        let is_free = || {
+            image.topics.name(*topic_id).is_some_and(|topic| tables::mode(image, topic).is_some())
+                && tables::of_topic(image, *topic_id).is_none()
+        };
+        if present.is_none_or(|it| it.topic_id != *topic_id) && !is_free() {
+            return Err("The topic needs no table, or has one already.");
+        }
+        let is_own = |url: &String| {
+            url.starts_with(&format!("{folder}/metadata/")) && url.ends_with(METADATA_ENDING)
+        };
+        if !is_external && !metadata.as_ref().is_none_or(is_own) {
+            return Err("That is not the address of a metadata file in the table's folder.");
+        }
+    }
+    let record = own_settings::record(format!("{TABLE}{name}"), after.as_ref().map(encode));
+    Ok((MetadataRecord::Config(record), 0))
+}
+
+/// Checks the records that change the settings of one resource. `visible`: see
+/// [`crate::requests::RequestContext::visible_tags`].
+pub(crate) fn check_change(
+    image: &Image,
+    config: &Config,
+    visible: &[String],
+    records: Vec<VersionedRecord>,
+) -> Result<Vec<VersionedRecord>, ApiError> {
+    let is_meant = |key: &str| [MODE, UNMASKED_TAGS, own_settings::ENCRYPTION_KEY].contains(&key);
+    let Some((topic, before, after)) = topic_change(image, &records, is_meant) else {
+        return Ok(records);
+    };
+    let denied = |why: String| Err(ApiError::new(ErrorCode::TopicAuthorizationFailed, why));
+    for tag in unmasked_in(&after).filter(|tag| unmasked_in(&before).all(|it| it != *tag)) {
+        let name = tag_resource(tag, topic);
+        if !visible.contains(&name) {
+            return denied(format!(
+                "{UNMASKED_TAGS} needs a tag that is in masked.tags already, and Read on {name}."
+            ));
+        }
+    }
+    let begins = mode_in(&before).is_none() && mode_in(&after).is_some();
+    if begins && config.has_authorizer() && !visible.contains(topic) {
+        return denied(format!(
+            "{MODE} copies the records out of the cluster, and needs Read on {topic}."
+        ));
+    }
+    check_mode(image, config, topic, &after).map(|()| records)
+}
+
+/// Checks the settings of a topic that is created. Nobody's right to its tags has been checked.
+pub(crate) fn check_new(
+    image: &Image,
+    config: &Config,
+    topic: &str,
+    settings: &ConfigMap,
+) -> Result<(), ApiError> {
+    if unmasked_in(settings).next().is_some() {
+        let why = format!("{UNMASKED_TAGS} can only be set on a topic that exists.");
+        return Err(ApiError::new(ErrorCode::InvalidConfig, why));
+    }
+    check_mode(image, config, topic, settings)
+}
+
+fn check_mode(
+    image: &Image,
+    config: &Config,
+    topic: &str,
+    settings: &ConfigMap,
+) -> Result<(), ApiError> {
+    let why = if mode_in(settings).is_none() {
+        return Ok(());
+    } else if topic.starts_with("__") || topic == config.schema_registry_topic() {
+        "it is an internal topic.".to_owned()
+    } else if LogConfig::new(config, settings).is_ok_and(|it| it.encryption_key.is_some()) {
+        "it is encrypted, and a table would have its records in clear.".to_owned()
+    } else if let Some(id) = support::TABLES.broker_without(image) {
+        format!("broker {id} runs {}.", support::TABLES.lacked_by)
+    } else {
+        return Ok(());
+    };
+    Err(ApiError::new(ErrorCode::InvalidConfig, format!("{topic} cannot have {MODE}: {why}")))
+}

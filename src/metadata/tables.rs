@@ -1,0 +1,75 @@
+//! The topics with Iceberg tables, as their settings describe them, and the entries of the tables.
+//!
+//! An entry is the setting `vltava.table:NAMESPACE.NAME` of all brokers, which Kafka's nodes keep and ignore.
+
+use crate::configs::ConfigMap;
+use crate::image::Image;
+use crate::masks;
+use vltava_protocol::extensions::setting::TABLE;
+use vltava_protocol::tables::Entry;
+use vltava_protocol::types::{TopicId, list_items};
+use vltava_protocol::undo::decode;
+
+/// The setting that gives a topic a table.
+pub const MODE: &str = "iceberg.mode";
+/// The setting with the masked tags whose fields the table gets in clear.
+pub const UNMASKED_TAGS: &str = "iceberg.unmasked.tags";
+
+/// The form of the values in a table.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mode {
+    /// One column has the bytes.
+    Bytes,
+    /// Each field of the schema has a column.
+    Schema,
+}
+
+/// The mode in a topic's settings; none if it is off.
+pub fn mode_in(settings: &ConfigMap) -> Option<Mode> {
+    match settings.get(MODE)?.trim() {
+        "bytes" => Some(Mode::Bytes),
+        "schema" => Some(Mode::Schema),
+        _ => None,
+    }
+}
+
+/// The mode of a topic; none if it is off.
+pub fn mode(image: &Image, topic: &str) -> Option<Mode> {
+    mode_in(image.configs.topic(topic)?)
+}
+
+/// The tags whose fields a table may get in clear.
+pub fn unmasked_in(settings: &ConfigMap) -> impl Iterator<Item = &str> {
+    list_items(settings.get(UNMASKED_TAGS).map_or("", String::as_str))
+}
+
+/// The tags whose fields the table of a topic must not get.
+pub fn masked_tags<'a>(image: &'a Image, topic: &str) -> impl Iterator<Item = &'a str> + use<'a> {
+    masks::settings_of(image, topic).into_iter().flat_map(|settings| {
+        masks::tags_in(settings).filter(|tag| unmasked_in(settings).all(|it| it != *tag))
+    })
+}
+
+/// The entry of a table.
+pub fn entry(image: &Image, name: &str) -> Option<Entry> {
+    decode(image.configs.copies().get(&format!("{TABLE}{name}"))?)
+}
+
+fn texts(image: &Image) -> impl Iterator<Item = (&str, &String)> {
+    let later = image.configs.copies().range(TABLE.to_owned()..);
+    later.map_while(|(key, text)| Some((key.strip_prefix(TABLE)?, text)))
+}
+
+/// All entries, by the names of their tables.
+pub fn entries(image: &Image) -> impl Iterator<Item = (&str, Entry)> {
+    texts(image).filter_map(|(name, text)| Some((name, decode(text)?)))
+}
+
+/// The name and the entry of a topic's table.
+pub fn of_topic(image: &Image, id: TopicId) -> Option<(&str, Entry)> {
+    let wanted = id.to_string();
+    let mut likely = texts(image).filter(|(_, text)| text.contains(&wanted));
+    likely.find_map(|(name, text)| {
+        Some((name, decode::<Entry>(text).filter(|it| it.topic_id == id)?))
+    })
+}

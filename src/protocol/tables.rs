@@ -1,0 +1,134 @@
+//! Iceberg tables as nodes and tools speak of them. All values travel as JSON.
+//!
+//! An [`Entry`] is changed by IncrementalAlterConfigs on the resource [`TABLE_RESOURCE`], and only if it is still what
+//! the sender has seen. DescribeLogDirs with [`tag::TABLES`](crate::extensions::tag::TABLES) returns a [`Status`] for
+//! each table.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+use crate::extensions::TABLE_RESOURCE;
+use crate::mirrors::{entry_of, resource_with};
+use crate::problems::Problem;
+use crate::types::{Millis, NodeId, TopicId};
+use crate::undo::{decode, encode};
+use crate::wire::messages::incremental_alter_configs::AlterConfigsResource;
+
+/// The client id of the writers.
+pub const CLIENT_ID: &str = "vltava-tables";
+/// The name of the setting that has an entry before and after a [`swap`].
+const SWAP: &str = "swap";
+/// The most bytes of a table's name and its two entries.
+const SWAP_BYTES_MAX: usize = 16_384;
+/// The end of the name of a metadata file.
+pub const METADATA_ENDING: &str = ".metadata.json";
+
+/// A table in the cluster's metadata. It outlives its topic.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Entry {
+    /// The name of its topic.
+    pub topic: String,
+    /// The id of its topic.
+    pub topic_id: TopicId,
+    /// The address of its files.
+    pub folder: String,
+    /// Whether it is in a catalog outside of the cluster.
+    pub is_external: bool,
+    /// The address of its current metadata file: none until it is created, and empty in an external catalog.
+    pub metadata: Option<String>,
+}
+
+/// How often something has happened to a table.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Count {
+    /// The number since the table began.
+    pub total: i64,
+    /// The last time.
+    pub last: Option<Millis>,
+}
+
+impl Count {
+    /// Counts `more`, which may be 0.
+    pub fn add(&mut self, more: i64, now: Millis) {
+        if more > 0 {
+            *self = Self { total: self.total.saturating_add(more), last: Some(now) };
+        }
+    }
+}
+
+/// The report of a table's writer.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Writing {
+    /// The rows of the table, if that is known.
+    pub rows: Option<i64>,
+    /// The offsets that it lacked at the last turn; none until the table has been read.
+    pub lag: Option<i64>,
+    /// The last time as of which it was complete, or the start of the writer.
+    pub current_at: Millis,
+    /// Records that fit no columns, and have kept their bytes.
+    pub rejected: Count,
+    /// Offsets that were deleted from the topic before they were read.
+    pub missed: Count,
+    /// Offsets that the topic has lost after they were read.
+    pub diverged: Count,
+    /// The tags that are masked in all rows; none without rows.
+    pub masked: Option<BTreeSet<String>>,
+    /// The data files that a merge could not read.
+    pub damaged: BTreeSet<String>,
+    /// The reason why the last turns have failed.
+    pub failure: Option<String>,
+}
+
+/// A table, or a topic that is about to get one, as one broker knows it.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Status {
+    /// The table's name with its namespace; empty while it has no entry.
+    pub name: String,
+    /// The name of the topic.
+    pub topic: String,
+    /// `bytes`, `schema`, `off`, or `deleted` if the topic is gone.
+    pub mode: String,
+    /// The entry.
+    pub entry: Option<Entry>,
+    /// The broker that has to write it.
+    pub broker: Option<NodeId>,
+    /// The writer's report, from that broker.
+    pub writer: Option<Writing>,
+    /// All that an operator should know about it.
+    pub problems: Vec<Problem>,
+}
+
+/// A name that SQL takes without quotes, and that all catalogs keep as it is.
+pub fn identifier(name: &str) -> String {
+    name.to_ascii_lowercase().replace(|it: char| !it.is_ascii_alphanumeric(), "_")
+}
+
+/// The namespace and the table in a name.
+pub fn split_name(name: &str) -> (&str, &str) {
+    name.split_once('.').unwrap_or(("", name))
+}
+
+/// The change of a table's entry from `before` to `after`.
+pub fn swap(name: &str, before: Option<&Entry>, after: Option<&Entry>) -> AlterConfigsResource {
+    resource_with((TABLE_RESOURCE, name), SWAP, [(SWAP, Some(encode(&[before, after])))])
+}
+
+/// The entries before and after a [`swap`].
+pub fn swapped(resource: &AlterConfigsResource) -> Option<[Option<Entry>; 2]> {
+    let fits = |text: &&str| resource.resource_name.len() + text.len() <= SWAP_BYTES_MAX;
+    entry_of(resource, SWAP).filter(fits).and_then(decode)
+}
+
+/// The last part of an address. Engines spell the rest differently, as `file:/` or `s3a://`.
+pub fn file_name(url: &str) -> &str {
+    url.rsplit('/').next().unwrap_or(url)
+}
+
+/// The sequence number in the name of a writer's file.
+pub fn sequence_in(url: &str) -> Option<i64> {
+    file_name(url).strip_prefix("vltava-")?.split_once('-')?.0.parse().ok()
+}

@@ -1,0 +1,215 @@
+//! The parts of Iceberg tables that handlers use: the writers' reads and commits, and their reports. The crate `tables`
+//! has the writers.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::timeout;
+
+use super::context::{Call, Context};
+use super::{forward, permissions};
+use vltava_client::ClientError;
+use vltava_client::admin::settings::alter_request;
+use vltava_metadata::Image;
+use vltava_metadata::tables::{self, Mode};
+use vltava_objects::lake::Lake;
+use vltava_objects::object_store::Found;
+use vltava_protocol::error::{ApiError, ErrorCode};
+use vltava_protocol::problems::{Code, Problem};
+use vltava_protocol::tables::{CLIENT_ID, Count, Entry, Status, Writing, swapped};
+use vltava_protocol::types::{Millis, TopicId};
+use vltava_protocol::wire::messages::incremental_alter_configs::{
+    IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
+};
+use vltava_replicas::partition::replica::Replica;
+
+/// How long a commit may take to be stored, and then to be in this broker's metadata.
+const COMMIT_MS: u16 = 10_000;
+/// How long a command waits for the store.
+const STORE_MAX: Duration = Duration::from_secs(3);
+/// How long a loss or a rejected record is reported.
+const REPORTED_MS: Millis = 24 * 3_600_000;
+/// The lag beyond its interval at which a table is reported.
+const LAG_MAX_MS: Millis = 15 * 60_000;
+
+/// A broker's part of the tables.
+#[derive(Default)]
+pub struct Tables {
+    /// The store of `iceberg.location`, if that is set.
+    pub lake: OnceLock<Lake>,
+    /// The reports of the writers on this broker, by topic.
+    pub writers: Mutex<BTreeMap<TopicId, Writing>>,
+}
+
+impl Call {
+    /// Whether the caller is a broker that writes a table. It reads by the right of a follower, and its records are
+    /// masked as their topic's settings say, even if the broker is a super user.
+    pub(super) fn is_table_writer(&self) -> bool {
+        self.client_id.as_deref() == Some(CLIENT_ID)
+    }
+}
+
+/// Whether a partition's records must stay out of tables. A log stays encrypted when its setting only disappears.
+pub(super) async fn is_encrypted(replica: &Arc<Replica>) -> Result<bool, ErrorCode> {
+    let has_keys = replica.view().await?.has_data_keys();
+    let log = replica.settings().log.clone();
+    Ok(log.encryption_key.is_some() || has_keys && !log.encryption_off)
+}
+
+/// Passes the change of a table's entry to the controller: a broker's commit, or an operator's command.
+pub(super) async fn alter(
+    call: &Call,
+    request: IncrementalAlterConfigsRequest,
+) -> Result<IncrementalAlterConfigsResponse, ApiError> {
+    if !call.may_cluster(&permissions::COMMIT_TABLE).await {
+        call.check_cluster(&permissions::ALTER_TABLE).await?;
+    }
+    // Brokers send their commits to a controller, so this file was typed by an operator.
+    if let Some([_, Some(entry)]) = request.resources.first().and_then(swapped)
+        && !call.session.is_controllers()
+        && has_metadata_file(&call.context, &entry).await != Some(true)
+    {
+        let why = "The broker does not find this metadata file in its iceberg.location.";
+        return Err(ApiError::new(ErrorCode::InvalidRequest, why));
+    }
+    Ok(forward::ask(call, request, None).await?)
+}
+
+async fn has_metadata_file(context: &Context, entry: &Entry) -> Option<bool> {
+    let lake = context.tables.lake.get()?;
+    let key = lake.key(entry.metadata.as_ref()?)?;
+    Some(matches!(
+        timeout(STORE_MAX, lake.store.find(&key, Some(0..1), 1)).await,
+        Ok(Ok(Found::Object(_)))
+    ))
+}
+
+/// Replaces a table's entry if it is still `before`, and waits until this broker's metadata shows that.
+pub async fn swap(
+    context: &Context,
+    name: &str,
+    before: Option<&Entry>,
+    after: &Entry,
+) -> Result<(), ClientError> {
+    let request = alter_request(vec![vltava_protocol::tables::swap(name, before, Some(after))]);
+    let answer =
+        context.controller.send_with(request, context.own_request(1, COMMIT_MS.into())).await;
+    for result in answer.map_err(|code| ClientError::Api(code.into()))?.responses {
+        ClientError::check(result.error_code, result.error_message)?;
+    }
+    let mut shown = context.shown.subscribe();
+    let changed = shown.wait_for(|_| tables::entry(&context.image(), name).as_ref() != before);
+    let late = |_| ClientError::Timeout("this broker's metadata does not show it".to_owned());
+    timeout(Duration::from_millis(COMMIT_MS.into()), changed).await.map(drop).map_err(late)
+}
+
+/// All tables, with the reports of this broker's writers.
+pub(super) fn statuses(context: &Context) -> Vec<Status> {
+    let image = context.image();
+    let mut writers = context.tables.writers.lock().clone();
+    let status = |id, topic: &str, writer: Option<Writing>| {
+        let living = image.topics.by_id(id);
+        let mode = living.map(|_| tables::mode(&image, topic));
+        let name = match mode {
+            Some(Some(Mode::Bytes)) => "bytes",
+            Some(Some(Mode::Schema)) => "schema",
+            Some(None) => "off",
+            None => "deleted",
+        };
+        Status {
+            topic: topic.to_owned(),
+            mode: name.to_owned(),
+            broker: mode.flatten().and_then(|_| living?.partition(0)?.leader()),
+            problems: writer
+                .iter()
+                .flat_map(|it| problems_of(context, &image, topic, it))
+                .collect(),
+            writer,
+            ..Status::default()
+        }
+    };
+    let mut all = Vec::from_iter(tables::entries(&image).map(|(name, entry)| {
+        let found = status(entry.topic_id, &entry.topic, writers.remove(&entry.topic_id));
+        Status { name: name.to_owned(), entry: Some(entry), ..found }
+    }));
+    all.extend(
+        writers
+            .into_iter()
+            .filter_map(|(id, it)| Some(status(id, image.topics.name(id)?, Some(it)))),
+    );
+    all
+}
+
+/// The problems of this broker's writers.
+pub(super) fn problems(context: &Context) -> Vec<Problem> {
+    let image = context.image();
+    let writers = context.tables.writers.lock();
+    let named = writers.iter().filter_map(|(id, writer)| Some((image.topics.name(*id)?, writer)));
+    named.flat_map(|(topic, writer)| problems_of(context, &image, topic, writer)).collect()
+}
+
+fn problems_of(context: &Context, image: &Image, topic: &str, writer: &Writing) -> Vec<Problem> {
+    let now = context.clock.now();
+    let mut found = Vec::new();
+    let mut add = |code: Code, text: String| {
+        found.push(code.problem(format!(
+            "the table of {topic} (docs/tables.md) {}",
+            text.replace(char::is_control, " ")
+        )));
+    };
+    let recent =
+        |count: Count| count.last.filter(|last| *last > now - REPORTED_MS).map(|_| count.total);
+    let lag_ms = now - writer.current_at;
+    if let Some(why) = &writer.failure {
+        add(Code::TableBehind, format!("is not kept up: {why}"));
+    } else if lag_ms > LAG_MAX_MS + Millis::from(context.config.load().iceberg_commit_interval_ms())
+    {
+        add(Code::TableBehind, format!("has not caught up for {} minutes", lag_ms / 60_000));
+    }
+    if let Some(total) = recent(writer.missed) {
+        add(
+            Code::TableDiffers,
+            format!("lacks {total} offsets that were deleted before it got them"),
+        );
+    }
+    if let Some(total) = recent(writer.diverged) {
+        add(
+            Code::TableDiffers,
+            format!("has {total} offsets that the topic has lost, and may use again"),
+        );
+    }
+    if let Some(url) = writer.damaged.first() {
+        add(Code::TableDiffers, format!("has a data file that is damaged or missing: {url}"));
+    }
+    let is_clear = |tag: &&str| writer.masked.as_ref().is_some_and(|tags| !tags.contains(*tag));
+    if let Some(tag) = tables::masked_tags(image, topic).find(is_clear) {
+        add(Code::TableUnmasked, format!("has earlier rows in which the tag {tag} is not masked"));
+    }
+    if let Some(total) = recent(writer.rejected) {
+        add(
+            Code::TableRejects,
+            format!("has {total} records that fit no columns: _kafka.error says why"),
+        );
+    }
+    found
+}
+
+/// The reason why tables may have records of the topics of this name. The files of a dropped table count too.
+pub(super) async fn with_records_of(context: &Context, topic: &str) -> Option<String> {
+    let image = context.image();
+    let own = tables::entries(&image).filter(|(_, entry)| entry.topic == topic);
+    let mut places = Vec::from_iter(own.map(|(name, entry)| format!("{name} in {}", entry.folder)));
+    if places.is_empty() {
+        let folder = format!("{}/{topic}/", context.config.load().iceberg_namespace());
+        let Ok(Ok(listed)) = timeout(STORE_MAX, context.tables.lake.get()?.list(&folder)).await
+        else {
+            return Some(format!("iceberg.location cannot be searched for a table of {topic}"));
+        };
+        places = listed;
+    }
+    let text =
+        format!("a table may have records of {topic}, and is not erased: {}", places.join(", "));
+    (!places.is_empty()).then_some(text)
+}

@@ -1,0 +1,84 @@
+//! Iceberg tables in a run. In the end each must have every committed record of its topic once, and no other.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::clients::{Client, LEDGER};
+use crate::counts::Event;
+use crate::world::World;
+use vltava_metadata::tables;
+use vltava_objects::lake::Lake;
+use vltava_protocol::types::{Offset, TopicPartition};
+use vltava_tables::testing::read_table;
+
+const LOCATION: &str = "file:///lake";
+/// How often a table is read until it has caught up, and the pause between two attempts.
+const ATTEMPTS: usize = 30;
+const PAUSE: Duration = Duration::from_secs(3);
+
+/// The settings of nodes with tables. The store in memory replaces the configured one.
+pub(super) const SETTINGS: &[(&str, &str)] = &[
+    ("iceberg.location", LOCATION),
+    ("iceberg.commit.interval.ms", "1500"),
+    ("iceberg.snapshot.retention.ms", "6000"),
+];
+
+impl World {
+    /// Compares a partition's rows with the records that a consumer has `found` after all faults.
+    pub(super) async fn check_table(
+        &mut self,
+        client: &mut Client,
+        place: &TopicPartition,
+        found: &BTreeMap<Offset, String>,
+    ) {
+        let mut flaw = String::new();
+        for _ in 0..ATTEMPTS {
+            match self.rows(place).await.and_then(|rows| self.compare_rows(place, &rows, found)) {
+                Ok(()) => return self.event_log.count(Event::TableRow, found.len()),
+                Err(why) => flaw = why,
+            }
+            self.pass(PAUSE).await;
+        }
+        let all = vltava_client::tables::list(&mut client.cluster).await.unwrap_or_default();
+        let problems = Vec::from_iter(all.into_iter().flat_map(|it| it.problems).map(|it| it.text));
+        self.event_log
+            .find(format!("the table of {place}: {flaw}. The writers report {problems:?}"));
+    }
+
+    async fn rows(&self, place: &TopicPartition) -> Result<Vec<(Offset, String)>, String> {
+        let image =
+            self.homes.iter().find_map(|home| home.node.as_ref()).ok_or("no node runs")?.image();
+        let entry = image.topics.id(&place.topic).and_then(|id| tables::of_topic(&image, id));
+        let lake = Lake { store: self.bucket.store.store(), url: LOCATION.to_owned() };
+        let all = read_table(&lake, &entry.ok_or("it has no entry")?.1).await;
+        let own =
+            all.map_err(|it| it.to_string())?.into_iter().filter(|row| row.0 == place.partition);
+        Ok(own
+            .map(|(_, offset, value)| {
+                (offset, String::from_utf8_lossy(&value.unwrap_or_default()).into_owned())
+            })
+            .collect())
+    }
+
+    fn compare_rows(
+        &self,
+        place: &TopicPartition,
+        rows: &[(Offset, String)],
+        found: &BTreeMap<Offset, String>,
+    ) -> Result<(), String> {
+        if let Some(pair) = rows.windows(2).find(|pair| pair[0].0 == pair[1].0) {
+            return Err(format!("it has the offset {} twice", pair[0].0));
+        }
+        let rows = BTreeMap::from_iter(rows.iter().cloned());
+        // A table also has the records that were deleted or compacted after it got them.
+        let is_compacted = place.topic == LEDGER;
+        let mut kept =
+            rows.range(self.shared.known.borrow().deleted(place)..).filter(|_| !is_compacted);
+        if let Some((offset, value)) = kept.find(|(offset, value)| found.get(offset) != Some(value))
+        {
+            return Err(format!("it has {value} at {offset}, and the topic does not"));
+        }
+        let missing = found.keys().find(|offset| !rows.contains_key(offset));
+        missing.map_or(Ok(()), |offset| Err(format!("it lacks the offset {offset}")))
+    }
+}

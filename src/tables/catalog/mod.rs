@@ -1,0 +1,96 @@
+//! The catalog, which knows the current metadata of each table, and changes it only from the version that a writer has.
+//!
+//! Every table has an [`Entry`] in the cluster's metadata. In the cluster's `own` catalog that entry names the current
+//! metadata file, and is `served` to readers. With a `remote` catalog it only says whose table this is.
+
+mod own;
+pub(crate) mod remote;
+pub mod served;
+
+use std::sync::Arc;
+
+use crate::Result;
+use crate::folder::Folder;
+use crate::iceberg::metadata::{Commit, Metadata};
+use remote::Remote;
+use vltava_objects::lake::Lake;
+use vltava_protocol::tables::Entry;
+use vltava_requests::api::context::Context;
+use vltava_requests::api::tables;
+
+/// The entries of the cluster's tables.
+pub(crate) trait Entries {
+    /// An entry, which may be out of date.
+    fn get(&self, name: &str) -> Option<Entry>;
+
+    /// Replaces an entry if it is still `before`. After a failure that may have happened, or may still happen.
+    async fn swap(&self, name: &str, before: Option<&Entry>, after: &Entry) -> Result<()>;
+}
+
+impl Entries for Arc<Context> {
+    fn get(&self, name: &str) -> Option<Entry> {
+        vltava_metadata::tables::entry(&self.image(), name)
+    }
+
+    async fn swap(&self, name: &str, before: Option<&Entry>, after: &Entry) -> Result<()> {
+        let swapped = tables::swap(self, name, before, after).await;
+        swapped.map_err(|error| format!("the controller has not stored the commit: {error}").into())
+    }
+}
+
+pub(crate) struct Catalog<E> {
+    pub(crate) entries: E,
+    pub(crate) lake: Lake,
+    pub(crate) remote: Option<Arc<Remote>>,
+}
+
+impl<E: Entries> Catalog<E> {
+    pub(crate) fn folder(&self, entry: &Entry) -> Folder {
+        Folder { lake: self.lake.clone(), url: entry.folder.clone() }
+    }
+
+    fn remote_of(&self, entry: &Entry) -> Result<Option<&Remote>> {
+        if entry.is_external != self.remote.is_some() {
+            return Err(
+                "it is in another catalog than this broker's iceberg.catalog.uri says".into()
+            );
+        }
+        Ok(self.remote.as_deref())
+    }
+
+    /// Creates the table of an entry that has only reserved its name.
+    pub(crate) async fn create(&self, name: &str, entry: &Entry, first: &Metadata) -> Result<()> {
+        let file = match self.remote_of(entry)? {
+            Some(remote) => remote.create(name, first).await.map(|()| String::new())?,
+            None => own::write(&self.folder(entry), 0, first).await?,
+        };
+        self.entries.swap(name, Some(entry), &Entry { metadata: Some(file), ..entry.clone() }).await
+    }
+
+    pub(crate) async fn load(&self, name: &str, entry: &Entry) -> Result<Metadata> {
+        match self.remote_of(entry)? {
+            // Not created again: it may only have another name now, and the new table would delete its files.
+            Some(remote) => Ok(remote.load(name).await?.ok_or("the catalog no longer has it")?),
+            None => own::load(&self.folder(entry), entry).await,
+        }
+    }
+
+    /// Commits if the table is still `base`. After a failure that may have happened, or may still happen.
+    pub(crate) async fn commit(
+        &self,
+        name: &str,
+        entry: &Entry,
+        base: &Metadata,
+        commit: &Commit,
+    ) -> Result<()> {
+        if let Some(remote) = self.remote_of(entry)? {
+            return remote.commit(name, &base.request(commit)).await;
+        }
+        let folder = self.folder(entry);
+        let next = base.after(commit, entry.metadata.clone().unwrap_or_default());
+        let file = own::write(&folder, base.last_sequence_number, &next).await?;
+        let after = Entry { metadata: Some(file.clone()), ..entry.clone() };
+        self.entries.swap(name, Some(entry), &after).await?;
+        own::announce(&folder, &file).await
+    }
+}

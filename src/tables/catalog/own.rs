@@ -1,0 +1,46 @@
+//! The metadata files of a table in the cluster's own catalog.
+//!
+//! After each commit, a hint in the folder names the current file. Readers without a catalog go by it. And a cluster
+//! that runs from a copy of the disks learns from it that the table has gone on, before it deletes any file.
+
+use crate::Result;
+use crate::folder::{Folder, READ_BYTES_MAX};
+use crate::iceberg::metadata::Metadata;
+use vltava_protocol::tables::{Entry, METADATA_ENDING, file_name, sequence_in};
+
+fn hint_url(folder: &Folder) -> String {
+    folder.metadata() + "version-hint.text"
+}
+
+/// Writes a metadata file, and returns its address.
+pub(super) async fn write(folder: &Folder, sequence: i64, metadata: &Metadata) -> Result<String> {
+    let url = folder.new_url(sequence, METADATA_ENDING);
+    let text = metadata.file().to_string();
+    if text.len() > READ_BYTES_MAX {
+        return Err("its metadata would be too large to read, until snapshots have expired".into());
+    }
+    folder.put(&url, text).await.map(|()| url)
+}
+
+pub(super) async fn announce(folder: &Folder, url: &str) -> Result<()> {
+    folder.put(&hint_url(folder), file_name(url).replace(METADATA_ENDING, "")).await
+}
+
+pub(super) async fn load(folder: &Folder, entry: &Entry) -> Result<Metadata> {
+    let current = entry.metadata.as_ref().ok_or("it is not created yet")?;
+    let loaded = folder.json::<Metadata>(current).await;
+    let Some(hint) = folder.find(&hint_url(folder)).await? else { return loaded };
+    let hint =
+        format!("{}{:.100}{METADATA_ENDING}", folder.metadata(), String::from_utf8_lossy(&hint));
+    let earlier = loaded.iter().flat_map(|it| &it.metadata_log).map(|it| &it.metadata_file);
+    let known = Vec::from_iter(earlier.chain([current]));
+    // The hint is old if its last writes have failed, or a slow one has arrived late.
+    if known.contains(&&hint) || sequence_in(&hint) < sequence_in(known[0]) {
+        return loaded;
+    }
+    let why = format!(
+        "the store has a commit that this cluster does not know, so one of two clusters runs from a copy, or the \
+         metadata was recovered. The newest metadata file is {hint}"
+    );
+    Err(why.into())
+}

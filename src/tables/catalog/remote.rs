@@ -1,0 +1,255 @@
+//! The client of a REST catalog outside of the cluster, with a fixed token or with OAuth2's client credentials.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::Deserialize;
+use serde_json::{Value, json};
+use tokio::sync::{Mutex, OnceCell};
+use tokio::time::Instant;
+
+use crate::folder::READ_BYTES_MAX;
+use crate::iceberg::metadata::Metadata;
+use crate::{Failure, Result};
+use vltava_config::Config;
+use vltava_network::dependency::{Dependency, Fingerprint, PAUSE, Secret};
+use vltava_network::http::{Endpoint, Message, Response, TIMEOUT, Url};
+use vltava_protocol::tables::split_name;
+use vltava_schemas::catalog::escaped;
+
+const TIMES: [Duration; 2] = [TIMEOUT, Duration::from_secs(30)];
+/// The longest time for which a token of OAuth2 is used, in seconds.
+const TOKEN_SECONDS_MAX: u64 = 3_600;
+
+/// The catalog of `iceberg.catalog.uri`.
+pub struct Remote {
+    endpoint: Endpoint,
+    warehouse: String,
+    /// The token, or with an `issuer` the client's id and secret.
+    secret: Secret,
+    /// The endpoint for tokens, and their scope.
+    issuer: Option<(Endpoint, String)>,
+    /// The issuer's last token, and the time to ask for the next.
+    token: Mutex<Option<(String, Instant)>>,
+    /// The path of the namespaces, which the catalog chooses.
+    namespaces: OnceCell<String>,
+    dependency: Arc<Dependency>,
+}
+
+impl Remote {
+    /// The catalog that the settings name, if any. It sends nothing.
+    ///
+    /// # Errors
+    /// The setting that is wrong.
+    pub fn of(config: &Config) -> Result<Option<Self>, String> {
+        let uri = config.iceberg_catalog_uri().trim_end_matches('/');
+        if uri.is_empty() {
+            return Ok(None);
+        }
+        let trusted = config.iceberg_catalog_truststore_location();
+        let options = [("ssl.truststore.location", trusted), ("ssl.truststore.type", "PEM")];
+        let options = options.into_iter().filter(|_| !trusted.is_empty());
+        let options = BTreeMap::from_iter(options.map(|(key, it)| (key.to_owned(), it.to_owned())));
+        let endpoint = |key: &str, uri: &str| {
+            let url = Url::parse(uri)
+                .ok_or(format!("{key} must be an http or https URL without a user"))?;
+            let made = Endpoint::new(url, &options).map(Endpoint::for_logins);
+            made.map_err(|why| format!("iceberg.catalog.truststore.location cannot be used: {why}"))
+        };
+        let catalog = endpoint("iceberg.catalog.uri", uri)?;
+        let given = [config.iceberg_catalog_token(), config.iceberg_catalog_credential()];
+        let (secret, issuer) = match given.map(Option::unwrap_or_default) {
+            [token, ""] => (Secret::new("iceberg.catalog.token", token.to_owned()), None),
+            ["", credential] => {
+                let named =
+                    Some(config.iceberg_catalog_oauth2_server_uri()).filter(|it| !it.is_empty());
+                let uri = named.map_or(format!("{uri}/v1/oauth/tokens"), str::to_owned);
+                let issuer = endpoint("iceberg.catalog.oauth2.server.uri", &uri)?;
+                let secret = Secret::new("iceberg.catalog.credential", credential.to_owned());
+                (secret, Some((issuer, config.iceberg_catalog_scope().to_owned())))
+            }
+            _ => {
+                return Err(
+                    "set either iceberg.catalog.token or iceberg.catalog.credential".to_owned()
+                );
+            }
+        };
+        Ok(Some(Self {
+            endpoint: catalog,
+            warehouse: config.iceberg_catalog_warehouse().to_owned(),
+            secret,
+            issuer,
+            token: Mutex::default(),
+            namespaces: OnceCell::new(),
+            dependency: Dependency::on("iceberg-catalog"),
+        }))
+    }
+
+    /// None if the catalog has no such table.
+    pub(crate) async fn load(&self, name: &str) -> Result<Option<Metadata>> {
+        #[derive(Deserialize)]
+        struct Loaded {
+            metadata: Metadata,
+        }
+        let response = self.call(&self.path_of(name).await?, None, &[404]).await?;
+        if response.status == 404 {
+            return Ok(None);
+        }
+        let loaded: Loaded =
+            serde_json::from_slice(&response.body).map_err(|it| self.strange(&it))?;
+        Ok(Some(loaded.metadata))
+    }
+
+    /// Creates a table, unless there is one of its name.
+    pub(super) async fn create(&self, name: &str, first: &Metadata) -> Result<()> {
+        let (namespace, table) = split_name(name);
+        let all = self.namespaces().await?;
+        if self.call(&format!("{all}/{namespace}"), None, &[403, 404]).await?.status == 404 {
+            self.call(all, Some(&json!({"namespace": [namespace], "properties": {}})), &[409])
+                .await?;
+        }
+        let mut request = json!({
+            "name": table,
+            "location": first.location,
+            "schema": first.schemas.first(),
+            "properties": first.properties,
+        });
+        request["properties"]["format-version"] = first.format_version.to_string().into();
+        request["properties"]["write.metadata.delete-after-commit.enabled"] = "true".into();
+        request["properties"]["write.metadata.previous-versions-max"] = "10".into();
+        self.call(&format!("{all}/{namespace}/tables"), Some(&request), &[409]).await?;
+        self.load(name).await?.map(drop).ok_or_else(|| "the catalog has not created it".into())
+    }
+
+    pub(super) async fn commit(&self, name: &str, request: &Value) -> Result<()> {
+        let response = self.call(&self.path_of(name).await?, Some(request), &[409]).await?;
+        if response.status == 409 { Err(refusal(&response).into()) } else { Ok(()) }
+    }
+
+    async fn path_of(&self, name: &str) -> Result<String> {
+        let (namespace, table) = split_name(name);
+        Ok(format!("{}/{namespace}/tables/{table}", self.namespaces().await?))
+    }
+
+    async fn namespaces(&self) -> Result<&String> {
+        let ask = async || {
+            let root = format!("{}/v1", self.endpoint.url.path().trim_end_matches('/'));
+            let path = match self.warehouse.as_str() {
+                "" => format!("{root}/config"),
+                warehouse => format!("{root}/config?warehouse={}", escaped(warehouse)),
+            };
+            let body = self.call(&path, None, &[]).await?.body;
+            let config: Value = serde_json::from_slice(&body).map_err(|it| self.strange(&it))?;
+            Ok(
+                match ["overrides", "defaults"].iter().find_map(|it| config[it]["prefix"].as_str())
+                {
+                    None | Some("") => format!("{root}/namespaces"),
+                    Some(prefix) => format!("{root}/{}/namespaces", prefix.trim_matches('/')),
+                },
+            )
+        };
+        self.namespaces.get_or_try_init(ask).await
+    }
+
+    /// Sends a GET, or a POST of `body`. Any status but a success or one of `expected` is a failure.
+    async fn call(&self, path: &str, body: Option<&Value>, expected: &[u16]) -> Result<Response> {
+        let secret = self.secret.value(&self.dependency).await;
+        let credential = Fingerprint::of(&[&self.endpoint.url.origin(), &secret]);
+        self.dependency.admit(credential)?;
+        let (token, is_fresh) = self.token(secret, credential).await?;
+        let bearer = format!("Bearer {token}");
+        let mut headers = vec![("Content-Type", "application/json")];
+        headers.extend((!token.is_empty()).then_some(("Authorization", bearer.as_str())));
+        let response =
+            self.send(&self.endpoint, path, &headers, body.map(Value::to_string)).await?;
+        if (200..300).contains(&response.status) || expected.contains(&response.status) {
+            self.dependency.accepted();
+            return Ok(response);
+        }
+        let why = if token.is_empty() {
+            refusal(&response)
+        } else {
+            refusal(&response).replace(&token, "…")
+        };
+        match response.status {
+            401 | 419 if is_fresh => self.dependency.refused(credential, PAUSE, &why),
+            401 | 419 => *self.token.lock().await = None,
+            _ => self.dependency.failed(&why),
+        }
+        Err(why.into())
+    }
+
+    /// The token for a request, and whether there can be no better one.
+    async fn token(&self, secret: String, credential: Fingerprint) -> Result<(String, bool)> {
+        let Some((issuer, scope)) = &self.issuer else { return Ok((secret, true)) };
+        let mut known = self.token.lock().await;
+        if let Some((token, _)) = known.as_ref().filter(|(_, until)| Instant::now() < *until) {
+            return Ok((token.clone(), false));
+        }
+        self.dependency.admit(credential)?;
+        let (id, secret) = secret.split_once(':').unwrap_or(("", &secret));
+        let [id, secret, scope] = [id, secret, scope].map(escaped);
+        let form = format!(
+            "grant_type=client_credentials&client_id={id}&client_secret={secret}&scope={scope}"
+        );
+        let headers = [("Content-Type", "application/x-www-form-urlencoded")];
+        let response = self.send(issuer, issuer.url.path(), &headers, Some(form)).await?;
+        let answer: Value = serde_json::from_slice(&response.body).unwrap_or_default();
+        let Some(token) = answer["access_token"].as_str() else {
+            let why = format!(
+                "{} gives no token for iceberg.catalog.credential: status {}",
+                issuer.url, response.status
+            );
+            self.dependency.refused(credential, PAUSE, &why);
+            return Err(why.into());
+        };
+        let seconds = answer["expires_in"].as_u64().unwrap_or(u64::MAX).min(TOKEN_SECONDS_MAX);
+        *known = Some((token.to_owned(), Instant::now() + Duration::from_secs(seconds) / 2));
+        Ok((token.to_owned(), true))
+    }
+
+    async fn send(
+        &self,
+        endpoint: &Endpoint,
+        path: &str,
+        headers: &[(&str, &str)],
+        body: Option<String>,
+    ) -> Result<Response> {
+        let method = if body.is_some() { "POST" } else { "GET" };
+        let message = Message {
+            method,
+            path,
+            headers,
+            body: body.map(Into::into),
+            answer_max: READ_BYTES_MAX,
+        };
+        let why = match endpoint.call(&message, TIMES).await {
+            Ok(response) if response.status < 500 && response.status != 429 => return Ok(response),
+            Ok(response) => format!("{} answers with the status {}", endpoint.url, response.status),
+            Err(error) => format!("{} does not answer: {error}", endpoint.url),
+        };
+        self.dependency.unavailable(&why);
+        Err(why.into())
+    }
+
+    fn strange(&self, error: &serde_json::Error) -> Failure {
+        let why = format!(
+            "{} does not answer as an Iceberg catalog: {:.200}",
+            self.endpoint.url,
+            error.to_string()
+        );
+        self.dependency.unavailable(&why);
+        why.into()
+    }
+}
+
+fn refusal(response: &Response) -> String {
+    let answer: Value = serde_json::from_slice(&response.body).unwrap_or_default();
+    let message = answer["error"]["message"].as_str().filter(|text| text.len() <= 1_000);
+    format!(
+        "the catalog answers with the status {}: {}",
+        response.status,
+        message.unwrap_or("no reason")
+    )
+}

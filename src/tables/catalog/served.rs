@@ -1,0 +1,144 @@
+//! Iceberg's REST protocol for the readers of the cluster's own catalog. A user sees the tables of the topics that it
+//! may read, and learns nothing of the others.
+
+use std::collections::BTreeSet;
+
+use serde_json::{Value, json};
+
+use crate::folder::Folder;
+use vltava_metadata::tables;
+use vltava_network::http::Head;
+use vltava_protocol::tables::{Entry, split_name};
+use vltava_registry::Answer;
+use vltava_registry_actor::Registry;
+use vltava_requests::api::schemas::Caller;
+
+const ROOT: &str = "/iceberg/";
+const CLIENT_ID: &str = "vltava-catalog";
+const ENDPOINTS: [&str; 6] = [
+    "GET /v1/{prefix}/namespaces",
+    "GET /v1/{prefix}/namespaces/{namespace}",
+    "HEAD /v1/{prefix}/namespaces/{namespace}",
+    "GET /v1/{prefix}/namespaces/{namespace}/tables",
+    "GET /v1/{prefix}/namespaces/{namespace}/tables/{table}",
+    "HEAD /v1/{prefix}/namespaces/{namespace}/tables/{table}",
+];
+
+/// Whether a path is the catalog's.
+pub fn serves(path: &str) -> bool {
+    path.starts_with(ROOT)
+}
+
+/// An error as the clients of a catalog expect it.
+pub fn error(status: u16, kind: &str, message: &str) -> Answer {
+    let body = json!({"error": {"code": status, "type": kind, "message": message}});
+    Answer { status, body: body.to_string().into() }
+}
+
+fn unavailable(why: &str) -> Answer {
+    error(503, "ServiceUnavailableException", why)
+}
+
+/// Answers a request with the rights of `caller`.
+pub async fn answer(registry: &Registry, caller: &Caller, head: &Head) -> Answer {
+    match (Reader { registry, caller }).route(head).await {
+        Ok(_) if head.method == "HEAD" => Answer { status: 204, body: Vec::new() },
+        Ok(body) => Answer { status: 200, body },
+        Err(refusal) => refusal,
+    }
+}
+
+struct Reader<'a> {
+    registry: &'a Registry,
+    caller: &'a Caller,
+}
+
+impl Reader<'_> {
+    async fn route(&self, head: &Head) -> Result<Vec<u8>, Answer> {
+        if !matches!(head.method.as_str(), "GET" | "HEAD") {
+            let why =
+                "This catalog is only for reading, and gives out no tokens: see docs/tables.md";
+            return Err(error(403, "ForbiddenException", why));
+        }
+        let path = head.path.trim_start_matches(ROOT).trim_end_matches('/');
+        let content: Value = match Vec::from_iter(path.split('/'))[..] {
+            ["v1", "config"] => json!({"defaults": {}, "overrides": {}, "endpoints": ENDPOINTS}),
+            ["v1", "namespaces"] => {
+                let has_parent = head
+                    .target()
+                    .split(['?', '&'])
+                    .any(|it| it.starts_with("parent=") && it != "parent=");
+                let names = self.names().await?;
+                let own = self.own_namespace();
+                let all = names.iter().map(|name| split_name(name).0).chain([own.as_str()]);
+                json!({"namespaces": BTreeSet::from_iter(all.filter(|_| !has_parent).map(|it| [it]))})
+            }
+            ["v1", "namespaces", namespace] => {
+                self.tables_in(namespace).await?;
+                json!({"namespace": [namespace], "properties": {}})
+            }
+            ["v1", "namespaces", namespace, "tables"] => {
+                json!({"identifiers": self.tables_in(namespace).await?})
+            }
+            ["v1", "namespaces", namespace, "tables", table] => {
+                return self.table(&format!("{namespace}.{table}")).await;
+            }
+            _ => return Err(error(404, "NotFoundException", "The catalog has no such path")),
+        };
+        Ok(content.to_string().into())
+    }
+
+    fn own_namespace(&self) -> String {
+        self.registry.context().config.load().iceberg_namespace().to_owned()
+    }
+
+    async fn sees(&self, entry: &Entry) -> Result<bool, Answer> {
+        if entry.is_external || entry.metadata.is_none() {
+            return Ok(false);
+        }
+        let may = self.registry.may_read(self.caller, CLIENT_ID, &entry.topic).await;
+        may.ok_or_else(|| unavailable("The permissions cannot be checked now"))
+    }
+
+    async fn names(&self) -> Result<Vec<String>, Answer> {
+        let mut names = Vec::new();
+        for (name, entry) in tables::entries(&self.registry.context().image()) {
+            names.extend(self.sees(&entry).await?.then(|| name.to_owned()));
+        }
+        Ok(names)
+    }
+
+    async fn tables_in(&self, namespace: &str) -> Result<Vec<Value>, Answer> {
+        let mut names = self.names().await?;
+        names.retain(|name| split_name(name).0 == namespace);
+        if names.is_empty() && namespace != self.own_namespace() {
+            return Err(error(404, "NoSuchNamespaceException", "There is no such namespace"));
+        }
+        Ok(names
+            .iter()
+            .map(|it| json!({"namespace": [namespace], "name": split_name(it).1}))
+            .collect())
+    }
+
+    async fn table(&self, name: &str) -> Result<Vec<u8>, Answer> {
+        let context = self.registry.context();
+        let why = "There is no such table, or this user may not read its topic";
+        loop {
+            let entry = match tables::entry(&context.image(), name) {
+                Some(entry) if self.sees(&entry).await? => entry,
+                _ => return Err(error(404, "NoSuchTableException", why)),
+            };
+            let lake = context.tables.lake.get().cloned();
+            let lake = lake.ok_or_else(|| unavailable("This broker has no iceberg.location"))?;
+            let url = entry.metadata.as_deref().unwrap_or_default();
+            let head = format!(r#"{{"metadata-location":{},"config":{{}},"metadata":"#, json!(url));
+            match (Folder { lake, url: entry.folder.clone() }).find(url).await {
+                Ok(Some(file)) => return Ok([head.as_bytes(), &file, b"}"].concat()),
+                // Later commits have removed the file meanwhile.
+                Ok(None) if tables::entry(&context.image(), name).as_ref() != Some(&entry) => {}
+                Ok(None) => return Err(unavailable(&format!("The store lacks {url}"))),
+                Err(failure) => return Err(unavailable(&failure.to_string())),
+            }
+        }
+    }
+}

@@ -1,0 +1,152 @@
+//! Writes a Parquet file with the memory of one row group.
+//!
+//! The footer has a checksum of the row groups. Without it, a merge could turn a damaged file into a valid one.
+
+use bytes::Bytes;
+use crc_fast::{CrcAlgorithm, Digest};
+use parquet::basic::{Compression, ZstdLevel};
+use parquet::file::metadata::KeyValue;
+use parquet::file::properties::{EnabledStatistics, WriterProperties};
+use parquet::file::reader::{FileReader, SerializedFileReader};
+use parquet::file::writer::SerializedFileWriter;
+use parquet::schema::types::TypePtr;
+
+use super::leaf::{Leaf, Levels};
+use super::plan::Plan;
+use super::statistics::{BOUND_BYTES, describe};
+use crate::Result;
+use crate::iceberg::manifest::DataFile;
+use vltava_schemas::typed::Cell;
+
+/// The memory of the values at which a row group is written.
+pub(crate) const GROUP_BYTES: usize = 24 << 20;
+/// The size at which a file is complete. Its footer grows with each column in each row group.
+const FILE_BYTES: usize = 128 << 20;
+const GROUPS_MAX: usize = 64;
+const CHUNKS_MAX: usize = 16_384;
+/// A column with more distinct bytes gains little from a dictionary.
+const DICTIONARY_BYTES: usize = 256 << 10;
+const CHECKSUM: &str = "vltava.crc32c";
+const CRC: CrcAlgorithm = CrcAlgorithm::Crc32Iscsi;
+
+pub(crate) struct FileWriter {
+    writer: SerializedFileWriter<Vec<u8>>,
+    leaves: Vec<Leaf>,
+    /// The memory of the leaves.
+    cost: usize,
+    /// The checksum of the bytes that were taken.
+    digest: Digest,
+}
+
+/// A file of the writer, whose checksum is right.
+pub(crate) struct Checked(pub(crate) SerializedFileReader<Bytes>);
+
+impl Checked {
+    pub(crate) fn open(bytes: Bytes) -> Result<Self> {
+        let reader = SerializedFileReader::new(bytes.clone())?;
+        let is_intact = || {
+            let notes = reader.metadata().file_metadata().key_value_metadata()?;
+            let note = notes.iter().find(|note| note.key == CHECKSUM)?.value.as_ref()?;
+            let (length, sum) = note.split_once(' ')?;
+            Some(sum.parse() == Ok(crc_fast::checksum(CRC, bytes.get(..length.parse().ok()?)?)))
+        };
+        if is_intact() == Some(true) {
+            Ok(Self(reader))
+        } else {
+            Err("its checksum is wrong".into())
+        }
+    }
+
+    pub(crate) fn schema(&self) -> TypePtr {
+        self.0.metadata().file_metadata().schema_descr().root_schema_ptr()
+    }
+}
+
+impl FileWriter {
+    pub(crate) fn new(schema: TypePtr) -> Result<Self> {
+        let properties = WriterProperties::builder()
+            .set_compression(Compression::ZSTD(ZstdLevel::try_new(1)?))
+            .set_dictionary_page_size_limit(DICTIONARY_BYTES)
+            .set_statistics_enabled(EnabledStatistics::Chunk)
+            .set_statistics_truncate_length(Some(BOUND_BYTES))
+            .set_offset_index_disabled(true);
+        let writer = SerializedFileWriter::new(Vec::new(), schema, properties.build().into())?;
+        let leaves = writer.schema_descr().columns().iter().map(|it| Leaf::new(it)).collect();
+        Ok(Self { writer, leaves, cost: 0, digest: Digest::new(CRC) })
+    }
+
+    /// A text that is the same for files with the same columns.
+    pub(crate) fn fingerprint(&self) -> String {
+        let mut digest = Digest::new(CRC);
+        for it in self.writer.schema_descr().columns() {
+            let column = (it.get_basic_info().id(), it.physical_type(), it.type_precision());
+            digest.update(format!("{} {column:?}", it.path()).as_bytes());
+        }
+        format!("{:08x}", digest.finalize())
+    }
+
+    /// Appends a row with the [cost](Plan::cost) that its plan has found.
+    pub(crate) fn push(&mut self, plan: &Plan, row: &Cell<'_>, cost: usize) -> Result<()> {
+        plan.append(row, Levels::default(), 0, &mut self.leaves);
+        self.cost += cost;
+        self.write_group(GROUP_BYTES)
+    }
+
+    /// Appends all rows of a file with the same columns.
+    pub(crate) fn copy(&mut self, file: &Checked) -> Result<()> {
+        if *file.schema() != *self.writer.schema_descr().root_schema() {
+            return Err("it has other columns than its name says".into());
+        }
+        for number in 0..file.0.num_row_groups() {
+            let group = file.0.get_row_group(number)?;
+            let rows = usize::try_from(group.metadata().num_rows())?;
+            for (column, leaf) in self.leaves.iter_mut().enumerate() {
+                leaf.read(group.get_column_reader(column)?, rows)?;
+            }
+            self.cost = self.leaves.iter().map(Leaf::cost).sum();
+            self.write_group(GROUP_BYTES / 2)?;
+        }
+        Ok(())
+    }
+
+    fn write_group(&mut self, cost_min: usize) -> Result<()> {
+        if self.cost < cost_min {
+            return Ok(());
+        }
+        let mut group = self.writer.next_row_group()?;
+        for leaf in &mut self.leaves {
+            let mut column = group.next_column()?.expect("each leaf has its column");
+            leaf.write(column.untyped())?;
+            column.close()?;
+        }
+        group.close()?;
+        self.cost = 0;
+        Ok(())
+    }
+
+    /// Whether the file should get no more rows.
+    pub(crate) fn is_full(&self) -> bool {
+        let groups = self.writer.flushed_row_groups().len();
+        self.writer.bytes_written() >= FILE_BYTES
+            || self.writer.inner().len() > GROUP_BYTES
+            || groups >= GROUPS_MAX
+            || groups * self.leaves.len() >= CHUNKS_MAX
+    }
+
+    /// The next bytes of the file.
+    pub(crate) fn take(&mut self) -> Vec<u8> {
+        self.digest.update(self.writer.inner());
+        std::mem::take(self.writer.inner_mut())
+    }
+
+    /// The last bytes of the file, and its description.
+    pub(crate) fn finish(mut self) -> Result<(Vec<u8>, DataFile)> {
+        self.write_group(1)?;
+        self.writer.flush()?;
+        self.digest.update(self.writer.inner());
+        let note = format!("{} {}", self.writer.bytes_written(), self.digest.finalize());
+        self.writer.append_key_value_metadata(KeyValue::new(CHECKSUM.to_owned(), note));
+        let described = describe(&self.writer.finish()?);
+        Ok((std::mem::take(self.writer.inner_mut()), described))
+    }
+}

@@ -1,0 +1,135 @@
+//! The values of one primitive column, until their row group is written.
+
+use bytes::Bytes;
+use parquet::column::reader::{ColumnReader, ColumnReaderImpl};
+use parquet::column::writer::{ColumnWriter, ColumnWriterImpl};
+use parquet::data_type::{ByteArray, DataType};
+use parquet::errors::{ParquetError, Result};
+use parquet::schema::types::ColumnDescriptor;
+
+use vltava_schemas::typed::Cell;
+
+/// The memory for a null, for a number, and beside the bytes of a text.
+pub(super) const LEVELS_COST: usize = size_of::<Levels>();
+pub(super) const NUMBER_COST: usize = LEVELS_COST + size_of::<i64>();
+pub(super) const BYTES_COST: usize = NUMBER_COST + size_of::<ByteArray>();
+
+/// The place of a value among the nulls and the lists around it.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Levels {
+    pub(super) definition: i16,
+    pub(super) repetition: i16,
+}
+
+#[derive(Default)]
+pub(super) struct Leaf {
+    /// The size of a decimal that is stored as bytes; 0 in other columns.
+    width: usize,
+    definitions: Vec<i16>,
+    repetitions: Vec<i16>,
+    /// For each value: the number, the bits of the double, or the length in `bytes`.
+    numbers: Vec<i64>,
+    bytes: Vec<u8>,
+}
+
+impl Leaf {
+    pub(super) fn new(column: &ColumnDescriptor) -> Self {
+        Self { width: column.type_length().try_into().unwrap_or(0), ..Self::default() }
+    }
+
+    /// Appends a single value, or only the levels of a null or an empty list.
+    pub(super) fn push(&mut self, cell: &Cell<'_>, levels: Levels) {
+        self.definitions.push(levels.definition);
+        self.repetitions.push(levels.repetition);
+        self.push_value(cell);
+    }
+
+    fn push_value(&mut self, cell: &Cell<'_>) {
+        match cell {
+            Cell::Null | Cell::Items(_) => {}
+            Cell::Long(number) => self.numbers.push(*number),
+            Cell::Double(number) => self.numbers.push(number.to_bits() as i64),
+            Cell::Decimal(digits) if self.width == 0 => self.numbers.push(*digits as i64),
+            Cell::Decimal(digits) => self.push_bytes(&digits.to_be_bytes()[16 - self.width..]),
+            Cell::Bytes(bytes) => self.push_bytes(bytes),
+        }
+    }
+
+    fn push_bytes(&mut self, bytes: &[u8]) {
+        self.numbers.push(bytes.len() as i64);
+        self.bytes.extend_from_slice(bytes);
+    }
+
+    pub(super) fn cost(&self) -> usize {
+        let each = if self.bytes.is_empty() { NUMBER_COST } else { BYTES_COST } - LEVELS_COST;
+        self.definitions.len() * LEVELS_COST + self.numbers.len() * each + self.bytes.len()
+    }
+
+    /// Writes all values, and frees their memory.
+    pub(super) fn write(&mut self, writer: &mut ColumnWriter<'_>) -> Result<()> {
+        let mut bytes = Bytes::from(std::mem::take(&mut self.bytes));
+        let mut next = |length: i64| ByteArray::from(bytes.split_to(length as usize));
+        let double = |bits: i64| f64::from_bits(bits as u64);
+        match writer {
+            ColumnWriter::BoolColumnWriter(to) => self.write_as(to, |it| it != 0),
+            ColumnWriter::Int32ColumnWriter(to) => self.write_as(to, |it| it as i32),
+            ColumnWriter::Int64ColumnWriter(to) => self.write_as(to, |it| it),
+            ColumnWriter::FloatColumnWriter(to) => self.write_as(to, |it| double(it) as f32),
+            ColumnWriter::DoubleColumnWriter(to) => self.write_as(to, double),
+            ColumnWriter::ByteArrayColumnWriter(to) => self.write_as(to, next),
+            ColumnWriter::FixedLenByteArrayColumnWriter(to) => {
+                self.write_as(to, |it| next(it).into())
+            }
+            ColumnWriter::Int96ColumnWriter(_) => Err(foreign()),
+        }
+    }
+
+    fn write_as<T: DataType>(
+        &mut self,
+        writer: &mut ColumnWriterImpl<'_, T>,
+        convert: impl FnMut(i64) -> T::T,
+    ) -> Result<()> {
+        let full = std::mem::replace(self, Self { width: self.width, ..Self::default() });
+        let values = Vec::from_iter(full.numbers.into_iter().map(convert));
+        writer.write_batch(&values, Some(&full.definitions), Some(&full.repetitions)).map(drop)
+    }
+
+    /// Appends the `rows` of this column in another file.
+    pub(super) fn read(&mut self, reader: ColumnReader, rows: usize) -> Result<()> {
+        use ColumnReader::*;
+        match reader {
+            BoolColumnReader(from) => self.read_as(from, rows, |it| Cell::Long((*it).into())),
+            Int32ColumnReader(from) => self.read_as(from, rows, |it| Cell::Long((*it).into())),
+            Int64ColumnReader(from) => self.read_as(from, rows, |it| Cell::Long(*it)),
+            FloatColumnReader(from) => self.read_as(from, rows, |it| Cell::Double((*it).into())),
+            DoubleColumnReader(from) => self.read_as(from, rows, |it| Cell::Double(*it)),
+            ByteArrayColumnReader(from) => {
+                self.read_as(from, rows, |it| Cell::Bytes(it.data().into()))
+            }
+            FixedLenByteArrayColumnReader(from) => {
+                self.read_as(from, rows, |it| Cell::Bytes(it.data().into()))
+            }
+            Int96ColumnReader(_) => Err(foreign()),
+        }
+    }
+
+    fn read_as<T: DataType>(
+        &mut self,
+        mut reader: ColumnReaderImpl<T>,
+        rows: usize,
+        convert: fn(&T::T) -> Cell<'_>,
+    ) -> Result<()> {
+        let mut values = Vec::new();
+        let Self { definitions, repetitions, .. } = self;
+        if reader.read_records(rows, Some(definitions), Some(repetitions), &mut values)?.0 != rows {
+            return Err(ParquetError::EOF("a column has too few rows".to_owned()));
+        }
+        repetitions.resize(definitions.len(), 0);
+        values.iter().for_each(|value| self.push_value(&convert(value)));
+        Ok(())
+    }
+}
+
+fn foreign() -> ParquetError {
+    ParquetError::General("tables have no columns of 96 bits".to_owned())
+}

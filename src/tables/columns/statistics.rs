@@ -1,0 +1,57 @@
+//! The counts and the bounds of a file's columns, by which a query skips the file.
+
+use parquet::basic::ConvertedType;
+use parquet::file::metadata::{ColumnChunkMetaData, ParquetMetaData};
+use parquet::file::statistics::Statistics;
+
+use crate::iceberg::manifest::{DataFile, OfColumn};
+
+/// The size to which the bounds of texts are cut.
+pub(super) const BOUND_BYTES: usize = 16;
+/// Only the first columns get figures, because each commit writes those of many files again.
+const COLUMNS_MAX: usize = 40;
+
+/// A bound with its order: the number, or else the bytes.
+type Bound<'a> = (i64, &'a [u8]);
+
+/// Describes a file, but for its address and its size.
+pub(super) fn describe(footer: &ParquetMetaData) -> DataFile {
+    let record_count = footer.file_metadata().num_rows();
+    let mut file =
+        DataFile { file_format: "PARQUET".to_owned(), record_count, ..DataFile::default() };
+    let columns = footer.file_metadata().schema_descr().columns().iter().enumerate();
+    for (at, column) in columns.filter(|(_, it)| it.max_rep_level() == 0).take(COLUMNS_MAX) {
+        let key = column.get_basic_info().id();
+        let chunks = footer.row_groups().iter().map(|group| group.column(at));
+        file.value_counts.push(OfColumn { key, value: record_count });
+        let all_nulls: Option<u64> = chunks.clone().map(nulls).sum();
+        file.null_value_counts.extend(all_nulls.map(|value| OfColumn { key, value }));
+        let filled = chunks.filter(|chunk| nulls(chunk) != chunk.num_values().try_into().ok());
+        let Some(all) = filled.map(bounds).collect::<Option<Vec<_>>>() else { continue };
+        let entry = |(_, bytes): Bound<'_>| OfColumn {
+            key,
+            value: bytes.iter().copied().map(char::from).collect(),
+        };
+        file.lower_bounds.extend(all.iter().map(|[lower, _]| *lower).min().map(entry));
+        file.upper_bounds.extend(all.iter().map(|[_, upper]| *upper).max().map(entry));
+    }
+    file
+}
+
+fn nulls(chunk: &ColumnChunkMetaData) -> Option<u64> {
+    chunk.statistics()?.null_count_opt()
+}
+
+/// The bounds of whole numbers, times and texts, which Iceberg encodes as Parquet does.
+fn bounds(chunk: &ColumnChunkMetaData) -> Option<[Bound<'_>; 2]> {
+    let statistics = chunk.statistics()?;
+    let [least, most] = match (statistics, chunk.column_descr().converted_type()) {
+        (_, ConvertedType::DECIMAL) => return None,
+        (Statistics::Int32(it), _) => [*it.min_opt()?, *it.max_opt()?].map(i64::from),
+        (Statistics::Int64(it), _) => [*it.min_opt()?, *it.max_opt()?],
+        (Statistics::ByteArray(_), ConvertedType::UTF8) => [0, 0],
+        _ => return None,
+    };
+    let both = [(least, statistics.min_bytes_opt()?), (most, statistics.max_bytes_opt()?)];
+    both.iter().all(|(_, bytes)| bytes.len() <= BOUND_BYTES).then_some(both)
+}

@@ -1,0 +1,151 @@
+//! Expires old snapshots, and deletes the files that only they or failed commits have left.
+//!
+//! Before the commit, a note in the store lists the files of these snapshots, so that a crash forgets none. The note is
+//! no proof: each file is looked for in the snapshots that remain, and any failure to read these deletes nothing.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use crate::Result;
+use crate::catalog::Entries;
+use crate::folder::COMMITS_IN_FOLDER;
+use crate::iceberg::manifest::{AnyFile, DELETED};
+use crate::iceberg::metadata::{Metadata, Snapshot};
+use crate::table::{Moment, Table};
+use vltava_protocol::tables::{file_name, sequence_in};
+use vltava_protocol::types::Millis;
+use vltava_runtime::faults::is_planted;
+
+const NOTE_ENDING: &str = ".expired.json";
+/// The most snapshots of one expiry, and the most files in its note. Further files stay in the store.
+const SNAPSHOTS_MAX: usize = 256;
+const FILES_MAX: usize = 50_000;
+/// The most folders of data that are listed for one note.
+const FOLDERS_MAX: usize = 64;
+
+/// Files that may be unused, each with a sequence number before which no manifest has it.
+type Suspects = BTreeMap<String, i64>;
+
+#[derive(Serialize, Deserialize)]
+struct Note {
+    /// The sequence numbers in the names of the writer's files that are old enough now.
+    from: i64,
+    to: i64,
+    files: Suspects,
+}
+
+/// The snapshots of the main branch that may expire, the oldest first, each with the time at which it does. A query may
+/// have begun on a snapshot at the last moment, so its age counts from its successor.
+fn expiring(metadata: &Metadata, retention_ms: Millis) -> Vec<(&Snapshot, Millis)> {
+    let property = |name: &str| metadata.properties.get(name)?.trim().parse::<i64>().ok();
+    let retention_ms = property("history.expire.max-snapshot-age-ms").unwrap_or(retention_ms);
+    let kept = property("history.expire.min-snapshots-to-keep").unwrap_or(1).max(1);
+    let is_free = |snapshot: &Snapshot| {
+        !metadata.is_off("gc.enabled")
+            && metadata.refs.values().all(|it| it.snapshot_id != snapshot.snapshot_id)
+    };
+    let history = metadata.history();
+    let pairs = history.windows(2).skip(kept as usize - 1).rev().filter(|pair| is_free(pair[1]));
+    pairs.map(|pair| (pair[1], pair[0].timestamp_ms.saturating_add(retention_ms))).collect()
+}
+
+impl<E: Entries> Table<'_, E> {
+    /// The time of the next expiry. It waits for a few snapshots, because it adds one itself.
+    pub(crate) fn expiry_due(&self, retention_ms: Millis) -> Option<Millis> {
+        let second = expiring(&self.metadata, retention_ms).get(1)?.1;
+        Some(second.saturating_add(retention_ms / 4))
+    }
+
+    pub(crate) async fn expire(&mut self, retention_ms: Millis, at: Moment) -> Result<()> {
+        let due = self.expiry_due(retention_ms);
+        let Some(now) = at.expiry.filter(|now| due.is_some_and(|due| due <= *now)) else {
+            return Ok(());
+        };
+        let mut change = self.no_change();
+        let mut files = Suspects::new();
+        let old = expiring(&self.metadata, retention_ms).into_iter().take(SNAPSHOTS_MAX);
+        for (snapshot, _) in old.take_while(|(_, end)| *end <= now) {
+            self.suspect(snapshot, &mut files).await?;
+            change.expired.push(snapshot.snapshot_id);
+            change.mark.expired = change.mark.expired.max(snapshot.sequence_number);
+        }
+        for manifest in self.manifests().await? {
+            files.remove(&manifest.manifest_path);
+        }
+        let note = Note { from: self.mark.expired, to: change.mark.expired, files };
+        let url = self.folder.new_url(self.mark.sequence, NOTE_ENDING);
+        self.folder.put(&url, serde_json::to_vec(&note)?).await?;
+        self.commit(&change, at).await?;
+        self.sweep().await
+    }
+
+    /// Adds the metadata of a snapshot, and the data files that it has removed from the table.
+    async fn suspect(&self, snapshot: &Snapshot, files: &mut Suspects) -> Result<()> {
+        files.insert(snapshot.manifest_list.clone(), i64::MAX);
+        for manifest in self.folder.manifests(snapshot).await? {
+            if manifest.added_snapshot_id == snapshot.snapshot_id
+                && manifest.deleted_files_count > 0
+            {
+                let all = self.folder.files::<AnyFile>(&manifest).await?.into_iter();
+                let removed = all.filter(|file| file.status == DELETED);
+                let removed = removed.take(FILES_MAX.saturating_sub(files.len()));
+                files.extend(
+                    removed.map(|it| (it.data_file.file_path, it.sequence_number.unwrap_or(0))),
+                );
+            }
+            files.insert(manifest.manifest_path, i64::MAX);
+        }
+        Ok(())
+    }
+
+    /// Deletes the unused files of all notes, and then the notes.
+    pub(crate) async fn sweep(&self) -> Result<()> {
+        // A later file may belong to a commit that this version of the table does not show yet.
+        let before =
+            |url: &str, end: i64| sequence_in(url).filter(|it| *it < end.min(self.mark.sequence));
+        let listed = self.folder.list(&self.folder.metadata()).await?;
+        let (notes, others): (Vec<_>, Vec<_>) =
+            listed.into_iter().partition(|url| url.ends_with(NOTE_ENDING));
+        for url in notes.into_iter().filter(|url| before(url, i64::MAX).is_some()) {
+            let Note { from, to, mut files } = self.folder.json(&url).await?;
+            let old = others
+                .iter()
+                .filter(|url| before(url, to).is_some() && !self.has_metadata_file(url));
+            files.extend(old.map(|url| (url.clone(), i64::MAX)));
+            for number in (from / COMMITS_IN_FOLDER..=to / COMMITS_IN_FOLDER).take(FOLDERS_MAX) {
+                let data = self.folder.list(&self.folder.data(number)).await?.into_iter();
+                files.extend(data.filter_map(|url| before(&url, to).map(|since| (url, since))));
+            }
+            self.folder.delete(self.unused(&files).await?).await?;
+            self.folder.delete([url]).await?;
+        }
+        Ok(())
+    }
+
+    /// Those of the `suspects` that no snapshot has.
+    async fn unused(&self, suspects: &Suspects) -> Result<Vec<String>> {
+        let since = suspects.values().copied().min().unwrap_or(i64::MAX);
+        let mut unused = BTreeMap::from_iter(suspects.keys().map(|url| (file_name(url), url)));
+        let mut searched = BTreeSet::new();
+        for snapshot in &self.metadata.snapshots {
+            unused.remove(file_name(&snapshot.manifest_list));
+            for manifest in self.folder.manifests(snapshot).await? {
+                unused.remove(file_name(&manifest.manifest_path));
+                if manifest.sequence_number < since
+                    || !searched.insert(manifest.manifest_path.clone())
+                {
+                    continue;
+                }
+                for file in self.folder.files::<AnyFile>(&manifest).await? {
+                    let is_overlooked = is_planted("table-living-file-deleted")
+                        && file.snapshot_id != Some(snapshot.snapshot_id);
+                    if file.status != DELETED && !is_overlooked {
+                        unused.remove(file_name(&file.data_file.file_path));
+                    }
+                }
+            }
+        }
+        Ok(unused.into_values().cloned().collect())
+    }
+}

@@ -1,0 +1,212 @@
+//! Manifests, and the list of them that a snapshot has. The names and the ids of their fields are Iceberg's.
+//!
+//! The writer rewrites only its own manifests. Those of other engines pass from one list to the next as they are.
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+
+use super::container;
+use super::schema::Schema;
+use crate::Result;
+
+/// The states of a file in a manifest.
+pub(crate) const EXISTING: i32 = 0;
+pub(crate) const ADDED: i32 = 1;
+pub(crate) const DELETED: i32 = 2;
+/// The content of a manifest with rows. Others have deletions of rows.
+pub(crate) const DATA: i32 = 0;
+
+/// A manifest as its list describes it.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Manifest {
+    pub(crate) manifest_path: String,
+    pub(crate) manifest_length: u64,
+    partition_spec_id: i32,
+    pub(crate) content: i32,
+    /// The number of the commit that has written it.
+    pub(crate) sequence_number: i64,
+    min_sequence_number: i64,
+    pub(crate) added_snapshot_id: i64,
+    #[serde(alias = "added_data_files_count")]
+    added_files_count: u32,
+    #[serde(alias = "existing_data_files_count")]
+    existing_files_count: u32,
+    #[serde(alias = "deleted_data_files_count")]
+    pub(crate) deleted_files_count: u32,
+    added_rows_count: i64,
+    existing_rows_count: i64,
+    deleted_rows_count: i64,
+    partitions: Option<Vec<Value>>,
+    key_metadata: Option<String>,
+}
+
+/// A file in a manifest. Other engines leave the numbers out where they are the manifest's.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Listed<F = DataFile> {
+    pub(crate) status: i32,
+    pub(crate) snapshot_id: Option<i64>,
+    pub(crate) sequence_number: Option<i64>,
+    pub(crate) file_sequence_number: Option<i64>,
+    pub(crate) data_file: F,
+}
+
+/// Any engine's file.
+#[derive(Deserialize)]
+pub(crate) struct AnyFile {
+    pub(crate) file_path: String,
+}
+
+/// A file of the writer, with the figures by which a query skips it.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct DataFile {
+    pub(crate) content: i32,
+    pub(crate) file_path: String,
+    pub(crate) file_format: String,
+    pub(crate) partition: Map<String, Value>,
+    pub(crate) record_count: i64,
+    pub(crate) file_size_in_bytes: i64,
+    pub(crate) value_counts: Vec<OfColumn<i64>>,
+    pub(crate) null_value_counts: Vec<OfColumn<u64>>,
+    /// Bytes, with one character for each.
+    pub(crate) lower_bounds: Vec<OfColumn<String>>,
+    pub(crate) upper_bounds: Vec<OfColumn<String>>,
+}
+
+/// A figure with the id of its column.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct OfColumn<T> {
+    pub(crate) key: i32,
+    pub(crate) value: T,
+}
+
+impl Manifest {
+    /// The manifest of `files` for a new snapshot, and its bytes.
+    pub(crate) fn write(
+        manifest_path: String,
+        (added_snapshot_id, sequence_number): (i64, i64),
+        schema: &Schema,
+        files: &[Listed],
+    ) -> Result<(Self, Vec<u8>)> {
+        let header = [
+            ("schema", &*json!(schema).to_string()),
+            ("schema-id", &schema.schema_id.to_string()),
+            ("partition-spec", "[]"),
+            ("partition-spec-id", "0"),
+            ("format-version", "2"),
+            ("content", "data"),
+        ];
+        let bytes = container::write(&manifest_schema(), &header, files)?;
+        let with = |status| files.iter().filter(move |file| file.status == status);
+        let rows = |status| with(status).map(|file| file.data_file.record_count).sum();
+        let earlier = with(EXISTING).filter_map(|file| file.sequence_number);
+        let manifest = Self {
+            manifest_path,
+            manifest_length: bytes.len() as u64,
+            sequence_number,
+            min_sequence_number: earlier.fold(sequence_number, i64::min),
+            added_snapshot_id,
+            added_files_count: with(ADDED).count() as u32,
+            existing_files_count: with(EXISTING).count() as u32,
+            deleted_files_count: with(DELETED).count() as u32,
+            added_rows_count: rows(ADDED),
+            existing_rows_count: rows(EXISTING),
+            deleted_rows_count: rows(DELETED),
+            partitions: Some(Vec::new()),
+            ..Self::default()
+        };
+        Ok((manifest, bytes))
+    }
+
+    /// The files in the manifest's bytes. One that is cut off at the end of a block would still be valid Avro.
+    pub(crate) fn read<F: DeserializeOwned>(&self, bytes: &[u8]) -> Result<Vec<Listed<F>>> {
+        let files: Vec<Listed<F>> = container::read(bytes)?;
+        match files.iter().filter(|file| file.status != DELETED).count() == self.living() {
+            true => Ok(files),
+            false => Err("it has other files than its list says".into()),
+        }
+    }
+
+    /// The number of its files that belong to the snapshot.
+    pub(crate) const fn living(&self) -> usize {
+        self.added_files_count as usize + self.existing_files_count as usize
+    }
+}
+
+pub(crate) fn write_list(manifests: &[Manifest]) -> Result<Vec<u8>> {
+    container::write(&list_schema(), &[("format-version", "2")], manifests)
+}
+
+pub(crate) fn read_list(bytes: &[u8]) -> Result<Vec<Manifest>> {
+    container::read(bytes)
+}
+
+fn field(id: i32, name: &str, kind: impl Into<Value>) -> Value {
+    json!({"name": name, "type": kind.into(), "field-id": id})
+}
+
+fn optional(id: i32, name: &str, kind: impl Into<Value>) -> Value {
+    json!({"name": name, "type": ["null", kind.into()], "default": null, "field-id": id})
+}
+
+fn record(name: &str, fields: &[Value]) -> Value {
+    json!({"type": "record", "name": name, "fields": fields})
+}
+
+fn by_column(key_id: i32, kind: &str) -> Value {
+    let value_id = key_id + 1;
+    let fields = [field(key_id, "key", "int"), field(value_id, "value", kind)];
+    let items = record(&format!("k{key_id}_v{value_id}"), &fields);
+    json!({"type": "array", "items": items, "logicalType": "map"})
+}
+
+fn manifest_schema() -> Value {
+    let file = [
+        field(134, "content", "int"),
+        field(100, "file_path", "string"),
+        field(101, "file_format", "string"),
+        field(102, "partition", record("r102", &[])),
+        field(103, "record_count", "long"),
+        field(104, "file_size_in_bytes", "long"),
+        optional(109, "value_counts", by_column(119, "long")),
+        optional(110, "null_value_counts", by_column(121, "long")),
+        optional(125, "lower_bounds", by_column(126, "bytes")),
+        optional(128, "upper_bounds", by_column(129, "bytes")),
+    ];
+    let fields = [
+        field(0, "status", "int"),
+        optional(1, "snapshot_id", "long"),
+        optional(3, "sequence_number", "long"),
+        optional(4, "file_sequence_number", "long"),
+        field(2, "data_file", record("r2", &file)),
+    ];
+    record("manifest_entry", &fields)
+}
+
+fn list_schema() -> Value {
+    let summary = [
+        field(509, "contains_null", "boolean"),
+        optional(518, "contains_nan", "boolean"),
+        optional(510, "lower_bound", "bytes"),
+        optional(511, "upper_bound", "bytes"),
+    ];
+    let summaries = json!({"type": "array", "items": record("r508", &summary), "element-id": 508});
+    let fields = [
+        field(500, "manifest_path", "string"),
+        field(501, "manifest_length", "long"),
+        field(502, "partition_spec_id", "int"),
+        field(517, "content", "int"),
+        field(515, "sequence_number", "long"),
+        field(516, "min_sequence_number", "long"),
+        field(503, "added_snapshot_id", "long"),
+        field(504, "added_files_count", "int"),
+        field(505, "existing_files_count", "int"),
+        field(506, "deleted_files_count", "int"),
+        field(512, "added_rows_count", "long"),
+        field(513, "existing_rows_count", "long"),
+        field(514, "deleted_rows_count", "long"),
+        optional(507, "partitions", summaries),
+        optional(519, "key_metadata", "bytes"),
+    ];
+    record("manifest_file", &fields)
+}

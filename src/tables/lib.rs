@@ -1,0 +1,45 @@
+//! Topics as Apache Iceberg tables. A table is a second copy, written by one consumer inside a broker.
+//!
+//! ```text
+//! actor ─► a writer for each topic whose partition 0 this broker leads, which takes a turn in each interval:
+//!
+//!     reader ─► rows ─► columns ─► a Parquet file in the folder ─► table: one commit ─► catalog
+//!                                                                  └► merge, expiry: a commit each
+//! ```
+//!
+//! Read `writer`, then `table` with `mark`. `iceberg` has the formats of the metadata, and `naming` finds a topic's
+//! table. A writer keeps no records between two turns, so a few buffers serve any number of tables.
+//!
+//! # Invariants
+//!
+//! * A commit adds a file and moves the offsets in one step, and only if the table is still as the writer has read it.
+//!   So nothing depends on there being only one writer, or on the answer to a commit.
+//! * Each file is named after the sequence number of the writers' last commit, and only their next commit may add it.
+//!   A file with an earlier number that no snapshot has can never be needed.
+//! * A file is deleted only from the table's own folder, and after all snapshots that could have it were searched.
+//! * Every committed record becomes a row. One that fits no columns keeps its bytes, with the reason.
+//! * The leader of a partition masks the records before the writer gets them (`requests::api::tables`).
+
+pub mod actor;
+mod catalog;
+mod columns;
+mod expiry;
+mod folder;
+mod iceberg;
+mod mark;
+mod merge;
+mod naming;
+mod reader;
+mod rows;
+mod table;
+pub mod testing;
+#[cfg(test)]
+mod tests;
+mod writer;
+
+pub use catalog::remote::Remote;
+pub use catalog::served;
+
+/// A failure is only shown to people: the writer answers each in the same way, by reading the table again.
+type Failure = Box<dyn std::error::Error + Send + Sync>;
+type Result<T, E = Failure> = std::result::Result<T, E>;

@@ -1,0 +1,80 @@
+//! The writers' progress, which each of their commits stores in a property of the table. Pure.
+//!
+//! The summary of a snapshot would not do: it is gone when another engine has compacted the table and expired it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use vltava_protocol::tables::Count;
+use vltava_protocol::types::{LeaderEpoch, Millis, Offset, PartitionId};
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Mark {
+    /// The table's folder, which tells it from any other table of its name.
+    pub(crate) folder: String,
+    /// The sequence number of the last commit.
+    pub(crate) sequence: i64,
+    /// The sequence number of the newest snapshot that a writer has expired.
+    pub(crate) expired: i64,
+    pub(crate) positions: BTreeMap<PartitionId, Position>,
+    pub(crate) rejected: Count,
+    pub(crate) missed: Count,
+    pub(crate) diverged: Count,
+    /// The tags that are masked in all rows; none before the first row.
+    pub(crate) masked: Option<BTreeSet<String>>,
+}
+
+/// How far a partition is in the table.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Position {
+    /// The next offset.
+    pub(crate) offset: Offset,
+    /// The leader epoch of the last record, and the offset after the table's last record of an earlier one.
+    pub(crate) epoch: Option<(LeaderEpoch, Offset)>,
+    /// The epoch of the leader that has sent it. An earlier leader may lack the record, and must not be believed.
+    pub(crate) leader: LeaderEpoch,
+    /// The offset and the timestamp of the first row of the last epoch. A cluster that runs from old disks uses epochs
+    /// again, and only a record shows that.
+    pub(crate) witness: Option<(Offset, Millis)>,
+}
+
+impl Position {
+    /// Moves past a record.
+    pub(crate) fn pass(&mut self, offset: Offset, timestamp: Millis, epoch: LeaderEpoch) {
+        self.skip_to(offset + 1, epoch);
+        if self.witness.map(|(at, _)| at) < self.epoch.map(|(_, first)| first) {
+            self.witness = Some((offset, timestamp));
+        }
+    }
+
+    /// Moves on to `offset`. The batch before it has this epoch.
+    pub(crate) fn skip_to(&mut self, offset: Offset, epoch: LeaderEpoch) {
+        if offset > self.offset {
+            self.epoch =
+                self.epoch.filter(|(last, _)| *last == epoch).or(Some((epoch, self.offset)));
+            self.offset = offset;
+        }
+    }
+
+    /// Goes back to a witness that the log of this `leader` lacks. Returns the number of offsets that it has lost.
+    pub(crate) fn return_to_witness(&mut self, leader: LeaderEpoch) -> Offset {
+        let offset = self.witness.map_or(self.offset, |(at, _)| at);
+        // With the epoch, the next fetch tells whether the logs have parted even earlier.
+        let epoch = self
+            .epoch
+            .filter(|(last, _)| *last <= leader)
+            .map(|(last, first)| (last, first.min(offset)));
+        std::mem::replace(self, Self { offset, epoch, leader, witness: None }).offset - offset
+    }
+
+    /// Goes back to where the log has other records than the table: its `epoch` ends at `end`. Returns the number of
+    /// offsets that it has certainly lost. A compacted log may lack a whole epoch without a loss.
+    pub(crate) fn diverge(&mut self, epoch: LeaderEpoch, end: Offset) -> Offset {
+        let lost = (self.offset - end).max(0);
+        let unknown = self.epoch.take().filter(|(last, _)| *last > epoch);
+        self.offset = unknown.map_or(self.offset, |(_, first)| first).min(end);
+        self.witness.take_if(|(at, _)| *at >= self.offset);
+        lost
+    }
+}

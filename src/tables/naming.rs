@@ -1,0 +1,61 @@
+//! Finds the table of a topic, or reserves a name for it. A table belongs to a topic's id, so a new topic of the same
+//! name gets another one.
+
+use std::sync::Arc;
+
+use crate::Result;
+use crate::catalog::{Catalog, Entries};
+use crate::folder::random_name;
+use vltava_metadata::{tables, undo};
+use vltava_protocol::tables::{Entry, identifier};
+use vltava_protocol::types::TopicId;
+use vltava_requests::api::context::Context;
+
+/// The most names that a catalog is asked for.
+const NAMES_MAX: usize = 100;
+
+/// `stem`, `stem_2`, `stem_3` and so on.
+pub(crate) fn numbered(stem: &str) -> impl Iterator<Item = String> {
+    [stem.to_owned()].into_iter().chain((2_u32..).map(move |number| format!("{stem}_{number}")))
+}
+
+/// The name of a topic's table, with its namespace.
+pub(crate) async fn table_of(
+    catalog: &Catalog<Arc<Context>>,
+    topic: &str,
+    topic_id: TopicId,
+) -> Result<String> {
+    let context = &catalog.entries;
+    let image = context.image();
+    if let Some((name, _)) = tables::of_topic(&image, topic_id) {
+        return Ok(name.to_owned());
+    }
+    // `vltava undo` brings a topic back with the same offsets and a new id, perhaps more than once.
+    let former = |id: &TopicId| {
+        let source = undo::source(&image, *id)?;
+        (source.since.is_none() && source.topic == topic).then_some(source.topic_id)
+    };
+    let mut ids = std::iter::successors(former(&topic_id), former).take(NAMES_MAX);
+    if let Some((name, entry)) = ids.find_map(|id| tables::of_topic(&image, id)) {
+        context.swap(name, Some(&entry), &Entry { topic_id, ..entry.clone() }).await?;
+        return Ok(name.to_owned());
+    }
+    let namespace = context.config.load().iceberg_namespace().to_owned();
+    let entry = Entry {
+        topic: topic.to_owned(),
+        topic_id,
+        folder: format!("{}/{namespace}/{topic}/{}", catalog.lake.url, random_name()),
+        is_external: catalog.remote.is_some(),
+        metadata: None,
+    };
+    let stem = format!("{namespace}.{}", identifier(topic));
+    for name in numbered(&stem).filter(|name| context.get(name).is_none()).take(NAMES_MAX) {
+        if let Some(remote) = &catalog.remote
+            && remote.load(&name).await?.is_some()
+        {
+            continue;
+        }
+        return context.swap(&name, None, &entry).await.map(|()| name);
+    }
+    Err(format!("the catalog has {NAMES_MAX} other tables with names like {stem}").into())
+}

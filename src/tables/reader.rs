@@ -1,0 +1,296 @@
+//! Reads the committed records of a topic from its leaders, up to the ends that they had when the turn began.
+//!
+//! A partition that fails is left out until the next turn, and the others go on.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::ControlFlow;
+
+use crate::mark::{Mark, Position};
+use vltava_client::consumer::{Chunk, gap};
+use vltava_client::offsets::{self, EARLIEST, LATEST};
+use vltava_client::partition::{Broker, Target, missing};
+use vltava_client::{ClientError, fetch, internal_topic};
+use vltava_metadata::topics::TopicImage;
+use vltava_metadata::{Image, support};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::random::entropy;
+use vltava_protocol::types::{
+    LeaderEpoch, Millis, NONE, NodeId, Offset, PartitionId, TopicPartition,
+};
+use vltava_protocol::wire::messages::fetch::{FetchPartition, FetchRequest, PartitionData};
+use vltava_protocol::wire::messages::list_offsets::ListOffsetsRequest;
+use vltava_replicas::coordinator_runtime::peers::{Peer, Peers};
+use vltava_runtime::together::together;
+
+const READ_COMMITTED: i8 = 1;
+const FETCH_BYTES: i32 = 2 << 20;
+const FETCH_PARTITIONS_MAX: usize = 64;
+/// How long a leader may take to get records from its disk or its store. Other tables share the connection.
+const WAIT_MS: i32 = 200;
+/// After so many responses in a row without any record, their partitions wait for the next turn.
+const EMPTY_FETCHES_MAX: usize = 25;
+
+/// A partition with its leader.
+#[derive(Clone, Copy)]
+struct Led {
+    number: PartitionId,
+    leader: NodeId,
+    epoch: LeaderEpoch,
+}
+
+pub(crate) struct Reader<'a> {
+    peers: &'a Peers,
+    topic: &'a TopicImage,
+    /// The last stable offset of each partition whose leader has answered.
+    pub(crate) ends: BTreeMap<PartitionId, Offset>,
+    /// The partitions that may have more records, the next one first.
+    queue: VecDeque<Led>,
+    empty_fetches: usize,
+    /// The first reason why a partition is left out.
+    pub(crate) failure: Option<String>,
+}
+
+impl<'a> Reader<'a> {
+    /// Asks the leaders for the ends.
+    pub(crate) async fn begin(peers: &'a Peers, image: &Image, topic: &'a TopicImage) -> Self {
+        let (ends, queue, empty_fetches, failure) = Default::default();
+        let mut reader = Self { peers, topic, ends, queue, empty_fetches, failure };
+        let mut by_leader: BTreeMap<NodeId, Vec<Led>> = BTreeMap::new();
+        for (number, partition) in topic.partitions.iter() {
+            let led = Led { number, leader: partition.leader, epoch: partition.leader_epoch };
+            match led.leader {
+                NONE => reader.fail(led, "it has no leader"),
+                // Another leader would not mask the records for a table.
+                id if !support::TABLES.is_on_broker(image, id) => {
+                    reader.fail(led, format!("broker {id} runs {}", support::TABLES.lacked_by));
+                }
+                id => by_leader.entry(id).or_default().push(led),
+            }
+        }
+        let asking = by_leader.iter().map(async |(leader, all)| {
+            let request = offsets::request(all.iter().map(|led| (reader.target(*led), LATEST)));
+            let request = ListOffsetsRequest { isolation_level: READ_COMMITTED, ..request };
+            let listed = offsets::listed(Peer(peers, *leader).ask_up_to(&request, i16::MAX).await?);
+            Ok::<_, ClientError>(BTreeMap::from_iter(listed.map(|(at, end)| (at.partition, end))))
+        });
+        for (all, answer) in by_leader.values().zip(together(asking).await) {
+            for &led in all {
+                match answer.as_ref().map(|ends| ends.get(&led.number)) {
+                    Ok(Some(Ok(end @ 0..))) => {
+                        reader.ends.insert(led.number, *end);
+                        reader.queue.push_back(led);
+                    }
+                    Ok(Some(Err(error))) if error.code() == Some(ErrorCode::PolicyViolation) => {
+                        reader.fail(
+                            led,
+                            "the topic is encrypted, and a table would have its records in clear",
+                        );
+                    }
+                    Err(error) | Ok(Some(Err(error))) => reader.fail(led, error),
+                    _ => reader.fail(led, "its leader names no end"),
+                }
+            }
+        }
+        // A turn may end before the last partitions, which must not be the same each time.
+        let first = (u128::from_be_bytes(entropy()) as usize).checked_rem(reader.queue.len());
+        reader.queue.rotate_left(first.unwrap_or(0));
+        reader
+    }
+
+    fn target(&self, led: Led) -> Target<'a> {
+        Target::new(&self.topic.name, led.number).with_id(self.topic.id).in_epoch(led.epoch)
+    }
+
+    fn fail(&mut self, led: Led, why: impl std::fmt::Display) {
+        self.leave_out(
+            led.number,
+            format!("{}-{} cannot be read: {why}", self.topic.name, led.number),
+        );
+    }
+
+    pub(crate) fn leave_out(&mut self, partition: PartitionId, why: String) {
+        self.queue.retain(|led| led.number != partition);
+        self.failure.get_or_insert(why);
+    }
+
+    /// The number of offsets that a table with this mark lacks.
+    pub(crate) fn lag(&self, mark: &Mark) -> i64 {
+        let next = |number| mark.positions.get(number).map_or(0, |it| it.offset);
+        self.ends.iter().map(|(number, end)| (end - next(number)).max(0)).sum()
+    }
+
+    /// A new leader is asked once even without new records: it may have others than the table.
+    fn is_read(&self, led: &Led, mark: &Mark) -> bool {
+        let position = mark.positions.get(&led.number);
+        position.is_some_and(|it| it.offset >= self.ends[&led.number] && it.leader == led.epoch)
+    }
+
+    /// Whether a table with this mark has all that can be read.
+    pub(crate) fn is_done(&self, mark: &Mark) -> bool {
+        self.queue.iter().all(|led| self.is_read(led, mark))
+    }
+
+    /// Looks for the witness of each partition that is not `verified`, and goes back to one that the log lacks.
+    pub(crate) async fn verify(
+        &mut self,
+        mark: &mut Mark,
+        verified: &mut BTreeSet<PartitionId>,
+        now: Millis,
+    ) {
+        for led in self.queue.clone() {
+            let mut unknown = Position::default();
+            let position = mark.positions.get_mut(&led.number).unwrap_or(&mut unknown);
+            let is_foreign = match position.witness.filter(|_| !verified.contains(&led.number)) {
+                Some(witness) => self.has_another(led, witness).await,
+                None => Ok(false),
+            };
+            match is_foreign {
+                Ok(true) => mark.diverged.add(position.return_to_witness(led.epoch), now),
+                Ok(false) => verified.extend([led.number]),
+                Err(error) => self.fail(led, error),
+            }
+        }
+    }
+
+    /// Whether the log has a committed record with another timestamp at this offset.
+    async fn has_another(
+        &self,
+        led: Led,
+        (offset, timestamp): (Offset, Millis),
+    ) -> Result<bool, ClientError> {
+        let request = fetch::request([self.target(led).read_from(offset, 1)]);
+        let data = fetch::send(&Peer(self.peers, led.leader), &request)
+            .await?
+            .pop()
+            .ok_or_else(missing)?;
+        if data.error_code != ErrorCode::OffsetOutOfRange.code() {
+            ClientError::check(data.error_code, None)?;
+        }
+        let mut differs = false;
+        self.chunk(led, offset, &data).records(|_, record| {
+            differs = record.offset == offset && record.timestamp != timestamp;
+            ControlFlow::Break(())
+        })?;
+        Ok(differs)
+    }
+
+    fn chunk(&self, led: Led, from: Offset, data: &PartitionData) -> Chunk {
+        let place = TopicPartition::new(&*self.topic.name, led.number);
+        Chunk::new(place, from, data.records.clone().unwrap_or_default())
+            .without(data.aborted_transactions.clone())
+    }
+
+    /// Fetches once. It moves a position only where the log has no records for it.
+    pub(crate) async fn next(&mut self, mark: &mut Mark, now: Millis) -> Vec<Chunk> {
+        let asked = self.take_next(mark);
+        let Some(leader) = asked.first().map(|led| Peer(self.peers, led.leader)) else {
+            return Vec::new();
+        };
+        let position = |led: &Led| mark.positions.get(&led.number).copied().unwrap_or_default();
+        let wanted = asked.iter().map(|led| {
+            let (target, wanted) = self.target(*led).read_from(position(led).offset, FETCH_BYTES);
+            let last_fetched_epoch = position(led).epoch.map_or(NONE, |(epoch, _)| epoch);
+            (target, FetchPartition { last_fetched_epoch, ..wanted })
+        });
+        let mut request = FetchRequest {
+            isolation_level: READ_COMMITTED,
+            max_bytes: FETCH_BYTES,
+            min_bytes: 1,
+            max_wait_ms: if self.empty_fetches > 0 { WAIT_MS } else { 0 },
+            ..fetch::request(wanted)
+        };
+        gap::ask(&mut request, i16::MAX);
+        let answer = fetch::send(&leader, &request).await;
+        let mut chunks = Vec::new();
+        self.empty_fetches += 1;
+        for led in asked.into_iter().rev() {
+            let taken = match answer
+                .as_ref()
+                .map(|all| all.iter().find(|it| it.partition_index == led.number))
+            {
+                Ok(Some(data)) => self.take(led, data, mark, now).await,
+                Ok(None) => Ok(None),
+                Err(error) => Err(error.clone()),
+            };
+            match taken {
+                Ok(Some(chunk)) => {
+                    self.queue.push_back(led);
+                    chunks.push(chunk);
+                }
+                Ok(None) if self.is_read(&led, mark) => self.empty_fetches = 0,
+                Ok(None) if self.empty_fetches < EMPTY_FETCHES_MAX => self.queue.push_front(led),
+                Ok(None) => self.fail(led, "its leader sends no records"),
+                Err(error) => self.fail(led, error),
+            }
+        }
+        if !chunks.is_empty() || self.empty_fetches == EMPTY_FETCHES_MAX {
+            self.empty_fetches = 0;
+        }
+        chunks
+    }
+
+    /// Takes the next partitions of one leader out of the queue.
+    fn take_next(&mut self, mark: &Mark) -> Vec<Led> {
+        let mut next: Vec<Led> = Vec::new();
+        for led in std::mem::take(&mut self.queue) {
+            let fits = next.len() < FETCH_PARTITIONS_MAX
+                && next.first().is_none_or(|it| it.leader == led.leader);
+            match mark.positions.get(&led.number) {
+                Some(it) if it.leader > led.epoch => {
+                    self.fail(
+                        led,
+                        "the table has records of a later leader than this broker knows",
+                    );
+                }
+                _ if self.is_read(&led, mark) => {}
+                _ if fits => next.push(led),
+                _ => self.queue.push_back(led),
+            }
+        }
+        next
+    }
+
+    async fn take(
+        &self,
+        led: Led,
+        data: &PartitionData,
+        mark: &mut Mark,
+        now: Millis,
+    ) -> Result<Option<Chunk>, ClientError> {
+        let known = mark.positions.get(&led.number).map(|it| it.offset);
+        if data.error_code == ErrorCode::OffsetOutOfRange.code()
+            && let Some(start) = self.start_of(led).await.filter(|start| Some(*start) > known)
+        {
+            mark.missed.add(known.map_or(0, |offset| start - offset), now);
+            mark.positions.insert(
+                led.number,
+                Position { offset: start, leader: led.epoch, ..Position::default() },
+            );
+            return Ok(None);
+        }
+        ClientError::check(data.error_code, None)?;
+        let position = mark.positions.entry(led.number).or_default();
+        position.leader = led.epoch;
+        let parted = &data.diverging_epoch;
+        if parted.end_offset >= 0 {
+            mark.diverged.add(position.diverge(parted.epoch, parted.end_offset), now);
+            return Ok(None);
+        }
+        let end = self.ends[&led.number];
+        if let Some(next) =
+            gap::attached(data).map(|it| it.min(end)).filter(|it| *it > position.offset)
+        {
+            // No record says in which epoch the gap ends.
+            *position = Position { offset: next, epoch: None, ..*position };
+        }
+        let chunk = self.chunk(led, position.offset, data);
+        Ok((position.offset < chunk.end()?.min(end)).then_some(chunk))
+    }
+
+    async fn start_of(&self, led: Led) -> Option<Offset> {
+        let leader = Peer(self.peers, led.leader);
+        let start =
+            internal_topic::offsets(&leader, &[self.target(led)], EARLIEST).await.pop()?.1.ok()?;
+        Some(start).filter(|start| *start > 0)
+    }
+}

@@ -1,0 +1,274 @@
+//! Tables in a store in memory, without a cluster. `tests/clients/test_tables.py` has the real readers.
+
+use std::cell::{Cell as Shared, RefCell};
+use std::collections::BTreeSet;
+
+use tokio::sync::Semaphore;
+
+use crate::Result;
+use crate::catalog::{Catalog, Entries};
+use crate::columns::layout::Layout;
+use crate::columns::plan::Plan;
+use crate::iceberg::manifest::read_list;
+use crate::mark::Position;
+use crate::rows::Rows;
+use crate::table::{Change, Moment, Table};
+use crate::testing::read_table;
+use vltava_client::consumer::Chunk;
+use vltava_objects::lake::Lake;
+use vltava_objects::object_store::Memory;
+use vltava_protocol::clock::Clock;
+use vltava_protocol::tables::Entry;
+use vltava_protocol::types::{Millis, Offset, TopicId, TopicPartition};
+use vltava_protocol::wire::records::BatchBuilder;
+use vltava_schemas::typed::{Cell, Member, Scalar, Shape};
+use vltava_schemas::{Format, Schema, Strictness};
+
+const MINUTE: Millis = 60_000;
+const HOUR: Millis = 60 * MINUTE;
+const RECORDS: Offset = 3;
+
+impl Entries for RefCell<Entry> {
+    fn get(&self, _: &str) -> Option<Entry> {
+        Some(self.borrow().clone())
+    }
+
+    async fn swap(&self, name: &str, before: Option<&Entry>, after: &Entry) -> Result<()> {
+        if self.get(name).as_ref() != before {
+            return Err("it has changed".into());
+        }
+        self.replace(after.clone());
+        Ok(())
+    }
+}
+
+type Open<'a> = Table<'a, RefCell<Entry>>;
+
+struct Site {
+    memory: Memory,
+    catalog: Catalog<RefCell<Entry>>,
+    now: Shared<Millis>,
+}
+
+impl Site {
+    fn new() -> Self {
+        let entry = Entry {
+            topic: "t".to_owned(),
+            topic_id: TopicId::ONE,
+            folder: "s3://a-bucket-of-the-company/lake/kafka/t/0123456789abcdef".to_owned(),
+            is_external: false,
+            metadata: None,
+        };
+        Self::of(Memory::new(Clock::System), entry)
+    }
+
+    fn of(memory: Memory, entry: Entry) -> Self {
+        let lake =
+            Lake { store: memory.store(), url: "s3://a-bucket-of-the-company/lake".to_owned() };
+        let catalog = Catalog { entries: entry.into(), lake, remote: None };
+        Self { memory, catalog, now: 1_800_000_000_000.into() }
+    }
+
+    fn moment(&self) -> Moment {
+        Moment { now: self.now.get(), expiry: Some(self.now.get()) }
+    }
+
+    async fn open(&self) -> Open<'_> {
+        Table::open(&self.catalog, "t", self.now.get()).await.unwrap()
+    }
+
+    /// Uploads a file with the next records.
+    async fn file(&self, table: &Open<'_>) -> Change {
+        let mut mark = table.mark.clone();
+        let position = mark.positions.entry(0).or_default();
+        let mut batch = BatchBuilder::new().base_offset(position.offset);
+        for offset in position.offset..position.offset + RECORDS {
+            batch.append(self.now.get(), Some(b"key"), Some(offset.to_string().as_bytes()));
+        }
+        let chunk = Chunk::new(TopicPartition::new("t", 0), position.offset, batch.build());
+        let mut rows = Rows::new(table.layout.clone(), None);
+        assert_eq!(rows.add(&chunk, Offset::MAX, position).unwrap(), None);
+        let mut file = rows.file.unwrap();
+        let mut upload = None;
+        table.folder.upload(&mut upload, mark.sequence, &mut file).await.unwrap();
+        let added = Some(upload.unwrap().finish(file).await.unwrap());
+        Change { operation: "append", mark, layout: rows.layout, added, ..table.no_change() }
+    }
+
+    /// Takes a turn in each of so many minutes.
+    async fn turns(&self, table: &mut Open<'_>, minutes: usize, retention_ms: Millis) {
+        for _ in 0..minutes {
+            self.now.set(self.now.get() + MINUTE);
+            table.commit(&self.file(table).await, self.moment()).await.unwrap();
+            table.merge(&Semaphore::new(1), &mut BTreeSet::new(), || self.moment()).await.unwrap();
+            table.expire(retention_ms, self.moment()).await.unwrap();
+        }
+    }
+
+    async fn assert_has(&self, turns: usize) {
+        let rows = read_table(&self.catalog.lake, &self.open().await.entry).await.unwrap();
+        let offsets = 0..turns as Offset * RECORDS;
+        assert_eq!(rows, Vec::from_iter(offsets.map(|it| (0, it, Some(it.to_string().into())))));
+    }
+
+    fn keys(&self, part: &str) -> Vec<String> {
+        self.memory.keys().into_iter().filter(|key| key.contains(part)).collect()
+    }
+}
+
+/// `TABLE_HOURS=168` takes a week. The figures level off once the first snapshots expire.
+#[tokio::test]
+async fn a_slow_topic_keeps_few_files_and_little_metadata() {
+    let hours = std::env::var("TABLE_HOURS").map_or(3, |it| it.parse().unwrap());
+    let site = Site::new();
+    let mut table = site.open().await;
+    let mut most = (0, 0);
+    for _ in 0..hours * 60 {
+        site.turns(&mut table, 1, HOUR).await;
+        let bytes =
+            site.keys("/metadata/").iter().map(|it| site.memory.object(it).unwrap().len()).sum();
+        most = (site.keys("/data/").len().max(most.0), usize::max(bytes, most.1));
+    }
+    let living = table.metadata.current().unwrap().figure("total-data-files").unwrap();
+    println!(
+        "{living} files in the table; the most data files and bytes of metadata in the store: {most:?}"
+    );
+    assert!(living <= 28 && most.0 <= 200 && most.1 < 1_000_000);
+    site.assert_has(hours * 60).await;
+}
+
+#[tokio::test]
+async fn the_files_of_a_lost_commit_go_and_those_of_strangers_stay() {
+    let site = Site::new();
+    let mut table = site.open().await;
+    let mut deposed = site.open().await;
+    site.turns(&mut table, 1, MINUTE).await;
+    let before = BTreeSet::from_iter(site.memory.keys());
+    assert!(deposed.commit(&site.file(&deposed).await, site.moment()).await.is_err());
+    let orphans = &BTreeSet::from_iter(site.memory.keys()) - &before;
+    assert_eq!(orphans.len(), 4, "data, manifest, list and metadata");
+    for url in [table.folder.data(0) + "spark.parquet", table.folder.metadata() + "spark.avro"] {
+        table.folder.put(&url, "not committed yet").await.unwrap();
+    }
+    site.turns(&mut table, 6, MINUTE).await;
+    assert!(site.memory.keys().iter().all(|key| !orphans.contains(key)));
+    assert_eq!(site.keys("spark").len(), 2);
+    site.assert_has(7).await;
+}
+
+#[tokio::test]
+async fn nothing_is_deleted_while_deletions_are_paused_or_a_snapshot_cannot_be_read() {
+    let site = Site::new();
+    let mut table = site.open().await;
+    site.turns(&mut table, 20, HOUR).await;
+    let before = site.memory.keys();
+    table.expire(MINUTE, Moment { expiry: None, ..site.moment() }).await.unwrap();
+    assert_eq!(site.memory.keys(), before);
+    let key = site.catalog.lake.key(&table.metadata.history()[2].manifest_list).unwrap();
+    let whole = site.memory.object(&key).unwrap();
+    let is_valid = |end: &usize| read_list(&whole[..*end]).is_ok();
+    let [header] = Vec::from_iter((0..whole.len()).filter(is_valid))[..] else {
+        panic!("one block")
+    };
+    site.memory.set_object(&key, Some(whole.slice(..header)));
+    let files = site.keys("/data/").len();
+    assert!(table.expire(5 * MINUTE, site.moment()).await.is_err());
+    assert_eq!(site.keys("/data/").len(), files);
+    site.memory.set_object(&key, Some(whole));
+    site.open().await.sweep().await.unwrap();
+    assert_eq!(site.keys("/data/").len(), files - 16);
+    site.assert_has(20).await;
+}
+
+#[tokio::test]
+async fn a_copy_of_the_cluster_leaves_a_table_alone_that_has_gone_on() {
+    let site = Site::new();
+    let mut table = site.open().await;
+    site.turns(&mut table, 2, HOUR).await;
+    let copy = Site::of(site.memory.clone(), table.entry.clone());
+    for turns in [1, 10] {
+        site.turns(&mut table, turns, HOUR).await;
+        let refusal = Table::open(&copy.catalog, "t", 0).await.err().unwrap().to_string();
+        assert!(refusal.ends_with(table.entry.metadata.as_ref().unwrap()), "{refusal}");
+    }
+}
+
+#[tokio::test]
+async fn a_damaged_file_is_never_merged_and_holds_up_no_others() {
+    let site = Site::new();
+    let mut table = site.open().await;
+    site.turns(&mut table, 7, HOUR).await;
+    let key = site.keys("/data/").remove(0);
+    let mut bytes = site.memory.object(&key).unwrap().to_vec();
+    let at = bytes.windows(3).position(|it| it == b"key").unwrap();
+    bytes[at] = b'h';
+    site.memory.set_object(&key, Some(bytes.into()));
+    let mut damaged = BTreeSet::new();
+    for works in [false, true] {
+        table.commit(&site.file(&table).await, site.moment()).await.unwrap();
+        let merged = table.merge(&Semaphore::new(1), &mut damaged, || site.moment()).await;
+        assert_eq!(merged.is_ok(), works);
+    }
+    assert!(damaged.len() == 1 && damaged.iter().all(|url| url.ends_with(&key)));
+    assert_eq!(table.metadata.current().unwrap().figure("total-data-files"), Some(2));
+}
+
+#[tokio::test]
+async fn a_full_manifest_stays_and_a_new_one_begins() {
+    let site = Site::new();
+    let mut table = site.open().await;
+    for _ in 0..128 {
+        table.commit(&site.file(&table).await, site.moment()).await.unwrap();
+    }
+    site.turns(&mut table, 9, MINUTE).await;
+    let manifests = table.manifests().await.unwrap();
+    assert_eq!(Vec::from_iter(manifests.iter().map(|it| it.living())), [2, 128]);
+    site.assert_has(137).await;
+}
+
+#[test]
+fn a_position_goes_back_to_where_the_log_has_other_records() {
+    let after = |epoch, end| {
+        let mut position = Position { offset: 20, epoch: Some((5, 12)), ..Position::default() };
+        (position.diverge(epoch, end), position.offset)
+    };
+    assert_eq!([after(5, 15), after(4, 10), after(4, 30)], [(5, 15), (10, 10), (0, 12)]);
+}
+
+#[test]
+fn a_field_keeps_its_column_while_its_type_fits() {
+    let mut layout = Layout::default();
+    let mut place = |name: &str, scalar| {
+        let sources;
+        (layout, sources) = layout.with(&[Member::named(name, Shape::Scalar(scalar))]).unwrap();
+        let field = layout.schema.fields.iter().find(|it| sources.contains_key(&it.id)).unwrap();
+        format!("{} {:?}", field.name, field.kind.scalar().unwrap())
+    };
+    assert_eq!(place("a", Scalar::Int), "a Int");
+    assert_eq!(place("a", Scalar::Long), "a Long");
+    assert_eq!(place("a", Scalar::Double), "a_2 Double");
+    assert_eq!(place("a", Scalar::Int), "a Long");
+    assert_eq!(place("A", Scalar::Int), "A_3 Int");
+    assert_eq!(place("a.2", Scalar::Double), "a_2_2 Double");
+}
+
+#[test]
+fn few_bytes_cannot_ask_for_endless_columns_or_nulls() {
+    let parse = |text: &str| Schema::parse(Format::Avro, text, &[], Strictness::Lenient).unwrap();
+    let doubled =
+        (1..14).fold(r#"{"type": "fixed", "name": "R0", "size": 0}"#.to_owned(), |inner, n| {
+            let fields = format!(
+                r#"{{"name": "a", "type": {inner}}}, {{"name": "b", "type": "R{}"}}"#,
+                n - 1
+            );
+            format!(r#"{{"type": "record", "name": "R{n}", "fields": [{fields}]}}"#)
+        });
+    assert!(parse(&doubled).shape(&[]).is_err());
+    let nulls = parse(r#"{"type": "array", "items": "null"}"#);
+    assert!(nulls.cell(&[], &nulls.shape(&[]).unwrap(), b"\xfe\xff\xff\xff\x0f\x00").is_err());
+    let wide = (0..100).map(|n| Member::named(&n.to_string(), Shape::Json)).collect();
+    let list = Member::named("list", Shape::List(Shape::Struct(wide).into()));
+    let (layout, sources) = Layout::default().with(&[list]).unwrap();
+    let row = Cell::Items(vec![Cell::Items(vec![Cell::Null; 1_000])]);
+    assert_eq!(Plan::new(&layout.parquet().unwrap(), &sources).cost(&row), 4 * 100 * 1_000);
+}

@@ -1,0 +1,309 @@
+//! The writer of one table. In each turn it reads the table, appends one file, and merges and expires what is due.
+//!
+//! All that it remembers only saves work or informs the operator. Where to go on is read from the table each time.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep, sleep_until};
+
+use crate::actor::Shared;
+use crate::actor::compute;
+use crate::catalog::Entries;
+use crate::columns::layout::Layout;
+use crate::mark::Mark;
+use crate::reader::Reader;
+use crate::rows::{Rows, Schemas, Stop};
+use crate::table::{Change, Moment, Table};
+use crate::{Result, naming};
+use vltava_metadata::tables::{self, Mode};
+use vltava_metadata::topics::TopicImage;
+use vltava_metadata::{Image, mirrors};
+use vltava_protocol::backoff::Backoff;
+use vltava_protocol::mirrors::link::SCHEMAS;
+use vltava_protocol::mirrors::state::Phase;
+use vltava_protocol::tables::Writing;
+use vltava_protocol::types::{Millis, Offset, PartitionId, TopicId};
+use vltava_registry::Progress;
+use vltava_requests::api::context::Context;
+use vltava_runtime::faults::is_planted;
+
+/// The longest time for which a turn reads, while other tables may wait for its buffer.
+const READING_MAX: Duration = Duration::from_secs(10);
+/// How long records wait for a schema that a mirror or an import may bring.
+const SCHEMA_WAIT: Duration = Duration::from_secs(300);
+const BACKOFF: Backoff = Backoff::new(100, 30_000);
+/// A failure is reported once it has lasted so long. Leaders change, and commits meet those of other engines.
+const FAILING_MIN: Duration = Duration::from_secs(5);
+
+type Ends = BTreeMap<PartitionId, Offset>;
+type Open<'a> = Table<'a, Arc<Context>>;
+
+#[derive(Default)]
+struct Writer {
+    topic_id: TopicId,
+    name: String,
+    /// The mark of the table as it was last read, and the time of its next expiry.
+    known: Option<(Mark, Option<Millis>)>,
+    /// A file whose commit has failed, with the layout on which it was begun.
+    pending: Option<(Change, Layout)>,
+    is_upkeep_due: bool,
+    /// Whether the last turn has left records that could have been read.
+    has_more: bool,
+    /// The ends of the partitions when a record began to wait for its schema.
+    waiting: Option<(Instant, Ends)>,
+    settled: Ends,
+    /// The partitions whose logs were found to have the history that the table has.
+    verified: BTreeSet<PartitionId>,
+    report: Writing,
+}
+
+/// Writes the table of a topic, for ever.
+pub(crate) async fn run(shared: Rc<Shared>, topic_id: TopicId) {
+    let context = shared.context();
+    let report = Writing { current_at: context.clock.now(), ..Writing::default() };
+    let mut writer = Writer { topic_id, report, is_upkeep_due: true, ..Writer::default() };
+    let mut backoff = BACKOFF;
+    let mut failing_since = None;
+    loop {
+        writer.publish(context);
+        let began = Instant::now();
+        let failure = writer.turn(&shared).await.err().map(|it| it.to_string());
+        failing_since = failure.as_ref().and(failing_since.or(Some(began)));
+        let lasting =
+            failure.filter(|_| failing_since.is_some_and(|it| it.elapsed() >= FAILING_MIN));
+        if let Some(why) = lasting.as_ref().filter(|_| writer.report.failure.is_none()) {
+            tracing::warn!(table = writer.name, %topic_id, why, "a table cannot be written");
+        }
+        writer.report.failure = lasting;
+        writer.publish(context);
+        let interval = Duration::from_millis(
+            context.config.load().iceberg_commit_interval_ms().unsigned_abs().into(),
+        );
+        if writer.has_more {
+            continue;
+        }
+        if failing_since.is_some() {
+            sleep(backoff.next_delay().min(interval.max(FAILING_MIN / 2))).await;
+        } else {
+            backoff.reset();
+            sleep_until(began + interval).await;
+        }
+    }
+}
+
+fn moment(context: &Context) -> Moment {
+    let deletions = context.partitions.deletions();
+    let now = deletions.times(&context.clock).map_or(context.clock.now(), |(_, agreed)| agreed);
+    Moment { now, expiry: deletions.expiry_time(&context.clock) }
+}
+
+fn retention_ms(context: &Context) -> Millis {
+    context.config.load().iceberg_snapshot_retention_ms()
+}
+
+fn masked_tags(image: &Image, topic: &str) -> BTreeSet<String> {
+    tables::masked_tags(image, topic).map(str::to_owned).collect()
+}
+
+impl Writer {
+    fn publish(&self, context: &Context) {
+        context.tables.writers.lock().insert(self.topic_id, self.report.clone());
+    }
+
+    async fn turn(&mut self, shared: &Shared) -> Result<()> {
+        self.has_more = false;
+        let _turn = shared.turns.acquire().await?;
+        let context = shared.context();
+        let image = context.image();
+        let topic = image.topics.by_id(self.topic_id).ok_or("the topic is deleted")?;
+        let began = context.clock.now();
+        let mut reader = Reader::begin(&shared.peers, &image, topic).await;
+        if reader.ends.is_empty() {
+            return Err(reader.failure.unwrap_or_default().into());
+        }
+        if context.get(&self.name).is_none_or(|entry| entry.topic_id != topic.id) {
+            self.known = None;
+            self.name = naming::table_of(&shared.catalog, &topic.name, topic.id).await?;
+        }
+        let mut outcome = Ok(());
+        if !self.is_at_rest(context, &reader) {
+            let mut table = Table::open(&shared.catalog, &self.name, moment(context).now).await?;
+            if table.entry.topic_id != topic.id {
+                return Err("the table has passed to another topic".into());
+            }
+            self.note(context, &table, &reader);
+            if let Err(failure) =
+                self.append(shared, &mut table, &mut reader, (&image, topic)).await
+            {
+                // The metadata may be too large for another snapshot. The first failure is the one to report.
+                let _ = table.expire(retention_ms(context), moment(context)).await;
+                return Err(failure);
+            }
+            self.has_more = !reader.is_done(&table.mark);
+            self.note(context, &table, &reader);
+            outcome = self.keep_up(shared, &mut table).await;
+            self.note(context, &table, &reader);
+        }
+        if !self.has_more && reader.failure.is_none() {
+            self.report.current_at = began;
+        }
+        reader.failure.map_or(outcome, |why| Err(why.into()))
+    }
+
+    /// Whether there is nothing to do. An idle table costs no request to the store or the catalog.
+    fn is_at_rest(&mut self, context: &Context, reader: &Reader<'_>) -> bool {
+        let Some((mark, due)) = &self.known else { return false };
+        self.report.lag = Some(reader.lag(mark));
+        let expires = due.is_some() && *due <= moment(context).expiry;
+        self.is_read(reader, mark) && !expires && !self.is_upkeep_due
+    }
+
+    fn is_read(&self, reader: &Reader<'_>, mark: &Mark) -> bool {
+        reader.is_done(mark) && reader.ends.keys().all(|number| self.verified.contains(number))
+    }
+
+    fn note(&mut self, context: &Context, table: &Open<'_>, reader: &Reader<'_>) {
+        let mark = &table.mark;
+        self.known = Some((mark.clone(), table.expiry_due(retention_ms(context))));
+        self.report = Writing {
+            rows: table.metadata.current().map_or(Some(0), |it| it.figure("total-records")),
+            lag: Some(reader.lag(mark)),
+            rejected: mark.rejected,
+            missed: mark.missed,
+            diverged: mark.diverged,
+            masked: mark.masked.clone(),
+            ..self.report.clone()
+        };
+        self.publish(context);
+    }
+
+    async fn append(
+        &mut self,
+        shared: &Shared,
+        table: &mut Open<'_>,
+        reader: &mut Reader<'_>,
+        topic: (&Image, &TopicImage),
+    ) -> Result<()> {
+        // If any writer has committed since, the table has these records, or the file may be deleted.
+        let still_fits = |(change, layout): &(Change, Layout)| {
+            (change.mark.sequence == table.mark.sequence || is_planted("table-committed-twice"))
+                && change.mark.folder == table.mark.folder
+                && *layout == table.layout
+        };
+        let change = match self.pending.take().filter(still_fits) {
+            Some((change, _)) => change,
+            None if self.is_read(reader, &table.mark) => return Ok(()),
+            None => self.write_file(shared, table, reader, topic).await?,
+        };
+        if change.mark != table.mark {
+            self.pending = Some((change.clone(), table.layout.clone()));
+            table.commit(&change, moment(shared.context())).await?;
+            self.pending = None;
+        }
+        Ok(())
+    }
+
+    async fn write_file(
+        &mut self,
+        shared: &Shared,
+        table: &Open<'_>,
+        reader: &mut Reader<'_>,
+        (image, topic): (&Image, &TopicImage),
+    ) -> Result<Change> {
+        let context = shared.context();
+        let schemas = match tables::mode(image, &topic.name).ok_or("iceberg.mode is off")? {
+            Mode::Schema => Some(self.schemas(context, image, topic).await?),
+            Mode::Bytes => None,
+        };
+        let _buffer = shared.buffers.acquire().await?;
+        let mut rows = Rows::new(table.layout.clone(), schemas);
+        let mut mark = table.mark.clone();
+        reader.verify(&mut mark, &mut self.verified, context.clock.now()).await;
+        let deadline = Instant::now() + READING_MAX;
+        let mut upload = None;
+        'file: while !reader.is_done(&mark) && Instant::now() < deadline {
+            for chunk in reader.next(&mut mark, context.clock.now()).await {
+                let partition = chunk.place.partition;
+                let end = reader.ends[&partition];
+                let stop;
+                (stop, rows, mark) = compute(move || {
+                    (
+                        rows.add(&chunk, end, mark.positions.entry(partition).or_default()),
+                        rows,
+                        mark,
+                    )
+                })
+                .await?;
+                if let Some(file) = &mut rows.file {
+                    table.folder.upload(&mut upload, mark.sequence, file).await?;
+                }
+                match stop? {
+                    Some(Stop::Full) => break 'file,
+                    Some(Stop::Waits(why)) => {
+                        self.waiting.get_or_insert_with(|| (Instant::now(), reader.ends.clone()));
+                        reader.leave_out(partition, why);
+                    }
+                    None => {}
+                }
+            }
+        }
+        mark.rejected.add(rows.rejected, context.clock.now());
+        let mut added = None;
+        if let Some((upload, file)) = upload.zip(rows.file) {
+            added = Some(upload.finish(file).await?);
+            let masked =
+                &masked_tags(image, &topic.name) & &masked_tags(&context.image(), &topic.name);
+            mark.masked = Some(mark.masked.as_ref().unwrap_or(&masked) & &masked);
+        }
+        Ok(Change { operation: "append", mark, layout: rows.layout, added, ..table.no_change() })
+    }
+
+    async fn schemas(
+        &mut self,
+        context: &Context,
+        image: &Image,
+        topic: &TopicImage,
+    ) -> Result<Schemas> {
+        let loaded = context.schemas.latest().await;
+        let loaded = loaded.ok_or("this broker cannot catch up with the schemas topic")?;
+        if let Some((_, ends)) = self.waiting.take_if(|(since, _)| since.elapsed() >= SCHEMA_WAIT) {
+            self.settled = ends;
+        }
+        let source = mirrors::mirror_of(image, topic.id).map(|mirror| {
+            let progress = match mirrors::link(image, &mirror.link) {
+                _ if mirror.phase == Phase::Stopped => Progress::Stopped,
+                Some(link) if link.is_on(SCHEMAS) => Progress::Syncing,
+                _ => Progress::Unsynced,
+            };
+            (mirror.source_cluster, progress)
+        });
+        let stop =
+            |number| mirrors::stored(image, topic.id, number).stop.map_or(0, |it| it.at.offset);
+        let stopped =
+            topic.partitions.iter().filter(|_| matches!(source, Some((_, Progress::Stopped))));
+        Ok(Schemas {
+            state: loaded.state.clone(),
+            is_guarded: context.authorizer.is_some(),
+            stops: stopped.map(|(number, _)| (number, stop(number))).collect(),
+            source,
+            settled: self.settled.clone(),
+        })
+    }
+
+    async fn keep_up(&mut self, shared: &Shared, table: &mut Open<'_>) -> Result<()> {
+        let context = shared.context();
+        // An expiry may have ended before its deletions.
+        let is_unswept = std::mem::replace(&mut self.is_upkeep_due, true);
+        let merged =
+            table.merge(&shared.buffers, &mut self.report.damaged, || moment(context)).await;
+        if is_unswept && moment(context).expiry.is_some() && !table.metadata.is_off("gc.enabled") {
+            table.sweep().await?;
+        }
+        merged.and(table.expire(retention_ms(context), moment(context)).await)?;
+        self.is_upkeep_due = false;
+        Ok(())
+    }
+}
