@@ -20,7 +20,8 @@ pub(super) mod guards;
 mod origins;
 mod waits;
 
-use std::sync::Arc;
+use std::hint::black_box;
+use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -215,6 +216,7 @@ impl Mask {
         let [key_strategy, value_strategy] = self.strategies;
         let topic =
             MaskedTopic { name: &self.topic, hidden: &self.hidden, key_strategy, value_strategy };
+        keep_freed_buffers();
         let stored = load(slices, bounds)?;
         Ok(batches::rewrite(&mut plans.masker(&loaded.state, topic), &stored, bounds, |offset| {
             self.source.as_ref()?.origin(ends, offset)
@@ -258,6 +260,13 @@ impl Mask {
         }
         WITHHELD
     }
+}
+
+/// glibc gives free memory back to the kernel beyond twice the largest block that was ever freed. A rewrite frees two
+/// buffers of its largest size, so without a larger block each one may begin with new pages, which doubles its cost.
+fn keep_freed_buffers() {
+    static ONCE: Once = Once::new();
+    ONCE.call_once(|| drop(black_box(Vec::<u8>::with_capacity(2 * LOADED_WHOLE_MAX))));
 }
 
 /// Reads the batches that may fit into `bounds`.
