@@ -164,6 +164,28 @@ groups:
           summary: "Readers of masked fields wait in partition {{ $labels.partition }} of {{ $labels.topic }}"
           description: "A record there names a schema that the registry lacks. vltava cluster status has the offset and the reason. See docs/masked-fields.md."
 
+      - alert: VltavaTableFallsBehind
+        expr: vltava_table_failing == 1 or vltava_table_lag_seconds > 3600
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The table of {{ $labels.topic }} fails, or has not caught up for an hour"
+          description: "Retention does not wait for it. vltava tables has the reason. See docs/tables.md."
+
+      - alert: VltavaTableMissedRecords
+        expr: max by (topic) (vltava_table_missed_offsets_total) > min by (topic) (min_over_time(vltava_table_missed_offsets_total[1d]))
+        labels: {severity: critical}
+        annotations:
+          summary: "The table of {{ $labels.topic }} lacks records"
+          description: "They were deleted before its writer got them. See docs/tables.md."
+
+      - alert: VltavaTableRejectsRecords
+        expr: increase(vltava_table_rejected_records_total[1h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "The table of {{ $labels.topic }} gets records that fit no columns"
+          description: "They are kept in _kafka.raw, and _kafka.error says why. See docs/tables.md."
+
       - alert: VltavaStrayLogs
         expr: vltava_log_set_aside_bytes{kind="stray"} > 0
         for: 5m

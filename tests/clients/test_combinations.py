@@ -18,6 +18,7 @@ from confluent_kafka import AcknowledgeType, ShareConsumer
 
 from drills.tiered_takeover import CLASS, PLUG_IN
 from support import TOP, apache_kafka
+from support.lake import Readers
 from support.node import KAFKA, until
 from support.tiered_cluster import BROKER, EARLIEST, EARLIEST_LOCAL, LATEST
 from support.topic_kinds import ABORTED, COUNT, KINDS, SETTINGS, Refused, Site, expected, value
@@ -373,6 +374,17 @@ def destruction_of_the_key(stage: Stage) -> Check:
     return check
 
 
+def iceberg_table(stage: Stage) -> Check:
+    site = stage.filled(iceberg_location=stage.directory / "lake", iceberg_commit_interval_ms=100)
+
+    def check(kind: str) -> None:
+        site.run("configs", "--alter", "--topic", kind, "--add-config", "iceberg.mode=bytes")
+        rows = Readers(f"{site.web.url}/iceberg").until_rows(kind, len(expected(kind)))
+        assert [row["value"] for row in rows] == expected(kind)
+
+    return check
+
+
 USES: dict[str, Callable[[Stage], Check]] = {
     "consumers": consumers,
     "share groups with dead letters": share_groups,
@@ -390,6 +402,7 @@ USES: dict[str, Callable[[Stage], Check]] = {
     "undo of that": lambda stage: undo_of(stage, "deleted"),
     "undo of a retention": lambda stage: undo_of(stage, "retention"),
     "destruction of its key": destruction_of_the_key,
+    "an Iceberg table": iceberg_table,
 }
 
 

@@ -687,6 +687,13 @@ def test_open_lists_follow_the_cluster_and_have_counts_units_and_samples(tmp_pat
         browser.screenshot("sample")
         browser.button("Send", "dialog").click()
         browser.shows("The record has offset 3", "body")
+        setting = ("--alter", "--topic", "people", "--add-config", "iceberg.mode=schema")
+        assert tool("configs", "-b", node.address, *setting).returncode == 0
+        until("the table has the records", lambda: "fit no columns" in tool("tables", "-b", node.address).stdout)
+        browser.open("tables")
+        browser.shows("kafka.people\tpeople\tschema\t1\t4\t0\t3\t0")
+        browser.shows("has 3 records that fit no columns")
+        browser.screenshot("tables")
         browser.open("topics")
         node.kill()
         browser.shows("This list may be out of date")

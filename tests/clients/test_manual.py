@@ -12,6 +12,7 @@ import pytest
 import yaml
 
 from support import TOP
+from support.lake import install_extensions
 from support.masked_site import MaskedSite
 from support.node import Node, binary, free_ports, until
 from support.web import Web, tool
@@ -34,12 +35,15 @@ def test_the_commands_of_a_page_work(tmp_path: Path, page: str, shown: list[str]
     assert all(text in printed for text in shown), printed
 
 
-@pytest.mark.parametrize("pages", [["quick-start"], ["secured-cluster", "tasks"]], ids="+".join)
+@pytest.mark.parametrize("pages", [["quick-start"], ["secured-cluster", "tasks"], ["tables"]], ids="+".join)
 def test_a_tutorial_prints_what_its_page_shows(tmp_path: Path, pages: list[str]) -> None:
     (tmp_path / "vltava").symlink_to(Path(binary()).resolve())
     (tmp_path / "make-certs").symlink_to(TOP / "scripts/make-certs")
+    if pages == ["tables"]:
+        install_extensions(tmp_path)
     clients = str(TOP / "tests/clients")
-    variables = {"PATH": f"{tmp_path}:{os.environ['PATH']}", "HOME": str(tmp_path), "PYTHONPATH": clients}
+    path = f"{tmp_path}:{Path(sys.executable).parent}:{os.environ['PATH']}"
+    variables = {"PATH": path, "HOME": str(tmp_path), "PYTHONPATH": clients}
     # The nodes end with the first process of the namespace.
     own = ["unshare", "--map-root-user", "--net", "--pid", "--kill-child", "sh", "-c", 'ip link set lo up; exec "$@"']
     reader = [sys.executable, "-m", "support.tutorial", *(f"{TOP}/docs/{page}.md" for page in pages)]

@@ -180,6 +180,23 @@ tests:
         exp_samples:
           - {labels: '{topic="t"}', value: 1}
 
+  - name: tables that fail, reject records, and miss some while their writer moves
+    interval: 1m
+    input_series:
+      - {series: 'vltava_table_failing{topic="failing"}', values: "1x15"}
+      - {series: 'vltava_table_lag_seconds{topic="fine"}', values: "60x15"}
+      - {series: 'vltava_table_rejected_records_total{topic="unfit"}', values: "0+1x15"}
+      - {series: 'vltava_table_missed_offsets_total{topic="fine"}', values: "7x15"}
+      - {series: 'vltava_table_missed_offsets_total{topic="late", instance="a"}', values: "0x5 stale"}
+      - {series: 'vltava_table_missed_offsets_total{topic="late", instance="b"}', values: "_x6 9x9"}
+    promql_expr_test:
+      - expr: count by (alertname, topic) (ALERTS{alertstate="firing", alertname=~"VltavaTable.*"})
+        eval_time: 14m
+        exp_samples:
+          - {labels: '{alertname="VltavaTableFallsBehind", topic="failing"}', value: 1}
+          - {labels: '{alertname="VltavaTableMissedRecords", topic="late"}', value: 1}
+          - {labels: '{alertname="VltavaTableRejectsRecords", topic="unfit"}', value: 1}
+
   - name: a master key that is missing, one that Vault does not confirm, and one that is fine
     interval: 1m
     input_series:

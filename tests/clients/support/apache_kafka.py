@@ -81,12 +81,20 @@ def java(main: str, *arguments: str, release: str = RELEASE, more: tuple[str, ..
     return [*Jvm(release, more).command(main), *arguments]
 
 
-def start_source(name: str, folder: Path, *arguments: str) -> subprocess.Popen[bytes]:
+def start_source(name: str, folder: Path, *arguments: str, jars: str = "") -> subprocess.Popen[bytes]:
     """Starts the program of a Java file beside this one, with pipes for its input and output. Its class and its log go
-    into `folder`."""
-    jars = class_path()
+    into `folder`. Without `jars` it has Kafka's class path."""
+    jars = jars or class_path()
     if not (folder / f"{name}.class").exists():
-        options = ["-J-XX:TieredStopAtLevel=1", "-Xlint:all,-path", "-Werror", "-proc:none", "-cp", jars, "-d"]
+        options = [
+            "-J-XX:TieredStopAtLevel=1",
+            "-Xlint:all,-path,-classfile",
+            "-Werror",
+            "-proc:none",
+            "-cp",
+            jars,
+            "-d",
+        ]
         subprocess.run(["javac", *options, folder, Path(__file__).with_name(f"{name}.java")], check=True)
     command = ["java", *SWITCHES, "-cp", f"{jars}:{folder}", name, *arguments]
     with open(folder / f"{name}.log", "a") as log:

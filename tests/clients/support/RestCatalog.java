@@ -1,0 +1,26 @@
+import java.net.InetSocketAddress;
+import java.util.Map;
+import org.apache.iceberg.inmemory.InMemoryCatalog;
+import org.apache.iceberg.rest.RESTCatalogAdapter;
+import org.apache.iceberg.rest.RESTCatalogServlet;
+import org.eclipse.jetty.server.Server;
+import org.eclipse.jetty.servlet.ServletContextHandler;
+import org.eclipse.jetty.servlet.ServletHolder;
+
+/** Iceberg's own REST catalog on the loopback address. It prints its port, and ends with its input. */
+public final class RestCatalog {
+    private RestCatalog() {}
+
+    public static void main(String[] arguments) throws Exception {
+        InMemoryCatalog catalog = new InMemoryCatalog();
+        catalog.initialize("company", Map.of());
+        ServletContextHandler handler = new ServletContextHandler();
+        handler.addServlet(new ServletHolder(new RESTCatalogServlet(new RESTCatalogAdapter(catalog))), "/*");
+        Server server = new Server(new InetSocketAddress("127.0.0.1", 0));
+        server.setHandler(handler);
+        server.start();
+        System.out.println(server.getURI().getPort());
+        System.in.readAllBytes();
+        System.exit(0);
+    }
+}
