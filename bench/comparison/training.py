@@ -1,15 +1,18 @@
 """The loads that guide the compiler. Their sizes and rates differ from those of the measures, on purpose."""
 
 import os
+import struct
 import tempfile
 from contextlib import closing
 from pathlib import Path
 from typing import Any
 
 from comparison.nodes import Sample
+from support.lake import Readers
 from support.masked_site import SECRET, MaskedSite, person
 from support.node import binary
 from support.nodes import combined
+from support.random_schemas import Avro, Json, Protobuf
 from support.topic_kinds import done
 from support.web import tool
 
@@ -50,6 +53,16 @@ def masks(site: MaskedSite) -> None:
             site.run_as(user, "consumer-perf-test", "--topic", codec, "--num-records", str(len(values)))
 
 
+def tables(site: MaskedSite) -> None:
+    for schemas in (Avro(100), Protobuf(100), Json(100)):
+        name = schemas.name.lower()
+        site.run("topics", "--create", "--topic", name, "--config", "iceberg.mode=schema")
+        prefix = struct.pack(">bi", 0, site.add_schema(f"{name}-value", schemas.text(), schemas.name))
+        values = [prefix + schemas.record()[0] for _ in range(1_000)] * 50
+        site.put(name, values, site.producer(linger_ms=10, batch_num_messages=300), spacing_ms=0)
+        Readers(f"{site.web.url}/iceberg", user="admin").until_table(name, len(values))
+
+
 def main() -> None:
     with tempfile.TemporaryDirectory() as top:
         for is_secured in (False, True):
@@ -63,8 +76,9 @@ def main() -> None:
                     queues(nodes)
                 # Only a process that ends by itself writes its profile.
                 nodes.cluster.stop()
-        with MaskedSite(Path(top, "masks")) as site:
+        with MaskedSite(Path(top, "masks"), iceberg_location=Path(top, "lake"), iceberg_commit_interval_ms=500) as site:
             masks(site)
+            tables(site)
             site.stop()
 
 
