@@ -123,6 +123,7 @@ def watched() -> Iterator[tuple[Prometheus, Work, int]]:
         secure.spawn([*command, listener.format(ports[1])], f"{directory}/secure.log", stdout=subprocess.DEVNULL)
         metrics = "--alter --name all --metrics * --interval 1000"
         tool("client-metrics", "--bootstrap-server", busy.address, *metrics.split())
+        tool("topics", "--bootstrap-server", busy.address, "--create", "--topic=lake", "--config=iceberg.mode=bytes")
         prometheus, work = Prometheus(directory, *ports), Work(busy)
         yield prometheus, work, ports[0]
         work.end()
