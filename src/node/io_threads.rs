@@ -95,7 +95,11 @@ impl Threads {
     pub(super) fn start_yielding(&mut self, name: &str) -> ArbiterHandle {
         let thread = self.start(name);
         if self.given.is_none() {
-            thread.spawn_fn(|| vltava_runtime::system::system().lower_thread_priority());
+            thread.spawn_fn(|| {
+                let system = vltava_runtime::system::system();
+                system.lower_thread_priority();
+                system.make_thread_preemptible();
+            });
         }
         thread
     }

@@ -1,7 +1,9 @@
 """Iceberg tables through faults, beside other engines, and with permissions, masks, mirrors and undo."""
 
+import os
 import shutil
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -253,3 +255,14 @@ def test_another_engine_may_change_a_table_and_a_rollback_stops_the_writer(tmp_p
             until_problem(site.address, "the catalog no longer has it")
             site.begin("renamed", b"new")
             assert len(readers.until_rows("renamed_2", 1)) == len(readers.rows("renamed"))
+
+
+@pytest.mark.skipif(not hasattr(os, "SCHED_BATCH"), reason="only Linux schedules single threads")
+def test_writers_give_their_core_to_the_threads_that_serve_clients(site: Lake) -> None:
+    site.begin("orders", b"1")
+    site.until_has_values("orders", b"1")
+    policies = set()
+    for task in Path(f"/proc/{site.servers[1].process.pid}/task").iterdir():
+        with suppress(FileNotFoundError, ProcessLookupError):
+            policies.add(((task / "comm").read_text().strip(), os.sched_getscheduler(int(task.name))))
+    assert {("tables", os.SCHED_BATCH), ("http-worker", os.SCHED_BATCH), ("serving-0", os.SCHED_OTHER)} <= policies

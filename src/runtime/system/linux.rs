@@ -95,6 +95,23 @@ impl System for Linux {
         let _ = rustix::process::nice(5);
     }
 
+    /// Since Linux 6.12 a thread with a shorter time slice comes first. `SCHED_IDLE` would starve on a busy machine.
+    #[expect(unsafe_code, reason = "rustix has no sched_setattr")]
+    fn make_thread_preemptible(&self) {
+        let attributes = libc::sched_attr {
+            size: size_of::<libc::sched_attr>() as u32,
+            sched_policy: libc::SCHED_BATCH.unsigned_abs(),
+            sched_flags: 0,
+            sched_nice: rustix::process::getpriority_process(None).unwrap_or(0),
+            sched_priority: 0,
+            sched_runtime: 20_000_000,
+            sched_deadline: 0,
+            sched_period: 0,
+        };
+        // SAFETY: the kernel only reads `attributes`, which outlive the call and state their own size.
+        unsafe { libc::syscall(libc::SYS_sched_setattr, 0, &raw const attributes, 0) };
+    }
+
     fn ignores_hangup(&self) -> Option<bool> {
         ignores_hangup(&text("/proc/self/status"))
     }

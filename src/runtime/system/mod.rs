@@ -103,6 +103,10 @@ pub trait System: Sync {
     /// Lowers the priority of the calling thread, and of those that it starts. POSIX can do that only for a process.
     fn lower_thread_priority(&self) {}
 
+    /// Lets any thread that wakes take the core from the calling thread, and from those that it starts. A lower
+    /// priority alone only reduces their share: others still wait until their time slice ends.
+    fn make_thread_preemptible(&self) {}
+
     /// Whether `SIGHUP` is ignored, as after `nohup`; none if the system does not say. A handler changes the answer.
     fn ignores_hangup(&self) -> Option<bool> {
         None
