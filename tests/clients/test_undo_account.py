@@ -123,6 +123,11 @@ def test_a_transaction_that_could_not_add_its_deleted_topic_can_be_aborted(nodes
     producer.produce("attempted", "first", partition=0)
     producer.commit_transaction(60)
     tool("topics", "--delete", "--topic", "attempted", "--bootstrap-server", nodes.address)
+    asked = {"topics": [{"name": "attempted"}], "allow_auto_topic_creation": False}
+    until(
+        "the coordinator knows that too",
+        lambda: not any(nodes.ask("Metadata", 9, asked, broker)["topics"][0]["partitions"] for broker in nodes.ports),
+    )
     producer.begin_transaction()
     producer.produce("attempted", "second", partition=0)
     assert producer.flush(3) == 1
