@@ -6,8 +6,10 @@ use std::time::Duration;
 use crate::clients::{Client, LEDGER};
 use crate::counts::Event;
 use crate::world::World;
+use vltava_client::admin::settings;
 use vltava_metadata::tables;
 use vltava_objects::lake::Lake;
+use vltava_protocol::tables::{Entry, sequence_in, swap};
 use vltava_protocol::types::{Offset, TopicPartition};
 use vltava_tables::testing::read_table;
 
@@ -37,12 +39,31 @@ impl World {
                 Ok(()) => return self.event_log.count(Event::TableRow, found.len()),
                 Err(why) => flaw = why,
             }
+            if self.event_log.counts().of(Event::OldCluster) > 0 {
+                self.take_tables_back(client).await;
+            }
             self.pass(PAUSE).await;
         }
         let all = vltava_client::tables::list(&mut client.cluster).await.unwrap_or_default();
         let problems = Vec::from_iter(all.into_iter().flat_map(|it| it.problems).map(|it| it.text));
         self.event_log
             .find(format!("the table of {place}: {flaw}. The writers report {problems:?}"));
+    }
+
+    /// A copy of the disks that knows a table's last commit goes on with it, and the cluster's own writer then stops.
+    /// This is the manual's remedy, `vltava tables --register`.
+    async fn take_tables_back(&self, client: &mut Client) {
+        for table in vltava_client::tables::list(&mut client.cluster).await.unwrap_or_default() {
+            let named =
+                table.problems.iter().find_map(|it| it.text.split_once("metadata file is "));
+            let (Some(before), Some((_, file))) = (&table.entry, named) else { continue };
+            if sequence_in(file) > sequence_in(before.metadata.as_deref().unwrap_or_default()) {
+                let after = Entry { metadata: Some(file.to_owned()), ..before.clone() };
+                let change = swap(&table.name, Some(before), Some(&after));
+                let outcome = settings::alter(&mut client.cluster, change).await;
+                self.event_log.note(format!("{} goes on from {file}: {outcome:?}", table.name));
+            }
+        }
     }
 
     async fn rows(&self, place: &TopicPartition) -> Result<Vec<(Offset, String)>, String> {
