@@ -2,8 +2,9 @@
 
 import json
 import re
+from contextlib import suppress
 from typing import Any
-from urllib.error import HTTPError
+from urllib.error import HTTPError, URLError
 from urllib.request import Request, urlopen
 
 from drills.ecosystem.site import SESSION_MS, TIMEOUT, Output, Site
@@ -12,6 +13,9 @@ from support.node import Process, free_ports, listens, until, write_properties
 
 RELEASE = "4.3.1"
 LINES = 3000
+MAIN = "org.apache.kafka.connect.cli.ConnectDistributed"
+# A producer that still has batches gets this fatal error only if it has sent its commit before them.
+EARLY_COMMIT = "Aborting producer batches due to fatal error\norg.apache.kafka.common.errors.InvalidTxnStateException"
 
 
 class Workers:
@@ -19,13 +23,16 @@ class Workers:
 
     def __init__(self, site: Site, connectors: str) -> None:
         self.site, self.jvm = site, Jvm(RELEASE, more=(f"org.apache.kafka:connect-runtime:{RELEASE}", connectors))
+        self.url = ""
+        self.early_commits = 0
 
     def start(self, **connectors: dict[str, Any]) -> Process:
         """Starts a worker, and has it add connectors."""
         [port] = free_ports(1)
+        self.url = f"http://127.0.0.1:{port}"
         settings = {
             "bootstrap.servers": self.site.address,
-            "listeners": f"http://127.0.0.1:{port}",
+            "listeners": self.url,
             "group.id": "connect",
             "key.converter": "org.apache.kafka.connect.storage.StringConverter",
             "value.converter": "org.apache.kafka.connect.storage.StringConverter",
@@ -42,10 +49,20 @@ class Workers:
         for kind in "offset", "config", "status":
             settings |= {f"{kind}.storage.topic": f"connect-{kind}", f"{kind}.storage.replication.factor": -1}
         write_properties(file := self.site.directory / f"worker-{port}.properties", settings)
-        worker = self.site.java(self.jvm, "org.apache.kafka.connect.cli.ConnectDistributed", str(file))
+        worker = self.site.java(self.jvm, MAIN, str(file))
         for name, its in connectors.items():
             add_connector(worker, port, name, its)
         return worker
+
+    def restart_after_early_commit(self) -> None:
+        """Restarts the tasks after the race in Java's producer that docs/clients.md describes, and only then."""
+        count = (self.site.directory / f"{MAIN}.log").read_text().count(EARLY_COMMIT)
+        if count > self.early_commits:
+            # A worker that is starting or rebalancing is asked again.
+            with suppress(URLError), urlopen(f"{self.url}/connectors") as names:
+                for name in json.load(names):
+                    urlopen(Request(f"{self.url}/connectors/{name}/tasks/0/restart", method="POST")).close()
+                self.early_commits = count
 
 
 def add_connector(worker: Process, port: int, name: str, settings: dict[str, Any]) -> None:
@@ -88,14 +105,14 @@ def drill(site: Site) -> int:
         sink={"connector.class": "FileStreamSink", "file": str(sink), "topics": "lines"},
         source={"connector.class": "FileStreamSource", "file": str(source), "topic": "lines", "batch.size": 20},
     )
-    output.read(LINES // 5, first)
+    output.read(LINES // 5, first, workers.restart_after_early_commit)
     first.kill()
     second = workers.start()
     append(LINES // 2, LINES - 100)
-    output.read(LINES * 3 // 5, second)
+    output.read(LINES * 3 // 5, second, workers.restart_after_early_commit)
     site.crash_broker()
     append(LINES - 100, LINES)
-    output.read(LINES, second)
+    output.read(LINES, second, workers.restart_after_early_commit)
     assert output.values() == lines, "the topic does not have each line once"
     # This sink may repeat lines, and its worker may have been killed within one.
     until(

@@ -68,16 +68,16 @@ def drill(site: Site) -> int:
         "value.converter.schemas.enable": False,
     }
     first = workers.start(orders=connector)
-    output.read(ROWS, first)
+    output.read(ROWS, first, workers.restart_after_early_commit)
     database.run(*(f"update orders set amount = 2 where id = {row}" for row in rows))
-    output.read(ROWS + 100, first)
+    output.read(ROWS + 100, first, workers.restart_after_early_commit)
     first.kill()
     second = workers.start()
     database.run(*(f"delete from orders where id = {row}" for row in rows))
-    output.read(2 * ROWS + 100, second)
+    output.read(2 * ROWS + 100, second, workers.restart_after_early_commit)
     site.crash_broker()
     database.run(*(f"insert into orders values ({row}, 3)" for row in rows))
-    output.read(5 * ROWS, second)
+    output.read(5 * ROWS, second, workers.restart_after_early_commit)
     assert len(output.found) == ROWS
     for key, values in output.found.items():
         events = [json.loads(value or "{}") for value in values]

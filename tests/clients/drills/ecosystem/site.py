@@ -2,7 +2,7 @@
 
 import subprocess
 import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 from typing import Any
@@ -80,11 +80,12 @@ class Output:
         self.consumer = site.stack.enter_context(closing(consumer))
         self.consumer.assign([TopicPartition(topic, at, EARLIEST) for topic in topics for at in range(PARTITIONS)])
 
-    def read(self, count: int, writer: Process) -> None:
+    def read(self, count: int, writer: Process, meanwhile: Callable[[], None] = lambda: None) -> None:
         """Reads until there are `count` records. A drill writes new ones last, so duplicates would come before them."""
         deadline = time.monotonic() + TIMEOUT
         while self.count < count:
             assert writer.is_running() and time.monotonic() < deadline, f"only {self.count} of {count} have come"
+            meanwhile()
             for record in self.consumer.consume(1000, 0.05):
                 assert not record.error(), record.error()
                 key, value = ((part or b"").decode() for part in (record.key(), record.value()))
