@@ -38,6 +38,9 @@ pub struct Entry {
     pub is_external: bool,
     /// The address of its current metadata file: none until it is created, and empty in an external catalog.
     pub metadata: Option<String>,
+    /// The highest sequence number that this cluster has tried to commit to an external catalog. None accepts any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub claimed: Option<i64>,
 }
 
 /// How often something has happened to a table.

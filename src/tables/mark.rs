@@ -25,6 +25,19 @@ pub(crate) struct Mark {
     pub(crate) masked: Option<BTreeSet<String>>,
 }
 
+impl Mark {
+    /// Whether it differs from `earlier` by more than new leaders. An election alone is not worth a commit to every
+    /// table, and a copy of the disks would take over the quiet tables by merely starting.
+    pub(crate) fn has_news(&self, earlier: &Self) -> bool {
+        let [now, before] = [self, earlier].map(|mark| {
+            let mut mark = mark.clone();
+            mark.positions.values_mut().for_each(|position| position.leader = 0);
+            mark
+        });
+        now != before
+    }
+}
+
 /// How far a partition is in the table.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Position {

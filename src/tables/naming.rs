@@ -47,6 +47,7 @@ pub(crate) async fn table_of(
         folder: format!("{}/{namespace}/{topic}/{}", catalog.lake.url, random_name()),
         is_external: catalog.remote.is_some(),
         metadata: None,
+        claimed: catalog.remote.as_ref().map(|_| 0),
     };
     let stem = format!("{namespace}.{}", identifier(topic));
     for name in numbered(&stem).filter(|name| context.get(name).is_none()).take(NAMES_MAX) {

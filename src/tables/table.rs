@@ -7,7 +7,7 @@ use serde::de::DeserializeOwned;
 use serde_json::json;
 
 use crate::Result;
-use crate::catalog::{Catalog, Entries};
+use crate::catalog::{Catalog, Entries, UNKNOWN_COMMIT};
 use crate::columns::layout::Layout;
 use crate::folder::{Folder, data_files};
 use crate::iceberg::manifest::{self, ADDED, DELETED, DataFile, EXISTING, Listed, Manifest};
@@ -191,6 +191,9 @@ impl<'a, E: Entries> Table<'a, E> {
 fn check(entry: &Entry, metadata: &Metadata, mark: &Mark) -> Result<()> {
     if mark.folder != entry.folder {
         return Err("another table has its name in the catalog".into());
+    }
+    if entry.claimed.is_some_and(|claimed| claimed < mark.sequence) {
+        return Err(format!("the catalog {UNKNOWN_COMMIT}").into());
     }
     if metadata.format_version != FORMAT_VERSION {
         let version = metadata.format_version;

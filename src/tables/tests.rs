@@ -58,6 +58,7 @@ impl Site {
             folder: "s3://a-bucket-of-the-company/lake/kafka/t/0123456789abcdef".to_owned(),
             is_external: false,
             metadata: None,
+            claimed: None,
         };
         Self::of(Memory::new(Clock::System), entry)
     }
@@ -190,6 +191,22 @@ async fn a_copy_of_the_cluster_leaves_a_table_alone_that_has_gone_on() {
         site.turns(&mut table, turns, HOUR).await;
         let refusal = Table::open(&copy.catalog, "t", 0).await.err().unwrap().to_string();
         assert!(refusal.ends_with(table.entry.metadata.as_ref().unwrap()), "{refusal}");
+    }
+}
+
+#[tokio::test]
+async fn a_hint_that_has_missed_the_last_commit_is_written_again() {
+    let site = Site::new();
+    let mut table = site.open().await;
+    site.turns(&mut table, 1, HOUR).await;
+    let key = &site.keys("version-hint")[0];
+    let earlier = site.memory.object(key);
+    site.turns(&mut table, 1, HOUR).await;
+    let current = site.memory.object(key);
+    for hint in [earlier, None] {
+        site.memory.set_object(key, hint);
+        site.open().await;
+        assert_eq!(site.memory.object(key), current);
     }
 }
 

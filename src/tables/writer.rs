@@ -198,10 +198,12 @@ impl Writer {
             None if self.is_read(reader, &table.mark) => return Ok(()),
             None => self.write_file(shared, table, reader, topic).await?,
         };
-        if change.mark != table.mark {
+        if change.mark.has_news(&table.mark) {
             self.pending = Some((change.clone(), table.layout.clone()));
             table.commit(&change, moment(shared.context())).await?;
             self.pending = None;
+        } else {
+            table.mark = change.mark;
         }
         Ok(())
     }

@@ -189,6 +189,40 @@ def test_a_cluster_from_old_disks_stops_until_the_table_is_registered_and_finds_
     assert {row["value"] for row in rows} == {b"lost", b"lost too", *site.topic("old").read()}
 
 
+def test_a_copy_of_the_disks_leaves_a_table_in_another_catalog_alone(tmp_path: Path, catalog: str) -> None:
+    readers = Readers(catalog)
+    with Lake(tmp_path / "site", **{"iceberg.catalog.uri": catalog}) as site:
+        data, copy = site.servers[1].data, tmp_path / "copy"
+        site.begin("copied", b"a")
+        readers.until_rows("copied", 1)
+        site.stop()
+        shutil.copytree(data, copy)
+        site.start().put("copied", [b"original"])
+        readers.until_rows("copied", 2)
+        site.stop()
+        shutil.rmtree(data)
+        copy.rename(data)
+        site.start().topic("copied").produce(1, 3)
+        until_problem(site.address, "a commit that this cluster does not know")
+        assert [row["value"] for row in readers.rows("copied")] == [b"a", b"original"]
+        site.run("tables", "--register", "kafka.copied", "--execute")
+        assert {row["value"] for row in readers.until_rows("copied", 4)} == {b"original", *site.topic("copied").read()}
+
+
+def test_a_new_leader_without_new_records_commits_nothing(site: Lake) -> None:
+    site.begin("quiet", b"a")
+    site.until_has_values("quiet", b"a")
+    entry = status(site.address, "quiet")["entry"]
+    site.stop()
+    site.start()
+    until("it is checked", lambda: (status(site.address, "quiet").get("writer") or {}).get("lag") == 0)
+    checked_ms = status(site.address, "quiet")["writer"]["currentAt"]
+    until("a turn has ended", lambda: status(site.address, "quiet")["writer"]["currentAt"] > checked_ms)
+    assert status(site.address, "quiet")["entry"] == entry
+    site.put("quiet", [b"b"])
+    site.until_has_values("quiet", b"a", b"b")
+
+
 def test_mirrored_records_wait_for_their_schema(site: Lake, tmp_path: Path) -> None:
     with Lake(tmp_path / "origin") as origin:
         origin.begin("far", person(origin.add_schema("far-value", PERSON), 0))

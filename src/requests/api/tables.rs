@@ -68,6 +68,7 @@ pub(super) async fn alter(
     }
     // Brokers send their commits to a controller, so this file was typed by an operator.
     if let Some([_, Some(entry)]) = request.resources.first().and_then(swapped)
+        && !entry.is_external
         && !call.session.is_controllers()
         && has_metadata_file(&call.context, &entry).await != Some(true)
     {

@@ -1,7 +1,8 @@
 //! The catalog, which knows the current metadata of each table, and changes it only from the version that a writer has.
 //!
 //! Every table has an [`Entry`] in the cluster's metadata. In the cluster's `own` catalog that entry names the current
-//! metadata file, and is `served` to readers. With a `remote` catalog it only says whose table this is.
+//! metadata file, and is `served` to readers. With a `remote` catalog it says whose table this is, and how far this
+//! cluster has written it. Either way, a cluster that runs from a copy of the disks notices the original's commits.
 
 mod own;
 pub(crate) mod remote;
@@ -17,6 +18,9 @@ use vltava_objects::lake::Lake;
 use vltava_protocol::tables::Entry;
 use vltava_requests::api::context::Context;
 use vltava_requests::api::tables;
+
+pub(crate) const UNKNOWN_COMMIT: &str = "has a commit that this cluster does not know, so one of two clusters runs \
+    from a copy, or the metadata was recovered";
 
 /// The entries of the cluster's tables.
 pub(crate) trait Entries {
@@ -84,6 +88,10 @@ impl<E: Entries> Catalog<E> {
         commit: &Commit,
     ) -> Result<()> {
         if let Some(remote) = self.remote_of(entry)? {
+            let claimed = entry.claimed.max(Some(commit.snapshot.sequence_number));
+            if claimed != entry.claimed {
+                self.entries.swap(name, Some(entry), &Entry { claimed, ..entry.clone() }).await?;
+            }
             return remote.commit(name, &base.request(commit)).await;
         }
         let folder = self.folder(entry);

@@ -3,6 +3,7 @@
 //! After each commit, a hint in the folder names the current file. Readers without a catalog go by it. And a cluster
 //! that runs from a copy of the disks learns from it that the table has gone on, before it deletes any file.
 
+use super::UNKNOWN_COMMIT;
 use crate::Result;
 use crate::folder::{Folder, READ_BYTES_MAX};
 use crate::iceberg::metadata::Metadata;
@@ -29,18 +30,17 @@ pub(super) async fn announce(folder: &Folder, url: &str) -> Result<()> {
 pub(super) async fn load(folder: &Folder, entry: &Entry) -> Result<Metadata> {
     let current = entry.metadata.as_ref().ok_or("it is not created yet")?;
     let loaded = folder.json::<Metadata>(current).await;
-    let Some(hint) = folder.find(&hint_url(folder)).await? else { return loaded };
+    let hint = folder.find(&hint_url(folder)).await?.unwrap_or_default();
     let hint =
         format!("{}{:.100}{METADATA_ENDING}", folder.metadata(), String::from_utf8_lossy(&hint));
     let earlier = loaded.iter().flat_map(|it| &it.metadata_log).map(|it| &it.metadata_file);
     let known = Vec::from_iter(earlier.chain([current]));
     // The hint is old if its last writes have failed, or a slow one has arrived late.
     if known.contains(&&hint) || sequence_in(&hint) < sequence_in(known[0]) {
+        if hint != *current && loaded.as_ref().is_ok_and(|it| it.current().is_some()) {
+            announce(folder, current).await?;
+        }
         return loaded;
     }
-    let why = format!(
-        "the store has a commit that this cluster does not know, so one of two clusters runs from a copy, or the \
-         metadata was recovered. The newest metadata file is {hint}"
-    );
-    Err(why.into())
+    Err(format!("the store {UNKNOWN_COMMIT}. The newest metadata file is {hint}").into())
 }

@@ -91,8 +91,13 @@ async fn drop_table(cluster: &mut Cluster, name: &str, executes: bool) -> Result
 }
 
 async fn register(cluster: &mut Cluster, file: &str, executes: bool) -> Result<i32, Failure> {
+    if let Some((entry, _)) = find(cluster, |name, it| it.is_external && name == file).await? {
+        say(&format!("{file} goes on from the last commit in its catalog.\n"));
+        let after = Entry { claimed: None, ..entry.clone() };
+        return change(cluster, file, &entry, Some(&after), executes).await;
+    }
     let found = find(cluster, |_, it| !it.is_external && file.starts_with(&it.folder)).await?;
-    let why = "no table of the cluster's own catalog has this file in its folder";
+    let why = "this is neither a file of a table in the cluster's catalog, nor the name of a table in another";
     let (entry, table) = found.ok_or_else(|| Failure::new(why))?;
     let present = entry.metadata.as_deref().unwrap_or("none");
     // An earlier file would take rows out of the table, as when this command is given again later.

@@ -150,7 +150,8 @@ pub(crate) const TABLES: Program = Program::new("vltava tables",
         ]),
         ("Changes", &[
             opt("--drop TABLE", "Forget a table that is no longer written. Its files stay."),
-            opt("--register FILE", "Go on from this metadata file, after a recovery has made the cluster forget commits."),
+            opt("--register FILE", "Go on from this metadata file, after a recovery has made the cluster forget commits. \
+                With another catalog, give the name of the table."),
             opt("--execute", "Make the change. Without this it is only shown."),
         ]),
     ])
