@@ -23,7 +23,8 @@ use vltava_replicas::coordinator_runtime::peers::{Peer, Peers};
 use vltava_runtime::together::together;
 
 const READ_COMMITTED: i8 = 1;
-const FETCH_BYTES: i32 = 2 << 20;
+/// Other clients wait while the leader copies a response, and larger ones do not make a writer faster.
+const FETCH_BYTES: i32 = 512 << 10;
 const FETCH_PARTITIONS_MAX: usize = 64;
 /// How long a leader may take to get records from its disk or its store. Other tables share the connection.
 const WAIT_MS: i32 = 200;
