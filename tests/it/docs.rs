@@ -85,7 +85,9 @@ fn files_and_modules_in_the_documentation_exist() {
             let is_module = name.contains("::")
                 && name.chars().all(|c| c.is_ascii_lowercase() || "_:".contains(c))
                 && !name.starts_with("vltava::");
-            if is_module || is_path(name) {
+            // README's first command leaves this folder in the checkout.
+            let is_data = name.starts_with("vltava-data/");
+            if is_module || is_path(name) && !is_data {
                 checked += 1;
                 if !(if is_module { is_item(name) } else { exists(name) }) {
                     complaints.push(format!("{page}:{number}: there is no {name}"));
