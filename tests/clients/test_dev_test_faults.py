@@ -1,5 +1,6 @@
 """The faults of `vltava dev --test` reach the clients that they are meant for."""
 
+import socket
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
@@ -39,7 +40,9 @@ def test_a_client_that_has_gone_uses_up_no_fault(dev: Dev) -> None:
     gone = waiting(dev, dev.connect(), "Fetch", 12, fetch_request("a", wait_ms=15_000))
     gone.send("Heartbeat", 4, {"group_id": "g"})
     gone.send("Produce", 9, produce_request("b"))
-    gone.close()
+    # The node sees the same as after `close`. A closed socket would refuse the answers, and the node would then drop
+    # the requests that it has not started.
+    gone.socket.shutdown(socket.SHUT_WR)
     dev.do("fail Fetch error=POLICY_VIOLATION times=1", "fail Heartbeat error=POLICY_VIOLATION times=1")
     living = dev.connect()
     produce(living, "a")
