@@ -25,6 +25,8 @@ PLAIN = {"retention.ms": -1}
 COMPACTED = {"cleanup.policy": "compact"}
 # Compacts after each write, and keeps tombstones for a moment only.
 HASTY = COMPACTED | {"segment.ms": 1, "min.cleanable.dirty.ratio": 0, "delete.retention.ms": 100}
+# On a busy machine, a comparison in the background pauses for up to half a minute after each of its steps.
+BACKGROUND_SECONDS = 600
 
 
 @pytest.fixture
@@ -151,7 +153,8 @@ def test_a_changed_value_is_found_in_the_background_and_nothing_is_deleted(nodes
     rewrite(nodes, topic, 3, lambda batch: with_checksum(batch.data.replace(value(77), b"record ??")))
     assert nodes.alter(BROKER, "", {"replica.comparison.interval.ms": 1000}) == 0
     line = "offset 77 differs between broker 3 and brokers 1, 2"
-    until("it is shown", lambda: f"the replicas of {topic.name}-0 differ (docs/recovery.md): {line}" in status(nodes))
+    problem = f"the replicas of {topic.name}-0 differ (docs/recovery.md): {line}"
+    until("it is shown", lambda: problem in status(nodes), BACKGROUND_SECONDS)
     assert ": degraded" in status(nodes) and nodes.metric(1, "vltava_replica_differences") == 1
     code, said = compare(nodes, topic)
     assert code == 1 and f"{topic.name}-0: {line}" in said
@@ -213,5 +216,5 @@ def test_tiered_encrypted_and_moving_replicas_raise_no_alarm(tmp_path: Path) -> 
             return sum(nodes.metric(broker, series) for broker in nodes.servers)
 
         before = compared("equal")
-        until("more are compared in the background", lambda: compared("equal") > before + 10)
+        until("more are compared in the background", lambda: compared("equal") > before + 10, BACKGROUND_SECONDS)
         assert compared("different") == 0
