@@ -205,7 +205,7 @@ def test_a_copy_of_the_disks_leaves_a_table_in_another_catalog_alone(tmp_path: P
         site.start().topic("copied").produce(1, 3)
         until_problem(site.address, "a commit that this cluster does not know")
         assert [row["value"] for row in readers.rows("copied")] == [b"a", b"original"]
-        site.run("tables", "--register", "kafka.copied", "--execute")
+        assert "whether the writer goes on" in site.run("tables", "--register", "kafka.copied", "--execute")
         assert {row["value"] for row in readers.until_rows("copied", 4)} == {b"original", *site.topic("copied").read()}
 
 

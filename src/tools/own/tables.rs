@@ -122,6 +122,10 @@ async fn change(
     if executes {
         settings::alter(cluster, swap(name, Some(before), after)).await?;
     }
-    say(if executes { "Done.\n" } else { "Nothing has changed. --execute does this.\n" });
+    say(match (executes, after) {
+        (false, _) => "Nothing has changed. --execute does this.\n",
+        (true, None) => "Done.\n",
+        (true, Some(_)) => "It is registered. `vltava tables` shows whether the writer goes on.\n",
+    });
     Ok(0)
 }
