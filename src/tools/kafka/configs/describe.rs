@@ -7,10 +7,10 @@ use super::users;
 use crate::options::Exception;
 use crate::{say, tool};
 use vltava_client::Cluster;
+use vltava_client::admin::groups::every_group;
 use vltava_client::admin::settings::{self, Scope, Setting};
 use vltava_config::describe::ConfigSource;
 use vltava_protocol::error::ErrorCode;
-use vltava_protocol::wire::messages::list_groups::ListGroupsRequest;
 
 pub(super) async fn describe(cluster: &mut Cluster, options: &Options) -> Result<(), Exception> {
     let (kind, is_json) = (options.kind, options.given.has("json"));
@@ -104,8 +104,7 @@ async fn entities(cluster: &mut Cluster, kind: Kind) -> Result<Vec<String>, Exce
         _ => settings::resources(cluster, kind.resource_type().unwrap_or_default()).await?,
     };
     if kind == Kind::Groups {
-        let answer = cluster.ask(&ListGroupsRequest::default()).await?;
-        names.extend(answer.groups.into_iter().map(|group| group.group_id));
+        names.extend(every_group(cluster).await?.into_iter().map(|group| group.group_id));
     }
     names.sort_unstable();
     names.dedup();
