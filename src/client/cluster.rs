@@ -567,6 +567,27 @@ impl Cluster {
         .await
     }
 
+    /// Sends a request to all coordinators of a broker. Retries until the deadline while `code`, the response's error,
+    /// says that one of them is loading. A broker that cannot be reached is an error at once.
+    pub async fn ask_coordinators_of<R: Request>(
+        &mut self,
+        id: NodeId,
+        request: &R,
+        code: fn(&R::Response) -> i16,
+    ) -> Result<R::Response, ClientError> {
+        let mut pause = Pause::until(self.deadline);
+        loop {
+            let answer = self.node(id).await?.ask(request).await?;
+            let is_loading = matches!(
+                ErrorCode::from_code(code(&answer)),
+                Some(ErrorCode::CoordinatorLoadInProgress | ErrorCode::CoordinatorNotAvailable)
+            );
+            if !is_loading || !pause.again().await {
+                return Ok(answer);
+            }
+        }
+    }
+
     /// A connection to the coordinator of a group.
     pub async fn group_coordinator(&mut self, group: &str) -> Result<Arc<Connection>, ClientError> {
         let node = self.coordinator(CoordinatorKind::Group, group).await?;

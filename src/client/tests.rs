@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
+use crate::admin::groups;
 use crate::{ClientError, Cluster, Connection, Settings, offsets, testing};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{NodeId, TopicPartition};
@@ -22,8 +23,10 @@ use vltava_protocol::wire::messages::find_coordinator::{
     FindCoordinatorRequest, FindCoordinatorResponse,
 };
 use vltava_protocol::wire::messages::heartbeat::{HeartbeatRequest, HeartbeatResponse};
+use vltava_protocol::wire::messages::list_groups::{ListGroupsRequest, ListGroupsResponse};
 use vltava_protocol::wire::messages::metadata::{
-    MetadataRequest, MetadataResponse, MetadataResponsePartition, MetadataResponseTopic,
+    MetadataRequest, MetadataResponse, MetadataResponseBroker, MetadataResponsePartition,
+    MetadataResponseTopic,
 };
 use vltava_protocol::wire::messages::offset_fetch::{OffsetFetchRequest, OffsetFetchResponse};
 
@@ -282,6 +285,39 @@ fn offsets_are_asked_for_again_when_the_coordinator_moves() {
         };
         assert!(committed(Duration::ZERO).await.is_err());
         assert!(committed(Duration::from_secs(20)).await.expect("the offsets").is_empty());
+    });
+}
+
+#[test]
+fn a_list_of_groups_waits_for_a_coordinator_that_loads() {
+    run(async {
+        let port = Arc::new(AtomicI32::new(0));
+        let known_port = Arc::clone(&port);
+        let mut errors = vec![ErrorCode::CoordinatorLoadInProgress; 3];
+        let versions = [(ApiKey::Metadata, 9), (ApiKey::ListGroups, 4)];
+        let address = testing::serve(&versions, move |asked| match asked.key {
+            ApiKey::Metadata => {
+                let (host, port) = ("127.0.0.1".to_owned(), known_port.load(Ordering::Relaxed));
+                let broker =
+                    MetadataResponseBroker { node_id: 1, host, port, ..Default::default() };
+                let answer = MetadataResponse { brokers: vec![broker], ..Default::default() };
+                asked.answer::<MetadataRequest>(&answer)
+            }
+            _ => {
+                let error_code = errors.pop().unwrap_or(ErrorCode::None).code();
+                let answer = ListGroupsResponse { error_code, ..Default::default() };
+                asked.answer::<ListGroupsRequest>(&answer)
+            }
+        });
+        let address = address.await;
+        let number = address.rsplit(':').next().expect("a port").parse().expect("a number");
+        port.store(number, Ordering::Relaxed);
+        let listed = async |deadline| {
+            groups::listed(&mut Cluster::new(&address, Settings::default(), deadline)).await
+        };
+        let error = listed(Duration::ZERO).await.expect_err("there is no time to wait");
+        assert_eq!(error.code(), Some(ErrorCode::CoordinatorLoadInProgress));
+        assert!(listed(Duration::from_secs(20)).await.expect("the groups").contains_key(&1));
     });
 }
 

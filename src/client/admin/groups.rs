@@ -85,9 +85,9 @@ pub struct Group {
 pub async fn listed(
     cluster: &mut Cluster,
 ) -> Result<BTreeMap<NodeId, Vec<ListedGroup>>, ClientError> {
-    let mut found = BTreeMap::new();
+    let (request, mut found) = (ListGroupsRequest::default(), BTreeMap::new());
     for id in cluster.node_ids().await? {
-        let response = cluster.node(id).await?.ask(&ListGroupsRequest::default()).await?;
+        let response = cluster.ask_coordinators_of(id, &request, |it| it.error_code).await?;
         ClientError::check(response.error_code, None)?;
         found.insert(id, response.groups);
     }

@@ -92,6 +92,6 @@ fn shown(member: &Member) -> Value {
 }
 
 pub(super) async fn delete(cluster: &mut Cluster, asked: &Named) -> Result<Value, Fault> {
-    groups::delete(cluster, &asked.group).await?;
+    cluster.retry(async |cluster| groups::delete(cluster, &asked.group).await).await?;
     Ok(json!({}))
 }

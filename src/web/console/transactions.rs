@@ -112,7 +112,7 @@ async fn known(
     };
     let mut found = BTreeMap::new();
     for id in cluster.node_ids().await? {
-        let answer = cluster.node(id).await?.ask(&request).await?;
+        let answer = cluster.ask_coordinators_of(id, &request, |it| it.error_code).await?;
         check(answer.error_code, None)?;
         let names = answer.transaction_states.into_iter().map(|state| state.transactional_id);
         let transactional_ids: Vec<_> = names.collect();

@@ -99,20 +99,12 @@ pub(crate) async fn list_transactions(
 ) -> Result<Vec<(NodeId, list_transactions::TransactionState)>, ClientError> {
     let mut listed = Vec::new();
     for id in cluster.node_ids().await? {
-        let mut pause = Pause::until(cluster.deadline());
-        loop {
-            let answer = cluster.node(id).await?.ask(request).await?;
-            let code =
-                ErrorCode::from_code(answer.error_code).unwrap_or(ErrorCode::UnknownServerError);
-            match code {
-                ErrorCode::None => {
-                    listed.extend(answer.transaction_states.into_iter().map(|one| (id, one)));
-                    break;
-                }
-                ErrorCode::CoordinatorLoadInProgress | ErrorCode::CoordinatorNotAvailable
-                    if pause.again().await => {}
-                code => return Err(list_failed(id, code)),
+        let answer = cluster.ask_coordinators_of(id, request, |it| it.error_code).await?;
+        match ErrorCode::from_code(answer.error_code).unwrap_or(ErrorCode::UnknownServerError) {
+            ErrorCode::None => {
+                listed.extend(answer.transaction_states.into_iter().map(|one| (id, one)))
             }
+            code => return Err(list_failed(id, code)),
         }
     }
     Ok(listed)
