@@ -59,7 +59,7 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Node]:
     consumer.subscribe(["orders-0000"])
     read: list[Any] = []
     while len(read) < 100:
-        read += consumer.consume(100, 1)
+        read += consumer.consume(100 - len(read), 1)
     consumer.commit(asynchronous=False)
     consumer.close()
     yield node

@@ -26,7 +26,7 @@ COMPACTED = {"cleanup.policy": "compact"}
 # Compacts after each write, and keeps tombstones for a moment only.
 HASTY = COMPACTED | {"segment.ms": 1, "min.cleanable.dirty.ratio": 0, "delete.retention.ms": 100}
 # On a busy machine, a comparison in the background pauses for up to half a minute after each of its steps.
-BACKGROUND_SECONDS = 600
+BACKGROUND_SECONDS = 500
 
 
 @pytest.fixture

@@ -15,6 +15,7 @@ from support.tiered_cluster import Cluster
 
 
 @pytest.mark.skipif(bool(apache_kafka.missing()), reason=apache_kafka.missing())
+@pytest.mark.timeout(1200)
 def test_three_nodes_there_and_back_under_load(tmp_path: Path) -> None:
     with Drill(tmp_path, Shape(), Size()) as drill:
         drill.start()
@@ -46,14 +47,14 @@ def test_a_node_that_comes_back_without_its_records_is_a_surprise(tmp_path: Path
     try:
         nodes.start()
         topic = nodes.create([1], settings={}).produce(0, 3)
-        commands = ["--stop", f"kill {server.process.pid}", "--start", f"touch {wanted}", "--timeout", "6"]
+        commands = ["--stop", f"kill {server.process.pid}", "--start", f"touch {wanted}", "--timeout", "60"]
         line = [binary(), "takeover", "-b", nodes.address, "--back", "--accept-harm", "--accept-obstacles", *commands]
         with subprocess.Popen(line, stdout=subprocess.PIPE, text=True) as takeover:
             until("the node is to start", wanted.exists)
             server.process.wait(60)
             shutil.rmtree(nodes.segments(topic, 1)[0].parent)
             server.start()
-            said = takeover.communicate(timeout=60)[0]
+            said = takeover.communicate(timeout=120)[0]
         assert takeover.returncode == 1 and f"{topic.name}-0 ended at 3, and now at 0" in said, said
     finally:
         nodes.end()

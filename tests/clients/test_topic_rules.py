@@ -69,8 +69,8 @@ def cluster(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFac
     with ExitStack() as running:
         controller = Configured(directory / "9", settings)
         controller.format(program=request.param)
-        controller.start(program=request.param)
         running.callback(controller.end)
+        controller.start(quorum, program=request.param)
         brokers = []
         for id_, port in enumerate(ports, 1):
             own = {"node.id": id_, "process.roles": "broker", "listeners": f"PLAINTEXT://127.0.0.1:{port}"}

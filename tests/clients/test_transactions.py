@@ -140,7 +140,8 @@ def test_offsets_count_when_their_transaction_is_committed(node: Node) -> None:
     topic, group = topic_of(node), uuid.uuid4().hex
     plain = Producer({"bootstrap.servers": node.address})
     send(plain, topic, *(str(number) for number in range(10)))
-    consumer = Consumer({"bootstrap.servers": node.address, "group.id": group, "auto.offset.reset": "earliest"})
+    settings = {"group.id": group, "auto.offset.reset": "earliest", "enable.auto.commit": False}
+    consumer = Consumer({"bootstrap.servers": node.address, **settings})
     consumer.subscribe([topic])
     end = time.monotonic() + 60
     while not consumer.consume(1, 0.1):

@@ -338,6 +338,8 @@ def test_a_purge_is_not_proved_while_the_object_store_may_have_records(tmp_path:
         delete(diskless := nodes.create([1], settings={"diskless.enable": "true"}).produce(0, 1))
         run(nodes, "topics", "--create", "--topic", diskless.name)
         assert "is or was diskless" in purge(diskless.name, 1)
+        # The deleted topic's object may be swept by now.
+        nodes.create([1], settings={"diskless.enable": "true"}).produce(0, 1)
         assert "forgotten may have been one" in purge("forgotten", 1)
         purge(plain.name, 0)
         store.faults(away=True)
