@@ -43,7 +43,8 @@ impl Log {
         }
         // As in Kafka, the age is the time between the first batch's timestamp and this one's: a producer whose clock
         // is ahead closes a segment early. Without timestamps the segment's own age counts.
-        let waited = match active.first_timestamp {
+        let first_buffered = || self.buffer.batches.first().map(|batch| batch.max_timestamp);
+        let waited = match active.first_timestamp.or_else(first_buffered) {
             Some(first) if first >= 0 => size.max_timestamp.saturating_sub(first),
             _ => now.saturating_sub(active.created),
         };

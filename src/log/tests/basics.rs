@@ -121,6 +121,23 @@ fn segments_also_roll_by_time() {
 }
 
 #[test]
+fn batches_that_arrive_together_roll_by_their_timestamps_too() {
+    let settings = LogSettings { segment_ms: 1_000, ..LogSettings::default() };
+    let bases = |log: &Log| Vec::from_iter(log.view().segments().iter().map(|it| it.base_offset()));
+    for now in [NOW, NOW + 5_000] {
+        let mut leader = open(&memory(), settings.clone());
+        let batches = [0, 1_000, 2_000, 3_000].map(|n| batch(1, 10, NOW + n));
+        leader.append_as_leader(&mut pending(batches, Origin::Client), EPOCH, now).unwrap();
+        assert_eq!(bases(&leader), [0, 2]);
+
+        let mut follower = open(&memory(), settings.clone());
+        let fetched = leader.view().read(0, usize::MAX, true, Offset::MAX).unwrap();
+        follower.append_as_follower(&fetched.to_vec().unwrap().into(), EPOCH, now).unwrap();
+        assert_eq!(bases(&follower), [0, 2]);
+    }
+}
+
+#[test]
 fn bad_appends_are_refused_one_by_one() {
     let mut log = open(&memory(), small());
     let half = batch(1, 50, NOW).slice(..80);

@@ -98,7 +98,7 @@ class Brokers:
         """A producer that puts each record into a batch of its own."""
         own = {key.replace("_", "."): value for key, value in settings.items()}
         usual = {"enable.idempotence": True, "linger.ms": 0, "batch.num.messages": 1, "retry.backoff.ms": 20}
-        # Batches that arrive together go into one segment, whatever their timestamps are.
+        # Releases up to 0.2.0 put batches that arrive together into one segment, whatever their timestamps are.
         usual["max.in.flight"] = 1
         return Producer({"bootstrap.servers": self.address, "log_level": 2, **usual, **own})
 
