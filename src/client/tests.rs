@@ -2,7 +2,6 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI32, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -25,8 +24,7 @@ use vltava_protocol::wire::messages::find_coordinator::{
 use vltava_protocol::wire::messages::heartbeat::{HeartbeatRequest, HeartbeatResponse};
 use vltava_protocol::wire::messages::list_groups::{ListGroupsRequest, ListGroupsResponse};
 use vltava_protocol::wire::messages::metadata::{
-    MetadataRequest, MetadataResponse, MetadataResponseBroker, MetadataResponsePartition,
-    MetadataResponseTopic,
+    MetadataRequest, MetadataResponse, MetadataResponsePartition, MetadataResponseTopic,
 };
 use vltava_protocol::wire::messages::offset_fetch::{OffsetFetchRequest, OffsetFetchResponse};
 
@@ -259,13 +257,11 @@ fn deleted_topics_are_forgotten() {
 #[test]
 fn offsets_are_asked_for_again_when_the_coordinator_moves() {
     run(async {
-        let port = Arc::new(AtomicI32::new(0));
-        let known_port = Arc::clone(&port);
         let mut errors = vec![ErrorCode::CoordinatorLoadInProgress, ErrorCode::NotCoordinator];
         let versions = [(ApiKey::FindCoordinator, 3), (ApiKey::OffsetFetch, 7)];
         let address = testing::serve(&versions, move |asked| match asked.key {
             ApiKey::FindCoordinator => {
-                let (host, port) = ("127.0.0.1".to_owned(), known_port.load(Ordering::Relaxed));
+                let (host, port) = ("127.0.0.1".to_owned(), asked.port);
                 let answer =
                     FindCoordinatorResponse { node_id: 1, host, port, ..Default::default() };
                 asked.answer::<FindCoordinatorRequest>(&answer)
@@ -277,8 +273,6 @@ fn offsets_are_asked_for_again_when_the_coordinator_moves() {
             }
         });
         let address = address.await;
-        let number = address.rsplit(':').next().expect("a port").parse().expect("a number");
-        port.store(number, Ordering::Relaxed);
         let committed = async |deadline| {
             let mut cluster = Cluster::new(&address, Settings::default(), deadline);
             offsets::committed(&mut cluster, "g", None).await
@@ -291,17 +285,11 @@ fn offsets_are_asked_for_again_when_the_coordinator_moves() {
 #[test]
 fn a_list_of_groups_waits_for_a_coordinator_that_loads() {
     run(async {
-        let port = Arc::new(AtomicI32::new(0));
-        let known_port = Arc::clone(&port);
         let mut errors = vec![ErrorCode::CoordinatorLoadInProgress; 3];
         let versions = [(ApiKey::Metadata, 9), (ApiKey::ListGroups, 4)];
         let address = testing::serve(&versions, move |asked| match asked.key {
             ApiKey::Metadata => {
-                let (host, port) = ("127.0.0.1".to_owned(), known_port.load(Ordering::Relaxed));
-                let broker =
-                    MetadataResponseBroker { node_id: 1, host, port, ..Default::default() };
-                let answer = MetadataResponse { brokers: vec![broker], ..Default::default() };
-                asked.answer::<MetadataRequest>(&answer)
+                asked.answer::<MetadataRequest>(&testing::metadata(&[(1, asked.port)], "t", &[]))
             }
             _ => {
                 let error_code = errors.pop().unwrap_or(ErrorCode::None).code();
@@ -310,8 +298,6 @@ fn a_list_of_groups_waits_for_a_coordinator_that_loads() {
             }
         });
         let address = address.await;
-        let number = address.rsplit(':').next().expect("a port").parse().expect("a number");
-        port.store(number, Ordering::Relaxed);
         let listed = async |deadline| {
             groups::listed(&mut Cluster::new(&address, Settings::default(), deadline)).await
         };
