@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::fut::{ActorFutureExt, wrap_future};
-use actix::{Actor, AsyncContext, Context, Handler};
+use actix::{Actor, AsyncContext, Context};
 use arc_swap::ArcSwap;
 use tokio::sync::watch;
 
@@ -17,6 +17,7 @@ use vltava_controller::client::ControllerClient;
 use vltava_metrics::Metrics;
 use vltava_protocol::clock::Clock;
 use vltava_protocol::error::ErrorCode;
+use vltava_protocol::log_ends::Inherited;
 use vltava_protocol::types::{NodeId, TopicIdPartition, Uuid};
 use vltava_protocol::wire::messages::alter_partition::{
     AlterPartitionRequest, AlterPartitionResponse, BrokerState, PartitionData, TopicData,
@@ -30,11 +31,6 @@ use vltava_runtime::supervision::DeathWatch;
 const BACKOFF: Duration = Duration::from_millis(50);
 /// The most partitions in one request.
 const REQUEST_MAX: usize = 2_000;
-
-/// A leader has a new proposal.
-pub struct Propose(pub Arc<Replica>);
-
-vltava_runtime::without_reply!(Propose);
 
 /// The actor's configuration and its links to other parts.
 #[derive(Clone)]
@@ -77,7 +73,7 @@ impl InSync {
     fn check_lags(&mut self, ctx: &mut Context<Self>) {
         let now = self.spec.clock.monotonic();
         for replica in self.spec.table.all() {
-            // An older proposal may have been lost with a full mailbox.
+            // An older proposal may have been lost in a restart of this actor.
             if replica.check_lag(now) || (!replica.is_alone() && replica.proposal().is_some()) {
                 self.pending.insert(replica.id, replica);
             }
@@ -86,6 +82,16 @@ impl InSync {
         let lag_max_ms = self.spec.config.load().replica_lag_time_max_ms();
         let pause = Duration::from_millis((lag_max_ms / 2).max(1).unsigned_abs());
         ctx.run_later(pause, Self::check_lags);
+    }
+
+    fn await_proposals(&self, ctx: &mut Context<Self>) {
+        let table = self.spec.table.clone();
+        let next = wrap_future::<_, Self>(async move { table.next_proposals().await });
+        ctx.spawn(next.map(|replicas, actor, ctx| {
+            actor.pending.extend(replicas.into_iter().map(|replica| (replica.id, replica)));
+            actor.send_later(Duration::ZERO, ctx);
+            actor.await_proposals(ctx);
+        }));
     }
 
     fn send_later(&mut self, wait: Duration, ctx: &mut Context<Self>) {
@@ -181,6 +187,7 @@ pub fn request<'a>(
             leader_epoch: proposal.leader_epoch,
             partition_epoch: proposal.partition_epoch,
             new_isr_with_epochs: proposal.isr.iter().map(state).collect(),
+            unknown_tags: proposal.inherited.map(Inherited::to_tags).unwrap_or_default(),
             ..Default::default()
         });
     }
@@ -198,15 +205,7 @@ impl Actor for InSync {
 
     fn started(&mut self, ctx: &mut Self::Context) {
         self.check_lags(ctx);
-    }
-}
-
-impl Handler<Propose> for InSync {
-    type Result = ();
-
-    fn handle(&mut self, Propose(replica): Propose, ctx: &mut Self::Context) {
-        self.pending.insert(replica.id, replica);
-        self.send_later(Duration::ZERO, ctx);
+        self.await_proposals(ctx);
     }
 }
 

@@ -15,6 +15,7 @@ use crate::requests::Decision;
 use vltava_metadata::delta::{NO_LEADER_CHANGE, merge};
 use vltava_metadata::topics::{LeaderRecoveryState, PartitionRegistration, TopicImage};
 use vltava_protocol::error::ErrorCode;
+use vltava_protocol::log_ends::Inherited;
 use vltava_protocol::types::NodeId;
 use vltava_protocol::wire::messages::alter_partition::{
     AlterPartitionRequest, AlterPartitionResponse, BrokerState, PartitionData,
@@ -87,6 +88,8 @@ impl Machine {
         }
         change.isr = isr.iter().map(|state| state.broker_id).collect();
         change.recovery = recovery(wanted)?;
+        change.inherited =
+            Inherited::of(&wanted.unknown_tags).filter(|it| it.leader_epoch == wanted.leader_epoch);
         let Some(record) = change.build() else { return Ok(answer(index, partition)) };
         // The response contains the state after the record, which is not applied yet.
         let mut after = partition.clone();

@@ -12,6 +12,7 @@ use crate::best_copy::{self, Candidate};
 use vltava_metadata::delta::NO_LEADER_CHANGE;
 use vltava_metadata::topics::{LeaderRecoveryState, PartitionRegistration};
 use vltava_protocol::collect::CollectMap;
+use vltava_protocol::log_ends::Inherited;
 use vltava_protocol::types::{NONE, NodeId, TopicIdPartition, Uuid};
 use vltava_protocol::wire::stored::metadata::PartitionChangeRecord;
 use vltava_runtime::faults;
@@ -63,6 +64,8 @@ pub(crate) struct Change<'a> {
     pub(crate) recovery: LeaderRecoveryState,
     /// A replica that loses its eligibility: it has stopped uncleanly, or lost its log.
     pub(crate) incomplete: Option<NodeId>,
+    /// The records of earlier epochs that the leader is about to commit.
+    pub(crate) inherited: Option<Inherited>,
     /// The eligible leader replicas: they left the in-sync set while it was below its minimum (KIP-966).
     elr: Vec<NodeId>,
     directories: BTreeMap<NodeId, Uuid>,
@@ -95,6 +98,7 @@ impl<'a> Change<'a> {
             adding: partition.adding_replicas.clone(),
             recovery: partition.leader_recovery_state,
             incomplete: None,
+            inherited: None,
             elr: partition.elr.clone(),
             directories: directories.collect_map(),
         }
@@ -133,6 +137,9 @@ impl<'a> Change<'a> {
         self.record_assignment(&mut record);
         if self.recovery != self.partition.leader_recovery_state {
             record.leader_recovery_state = self.recovery.code();
+        }
+        if let Some(new) = self.inherited.filter(|it| Some(*it) != self.partition.inherited) {
+            record.unknown_tags = new.to_tags();
         }
         self.assert_invariants(&record);
         (!is_noop(&record)).then_some(record)
@@ -369,4 +376,5 @@ fn is_noop(record: &PartitionChangeRecord) -> bool {
         && record.adding_replicas.is_none()
         && record.leader_recovery_state == RECOVERY_NO_CHANGE
         && record.directories.is_none()
+        && record.unknown_tags.is_empty()
 }

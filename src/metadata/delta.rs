@@ -23,6 +23,7 @@ use crate::topics::{
 };
 use vltava_protocol::acl::Acl;
 use vltava_protocol::error::Error;
+use vltava_protocol::log_ends::Inherited;
 use vltava_protocol::types::{NodeId, PartitionId, ScramCredential, TopicId, Uuid};
 use vltava_protocol::wire::stored::metadata::{
     AccessControlEntryRecord, BrokerRegistrationChangeRecord, ClearElrRecord, ClientQuotaRecord,
@@ -280,6 +281,7 @@ impl Delta {
                 leader_epoch: record.leader_epoch,
                 partition_epoch: record.partition_epoch,
                 clean_since: CleanSince(record.leader_epoch),
+                inherited: Inherited::of(&record.unknown_tags),
             },
         );
         self.touch(record.topic_id, record.partition_id);
@@ -460,6 +462,7 @@ pub fn merge(
     if record.leader_recovery_state != -1 {
         partition.leader_recovery_state = recovery_state(record.leader_recovery_state)?;
     }
+    partition.inherited = Inherited::of(&record.unknown_tags).or(partition.inherited);
     partition.partition_epoch = partition.partition_epoch.wrapping_add(1);
     Ok(())
 }

@@ -13,6 +13,7 @@ use crate::own_settings;
 use crate::topics::{PartitionRegistration, TopicImage};
 use vltava_protocol::acl::Acl;
 use vltava_protocol::error::Error;
+use vltava_protocol::log_ends::Inherited;
 use vltava_protocol::types::{NONE, Offset, PartitionId, TopicId, Uuid};
 use vltava_protocol::wire::records::{Batch, RecordsError};
 use vltava_protocol::wire::stored::metadata::{
@@ -223,7 +224,7 @@ pub fn partition_record(
         directories: if with_directories { partition.directories.clone() } else { Vec::new() },
         eligible_leader_replicas: tagged(&partition.elr),
         last_known_elr: tagged(&partition.last_known_elr),
-        ..Default::default()
+        unknown_tags: partition.inherited.map(Inherited::to_tags).unwrap_or_default(),
     }
 }
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use imbl::ordmap::DiffItem;
 use imbl::{HashMap, OrdMap};
 
+use vltava_protocol::log_ends::Inherited;
 use vltava_protocol::types::{
     LeaderEpoch, NONE, NodeId, PartitionId, TopicId, TopicIdPartition, Uuid,
 };
@@ -92,6 +93,8 @@ pub struct PartitionRegistration {
     pub partition_epoch: i32,
     /// The epoch of the last election that may have lost committed records.
     pub clean_since: CleanSince,
+    /// The last records that a leader has committed although other epochs lay between theirs and its own.
+    pub inherited: Option<Inherited>,
 }
 
 impl Default for PartitionRegistration {
@@ -109,6 +112,7 @@ impl Default for PartitionRegistration {
             leader_epoch: 0,
             partition_epoch: 0,
             clean_since: CleanSince::default(),
+            inherited: None,
         }
     }
 }

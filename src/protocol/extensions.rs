@@ -68,6 +68,9 @@ pub mod tag {
     pub const CLIENTS: u32 = 30_394;
     /// In DescribeLogDirs: asks for the Iceberg tables, and returns them ([`crate::tables`]).
     pub const TABLES: u32 = 30_395;
+    /// In the partitions of AlterPartition, and in the metadata records of partitions: the records of earlier epochs
+    /// that a leader commits ([`crate::log_ends::Inherited`]).
+    pub const INHERITED: u32 = 30_396;
 }
 
 /// Supported features in the registrations of nodes. They are never finalized. A controller of Kafka stores them too,

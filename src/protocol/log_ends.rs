@@ -13,6 +13,7 @@ use crate::wire::codec::UnknownTags;
 const ENTRY_BYTES: usize = 16 + 4 + 4 + 1 + 4 + 8;
 
 /// The end of a log. The greater one is the better copy: a later leader had all that was committed before it.
+/// [`Inherited`] covers the records that were committed after it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LogEnd {
     /// The leader epoch of the last record; −1 without records.
@@ -27,6 +28,37 @@ impl LogEnd {
     pub fn among(self, others: impl Iterator<Item = Self>) -> Self {
         let shorter = others.filter(|other| self.epoch == NONE && other.offset <= self.offset);
         Self { epoch: shorter.map(|other| other.epoch).fold(self.epoch, LeaderEpoch::max), ..self }
+    }
+}
+
+/// Records of an earlier epoch that a leader commits. The leaders in between may have written others at those offsets,
+/// and their logs would seem the better copies (figure 8 in the Raft paper). Raft's leaders write an empty record
+/// against that, but here it would take an offset. So the partition's metadata has this instead.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Inherited {
+    /// The epoch of the leader.
+    pub leader_epoch: LeaderEpoch,
+    /// The end of its log when it was elected.
+    pub end: LogEnd,
+}
+
+impl Inherited {
+    /// The value in tagged fields, if they have one.
+    pub fn of(tags: &UnknownTags) -> Option<Self> {
+        let mut body = tags.get(tag::INHERITED)?;
+        let leader_epoch = body.try_get_i32().ok()?;
+        let end = LogEnd { epoch: body.try_get_i32().ok()?, offset: body.try_get_i64().ok()? };
+        (end.offset > 0).then_some(Self { leader_epoch, end })
+    }
+
+    /// Tagged fields with only this value.
+    pub fn to_tags(self) -> UnknownTags {
+        let (mut tags, mut body) = (UnknownTags::default(), Vec::new());
+        body.put_i32(self.leader_epoch);
+        body.put_i32(self.end.epoch);
+        body.put_i64(self.end.offset);
+        tags.push(tag::INHERITED, &body);
+        tags
     }
 }
 

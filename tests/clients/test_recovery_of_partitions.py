@@ -6,6 +6,9 @@ import re
 import shutil
 from pathlib import Path
 
+import pytest
+from confluent_kafka import Producer
+
 from drills.diskless import is_shared
 from drills.mirror_cluster import batches_of
 from drills.takeover_load import read_all
@@ -50,6 +53,34 @@ def test_the_longest_log_leads_after_a_power_failure(tmp_path: Path) -> None:
         site.erase(2)
         assert count(site.start(1, 2, 3).ready()) == 200
         shows(site, ": well", "cluster status")
+
+
+def commit_in_place_of_a_later_record(site: Site) -> None:
+    """Brokers 1 and 2 each lead alone, and write offset 100. Then 1 and 3 commit the older record, while 2 is down."""
+    create(site.start().ready(), "1:2:3", "--config min.insync.replicas=2")
+    for broker in 3, 2, 1:
+        site.stop(broker)
+    errors: list[object] = []
+    for broker, value in (1, b"committed"), (2, b"overruled"):
+        shows(site.start(broker), f"Leader: {broker}")
+        producer = Producer({"bootstrap.servers": site.address, "acks": 1, "log_level": 0})
+        producer.produce("orders", value, on_delivery=lambda error, _: errors.append(error))
+        producer.flush(60)
+        site.stop(broker)
+    assert errors == [None, None]
+    shows(site.start(1, 3), "orders:0:101", "get-offsets --topic orders")
+
+
+@pytest.mark.parametrize("loses_leaders_disk", [False, True])
+def test_a_committed_record_wins_over_a_later_one_that_never_was(tmp_path: Path, loses_leaders_disk: bool) -> None:
+    with Site(tmp_path, "cbbb") as site:
+        commit_in_place_of_a_later_record(site)
+        site.kill(0, 1, 3)
+        if loses_leaders_disk:
+            site.erase(1)
+        shows(site.start().ready(), r"Isr: \d,\d,\d")
+        shows(site, "orders:0:101", "get-offsets --topic orders")
+        assert read_all(site.address, "orders", 1)[0][100].value() == b"committed"
 
 
 def test_a_forced_election_takes_the_best_copy_and_the_rest_is_set_aside(tmp_path: Path) -> None:

@@ -5,8 +5,11 @@ use super::*;
 use vltava_client::identity;
 use vltava_metadata::topics::PartitionRegistration;
 use vltava_protocol::extensions::feature::RECOVERY;
-use vltava_protocol::log_ends::{self, Holding, LogEnd};
+use vltava_protocol::log_ends::{self, Holding, Inherited, LogEnd};
 use vltava_protocol::types::{NONE, TopicIdPartition};
+use vltava_protocol::wire::messages::alter_partition::{
+    AlterPartitionRequest, PartitionData, TopicData,
+};
 use vltava_protocol::wire::messages::elect_leaders::ElectLeadersRequest;
 
 const fn log(epoch: i32, offset: i64) -> Holding {
@@ -84,6 +87,40 @@ fn the_latest_epoch_wins_and_then_the_longest_log() {
             "{first:?}"
         );
     }
+}
+
+#[test]
+fn a_leaders_inherited_records_are_stored_once_and_outlast_it() {
+    let mut cluster = Cluster::after_power_failure();
+    assert_eq!([cluster.report(1, log(0, 9)), cluster.report(2, log(0, 5))], [NONE, 1]);
+    let leader_epoch = cluster.state().leader_epoch;
+    let inherited = Inherited { leader_epoch, end: LogEnd { epoch: 0, offset: 9 } };
+    let mut changes = |unknown_tags| {
+        let partition_epoch = cluster.state().partition_epoch;
+        let wanted = PartitionData {
+            leader_epoch,
+            partition_epoch,
+            new_isr: vec![1],
+            unknown_tags,
+            ..Default::default()
+        };
+        let topic_id = Uuid::from_bytes([7; 16]);
+        let topics = vec![TopicData { topic_id, partitions: vec![wanted], ..Default::default() }];
+        let broker_epoch = cluster.epoch(1);
+        cluster.send(
+            AlterPartitionRequest { broker_id: 1, broker_epoch, topics, ..Default::default() },
+            2,
+        );
+        cluster.state().partition_epoch > partition_epoch
+    };
+    assert!(changes(Default::default()), "the leader has recovered");
+    assert!(changes(inherited.to_tags()) && !changes(inherited.to_tags()));
+    assert!(!changes(Inherited { leader_epoch: 99, ..inherited }.to_tags()));
+    assert!(!changes(
+        Inherited { leader_epoch, end: LogEnd { epoch: 0, offset: i64::MIN } }.to_tags()
+    ));
+    cluster.restart(1, 3);
+    assert_eq!((cluster.state().leader, cluster.state().inherited), (NONE, Some(inherited)));
 }
 
 #[test]

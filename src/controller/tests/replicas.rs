@@ -155,7 +155,7 @@ impl World {
             Some(known) => {
                 broker.machine.update(id, self.cluster.now, known);
                 if known.replicas != [id] && broker.machine.needs_begin(known.leader_epoch) {
-                    broker.machine.begin(broker.high_watermark, end(&broker.log));
+                    broker.machine.begin(broker.high_watermark, end(&broker.log), None);
                 }
             }
             None => {

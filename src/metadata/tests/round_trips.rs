@@ -1,6 +1,7 @@
 //! Random images turned into records at every metadata version, and replayed.
 
 use super::*;
+use vltava_protocol::log_ends::{Inherited, LogEnd};
 
 fn some_nodes(dice: &mut Random) -> Vec<i32> {
     (0..dice.below(4)).map(|_| dice.below(9) as i32).collect()
@@ -35,6 +36,10 @@ fn any_record(dice: &mut Random, image: &Image) -> MetadataRecord {
             record.leader = dice.below(9) as i32 - 1;
             record.leader_recovery_state = dice.below(2) as i8;
             record.eligible_leader_replicas = Some(some_nodes(dice));
+            if dice.below(2) == 0 {
+                let end = LogEnd { epoch: 5, offset: 1 + dice.below(9) as i64 };
+                record.unknown_tags = Inherited { leader_epoch: 7, end }.to_tags();
+            }
             MetadataRecord::Partition(record)
         }
         8 if image.topics.by_id(one).is_some() => {

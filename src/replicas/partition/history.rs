@@ -8,6 +8,7 @@ use vltava_log::Log;
 use vltava_log::kept::Kind;
 use vltava_metadata::topics::PartitionRegistration;
 use vltava_protocol::error::Error;
+use vltava_protocol::log_ends::Inherited;
 use vltava_protocol::types::{LeaderEpoch, Millis, NONE, NodeId, Offset};
 
 /// A replica's knowledge of its past.
@@ -17,6 +18,8 @@ pub(crate) struct History {
     clean_since: LeaderEpoch,
     /// Whether the replica has been in sync since that election.
     has_matched: bool,
+    /// See [`PartitionRegistration::inherited`].
+    pub(super) inherited: Option<Inherited>,
     /// Whether the replica has all committed records, by the metadata.
     pub(crate) is_complete: bool,
     /// Whether this is the first replica of a partition without a leader.
@@ -57,6 +60,7 @@ impl History {
         self.is_first_of_leaderless =
             partition.leader().is_none() && partition.replicas.first() == Some(&me);
         self.clean_since = partition.clean_since.0;
+        self.inherited = partition.inherited;
     }
 
     /// Whether the replicas that stay in `partition` have all that this one has seen committed.

@@ -6,8 +6,10 @@
 use std::sync::atomic::Ordering;
 
 use super::actor::committing::Commit;
+use super::inherited::to_report;
 use super::machine::{Altered, Progress, Proposal};
 use super::replica::Replica;
+use super::table::PartitionTable;
 use vltava_log::Log;
 use vltava_log::waiters::Watch;
 use vltava_metadata::topics::PartitionRegistration;
@@ -154,6 +156,7 @@ impl Replica {
     pub(super) fn commit(
         &self,
         log: &Log,
+        table: &PartitionTable,
         epoch: LeaderEpoch,
         written: Offset,
         now: Millis,
@@ -166,7 +169,17 @@ impl Replica {
         if machine.needs_begin(epoch) {
             let begun = log.view().latest_epoch().filter(|latest| latest.epoch == epoch);
             let start = begun.map_or(log.log_end_offset(), |latest| latest.start_offset);
-            machine.begin(log.view().high_watermark(), start);
+            let (epochs, high_watermark) = (log.view().epochs(), log.view().high_watermark());
+            let inherited =
+                to_report(&epochs, epoch, high_watermark, start, self.history().inherited);
+            machine.begin(
+                high_watermark,
+                start,
+                inherited.filter(|_| !self.settings().is_mirrored),
+            );
+        }
+        if machine.check_inherited(written, now, limits) {
+            table.note_proposal(self.id);
         }
         Some((machine.commit(written, now, limits)?, machine.has_enough(limits.isr_min)))
     }

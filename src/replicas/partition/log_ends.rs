@@ -7,12 +7,13 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::home::misses_directories;
+use super::inherited::without_overruled;
 use super::replica::Replica;
 use super::status::{Cause, Status};
 use super::table::PartitionTable;
 use vltava_log::Log;
 use vltava_log::manager::LogManager;
-use vltava_protocol::log_ends::{Holding, LogEnd, Report};
+use vltava_protocol::log_ends::{Holding, Inherited, LogEnd, Report};
 use vltava_protocol::types::{LeaderEpoch, NONE};
 use vltava_runtime::together::together;
 
@@ -64,9 +65,12 @@ impl Surveyor {
 
     async fn ask(&self, replica: &Replica) -> (LeaderEpoch, Holding) {
         let epoch = replica.leader_epoch();
+        let inherited = replica.history().inherited.filter(|_| !replica.settings().is_mirrored);
         // Asked in the partition's actor, behind the last append of an earlier epoch.
-        let asked =
-            replica.device().unless_stuck(replica.with_log(move |log| end_of(log, epoch))).await;
+        let asked = replica
+            .device()
+            .unless_stuck(replica.with_log(move |log| end_of(log, epoch, inherited)))
+            .await;
         let status = replica.status();
         let is_missing = status.lacks_log() && !misses_directories(&self.logs);
         // An unusable log that is known to be the best must not be passed over without an operator.
@@ -86,7 +90,7 @@ impl Surveyor {
 
 /// The end of the records that follow each other without a doubt: before any that a crash has taken, and before an
 /// epoch that never was. No checksum covers a batch's epoch, and a flipped bit must not win the election.
-fn end_of(log: &Log, leader_epoch: LeaderEpoch) -> LogEnd {
+fn end_of(log: &Log, leader_epoch: LeaderEpoch, inherited: Option<Inherited>) -> LogEnd {
     let epochs = log.view().epochs();
     let invented = epochs.entries().iter().find(|entry| entry.epoch > leader_epoch);
     let doubts = log.gap().into_iter().chain(invented.map(|entry| entry.start_offset));
@@ -94,5 +98,6 @@ fn end_of(log: &Log, leader_epoch: LeaderEpoch) -> LogEnd {
     // Retention may have emptied the log. Its first epoch is then that of its last record.
     let emptied =
         epochs.earliest().map(|it| it.epoch).filter(|it| offset > 0 && *it <= leader_epoch);
-    LogEnd { epoch: epochs.epoch_for_offset(offset - 1).or(emptied).unwrap_or(NONE), offset }
+    let epoch = epochs.epoch_for_offset(offset - 1).or(emptied).unwrap_or(NONE);
+    without_overruled(&epochs, LogEnd { epoch, offset }, inherited)
 }

@@ -12,6 +12,8 @@
 //! * A follower is proposed when it has everything up to the high watermark and up to the beginning of this leader's
 //!   epoch, and only under the broker epoch with which it has fetched (KIP-903).
 //! * The high watermark does not move while fewer replicas are in sync than `min.insync.replicas` asks for (KIP-966).
+//! * After a crash of all replicas, the best copy has all committed records. So [`Inherited`] records are committed
+//!   only when the controller knows of them, or together with a record of this epoch.
 
 mod leadership_check;
 
@@ -20,6 +22,7 @@ pub use leadership_check::SessionPlace;
 
 use vltava_metadata::topics::{LeaderRecoveryState, PartitionRegistration};
 use vltava_protocol::error::ErrorCode;
+use vltava_protocol::log_ends::Inherited;
 use vltava_protocol::types::{LeaderEpoch, Millis, NONE, NodeId, Offset};
 use vltava_runtime::faults;
 
@@ -122,6 +125,10 @@ struct Begun {
     high_watermark: Offset,
     /// The first offset of the epoch.
     epoch_start: Offset,
+    /// The inherited records, until the controller knows of them.
+    unreported: Option<Inherited>,
+    /// Whether all replicas that may be elected have those records. Only then are they reported.
+    is_replicated: bool,
 }
 
 /// A new in-sync set for the controller.
@@ -133,6 +140,8 @@ pub struct Proposal {
     pub partition_epoch: i32,
     /// The proposed in-sync brokers with their broker epochs; −1 if unknown, and for the leader itself.
     pub isr: Vec<(NodeId, i64)>,
+    /// The records of earlier epochs that the leader is about to commit.
+    pub inherited: Option<Inherited>,
 }
 
 /// The partition's state after a proposal, from the controller.
@@ -215,6 +224,7 @@ impl Machine {
         self.is_unclean |= self.is_recovering;
         self.isr.clone_from(&partition.isr);
         self.leaving.clear();
+        self.note_reported(partition.inherited);
         self.forget_outsiders();
         self.assert_invariants();
     }
@@ -262,9 +272,37 @@ impl Machine {
     }
 
     /// Records the log's offsets when this node becomes the leader. From here on, only the leader writes to the log.
-    pub fn begin(&mut self, high_watermark: Offset, epoch_start: Offset) {
-        self.begun = Some(Begun { high_watermark, epoch_start });
+    pub fn begin(
+        &mut self,
+        high_watermark: Offset,
+        epoch_start: Offset,
+        unreported: Option<Inherited>,
+    ) {
+        self.begun = Some(Begun { high_watermark, epoch_start, unreported, is_replicated: false });
         self.assert_invariants();
+    }
+
+    /// Proposes the same in-sync set, to report the inherited records, if that is due. True if there is a new proposal.
+    pub(super) fn check_inherited(&mut self, written: Offset, now: Millis, limits: Limits) -> bool {
+        let is_due = self.is_report_due(written, now, limits);
+        if is_due && let Some(begun) = &mut self.begun {
+            begun.is_replicated = true;
+            self.propose(self.isr.clone());
+        }
+        is_due
+    }
+
+    fn is_report_due(&self, written: Offset, now: Millis, limits: Limits) -> bool {
+        let unreported = self.begun.and_then(|begun| begun.unreported);
+        self.proposed.is_none()
+            && unreported
+                .is_some_and(|it| self.replicated(written, now, limits) >= Some(it.end.offset))
+    }
+
+    fn note_reported(&mut self, reported: Option<Inherited>) {
+        if let Some(begun) = &mut self.begun {
+            begun.unreported.take_if(|it| Some(*it) == reported);
+        }
     }
 
     /// Records a follower's fetch. True if there is a new proposal.
@@ -336,7 +374,9 @@ impl Machine {
     pub fn proposal(&self) -> Option<Proposal> {
         let isr = self.proposed.clone()?;
         let (leader_epoch, partition_epoch) = (self.leader_epoch, self.partition_epoch);
-        Some(Proposal { leader_epoch, partition_epoch, isr })
+        let inherited =
+            self.begun.and_then(|begun| begun.unreported.filter(|_| begun.is_replicated));
+        Some(Proposal { leader_epoch, partition_epoch, isr, inherited })
     }
 
     /// Applies the controller's response to an ISR proposal. True if the proposal must be sent again.
@@ -352,6 +392,8 @@ impl Machine {
                 let before = std::mem::replace(&mut self.isr, altered.isr);
                 self.leaving.extend(before.into_iter().filter(|id| !self.isr.contains(id)));
                 (self.proposed, self.is_recovering) = (None, false);
+                // A controller of Kafka or of an earlier release skips the report, so the metadata may never show it.
+                self.note_reported(sent.inherited);
                 false
             }
             // The partition has changed; new metadata will say how. Until then the proposed ISR may be in effect.
@@ -401,17 +443,24 @@ impl Machine {
     /// this leader has written, and synced if the topic asks for that. None while the epoch has not begun.
     pub fn commit(&mut self, written: Offset, now: Millis, limits: Limits) -> Option<Offset> {
         self.assert_invariants();
-        let end = self.replicated(written, now, limits);
+        let end = self.committable(written, now, limits);
         debug_assert!(end.is_none_or(|end| end <= written), "unwritten records are committed");
         let begun = self.begun.as_mut()?;
         begun.high_watermark = begun.high_watermark.max(end.unwrap_or(UNKNOWN));
         Some(begun.high_watermark)
     }
 
-    /// Whether [`Machine::commit`] would move the high watermark.
+    /// Whether [`Machine::commit`] would move the high watermark, or [`Machine::check_inherited`] would propose.
     pub(super) fn can_commit(&self, written: Offset, now: Millis, limits: Limits) -> bool {
-        let end = self.replicated(written, now, limits);
+        let end = self.committable(written, now, limits);
         self.begun.is_some_and(|begun| end.is_some_and(|end| end > begun.high_watermark))
+            || self.is_report_due(written, now, limits)
+    }
+
+    /// The end offset of the records that may be committed.
+    fn committable(&self, written: Offset, now: Millis, limits: Limits) -> Option<Offset> {
+        let end = self.replicated(written, now, limits)?;
+        self.begun?.unreported.is_none_or(|it| end > it.end.offset).then_some(end)
     }
 
     /// The end offset of the records that every electable replica has.

@@ -22,8 +22,8 @@
 //!    directories; [`future_log`] is the copy). [`expiry`] runs retention and compaction when a test asks for it.
 //! 6. [`writers`] are the threads of each log directory. [`disk_health`] finds disks that hang, and [`fitness`] has a
 //!    replica hand over that cannot serve, for that reason or another.
-//! 7. [`log_ends`] measures the logs of partitions without a leader. `history` keeps the records that a follower cuts,
-//!    and `kept` removes them later.
+//! 7. [`log_ends`] measures the logs of partitions without a leader, and `inherited` tells which records count there.
+//!    `history` keeps the records that a follower cuts, and `kept` removes them later.
 //!
 //! # The lifecycle of a replica
 //!
@@ -69,6 +69,7 @@ pub mod fitness;
 pub mod future_log;
 pub(crate) mod history;
 mod home;
+mod inherited;
 mod kept;
 mod leadership_check;
 mod leading;

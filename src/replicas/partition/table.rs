@@ -12,7 +12,7 @@ use arc_swap::ArcSwap;
 use imbl::GenericHashMap;
 use imbl::shared_ptr::DefaultSharedPtr;
 use parking_lot::Mutex;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 use super::future_log::Move;
 use super::places::PreferredDirs;
@@ -97,6 +97,9 @@ pub struct PartitionTable {
     log_failures: AtomicU64,
     /// The replicas whose compaction has kept old tombstones or markers for another replica.
     held: Mutex<BTreeSet<TopicIdPartition>>,
+    /// The leaders with a new proposal for the controller.
+    proposing: Mutex<BTreeSet<TopicIdPartition>>,
+    has_proposals: Notify,
     /// See [`PartitionTable::keeping`].
     keeping: Arc<()>,
     /// See [`PartitionTable::notes_from`]; 0 if none is missing.
@@ -169,6 +172,19 @@ impl PartitionTable {
     /// The move of a replica, if there is one.
     pub fn moving(&self, id: &TopicIdPartition) -> Option<Arc<Move>> {
         self.moves.lock().get(id).cloned()
+    }
+
+    /// Has a leader's new proposal sent to the controller.
+    pub fn note_proposal(&self, id: TopicIdPartition) {
+        self.proposing.lock().insert(id);
+        self.has_proposals.notify_one();
+    }
+
+    /// Waits for leaders with new proposals, and returns them.
+    pub async fn next_proposals(&self) -> Vec<Arc<Replica>> {
+        self.has_proposals.notified().await;
+        let ids = std::mem::take(&mut *self.proposing.lock());
+        ids.iter().filter_map(|id| self.get(id)).collect()
     }
 
     pub(super) fn note_held_tombstones(&self, id: TopicIdPartition) {

@@ -42,6 +42,7 @@ impl Context {
             leader_epoch: known.leader_epoch,
             partition_epoch: known.partition_epoch,
             isr: known.isr.iter().map(|node| (*node, epoch_of(*node))).collect(),
+            inherited: None,
         };
         let proposals = std::iter::once((*id, &unchanged));
         let request = request(self.node_id, epoch_of(self.node_id), proposals);

@@ -181,7 +181,7 @@ impl PartitionActor {
         }
         let now = self.spec.clock.monotonic();
         let Some((high_watermark, has_enough)) =
-            replica.commit(log, epoch, self.uncommitted.written, now)
+            replica.commit(log, &self.spec.table, epoch, self.uncommitted.written, now)
         else {
             return;
         };

@@ -3,6 +3,9 @@
 
 use super::leadership_check::LeadershipCheck;
 use super::*;
+use crate::partition::inherited::tests::{epochs_of, rank};
+use crate::partition::inherited::to_report;
+use vltava_protocol::log_ends::LogEnd;
 use vltava_protocol::random::Random;
 
 const LIMITS: Limits = Limits { isr_min: 2, lag_max_ms: 100 };
@@ -22,7 +25,7 @@ fn leader(isr: &[NodeId]) -> Machine {
     let mut machine = Machine::default();
     machine.update(1, 0, &partition(1, 5, isr));
     assert!(machine.needs_begin(5) && !machine.needs_begin(4));
-    machine.begin(10, 20);
+    machine.begin(10, 20, None);
     machine
 }
 
@@ -64,6 +67,38 @@ fn the_high_watermark_waits_for_all_replicas_in_sync() {
     assert!(machine.can_commit(30, 1, LIMITS));
     assert_eq!(machine.commit(30, 1, LIMITS), Some(25));
     assert_eq!(machine.commit(24, 1, LIMITS), Some(25), "it never goes back");
+}
+
+#[test]
+fn inherited_records_wait_for_the_controller_or_for_a_record_of_the_leaders_epoch() {
+    let inherited = Some(Inherited { leader_epoch: 5, end: LogEnd { epoch: 3, offset: 20 } });
+    let waiting = || {
+        let mut machine = leader(&[1, 2]);
+        machine.begin(10, 20, inherited);
+        for (log_end, reports) in [(19, false), (20, true), (20, false)] {
+            fetch(&mut machine, 2, log_end, 1);
+            assert_eq!(machine.can_commit(30, 1, LIMITS), reports);
+            assert_eq!(machine.check_inherited(30, 1, LIMITS), reports);
+            assert_eq!(machine.commit(30, 1, LIMITS), Some(10));
+        }
+        assert_eq!(machine.proposal().unwrap().inherited, inherited);
+        machine
+    };
+    let mut machine = waiting();
+    let skipped = Altered { partition_epoch: 5, ..accepted(&machine) };
+    answer(&mut machine, Ok(skipped));
+    assert_eq!(machine.commit(30, 1, LIMITS), Some(20), "a controller of Kafka has answered");
+
+    let mut machine = waiting();
+    let changed = PartitionRegistration { partition_epoch: 6, ..partition(1, 5, &[1, 2]) };
+    machine.update(1, 1, &changed);
+    assert!(machine.check_inherited(30, 1, LIMITS), "another change has overtaken the report");
+    machine.update(1, 1, &PartitionRegistration { partition_epoch: 7, inherited, ..changed });
+    assert_eq!(machine.commit(30, 1, LIMITS), Some(20));
+
+    let mut machine = waiting();
+    fetch(&mut machine, 2, 21, 1);
+    assert_eq!(machine.commit(30, 1, LIMITS), Some(21), "producers need no controller");
 }
 
 /// Reports request `number` of node 2's stream. Nine earlier ones were unanswered, and each brings one record.
@@ -324,7 +359,14 @@ impl World {
         self.known_epochs[at(node)] = self.partition.leader_epoch;
         if machine.needs_begin(self.partition.leader_epoch) {
             let end = self.logs[at(node)].len() as Offset;
-            machine.begin(self.high_watermarks[at(node)], end);
+            let (epochs, committed) =
+                (epochs_of(&self.logs[at(node)]), self.high_watermarks[at(node)]);
+            let PartitionRegistration { leader_epoch, inherited, .. } = self.partition;
+            machine.begin(
+                committed,
+                end,
+                to_report(&epochs, leader_epoch, committed, end, inherited),
+            );
         }
     }
 
@@ -338,7 +380,11 @@ impl World {
 
     fn commit(&mut self, node: NodeId) {
         let end = self.logs[at(node)].len() as Offset;
-        let Some(to) = self.machines[at(node)].commit(end, self.now, LIMITS) else { return };
+        let machine = &mut self.machines[at(node)];
+        if machine.check_inherited(end, self.now, LIMITS) {
+            self.sent.extend(machine.proposal().map(|proposal| (node, proposal)));
+        }
+        let Some(to) = machine.commit(end, self.now, LIMITS) else { return };
         self.high_watermarks[at(node)] = to;
         let log = &self.logs[at(node)][..usize::try_from(to).unwrap()];
         if log.len() > self.committed.len() {
@@ -421,6 +467,7 @@ impl World {
             Err(ErrorCode::IneligibleReplica)
         } else {
             known.partition_epoch += 1;
+            known.inherited = proposal.inherited.or(known.inherited);
             known.isr = proposal.isr.iter().map(|(id, _)| *id).collect();
             let (leader_epoch, partition_epoch) = (known.leader_epoch, known.partition_epoch);
             Ok(Altered { leader_epoch, partition_epoch, isr: known.isr.clone() })
@@ -493,6 +540,10 @@ impl World {
         for node in &self.partition.isr {
             let log = &self.logs[at(*node)];
             assert!(log.starts_with(&self.committed), "{node} lacks committed records: {log:?}");
+            let rank = |log: &[LeaderEpoch]| rank(log, self.partition.inherited);
+            for other in self.logs.iter().filter(|other| !other.starts_with(&self.committed)) {
+                assert!(rank(other) < rank(log), "after a crash {other:?} would win over {log:?}");
+            }
         }
     }
 }

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use crate::api::context::Call;
 use crate::api::fetch_session::Wanted;
-use vltava_broker::in_sync_actor::Propose;
 use vltava_client::identity;
 use vltava_log::view::PartitionView;
 use vltava_metadata::support;
@@ -146,8 +145,7 @@ impl Follower {
         match replica.follower_fetched(&progress, call.context.clock.monotonic()) {
             Ok(proposes) => {
                 if proposes {
-                    // If its mailbox is full, the `InSync` actor finds the ISR proposal by itself later.
-                    let _ = call.context.in_sync.try_send(Propose(replica.clone()));
+                    call.context.partitions.note_proposal(replica.id);
                 }
                 Ok(())
             }
