@@ -3,6 +3,7 @@
 
 use std::cell::RefCell;
 use std::fmt::Display;
+use std::io::{self, Write};
 use std::panic;
 use std::sync::{Arc, Once};
 
@@ -76,7 +77,7 @@ impl EventLog {
         let mut pages = self.0.lock();
         let line = pages.dated(&format!("{}{text}", self.1));
         if pages.is_loud {
-            eprintln!("{line}");
+            print(&line);
         }
         if pages.notes.len() < NOTES_MAX {
             pages.notes.push(line);
@@ -89,7 +90,7 @@ impl EventLog {
         let line = pages.dated(&format!("{}{text}", self.1));
         if pages.findings.len() < FINDINGS_MAX && !pages.findings.contains(&line) {
             if pages.is_loud {
-                eprintln!("{line}  <-- FINDING");
+                print(&format!("{line}  <-- FINDING"));
             }
             pages.findings.push(line);
         }
@@ -125,4 +126,9 @@ impl EventLog {
         let pages = self.0.lock();
         (pages.findings.clone(), pages.notes.clone())
     }
+}
+
+/// Ignores a closed pipe. A panic would be taken as a finding, and wait for the lock that the caller holds.
+fn print(line: &str) {
+    let _ = writeln!(io::stderr(), "{line}");
 }
