@@ -46,11 +46,16 @@ pub(super) async fn run(
             }
         }
         let pause = (began.elapsed() / 4).clamp(PAUSE.0, PAUSE.1);
-        for _ in 0..context.image().cluster.brokers.len().max(1) {
-            sleep(pause).await;
-            if looked_at.get().is_some_and(|at| at.elapsed() < WATCHED_FOR) {
-                break;
-            }
+        wait(pause, || context.image().cluster.brokers.len(), looked_at).await;
+    }
+}
+
+/// Waits one pause for each broker, unless somebody watches. Brokers that join meanwhile count too.
+async fn wait(pause: Duration, brokers: impl Fn() -> usize, looked_at: &Cell<Option<Instant>>) {
+    for pauses in 1.. {
+        sleep(pause).await;
+        if pauses >= brokers() || looked_at.get().is_some_and(|at| at.elapsed() < WATCHED_FOR) {
+            break;
         }
     }
 }
@@ -112,4 +117,19 @@ async fn ask(cluster: &mut Cluster, places: Vec<TopicPartition>, time: Millis) -
         offsets(cluster, places.iter().cloned(), time).await.ok()
     };
     timeout(ASKING_MAX, asking).await.ok().flatten().unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn brokers_that_join_lengthen_the_wait_unless_somebody_watches() {
+        for (looked_at, pauses) in [(None, 30), (Some(Instant::now()), 1)] {
+            let began = Instant::now();
+            let brokers = || if began.elapsed().is_zero() { 4 } else { 30 };
+            wait(PAUSE.0, brokers, &Cell::new(looked_at)).await;
+            assert_eq!(began.elapsed(), PAUSE.0 * pauses);
+        }
+    }
 }
