@@ -11,7 +11,15 @@ from pathlib import Path
 
 import pytest
 
-from support import released_cluster, released_commands, released_data, released_killed, released_offers, released_saved
+from support import (
+    released_cluster,
+    released_commands,
+    released_data,
+    released_killed,
+    released_offers,
+    released_saved,
+    released_tables,
+)
 from support.released_cluster import DataCluster
 from support.released_data import DataNode
 from support.released_offers import RELEASES, TOP, Controller, Offers, lacking, lines_of, offers_of, read_lines
@@ -136,3 +144,8 @@ def test_a_saved_cluster_keeps_its_masks_roles_and_wrapped_keys(name: str, tmp_p
 @pytest.mark.parametrize("name", sorted(file.parent.name for file in RELEASES.glob(f"*/{released_killed.ARCHIVE}")))
 def test_a_killed_node_keeps_its_journal_and_what_can_be_undone(name: str, tmp_path: Path) -> None:
     released_killed.check(RELEASES / name, tmp_path)
+
+
+@pytest.mark.parametrize("name", sorted(file.parent.name for file in RELEASES.glob(f"*/{released_tables.ARCHIVE}")))
+def test_a_recovered_node_keeps_its_table_and_the_offsets_of_a_deleted_topic(name: str, tmp_path: Path) -> None:
+    released_tables.check(RELEASES / name, tmp_path)

@@ -40,7 +40,7 @@ def running(folder: Path, count: int, **more: Any) -> Iterator[Cluster]:
         nodes.end()
 
 
-def undo(nodes: Cluster, *arguments: str, code: int = 0) -> str:
+def undo(nodes: Brokers, *arguments: str, code: int = 0) -> str:
     result = tool("undo", "-b", nodes.address, *arguments)
     assert result.returncode == code, result.stdout + result.stderr
     return result.stdout + result.stderr

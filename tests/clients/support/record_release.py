@@ -1,6 +1,7 @@
 """Records the interfaces and the data of a release in tests/released. scripts/record-release runs it."""
 
 import lzma
+import shutil
 import socket
 import sys
 import tarfile
@@ -9,7 +10,15 @@ import time
 from contextlib import closing
 from pathlib import Path
 
-from support import released_cluster, released_commands, released_data, released_killed, released_offers, released_saved
+from support import (
+    released_cluster,
+    released_commands,
+    released_data,
+    released_killed,
+    released_offers,
+    released_saved,
+    released_tables,
+)
 from support.released_cluster import DataCluster
 from support.released_data import DataNode
 from support.released_offers import RELEASES, Controller, Offers, lines_of
@@ -76,6 +85,12 @@ def observe(release: Path, folder: Path) -> tuple[dict[str, list[str]], dict[str
 
 def record(release: Path, checkout: Path, folder: Path) -> None:
     release.mkdir(parents=True, exist_ok=True)
+    # A test of the release has shown that it encodes these samples. Those of 0.3.0 were added later.
+    if not (release / "json.txt").exists():
+        shutil.copy(checkout / "tests/golden/json.txt", release)
+    released_tables.write(folder / "tables")
+    pack(folder / "tables", released_tables.PARTS, release / released_tables.ARCHIVE)
+    released_tables.check(release, folder / "tables-again")
     released_saved.write(folder / "saved")
     pack(folder / "saved", released_saved.PARTS, release / released_saved.ARCHIVE)
     released_saved.check(release, folder / "saved-again")
