@@ -143,10 +143,12 @@ impl Link {
     /// Ends a stream that must not go on.
     fn review(&mut self, machine: &mut Machine, now: Millis) {
         let is_unfit = || !self.pace.is_long(self.stream_min_ms()) || self.open().is_none();
-        if machine.take_doubt() || machine.streams() && is_unfit() {
+        let doubt = machine.take_doubt();
+        if doubt.is_some() || machine.streams() && is_unfit() {
             self.pace.doubted(now);
             if machine.streams() {
-                tracing::debug!(leader = self.id.0, "ending the stream of a leader");
+                let why = doubt.unwrap_or("the connection is closed, late, or fast enough");
+                tracing::debug!(leader = self.id.0, why, "ending the stream of a leader");
                 self.give_up(machine);
             }
         }

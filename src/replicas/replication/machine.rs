@@ -123,8 +123,8 @@ pub(super) struct Machine {
     /// `replica.fetch.backoff.ms`: the maximum backoff after an error.
     backoff_ms: Millis,
     stream: Option<stream::Stream>,
-    /// Whether anything has happened that rules out a stream.
-    has_doubt: bool,
+    /// The first event that rules out a stream.
+    doubt: stream::Doubt,
 }
 
 impl Machine {
@@ -167,7 +167,8 @@ impl Machine {
     /// Changes the phase of a partition, and everything that is counted by phases.
     fn enter(&mut self, id: TopicIdPartition, phase: Phase) {
         let Some(partition) = self.partitions.get_mut(&id) else { return };
-        self.has_doubt |= matches!(phase, Phase::Delayed(_) | Phase::Moved | Phase::Outdated);
+        let waits = matches!(phase, Phase::Delayed(_) | Phase::Moved | Phase::Outdated);
+        self.doubt.note(waits, "a partition waits");
         self.has_new |= partition.is_new && phase == Phase::Ready;
         match std::mem::replace(&mut partition.phase, phase) {
             Phase::Busy(round) => self.end_job(round),
@@ -242,7 +243,8 @@ impl Machine {
         let Some(partition) = self.partitions.get(&id) else { return };
         let (leader_epoch, errors) = (partition.followed.leader_epoch, partition.errors);
         let has_records = matches!(&task, Task::Append { records, .. } if !records.is_empty());
-        self.has_doubt |= !matches!(&task, Task::Append { after, .. } if !after.is_doubtful);
+        let is_usual = matches!(&task, Task::Append { after, .. } if !after.is_doubtful);
+        self.doubt.note(!is_usual, "a log must be checked");
         self.enter_busy(id, if has_records { Phase::Writing } else { Phase::Busy }, now);
         self.jobs.push(Job { id, leader_epoch, task, errors });
     }
@@ -258,7 +260,7 @@ impl Machine {
     /// Makes all logs report their positions again, because some may have failed. Otherwise a leader without new
     /// records would still count a replica as in sync whose log is gone.
     pub(crate) fn locate_all(&mut self, now: Millis) {
-        self.has_doubt = true;
+        self.doubt.note(true, "a log may have failed");
         let mut ready = Vec::new();
         for (id, partition) in &mut self.partitions {
             partition.locates_next = partition.is_busy();
@@ -389,7 +391,7 @@ impl Machine {
         now: Millis,
     ) -> Result<(), ErrorCode> {
         if let Some(code) = error_of(response.error_code) {
-            self.has_doubt = true;
+            self.doubt.note(true, "a fetch has failed");
             // The session of a broken stream may still exist, and the next request must end it.
             self.session.failed(Some(code).filter(|_| !self.streams()));
             return Err(code);
@@ -464,7 +466,7 @@ impl Machine {
         let (after, records) = (partition.position, data.records.unwrap_or_default());
         partition.lag = Some((leader.high_watermark - after.end).max(0));
         // Only a replica that lags can be throttled.
-        self.has_doubt |= leader.high_watermark > after.end;
+        self.doubt.note(leader.high_watermark > after.end, "a replica lags");
         let changes = adopts(&after, &leader) || after.is_apart(&leader) || after.is_doubtful;
         if records.is_empty() && !changes {
             partition.errors = 0;

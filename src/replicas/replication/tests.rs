@@ -193,7 +193,7 @@ impl goldenscript::Runner for Fetcher {
             writeln!(text, "{} epoch {}: {task}", name_of(&job.id), job.leader_epoch)?;
         }
         if command.name == "doubt" {
-            writeln!(text, "doubt: {}", self.machine.take_doubt())?;
+            writeln!(text, "doubt: {}", self.machine.take_doubt().is_some())?;
         }
         for (id, _) in self.machine.take_astray() {
             writeln!(text, "{}: ask the leader for its range", name_of(&id))?;

@@ -16,6 +16,16 @@ use vltava_protocol::wire::messages::fetch::PartitionData;
 /// The most bytes of records that wait for the jobs before them.
 const WAITING_BYTES_MAX: usize = 32 << 20;
 
+/// The reason why no stream may go on, in words for the log.
+#[derive(Debug, Default)]
+pub(super) struct Doubt(Option<&'static str>);
+
+impl Doubt {
+    pub(super) fn note(&mut self, has_happened: bool, why: &'static str) {
+        self.0 = self.0.or(has_happened.then_some(why));
+    }
+}
+
 /// The state of a stream.
 #[derive(Debug, Default)]
 pub(super) struct Stream {
@@ -37,9 +47,9 @@ struct Busy {
 }
 
 impl Machine {
-    /// Whether anything unusual has happened since the last call.
-    pub(crate) fn take_doubt(&mut self) -> bool {
-        std::mem::take(&mut self.has_doubt)
+    /// The first unusual event since the last call.
+    pub(crate) fn take_doubt(&mut self) -> Option<&'static str> {
+        self.doubt.0.take()
     }
 
     /// Begins a stream with the next request, if all partitions are in it. No request may be under way.
@@ -79,10 +89,10 @@ impl Machine {
         };
         let sent = Sent::of(&data);
         let has_records = data.records.as_ref().is_some_and(|records| !records.is_empty());
-        self.has_doubt |= data.error_code != 0
-            || data.diverging_epoch.epoch >= 0
-            || has_records != sent.is_some();
-        if self.has_doubt {
+        self.doubt.note(data.error_code != 0, "a partition has an error");
+        self.doubt.note(data.diverging_epoch.epoch >= 0, "the logs diverge");
+        self.doubt.note(has_records != sent.is_some(), "records and position do not match");
+        if self.doubt.0.is_some() {
             return;
         }
         let Some(busy) = stream.busy.get_mut(&id) else {
@@ -94,7 +104,7 @@ impl Machine {
         let before = busy.next.as_ref().map_or(busy.goal, |(_, sent)| *sent);
         busy.next = Some((data, sent.unwrap_or(before)));
         stream.waiting_bytes += records.len();
-        self.has_doubt = stream.waiting_bytes > WAITING_BYTES_MAX;
+        self.doubt.note(stream.waiting_bytes > WAITING_BYTES_MAX, "too many records wait");
     }
 
     fn write(&mut self, id: TopicIdPartition, data: PartitionData, goal: Sent, now: Millis) {
@@ -114,9 +124,11 @@ impl Machine {
         let Some(Busy { goal, next, records }) = stream.busy.remove(&id) else { return };
         stream.waiting_bytes -= records.len();
         stream.has_progress |= self.session.known(&id) != Some(&partition.asked());
-        self.has_doubt |=
-            (partition.position.end, partition.position.epoch) != (goal.end, goal.epoch);
-        if let Some((data, goal)) = next.filter(|_| !self.has_doubt) {
+        self.doubt.note(
+            (partition.position.end, partition.position.epoch) != (goal.end, goal.epoch),
+            "a log does not end where the leader expects",
+        );
+        if let Some((data, goal)) = next.filter(|_| self.doubt.0.is_none()) {
             self.write(id, PartitionData { records: Some(records.into()), ..data }, goal, now);
         }
     }
