@@ -59,6 +59,7 @@ pub use readings::{Origin, Progress};
 pub use records::Record;
 pub use request::{Answer, Request};
 pub use routes::{Need, Outcome, Rights, Setup, TopicMasks, answer};
+pub use settings::no_such_setting;
 pub use sources::Fingerprints;
 pub use state::State;
 pub use validator::{Strategy, Unparsed, Validator};

@@ -129,7 +129,12 @@ impl Settings {
 
 /// The error for a field of `/config` or `/mode` that would have no effect.
 pub(super) fn unknown(name: &str) -> Fault {
-    Fault::new(422, format!("This registry has no setting '{name:.100}'"))
+    Fault::new(422, no_such_setting(name))
+}
+
+/// The message of that error. `schemas import` knows the field by it, also in earlier releases, so it must not change.
+pub fn no_such_setting(name: &str) -> String {
+    format!("This registry has no setting '{name:.100}'")
 }
 
 fn one_of(body: &Object, name: &str, words: &[&str], kind: &str) -> Result<Value, Fault> {

@@ -32,9 +32,6 @@ const FIXED: [&str; 13] = [
     "metadata.log.dir",
 ];
 
-/// The words of the warnings about a name that no node reads.
-const UNKNOWN: [&str; 3] = ["unknown setting ", " is a topic setting", " must be in lower case"];
-
 /// The defaults that differ from a server's, so that tests do not wait.
 const DEFAULTS: [&str; 18] = [
     "serving.threads=2",
@@ -180,10 +177,10 @@ fn check(options: &Options, count: u16) -> Result<(), Error> {
 }
 
 fn check_loaded(options: &Options, config: &Config) -> Result<(), Error> {
+    if let Some(warning) = config.mistyped().filter(|_| options.refuses_unknown) {
+        return refuse(warning);
+    }
     for warning in config.warnings() {
-        if options.refuses_unknown && UNKNOWN.iter().any(|words| warning.contains(words)) {
-            return refuse(warning);
-        }
         // A mistyped setting must not be reported only in a file that is about to be removed.
         if !options.log {
             complain(&format!("vltava: {warning}\n"));

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::keys::{self, TOPIC, topic_synonyms};
+use crate::server::Config;
 use vltava_protocol::text::distance;
 
 /// Prefixes of keys for plug-ins and tools, which are not judged here.
@@ -21,9 +22,20 @@ const FOREIGN: [&str; 8] = [
 const MECHANISMS: [&str; 5] =
     ["gssapi.", "oauthbearer.", "plain.", "scram-sha-256.", "scram-sha-512."];
 
+fn judged(settings: &BTreeMap<String, String>) -> impl Iterator<Item = &String> {
+    settings.keys().filter(|name| !FOREIGN.iter().any(|it| name.starts_with(it)))
+}
+
 pub(crate) fn unknown_keys(settings: &BTreeMap<String, String>) -> Vec<String> {
-    let names = settings.keys().filter(|name| !FOREIGN.iter().any(|it| name.starts_with(it)));
-    names.filter_map(|name| remark(name)).collect()
+    judged(settings).filter_map(|name| remark(name)).collect()
+}
+
+impl Config {
+    /// The warning about the first name that no node reads, and that no earlier Kafka has read either.
+    pub fn mistyped(&self) -> Option<String> {
+        let names = judged(self.originals());
+        names.filter(|name| keys::removed(parts(name).1).is_none()).find_map(|name| remark(name))
+    }
 }
 
 fn remark(name: &str) -> Option<String> {

@@ -11,6 +11,7 @@ use super::{Outcome, Run, optional, plain, read};
 use crate::complain;
 use crate::own::command::{Failure, counted};
 use vltava_protocol::collect::CollectMap;
+use vltava_registry::no_such_setting;
 use vltava_schemas::catalog::{Refusal, Source as _, escaped, referred_subject};
 
 /// The version of the file format.
@@ -216,9 +217,9 @@ impl Run<'_> {
         let mut body = for_request(config);
         loop {
             let Err(refusal) = self.put(path, &body).await else { return Ok(()) };
-            let unknown = refusal.message.strip_prefix("This registry has no setting '");
-            let name = unknown.and_then(|rest| rest.strip_suffix('\''));
-            if name.and_then(|name| body.as_object_mut()?.remove(name)).is_none() {
+            let mut names = body.as_object().into_iter().flat_map(|fields| fields.keys());
+            let name = names.find(|name| refusal.message == no_such_setting(name)).cloned();
+            if name.and_then(|name| body.as_object_mut()?.remove(&name)).is_none() {
                 return Err(refusal);
             }
             complain(&format!("{path}: {refusal}, so it is left out\n"));
