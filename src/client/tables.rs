@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use crate::{ClientError, Cluster};
 use vltava_protocol::extensions::tag;
+use vltava_protocol::json::decode;
 use vltava_protocol::problems::Code;
 use vltava_protocol::tables::Status;
-use vltava_protocol::undo::decode;
 use vltava_protocol::wire::messages::describe_log_dirs::DescribeLogDirsRequest;
 
 /// The time that each broker has to accept a connection and a login, and to answer.
@@ -21,9 +21,15 @@ pub async fn list(cluster: &mut Cluster) -> Result<Vec<Status>, ClientError> {
     let mut reports: Vec<Vec<Status>> = Vec::new();
     let mut failure =
         ClientError::Unsupported("the brokers run Apache Kafka, or Vltava before 0.3.0".to_owned());
-    for (_, answer) in cluster.ask_each(&brokers, &request, ANSWER_MAX).await {
+    for (id, answer) in cluster.ask_each(&brokers, &request, ANSWER_MAX).await {
         match answer.and_then(|it| ClientError::check(it.error_code, None).map(|()| it)) {
-            Ok(answer) => reports.extend(answer.unknown_tags.get(tag::TABLES).and_then(decode)),
+            Ok(answer) => match answer.unknown_tags.get(tag::TABLES).map(decode).transpose() {
+                Ok(report) => reports.extend(report),
+                Err(why) => {
+                    let text = format!("broker {id} sends an unreadable answer: {why}");
+                    return Err(ClientError::Unsupported(text));
+                }
+            },
             Err(error) => failure = error,
         }
     }

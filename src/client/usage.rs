@@ -8,8 +8,8 @@ use serde_json::{Value, json};
 use crate::{ClientError, Cluster};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::extensions::tag;
+use vltava_protocol::json::{decode, encode};
 use vltava_protocol::types::{Millis, NodeId};
-use vltava_protocol::undo::{decode, encode};
 use vltava_protocol::usage::{Client, Identity, Question, Report};
 use vltava_protocol::wire::messages::describe_log_dirs::DescribeLogDirsRequest;
 
@@ -131,8 +131,12 @@ async fn ask(
             Ok(answer) if answer.error_code != ErrorCode::None.code() => {
                 return Err(ClientError::api(answer.error_code, None));
             }
-            Ok(answer) => (answer.unknown_tags.get(tag::CLIENTS).and_then(decode))
-                .ok_or_else(|| "it runs Apache Kafka, or Vltava before 0.3.0".to_owned()),
+            Ok(answer) => match answer.unknown_tags.get(tag::CLIENTS) {
+                Some(json) => {
+                    decode(json).map_err(|why| format!("its answer is unreadable: {why}"))
+                }
+                None => Err("it runs Apache Kafka, or Vltava before 0.3.0".to_owned()),
+            },
             Err(error) => Err(error.to_string()),
         };
         match report {

@@ -20,6 +20,7 @@ use crate::{configs, names};
 use vltava_metadata::configs::ResourceType;
 use vltava_metadata::features::ELR_VERSION;
 use vltava_metadata::topics::TopicImage;
+use vltava_metadata::unreadable::is_unreadable;
 use vltava_metadata::{Image, mirrors, own_settings, records};
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::extensions::TABLE_RESOURCE;
@@ -358,6 +359,9 @@ impl Machine {
             };
         };
         let image = self.image();
+        if is_unreadable(image, &mirrors::topic_key(topic.id)) {
+            return Err(refused(format!("Topic '{name}' has a mirror of a later release.")));
+        }
         let known = mirrors::mirror_of(image, topic.id);
         match &known {
             Some(known) if known.phase == Phase::Mirroring && known.link == mirror.link => {

@@ -5,12 +5,13 @@ use crate::topic_configs::topic_change;
 use vltava_config::{Config, LogConfig};
 use vltava_metadata::configs::ConfigMap;
 use vltava_metadata::tables::{self, MODE, UNMASKED_TAGS, mode_in, unmasked_in};
+use vltava_metadata::unreadable::is_unreadable;
 use vltava_metadata::{Image, own_settings, support};
 use vltava_protocol::acl::tag_resource;
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::extensions::setting::TABLE;
+use vltava_protocol::json::encode;
 use vltava_protocol::tables::{Entry, METADATA_ENDING, swapped};
-use vltava_protocol::undo::encode;
 use vltava_protocol::wire::messages::incremental_alter_configs::{
     AlterConfigsResource, AlterConfigsResourceResponse, IncrementalAlterConfigsResponse,
 };
@@ -41,6 +42,13 @@ fn decide(image: &Image, resource: &AlterConfigsResource) -> Result<VersionedRec
     let name = &resource.resource_name;
     let [before, after] = swapped(resource).ok_or("The entry of the table cannot be read.")?;
     let present = tables::entry(image, name);
+    let key = format!("{TABLE}{name}");
+    // An operator may drop a table whose entry only has further fields.
+    if is_unreadable(image, &key) && (present.is_none() || after.is_some()) {
+        return Err(
+            "A later release has written the table's entry, so this one does not change it.",
+        );
+    }
     if present != before && present != after {
         return Err("The table has changed meanwhile.");
     }
@@ -48,6 +56,7 @@ fn decide(image: &Image, resource: &AlterConfigsResource) -> Result<VersionedRec
         let is_free = || {
             image.topics.name(*topic_id).is_some_and(|topic| tables::mode(image, topic).is_some())
                 && tables::of_topic(image, *topic_id).is_none()
+                && tables::unreadable_of(image, &topic_id.to_string()).is_none()
         };
         if present.is_none_or(|it| it.topic_id != *topic_id) && !is_free() {
             return Err("The topic needs no table, or has one already.");
@@ -59,7 +68,7 @@ fn decide(image: &Image, resource: &AlterConfigsResource) -> Result<VersionedRec
             return Err("That is not the address of a metadata file in the table's folder.");
         }
     }
-    let record = own_settings::record(format!("{TABLE}{name}"), after.as_ref().map(encode));
+    let record = own_settings::record(key, after.as_ref().map(encode));
     Ok((MetadataRecord::Config(record), 0))
 }
 

@@ -12,11 +12,13 @@ use crate::records;
 use vltava_coordinator::StoredRecord;
 use vltava_metadata::undo;
 use vltava_protocol::extensions::setting::UNDO;
+use vltava_protocol::json::{decode, encode};
 use vltava_protocol::types::TopicId;
-use vltava_protocol::undo::{How, LostOffsets, Position, decode, encode};
+use vltava_protocol::undo::{How, LostOffsets, Position};
 
-/// The receipts that a loading shard has read: the offsets of each deleted topic, by group.
-pub(super) type Receipts = BTreeMap<TopicId, BTreeMap<String, Vec<Position>>>;
+/// The receipts that a loading shard has read: the offsets of each deleted topic, by group. A group with an
+/// unreadable receipt has an entry without topic and offsets, and so has its note.
+pub(super) type Receipts = BTreeMap<Option<TopicId>, BTreeMap<String, Vec<Position>>>;
 
 /// The receipt for a lost offset. It has no room for metadata of more than some kilobytes.
 pub(super) fn receipt(group_id: &str, mut position: Position) -> StoredRecord {
@@ -29,16 +31,17 @@ pub(super) fn receipt(group_id: &str, mut position: Position) -> StoredRecord {
 impl GroupMachine {
     /// Whether `vltava undo` can bring this deleted topic back.
     pub(super) fn can_return(&self, id: TopicId) -> bool {
-        undo::deleted(&self.image, id).is_some_and(|(topic, _)| topic.obstacle.is_none())
+        undo::may_return(&self.image, id)
     }
 
     /// Remembers a replayed tombstone if it is a receipt.
     pub(super) fn read_receipt(&mut self, group: String, topic: &str) {
-        let text = topic.strip_prefix(UNDO).filter(|_| self.is_loading);
-        if let Some(position) = text.and_then(decode::<Position>) {
-            let groups = self.receipts.entry(position.topic_id).or_default();
-            groups.entry(group).or_default().push(position);
-        }
+        let Some(text) = topic.strip_prefix(UNDO).filter(|_| self.is_loading) else { return };
+        let position = decode::<Position>(text).inspect_err(
+            |why| tracing::warn!(group, %why, "cannot read an offset that is kept for undo"),
+        );
+        let id = position.as_ref().ok().map(|position| position.topic_id);
+        self.receipts.entry(id).or_default().entry(group).or_default().extend(position);
     }
 
     /// Has the receipts that were read written into a note.
@@ -51,7 +54,7 @@ impl GroupMachine {
             positions,
             undoes: None,
         };
-        let current = all.filter(|(id, _)| self.can_return(*id));
+        let current = all.filter(|(id, _)| id.is_none_or(|id| self.can_return(id)));
         self.hand_on(current.flat_map(|(_, groups)| groups).map(lost).collect());
     }
 }

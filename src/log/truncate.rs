@@ -154,6 +154,7 @@ impl Log {
         self.check_usable()?;
         self.forbid_replacing()?;
         self.leave_journal()?;
+        self.skip_for_undo(now);
         let begun = self.begin_at(beginning, now);
         if begun.is_err() {
             // Fail the log: the old segments may be gone without a new one having been created.

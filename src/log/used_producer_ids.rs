@@ -5,7 +5,7 @@
 
 use std::path::PathBuf;
 
-use crate::files::{Durability, replace};
+use crate::files::{Durability, replace, spare_unreadable};
 use crate::manager::LogManager;
 
 /// The name of the file, in each log directory.
@@ -20,6 +20,10 @@ pub const fn are_of_different_recoveries(one: i64, other: i64) -> bool {
     one >= RECOVERY_IDS && other >= RECOVERY_IDS && one / RECOVERY_IDS != other / RECOVERY_IDS
 }
 
+fn decode(bytes: &[u8]) -> Option<i64> {
+    std::str::from_utf8(bytes).ok()?.trim().parse().ok()
+}
+
 impl LogManager {
     /// The highest number in the files, and the file that has it. A damaged file counts as missing. Reads the disks.
     pub fn used_producer_ids(&self) -> Option<(i64, PathBuf)> {
@@ -30,8 +34,7 @@ impl LogManager {
         let dir = &self.dirs()[log_dir];
         let is_usable = !dir.is_offline() && !dir.device().is_stuck();
         let path = is_usable.then(|| dir.path().join(FILE))?;
-        let text = String::from_utf8(self.files().read(&path).ok()?).ok()?;
-        Some((text.trim().parse().ok()?, path))
+        Some((decode(&self.files().read(&path).ok()?)?, path))
     }
 
     /// Raises the number in the file of a log directory. Waits for the disk.
@@ -41,7 +44,11 @@ impl LogManager {
         let is_outdated = |known| known < next || are_of_different_recoveries(known, next);
         if self.used_producer_ids_in(log_dir).is_none_or(|(known, _)| is_outdated(known)) {
             let (path, text) = (dir.path().join(FILE), format!("{next}\n"));
-            if let Err(error) = replace(&**self.files(), &path, text.as_bytes(), Durability::All) {
+            let files = &**self.files();
+            let unreadable = files.read(&path).ok().filter(|bytes| decode(bytes).is_none());
+            let spared = unreadable.map_or(Ok(()), |bytes| spare_unreadable(files, &path, &bytes));
+            let write = |()| replace(files, &path, text.as_bytes(), Durability::All);
+            if let Err(error) = spared.and_then(write) {
                 tracing::warn!(path = %path.display(), %error, "cannot store the producer ids in use");
             }
         }

@@ -56,6 +56,7 @@ pub mod support;
 pub mod tables;
 pub mod topics;
 pub mod undo;
+pub mod unreadable;
 
 pub use changes::Changes;
 pub use delta::Delta;

@@ -94,8 +94,11 @@ pub fn mirror_of(image: &Image, id: TopicId) -> Option<Mirror> {
 
 /// Whether a topic refuses writes, because it is mirrored and not stopped.
 pub fn is_mirrored(image: &Image, topic: &str) -> bool {
-    let mirror = image.topics.id(topic).and_then(|id| mirror_of(image, id));
-    mirror.is_some_and(|mirror| mirror.phase != Phase::Stopped)
+    let copies = image.configs.copies();
+    let id = image.topics.id(topic).filter(|_| !copies.is_empty());
+    // A state that cannot be read must not open the topic for writes.
+    let state = id.and_then(|id| copies.get(&topic_key(id)));
+    state.is_some_and(|text| Phase::of(text) != Some(Phase::Stopped))
 }
 
 /// The end offsets of the mirrored records in a topic's partitions; none unless its mirror is stopped.

@@ -1,14 +1,15 @@
 //! The topics with Iceberg tables, as their settings describe them, and the entries of the tables.
 //!
 //! An entry is the setting `vltava.table:NAMESPACE.NAME` of all brokers, which Kafka's nodes keep and ignore.
+//! Whoever concludes from a missing entry must also ask [`crate::unreadable`].
 
 use crate::configs::ConfigMap;
 use crate::image::Image;
-use crate::masks;
+use crate::{masks, unreadable};
 use vltava_protocol::extensions::setting::TABLE;
+use vltava_protocol::json::decode;
 use vltava_protocol::tables::Entry;
 use vltava_protocol::types::{TopicId, list_items};
-use vltava_protocol::undo::decode;
 
 /// The setting that gives a topic a table.
 pub const MODE: &str = "iceberg.mode";
@@ -52,7 +53,7 @@ pub fn masked_tags<'a>(image: &'a Image, topic: &str) -> impl Iterator<Item = &'
 
 /// The entry of a table.
 pub fn entry(image: &Image, name: &str) -> Option<Entry> {
-    decode(image.configs.copies().get(&format!("{TABLE}{name}"))?)
+    decode(image.configs.copies().get(&format!("{TABLE}{name}"))?).ok()
 }
 
 fn texts(image: &Image) -> impl Iterator<Item = (&str, &String)> {
@@ -62,7 +63,7 @@ fn texts(image: &Image) -> impl Iterator<Item = (&str, &String)> {
 
 /// All entries, by the names of their tables.
 pub fn entries(image: &Image) -> impl Iterator<Item = (&str, Entry)> {
-    texts(image).filter_map(|(name, text)| Some((name, decode(text)?)))
+    texts(image).filter_map(|(name, text)| Some((name, decode(text).ok()?)))
 }
 
 /// The name and the entry of a topic's table.
@@ -70,6 +71,16 @@ pub fn of_topic(image: &Image, id: TopicId) -> Option<(&str, Entry)> {
     let wanted = id.to_string();
     let mut likely = texts(image).filter(|(_, text)| text.contains(&wanted));
     likely.find_map(|(name, text)| {
-        Some((name, decode::<Entry>(text).filter(|it| it.topic_id == id)?))
+        Some((name, decode::<Entry>(text).ok().filter(|it| it.topic_id == id)?))
     })
+}
+
+/// Whether a table has this name, even if its entry cannot be read.
+pub fn is_taken(image: &Image, name: &str) -> bool {
+    image.configs.copies().contains_key(&format!("{TABLE}{name}"))
+}
+
+/// The name of a table whose entry cannot be read, and names this topic or topic id.
+pub fn unreadable_of<'a>(image: &'a Image, topic: &str) -> Option<&'a str> {
+    unreadable::mentioning(image, TABLE, &format!("\"{topic}\"")).pop()?.strip_prefix(TABLE)
 }

@@ -16,8 +16,9 @@ use crate::own_settings::{ENCRYPTION_KEY, former_master_key};
 use crate::topics::TopicImage;
 use vltava_config::{DISKLESS_ENABLE, is_true};
 use vltava_protocol::extensions::setting::UNDO;
+use vltava_protocol::json::decode;
 use vltava_protocol::types::{TopicId, is_internal_topic};
-use vltava_protocol::undo::{Act, Change, Limits, Source, Topic, decode};
+use vltava_protocol::undo::{Act, Change, Limits, Obstacle, Source, Topic};
 
 /// The key of a deleted topic.
 pub fn topic_key(id: TopicId) -> String {
@@ -29,16 +30,16 @@ pub fn source_key(id: TopicId) -> String {
     format!("{UNDO}source:{id}")
 }
 
-/// The acts of one kind, such as `limits`, or of all kinds, with their keys.
+/// The acts of one kind, such as `limits`, or of all kinds, with their keys. [`crate::unreadable`] has the rest.
 pub fn acts<'a>(image: &'a Image, kind: &str) -> impl Iterator<Item = (&'a String, Act)> + use<'a> {
     let prefix = format!("{UNDO}{kind}");
     let later = image.configs.copies().range(prefix.clone()..);
     let all = later.take_while(move |(key, _)| key.starts_with(&prefix));
-    all.filter_map(|(key, value)| Some((key, decode(value)?)))
+    all.filter_map(|(key, value)| Some((key, decode(value).ok()?)))
 }
 
 fn act(image: &Image, key: &str) -> Option<Act> {
-    decode(image.configs.copies().get(key)?)
+    decode(image.configs.copies().get(key)?).ok()
 }
 
 /// A deleted topic, and the act.
@@ -46,6 +47,16 @@ pub fn deleted(image: &Image, id: TopicId) -> Option<(Topic, Act)> {
     let act = act(image, &topic_key(id))?;
     let Change::Topic(topic) = &act.change else { return None };
     Some((topic.clone(), act))
+}
+
+/// Whether the deletion of a topic is stored, even if the act cannot be read.
+pub fn has_deletion(image: &Image, id: TopicId) -> bool {
+    image.configs.copies().contains_key(&topic_key(id))
+}
+
+/// Whether a deleted topic may return, perhaps only by a release that can read its act.
+pub fn may_return(image: &Image, id: TopicId) -> bool {
+    has_deletion(image, id) && deleted(image, id).is_none_or(|(topic, _)| topic.obstacle.is_none())
 }
 
 /// The deleted topics that had a setting, each with its act.
@@ -102,13 +113,13 @@ pub fn displaced(image: &Image) -> BTreeSet<TopicId> {
 }
 
 /// The kind of a topic for which nothing is kept.
-pub fn obstacle(image: &Image, topic: &str) -> Option<&'static str> {
+pub fn obstacle(image: &Image, topic: &str) -> Option<Obstacle> {
     let is_set = |key| image.configs.value(ResourceType::TOPIC, topic, key).is_some_and(is_true);
     let kinds = [
-        (is_internal_topic(topic), "internal"),
-        (is_set(DISKLESS_ENABLE), "diskless"),
-        (is_set("remote.storage.enable"), "tiered"),
-        (mirrors::is_mirrored(image, topic), "mirrored"),
+        (is_internal_topic(topic), Obstacle::Internal),
+        (is_set(DISKLESS_ENABLE), Obstacle::Diskless),
+        (is_set("remote.storage.enable"), Obstacle::Tiered),
+        (mirrors::is_mirrored(image, topic), Obstacle::Mirrored),
     ];
     kinds.into_iter().find_map(|(is, kind)| is.then_some(kind))
 }
@@ -128,7 +139,7 @@ pub fn describe(image: &Image, topic: &TopicImage) -> Topic {
         partitions: topic.partitions.len(),
         factor: first.map_or(1, |it| it.replicas.len().saturating_sub(it.adding_replicas.len())),
         settings,
-        obstacle: obstacle(image, &topic.name).map(str::to_owned),
+        obstacle: obstacle(image, &topic.name),
     }
 }
 

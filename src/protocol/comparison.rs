@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::ErrorCode;
 use crate::extensions::tag;
+use crate::json::{Unreadable, decode, encode};
 use crate::types::{NodeId, Offset, PartitionId, TopicId};
-use crate::undo::{decode, encode};
 use crate::wire::messages::describe_log_dirs::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 
 /// The number of parts into which a digest divides its offsets.
@@ -166,8 +166,8 @@ impl Question {
     }
 
     /// The question in a request.
-    pub fn of(request: &DescribeLogDirsRequest) -> Option<Self> {
-        decode(request.unknown_tags.get(tag::COMPARISON)?)
+    pub fn of(request: &DescribeLogDirsRequest) -> Result<Option<Self>, Unreadable> {
+        request.unknown_tags.get(tag::COMPARISON).map(decode).transpose()
     }
 }
 
@@ -181,8 +181,10 @@ impl Answer {
 
     /// The answer in a response. The error says why it has none, as the end of a sentence about the broker.
     pub fn of(response: &DescribeLogDirsResponse) -> Result<Self, String> {
-        let answer = response.unknown_tags.get(tag::COMPARISON).and_then(decode);
-        answer.ok_or_else(|| match ErrorCode::from_code(response.error_code) {
+        if let Some(json) = response.unknown_tags.get(tag::COMPARISON) {
+            return decode(json).map_err(|why| format!("sends an unreadable answer: {why}"));
+        }
+        Err(match ErrorCode::from_code(response.error_code) {
             Some(ErrorCode::None) | None => "runs Apache Kafka or an earlier Vltava".to_owned(),
             Some(code) => format!("answers {code}"),
         })

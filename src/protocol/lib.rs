@@ -59,6 +59,9 @@ pub mod wire;
 // The list of everything that Vltava adds to Kafka's protocol.
 pub mod extensions;
 
+// The JSON in which our own values are sent and stored.
+pub mod json;
+
 // The identity of a peer, such as `User:alice`.
 pub mod principal;
 
@@ -91,3 +94,6 @@ pub mod usage;
 
 // Iceberg tables, as nodes and tools speak of them.
 pub mod tables;
+
+// The list of the values above that are JSON.
+pub mod json_types;

@@ -6,6 +6,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::extensions::tag;
+use crate::json::{decode, encode};
 use crate::types::NodeId;
 use crate::wire::codec::UnknownTags;
 
@@ -51,6 +52,8 @@ pub enum Code {
     RecordsSetAside,
     /// The journal could not be replayed completely.
     JournalIncomplete,
+    /// A note or an entry of the metadata is damaged, or was written by a later release.
+    Unreadable,
     /// Replicas in sync give readers different records.
     ReplicasDiffer,
     /// Readers of masked records wait for a schema that the registry lacks.
@@ -119,6 +122,7 @@ impl Code {
             }
             Self::RecordsSetAside
             | Self::JournalIncomplete
+            | Self::Unreadable
             | Self::ReplicasDiffer
             | Self::SchemaAwaited
             | Self::TableBehind
@@ -177,8 +181,7 @@ pub fn question() -> UnknownTags {
 /// Adds a node's problems to the tagged fields of a response, in the form that the request has `asked` for.
 pub fn attach(asked: &UnknownTags, answer: &mut UnknownTags, problems: &[Problem]) {
     if asked.get(tag::REPORT).is_some() {
-        let json = serde_json::to_vec(problems).expect("problems have no maps");
-        return answer.push(tag::REPORT, &json);
+        return answer.push(tag::REPORT, encode(&problems).as_bytes());
     }
     for tag in [tag::PROBLEMS, tag::SET_ASIDE, tag::NOTICES] {
         let wanted = problems.iter().filter(|problem| problem.earlier_tag() == tag);
@@ -194,7 +197,7 @@ pub fn attached(node: NodeId, tags: &UnknownTags) -> Vec<Problem> {
     let unreadable =
         |_| vec![Code::Unanswered.problem("sends a report that this tool cannot read")];
     let problems = match tags.get(tag::REPORT) {
-        Some(json) => serde_json::from_slice(json).unwrap_or_else(unreadable),
+        Some(json) => decode(json).unwrap_or_else(unreadable),
         None => of_earlier_release(tags),
     };
     problems.into_iter().map(|problem| problem.on(node)).collect()

@@ -9,10 +9,10 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use crate::extensions::TABLE_RESOURCE;
+use crate::json::{decode_all, encode};
 use crate::mirrors::{entry_of, resource_with};
 use crate::problems::Problem;
 use crate::types::{Millis, NodeId, TopicId};
-use crate::undo::{decode, encode};
 use crate::wire::messages::incremental_alter_configs::AlterConfigsResource;
 
 /// The client id of the writers.
@@ -120,10 +120,10 @@ pub fn swap(name: &str, before: Option<&Entry>, after: Option<&Entry>) -> AlterC
     resource_with((TABLE_RESOURCE, name), SWAP, [(SWAP, Some(encode(&[before, after])))])
 }
 
-/// The entries before and after a [`swap`].
+/// The entries before and after a [`swap`]; none unless this release knows all their fields.
 pub fn swapped(resource: &AlterConfigsResource) -> Option<[Option<Entry>; 2]> {
     let fits = |text: &&str| resource.resource_name.len() + text.len() <= SWAP_BYTES_MAX;
-    entry_of(resource, SWAP).filter(fits).and_then(decode)
+    decode_all(entry_of(resource, SWAP).filter(fits)?).ok()
 }
 
 /// The last part of an address. Engines spell the rest differently, as `file:/` or `s3a://`.

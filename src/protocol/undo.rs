@@ -4,8 +4,9 @@
 //! records that it describes.
 
 use std::collections::BTreeMap;
+use std::fmt;
 
-use serde::de::{DeserializeOwned, Error as _};
+use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::acl::Acl;
@@ -33,6 +34,13 @@ pub struct Act {
     /// For a deleted topic: the things around it that may change until it returns.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub account: Option<Account>,
+}
+
+/// The part of an [`Act`] that can be read even if its change is of a later release.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct Dated {
+    /// The controller's time.
+    pub time: Millis,
 }
 
 /// The surroundings of a topic at its deletion.
@@ -72,7 +80,40 @@ pub struct Topic {
     /// Its own settings.
     pub settings: BTreeMap<String, String>,
     /// Its kind, such as `tiered`, if topics of that kind cannot be restored.
-    pub obstacle: Option<String>,
+    pub obstacle: Option<Obstacle>,
+}
+
+/// The kinds of topics of which nothing is kept.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Obstacle {
+    /// A coordinator writes it.
+    Internal,
+    /// It has `diskless.enable`.
+    Diskless,
+    /// It has `remote.storage.enable`.
+    Tiered,
+    /// A mirror writes it.
+    Mirrored,
+    /// A kind that a later release has named.
+    #[serde(untagged)]
+    Other(String),
+}
+
+impl Obstacle {
+    /// Whether the object store may have records of such a topic.
+    pub const fn may_be_remote(&self) -> bool {
+        match self {
+            Self::Internal | Self::Mirrored => false,
+            Self::Diskless | Self::Tiered | Self::Other(_) => true,
+        }
+    }
+}
+
+impl fmt::Display for Obstacle {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.serialize(f)
+    }
 }
 
 /// Changed settings that may delete more records than before.
@@ -274,6 +315,22 @@ pub struct Held {
     /// The number of offsets before the note's start that the act has taken too, and that are no longer kept.
     #[serde(default)]
     pub given_up: Offset,
+    /// The offset after the last record that the act has taken, if the kept ones end before it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub taken_to: Option<Offset>,
+}
+
+/// A replica whose folders do not prove what earlier acts have taken from its partition. It may be new on its disk.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Unnoted {
+    /// The name of the topic.
+    pub topic: String,
+    /// The partition.
+    pub partition: PartitionId,
+    /// The notes of acts before this time may be missing.
+    pub before: Millis,
+    /// The number of the partition's replicas on registered brokers.
+    pub replicas: usize,
 }
 
 /// A broker's answer to the question what can be undone.
@@ -306,6 +363,12 @@ pub struct Holdings {
     pub topics: Vec<Topic>,
     /// The log directories that could not be read.
     pub unread: Vec<String>,
+    /// The folders whose notes it cannot decode, and the keys of such acts.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unreadable: Vec<String>,
+    /// Its replicas that may lack notes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unnoted: Vec<Unnoted>,
     /// If the question names a topic: the places that have deleted records of it.
     pub traces: Vec<String>,
     /// And the topic id, the partition and the log start offset of each of its replicas.
@@ -350,16 +413,6 @@ pub fn naming(id: TopicId) -> UnknownTags {
 /// Whether the tagged fields name no other topic than this one.
 pub fn may_mean(tags: &UnknownTags, id: TopicId) -> bool {
     tags.get(tag::TOPIC_ID).is_none_or(|named| named == id.as_bytes())
-}
-
-/// The JSON of one of this module's values.
-pub fn encode(value: &impl Serialize) -> String {
-    serde_json::to_string(value).expect("all keys of these values are strings")
-}
-
-/// Reads the result of [`encode`]; none for other bytes, such as those of a later release.
-pub fn decode<T: DeserializeOwned>(json: impl AsRef<[u8]>) -> Option<T> {
-    serde_json::from_slice(json.as_ref()).ok()
 }
 
 impl Serialize for Uuid {

@@ -149,3 +149,15 @@ impl<E: Entries> Table<'_, E> {
         Ok(unused.into_values().cloned().collect())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use vltava_protocol::json::{encode, has_all};
+
+    #[test]
+    fn the_samples_of_all_releases_are_read_without_loss() {
+        let again = |json: &str| encode(&serde_json::from_str::<Note>(json).unwrap());
+        vltava_testing::json::check_json("iceberg-expired", again, has_all);
+    }
+}

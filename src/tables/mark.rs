@@ -91,3 +91,15 @@ impl Position {
         lost
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use vltava_protocol::json::{encode, has_all};
+
+    #[test]
+    fn the_samples_of_all_releases_are_read_without_loss() {
+        let again = |json: &str| encode(&serde_json::from_str::<Mark>(json).unwrap());
+        vltava_testing::json::check_json("iceberg-progress", again, has_all);
+    }
+}

@@ -36,6 +36,10 @@ pub(crate) async fn table_of(
         (source.since.is_none() && source.topic == topic).then_some(source.topic_id)
     };
     let mut ids = std::iter::successors(former(&topic_id), former).take(NAMES_MAX);
+    let mut all = ids.clone().chain([topic_id]);
+    if let Some(name) = all.find_map(|id| tables::unreadable_of(&image, &id.to_string())) {
+        return Err(format!("a later release has written the entry of {name}").into());
+    }
     if let Some((name, entry)) = ids.find_map(|id| tables::of_topic(&image, id)) {
         context.swap(name, Some(&entry), &Entry { topic_id, ..entry.clone() }).await?;
         return Ok(name.to_owned());
@@ -50,7 +54,9 @@ pub(crate) async fn table_of(
         claimed: catalog.remote.as_ref().map(|_| 0),
     };
     let stem = format!("{namespace}.{}", identifier(topic));
-    for name in numbered(&stem).filter(|name| context.get(name).is_none()).take(NAMES_MAX) {
+    for name in
+        numbered(&stem).filter(|name| !tables::is_taken(&context.image(), name)).take(NAMES_MAX)
+    {
         if let Some(remote) = &catalog.remote
             && remote.load(&name).await?.is_some()
         {

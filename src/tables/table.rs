@@ -3,6 +3,7 @@
 //! The writer's newest files are in one open manifest, which each commit writes again. A full one stays as it is. So a
 //! snapshot has few manifests, and none has to be merged.
 
+use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
 
@@ -14,6 +15,7 @@ use crate::iceberg::manifest::{self, ADDED, DELETED, DataFile, EXISTING, Listed,
 use crate::iceberg::metadata::{Commit, Metadata, Properties, Snapshot};
 use crate::mark::Mark;
 use crate::rows::kafka_member;
+use vltava_protocol::json::{encode, has_all};
 use vltava_protocol::random::entropy;
 use vltava_protocol::tables::{Entry, sequence_in};
 use vltava_protocol::types::Millis;
@@ -218,9 +220,15 @@ fn check(entry: &Entry, metadata: &Metadata, mark: &Mark) -> Result<()> {
     Ok(())
 }
 
-fn property<T: DeserializeOwned>(metadata: &Metadata, name: &str) -> Result<T> {
-    let value = metadata.properties.get(name).and_then(|text| serde_json::from_str(text).ok());
-    Ok(value.ok_or_else(|| format!("its property {name} is missing, or was changed"))?)
+/// Each commit writes the property again, so it must have no field that would be lost.
+fn property<T: Serialize + DeserializeOwned>(metadata: &Metadata, name: &str) -> Result<T> {
+    let text = metadata.properties.get(name).map_or("", String::as_str);
+    let value = serde_json::from_str(text)
+        .map_err(|_| format!("its property {name} is missing, or was changed"))?;
+    match has_all(encode(&value).as_bytes(), text.as_bytes()) {
+        true => Ok(value),
+        false => Err(format!("a later release has written its property {name}").into()),
+    }
 }
 
 fn properties(mark: &Mark, layout: &Layout) -> Properties {

@@ -3,6 +3,8 @@
 //! Golden scripts are the text files of goldenscript: commands with their output. `UPDATE_GOLDENFILES=1` rewrites them,
 //! to be reviewed in the diff.
 
+pub mod json;
+
 use std::error::Error;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use crate::machine::ledger::Ledger;
 use crate::strays::Strays;
 use crate::{Tiering, duration};
-use vltava_log::files::{Durability, Files, remove_if_there, replace};
+use vltava_log::files::{Durability, Files, remove_if_there, replace, spare_unreadable};
 use vltava_log::reference::Needs;
 use vltava_objects::archive::{Archive, SegmentKey};
 use vltava_protocol::types::{Millis, TopicIdPartition};
@@ -77,9 +77,20 @@ impl Notes {
         outcome.map_err(|error| format!("{name} cannot be written: {error}"))
     }
 
+    /// Keeps a copy of each ledger that cannot be decoded.
+    fn spare_ledgers(&self) -> io::Result<()> {
+        self.dirs.iter().map(|dir| dir.join(LEDGER)).try_for_each(|path| {
+            let unreadable = self.files.read(&path).ok().filter(|it| Ledger::decode(it).is_none());
+            unreadable.map_or(Ok(()), |bytes| spare_unreadable(&*self.files, &path, &bytes))
+        })
+    }
+
     /// Changes the ledger. The change counts only once it is durable.
     fn change_ledger<T>(&self, change: impl FnOnce(&mut Ledger) -> T) -> Result<T, String> {
         let mut held = self.ledger.lock();
+        if held.is_none() {
+            self.spare_ledgers().map_err(|error| format!("{LEDGER} cannot be copied: {error}"))?;
+        }
         let known = held.get_or_insert_with(|| {
             let all = self.read(LEDGER).filter_map(|bytes| Ledger::decode(&bytes));
             all.reduce(|one, other| one.common(&other)).unwrap_or_default()

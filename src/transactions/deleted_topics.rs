@@ -50,7 +50,7 @@ impl TransactionMachine {
         let image = self.image.clone();
         self.note_outcomes(|name, _| {
             let gone = before.topics.id(name).filter(|id| image.topics.by_id(*id).is_none());
-            Vec::from_iter(gone.filter(|id| undo::deleted(&image, *id).is_some()))
+            Vec::from_iter(gone.filter(|id| undo::has_deletion(&image, *id)))
         });
     }
 

@@ -13,6 +13,7 @@ mod mirror_sync;
 mod mirror_tools;
 mod mirrors;
 mod operations;
+mod private_json;
 mod producing;
 mod reassignment;
 mod returning;

@@ -1,6 +1,7 @@
 //! Makes one list of acts from the brokers' answers. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use super::{Survey, counted};
 use vltava_protocol::acl::Acl;
@@ -75,7 +76,8 @@ pub(super) fn rank(held: &Held) -> impl Ord + use<> {
         Cause::Topic(_) => {
             (is_whole, held.epoch, note.end, note.start - held.given_up, -held.given_up)
         }
-        _ => (is_whole, None, -note.start, note.end, 0),
+        _ if note.start >= note.end => (false, None, -note.start, note.end, 0),
+        _ => (is_whole, Some(held.taken_to.is_none().into()), -note.start, note.end, 0),
     }
 }
 
@@ -86,6 +88,29 @@ impl Lost {
         best.filter(|(_, it)| it.note.end < Offset::MAX)
             .map(|(_, it)| it.note.end - it.note.start)
             .sum()
+    }
+
+    /// The offsets that the act is known to have taken from a partition, and that its best copy lacks.
+    pub(super) fn lacking(&self, partition: PartitionId) -> Vec<Range<Offset>> {
+        let copies = self.copies.get(&partition).map_or(&[][..], Vec::as_slice);
+        let Some((_, best)) = copies.first() else { return Vec::new() };
+        let start = |held: &Held| held.note.start - held.given_up;
+        let end = |held: &Held| held.taken_to.unwrap_or(held.note.end);
+        let mut taken = start(best)..end(best);
+        // The best copy of a front may be that of a replica that has come later, or lags.
+        for (_, other) in copies.iter().filter(|_| self.since.is_some()) {
+            taken.start = taken.start.min(start(other));
+            if !best.is_complete {
+                taken.end = taken.end.max(end(other));
+            }
+        }
+        let both = [taken.start..best.note.start, best.note.end..taken.end];
+        both.into_iter().filter(|offsets| !offsets.is_empty()).collect()
+    }
+
+    /// The number of offsets that are known to be no longer kept.
+    fn given_up(&self) -> Offset {
+        self.copies.keys().flat_map(|at| self.lacking(*at)).map(|it| it.end - it.start).sum()
     }
 
     /// Whether it is certain that the deleted topic had no records.
@@ -274,13 +299,13 @@ impl Survey {
                         Some(act.time),
                     );
                     if is_recent || !lost.copies.is_empty() {
-                        all.push(returns.deletion(key, act, lost));
+                        all.push(self.with_unreadable(returns.deletion(key, act, lost)));
                     }
                 }
                 Change::Limits(limits) => {
                     let topics = by_act.remove(key).into_iter().flatten();
                     let lost = Vec::from_iter(topics.filter_map(|(name, held)| {
-                        Some(returns.lost(self.topic(name)?, held, None))
+                        Some(Lost { time: act.time, ..returns.lost(self.topic(name)?, held, None) })
                     }));
                     if is_recent || !lost.is_empty() {
                         let what = format!("{}; {}", changed(limits), self.loss(limits, &lost));
@@ -310,12 +335,25 @@ impl Survey {
         all
     }
 
+    /// A deleted topic without a known copy may still have one among the folders whose notes cannot be read.
+    fn with_unreadable(&self, mut entry: Entry) -> Entry {
+        if let Kind::Topic(Lost { topic, copies, restored: None, .. }) = &entry.kind
+            && copies.is_empty()
+            && topic.obstacle.is_none()
+            && self.unreadable().next().is_some()
+        {
+            entry.remark = Some("cannot be undone: no copy has a readable note".to_owned());
+        }
+        entry
+    }
+
     fn loss(&self, limits: &Limits, lost: &[Lost]) -> String {
         match self.topic(&limits.resource).and_then(|topic| topic.obstacle.as_ref()) {
             Some(kind) => format!("the topic is {kind}, so its records are not kept"),
             None => format!(
-                "{} kept",
-                counted(lost.iter().map(Lost::records).sum::<Offset>(), "deleted record")
+                "{} kept{}",
+                counted(lost.iter().map(Lost::records).sum::<Offset>(), "deleted record"),
+                not_kept(lost.iter().map(Lost::given_up).sum())
             ),
         }
     }
@@ -348,7 +386,8 @@ impl Survey {
         }
         let each = acts.into_iter().filter_map(|((name, who), since, held)| {
             let lost = returns.lost(self.topic(name)?, held, None);
-            let what = format!("topic {name}: {} deleted", counted(lost.records(), "record"));
+            let all = counted(lost.records() + lost.given_up(), "record");
+            let what = format!("topic {name}: {all} deleted{}", not_kept(lost.given_up()));
             Some(entry(
                 &format!("{name} {since} {who}"),
                 (since, who),
@@ -359,6 +398,10 @@ impl Survey {
         });
         each.collect()
     }
+}
+
+fn not_kept(count: Offset) -> String {
+    if count > 0 { format!(", {count} no longer kept") } else { String::new() }
 }
 
 /// A value of a setting in words.

@@ -1,11 +1,12 @@
 //! Compares what an act has taken from a topic with what is left. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use super::Survey;
 use super::acts::Lost;
-use vltava_protocol::types::TopicPartition;
-use vltava_protocol::undo::{Cause, How, Position};
+use vltava_protocol::types::{Millis, PartitionId, TopicPartition};
+use vltava_protocol::undo::{Cause, How, Position, Unnoted};
 
 impl Survey {
     /// A line for each thing that would be missing if the records returned under this name.
@@ -24,8 +25,8 @@ impl Survey {
                     "{at} may lack its last records: no copy is known to be complete"
                 ));
             }
-            if best.given_up > 0 {
-                let (first, last) = (best.note.start - best.given_up, best.note.start - 1);
+            for Range { start: first, end } in lost.lacking(partition) {
+                let last = end - 1;
                 lines.push(format!(
                     "{at} will lack the offsets {first} to {last}: they are no longer kept"
                 ));
@@ -36,8 +37,80 @@ impl Survey {
         );
         if is_deleted {
             lines.extend(self.of_coordinators(lost));
+        } else {
+            lines.extend(self.of_missing_notes(lost, name));
         }
         lines
+    }
+
+    /// The replicas that may lack the note of an act at this time.
+    fn unnoted(&self, time: Millis) -> impl Iterator<Item = &Unnoted> {
+        self.brokers.values().flat_map(|it| &it.unnoted).filter(move |it| it.before > time)
+    }
+
+    /// The partitions of a topic in which every replica may lack the note of an act at this time.
+    pub(super) fn unknown_to_all(&self, topic: &str, time: Millis) -> BTreeSet<PartitionId> {
+        let mut counts = BTreeMap::<_, usize>::new();
+        let mut unknown = BTreeSet::new();
+        for replica in self.unnoted(time).filter(|it| it.topic == topic) {
+            let count = counts.entry(replica.partition).or_default();
+            *count += 1;
+            unknown.extend((*count >= replica.replicas).then_some(replica.partition));
+        }
+        unknown
+    }
+
+    /// The lines for partitions that may have lost records at their front of which no note tells.
+    fn of_missing_notes(&self, lost: &Lost, name: &str) -> Vec<String> {
+        let topic = &lost.topic.name;
+        let copies = |at: &PartitionId| lost.copies.get(at).into_iter().flatten().map(|(_, it)| it);
+        let mut notes = lost.copies.keys().flat_map(copies).map(|held| &held.note);
+        // Each replica notes a changed limit, but only the leader notes a request.
+        let unknown = if notes.any(|note| matches!(note.cause, Cause::Limits(_))) {
+            let mut all = self.unknown_to_all(topic, lost.time);
+            all.retain(|at| copies(at).all(|it| it.note.start > it.given_up));
+            all
+        } else {
+            let all =
+                self.unnoted(lost.time).filter(|it| it.topic == *topic).map(|it| it.partition);
+            all.filter(|at| !lost.copies.contains_key(at)).collect()
+        };
+        let mut lines = Vec::from_iter(unknown.into_iter().map(|at| {
+            format!("{name}-{at} may lack records: a replica of {topic}-{at} is new or missing, or lacks its note")
+        }));
+        if lost.copies.len() < lost.topic.partitions {
+            let over = self.brokers.iter().filter(|(_, it)| it.now - lost.time > it.window_ms);
+            lines.extend(over.map(|(id, _)| {
+                format!("{name} may lack records: the window of broker {id} has ended")
+            }));
+            lines.extend(self.others.iter().map(|id| {
+                format!("{name} may lack records: broker {id} runs Kafka or an earlier release, and keeps none")
+            }));
+        }
+        lines
+    }
+
+    /// A line for each note or entry that a broker keeps without being able to read it.
+    pub(super) fn unreadable(&self) -> impl Iterator<Item = String> {
+        self.brokers.iter().flat_map(|(id, it)| {
+            it.unreadable
+                .iter()
+                .map(move |place| format!("broker {id} keeps {place}, but cannot read it"))
+        })
+    }
+
+    /// The reasons why whole acts of the window may be missing from the list.
+    pub(super) fn unlisted(&self) -> Vec<String> {
+        let (now, window_ms) = self.time_and_window();
+        let since = if window_ms > 0 { now.saturating_sub(window_ms) } else { Millis::MAX };
+        let records = self.unnoted(since).next().map(|Unnoted { topic, partition, .. }| {
+            format!("the list may lack deleted records: a replica of {topic}-{partition}, for one, is new or missing, or lacks a note")
+        });
+        let forgetful = self.brokers.iter().filter(|(_, it)| it.notes_from > Some(since));
+        let offsets = forgetful.map(|(id, _)| {
+            format!("the list may lack offsets of groups: broker {id} may not have all its notes")
+        });
+        records.into_iter().chain(offsets).collect()
     }
 
     fn of_coordinators(&self, lost: &Lost) -> Vec<String> {
@@ -52,7 +125,17 @@ impl Survey {
         let unknown = unknown.map(|(id, _)| {
             format!("the last transaction of producer {id} will be aborted, and no coordinator knows whether it was committed")
         });
-        forgetful.chain(others).chain(unknown).collect()
+        let mut lines = Vec::from_iter(forgetful.chain(others).chain(unknown));
+        for (id, held) in self.held().filter(|(_, held)| held.note.since >= lost.time) {
+            let Cause::Offsets(groups) = &held.note.cause else { continue };
+            lines.extend(groups.iter().filter(|it| it.positions.is_empty()).map(|it| {
+                format!(
+                    "group {} may lack its offsets: broker {id} cannot read all that is kept",
+                    it.group
+                )
+            }));
+        }
+        lines
     }
 
     /// The producers whose transactions are open in a deleted topic, each with whether it was committed, if that is

@@ -38,8 +38,9 @@ pub use purge::purge;
 use crate::{ClientError, Cluster};
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::extensions::tag;
+use vltava_protocol::json::decode;
 use vltava_protocol::types::{Millis, NodeId, OFFSETS_TOPIC, Offset};
-use vltava_protocol::undo::{Act, Change, Held, Holdings, Source, Topic, decode};
+use vltava_protocol::undo::{Act, Change, Held, Holdings, Obstacle, Source, Topic};
 use vltava_protocol::wire::messages::describe_log_dirs::DescribeLogDirsRequest;
 use vltava_protocol::wire::messages::metadata::MetadataRequest;
 use vltava_runtime::pause::Pause;
@@ -119,19 +120,27 @@ impl Survey {
                 answer.error_code,
                 Some("undo needs Alter on the cluster".to_owned()),
             )?;
-            match answer.unknown_tags.get(tag::UNDO).and_then(decode::<Holdings>) {
-                Some(holdings) => {
-                    survey.gaps.extend(
-                        holdings.unread.iter().map(|dir| format!("broker {id} cannot read {dir}")),
-                    );
-                    survey.brokers.insert(id, holdings);
-                }
-                None => survey.others.push(id),
-            }
+            survey.add(id, answer.unknown_tags.get(tag::UNDO));
         }
-        match survey.brokers.is_empty() {
-            true => Err(refusal("no broker answers that can undo anything")),
-            false => Ok(survey),
+        if survey.brokers.is_empty() {
+            let none = "no broker answers that can undo anything".to_owned();
+            return Err(refusal(survey.gaps.iter().fold(none, |text, gap| text + "; " + gap)));
+        }
+        Ok(survey)
+    }
+
+    /// Takes in the tagged field of a broker's answer.
+    fn add(&mut self, id: NodeId, field: Option<&[u8]>) {
+        match field.map(decode::<Holdings>) {
+            Some(Ok(holdings)) => {
+                let unread = holdings.unread.iter();
+                self.gaps.extend(unread.map(|dir| format!("broker {id} cannot read {dir}")));
+                self.brokers.insert(id, holdings);
+            }
+            Some(Err(why)) => {
+                self.gaps.push(format!("broker {id} sends an unreadable answer ({why})"))
+            }
+            None => self.others.push(id),
         }
     }
 
@@ -156,10 +165,11 @@ impl Survey {
             .map(|id| format!("broker {id} runs Kafka or an earlier release, and keeps nothing"));
         let mut left_out =
             self.newest().topics.iter().filter_map(|it| Some((&it.name, it.obstacle.as_ref()?)));
-        let left_out = left_out.find(|(_, kind)| *kind != "internal").map(|(name, kind)| {
+        let left_out = left_out.find(|(_, kind)| **kind != Obstacle::Internal).map(|(name, kind)| {
             format!("nothing is kept of tiered, diskless and mirrored topics: {name}, for one, is {kind}")
         });
-        self.gaps.iter().cloned().chain(others).chain(orders).chain(left_out).collect()
+        let gaps = self.gaps.iter().cloned().chain(self.unreadable()).chain(self.unlisted());
+        gaps.chain(others).chain(orders).chain(left_out).collect()
     }
 
     /// The list for programs.
@@ -250,6 +260,15 @@ mod tests {
             late,
             [2, 3].map(|id| format!("broker {id} has not caught up with the deletions"))
         );
+    }
+
+    #[test]
+    fn a_broker_with_an_unreadable_answer_is_not_taken_for_kafka() {
+        let mut survey = Survey::default();
+        survey.add(1, Some(br#"{"later":true}"#));
+        survey.add(2, None);
+        assert_eq!(survey.others, [2]);
+        assert!(survey.gaps[0].starts_with("broker 1 sends an unreadable answer"));
     }
 
     #[test]

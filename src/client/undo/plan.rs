@@ -98,10 +98,16 @@ impl Plan {
                 ));
             }
         }
-        if let Kind::Limits(..) = entry.kind
+        if let Kind::Limits(limits, _) = &entry.kind
             && plan.topics.is_empty()
         {
             plan.doubts.extend(survey.gaps.iter().map(|gap| format!("{gap}: it may have records")));
+            if limits.resource_type == settings::TOPIC {
+                let unknown = survey.unknown_to_all(&limits.resource, entry.time).into_iter();
+                plan.doubts.extend(unknown.map(|at| {
+                    format!("no replica of {}-{at} has noted all that it has lost", limits.resource)
+                }));
+            }
         }
         let mut known = BTreeSet::new();
         plan.doubts.retain(|doubt| known.insert(doubt.clone()));

@@ -64,8 +64,8 @@ fn beyond_reach(survey: &Survey, topic: &str) -> Vec<String> {
         Change::Topic(deleted) if deleted.name == topic => Some(deleted),
         _ => None,
     });
-    let mut kinds = deleted.chain(survey.topic(topic)).filter_map(|it| it.obstacle.as_deref());
-    let remote = kinds.find(|kind| ["tiered", "diskless"].contains(kind));
+    let mut kinds = deleted.chain(survey.topic(topic)).filter_map(|it| it.obstacle.as_ref());
+    let remote = kinds.find(|kind| kind.may_be_remote());
     let remote = remote
         .map(|kind| format!("{topic} is or was {kind}, and the object store may have its records"))
         .or_else(|| survey.brokers.values().find_map(|it| it.in_store.clone()));

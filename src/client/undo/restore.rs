@@ -16,8 +16,9 @@ use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::extensions::setting::UNDO_SOURCE;
 use vltava_protocol::extensions::tag;
+use vltava_protocol::json::encode;
 use vltava_protocol::types::{LeaderEpoch, NodeId, Offset, PartitionId, TopicId, TopicPartition};
-use vltava_protocol::undo::{Position, Restoring, Source, encode};
+use vltava_protocol::undo::{Position, Restoring, Source};
 use vltava_protocol::wire::codec::UnknownTags;
 use vltava_protocol::wire::messages::create_topics::CreateTopicsRequest;
 use vltava_runtime::pause::Pause;
@@ -192,7 +193,8 @@ fn source(survey: &Survey, lost: &Lost) -> Result<Source, ClientError> {
     let Lost { topic, since, copies, .. } = lost;
     if (copies.is_empty() || since.is_some() && lost.records() == 0) && topic.obstacle.is_none() {
         let none = format!("no broker that answers has a copy of {}", topic.name);
-        return Err(refusal(survey.gaps.iter().fold(none, |text, gap| text + "; " + gap)));
+        let gaps = survey.gaps.iter().cloned().chain(survey.unreadable());
+        return Err(refusal(gaps.fold(none, |text, gap| text + "; " + &gap)));
     }
     for (partition, all) in copies {
         if let Some((broker, _)) = all.first().filter(|(_, best)| best.epoch.is_none()) {
@@ -279,14 +281,17 @@ fn assign(
     let each = (0..).take(lost.topic.partitions).map(|partition| {
         let copies = lost.copies.get(&partition).map_or(&[][..], Vec::as_slice);
         let count = |counts: &BTreeMap<_, _>, id: &NodeId| counts.get(id).copied().unwrap_or(0);
+        // A broker that has only a note left may have been drained.
+        let copies =
+            copies.iter().filter(|(_, held)| lost.since.is_none() || !held.replicas.is_empty());
         let best = copies
-            .iter()
+            .clone()
             .min_by_key(|(id, held)| (Reverse(rank(held)), count(&led, id)))
             .map(|(id, _)| id);
         let first = best.or_else(|| answering.iter().min_by_key(|id| count(&led, id)));
         let mut others = registered.to_vec();
         others.sort_by_key(|id| (!answering.contains(id), count(&used, id)));
-        let had = copies.iter().flat_map(|(id, held)| [id].into_iter().chain(&held.replicas));
+        let had = copies.flat_map(|(id, held)| [id].into_iter().chain(&held.replicas));
         let mut replicas = Vec::new();
         for id in first.into_iter().chain(had).chain(&others) {
             if replicas.len() < lost.topic.factor && !replicas.contains(id) {

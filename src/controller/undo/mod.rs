@@ -11,8 +11,11 @@ use vltava_metadata::{Image, own_settings, undo};
 use vltava_protocol::acl::Acl;
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::extensions::setting::UNDO;
+use vltava_protocol::json::encode;
 use vltava_protocol::types::{Millis, TopicId};
-use vltava_protocol::undo::{Account, Act, Change, Limits, Source, Topic, WINDOW, encode, undoes};
+use vltava_protocol::undo::{
+    Account, Act, Change, Limits, Obstacle, Source, Topic, WINDOW, undoes,
+};
 use vltava_protocol::wire::stored::metadata::{ConfigRecord, MetadataRecord};
 use vltava_raft::events::VersionedRecord;
 use vltava_security::vocabulary;
@@ -48,8 +51,11 @@ impl Stamp {
             account,
         };
         let fitting = |act: &Act| Some(encode(act)).filter(|value| value.len() <= VALUE_BYTES_MAX);
-        let value = fitting(&act).or_else(|| fitting(&Act { account: None, ..act }))?;
-        Some(setting(key, Some(value)))
+        let value = fitting(&act).or_else(|| fitting(&Act { account: None, ..act }));
+        if value.is_none() {
+            tracing::warn!(key, "an act is too long for the metadata, and cannot be undone");
+        }
+        Some(setting(key, Some(value?)))
     }
 
     /// The record that tells brokers with which records a new topic begins.
@@ -96,7 +102,7 @@ impl Machine {
         let window_ms = self.config.undo_window_ms();
         changes.iter().for_each(|change| log(&stamp.who, change));
         // A purge must know of a diskless topic even without a window: shared objects do not name their topics.
-        let is_diskless = |it: &Topic| it.obstacle.as_deref() == Some("diskless");
+        let is_diskless = |it: &Topic| it.obstacle == Some(Obstacle::Diskless);
         changes.retain(|change| {
             window_ms > 0 || matches!(change, Change::Topic(it) if is_diskless(it))
         });
@@ -137,6 +143,12 @@ impl Machine {
         all.sort_unstable();
         let beyond = |max| all.len().saturating_sub(max);
         let old = all.partition_point(|(time, _)| *time < before).min(beyond(OLD_ACTS_MAX));
+        if beyond(ACTS_MAX) > old {
+            tracing::warn!(
+                acts = beyond(ACTS_MAX) - old,
+                "the metadata has too many acts: the oldest can no longer be undone"
+            );
+        }
         let gone = all.iter().take(old.max(beyond(ACTS_MAX)));
         gone.map(|(_, key)| setting((*key).clone(), None)).collect()
     }

@@ -9,8 +9,9 @@ use vltava_metadata::{Image, masks, support, tables, undo};
 use vltava_protocol::acl::Acl;
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::extensions::setting::UNDO_SOURCE;
+use vltava_protocol::json::decode;
 use vltava_protocol::types::{Millis, NodeId, OFFSETS_TOPIC, PartitionId, Uuid};
-use vltava_protocol::undo::{Account, Act, Change, Source, Topic, decode};
+use vltava_protocol::undo::{Account, Act, Change, Source, Topic};
 use vltava_security::vocabulary::{self, Operation};
 
 /// ACLs that were removed so shortly before a topic count as removed with it. Tools remove them in either order.
@@ -47,7 +48,7 @@ impl Machine {
         stamp: &Stamp,
     ) -> Result<Option<Source>, ApiError> {
         let Some(text) = settings.get(UNDO_SOURCE) else { return Ok(None) };
-        let source = decode::<Source>(text).filter(|it| (1..i32::MAX / 2).contains(&it.epoch));
+        let source = decode::<Source>(text).ok().filter(|it| (1..i32::MAX / 2).contains(&it.epoch));
         let source = source.filter(|_| text.len() <= Source::BYTES_MAX);
         let mut source = source.ok_or_else(|| refuse(format!("{UNDO_SOURCE} cannot be read.")))?;
         let image = self.image();

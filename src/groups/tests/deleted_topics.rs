@@ -9,8 +9,9 @@ use crate::settings::GroupSettings;
 use vltava_metadata::delta::Delta;
 use vltava_metadata::topics::TopicImage;
 use vltava_metadata::{Image, own_settings, undo};
+use vltava_protocol::json::encode;
 use vltava_protocol::types::{OFFSETS_TOPIC, TopicId, Uuid};
-use vltava_protocol::undo::{Act, Change, Topic, encode};
+use vltava_protocol::undo::{Act, Change, Topic};
 use vltava_protocol::wire::messages::offset_fetch::OffsetFetchRequestGroup;
 use vltava_protocol::wire::stored::metadata::MetadataRecord;
 
@@ -73,7 +74,16 @@ fn each_later_coordinator_knows_the_offsets_of_a_topic_that_can_return() {
     let topic = Topic { name: "topic".into(), id: id(1), ..Topic::default() };
     let change = Change::Topic(topic);
     let act = Act { time: 0, who: String::new(), change, undoes: None, account: None };
-    let record = own_settings::record(undo::topic_key(id(1)), Some(encode(&act)));
+    check_receipts(encode(&act));
+}
+
+#[test]
+fn the_offsets_of_a_deleted_topic_are_kept_if_its_act_cannot_be_read() {
+    check_receipts(r#"{"time":0,"who":"","change":"Later"}"#.to_owned());
+}
+
+fn check_receipts(act: String) {
+    let record = own_settings::record(undo::topic_key(id(1)), Some(act));
     let mut delta = Delta::new(&cluster(2));
     delta.replay(&MetadataRecord::Config(record)).unwrap();
     let deleted = Arc::new(delta.apply(Default::default()).0);

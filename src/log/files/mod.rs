@@ -195,6 +195,14 @@ pub fn replace(
     }
 }
 
+/// Saves the `bytes` of a file that cannot be decoded as `NAME.unreadable`, before the node writes the file anew.
+pub fn spare_unreadable(files: &dyn Files, path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let mut copy = path.as_os_str().to_owned();
+    copy.push(".unreadable");
+    tracing::warn!(path = %path.display(), copy = %copy.display(), "a file is damaged or of a later release: the node keeps a copy, and goes on without it");
+    replace(files, Path::new(&copy), bytes, Durability::All)
+}
+
 /// Writes a new file that has no readers yet: a crash may leave it torn. The caller syncs its name.
 pub(crate) fn write_new(
     files: &dyn Files,

@@ -54,7 +54,9 @@ impl Bounds {
         };
         let (due, mut others): (Vec<_>, Vec<_>) = all.iter().partition(is_due);
         others.retain(|one| one.kind == Kind::Undo && one.bytes > 0);
-        others.sort_by_key(|one| one.since);
+        // Without its note a folder can only go as a whole, so it goes last.
+        others.retain(|one| !one.is_unreadable || self.is_full);
+        others.sort_by_key(|one| (one.is_unreadable, one.since));
         let mut freed: u64 = due.iter().map(|one| one.bytes).sum();
         let mut due = Vec::from_iter(due.into_iter().map(|one| (one, Share::All)));
         for oldest in others {
@@ -92,6 +94,7 @@ mod tests {
             topic_id: None,
             since: 0,
             whole: None,
+            is_unreadable: false,
         };
         let all = [
             kept(Kind::Tail, 1),
@@ -128,6 +131,10 @@ mod tests {
             .into_iter()
             .map(|(_, share)| share);
         assert_eq!(Vec::from_iter(shares), [Share::Oldest(8), Share::Oldest(1)]);
+        let unreadable = [Kept { is_unreadable: true, ..kept(Kind::Undo, 5) }];
+        let short = Bounds { is_short: true, lacking_bytes: 9, ..usual };
+        assert!(gone(short, &unreadable).is_empty());
+        assert_eq!(gone(Bounds { is_full: true, ..short }, &unreadable), [5]);
         let cut = [kept(Kind::Mirror, 6)];
         assert!(gone(Bounds { now: Some(KEPT_MS), is_full: true, ..usual }, &cut).is_empty());
         assert_eq!(gone(Bounds { now: Some(KEPT_MS + 1), ..usual }, &cut), [6]);

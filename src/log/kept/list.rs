@@ -11,7 +11,7 @@ use crate::files::Files;
 use crate::manager::LogManager;
 use crate::names::{self, Directory};
 use crate::view::LogOffsets;
-use crate::{epochs, partition_metadata};
+use crate::{epochs, partition_metadata, undo};
 use vltava_protocol::error::Error;
 use vltava_protocol::types::{LeaderEpoch, TopicId, TopicPartition, Uuid};
 
@@ -41,6 +41,10 @@ impl LogManager {
     pub(crate) fn list_kept(&self, kept: Kept) {
         let mut list = self.kept.lock();
         let known = list.entry(key(&kept.partition)).or_default();
+        let is_reported = |one: &Kept| one.is_unreadable && one.path == kept.path;
+        if kept.is_unreadable && !known.iter().any(is_reported) {
+            tracing::warn!(folder = %kept.path.display(), "a note for undo is damaged or of a later release: its folder is kept, but cannot be restored");
+        }
         known.retain(|one| one.path != kept.path);
         known.push(kept);
     }
@@ -63,6 +67,8 @@ impl LogManager {
             let Some((kind, since)) = Kind::of_folder(&entry.name) else { continue };
             let (path, partition) = (dir.join(entry.name), at.clone());
             let bytes = size(&**self.files(), &path, 0);
+            let is_unreadable =
+                kind == Kind::Undo && undo::read_note(&**self.files(), &path).is_err();
             self.list_kept(Kept {
                 kind,
                 log_dir,
@@ -72,6 +78,7 @@ impl LogManager {
                 since,
                 bytes,
                 whole: None,
+                is_unreadable,
             });
         }
     }
@@ -91,6 +98,7 @@ impl LogManager {
             since: 0,
             bytes,
             whole: None,
+            is_unreadable: false,
         });
     }
 
@@ -102,6 +110,7 @@ impl LogManager {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
             entries => entries?,
         };
+        self.leave_notes(log_dir, at);
         let goes =
             |name: &str| [Kind::Tail, Kind::Undo].iter().any(|kind| name.starts_with(kind.name()));
         folders.retain(|entry| entry.is_dir && !goes(&entry.name));
@@ -133,7 +142,10 @@ impl LogManager {
     /// Removes a folder with its records.
     pub fn remove_kept(&self, kept: &Kept) -> io::Result<()> {
         match kept.kind {
-            Kind::Undo => self.erase(kept.log_dir, &kept.path)?,
+            Kind::Undo => {
+                undo::miss_folder(&**self.files(), &kept.path);
+                self.erase(kept.log_dir, &kept.path)?;
+            }
             _ => remove_folder(&**self.files(), &kept.path)?,
         }
         self.unlist_kept(&kept.partition, |one| one.path == kept.path);
@@ -143,7 +155,7 @@ impl LogManager {
     /// Removes a folder that may have a note, unless it is being restored.
     pub fn erase(&self, log_dir: usize, folder: &Path) -> io::Result<()> {
         let _alone = self.dirs()[log_dir].undoing.lock();
-        crate::undo::remove(&**self.files(), folder)
+        undo::remove(&**self.files(), folder)
     }
 
     /// The kept log of a deleted topic.
@@ -163,7 +175,7 @@ impl LogManager {
     }
 
     /// The checkpointed offsets of a log.
-    pub(crate) fn offsets_at_rest(&self, log_dir: usize, at: &TopicPartition) -> LogOffsets {
+    pub fn offsets_at_rest(&self, log_dir: usize, at: &TopicPartition) -> LogOffsets {
         let known = self.dirs()[log_dir].checkpointed.lock().known(at);
         let (recovery_point, high_watermark) = (known.recovery_point, known.high_watermark);
         LogOffsets {

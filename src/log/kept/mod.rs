@@ -14,7 +14,7 @@
 //! | `Mirror` | `cutting` | yes | after a day | moves into a stray |
 //! | `Damaged` | `rescue` | yes | by an operator | moves into a stray |
 //! | `Stray` | the rename of a log | yes | by an operator | stays |
-//! | `Undo` | [`crate::undo`] | yes | after `undo.window.ms`; the oldest segments for room | goes |
+//! | `Undo` | [`crate::undo`] | yes | after `undo.window.ms`; the oldest segments for room | only its note stays |
 //!
 //! Neither Kafka nor Vltava looks into the subfolders of a partition's directory at the start, and they are deleted
 //! with it. `folder` makes them, `bounds` has the rules for removing them, and `list` knows those of a node.
@@ -112,6 +112,8 @@ pub struct Kept {
     pub bytes: u64,
     /// The state of a deleted topic's log.
     pub whole: Option<Whole>,
+    /// Whether it has a note for undo that cannot be read.
+    pub is_unreadable: bool,
 }
 
 impl Kept {

@@ -3,22 +3,30 @@
 //! ```text
 //! orders-0/undo.1767225600000/     segments that the log has given up since a destructive act
 //! orders-0.<uuid>-delete/          the whole log of a deleted topic
+//! orders-1.<uuid>-delete/          or the note of an `undo.TIME` whose replica has left this disk
 //! ```
 //!
 //! A segment is hard-linked when the log gives it up, so keeping copies nothing, and a kept file is never written. It
 //! goes into the newest folder. So the records of one act are in its folder, in the later ones, and in the log: see
-//! [`Front`]. A folder without a note is being made or removed, and counts for nothing.
+//! [`Front`]. A folder without a note is being made or removed, and counts for nothing. A note that cannot be
+//! decoded is never written again, and its folder stays.
 //!
 //! `whole` keeps the logs of deleted topics, and makes a log from either kind of folder. `room` gives records up.
+//! `missing` leaves a sign wherever notes go early, so that a part of an act never passes for all.
 
+mod front;
+mod missing;
 mod room;
 mod whole;
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::io;
-use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+
+pub use front::Front;
+pub(crate) use missing::miss_folder;
+pub use missing::noted_from;
 
 use crate::files::{Durability, Files, remove_if_there, replace};
 use crate::kept::{Kind, remove_folder};
@@ -26,8 +34,9 @@ use crate::producers::snapshot;
 use crate::segment::Segment;
 use crate::{Log, data_keys, names};
 use vltava_protocol::error::Error;
+use vltava_protocol::json::{seal, unseal};
 use vltava_protocol::types::{LeaderEpoch, Millis, Offset};
-use vltava_protocol::undo::{Cause, Note, decode, encode};
+use vltava_protocol::undo::{Cause, Note};
 
 const NOTE: &str = "undo";
 /// Beyond this number of folders, further deletions count as part of the last one.
@@ -44,11 +53,14 @@ pub struct Settings {
     pub restored_in: Option<LeaderEpoch>,
 }
 
-/// The note in a folder; none if it has none that this release understands.
+/// The note in a folder; none if it has none. One that cannot be decoded is the error `InvalidData`.
 pub fn read_note(files: &dyn Files, folder: &Path) -> io::Result<Option<Note>> {
     match files.read(&folder.join(NOTE)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        read => read.map(decode),
+        read => unseal(&read?).map(Some).map_err(|why| {
+            let text = format!("the note in {} cannot be read: {why}", folder.display());
+            io::Error::new(io::ErrorKind::InvalidData, text)
+        }),
     }
 }
 
@@ -58,7 +70,7 @@ pub fn may_have_note(files: &dyn Files, folder: &Path) -> bool {
 }
 
 fn write_note(files: &dyn Files, folder: &Path, note: &Note) -> io::Result<()> {
-    replace(files, &folder.join(NOTE), encode(note).as_bytes(), Durability::All)
+    replace(files, &folder.join(NOTE), seal(note).as_bytes(), Durability::All)
 }
 
 /// Removes a folder, its note first: a part of its records must not pass for all.
@@ -70,23 +82,56 @@ pub fn remove(files: &dyn Files, folder: &Path) -> io::Result<()> {
     remove_folder(files, folder)
 }
 
-/// The paths of the folders in a partition's directory, the oldest first.
-pub fn folder_paths(files: &dyn Files, dir: &Path) -> io::Result<Vec<PathBuf>> {
-    let time = |name: &str| Kind::of_folder(name).filter(|(kind, _)| *kind == Kind::Undo);
-    let entries = files.list(dir)?.into_iter();
-    let mut all =
-        Vec::from_iter(entries.filter_map(|it| Some((time(&it.name)?, dir.join(it.name)))));
-    all.sort_unstable();
-    Ok(all.into_iter().map(|(_, path)| path).collect())
+/// A folder in a partition's directory.
+#[derive(Debug)]
+pub struct Folder {
+    /// Its path.
+    pub path: PathBuf,
+    /// The time of its act.
+    pub since: Millis,
+    /// Its note; none if that cannot be decoded.
+    pub note: Option<Note>,
 }
 
-/// The folders in a partition's directory with their notes, the oldest first.
-pub fn folders(files: &dyn Files, dir: &Path) -> io::Result<Vec<(PathBuf, Note)>> {
+impl Folder {
+    /// Reads a folder's note; none if it has none.
+    pub fn read(files: &dyn Files, path: &Path) -> io::Result<Option<Self>> {
+        let found = match read_note(files, path) {
+            Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+                time_of(path).map(|since| (since, None))
+            }
+            read => read?.map(|note| (note.since, Some(note))),
+        };
+        Ok(found.map(|(since, note)| Self { path: path.to_owned(), since, note }))
+    }
+
+    /// See [`Note::kept_from`].
+    pub fn kept_from(&self) -> Option<i64> {
+        self.note.as_ref()?.kept_from
+    }
+}
+
+/// The time in the name `undo.TIME`.
+fn time_of(folder: &Path) -> Option<Millis> {
+    let (kind, time) = Kind::of_folder(folder.file_name()?.to_str()?)?;
+    (kind == Kind::Undo).then_some(time)
+}
+
+/// The paths of the folders in a partition's directory, the oldest first.
+pub fn folder_paths(files: &dyn Files, dir: &Path) -> io::Result<Vec<PathBuf>> {
+    let entries = files.list(dir)?.into_iter().filter(|it| time_of(it.name.as_ref()).is_some());
+    let mut all = Vec::from_iter(entries.map(|it| dir.join(it.name)));
+    all.sort_by_cached_key(|path| time_of(path));
+    Ok(all)
+}
+
+/// The folders in a partition's directory that have notes, the oldest first.
+pub fn folders(files: &dyn Files, dir: &Path) -> io::Result<Vec<Folder>> {
     let mut all = Vec::new();
     for path in folder_paths(files, dir)? {
-        all.extend(read_note(files, &path)?.map(|note| (path, note)));
+        all.extend(Folder::read(files, &path)?);
     }
-    all.sort_by_key(|(_, note)| note.since);
+    all.sort_by_key(|folder| folder.since);
     Ok(all)
 }
 
@@ -94,14 +139,15 @@ pub fn folders(files: &dyn Files, dir: &Path) -> io::Result<Vec<(PathBuf, Note)>
 pub fn add_folder(
     files: &dyn Files,
     dir: &Path,
-    known: &mut Vec<(PathBuf, Note)>,
+    known: &mut Vec<Folder>,
     mut note: Note,
 ) -> io::Result<()> {
-    note.since = known.last().map_or(note.since, |(_, last)| note.since.max(last.since + 1));
-    let folder = Kind::Undo.free_folder(files, dir, note.since);
-    files.create_dir(&folder)?;
-    write_note(files, &folder, &note)?;
-    known.push((folder, note));
+    let after = known.last().map(|last| last.since.saturating_add(1));
+    note.since = after.map_or(note.since, |after| note.since.max(after));
+    let path = Kind::Undo.free_folder(files, dir, note.since);
+    files.create_dir(&path)?;
+    write_note(files, &path, &note)?;
+    known.push(Folder { path, since: note.since, note: Some(note) });
     files.fsync_dir(dir)
 }
 
@@ -126,44 +172,6 @@ fn is_needed(files: &dyn Files, dir: &Path, base: Offset, end: Offset) -> bool {
         )
     };
     base < end || is_open().unwrap_or(false)
-}
-
-/// The records that a log has lost at its front by one act.
-#[derive(Debug, PartialEq, Eq)]
-pub struct Front {
-    /// Their offsets.
-    pub offsets: Range<Offset>,
-    /// The directory of each segment that their return needs, by base offset.
-    segments: BTreeMap<Offset, PathBuf>,
-}
-
-impl Front {
-    /// The records of the first of `folders`, which are the latest ones of the log in `dir` that begins at `start`.
-    pub fn of(
-        files: &dyn Files,
-        dir: &Path,
-        folders: &[(PathBuf, Note)],
-        start: Offset,
-    ) -> io::Result<Self> {
-        let (mut segments, own) = (BTreeMap::new(), bases(files, dir)?);
-        let Some((_, note)) = folders.first() else { return Ok(Self { offsets: 0..0, segments }) };
-        let kept_from = folders.iter().filter_map(|(_, note)| note.kept_from).max();
-        for (folder, _) in folders {
-            // A later folder may have what compaction has made of an earlier one's segments.
-            let last = segments.keys().next_back().copied();
-            let later = bases(files, folder)?.into_iter().filter(|base| Some(*base) > last);
-            segments.extend(later.map(|base| (base, folder.clone())));
-        }
-        segments.retain(|base, _| Some(*base) >= kept_from);
-        let last = segments.keys().next_back().copied().or(kept_from.map(|from| from - 1));
-        let mut own = own.into_iter().filter(|base| Some(*base) > last).peekable();
-        let end = note.end.min(last.and(own.peek().copied()).map_or(start, |next| next.max(start)));
-        segments.extend(own.map(|base| (base, dir.to_owned())));
-        let needed = |(base, dir): &(Offset, PathBuf)| is_needed(files, dir, *base, end);
-        let segments: BTreeMap<_, _> = segments.into_iter().take_while(needed).collect();
-        let first = segments.keys().next().map_or(end, |base| note.start.max(*base));
-        Ok(Self { offsets: first..end, segments })
-    }
 }
 
 impl Log {
@@ -200,12 +208,14 @@ impl Log {
     ) -> Result<Offset, Error> {
         let start = self.log_start_offset();
         if start < offset && offset <= self.view.high_watermark() {
-            self.keeping(|log, known| match known.split_last_mut() {
-                Some(((folder, last), earlier))
+            self.keeping(Some(now), |log, known| match known.split_last_mut() {
+                Some((Folder { path, note: Some(last), .. }, earlier))
                     if earlier.len() + 1 >= FOLDERS_MAX && (start..offset).contains(&last.end) =>
                 {
                     last.end = offset;
-                    write_note(&*log.place.files, folder, last)
+                    // In other partitions this deletion may count as an act of its own.
+                    missing::miss(&*log.place.files, &log.dir(), now);
+                    write_note(&*log.place.files, path, last)
                 }
                 _ => {
                     let note = log.note(now, offset, Cause::Records(who.to_owned()));
@@ -223,43 +233,45 @@ impl Log {
         if segments.is_empty() && !keeps_all {
             return;
         }
-        self.keeping(|log, known| {
-            let (files, dir) = (&*log.place.files, log.dir());
-            let Some((folder, newest)) = known.last().filter(|_| !segments.is_empty()) else {
+        self.keeping(None, |log, known| {
+            let files = &*log.place.files;
+            let dir = log.dir();
+            let Some(newest) = known.last().filter(|_| !segments.is_empty()) else {
                 return Ok(());
             };
-            let (last, end) =
-                (bases(files, folder)?.pop(), if keeps_all { Offset::MAX } else { newest.end });
+            let last = bases(files, &newest.path)?.pop();
+            let end = newest.note.as_ref().filter(|_| !keeps_all).map_or(Offset::MAX, |it| it.end);
             let mut new = segments.iter().map(|segment| segment.base_offset()).collect::<Vec<_>>();
-            new.retain(|base| Some(*base) >= newest.kept_from);
+            let mut all = BTreeSet::from_iter(new.iter().copied());
+            all.extend(log.view.segments().iter().map(|segment| segment.base_offset()));
+            new.retain(|base| Some(*base) >= newest.kept_from());
             new.retain(|base| Some(*base) > last && is_needed(files, &dir, *base, end));
-            for base in &new {
-                // Nothing checks a kept segment after a power failure, and the plan of an undo counts its records.
-                files.open(&dir.join(names::file(*base, names::LOG)))?.fdatasync()?;
-                for name in [names::SNAPSHOT, names::LOG].map(|suffix| names::file(*base, suffix)) {
-                    match files.link(&dir.join(&name), &folder.join(&name)) {
-                        Err(_) if name.ends_with(names::SNAPSHOT) => {}
-                        linked => linked?,
-                    }
-                }
-            }
             if new.is_empty() {
                 return Ok(());
             }
-            data_keys::gather(files, &[&dir, folder], folder)?;
-            files.fsync_dir(folder)
+            link(files, &dir, &newest.path, &new, &all).inspect_err(|_| {
+                // These segments may lack their keys.
+                for base in &new {
+                    drop(files.remove(&newest.path.join(names::file(*base, names::LOG))));
+                }
+            })
         });
     }
 
-    /// Runs `keep` with the log's folders, if it keeps records. A deletion never fails for lack of a way back.
-    fn keeping(&self, keep: impl FnOnce(&Self, &mut Vec<(PathBuf, Note)>) -> io::Result<()>) {
+    /// Runs `keep` with the log's folders, if it keeps records. `act` is the time of a request that it is to note. A
+    /// deletion never fails for lack of a way back.
+    fn keeping(
+        &self,
+        act: Option<Millis>,
+        keep: impl FnOnce(&Self, &mut Vec<Folder>) -> io::Result<()>,
+    ) {
         let Some(settings) = &self.settings.undo else { return };
-        let (files, dir, mut known) = (&*self.place.files, self.dir(), Vec::new());
-        let kept = folders(files, &dir).and_then(|found| {
-            known = found;
+        let files = &*self.place.files;
+        let dir = self.dir();
+        let kept = folders(files, &dir).and_then(|mut known| {
             if let Some((key, time)) = &settings.limits {
                 let cause = Cause::Limits(key.clone());
-                if known.iter().all(|(_, note)| note.cause != cause) {
+                if known.iter().flat_map(|it| &it.note).all(|note| note.cause != cause) {
                     add_folder(files, &dir, &mut known, self.note(*time, Offset::MAX, cause))?;
                 }
             }
@@ -267,10 +279,41 @@ impl Log {
         });
         if let Err(error) = kept {
             tracing::warn!(partition = %self.topic_partition, %error, "deleted records cannot be kept for undo");
-            // The earlier folders would lack a segment.
-            known.iter().for_each(|(folder, _)| drop(remove(files, folder)));
+            if let Some(time) = act.max(settings.limits.as_ref().map(|(_, time)| *time)) {
+                missing::miss(files, &dir, time);
+            }
+            let all = folder_paths(files, &dir).unwrap_or_default();
+            for folder in all.iter().filter(|folder| front::hides_holes(files, folder)) {
+                miss_folder(files, folder);
+                drop(remove(files, folder));
+            }
         }
     }
+}
+
+/// Links the segments `new` of the log in `dir` into a folder. `all` has the base offsets of the whole log.
+fn link(
+    files: &dyn Files,
+    dir: &Path,
+    folder: &Path,
+    new: &[Offset],
+    all: &BTreeSet<Offset>,
+) -> io::Result<()> {
+    for base in new {
+        if let Some(next) = all.range(base..).nth(1) {
+            files.create(&folder.join(front::successor_file(*base, *next)))?;
+        }
+        // Nothing checks a kept segment after a power failure, and the plan of an undo counts its records.
+        files.open(&dir.join(names::file(*base, names::LOG)))?.fdatasync()?;
+        for name in [names::SNAPSHOT, names::LOG].map(|suffix| names::file(*base, suffix)) {
+            match files.link(&dir.join(&name), &folder.join(&name)) {
+                Err(_) if name.ends_with(names::SNAPSHOT) => {}
+                linked => linked?,
+            }
+        }
+    }
+    data_keys::gather(files, &[dir, folder], folder)?;
+    files.fsync_dir(folder)
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@
 
 use std::io;
 
-use super::{bases, folder_paths, read_note, remove, write_note};
+use super::{bases, folder_paths, miss_folder, read_note, remove, write_note};
 use crate::files::remove_if_there;
 use crate::kept::Kept;
 use crate::manager::LogManager;
@@ -40,6 +40,7 @@ impl LogManager {
         let mut freed = 0;
         for folder in earlier {
             freed += self.size_of(&folder, 0);
+            miss_folder(files, &folder);
             remove(files, &folder)?;
         }
         let mut gone = bases(files, &kept.path)?;
@@ -56,7 +57,11 @@ impl LogManager {
         }
         if let Some(last) = gone.last() {
             let kept_from = first_kept.or(Some(last + 1));
-            write_note(files, &kept.path, &Note { kept_from, ..note })?;
+            let written = write_note(files, &kept.path, &Note { kept_from, ..note });
+            // A full disk may not take the note. At the front of a log, the segments themselves show what is left.
+            if kept.whole.is_some() {
+                written?;
+            }
         }
         for base in gone {
             for suffix in SEGMENT_SUFFIXES.into_iter().chain([SNAPSHOT]) {

@@ -69,9 +69,7 @@ fn a_deleted_log_returns_with_its_start_after_a_power_failure_at_any_step() {
     let at = TopicPartition::new("t", 0);
     let restore = |logs: &LogManager| {
         for found in logs.discover()? {
-            if let Some(kept) =
-                logs.note_deleted(0, found.path)?.filter(|it| !it.path.ends_with("t-0"))
-            {
+            if let Some(kept) = logs.note_deleted(0, found.path) {
                 logs.restore_whole(&kept, &at, NEW, true)?;
             }
         }
@@ -87,7 +85,7 @@ fn a_deleted_log_returns_with_its_start_after_a_power_failure_at_any_step() {
         let mut log = filled(&logs);
         log.note_deletion(Whole { topic_id: Uuid::ONE, ..Whole::default() }, 0).unwrap();
         let path = log.rename_for_delete(Uuid::ONE).unwrap();
-        logs.settle(&logs.note_deleted(0, path).unwrap().unwrap(), 0).unwrap();
+        logs.settle(&logs.note_deleted(0, path).unwrap(), 0).unwrap();
         files.crash_at(files.changes() + step);
         let is_done = restore(&logs).is_ok();
         for seed in 0..5 {
@@ -122,7 +120,11 @@ fn a_short_disk_takes_the_oldest_segments_and_counts_those_that_are_about_to_go(
     assert_eq!((left(), logs.bytes_leaving(0, &at)), (4..10, 2 * segment));
     give_up(u64::MAX);
     assert!(left().is_empty());
-    assert_eq!(folders(&files, &dir).unwrap()[0].1.start, 1, "the note says what was taken");
+    assert_eq!(
+        folders(&files, &dir).unwrap()[0].note.as_ref().unwrap().start,
+        1,
+        "the note says what was taken"
+    );
 }
 
 #[test]
@@ -133,4 +135,56 @@ fn a_note_that_cannot_be_read_is_not_taken_for_absent() {
     files.fail_next(Call::Read, io::ErrorKind::Other);
     assert!(folders(&files, &log.dir()).is_err());
     assert_eq!(folders(&files, &log.dir()).unwrap().len(), 1);
+}
+
+/// A log whose records from 1 to 8 are deleted, and whose first two segments have left.
+fn half_kept(files: &MemoryFiles) -> Log {
+    let mut log = filled(&manager(files));
+    log.delete_records_for("User:a", 9, 5).unwrap();
+    log.keep_for_undo(&log.view().segments()[..2]);
+    log
+}
+
+#[test]
+fn the_kept_records_end_where_a_replica_has_begun_again() {
+    let files = MemoryFiles::with(Quirks { has_links: true, ..Quirks::default() });
+    let mut log = half_kept(&files);
+    log.truncate_fully_and_start_at(50, 6).unwrap();
+    let front = Front::of(&files, &log.dir(), &folders(&files, &log.dir()).unwrap(), 50).unwrap();
+    assert_eq!((front.offsets, front.taken_to), (1..4, 9));
+}
+
+#[test]
+fn without_hard_links_the_note_stays_and_says_what_was_taken() {
+    let files = MemoryFiles::new();
+    let mut log = half_kept(&files);
+    log.retain(0).unwrap();
+    let front = Front::of(&files, &log.dir(), &folders(&files, &log.dir()).unwrap(), 9).unwrap();
+    assert_eq!(front.offsets, 8..9);
+}
+
+#[test]
+fn a_note_that_was_not_written_or_is_removed_is_known_as_missing() {
+    let files = MemoryFiles::new();
+    let logs = manager(&files);
+    let mut log = filled(&logs);
+    let made = noted_from(&files, &log.dir()).unwrap();
+    files.fail_next(Call::Write, io::ErrorKind::StorageFull);
+    log.delete_records_for("User:a", 3, made + 5).unwrap();
+    log.delete_records_for("User:a", 5, made + 9).unwrap();
+    assert_eq!(noted_from(&files, &log.dir()).unwrap(), made + 6);
+    logs.note_folders(0, log.topic_partition());
+    logs.kept().iter().for_each(|kept| logs.remove_kept(kept).unwrap());
+    assert_eq!(noted_from(&files, &log.dir()).unwrap(), made + 10);
+}
+
+#[test]
+fn a_folder_with_a_damaged_note_still_gets_its_segments() {
+    let files = MemoryFiles::with(Quirks { has_links: true, ..Quirks::default() });
+    let mut log = half_kept(&files);
+    let folder = log.dir().join("undo.5");
+    replace(&files, &folder.join(NOTE), b"damaged", Durability::All).unwrap();
+    log.retain(0).unwrap();
+    assert_eq!(bases(&files, &folder).unwrap(), [0, 2, 4, 6]);
+    assert_eq!(files.read(&folder.join(NOTE)).unwrap(), b"damaged");
 }

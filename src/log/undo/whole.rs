@@ -6,11 +6,12 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::{Front, NOTE, folders, read_note, remove, write_note};
+use super::{Front, NOTE, folders, read_note, remove, time_of, write_note};
 use crate::append::PendingAppend;
 use crate::files::{Files, read_exact_at, remove_if_there};
 use crate::kept::{Kept, Kind};
 use crate::manager::LogManager;
+use crate::names::Directory;
 use crate::producers::{Marker, Origin, end_marker};
 use crate::settings::LogSettings;
 use crate::view::{LogOffsets, PartitionView};
@@ -24,10 +25,12 @@ const CHUNK: u64 = 1 << 20;
 const ATTEMPTS_MAX: usize = 5;
 
 fn whole_note(files: &dyn Files, dir: &Path) -> io::Result<Option<(Note, Whole)>> {
-    Ok(read_note(files, dir)?.and_then(|note| match note.cause.clone() {
-        Cause::Topic(whole) => Some((note, whole)),
-        _ => None,
-    }))
+    Ok(read_note(files, dir)?.and_then(with_whole))
+}
+
+fn with_whole(note: Note) -> Option<(Note, Whole)> {
+    let Cause::Topic(whole) = note.cause.clone() else { return None };
+    Some((note, whole))
 }
 
 fn copy(files: &dyn Files, from: &Path, to: &Path) -> io::Result<()> {
@@ -118,19 +121,47 @@ impl LogManager {
         }
         self.forget(log_dir, at);
         let path = self.set_aside(log_dir, at, |at| names::deleted(at, Uuid::random()))?;
-        self.note_deleted(log_dir, path.clone())?;
+        self.note_deleted(log_dir, path.clone());
         Ok(path)
     }
 
-    /// Adds the directory of a deleted log to the list, if it has a note.
-    pub fn note_deleted(&self, log_dir: usize, path: PathBuf) -> io::Result<Option<Kept>> {
-        let Some((note, whole)) = whole_note(&**self.files(), &path)? else { return Ok(None) };
-        let (partition, bytes) =
-            (TopicPartition::new(note.topic, note.partition), self.size_of(&path, 1));
-        let (kind, since, whole) = (Kind::Undo, note.since, Some(whole));
-        let kept = Kept { kind, log_dir, path, partition, topic_id: None, since, bytes, whole };
+    /// Adds a directory whose name ends in `-delete` to the list, unless it certainly has no note.
+    pub fn note_deleted(&self, log_dir: usize, path: PathBuf) -> Option<Kept> {
+        let Directory::Deleted(named) = names::directory(path.file_name()?.to_str()?) else {
+            return None;
+        };
+        let note = read_note(&**self.files(), &path).transpose()?.ok();
+        let kept = Kept {
+            kind: Kind::Undo,
+            log_dir,
+            partition: note
+                .as_ref()
+                .map_or(named, |it| TopicPartition::new(&it.topic, it.partition)),
+            topic_id: None,
+            // Only the note knows when the folder's time ends.
+            since: note.as_ref().map_or(Millis::MAX, |it| it.since),
+            bytes: self.size_of(&path, 1),
+            is_unreadable: note.is_none(),
+            whole: note.and_then(with_whole).map(|(_, whole)| whole),
+            path,
+        };
         self.list_kept(kept.clone());
-        Ok(Some(kept))
+        Some(kept)
+    }
+
+    /// Reads the notes of the listed directories whose names end in `-delete` again, and returns these. A note may
+    /// have been damaged or repaired since. Waits for the disk.
+    pub fn review_deleted(&self, log_dir: usize) -> Vec<Kept> {
+        let listed =
+            self.kept().into_iter().filter(|it| it.log_dir == log_dir && it.kind == Kind::Undo);
+        let deleted = listed.filter(|it| time_of(&it.path).is_none());
+        let review = |kept: Kept| match read_note(&**self.files(), &kept.path).is_err()
+            == kept.is_unreadable
+        {
+            true => Some(kept),
+            false => self.note_deleted(log_dir, kept.path),
+        };
+        deleted.filter_map(review).collect()
     }
 
     /// Checks and syncs the log of a deleted topic, and notes its end. Waits for the disk.
@@ -168,7 +199,7 @@ impl LogManager {
             )?;
         }
         files.fsync_dir(self.dirs()[kept.log_dir].path())?;
-        self.note_deleted(kept.log_dir, kept.path.clone())?;
+        self.note_deleted(kept.log_dir, kept.path.clone());
         Ok(())
     }
 
@@ -187,7 +218,7 @@ impl LogManager {
             return Ok(());
         }
         if note.topic != at.topic {
-            folders(files, &kept.path)?.iter().try_for_each(|(folder, _)| remove(files, folder))?;
+            folders(files, &kept.path)?.iter().try_for_each(|it| remove(files, &it.path))?;
             data_keys::rebind(files, self.master_keys(), &kept.path, (&kept.partition, at))?;
         }
         partition_metadata::write(files, &kept.path, id)?;
@@ -215,7 +246,8 @@ impl LogManager {
         let new = self.path_of(log_dir, at)?.with_file_name(names::deleted(at, self.incarnation()));
         let look = || {
             let mut all = folders(files, &dir)?;
-            all.retain(|(_, note)| note.since >= since);
+            let first = all.iter().position(|it| it.since >= since && it.note.is_some());
+            all.drain(..first.unwrap_or(all.len()));
             Front::of(files, &dir, &all, offsets.log_start_offset.unwrap_or(0))
         };
         for _ in 0..ATTEMPTS_MAX {

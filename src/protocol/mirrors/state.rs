@@ -54,6 +54,13 @@ impl Phase {
         (Self::Stopped, "stopped"),
     ];
 
+    /// The phase in an encoded state. One of a later release counts as paused.
+    pub fn of(text: &str) -> Option<Self> {
+        let name: String = field(text, "phase")?;
+        let known = Self::NAMES.into_iter().find(|(_, known)| *known == name);
+        Some(known.map_or(Self::Paused, |(phase, _)| phase))
+    }
+
     /// The phase's name in the encoded state.
     pub const fn name(self) -> &'static str {
         Self::NAMES[self as usize].1
@@ -95,11 +102,9 @@ impl Mirror {
 
     /// Parses the encoded form. An unknown phase counts as paused, in which nothing changes.
     pub fn decode(text: &str) -> Option<Self> {
-        let name: String = field(text, "phase")?;
-        let known = Phase::NAMES.into_iter().find(|(_, known)| *known == name);
         Some(Self {
             link: field(text, "link")?,
-            phase: known.map_or(Phase::Paused, |(phase, _)| phase),
+            phase: Phase::of(text)?,
             source_cluster: field(text, "source.cluster")?,
             source_topic: field(text, "source.topic").unwrap_or_default(),
             generation: field(text, "generation")?,

@@ -1,7 +1,8 @@
 //! Keeps the lineage of a metadata log in two files beside it. Kafka and earlier releases ignore them, and may change
-//! the log meanwhile: so the log decides, and a file that contradicts it, or is damaged, counts as missing.
+//! the log meanwhile: so the log decides, and a file that contradicts it, or is damaged, is not used.
 //!
 //! * `quorum-history` has the epochs that snapshots cover, and the node's objection to its controllers.
+//!   If it cannot be decoded, a copy is kept before it is written again.
 //! * `quorum-committed` has the end of the last committed change. It is overwritten in place and synced a little later,
 //!   so that no commit waits for it.
 //!
@@ -19,7 +20,7 @@ use super::guard::Objection;
 use super::{Lineage, Span, is_leader_change};
 use crate::copy::scan;
 use crate::peers::Address;
-use vltava_log::files::{Durability, File, Files, replace};
+use vltava_log::files::{Durability, File, Files, replace, spare_unreadable};
 use vltava_metadata::snapshot::SnapshotId;
 use vltava_protocol::error::Error;
 use vltava_protocol::types::{LeaderEpoch, Millis, Offset};
@@ -47,6 +48,9 @@ pub(crate) struct Stored {
 impl Stored {
     pub(crate) fn write(&self, files: &dyn Files, dir: &Path) -> Result<(), Error> {
         let path = dir.join(HISTORY);
+        if let Some(bytes) = files.read(&path).ok().filter(|it| decode::<Self>(it).is_none()) {
+            spare_unreadable(files, &path, &bytes).map_err(Error::io(path.display()))?;
+        }
         let written = replace(files, &path, seal(self).as_bytes(), Durability::All);
         written.map_err(Error::io(path.display()))
     }
@@ -66,11 +70,15 @@ fn unseal<T: DeserializeOwned>(files: &dyn Files, path: &Path) -> Result<Option<
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         read => read.map_err(Error::io(path.display()))?,
     };
-    let text = String::from_utf8_lossy(&bytes);
+    Ok(decode(&bytes))
+}
+
+fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
+    let text = String::from_utf8_lossy(bytes);
     let is_whole =
         |(sum, json): &(&str, &str)| u32::from_str_radix(sum, 16) == Ok(checksum(json.as_bytes()));
     let whole = text.trim_end().split_once(' ').filter(is_whole);
-    Ok(whole.and_then(|(_, json)| serde_json::from_str(json).ok()))
+    serde_json::from_str(whole?.1).ok()
 }
 
 /// The lineage of a log, and the state of its files.
@@ -202,5 +210,27 @@ impl Ledger {
         offered.truncate(id.offset);
         let spans = offered.spans.into_iter().chain([Span::of_snapshot(id)]);
         spans.for_each(|span| self.lineage.push(span));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use vltava_protocol::json::{encode, has_all};
+
+    #[test]
+    fn the_samples_of_all_releases_are_read_without_loss() {
+        let again = |json: &str| encode(&serde_json::from_str::<Stored>(json).unwrap());
+        vltava_testing::json::check_json("quorum-history", again, has_all);
+    }
+
+    #[test]
+    fn an_unreadable_history_is_copied_before_it_is_written_again() {
+        let files = vltava_log::files::memory::MemoryFiles::new();
+        let dir = Path::new("/d");
+        files.create_dir(dir).unwrap();
+        replace(&files, &dir.join(HISTORY), b"later", Durability::All).unwrap();
+        (0..2).for_each(|_| Stored::default().write(&files, dir).unwrap());
+        assert_eq!(files.read(&dir.join("quorum-history.unreadable")).unwrap(), b"later");
     }
 }

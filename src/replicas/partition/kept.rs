@@ -10,8 +10,9 @@ use parking_lot::Mutex;
 use super::manager_actor::ManagerSpec;
 use super::undo::settle;
 use vltava_log::kept::{Bounds, Kept, Kind, Share};
-use vltava_metadata::undo;
-use vltava_protocol::types::Millis;
+use vltava_metadata::{undo, unreadable};
+use vltava_protocol::extensions::setting::UNDO;
+use vltava_protocol::types::{Millis, TopicId};
 use vltava_runtime::task;
 
 /// A disk with less free space than this, in percent, is nearly full.
@@ -81,6 +82,9 @@ impl Review {
                 }
             }
         }
+        if searches {
+            logs.review_deleted(log_dir);
+        }
         let mut all = logs.kept();
         all.retain(|kept| kept.log_dir == log_dir);
         // One failover may leave thousands of tails, and nobody waits for their report to end.
@@ -115,9 +119,15 @@ impl Review {
         if bounds.exceeded(all).is_empty() {
             return;
         }
-        let displaced = undo::displaced(&self.spec.table.image.load());
-        let stays =
-            |kept: &&Kept| kept.whole.as_ref().is_some_and(|it| displaced.contains(&it.topic_id));
+        let image = self.spec.table.image.load();
+        let displaced = undo::displaced(&image);
+        let sources = unreadable::mentioning(&image, &format!("{UNDO}source:"), "");
+        // A return that this release cannot read may need any log that it names.
+        let is_named = |id: TopicId| {
+            let mut texts = sources.iter().filter_map(|key| image.configs.copies().get(*key));
+            displaced.contains(&id) || texts.any(|text| text.contains(&id.to_string()))
+        };
+        let stays = |kept: &&Kept| kept.whole.as_ref().is_some_and(|it| is_named(it.topic_id));
         let others =
             Vec::from_iter(all.iter().filter(|kept| kept.bytes == 0 || !stays(kept)).cloned());
         for (kept, share) in bounds.exceeded(&others) {
@@ -163,7 +173,7 @@ impl Review {
             Err(error) => {
                 tracing::warn!(%folder, %error, "cannot remove records that were set aside")
             }
-            Ok(()) if kept.kind == Kind::Aside => {
+            Ok(()) if kept.kind == Kind::Aside || kept.is_unreadable => {
                 tracing::warn!(%folder, bytes = kept.bytes, why, "removed records that were set aside");
             }
             Ok(()) if kept.kind == Kind::Undo && kept.bytes > 0 => {

@@ -168,7 +168,7 @@ impl PartitionManager {
         let logs = &self.spec.logs;
         let is_kept = |one: &Discovered| {
             matches!(one.kind, Directory::Deleted(_))
-                && !matches!(logs.note_deleted(one.log_dir, one.path.clone()), Ok(None))
+                && logs.note_deleted(one.log_dir, one.path.clone()).is_some()
         };
         let deleted = self.places.take_in(found.into_iter().filter(|one| !is_kept(one)).collect());
         self.remove_dirs(deleted);

@@ -81,16 +81,19 @@ fn erase_folders(
     let disk = &**logs.files();
     for found in logs.discover_in(log_dir)? {
         let Some(at) = partition_of(&found) else { continue };
-        // A long name is shortened in the directory's name.
-        let name = |path| files::read_note(disk, path).map(|note| note.map(|it| it.topic));
-        if at.topic != topic
-            && !(topic.starts_with(&at.topic) && name(&found.path)?.as_deref() == Some(topic))
-        {
+        if !topic.starts_with(&at.topic) {
             continue;
         }
         let id = partition_metadata::read(disk, &found.path).ok().flatten();
-        let is_later =
-            id.and_then(|id| undo::deleted(image, id)).is_some_and(|(_, act)| act.time > time);
+        let deletion = id.and_then(|id| undo::deleted(image, id));
+        // A long name is shortened in the directory's name. If nothing tells the whole one, `traces` reports the rest.
+        let is_its = at.topic == topic
+            || deletion.as_ref().is_some_and(|(deleted, _)| deleted.name == topic)
+            || matches!(files::read_note(disk, &found.path), Ok(Some(note)) if note.topic == topic);
+        if !is_its {
+            continue;
+        }
+        let is_later = deletion.is_some_and(|(_, act)| act.time > time);
         let mut doomed = match found.kind {
             Directory::Stray(_) | Directory::Deleted(_) if !is_later => vec![(found.path, None)],
             _ => subfolders(logs, &found.path)?,

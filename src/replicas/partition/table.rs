@@ -104,6 +104,10 @@ pub struct PartitionTable {
     keeping: Arc<()>,
     /// See [`PartitionTable::notes_from`]; 0 if none is missing.
     notes_from: AtomicI64,
+    /// The time at which undo was last switched on while this process had replicas; otherwise 0.
+    pub(super) undo_from: AtomicI64,
+    /// The keys of the entries in the metadata that this release cannot read.
+    pub(super) unreadable: Mutex<BTreeSet<String>>,
     tier: Option<Arc<Tier>>,
     deletions: Arc<Deletions>,
 }

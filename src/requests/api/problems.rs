@@ -14,6 +14,7 @@ use vltava_protocol::problems::{Code, Problem};
 use vltava_protocol::types::{NONE, OFFSETS_TOPIC, SHARE_TOPIC, TRANSACTION_TOPIC};
 use vltava_replicas::partition::replica::Replica;
 use vltava_replicas::partition::status::{Cause, Status};
+use vltava_replicas::partition::undo::unreadable;
 use vltava_replicas::remote_log::SYSTEM_IS_OFF;
 use vltava_runtime::device::Health;
 use vltava_runtime::together::together;
@@ -51,6 +52,7 @@ pub(super) fn beside_log_dirs(context: &Context) -> Vec<Problem> {
     problems.extend(of_tiered_storage(context).into_iter().map(|it| Code::ObjectStore.problem(it)));
     problems.extend(of_master_keys(context));
     problems.extend(losses(context));
+    problems.extend(of_unreadable(context));
     problems.extend(context.schemas.waits.lasting().into_iter().take(NAMED_MAX).map(
         |(at, wait)| {
             let place = if wait.offset < 0 {
@@ -97,6 +99,17 @@ fn losses(context: &Context) -> Vec<Problem> {
         )));
     }
     found
+}
+
+fn of_unreadable(context: &Context) -> Option<Problem> {
+    let since = context.clock.now().saturating_sub(context.config.load().undo_window_ms());
+    let all = unreadable(&context.partitions, context.logs.as_ref()?, since);
+    let count = all.len();
+    let text = format!(
+        "{count} notes for undo or entries of the metadata cannot be read, and are kept (docs/undo.md): {}",
+        some(all)
+    );
+    (count > 0).then(|| Code::Unreadable.problem(text))
 }
 
 /// The things that an operator should know, although the node works.

@@ -202,6 +202,7 @@ pub(super) async fn with_records_of(context: &Context, topic: &str) -> Option<St
     let image = context.image();
     let own = tables::entries(&image).filter(|(_, entry)| entry.topic == topic);
     let mut places = Vec::from_iter(own.map(|(name, entry)| format!("{name} in {}", entry.folder)));
+    places.extend(tables::unreadable_of(&image, topic).map(str::to_owned));
     if places.is_empty() {
         let folder = format!("{}/{topic}/", context.config.load().iceberg_namespace());
         let Ok(Ok(listed)) = timeout(STORE_MAX, context.tables.lake.get()?.list(&folder)).await

@@ -8,8 +8,9 @@ use vltava_metadata::Image;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::extensions::setting::UNDO_SOURCE;
 use vltava_protocol::extensions::tag;
+use vltava_protocol::json::{decode, encode};
 use vltava_protocol::types::{OFFSETS_TOPIC, TRANSACTION_TOPIC};
-use vltava_protocol::undo::{Holdings, Source, decode, encode, undoes};
+use vltava_protocol::undo::{Holdings, Source, undoes};
 use vltava_protocol::wire::codec::UnknownTags;
 use vltava_protocol::wire::messages::create_topics::{CreatableTopicResult, CreateTopicsRequest};
 use vltava_replicas::partition::undo::holdings;
@@ -34,7 +35,8 @@ pub(super) async fn list(
     let offsets = image.topics.by_name(OFFSETS_TOPIC).filter(|_| needs_offsets);
     let shards = offsets.into_iter().flat_map(|it| it.partitions.iter());
     let unasked = shards.filter(|(_, it)| it.leader != context.node_id).map(|(at, _)| at).collect();
-    let mut found = holdings((&context.partitions, logs), &image, topic).await;
+    let since = context.clock.now().saturating_sub(window_ms);
+    let mut found = holdings((&context.partitions, logs), &image, topic, since).await;
     if let Some(topic) = topic {
         found.in_table = super::tables::with_records_of(context, topic).await;
     }
@@ -79,7 +81,7 @@ pub(super) async fn refuse_sources(
         let mut granted = Ok(());
         for setting in topic.configs.iter().filter(|setting| setting.name == UNDO_SOURCE) {
             let former =
-                setting.value.as_ref().and_then(decode::<Source>).map(|source| source.topic);
+                setting.value.as_ref().and_then(|it| Some(decode::<Source>(it).ok()?.topic));
             granted = granted.and(call.check_cluster(&permissions::UNDO_TOPIC).await);
             granted = granted
                 .and(call.check(&permissions::UNDO_TOPIC_READ, &former.unwrap_or_default()).await);
@@ -106,7 +108,7 @@ pub(super) fn signed(call: &Call, request: GroupRequest, restores: bool) -> Grou
     let who = call.session.principal().to_string();
     let mut sender = Sender { who, is_admin, restores, ..Sender::default() };
     if let GroupRequest::CommitOffsets { request, .. } = &request {
-        sender.restoring = request.unknown_tags.get(tag::UNDO).and_then(decode);
+        sender.restoring = request.unknown_tags.get(tag::UNDO).and_then(|it| decode(it).ok());
         sender.undoes = undoes(&request.unknown_tags);
     }
     GroupRequest::From(sender, Box::new(request))

@@ -6,9 +6,9 @@ use crate::help::commands::cluster::TABLES as TOOL;
 use crate::{say, tool};
 use vltava_client::admin::settings;
 use vltava_client::{Cluster, tables};
+use vltava_protocol::json::encode;
 use vltava_protocol::problems::Severity;
 use vltava_protocol::tables::{Entry, Status, Writing, sequence_in, swap};
-use vltava_protocol::undo::encode;
 
 const COLUMNS: [&str; 8] =
     ["TABLE", "TOPIC", "MODE", "BROKER", "ROWS", "LAG", "REJECTED", "MISSED"];

@@ -3,15 +3,19 @@
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
+use super::{unnoted, unreadable};
 use crate::partition::purge;
 use crate::partition::replica::Replica;
 use crate::partition::table::PartitionTable;
+use vltava_log::kept::Kind;
 use vltava_log::manager::LogManager;
-use vltava_log::undo::{self as files, Front};
+use vltava_log::partition_metadata;
+use vltava_log::undo::{self as files, Folder, Front};
 use vltava_metadata::{Image, undo};
-use vltava_protocol::types::{Millis, is_internal_topic};
-use vltava_protocol::undo::{Act, Cause, Change, Held, Holdings, How, Note, Whole};
+use vltava_protocol::types::{Millis, Offset, is_internal_topic};
+use vltava_protocol::undo::{Act, Cause, Change, Held, Holdings, How, Note, Topic, Whole};
 
 /// The most notes of a coordinator in one partition.
 const NOTES_MAX: usize = 4_096;
@@ -20,20 +24,23 @@ const SERIES_MAX: usize = 8;
 const RECENT_MAX: usize = 256;
 
 /// The acts and the folders that this broker knows. With a topic's name, the traces of its deleted records too.
+/// The window begins at `since`.
 pub async fn holdings(
     (table, logs): (&Arc<PartitionTable>, &Arc<LogManager>),
     image: &Arc<Image>,
     traced: Option<&str>,
+    since: Millis,
 ) -> Holdings {
     let acts = undo::acts(image, "").map(|(key, act)| (key.clone(), act)).collect();
     let mut all = Holdings { acts, notes_from: table.notes_from(), ..Holdings::default() };
+    let undo_from = table.undo_from.load(Ordering::Relaxed);
     for (log_dir, device) in logs.devices().iter().enumerate() {
         let mut replicas =
             table.filtered(|replica| replica.log_dir() == log_dir && !replica.is_offline());
         let own = logs.clone();
         let with_folders = device.run(move || {
             let has = |it: &Arc<Replica>| {
-                files::folders(&**own.files(), &own.path_of(log_dir, &it.name)?)
+                files::folder_paths(&**own.files(), &own.path_of(log_dir, &it.name)?)
             };
             replicas.retain(|replica| has(replica).is_ok_and(|folders| !folders.is_empty()));
             replicas
@@ -45,17 +52,30 @@ pub async fn holdings(
             drop(device.unless_stuck(replica.view()).await);
         }
         let (own, image, topic) = (logs.clone(), image.clone(), traced.map(str::to_owned));
+        let here = table.filtered(|replica| replica.log_dir() == log_dir);
         let read = device.run(move || {
             let traces = topic.map(|topic| purge::traces(&own, log_dir, &topic, &named));
-            Ok::<_, io::Error>((held(&own, log_dir, &replicas, &image)?, traces.transpose()?))
+            let mut held = without_replica(&own, log_dir, &image, since)?;
+            held.extend(of_replicas(&own, log_dir, &replicas, &image)?);
+            // Paused deletions keep notes beyond the window.
+            let oldest = held.iter().map(|it| it.note.since).fold(since, Millis::min);
+            let unnoted = unnoted::find(&own, &image, &here, oldest, undo_from);
+            Ok::<_, io::Error>((held, unnoted, traces.transpose()?))
         });
         match read.await {
-            Ok(Ok((held, traces))) if logs.is_working(log_dir) => {
+            Ok(Ok((held, unnoted, traces))) if logs.is_working(log_dir) => {
                 held.into_iter().for_each(|held| add(&mut all, held));
+                all.unnoted.extend(unnoted);
                 all.traces.extend(traces.into_iter().flatten());
             }
             _ => all.unread.push(logs.dirs()[log_dir].path().display().to_string()),
         }
+    }
+    all.unreadable = unreadable(table, logs, since);
+    for kept in
+        logs.kept().iter().filter(|it| it.is_unreadable && is_internal_topic(&it.partition.topic))
+    {
+        all.notes_from = all.notes_from.max(Some(kept.since.saturating_add(1)));
     }
     for replica in table.filtered(|replica| Some(&*replica.name.topic) == traced) {
         all.starts.push((
@@ -69,18 +89,23 @@ pub async fn holdings(
         let is_known = image.topics.by_name(topic).is_some() || all.acts.values().any(is_its);
         all.in_store = purge::in_store(tier, topic, is_known).await;
     }
+    all.topics = topics(image, &all.held, traced);
+    all
+}
+
+/// The existing topics that have folders, that keep nothing, or that the question names.
+fn topics(image: &Image, held: &[Held], traced: Option<&str>) -> Vec<Topic> {
     let mut names: Vec<_> =
-        all.held.iter().map(|held| held.note.topic.as_str()).chain(traced).collect();
+        held.iter().map(|held| held.note.topic.as_str()).chain(traced).collect();
     let is_left_out =
         |name: &&str| undo::obstacle(image, name).is_some() && !is_internal_topic(name);
     names.extend(image.topics.iter().map(|topic| &*topic.name).filter(is_left_out));
     names.sort_unstable();
     names.dedup();
-    all.topics = names
+    names
         .iter()
         .filter_map(|name| Some(undo::describe(image, image.topics.by_name(name)?)))
-        .collect();
-    all
+        .collect()
 }
 
 /// Tools of 0.2.0 cannot read a list of folders with notes on transactions, so these have their own.
@@ -97,20 +122,54 @@ fn add(all: &mut Holdings, held: Held) {
     }
 }
 
-fn held(
+/// The logs of deleted topics, and the notes of replicas that have left this disk or are strays.
+fn without_replica(
+    logs: &LogManager,
+    log_dir: usize,
+    image: &Image,
+    since: Millis,
+) -> io::Result<Vec<Held>> {
+    let disk = &**logs.files();
+    let mut notes = Vec::new();
+    for kept in logs.review_deleted(log_dir).into_iter().filter(|kept| !kept.is_unreadable) {
+        notes.extend(files::read_note(disk, &kept.path)?.map(|note| (kept.path, note)));
+    }
+    for stray in logs.kept().iter().filter(|it| it.log_dir == log_dir && it.kind == Kind::Stray) {
+        if logs.confirm_kept(stray) {
+            let recent =
+                files::folders(disk, &stray.path)?.into_iter().filter(|it| it.since >= since);
+            notes.extend(recent.filter_map(|it| Some((stray.path.clone(), it.note?))));
+        }
+    }
+    let held = |(dir, mut note): (PathBuf, Note)| {
+        let first = note.start;
+        let (epoch, is_complete) = match note.cause {
+            Cause::Topic(Whole { epoch, is_complete, .. }) => {
+                note.start = note.kept_from.map_or(first, |from| from.max(first));
+                (epoch, is_complete)
+            }
+            Cause::Records(_) | Cause::Limits(_) => {
+                let id = partition_metadata::read(disk, &dir).ok()??;
+                // A stray's note of a changed limit does not say how far that has come.
+                note.end = if note.end == Offset::MAX { first } else { note.end.max(first) };
+                note.start = note.end;
+                (Some(image.topics.partition_by_id(id, note.partition)?.leader_epoch), false)
+            }
+            Cause::Offsets(_) | Cause::Transactions(_) => (None, false),
+        };
+        let given_up = note.start - first;
+        Some(Held { note, epoch, is_complete, replicas: Vec::new(), given_up, taken_to: None })
+    };
+    Ok(notes.into_iter().filter_map(held).collect())
+}
+
+fn of_replicas(
     logs: &LogManager,
     log_dir: usize,
     replicas: &[Arc<Replica>],
     image: &Image,
 ) -> io::Result<Vec<Held>> {
     let (disk, mut all) = (&**logs.files(), Vec::new());
-    for kept in logs.kept().iter().filter(|kept| kept.log_dir == log_dir && kept.whole.is_some()) {
-        let Some(mut note) = files::read_note(disk, &kept.path)? else { continue };
-        let Cause::Topic(Whole { epoch, is_complete, .. }) = note.cause else { continue };
-        let given_up = note.kept_from.map_or(0, |from| (from - note.start).max(0));
-        note.start += given_up;
-        all.push(Held { note, epoch, is_complete, replicas: Vec::new(), given_up });
-    }
     for replica in replicas {
         let (dir, id) = (logs.path_of(log_dir, &replica.name)?, replica.id);
         let Some((view, partition)) =
@@ -119,19 +178,23 @@ fn held(
             continue;
         };
         let folders = files::folders(disk, &dir)?;
-        for (at, (_, written)) in folders.iter().enumerate() {
+        // A note may have been damaged or repaired since it was listed.
+        logs.note_folders(log_dir, &replica.name);
+        for (at, folder) in folders.iter().enumerate() {
+            let Some(written) = &folder.note else { continue };
             let mut note = written.clone();
+            let mut taken_to = None;
             if !is_internal_topic(&note.topic) {
-                let offsets =
-                    Front::of(disk, &dir, &folders[at..], view.log_start_offset())?.offsets;
-                (note.start, note.end) = (offsets.start, offsets.end);
+                let front = Front::of(disk, &dir, &folders[at..], view.log_start_offset())?;
+                (note.start, note.end) = (front.offsets.start, front.offsets.end);
+                taken_to = Some(front.taken_to).filter(|end| *end > note.end);
             }
             let given_up = (note.start - written.start).max(0);
             let (epoch, is_complete) =
                 (Some(partition.leader_epoch), replica.history().is_complete);
             if note.start < note.end || given_up > 0 || is_internal_topic(&note.topic) {
                 let replicas = partition.replicas.clone();
-                all.push(Held { note, epoch, is_complete, replicas, given_up });
+                all.push(Held { note, epoch, is_complete, replicas, given_up, taken_to });
             }
         }
     }
@@ -173,21 +236,19 @@ pub fn keep_note(
 ) -> io::Result<()> {
     let (disk, dir) = (&**logs.files(), logs.path_of(replica.log_dir(), &replica.name)?);
     let paths = files::folder_paths(disk, &dir)?;
-    let read = |path: &PathBuf| Some((path.clone(), files::read_note(disk, path).ok()??));
+    let read = |path: &PathBuf| Folder::read(disk, path).ok()?;
     let mut recent =
         Vec::from_iter(paths[paths.len().saturating_sub(RECENT_MAX)..].iter().filter_map(read));
     let is_alike = |note: &Note| series(&cause).is_some() && series(&note.cause) == series(&cause);
-    let alike = Vec::from_iter(recent.iter().filter(|(_, note)| is_alike(note)));
+    let alike = Vec::from_iter(recent.iter().filter(|it| it.note.as_ref().is_some_and(is_alike)));
     // Of a series, the first notes have the state before it, and the last ones that before a fresh mistake.
-    let mut gone = alike
-        .get(SERIES_MAX / 2)
-        .filter(|_| alike.len() >= SERIES_MAX)
-        .map(|(path, _)| path.clone());
+    let mut gone =
+        alike.get(SERIES_MAX / 2).filter(|_| alike.len() >= SERIES_MAX).map(|it| it.path.clone());
     if gone.is_none() && paths.len() >= NOTES_MAX {
         gone = paths.first().cloned();
-        kept_from = kept_from.max(paths.first().and_then(read).map(|(_, note)| note.since + 1));
+        kept_from = kept_from.max(paths.first().and_then(read).map(|it| it.since + 1));
     }
-    kept_from = kept_from.max(recent.last().and_then(|(_, last)| last.kept_from));
+    kept_from = kept_from.max(recent.iter().filter_map(Folder::kept_from).max());
     let (topic, partition) = (replica.name.topic.clone(), replica.name.partition);
     let note = Note { topic, partition, since: now, start: 0, end: 0, cause, kept_from };
     files::add_folder(disk, &dir, &mut recent, note)?;

@@ -1,8 +1,11 @@
 //! The replicas' part of `vltava undo`: decides which deleted records are kept, and gives them to a restored topic.
 //!
 //! [`vltava_log::undo`] has the files, `kept` ends their time, `holdings` lists them, and `purge` erases them.
+//! `unnoted` and `unreadable` find what that list may lack.
 
 mod holdings;
+mod unnoted;
+mod unreadable;
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -14,6 +17,7 @@ use arc_swap::ArcSwap;
 
 pub(super) use holdings::note_loss;
 pub use holdings::{holdings, keep_note};
+pub use unreadable::unreadable;
 
 use super::directories::set_aside;
 use super::manager_actor::PartitionManager;
@@ -25,6 +29,7 @@ use vltava_log::kept::Kept;
 use vltava_log::manager::LogManager;
 use vltava_log::undo::Settings;
 use vltava_log::{Log, partition_metadata};
+use vltava_metadata::unreadable::is_unreadable;
 use vltava_metadata::{Image, undo};
 use vltava_protocol::clock::Clock;
 use vltava_protocol::error::Error;
@@ -56,7 +61,14 @@ impl PartitionManager {
             window_ms > 0 && now.is_none_or(|now| now.saturating_sub(time) <= window_ms)
         };
         let mut limits = self.limits.clone();
-        if image.configs.copies_unlike(&before.configs).any(|key| key.starts_with(UNDO)) {
+        unreadable::follow(&self.spec.table, before, image);
+        if window_ms > 0 && self.config.undo_window_ms() == 0 && !self.spec.table.is_empty() {
+            self.spec.table.undo_from.store(self.spec.clock.now(), Ordering::Relaxed);
+        }
+        // A longer window lets earlier changes count again.
+        if window_ms > self.config.undo_window_ms()
+            || image.configs.copies_unlike(&before.configs).any(|key| key.starts_with(UNDO))
+        {
             limits =
                 Vec::from_iter(undo::acts(image, "limits").filter_map(
                     |(key, act)| match act.change {
@@ -64,6 +76,7 @@ impl PartitionManager {
                         _ => None,
                     },
                 ));
+            limits.extend(unreadable::limits(image));
             limits.sort_by_key(|(_, time, _)| *time);
         }
         limits.retain(|(_, time, _)| counts(*time));
@@ -119,8 +132,7 @@ impl Undo {
         if image.topics.by_id(topic_id).is_some() {
             return;
         }
-        let returns =
-            undo::deleted(&image, topic_id).is_some_and(|(topic, _)| topic.obstacle.is_none());
+        let returns = undo::may_return(&image, topic_id);
         let delay_ms = replica.settings().config.file_delete_delay_ms;
         let stays = returns
             || delay_ms > SHORT_DELAY_MS.min(self.config.load().log_segment_delete_delay_ms());
@@ -154,10 +166,10 @@ impl Undo {
         let (logs, log_dir, device) =
             (self.logs.clone(), replica.log_dir(), replica.device().clone());
         let kept = match device.run_to_end(move || logs.note_deleted(log_dir, path)).await {
-            Ok(Ok(Some(kept))) => kept,
-            Ok(Ok(None)) => return false,
+            Ok(Some(kept)) => kept,
+            Ok(None) => return false,
             // It may have a note, so it stays, and the next start lists it.
-            _ => return true,
+            Err(_) => return true,
         };
         let (logs, now) = (self.logs.clone(), self.clock.now());
         task::spawn(async move { device.run(move || settle(&logs, &kept, now)).await });
@@ -203,12 +215,31 @@ impl Undo {
             .whole_of(&TopicPartition::new(source.topic, replica.name.partition), source.topic_id)
     }
 
+    /// Refuses to begin with an empty log in sync, if a later release has given the topic kept records: the other
+    /// replicas would cut theirs.
+    fn check_without_source(&self, replica: &Replica) -> Result<(), Error> {
+        let id = replica.id.topic_id;
+        if is_unreadable(&self.table.image.load(), &undo::source_key(id))
+            && replica.history().is_complete
+        {
+            let dir = self.logs.path_of(replica.log_dir(), &replica.name)?;
+            if partition_metadata::read(&**self.logs.files(), &dir)? != Some(id) {
+                replica.history.lock().lacks_kept = true;
+                let why = "begins with kept records that only a later release can find";
+                return Err(Error::Corrupt(format!("{} {why}", replica.name)));
+            }
+        }
+        Ok(())
+    }
+
     /// Gives a replica of a restored topic its kept records before its log is opened. Returns their note until the
     /// log has been made ready. Waits for the disk.
     pub(super) fn restore(&self, replica: &Replica) -> Result<Option<(Note, Whole)>, Error> {
         let (logs, log_dir, name, id) =
             (&self.logs, replica.log_dir(), &replica.name, replica.id.topic_id);
-        let Some(source) = undo::source(&self.table.image.load(), id) else { return Ok(None) };
+        let Some(source) = undo::source(&self.table.image.load(), id) else {
+            return self.check_without_source(replica).map(|()| None);
+        };
         if logs.is_of_another(log_dir, name, id) {
             self.make_way(replica)?;
         }

@@ -21,10 +21,10 @@ use vltava_log::manager::LogManager;
 use vltava_protocol::comparison::{Question, Subject};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::extensions::tag;
+use vltava_protocol::json::{decode, encode};
 use vltava_protocol::log_ends::{self, Report};
 use vltava_protocol::problems::attach;
 use vltava_protocol::types::PartitionId;
-use vltava_protocol::undo::{decode, encode};
 use vltava_protocol::wire::messages::describe_log_dirs::{
     DescribableLogDirTopic, DescribeLogDirsPartition, DescribeLogDirsRequest,
     DescribeLogDirsResponse, DescribeLogDirsResult, DescribeLogDirsTopic,
@@ -37,7 +37,9 @@ pub(crate) async fn handle(
     call: Call,
     request: DescribeLogDirsRequest,
 ) -> Result<DescribeLogDirsResponse, ErrorCode> {
-    if let Some((question, comparer)) = Question::of(&request).zip(call.context.comparer.as_ref()) {
+    // Without an error, a later release would take this broker for one of Kafka.
+    let question = Question::of(&request).map_err(|_| ErrorCode::InvalidRequest)?;
+    if let Some((question, comparer)) = question.zip(call.context.comparer.as_ref()) {
         // A digest of few offsets would let its reader guess the records.
         let needed = match question.subject {
             Subject::Verdict => &permissions::COMPARE_REPLICAS,
@@ -48,7 +50,8 @@ pub(crate) async fn handle(
     }
     call.check_cluster(&permissions::DESCRIBE_LOG_DIRS).await?;
     let mut response = DescribeLogDirsResponse::default();
-    if let Some(question) = request.unknown_tags.get(tag::CLIENTS).and_then(decode) {
+    if let Some(json) = request.unknown_tags.get(tag::CLIENTS) {
+        let question = decode(json).map_err(|_| ErrorCode::InvalidRequest)?;
         let report = clients::answer(&call, question).await?;
         response.unknown_tags.push(tag::CLIENTS, encode(&report).as_bytes());
         return Ok(response);

@@ -16,6 +16,8 @@ use vltava_groups::commit_messages::{CommitRequest, CommitResponse};
 use vltava_groups::request::{GroupReply, GroupRequest};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::extensions::tag;
+use vltava_protocol::json::decode;
+use vltava_protocol::undo::Restoring;
 use vltava_protocol::wire::messages::offset_commit::{OffsetCommitRequest, OffsetCommitResponse};
 
 pub(crate) async fn handle(call: Call, mut request: OffsetCommitRequest) -> OffsetCommitResponse {
@@ -24,6 +26,11 @@ pub(crate) async fn handle(call: Call, mut request: OffsetCommitRequest) -> Offs
     }
     let has_ids = call.version >= 10;
     let restores = !has_ids && request.unknown_tags.get(tag::UNDO).is_some();
+    // Tools of 0.2.0 send an empty field. Without its reason, a commit could hit a namesake of the restored topic.
+    let reason = request.unknown_tags.get(tag::UNDO).filter(|json| restores && !json.is_empty());
+    if reason.is_some_and(|json| decode::<Restoring>(json).is_err()) {
+        return request.refused(ErrorCode::InvalidRequest);
+    }
     let mut response = match restores {
         // The topic may not exist yet.
         true => match call.check_cluster(&permissions::UNDO_OFFSETS).await {

@@ -1,0 +1,34 @@
+//! Tells which of our own entries in the metadata this release cannot read. The metadata log has checksums, so a later
+//! release has written them. Images and snapshots keep their texts, and no controller overwrites them.
+
+use crate::image::Image;
+use vltava_protocol::extensions::setting::{MIRROR, TABLE, UNDO};
+use vltava_protocol::json::{decode, decode_all};
+use vltava_protocol::mirrors::state::Mirror;
+use vltava_protocol::tables::Entry;
+use vltava_protocol::types::Millis;
+use vltava_protocol::undo::{Act, Dated};
+
+/// Whether the metadata has this entry, and it cannot be read. Each commit writes the entry of its table anew, so there
+/// an unknown field counts too.
+pub fn is_unreadable(image: &Image, key: &str) -> bool {
+    let Some(text) = image.configs.copies().get(key) else { return false };
+    let is_mirror = key.strip_prefix(MIRROR).is_some_and(|rest| rest.starts_with("topic:"));
+    key.starts_with(UNDO) && decode::<Act>(text).is_err()
+        || key.starts_with(TABLE) && decode_all::<Entry>(text).is_err()
+        || is_mirror && Mirror::decode(text).is_none()
+}
+
+/// The unreadable entries whose keys begin with `prefix`, and whose texts contain `word`.
+pub fn mentioning<'a>(image: &'a Image, prefix: &str, word: &str) -> Vec<&'a String> {
+    let later = image.configs.copies().range(prefix.to_owned()..);
+    let all = later.take_while(|(key, _)| key.starts_with(prefix));
+    let found = all.filter(|(key, text)| text.contains(word) && is_unreadable(image, key));
+    found.map(|(key, _)| key).collect()
+}
+
+/// The time of an act, if at least that can be read.
+pub fn time_of(image: &Image, key: &str) -> Option<Millis> {
+    let text = image.configs.copies().get(key).filter(|_| key.starts_with(UNDO))?;
+    decode::<Dated>(text).ok().map(|act| act.time)
+}

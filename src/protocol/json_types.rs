@@ -1,0 +1,41 @@
+//! The list of the types that [`crate::json`] decodes. Decoding any other does not compile.
+//!
+//! `tests/golden/json.txt` has samples of each, as lines of a name, a space and the JSON. Each release saves that file
+//! in `tests/released`, and all later ones must read it.
+
+use crate::json::{Private, Unreadable, decode, encode, listed, seal, unseal};
+use crate::{comparison, problems, tables, undo, usage};
+
+macro_rules! private {
+    ($($name:literal: $type:ty,)*) => {
+        $(
+            impl listed::Listed for $type {}
+            impl Private for $type {}
+        )*
+
+        /// Decodes bytes as each private type. Returns the name of each, with the JSON of the decoded value.
+        pub fn decode_as_each(json: &[u8]) -> Vec<(&'static str, Result<String, Unreadable>)> {
+            let mut all = vec![$(($name, decode::<$type>(json).map(|value| encode(&value)))),*];
+            all.push(("undo-note-sealed", unseal::<undo::Note>(json).map(|note| seal(&note))));
+            all
+        }
+    };
+}
+
+private! {
+    "clients-question": usage::Question,
+    "clients-report": usage::Report,
+    "comparison-answer": comparison::Answer,
+    "comparison-question": comparison::Question,
+    "problems": Vec<problems::Problem>,
+    "table-entry": tables::Entry,
+    "table-statuses": Vec<tables::Status>,
+    "table-swap": [Option<tables::Entry>; 2],
+    "undo-act": undo::Act,
+    "undo-act-time": undo::Dated,
+    "undo-holdings": undo::Holdings,
+    "undo-note": undo::Note,
+    "undo-receipt": undo::Position,
+    "undo-restoring": undo::Restoring,
+    "undo-source": undo::Source,
+}
