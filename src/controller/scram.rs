@@ -78,7 +78,7 @@ fn mechanism(user: &str, id: i8) -> Result<Mechanism, ApiError> {
 fn deletion(image: &Image, asked: &ScramCredentialDeletion) -> Result<VersionedRecord, ApiError> {
     let mechanism = mechanism(&asked.name, asked.mechanism)?;
     if image.scram.get(mechanism.id(), &asked.name).is_none() {
-        let why = "The user has no such credential to delete";
+        let why = "Attempt to delete a user credential that does not exist";
         return Err(ApiError::new(ErrorCode::ResourceNotFound, why));
     }
     let record = RemoveUserScramCredentialRecord {
@@ -147,7 +147,7 @@ mod tests {
         };
         delta.replay(&MetadataRecord::FeatureLevel(level)).expect("a level");
         let twice = "The request changes one user's credentials twice";
-        let missing = "The user has no such credential to delete";
+        let missing = "Attempt to delete a user credential that does not exist";
         for (deletions, upsertions, says) in [
             (vec![], vec![set("u", 1, 4096), set("v", 2, 16384)], "ok ok"),
             (vec![], vec![set("u", 1, 4095)], "Too few iterations"),

@@ -120,7 +120,7 @@ impl Request {
         // the cluster for an existing one at its next start, and format the metadata directory without voters.
         empty.sort_by_key(|directory| *directory != self.metadata_directory);
         if empty.is_empty() {
-            say(out, "Nothing to do: each directory is already formatted.")?;
+            say(out, "All of the log directories are already formatted.")?;
             return Ok(());
         }
         say(out, &format!("Bootstrap metadata: {}", bootstrap_text(&records, version)))?;

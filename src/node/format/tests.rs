@@ -60,7 +60,7 @@ fn a_static_quorum_is_formatted() {
     request.ignore_formatted = true;
     assert_eq!(
         run(&request, &files).unwrap(),
-        "Nothing to do: each directory is already formatted.\n"
+        "All of the log directories are already formatted.\n"
     );
     request.cluster_id = "other".into();
     assert!(

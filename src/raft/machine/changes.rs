@@ -139,14 +139,14 @@ impl Machine {
         match change {
             VoterChange::Add { voter, .. } if voters.get(voter.key.id).is_some() => {
                 let key = voter.key;
-                let why = format!("One of the voters {voters} already has the id of {key}.");
+                let why = format!("The id of {key} is already part of the set of voters {voters}.");
                 Err(ApiError::new(ErrorCode::DuplicateVoter, why))
             }
             VoterChange::Add { voter, .. } => Ok(Some(Stage::Asking(voter.clone()))),
             VoterChange::Remove(key) => match voters.without(*key) {
                 Some(fewer) => Ok(Some(Stage::Due(fewer))),
                 None => {
-                    let why = format!("{key} cannot be taken out of the voters {voters}");
+                    let why = format!("Cannot remove voter {key} from the set of voters {voters}");
                     Err(ApiError::new(ErrorCode::VoterNotFound, why))
                 }
             },
