@@ -33,6 +33,10 @@ pub enum Assignor {
     Range,
     /// The partitions of all topics are dealt to the members one by one.
     RoundRobin,
+    /// Joins groups of this strategy. As their leader it assigns by round robin, so more partitions move.
+    Sticky,
+    /// As `Sticky`, but other members keep their partitions during a rebalance (KIP-429).
+    CooperativeSticky,
 }
 
 impl Assignor {
@@ -40,6 +44,8 @@ impl Assignor {
         match self {
             Self::Range => "range",
             Self::RoundRobin => "roundrobin",
+            Self::Sticky => "sticky",
+            Self::CooperativeSticky => "cooperative-sticky",
         }
     }
 
@@ -53,9 +59,20 @@ impl Assignor {
             subscriptions.keys().map(|member| (member.clone(), BTreeMap::new())).collect_map();
         match self {
             Self::Range => range(subscriptions, partitions, &mut assigned),
-            Self::RoundRobin => round_robin(subscriptions, partitions, &mut assigned),
+            Self::RoundRobin | Self::Sticky | Self::CooperativeSticky => {
+                round_robin(subscriptions, partitions, &mut assigned)
+            }
         }
         assigned
+    }
+}
+
+/// Takes a topic's partitions that `owner` still reads from all other members. The owner then gives them up and joins
+/// again, and that rebalance hands them over.
+pub(super) fn withhold(assigned: &mut Assigned, owner: &Name, topic: &str, owned: &[PartitionId]) {
+    let others = assigned.iter_mut().filter(|(member, _)| *member != owner);
+    for partitions in others.filter_map(|(_, topics)| topics.get_mut(topic)) {
+        partitions.retain(|partition| !owned.contains(partition));
     }
 }
 
@@ -145,6 +162,13 @@ mod tests {
         );
         assert_eq!(assigned[&name("b")], BTreeMap::from([("t".into(), vec![2])]));
         assert!(assigned[&name("c")].is_empty());
+    }
+
+    #[test]
+    fn a_partition_that_is_still_read_goes_to_nobody_else() {
+        let mut assigned = Assignor::CooperativeSticky.assign(&subscriptions(), &partitions());
+        withhold(&mut assigned, &name("b"), "t", &[0, 1]);
+        assert_eq!(["a", "b"].map(|it| assigned[&name(it)]["t"].clone()), [[2], [1]]);
     }
 
     #[test]

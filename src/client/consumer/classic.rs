@@ -317,11 +317,13 @@ impl ClassicMember {
         joined: &JoinGroupResponse,
     ) -> Result<Vec<SyncGroupRequestAssignment>, ClientError> {
         let mut subscriptions = BTreeMap::new();
+        let mut owned = Vec::new();
         for member in &joined.members {
             let subscription =
                 ConsumerProtocolSubscription::decode_versioned(member.metadata.clone());
             let (subscription, _) = subscription?;
             let name = Name::new(&member.member_id, member.group_instance_id.as_deref());
+            owned.extend(subscription.owned_partitions.into_iter().map(|it| (name.clone(), it)));
             subscriptions.insert(name, subscription.topics);
         }
         // The leader also assigns topics that only other members subscribe to.
@@ -330,7 +332,12 @@ impl ClassicMember {
         let chosen =
             |assignor: &&Assignor| joined.protocol_name.as_deref() == Some(assignor.name());
         let assignor = self.assignors.iter().find(chosen).copied().unwrap_or(Assignor::Range);
-        let assigned = assignor.assign(&subscriptions, &counts);
+        let mut assigned = assignor.assign(&subscriptions, &counts);
+        if assignor == Assignor::CooperativeSticky {
+            for (owner, its) in owned {
+                super::assignors::withhold(&mut assigned, &owner, &its.topic, &its.partitions);
+            }
+        }
         counts.retain(|topic, _| !self.topics.contains(topic));
         self.topics_of_others = counts;
         let mut assignments = Vec::new();

@@ -79,7 +79,7 @@ impl Settings {
 }
 
 /// The value of `auto.offset.reset`; none means that a missing offset is an error.
-fn reset(text: &str) -> Result<Option<Reset>, Exception> {
+pub(crate) fn reset(text: &str) -> Result<Option<Reset>, Exception> {
     match text {
         "earliest" => return Ok(Some(Reset::Earliest)),
         "latest" => return Ok(Some(Reset::Latest)),
@@ -149,15 +149,15 @@ fn assignors(config: &ClientConfig) -> Result<Vec<Assignor>, Exception> {
     assignors_of(config.partition_assignment_strategy())
 }
 
-/// The assignors of these classes, in order. Kafka's unsupported assignors are skipped, as long as a supported one
-/// remains.
+/// The assignors of these classes, in order.
 fn assignors_of(classes: &[String]) -> Result<Vec<Assignor>, Exception> {
     let mut assignors = Vec::new();
     for class in classes {
         match class.strip_prefix(PACKAGE) {
             Some("RangeAssignor") => assignors.push(Assignor::Range),
             Some("RoundRobinAssignor") => assignors.push(Assignor::RoundRobin),
-            Some("StickyAssignor" | "CooperativeStickyAssignor") => {}
+            Some("StickyAssignor") => assignors.push(Assignor::Sticky),
+            Some("CooperativeStickyAssignor") => assignors.push(Assignor::CooperativeSticky),
             _ => {
                 return Err(Exception::plain(format!("There is no assignor {class}.")));
             }
@@ -165,8 +165,7 @@ fn assignors_of(classes: &[String]) -> Result<Vec<Assignor>, Exception> {
     }
     if assignors.is_empty() {
         return Err(config_exception(
-            "partition.assignment.strategy must name RangeAssignor or RoundRobinAssignor: this tool has no others."
-                .to_owned(),
+            "partition.assignment.strategy must name an assignor.".to_owned(),
         ));
     }
     Ok(assignors)
@@ -215,8 +214,12 @@ mod tests {
             assignors_of(&classes.collect::<Vec<_>>())
         };
         let all = ["RoundRobinAssignor", "CooperativeStickyAssignor", "RangeAssignor"];
-        assert_eq!(list(&all), Ok(vec![Assignor::RoundRobin, Assignor::Range]));
-        assert!(list(&["StickyAssignor"]).is_err() && list(&[]).is_err());
+        assert_eq!(
+            list(&all),
+            Ok(vec![Assignor::RoundRobin, Assignor::CooperativeSticky, Assignor::Range])
+        );
+        assert_eq!(list(&["StickyAssignor"]), Ok(vec![Assignor::Sticky]));
+        assert!(list(&[]).is_err());
         assert!(assignors_of(&["mine".to_owned()]).is_err());
     }
 

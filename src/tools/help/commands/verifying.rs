@@ -56,7 +56,8 @@ pub(crate) const VERIFIABLE_CONSUMER: Program = Program::new("vltava verifiable-
             opt("--group-instance-id ID", "Be a static member with this id."),
             opt("--group-protocol NAME", "classic or consumer. (default: classic)"),
             opt("--assignment-strategy CLASS",
-                "For classic: RangeAssignor, the default, or RoundRobinAssignor, of \
+                "For classic: RangeAssignor, the default, RoundRobinAssignor, StickyAssignor or \
+                 CooperativeStickyAssignor, of \
                  org.apache.kafka.clients.consumer."),
             opt("--group-remote-assignor NAME", "For consumer: the broker's assignor, such as uniform or range."),
             opt("--session-timeout MS", "For classic: sets session.timeout.ms."),
