@@ -24,13 +24,18 @@ settings() {
 } 2>/dev/null
 property() { sed -n "s/^[[:space:]]*$1[[:space:]]*[=:[:space:]][[:space:]]*//p" | sed 's/[[:space:]]*$//' | tail -n 1; }
 found=
-for pid in $(pgrep -x vltava); do
-  case $(words "$pid" | sed -n 2p) in server|server-start) ;; *) continue ;; esac
+# A node that was started through a link has the first 15 characters of its name.
+for pid in $(pgrep -x vltava; pgrep -x kafka-server-st); do
+  case $(words "$pid" | head -n 2 | tr '\n' ' ') in
+    *vltava' server '|*vltava' server-start ') command=1,2 ;;
+    *kafka-server-start' '?*|*kafka-server-start.sh' '?*) command=1 ;;
+    *) continue ;;
+  esac
   # The first word after the command that is neither an option nor the value of --override.
-  file=$(words "$pid" | sed -e 1,2d -e '/^--override$/{N;d;}' -e '/^-/d' | head -n 1)
+  file=$(words "$pid" | sed -e "${command}d" -e '/^--override$/{N;d;}' -e '/^-/d' | head -n 1)
   case $file in /*) ;; *) file=$(readlink "/proc/$pid/cwd")/$file ;; esac
   [ -z "$node" ] || [ "$(settings "$pid" "$file" | property node.id)" = "$node" ] || continue
   case ,$(settings "$pid" "$file" | property process.roles | tr -d ' '), in *,"$role",*) ;; *) [ -z "$role" ] || continue ;; esac
   kill -s TERM "$pid" && found=1
 done
-[ -n "$found" ] || { echo "No kafka server to stop" >&2; exit 1; }
+[ -n "$found" ] || { echo "No kafka server to stop"; exit 1; }

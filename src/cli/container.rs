@@ -9,7 +9,7 @@ use rustix::fs::{Access, Mode};
 
 use super::argparse::{Parsed, Stop};
 use super::dev_secure::write_private;
-use super::{complain, say, server};
+use super::{complain, server, server_start};
 use crate::cli::help::CONTAINER;
 use vltava_config::Config;
 use vltava_config::container::{self, Image, Map, Start};
@@ -20,9 +20,6 @@ use vltava_protocol::clock::Clock;
 use vltava_protocol::error::Error;
 use vltava_protocol::types::{Uuid, host_port};
 use vltava_runtime::logging;
-
-/// The modules of Testcontainers wait for these words of Kafka's log.
-const READY_LINES: [&str; 2] = ["Transitioning from RECOVERY to RUNNING", "Kafka Server started"];
 
 /// Runs the node until it is told to stop, and returns the exit code.
 pub(super) fn run(arguments: &[String]) -> i32 {
@@ -45,23 +42,14 @@ pub(super) fn run(arguments: &[String]) -> i32 {
     match prepare(image, &parsed) {
         Ok(None) => 0,
         Ok(Some((config, first, loggers))) => {
-            let as_json = config.logging_format() == "json";
-            server::serve(config, first, &filter(&loggers), move |_| {
+            server_start::serve(config, first, &filter(&loggers), move |_| {
                 logging::change(loggers.iter().map(|(name, level)| (&**name, Some(&**level))));
-                announce_ready(as_json);
             })
         }
         Err(error) => {
             complain(&format!("vltava container: {error}\n"));
             1
         }
-    }
-}
-
-/// Prints [`READY_LINES`]. They bypass the log, so that no log level hides them.
-fn announce_ready(as_json: bool) {
-    for line in READY_LINES {
-        say(&if as_json { format!("{{\"message\":\"{line}\"}}\n") } else { format!("{line}\n") });
     }
 }
 

@@ -20,7 +20,9 @@ pub(super) const SERVER: Program = Program::new("vltava server",
             opt("--override K=V", "Set a property, whatever the file says. Can be repeated."),
             opt("--print-tree", "Print the supervision tree of the node instead of running it."),
         ]),
-    ]);
+    ])
+    .notes("As server-start, it also prints the lines of Kafka's log that scripts wait for. 'server-start -daemon FILE' \
+        runs the node in the background, and appends its output to server.log in the folder LOG_DIR.");
 
 pub(super) const DEV: Program = Program::new("vltava dev",
     "Runs a node for development on 127.0.0.1, broker and controller in one, or a cluster of several.")

@@ -6,10 +6,12 @@
 //! # Files
 //!
 //! * `server.rs` and `dev.rs` run a node; `dev_test/`: `dev --test`.
+//! * `server_start.rs` and `classes.rs`: what scripts expect of `kafka-server-start` and `kafka-run-class`.
 //! * `config/`: `config check`.
 //! * `strimzi/`: the start in Strimzi's pods.
 //! * `log_names.rs`: the names in `RUST_LOG`.
 
+mod classes;
 mod completions;
 mod config;
 mod container;
@@ -26,6 +28,7 @@ mod man;
 mod plans;
 mod replacements;
 mod server;
+mod server_start;
 mod sim;
 mod status;
 mod storage;
@@ -74,7 +77,7 @@ Kafka's tools, with their options and output
   console-producer  console-consumer  consumer-groups  get-offsets  delete-records  transactions
   leader-election  reassign-partitions  replica-verification  dump-log  metadata-shell  groups
   producer-perf-test  consumer-perf-test  e2e-latency  verifiable-producer  verifiable-consumer
-  client-compatibility-test
+  client-compatibility-test  streams-application-reset
   share-groups  console-share-consumer  share-consumer-perf-test  verifiable-share-consumer  streams-groups
 
 Console producers and consumers with a schema
@@ -97,7 +100,12 @@ pub(crate) fn run(arguments: &[String]) -> i32 {
     let (program, rest) = arguments
         .split_first()
         .map_or(("vltava", arguments), |(first, rest)| (first.as_str(), rest));
-    match tool_of_link(program) {
+    let tool = tool_of_link(program);
+    if let Err(why) = vltava_tools::convention::choose(tool.is_some()) {
+        complain(&format!("vltava: {why}\n"));
+        return 2;
+    }
+    match tool {
         Some(tool) => dispatch(&tool, rest),
         None => match rest.split_first() {
             Some((command, rest)) => dispatch(command, rest),
@@ -116,7 +124,7 @@ fn tool_of_link(program: &str) -> Option<String> {
 /// The commands that need the server's code, or know all other commands.
 static OWN: &[Command] = &[
     ("server", server::run),
-    ("server-start", server::run),
+    ("server-start", server_start::run),
     ("dev", dev::run),
     ("config", config::run),
     ("container", container::run),
@@ -149,6 +157,11 @@ fn help_of(words: &[String]) -> Option<String> {
 fn dispatch(command: &str, arguments: &[String]) -> i32 {
     if let Some((_, run)) = commands().find(|(name, _)| *name == command) {
         return vltava_tools::exit_code(run(arguments));
+    }
+    if let ("run-class", [class, rest @ ..]) = (command, arguments)
+        && let Some(tool) = classes::command_of(class)
+    {
+        return dispatch(tool, rest);
     }
     match command {
         "--version" | "version" => {

@@ -17,12 +17,11 @@ static REPLACEMENTS: &[Replacement] = &[
         "jmx",
         "there is no JMX: metrics are served for Prometheus where metrics.prometheus.listener says.",
     ),
-    ("run-class", "there are no Java classes to run: each tool is a command of its own."),
-    ("server-stop", "send SIGTERM to the process, or use scripts/kafka-server-stop.sh or systemd."),
     (
-        "streams-application-reset",
-        "run Apache Kafka's tool against this cluster, which supports all its requests.",
+        "run-class",
+        "only the classes of Kafka's tools can be named, which run as Vltava's commands.",
     ),
+    ("server-stop", "send SIGTERM to the process, or use scripts/kafka-server-stop.sh or systemd."),
     ("trogdor", "Trogdor tests Apache Kafka itself: run Apache Kafka's against this cluster."),
 ];
 

@@ -18,6 +18,11 @@ pub(super) const LOG: &str = "info,sled=warn,actix=warn";
 
 /// Runs the node until it is told to stop, and returns the exit code.
 pub(super) fn run(arguments: &[String]) -> i32 {
+    run_with(arguments, |config| serve(config, FirstStart::default(), LOG, |_| {}))
+}
+
+/// As [`run`], with the function that runs the configured node.
+pub(super) fn run_with(arguments: &[String], serve: fn(Config) -> i32) -> i32 {
     if !super::dev_cluster::end_with_parent() {
         complain("vltava server: the vltava dev that has started this node is gone\n");
         return 1;
@@ -31,7 +36,7 @@ pub(super) fn run(arguments: &[String]) -> i32 {
             say(&vltava_node::tree::describe(&config));
             0
         }
-        Ok(config) => serve(config, FirstStart::default(), LOG, |_| {}),
+        Ok(config) => serve(config),
         Err(error) => {
             complain(&format!("vltava server: {error}\n"));
             1
@@ -96,9 +101,9 @@ pub(super) fn unparsed(stop: Stop) -> i32 {
     stop.report(2)
 }
 
-fn parse(arguments: &[String]) -> Result<Parsed, Stop> {
+pub(super) fn parse(arguments: &[String]) -> Result<Parsed, Stop> {
     if arguments.iter().any(|one| matches!(one.as_str(), "-daemon" | "--daemon")) {
-        return Err(SERVER.wrong("run it under systemd instead of -daemon"));
+        return Err(SERVER.wrong("only server-start takes -daemon, as its first word"));
     }
     let parsed = SERVER.parse(arguments)?;
     match parsed.arguments.as_slice() {
@@ -196,7 +201,7 @@ mod tests {
         for (line, says) in [
             ("", "the server.properties of the node is missing"),
             ("f g", "one file only, not 'g' too"),
-            ("-daemon f", "run it under systemd instead of -daemon"),
+            ("-daemon f", "only server-start takes -daemon, as its first word"),
             ("--port 5 f", "There is no option --port."),
         ] {
             match parse(&words(line)) {

@@ -15,7 +15,7 @@ const NAMED_MAX: usize = 20;
 
 /// `done` is the beginning of the sentence, such as `Deleted the topic`, and `names` complete it.
 pub(crate) async fn tell(cluster: &mut Cluster, done: &str, names: &[String]) {
-    if names.is_empty() {
+    if names.is_empty() || !crate::output::may_remark() {
         return;
     }
     let mut listed = names[..names.len().min(NAMED_MAX)].join(", ");

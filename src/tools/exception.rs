@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::output::{complain, note_failure};
+use crate::output::{complain, note_failure, note_soft_failure};
 use vltava_client::ClientError;
 use vltava_protocol::error::ErrorCode;
 
@@ -34,10 +34,28 @@ impl Exception {
     /// Prints the error and the next step on standard error. Returns the exit code, which the tool gets even if it goes
     /// on.
     pub(crate) fn report(&self) -> i32 {
-        let next = ADVICE.iter().find(|(code, _)| exception_class(*code) == self.class);
-        complain(&format!("{self}\n{}", next.map(|(_, it)| format!("{it}\n")).unwrap_or_default()));
+        self.print();
         note_failure();
         1
+    }
+
+    /// As [`Exception::report`], for an error after which Kafka's tool ends with 0.
+    pub(crate) fn report_soft(&self) -> i32 {
+        self.print();
+        note_soft_failure()
+    }
+
+    /// Under Kafka's conventions, begins the report of an error on both streams, as its tool for `subject` does.
+    pub(crate) fn copy_for_kafka(&self, subject: &str) {
+        if crate::convention::is_kafkas() {
+            crate::say(&format!("Error while executing {subject} command : {}\n", self.message));
+            complain("ERROR ");
+        }
+    }
+
+    fn print(&self) {
+        let next = ADVICE.iter().find(|(code, _)| exception_class(*code) == self.class);
+        complain(&format!("{self}\n{}", next.map(|(_, it)| format!("{it}\n")).unwrap_or_default()));
     }
 }
 

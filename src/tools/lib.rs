@@ -1,4 +1,4 @@
-//! Kafka's tools, and our own tools for clusters. Options and results are Kafka's, but no failure ends with 0.
+//! Kafka's tools, and our own tools for clusters. Options and results are Kafka's.
 //!
 //! # Files
 //!
@@ -9,6 +9,7 @@
 //!   `kafka/console_consumer/formatter.rs`, `kafka/transactions/hanging.rs`.
 //! * `help/commands/` declares options and help.
 //! * `profiles/` completes a line that names no cluster.
+//! * `convention.rs`: Kafka's exit codes under Kafka's names.
 //! * `output.rs` prints, `exception.rs` has errors, and `amounts.rs` reads `7d` and `50MB`.
 //! * `kafka/console_consumer/range.rs`: `--last`, `--since`.
 //! * `clients/`: Java's client properties, and the share consumer.
@@ -23,6 +24,7 @@ mod amounts;
 pub mod argparse;
 pub mod clients;
 mod columns;
+pub mod convention;
 mod destroyed;
 mod exception;
 mod group_types;
@@ -82,6 +84,7 @@ pub static TOOLS: &[Command] = &[
     ("verifiable-share-consumer", kafka::verifiable_share_consumer::run),
     ("share-groups", kafka::share_groups::run),
     ("streams-groups", kafka::streams_groups::run),
+    ("streams-application-reset", kafka::streams_application_reset::run),
     ("client-compatibility-test", kafka::client_compatibility_test::run),
     ("replica-verification", kafka::replica_verification::run),
     ("delegation-tokens", kafka::delegation_tokens::run),

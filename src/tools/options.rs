@@ -59,6 +59,9 @@ impl Usage {
         if given.has("version") {
             return Err(Stop::Version);
         }
+        if given.has("json") {
+            crate::convention::choose_ours();
+        }
         given.registry = profiles::complete(self.program, "", &mut given).map_err(Stop::Profile)?;
         // The one action that needs no cluster.
         if profiles::lacks_cluster(self.program, &given) && !given.has("validate-regex") {

@@ -1,9 +1,10 @@
 //! All that tools print goes through here, so that text from clients cannot control a terminal, and so that a tool
-//! that has reported a failure cannot end with 0.
+//! that has reported a failure ends with 0 only where scripts for Kafka expect that.
 
 use std::io::{IsTerminal, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use crate::convention;
 use vltava_protocol::text::for_terminal;
 
 static HAS_FAILED: AtomicBool = AtomicBool::new(false);
@@ -24,11 +25,23 @@ pub(crate) fn control(mut out: impl Write, text: &str) {
 }
 
 /// Writes a line that Kafka's tool has on standard output for an error, unless a person reads it there: the same error
-/// follows on standard error.
+/// follows on standard error. Scripts for Kafka may have a terminal, as from `docker exec -t`.
 pub(crate) fn say_to_scripts(text: &str) {
-    if !std::io::stdout().is_terminal() {
+    if convention::is_kafkas() || !std::io::stdout().is_terminal() {
         say(text);
     }
+}
+
+/// Writes the words with which Kafka's tool begins an error on standard error, under Kafka's conventions.
+pub(crate) fn begin_error(text: &str) {
+    if convention::is_kafkas() {
+        complain(text);
+    }
+}
+
+/// Whether a tool that succeeds may add remarks on standard error. Scripts for Kafka can take them for a failure.
+pub(crate) fn may_remark() -> bool {
+    !convention::is_kafkas() || std::io::stderr().is_terminal()
 }
 
 /// Prints a warning on standard error.
@@ -39,6 +52,15 @@ pub(crate) fn warn(text: &str) {
 /// Notes that a part of the work has failed, although the tool goes on.
 pub(crate) fn note_failure() {
     HAS_FAILED.store(true, Ordering::Relaxed);
+}
+
+/// Notes a failure after which Kafka's tool ends with 0, and returns the exit code.
+pub(crate) fn note_soft_failure() -> i32 {
+    if convention::is_kafkas() {
+        return 0;
+    }
+    note_failure();
+    1
 }
 
 /// The exit code of the process, for a tool that has returned `code`.

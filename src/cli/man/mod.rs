@@ -62,6 +62,10 @@ fn program() -> Page {
     page.entry("VLTAVA_PROFILE", "The profile of tools whose command line names no cluster.");
     page.entry("VLTAVA_BOOTSTRAP_SERVER", "The brokers of such tools, without a profile.");
     page.entry(
+        "VLTAVA_TOOLS_LIKE",
+        "kafka or vltava: whose exit codes a tool has, whatever name it is called by.",
+    );
+    page.entry(
         "VLTAVA_NUM_PARTITIONS",
         "Sets num.partitions. Every other setting has such a variable too.",
     );

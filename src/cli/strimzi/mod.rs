@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::log_writer::start_logging;
-use super::{complain, server};
+use super::{complain, server, server_start};
 use vltava_config::container::Map;
 use vltava_config::{Config, parse_properties, strimzi};
 use vltava_network::kubernetes::{Api, Object};
@@ -29,13 +29,15 @@ pub(super) fn run() -> i32 {
     // The folder outlives the container. If the file stays, the probe still finds that its port is closed.
     let _ = std::fs::remove_file(&ready);
     match prepare() {
-        Ok(config) => server::serve(config, FirstStart::default(), server::LOG, move |running| {
-            let address = running.broker_address();
-            let port = address.rsplit(':').next().unwrap_or_default();
-            if let Err(error) = std::fs::write(&ready, format!("{port}\n")) {
-                tracing::error!(%error, path = %ready.display(), "cannot tell the readiness probe that the node serves");
-            }
-        }),
+        Ok(config) => {
+            server_start::serve(config, FirstStart::default(), server::LOG, move |running| {
+                let address = running.broker_address();
+                let port = address.rsplit(':').next().unwrap_or_default();
+                if let Err(error) = std::fs::write(&ready, format!("{port}\n")) {
+                    tracing::error!(%error, path = %ready.display(), "cannot tell the readiness probe that the node serves");
+                }
+            })
+        }
         Err(error) => {
             complain(&format!("vltava container: {error}\n"));
             1

@@ -3,15 +3,18 @@
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
+use std::time::Duration;
 
 use crate::help::commands::cluster::BROKER_API_VERSIONS;
 use crate::options::{Exception, Stop, Usage};
 use crate::{say, tool};
-use vltava_client::Cluster;
+use vltava_client::{ClientError, Cluster};
 use vltava_protocol::collect::CollectMap;
 use vltava_protocol::wire::api_key::{ApiKey, ListenerKind};
 
 const USAGE: Usage = Usage::new(&BROKER_API_VERSIONS);
+/// How long Kafka's tool waits for a broker without `request.timeout.ms`. Health checks allow little more.
+const WAIT_MS: u64 = 5000;
 
 /// Runs the tool and returns the exit code.
 pub(crate) fn run(args: &[String]) -> i32 {
@@ -21,12 +24,31 @@ pub(crate) fn run(args: &[String]) -> i32 {
 fn execute(args: &[String]) -> Result<(), Stop> {
     let given = USAGE.parse_some(args)?;
     given.require(&["bootstrap-server"])?;
-    let mut cluster = tool::admin_cluster(&given, "bootstrap-server")?;
-    Ok(tool::run(print(&mut cluster, false))?)
+    let properties = tool::properties_given(&given, &["command-config"], &[])?;
+    let servers = given.value("bootstrap-server")?.unwrap_or_default();
+    let mut cluster = tool::cluster(servers, &properties, "adminclient-1")?;
+    let wait_ms =
+        tool::property(&properties, "request.timeout.ms").and_then(|ms| ms.trim().parse().ok());
+    // This is the usual health check of one broker, so other brokers that do not answer are no failure.
+    tool::run(print_each(&mut cluster, false, Duration::from_millis(wait_ms.unwrap_or(WAIT_MS))))?;
+    Ok(())
 }
 
-/// Prints the APIs of every broker, or of every controller.
+/// `cluster api-versions`, for which a node that does not answer is a failure.
 pub(crate) async fn print(cluster: &mut Cluster, controllers: bool) -> Result<(), Exception> {
+    if !print_each(cluster, controllers, cluster.deadline()).await? {
+        crate::output::note_soft_failure();
+    }
+    Ok(())
+}
+
+/// Prints the APIs of every broker, or of every controller. Returns whether each has answered within `wait`.
+async fn print_each(
+    cluster: &mut Cluster,
+    controllers: bool,
+    wait: Duration,
+) -> Result<bool, Exception> {
+    let mut have_all_answered = true;
     let described = cluster.describe(controllers, false).await?;
     for broker in described.brokers {
         let id = broker.broker_id;
@@ -37,18 +59,19 @@ pub(crate) async fn print(cluster: &mut Cluster, controllers: bool) -> Result<()
             broker.rack.as_deref().unwrap_or("null"),
             broker.is_fenced
         );
-        match cluster.node(id).await {
+        let late = |_| Err(ClientError::Timeout(format!("No answer in {} ms.", wait.as_millis())));
+        match tokio::time::timeout(wait, cluster.node(id)).await.unwrap_or_else(late) {
             Ok(connection) => {
                 let offered = connection.versions().map(|(key, min, max)| (key, min..=max));
                 say(&format!("{head}(\n{}\n)\n", table(&offered.collect_map())));
             }
             Err(error) => {
-                crate::output::note_failure();
+                have_all_answered = false;
                 say(&format!("{head}ERROR: {}\n", Exception::from(error)))
             }
         }
     }
-    Ok(())
+    Ok(have_all_answered)
 }
 
 /// A line for each API that clients may use or that the broker supports.

@@ -30,7 +30,8 @@ pub(crate) fn run(args: &[String]) -> i32 {
             () => list(&mut cluster).await,
         }
     };
-    tool::run(work).map_or_else(|thrown| thrown.report(), |()| 0)
+    let done = tool::run(work).inspect_err(|thrown| thrown.copy_for_kafka("client metrics"));
+    done.map_or_else(|thrown| thrown.report(), |()| 0)
 }
 
 fn options(args: &[String]) -> Result<Given, Stop> {

@@ -92,7 +92,10 @@ fn report(
             say(&format!("The target cluster does not support the {kind} unregistration API.\n"));
             Ok(())
         }
-        Err(error) => Err(error.into()),
+        Err(error) => {
+            crate::output::begin_error("ERROR ");
+            Err(error.into())
+        }
     }
 }
 

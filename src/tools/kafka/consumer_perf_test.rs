@@ -77,7 +77,7 @@ pub(super) fn timeout(given: &Given) -> Result<Duration, Exception> {
 pub(super) fn warn_of_timeout(timeout: Duration) {
     let timeout = timeout.as_millis();
     say(&format!(
-        "WARNING: Fewer records were read than asked for: none came for {timeout} ms (--timeout).\n"
+        "WARNING: Exiting before consuming the expected number of records: none came for {timeout} ms (--timeout).\n"
     ));
 }
 

@@ -36,7 +36,12 @@ fn execute(args: &[String]) -> Result<(), Stop> {
     for (partition, mark) in marks {
         match mark {
             Ok(mark) => shortened.push(format!("{partition} before offset {mark}")),
-            Err(_) => crate::output::note_failure(),
+            Err(_) => {
+                crate::output::begin_error(&format!(
+                    "ERROR The records of {partition} were not deleted.\n"
+                ));
+                crate::output::note_soft_failure();
+            }
         }
         say(&match mark {
             Ok(mark) => format!("partition: {partition}\tlow_watermark: {mark}\n"),

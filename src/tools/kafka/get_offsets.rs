@@ -29,6 +29,9 @@ pub(crate) fn run(args: &[String]) -> i32 {
         let mut cluster = tool::admin_cluster(&options.given, "bootstrap-server")?;
         Ok(tool::run(print(&mut cluster, &options))?)
     });
+    if matches!(outcome, Err(Stop::Throw(_))) {
+        crate::output::begin_error("Error occurred: ");
+    }
     tool::outcome(outcome, &USAGE)
 }
 
@@ -143,7 +146,7 @@ async fn print(cluster: &mut Cluster, options: &Options) -> Result<(), Exception
         }
     }
     if times.is_empty() {
-        return Err(Exception::plain("No partition matches these options"));
+        return Err(Exception::plain("Could not match any topic-partitions with these options"));
     }
     let mut lines = String::new();
     for (topic_partition, offset) in list_offsets(cluster, &times, 0).await? {
@@ -157,8 +160,8 @@ async fn print(cluster: &mut Cluster, options: &Options) -> Result<(), Exception
             Ok(_) => {}
             Err(error) => {
                 let why = Exception::from(error);
-                crate::output::note_failure();
-                complain(&format!("Skipping {topic_partition}: {why}\n"));
+                crate::output::note_soft_failure();
+                complain(&format!("Skip getting offsets for {topic_partition}: {why}\n"));
             }
         }
     }

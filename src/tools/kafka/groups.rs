@@ -36,7 +36,7 @@ fn execute(args: &[String]) -> Result<(), Stop> {
         given.exclude(option, others)?;
     }
     let mut cluster = tool::admin_cluster(&given, "bootstrap-server")?;
-    tool::run(list(&mut cluster, &given))?;
+    tool::run(list(&mut cluster, &given)).inspect_err(|thrown| thrown.copy_for_kafka("groups"))?;
     Ok(())
 }
 

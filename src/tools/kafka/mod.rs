@@ -26,6 +26,7 @@ pub(super) mod reassign_partitions;
 pub(super) mod replica_verification;
 pub(super) mod share_consumer_perf_test;
 pub(super) mod share_groups;
+pub(super) mod streams_application_reset;
 pub(super) mod streams_groups;
 pub(super) mod topics;
 pub(super) mod transactions;

@@ -119,7 +119,7 @@ async fn consume(options: Options) -> i32 {
             Err(thrown) => Err(thrown),
         };
         if let Err(thrown) = taken {
-            thrown.report();
+            thrown.report_soft();
             break;
         }
         if !auto_commit {

@@ -166,7 +166,7 @@ async fn consume(settings: Settings, options: Options) -> i32 {
 }
 
 fn log_end(thrown: &Exception) {
-    thrown.report();
+    thrown.report_soft();
 }
 
 /// Prints the shutdown events, and returns `code`.

@@ -30,8 +30,14 @@ pub(crate) const NO_CLUSTER: &str = "No cluster is named. Add -b HOST:PORT or --
     VLTAVA_BOOTSTRAP_SERVER, or start 'vltava dev' in another terminal.";
 
 /// The options that name a file of client properties, and those that hold single ones.
-const FILES: [&str; 5] =
-    ["command-config", "consumer.config", "consumer-config", "producer.config", "admin.config"];
+const FILES: [&str; 6] = [
+    "command-config",
+    "consumer.config",
+    "consumer-config",
+    "producer.config",
+    "admin.config",
+    "config-file",
+];
 const PAIRS: [&str; 4] =
     ["command-property", "consumer-property", "producer-property", "producer-props"];
 

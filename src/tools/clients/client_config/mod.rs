@@ -275,6 +275,13 @@ fn unreachable(node: NodeId, address: &str, error: &ClientError, is_protected: b
         ..0 => "Check the address, and that the broker runs.",
         _ => "The broker is down, or its advertised.listeners cannot be reached from here.",
     };
+    if crate::convention::is_kafkas() {
+        // Scripts that wait for a broker look for these words.
+        return format!(
+            "Connection to node {node} ({address}) could not be established. Node may not be available: \
+             {reason}. {cause}"
+        );
+    }
     format!("No connection to {address}: {reason}. {cause}")
 }
 

@@ -3,7 +3,7 @@
 //!
 //! Kafka's clients ignore `ssl.…` and `sasl.…` as long as `security.protocol` is `PLAINTEXT`, its default. Here they
 //! are refused unless `PLAINTEXT` was chosen expressly: a user who has forgotten `security.protocol` must not send
-//! secrets in clear text.
+//! secrets in clear text. Under Kafka's names they only get a warning.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -57,6 +57,13 @@ pub(super) fn check(given: &BTreeMap<String, String>) -> Result<Choice, Exceptio
         })
     };
     match keys().find(asks) {
+        Some(key) if crate::convention::is_kafkas() => {
+            super::warn_once(
+                &[key.name],
+                "have no effect without security.protocol: the connection is in clear text.",
+            );
+            Ok(Choice::Default)
+        }
         Some(key) => Err(config_exception(format!(
             "{} has no effect without {PROTOCOL}: set {PROTOCOL} to SSL, SASL_SSL or SASL_PLAINTEXT, or to PLAINTEXT \
              to connect in clear text.",

@@ -20,14 +20,20 @@ const RESET: Section = ("Carrying out a reset", &[
     opt("--export", "Print them as CSV, which --from-file reads."),
 ]);
 
+const TO_EARLIEST: Opt = opt("--to-earliest", "The oldest record: everything is read again.");
+const TO_LATEST: Opt = opt("--to-latest", "The end: all waiting records are skipped.");
+const TO_OFFSET: Opt = opt("--to-offset OFFSET", "This offset, or the nearest that the partition has.");
+const TO_DATETIME: Opt = opt("--to-datetime TIME",
+    "The first record from a time on, such as 2026-03-01T08:00:00.000. Without a zone it is UTC.");
+const FROM_FILE: Opt = opt("--from-file FILE", "The offsets in lines of TOPIC,PARTITION,OFFSET.");
+
 const TARGETS: Section = ("Targets of a reset", &[
-    opt("--to-earliest", "The oldest record: everything is read again."),
-    opt("--to-latest", "The end: all waiting records are skipped."),
-    opt("--to-offset OFFSET", "This offset, or the nearest that the partition has."),
-    opt("--to-datetime TIME",
-        "The first record from a time on, such as 2026-03-01T08:00:00.000. Without a zone it is UTC."),
+    TO_EARLIEST,
+    TO_LATEST,
+    TO_OFFSET,
+    TO_DATETIME,
     opt("--to-current", "Where the group is now. With --export this saves its position."),
-    opt("--from-file FILE", "The offsets in lines of TOPIC,PARTITION,OFFSET."),
+    FROM_FILE,
 ]);
 
 const RELATIVE: Section = ("Relative targets", &[
@@ -137,6 +143,40 @@ pub(crate) const SHARE_GROUPS: Program = Program::new("vltava share-groups",
         TARGETS,
         RESET,
     ]);
+
+pub(crate) const STREAMS_APPLICATION_RESET: Program = Program::new("vltava streams-application-reset",
+    "Rewinds the input of a stopped Kafka Streams application, and deletes its internal topics.")
+    .joptsimple()
+    .examples(&[
+        ("See what a reset would do",
+            "vltava streams-application-reset --bootstrap-server localhost:9092 --application-id totals \
+             --input-topics orders --dry-run"),
+        ("Discard the state, and process the last day again",
+            "vltava streams-application-reset --bootstrap-server localhost:9092 --application-id totals \
+             --input-topics orders,returns --by-duration P1D"),
+    ])
+    .options(&[
+        ("Connection", &[
+            opt("--bootstrap-server -b HOST:PORT", "Brokers to ask, separated by commas. (default: localhost:9092)"),
+            CLIENT_FILE,
+            opt("--config-file FILE", "The deprecated name of --command-config."),
+        ]),
+        ("Application", &[
+            opt("--application-id ID", "Its application.id.").required(),
+            opt("--input-topics TOPICS",
+                "The topics to rewind, separated by commas. Without a target they go back to their oldest record."),
+            opt("--intermediate-topics TOPICS", "Deprecated: topics that it writes and reads, which go to their end."),
+            opt("--internal-topics TOPICS", "Delete only these of its changelog and repartition topics."),
+        ]),
+        ("Targets of a reset", &[TO_EARLIEST, TO_LATEST, TO_OFFSET, TO_DATETIME, FROM_FILE]),
+        RELATIVE,
+        ("Carrying out a reset", &[
+            opt("--dry-run", "Print the new offsets and the topics to delete, and change nothing."),
+            opt("--force", "Remove members from the group whose instances have stopped, but whose sessions last."),
+        ]),
+    ])
+    .notes("Internal topics are found by their names, which begin with the id. Output topics stay.\n\
+        Each instance also has state in its state.dir. Remove that before the next start, or the results will be wrong.");
 
 pub(crate) const STREAMS_GROUPS: Program = Program::new("vltava streams-groups",
     "Shows the groups of Kafka Streams applications, and resets or removes them.")

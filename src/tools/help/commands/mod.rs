@@ -37,6 +37,7 @@ pub static ALL: &[Program] = &[
     groups::CONSUMER_GROUPS,
     groups::GROUPS,
     groups::SHARE_GROUPS,
+    groups::STREAMS_APPLICATION_RESET,
     groups::STREAMS_GROUPS,
     measuring::CONSUMER_PERF_TEST,
     measuring::E2E_LATENCY,

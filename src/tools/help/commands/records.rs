@@ -135,7 +135,7 @@ pub(crate) const CONSOLE_CONSUMER: Program = Program::new("vltava console-consum
         ENDING,
         ("Errors and tests", &[
             opt("--skip-message-on-error", "Go on after a record that cannot be decoded."),
-            opt("--enable-systest-events", "Accepted, and has no effect."),
+            opt("--enable-systest-events", "Print shutdown_complete at the end."),
         ]),
         ("Older names", &[
             opt("--consumer.config FILE", "Now --command-config."),

@@ -108,7 +108,7 @@ async fn remove(cluster: &mut Cluster, plan: Entries, force: bool) -> Result<(),
         }
         let matching = describe(cluster, filters.clone()).await.ok();
         acls::delete(cluster, filters).await.map_err(Exception::from)?;
-        if matching.as_ref().is_some_and(Entries::is_empty) {
+        if matching.as_ref().is_some_and(Entries::is_empty) && crate::output::may_remark() {
             crate::output::warn(&format!("No ACL of `{resource}` matches, so none was removed."));
         }
         let told = |(of, all): (Resource, BTreeSet<Entry>)| {

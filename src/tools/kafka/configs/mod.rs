@@ -7,7 +7,7 @@ mod options;
 mod users;
 
 use crate::help::commands::topics::CONFIGS;
-use crate::options::Usage;
+use crate::options::{Stop, Usage};
 use crate::tool;
 
 const USAGE: Usage = Usage::new(&CONFIGS);
@@ -21,5 +21,9 @@ pub(crate) fn run(args: &[String]) -> i32 {
             false => tool::run(describe::describe(&mut cluster, &options)),
         }?)
     });
+    if matches!(&outcome, Err(Stop::Throw(thrown)) if !thrown.class.is_empty()) {
+        // Kafka's line goes on with the arguments, which may be passwords.
+        crate::output::begin_error("Error while executing config command\n");
+    }
     tool::outcome(outcome, &USAGE)
 }

@@ -266,7 +266,7 @@ async fn describe_credentials(
                 say(&format!(
                     "Error retrieving SCRAM credential configs for user-principal '{user}': {thrown}\n"
                 ));
-                crate::output::note_failure();
+                crate::output::note_soft_failure();
                 continue;
             }
         }

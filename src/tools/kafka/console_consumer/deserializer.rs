@@ -34,7 +34,7 @@ impl Deserializer {
             Exception::plain(format!(
                 "There is no deserializer {class}, so the bytes are printed."
             ))
-            .report();
+            .report_soft();
             Self::None
         })
     }

@@ -30,6 +30,8 @@ use vltava_schemas::Format;
 use window::Window;
 
 const USAGE: Usage = Usage::new(&CONSOLE_CONSUMER);
+/// Kafka's tool ends with 0 after this line, so scripts look for it.
+const TERMINATING: &str = "ERROR Error processing message, terminating consumer process:\n";
 
 /// The time limit of the last write after the user has interrupted the tool.
 const LAST_WRITE: Duration = Duration::from_secs(1);
@@ -37,6 +39,9 @@ const LAST_WRITE: Duration = Duration::from_secs(1);
 /// Runs the tool and returns the exit code.
 pub(crate) fn run(args: &[String]) -> i32 {
     let started = options::parse(&USAGE, args).and_then(|mut options| {
+        if options.range.is_some() {
+            crate::convention::choose_ours();
+        }
         let formatter =
             Formatter::with_schemas(&options.formatter, &options.formatting, options.is_json)?;
         Ok((formatter.searching(options.search.take()), options))
@@ -54,6 +59,9 @@ pub(crate) fn run(args: &[String]) -> i32 {
         }
     });
     complain(&format!("Processed a total of {count} messages\n"));
+    if options.tells_end {
+        crate::say("shutdown_complete\n");
+    }
     code
 }
 
@@ -123,12 +131,13 @@ async fn print_all<C, R>(
         let records = match polled {
             Ok(Some(records)) => records,
             Ok(None) if end.is_some_and(|end| Instant::now() >= end) => {
+                crate::output::begin_error(TERMINATING);
                 complain(&format!("{}\n", timed_out()));
                 break;
             }
             Ok(None) => continue,
             Err(thrown) => {
-                code = thrown.report();
+                code = End::Consumer(thrown).report();
                 break;
             }
         };
@@ -168,7 +177,14 @@ impl End {
     /// Prints the reason, and returns the exit code.
     fn report(&self) -> i32 {
         match self {
-            Self::Consumer(thrown) | Self::Record(thrown) => thrown.report(),
+            Self::Consumer(thrown) => {
+                crate::output::begin_error(TERMINATING);
+                thrown.report_soft()
+            }
+            Self::Record(thrown) => {
+                crate::output::begin_error("ERROR ");
+                thrown.report()
+            }
             Self::Output => {
                 complain("The output is closed, so the consumer ends.\n");
                 0

@@ -23,6 +23,8 @@ pub(super) struct Options {
     pub(super) skips_errors: bool,
     pub(super) formatting: Properties,
     pub(super) is_json: bool,
+    /// Whether to print the line that Kafka's system tests expect at the end.
+    pub(super) tells_end: bool,
     pub(super) range: Option<Range>,
     pub(super) search: Option<Search>,
     /// Whether a search for a key begins with the partition that Java's producers choose for it.
@@ -94,6 +96,7 @@ pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<Options, Stop> {
             .any(|it| given.has(it)),
         formatting,
         is_json: given.has("json"),
+        tells_end: given.has("enable-systest-events"),
         range,
     })
 }

@@ -222,6 +222,7 @@ impl Sending {
             length.map_or("null".to_owned(), |length| format!("{length} bytes"))
         };
         let (topic, key, value) = (&self.topic, length(key), length(value));
+        crate::output::begin_error("ERROR ");
         complain(&format!(
             "Error when sending message to topic {topic} with key: {key}, value: {value} with error:\n"
         ));

@@ -106,7 +106,7 @@ pub(crate) async fn delete_offsets_of(
         .fixed("STATUS", 15, |(.., code)| status(*code));
     say(&format!("\n{}", table.tight().text()));
     if rows.iter().any(|(.., code)| *code != 0) {
-        crate::output::note_failure();
+        crate::output::note_soft_failure();
     }
     if rows.iter().any(|(.., code)| *code == 0) {
         crate::destroyed::tell(cluster, "Deleted offsets of", &[group]).await;

@@ -39,7 +39,9 @@ pub(crate) fn run(args: &[String]) -> i32 {
     });
     match done {
         Ok(()) => 0,
-        Err(Failure::Thrown(thrown)) if given.has("json") => thrown.report(),
+        Err(Failure::Thrown(thrown) | Failure::Fatal(thrown)) if given.has("json") => {
+            thrown.report()
+        }
         Err(failure) => failure.report("consumer", &USAGE),
     }
 }
@@ -57,7 +59,10 @@ pub(crate) fn execute<T>(
 
 /// The reason why an action failed.
 pub(crate) enum Failure {
+    /// An error after which Kafka's tools for consumer and share groups end with 0.
     Thrown(Exception),
+    /// An error after which they end with 1.
+    Fatal(Exception),
     Usage(String),
 }
 
@@ -66,11 +71,12 @@ impl Failure {
     pub(crate) fn report(self, kind: &str, usage: &Usage) -> i32 {
         let thrown = match self {
             Self::Usage(message) => return tool::outcome(Err(Stop::Usage(message)), usage),
-            Self::Thrown(thrown) => thrown,
+            Self::Fatal(thrown) if crate::convention::is_kafkas() => return thrown.report(),
+            Self::Thrown(thrown) | Self::Fatal(thrown) => thrown,
         };
         let line = format!("Executing {kind} group command failed due to {thrown}");
         crate::output::say_to_scripts(&format!("\nError: {line}\n"));
-        thrown.report()
+        thrown.report_soft()
     }
 }
 
@@ -87,11 +93,11 @@ fn validate(given: &Given) -> i32 {
         Ok(_) => format!("The regular expression `{pattern}` is valid.\n"),
         Err(why) => format!("The regular expression `{pattern}` is invalid: {why}.\n"),
     });
-    compiled.is_err().into()
+    if compiled.is_ok() { 0 } else { crate::output::note_soft_failure() }
 }
 
-/// Prints an error as the tools for groups do, on standard output. The tool goes on, and fails at its end.
+/// Prints an error as the tools for groups do, on standard output. The tool goes on.
 pub(crate) fn print_error(message: &str) {
-    crate::output::note_failure();
+    crate::output::note_soft_failure();
     say(&format!("\nError: {message}\n"));
 }

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use super::Failure;
 use super::reset::Offsets;
 use crate::options::Exception;
 use crate::{complain, user_file};
@@ -13,11 +14,15 @@ use vltava_protocol::types::{Offset, PartitionId, TopicPartition};
 
 /// Kafka's CSV writer quotes longer values whatever they contain.
 const UNQUOTED_MAX: usize = 24;
+const NEGATIVE: &str = "Invalid negative offset";
 
 /// The planned offsets of each group in the file at `path`. A file without a group column applies to the single group
 /// in `groups`.
-pub(crate) fn read(path: &str, groups: &[String]) -> Result<BTreeMap<String, Offsets>, Exception> {
-    parse(&user_file::read_text(path)?, groups)
+pub(crate) fn read(path: &str, groups: &[String]) -> Result<BTreeMap<String, Offsets>, Failure> {
+    parse(&user_file::read_text(path)?, groups).map_err(|thrown| match thrown.message.as_str() {
+        NEGATIVE => Failure::Fatal(thrown),
+        _ => Failure::Thrown(thrown),
+    })
 }
 
 fn parse(text: &str, groups: &[String]) -> Result<BTreeMap<String, Offsets>, Exception> {
@@ -33,7 +38,7 @@ fn parse(text: &str, groups: &[String]) -> Result<BTreeMap<String, Offsets>, Exc
         if offset < 0 {
             // Refuse negative offsets: other tools write −1 for "none", which, once clamped, would make the group read
             // everything again.
-            return Err(Exception::plain("Invalid negative offset"));
+            return Err(Exception::plain(NEGATIVE));
         }
         if cells(line)?.len() < 3 + usize::from(has_group) {
             complain(&format!("Warning: using 0 for the missing numbers in line '{line}'\n"));

@@ -153,7 +153,7 @@ async fn check_topics(
 }
 
 /// The offset of each partition at one time. Retries until the deadline.
-pub(super) async fn offsets_at(
+pub(crate) async fn offsets_at(
     cluster: &mut Cluster,
     partitions: &[TopicPartition],
     time: Millis,

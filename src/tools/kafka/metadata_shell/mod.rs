@@ -1,7 +1,7 @@
 //! `kafka-metadata-shell`: shows a snapshot of the cluster's metadata as a tree of directories and files. It runs one
 //! command from its arguments, or many from standard input.
 //!
-//! Caveat: it has no patterns in paths, no history and no completion.
+//! Caveat: it has no history and no completion.
 
 mod tree;
 
@@ -16,6 +16,7 @@ use vltava_log::files::disk::Disk;
 use vltava_log::files::{File, Files as _};
 use vltava_log::log_dir;
 use vltava_metadata::snapshot::{self, SnapshotId};
+use vltava_protocol::java::Pattern;
 
 /// The name, the usage and the description of each command.
 const COMMANDS: [(&str, &str, &str); 8] = [
@@ -58,7 +59,7 @@ pub(crate) fn run(args: &[String]) -> i32 {
         Some((name, _)) if !ONCE.contains(&name.as_str()) => {
             let known = ONCE.map(|name| format!("'{name}'")).join(", ");
             say(&format!("invalid choice: '{name}' (choose from {known})\n"));
-            return 1;
+            return crate::output::note_soft_failure();
         }
         Some((name, paths)) => say(&shell.act(name, paths)),
     }
@@ -139,6 +140,7 @@ impl Shell {
             "ls" | "cat" | "find" | "tree" => {
                 let here = [".".to_owned()];
                 let paths = if paths.is_empty() && name != "cat" { &here } else { paths };
+                let paths: Vec<_> = paths.iter().flat_map(|path| self.expand(path)).collect();
                 paths.iter().map(|path| self.look(name, path, paths.len() > 1)).collect()
             }
             other => format!("Unknown command {other}. Type help to get a list of commands.\n"),
@@ -147,6 +149,28 @@ impl Shell {
 
     fn absolute(&self, path: &str) -> String {
         if path.starts_with('/') { path.to_owned() } else { format!("{}/{path}", self.directory) }
+    }
+
+    /// The paths that a pattern with `*`, `?` or `{a,b}` matches, or else `path` itself.
+    fn expand(&self, path: &str) -> Vec<String> {
+        let mut found = vec![String::new()];
+        for (at, part) in path.split('/').enumerate() {
+            let slash = if at == 0 { "" } else { "/" };
+            let pattern = glob(part);
+            let below = |above: &String| {
+                let above = format!("{above}{slash}");
+                match (&pattern, find(&self.root, &self.absolute(&above))) {
+                    (Some(pattern), Some((Node::Directory(children), _))) => {
+                        let names = children.keys().filter(|it| pattern.matches(it) == Some(true));
+                        names.map(|name| format!("{above}{name}")).collect()
+                    }
+                    _ => vec![above + part],
+                }
+            };
+            found = found.iter().flat_map(below).collect();
+        }
+        found.retain(|path| find(&self.root, &self.absolute(path)).is_some());
+        if found.is_empty() { vec![path.to_owned()] } else { found }
     }
 
     fn change(&mut self, path: &str) -> String {
@@ -179,6 +203,21 @@ impl Shell {
     }
 }
 
+/// The regular expression for a part of a path; none for a plain name.
+fn glob(part: &str) -> Option<Pattern> {
+    part.find(['*', '?', '{'])?;
+    let translate = |character: char| match character {
+        '*' => ".*".to_owned(),
+        '?' => ".".to_owned(),
+        '{' => "(".to_owned(),
+        '}' => ")".to_owned(),
+        ',' if part.contains('{') => "|".to_owned(),
+        _ if r"\.+^$|()[]".contains(character) => format!("\\{character}"),
+        _ => character.to_string(),
+    };
+    Pattern::new(&part.chars().map(translate).collect::<String>())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -193,6 +232,7 @@ mod tests {
         };
         assert_eq!(act("ls"), "image\nlocal\n");
         assert_eq!(act("cat /local/version"), "4.4.0\n");
+        assert_eq!(act("cat /*/vers?on {none,local}/v*"), "4.4.0\n4.4.0\n");
         assert_eq!(act("cat image"), "cat: image: Is a directory\n");
         assert_eq!(act("ls /none"), "ls: /none: no such file or directory.\n");
         assert_eq!(act("cd image/cluster"), "");

@@ -13,8 +13,8 @@ use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{NodeId, TopicPartition};
 
-const EXISTING: &str = "Other replicas are still moving. With --additional this plan starts beside them, or changes \
-     their throttle.";
+const EXISTING: &str = "Cannot execute because there is an existing partition assignment. With --additional this plan \
+     starts beside those moves, or changes their throttle.";
 const VERIFY: &str = "Warning: The throttle stays until --verify finds all moves complete.\n";
 
 /// The default of `--timeout`.

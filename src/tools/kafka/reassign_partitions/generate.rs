@@ -24,7 +24,13 @@ pub(super) async fn generate(cluster: &mut Cluster, given: &Given) -> Result<(),
             fenced: false,
         })
         .collect();
-    let proposed = spread(&current, &usable)?;
+    let absent = joined(brokers.iter().filter(|id| !usable.iter().any(|it| it.id == **id)));
+    let proposed = spread(&current, &usable).map_err(|thrown| match absent.as_str() {
+        "" => thrown,
+        _ => Exception::plain(format!(
+            "{thrown}\nThese brokers of --broker-list are unknown or down: {absent}."
+        )),
+    })?;
     let dirs = state::log_dirs(cluster, &current).await?.current;
     say(&format!("Current partition replica assignment\n{}\n\n", files::write(&current, &dirs)));
     let proposed = files::write(&proposed, &LogDirs::new());
@@ -65,7 +71,12 @@ fn spread(current: &Assignment, brokers: &[UsableBroker]) -> Result<Assignment, 
         let placed =
             place(brokers, partitions.len(), i16::try_from(most).unwrap_or(i16::MAX), &mut random)
                 .map_err(|error| {
-                    Exception::new(&tool::exception_class(error.code), error.text())
+                    // An error with this class would advise --replication-factor, which this tool lacks.
+                    Exception::plain(format!(
+                        "{}: {}",
+                        tool::exception_class(error.code),
+                        error.text()
+                    ))
                 })?;
         for ((partition, factor), mut replicas) in partitions.into_iter().zip(placed) {
             replicas.truncate(factor);

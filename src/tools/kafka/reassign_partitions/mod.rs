@@ -28,7 +28,10 @@ type LogDirs = BTreeMap<(TopicPartition, NodeId), String>;
 
 /// Runs the tool and returns the exit code.
 pub(crate) fn run(args: &[String]) -> i32 {
-    tool::outcome(options::parse(&USAGE, args).and_then(|options| Ok(act(&options)?)), &USAGE)
+    let copy = |thrown: &Exception| crate::output::say_to_scripts(&format!("Error: {thrown}\n"));
+    let outcome =
+        options::parse(&USAGE, args).and_then(|options| Ok(act(&options).inspect_err(copy)?));
+    tool::outcome(outcome, &USAGE)
 }
 
 fn act(options: &Options) -> Result<(), Exception> {

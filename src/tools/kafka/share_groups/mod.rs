@@ -17,7 +17,7 @@ const USAGE: Usage = Usage::new(&SHARE_GROUPS);
 const SHARE: GroupType =
     GroupType { name: "share", title: "Share", states: &["Dead", "Empty", "Stable"] };
 
-/// Runs the tool and returns the exit code, which is 0 for most failures, as in Kafka.
+/// Runs the tool and returns the exit code.
 pub(crate) fn run(args: &[String]) -> i32 {
     let given = match options::parse(&USAGE, args) {
         Ok(given) => given,

@@ -55,10 +55,12 @@ pub(super) async fn reset(cluster: &mut Cluster, given: &Given) -> Result<(), Fa
     given.number::<Offset>("to-offset")?;
     match describe_group(cluster, &group).await {
         Ok((found, _)) if !["Empty", "Dead"].contains(&found.group_state.as_str()) => {
-            return Err(Exception::plain(format!("Share group '{group}' is not empty.")).into());
+            return Err(Failure::Fatal(Exception::plain(format!(
+                "Share group '{group}' is not empty."
+            ))));
         }
         Err(error) if error.code() != Some(ErrorCode::GroupIdNotFound) => {
-            return Err(Exception::plain(error.to_string()).into());
+            return Err(Failure::Fatal(Exception::plain(error.to_string())));
         }
         _ => {}
     }

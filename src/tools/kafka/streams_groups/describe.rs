@@ -52,7 +52,7 @@ pub(super) async fn describe(cluster: &mut Cluster, given: &Given) -> Result<i32
 }
 
 /// Describes a group, optionally with its topology. The error for a group that does not exist is GROUP_ID_NOT_FOUND.
-pub(super) async fn describe_group(
+pub(crate) async fn describe_group(
     cluster: &mut Cluster,
     name: &str,
     with_topology: bool,

@@ -39,7 +39,7 @@ pub(super) fn of_group(group: &DescribedGroup) -> Vec<String> {
 }
 
 /// Whether `topic` is named like an internal Kafka Streams topic of `group`.
-fn is_internal(group: &str, topic: &str) -> bool {
+pub(crate) fn is_internal(group: &str, topic: &str) -> bool {
     let Some(rest) = topic.strip_prefix(group).filter(|rest| rest.starts_with('-')) else {
         return false;
     };

@@ -1,8 +1,8 @@
 //! `kafka-streams-groups`: lists, describes, resets and deletes groups of Kafka Streams, with Kafka's options, output
 //! and exit codes.
 
-mod describe;
-mod internal_topics;
+pub(super) mod describe;
+pub(super) mod internal_topics;
 mod offsets;
 mod options;
 mod topology;
@@ -30,7 +30,8 @@ pub(crate) fn run(args: &[String]) -> i32 {
         Err(stop) => return tool::stopped(stop, &USAGE),
     };
     let done = execute(&given, async |cluster| act(cluster, &given).await);
-    done.unwrap_or_else(|failure| failure.report("streams", &USAGE))
+    // Unlike Kafka's other tools for groups, this one fails whenever an error ends it.
+    done.unwrap_or_else(|failure| failure.report("streams", &USAGE).max(1))
 }
 
 /// Runs the action of the command line and returns the exit code.
@@ -62,7 +63,7 @@ async fn delete(cluster: &mut Cluster, given: &Given) -> Result<(), Failure> {
         }
     }
     let missing = |group: &str| {
-        let why = format!("There is no streams group '{group}'.");
+        let why = format!("Group '{group}' does not exist or is not a streams group.");
         Exception::plain(why)
     };
     let deletion = STREAMS.delete(cluster, groups, missing).await?;
@@ -89,7 +90,7 @@ async fn delete(cluster: &mut Cluster, given: &Given) -> Result<(), Failure> {
     }
     for (group, thrown) in failed {
         let why = thrown;
-        crate::output::note_failure();
+        crate::output::note_soft_failure();
         say(&format!(
             "* Internal topics of the streams group '{group}' could not be deleted due to: {why}\n"
         ));

@@ -183,7 +183,7 @@ async fn delete_internal_topics(
         let thrown = Exception::from(error);
         let is_missing = thrown.class.ends_with(".UnknownTopicOrPartitionException");
         print_error(&match is_missing {
-            true => format!("The group '{group}' has no such internal topics to delete."),
+            true => format!("Nothing of the group '{group}' was deleted: the topics do not exist."),
             false => {
                 format!("The internal topics of the group '{group}' were not deleted: {}", thrown)
             }

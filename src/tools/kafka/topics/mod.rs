@@ -4,13 +4,15 @@ mod change;
 mod describe;
 mod options;
 
+use std::collections::BTreeSet;
+
 use serde_json::json;
 
 use crate::help::commands::topics::TOPICS;
 use crate::options::{Exception, Usage};
-use crate::output::say_to_scripts;
-use crate::say;
+use crate::output::{say_to_scripts, warn};
 use crate::tool::{self, IncludeList};
+use crate::{convention, say};
 use options::{Action, Options};
 use vltava_client::{ClientError, Cluster};
 use vltava_protocol::text::did_you_mean;
@@ -29,6 +31,7 @@ pub(crate) fn run(args: &[String]) -> i32 {
                     "Error while executing topic command : {}\n",
                     thrown.message
                 ));
+                crate::output::begin_error("ERROR ");
             }
         })?)
     });
@@ -72,28 +75,56 @@ async fn matching(
     options: &Options,
 ) -> Result<Vec<MetadataResponseTopic>, Exception> {
     let exclude_internal = options.given.has("exclude-internal");
-    let changes = matches!(options.action, Action::Alter | Action::Delete);
-    let read = if changes { IncludeList::of_names } else { IncludeList::new };
-    let list = options.topic()?.map(read).transpose()?;
+    let list = options.topic()?.map(IncludeList::new).transpose()?;
     let answer = cluster.metadata(None, true).await?;
     ClientError::check(answer.error_code, None)?;
-    let (mut found, mut others) = (Vec::new(), Vec::new());
+    let mut found = Vec::new();
+    let mut names = Vec::new();
     for topic in answer.topics {
-        let Some(name) = &topic.name else { continue };
-        let is_listed = list.as_ref().map_or(Ok(true), |list| list.includes(name))?;
-        if is_listed && !(exclude_internal && is_internal_topic(name)) {
+        let Some(name) = topic.name.clone() else { continue };
+        let is_listed = list.as_ref().map_or(Ok(true), |list| list.includes(&name))?;
+        if is_listed && !(exclude_internal && is_internal_topic(&name)) {
             found.push(topic);
-        } else {
-            others.extend(topic.name);
         }
+        names.push(name);
+    }
+    if matches!(options.action, Action::Alter | Action::Delete) {
+        spare_lookalikes(&mut found, options)?;
     }
     let is_required = options.action != Action::List && !options.given.has("if-exists");
     if let Some(asked) = options.topic()?.filter(|_| is_required && found.is_empty()) {
-        let meant = did_you_mean(asked, others.iter().map(String::as_str));
+        let meant = did_you_mean(asked, names.iter().map(String::as_str));
         let next =
             if meant.is_empty() { " 'vltava topics --list' shows the topics." } else { &meant };
         return Err(Exception::plain(format!("Topic '{asked}' does not exist as expected.{next}")));
     }
     found.sort_by(|one, other| one.name.cmp(&other.name));
     Ok(found)
+}
+
+/// Leaves out the topics that match only because a dot in a plain name stands for any character, and says so.
+fn spare_lookalikes(
+    found: &mut Vec<MetadataResponseTopic>,
+    options: &Options,
+) -> Result<(), Exception> {
+    let Some(asked) = options.topic()? else { return Ok(()) };
+    let list = IncludeList::of_names(asked)?;
+    let mut spared = BTreeSet::new();
+    for name in found.iter().filter_map(|topic| topic.name.as_ref()) {
+        if !list.includes(name)? {
+            spared.insert(name.clone());
+        }
+    }
+    // If no topic has the name itself, a script for Kafka means the pattern. Nothing is deleted on that guess.
+    let is_pattern =
+        options.action == Action::Alter && convention::is_kafkas() && spared.len() == found.len();
+    if !spared.is_empty() && !is_pattern {
+        found.retain(|topic| !topic.name.as_ref().is_some_and(|name| spared.contains(name)));
+        warn(&format!(
+            "A dot in a plain name matches only a dot, so these topics stay as they are: {}. --topic '({asked})' \
+             matches them too.",
+            tool::joined(spared)
+        ));
+    }
+    Ok(())
 }

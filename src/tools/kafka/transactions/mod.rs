@@ -297,7 +297,7 @@ async fn marker(
         })?;
         let Some(state) = found.iter().find(|state| state.current_txn_start_offset == start) else {
             return Err(Exception::plain(format!(
-                "No open transaction of {partition} begins at offset {start}"
+                "Could not find any open transactions of {partition} that begin at offset {start}"
             )));
         };
         let epoch = i16::try_from(state.producer_epoch).unwrap_or_default();
