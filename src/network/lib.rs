@@ -16,6 +16,8 @@ pub mod tls;
 // Connections to hosts with several addresses.
 mod dial;
 
+pub mod proxy_header;
+
 // HTTP: the client, and the connections of our own servers.
 pub mod http;
 

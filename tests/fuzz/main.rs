@@ -2,8 +2,9 @@
 //!
 //! A mutational fuzzer without instrumentation, so that it runs wherever the tests do: valid inputs are damaged from a
 //! seed, and whatever still parses must keep its target's invariants. Without arguments: a short run of each target.
-//! `scripts/fuzz MINUTES` runs longer; `--target NAME`, `--seconds N` (each), `--seed N`. A failing input is written to
-//! `tests/fuzz/findings` and is tried first from then on.
+//! The options are `--target NAME`, `--seconds N` (each) and `--seed N`. `scripts/fuzz MINUTES` runs longer, and gives
+//! the targets of `parsers` to the program in `guided`. A failing input is written to `tests/fuzz/findings` and is
+//! tried first from then on.
 
 #[path = "../golden/messages.rs"]
 #[allow(dead_code)]
@@ -15,12 +16,12 @@ mod table;
 mod coordinators;
 mod files;
 mod http;
-mod kerberos;
 mod masks;
 mod mutate;
-mod proofs;
+mod parsers;
 mod requests;
 mod targets;
+mod tokens;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
@@ -28,11 +29,9 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use mutate::Dice;
-use targets::{TARGETS, Target};
+use parsers::{INPUT_TIME_MAX, Result, Target};
 use vltava_protocol::random::Random;
 
-/// The time limit for one input in an unoptimised build. It is CPU time, so other load on the machine does not count.
-const INPUT_TIME_MAX: Duration = Duration::from_secs(10);
 /// The most memory that the process may use, in KiB.
 const MEMORY_KIB_MAX: u64 = 512 * 1024;
 
@@ -43,7 +42,7 @@ struct Arguments {
 }
 
 fn arguments() -> Arguments {
-    let mut arguments = Arguments { target: None, seconds: 4, seed: 1 };
+    let mut arguments = Arguments { target: None, seconds: 3, seed: 1 };
     let mut rest = std::env::args().skip(1);
     while let Some(argument) = rest.next() {
         let mut number = || rest.next().and_then(|text| text.parse().ok()).expect("a number");
@@ -163,7 +162,7 @@ fn main() -> ExitCode {
     let Arguments { target: only, seconds, seed } = arguments();
     watch_panics();
     let mut code = ExitCode::SUCCESS;
-    for target in TARGETS {
+    for target in targets::TARGETS.iter().chain(parsers::TARGETS) {
         if only.as_deref().is_some_and(|only| only != target.name) {
             continue;
         }

@@ -9,21 +9,11 @@ use vltava_protocol::wire::records::{
 use vltava_raft::quorum_state::ElectionState;
 
 use crate::messages::unhex;
+use crate::parsers::{Target, target};
 use crate::table::{self, ALL};
-use crate::{coordinators, files, http, kerberos, masks, proofs, requests};
+use crate::{coordinators, files, http, masks, requests, tokens};
 
-/// Something that reads bytes.
-pub(crate) struct Target {
-    pub(crate) name: &'static str,
-    pub(crate) corpus: fn() -> Vec<Vec<u8>>,
-    /// Panics if an invariant is broken.
-    pub(crate) run: fn(&[u8]),
-}
-
-const fn target(name: &'static str, corpus: fn() -> Vec<Vec<u8>>, run: fn(&[u8])) -> Target {
-    Target { name, corpus, run }
-}
-
+/// The targets that are only fuzzed blindly.
 pub(crate) const TARGETS: &[Target] = &[
     target("messages", messages, message),
     target("stored", stored, stored_record),
@@ -37,11 +27,9 @@ pub(crate) const TARGETS: &[Target] = &[
     target("coordinator-logs", coordinators::log_corpus, coordinators::load),
     target("pushes", coordinators::pushes, coordinators::push),
     target("requests", requests::corpus, requests::run),
-    target("certificates", proofs::chains, proofs::chain),
-    target("tokens", proofs::tokens, proofs::token),
+    target("tokens", tokens::tokens, tokens::token),
     target("http", http::requests, http::request),
     target("store-answers", http::answers, http::store_answer),
-    target("kerberos", kerberos::corpus, kerberos::run),
     target("masks", masks::corpus, masks::run),
 ];
 

@@ -45,7 +45,7 @@ pub(super) enum Sender {
 }
 
 impl Sender {
-    const fn usage(self) -> u32 {
+    pub(super) const fn usage(self) -> u32 {
         match self {
             Self::Acceptor => 22,
             Self::Initiator => 24,
@@ -53,7 +53,7 @@ impl Sender {
     }
 }
 
-const HEADER: usize = 16;
+pub(super) const HEADER: usize = 16;
 const FROM_ACCEPTOR: u8 = 1;
 const ENCRYPTED: u8 = 2;
 const WITH_ACCEPTORS_KEY: u8 = 4;

@@ -10,7 +10,7 @@ use vltava_protocol::random;
 use vltava_protocol::types::Millis;
 
 const TIMESTAMP: u32 = 1;
-const LOGIN_REPLY: u32 = 3;
+pub(super) const LOGIN_REPLY: u32 = 3;
 const TICKET_REQUEST_CHECKSUM: u32 = 6;
 const TICKET_REQUEST_AUTHENTICATOR: u32 = 7;
 const TICKET_REPLY: u32 = 8;
@@ -227,7 +227,10 @@ impl Request {
         })
     }
 
-    fn outer<'a>(&self, reply: &'a [u8]) -> Result<(Principal, &'a [u8], Sealed<'a>), Malformed> {
+    pub(super) fn outer<'a>(
+        &self,
+        reply: &'a [u8],
+    ) -> Result<(Principal, &'a [u8], Sealed<'a>), Malformed> {
         let mut fields = open_typed(reply, self.kind + 1, 0)?;
         fields.optional_field(2)?;
         let realm = fields.field(3)?.text()?;
@@ -238,7 +241,7 @@ impl Request {
 }
 
 /// The part of a reply that is encrypted for the client.
-struct Content {
+pub(super) struct Content {
     key: RawKey,
     nonce: i64,
     starts_at_ms: Millis,
@@ -248,7 +251,7 @@ struct Content {
 }
 
 impl Content {
-    fn read(bytes: &[u8]) -> Result<Self, Malformed> {
+    pub(super) fn read(bytes: &[u8]) -> Result<Self, Malformed> {
         // Some KDCs tag the encrypted part of an AS-REP as that of a TGS-REP.
         let mut fields = open(bytes, 25).or_else(|_| open(bytes, 26))?;
         let key = RawKey::read(fields.field(0)?)?;

@@ -254,8 +254,7 @@ pub(super) struct ApRep {
 impl ApRep {
     /// Reads a response that is encrypted with the ticket's key.
     pub(super) fn read(bytes: &[u8], key: &Key) -> std::result::Result<Self, String> {
-        let sealed = open_typed(bytes, 15, 0).and_then(|mut fields| Sealed::read(fields.field(2)?));
-        let sealed = sealed.map_err(|_| "the server's response is malformed")?;
+        let sealed = Self::sealed(bytes).map_err(|_| "the server's response is malformed")?;
         let content =
             sealed.open(key, usage::AP_REP).ok_or("the server does not have the ticket's key")?;
         let (raw, subkey) =
@@ -264,7 +263,11 @@ impl ApRep {
         Ok(Self { subkey, ..raw })
     }
 
-    fn read_content(bytes: &[u8]) -> Result<(Self, Option<RawKey>)> {
+    pub(super) fn sealed(bytes: &[u8]) -> Result<Sealed<'_>> {
+        Sealed::read(open_typed(bytes, 15, 0)?.field(2)?)
+    }
+
+    pub(super) fn read_content(bytes: &[u8]) -> Result<(Self, Option<RawKey>)> {
         let mut fields = open(bytes, 27)?;
         let time_ms = fields.field(0)?.time()?;
         let microseconds = fields.field(1)?.integer()?;

@@ -51,6 +51,7 @@ mod messages;
 mod names;
 mod principal;
 mod replays;
+pub mod testing;
 #[cfg(test)]
 mod tests;
 

@@ -125,7 +125,7 @@ impl List {
     }
 }
 
-struct Parsed<'a> {
+pub(super) struct Parsed<'a> {
     issuer: Element<'a>,
     serials: HashSet<Vec<u8>>,
     next: Option<i64>,
@@ -133,7 +133,7 @@ struct Parsed<'a> {
 }
 
 impl<'a> Parsed<'a> {
-    fn read(bytes: &'a [u8]) -> Option<Self> {
+    pub(super) fn read(bytes: &'a [u8]) -> Option<Self> {
         let mut parts = Signed::read(bytes)?.body.inside();
         parts.read(der::INTEGER);
         parts.read(der::SEQUENCE)?;

@@ -8,7 +8,7 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 
 use super::certificate::Certificate;
 use super::path::{self, Peer};
-use super::revocation::Revocations;
+use super::revocation::{Parsed, Revocations};
 use super::trust::{SENT_MAX, Trust};
 use super::{host, name};
 use vltava_protocol::der::Reader;
@@ -25,6 +25,11 @@ pub fn trusted_client(chain: &[u8], now_s: u32) -> Result<Vec<u8>, String> {
     let trust = Trust::new(vec![trusted.clone()], Revocations::default());
     trust.check(Peer::Client, own, others, now).map_err(|refusal| refusal.text)?;
     Ok(own.to_vec())
+}
+
+/// Whether the bytes can be read as a revocation list.
+pub fn is_revocation_list(bytes: &[u8]) -> bool {
+    Parsed::read(bytes).is_some()
 }
 
 /// Runs the checks that come after those of the signatures, which no damaged certificate passes.

@@ -28,6 +28,7 @@ use super::limits::{ConnectionLimits, Counted};
 use super::proxy;
 use crate::api::context::{Context as ApiContext, Mute, Session};
 use crate::api::{Refusal, authorize, share_end};
+use vltava_network::proxy_header;
 use vltava_network::tls::PeerChain;
 use vltava_network::transport::{Admission, Detached, Listener, Stream};
 use vltava_protocol::types::Millis;
@@ -222,7 +223,8 @@ struct Door {
 impl Door {
     /// Admits a connection of a load balancer under the address of its client.
     async fn admit_proxied(self: Rc<Self>, mut stream: Stream, balancer: SocketAddr) {
-        let header = tokio::time::timeout(proxy::HEADER_MAX, proxy::client(&mut stream)).await;
+        let header =
+            tokio::time::timeout(proxy::HEADER_MAX, proxy_header::client(&mut stream)).await;
         match header.unwrap_or_else(|late| Err(late.into())) {
             Ok(client) => self.admit(stream, client.unwrap_or(balancer)),
             // A health check sends nothing.

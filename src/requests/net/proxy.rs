@@ -4,20 +4,14 @@
 //! Only the listed addresses are asked for a header, and they must send one. From any other address a header is not a
 //! valid request or handshake, and ends the connection.
 
-use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::time::Duration;
-
-use tokio::io::{AsyncRead, AsyncReadExt};
 
 use vltava_config::Config;
 use vltava_security::cidr::Range;
 
 /// A load balancer sends its header as soon as it is connected.
 pub(super) const HEADER_MAX: Duration = Duration::from_secs(10);
-const SIGNATURE: &[u8; 12] = b"\r\n\r\n\0\r\nQUIT\n";
-/// The longest line of version 1.
-const LINE_MAX: usize = 107;
 
 /// The addresses of the load balancers before the listener called `name`.
 ///
@@ -33,92 +27,4 @@ pub fn balancers(config: &Config, name: &str) -> Result<Vec<Range>, String> {
         .map_err(|why| format!("proxy.protocol.addresses takes IP addresses and ranges: {why}"))?;
     let is_on = config.proxy_protocol_listeners().iter().any(|it| it.eq_ignore_ascii_case(name));
     Ok(if is_on { all } else { Vec::new() })
-}
-
-/// Reads the header and nothing more. Returns the client's address; none for the balancer's own connection, such as a
-/// health check.
-pub(super) async fn client(
-    stream: &mut (impl AsyncRead + Unpin),
-) -> io::Result<Option<SocketAddr>> {
-    let mut start = [0; SIGNATURE.len()];
-    stream.read_exact(&mut start).await?;
-    let found = if &start == SIGNATURE {
-        let (command, family) = (stream.read_u8().await?, stream.read_u8().await?);
-        let mut rest = vec![0; stream.read_u16().await?.into()];
-        stream.read_exact(&mut rest).await?;
-        binary(command, family, &rest)
-    } else if start.starts_with(b"PROXY ") {
-        let mut line = start.to_vec();
-        while !line.ends_with(b"\r\n") && line.len() < LINE_MAX {
-            line.push(stream.read_u8().await?);
-        }
-        text(&line)
-    } else {
-        None
-    };
-    let invalid =
-        || io::Error::other("it does not begin with a valid header of the PROXY protocol");
-    let canonical = |it: SocketAddr| SocketAddr::new(it.ip().to_canonical(), it.port());
-    Ok(found.ok_or_else(invalid)?.map(canonical))
-}
-
-/// Version 1; none if it is invalid.
-fn text(line: &[u8]) -> Option<Option<SocketAddr>> {
-    let words = Vec::from_iter(str::from_utf8(line).ok()?.strip_suffix("\r\n")?.split(' '));
-    match words[1..] {
-        ["UNKNOWN", ..] => Some(None),
-        ["TCP4" | "TCP6", ip, _, port, _] => {
-            Some(Some(SocketAddr::new(ip.parse().ok()?, port.parse().ok()?)))
-        }
-        _ => None,
-    }
-}
-
-/// Version 2; none if it is invalid. `rest` has the addresses of source and destination, and then their ports.
-fn binary(command: u8, family: u8, rest: &[u8]) -> Option<Option<SocketAddr>> {
-    let (ip, ports) = match (command, family) {
-        (0x20, _) | (0x21, 0x00) => return Some(None),
-        (0x21, 0x11) => (IpAddr::from(*rest.first_chunk::<4>()?), rest.get(8..12)?),
-        (0x21, 0x21) => (IpAddr::from(*rest.first_chunk::<16>()?), rest.get(32..36)?),
-        _ => return None,
-    };
-    Some(Some(SocketAddr::new(ip, u16::from_be_bytes(*ports.first_chunk()?))))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test]
-    async fn a_header_is_read_and_nothing_more() {
-        let second = |rest: &[u8]| [SIGNATURE, rest].concat();
-        let mapped = b"\0\0\0\0\0\0\0\0\0\0\xff\xff\x0a\0\0\x07";
-        for (header, wanted) in [
-            (b"PROXY TCP4 10.0.0.7 10.0.0.1 513 9092\r\n".to_vec(), Some("10.0.0.7:513")),
-            (b"PROXY TCP6 fd00::7 fd00::1 513 9092\r\n".to_vec(), Some("[fd00::7]:513")),
-            (b"PROXY UNKNOWN\r\n".to_vec(), None),
-            (
-                second(b"\x21\x11\0\x0f\x0a\0\0\x07\x0a\0\0\x01\x02\x01\x23\x84\x04\0\0"),
-                Some("10.0.0.7:513"),
-            ),
-            (
-                second(&[&b"\x21\x21\0\x24"[..], mapped, mapped, b"\x02\x01\0\0"].concat()),
-                Some("10.0.0.7:513"),
-            ),
-            (second(b"\x20\0\0\0"), None),
-        ] {
-            let mut stream = &[&header[..], b"next"].concat()[..];
-            let found = client(&mut stream).await.expect("it is valid").map(|it| it.to_string());
-            assert_eq!((found.as_deref(), stream), (wanted, &b"next"[..]));
-        }
-        for wrong in [
-            b"\0\0\0\x20\0\x12\0\x03\0\0\0\x01".to_vec(),
-            b"PROXY TCP4 host 10.0.0.1 513 9092\r\n".to_vec(),
-            [&b"PROXY UNKNOWN"[..], &[b' '; 200], b"\r\n"].concat(),
-            second(b"\x21\x11\0\x04\x0a\0\0\x07"),
-            second(b"\x31\x11\0\0"),
-        ] {
-            assert!(client(&mut &wrong[..]).await.is_err(), "{wrong:?}");
-        }
-    }
 }

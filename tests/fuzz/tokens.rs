@@ -1,39 +1,16 @@
-//! Fuzzes certificates and tokens: a damaged one lets nobody in.
+//! Fuzzes tokens: a damaged one lets nobody in.
 
 use std::sync::LazyLock;
 
 use base64::Engine as _;
-use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use vltava_network::sasl::{ALLOWED_URLS, Mechanism, Server, Step, Token, Users};
-use vltava_network::tls::testing::{check_as_if_signed, trusted_client};
-use vltava_protocol::der::Reader;
 use vltava_protocol::types::ScramCredential;
 
-/// A time at which the tokens and most certificates are valid.
+/// A time at which the tokens are valid.
 const NOW_S: u32 = 1_800_000_100;
 const KEYS: &str =
     concat!("file://", env!("CARGO_MANIFEST_DIR"), "/src/network/sasl/oauth/vectors.json");
-
-pub(crate) fn chains() -> Vec<Vec<u8>> {
-    let cases = include_str!("../../src/network/tls/tests/stores/paths.txt").split("# ").skip(1);
-    let der = |text: &str| STANDARD.decode(text.replace('\n', "")).expect("it is PEM");
-    let all: Vec<Vec<u8>> =
-        cases.map(|case| case.split("-----").skip(2).step_by(4).flat_map(der).collect()).collect();
-    assert!(all.iter().any(|chain| trusted_client(chain, NOW_S).is_ok()), "none is valid");
-    all
-}
-
-pub(crate) fn chain(input: &[u8]) {
-    static ISSUED: LazyLock<Vec<u8>> = LazyLock::new(|| chains().concat());
-    check_as_if_signed(input, NOW_S);
-    let Ok(own) = trusted_client(input, NOW_S) else { return };
-    // The rest may differ without harm, such as the spelling of the signature's algorithm.
-    let signed = Reader::new(&own).next().and_then(|all| all.inside().next());
-    let signed = signed.expect("a certificate has a signed part").whole;
-    let is_in = |bytes: &[u8]| bytes.windows(signed.len()).any(|part| part == signed);
-    // A certificate in the trust store needs no signature.
-    assert!(is_in(&ISSUED) || is_in(&input[own.len()..]), "a changed certificate is trusted");
-}
 
 struct Nobody;
 
