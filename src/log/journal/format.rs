@@ -147,7 +147,9 @@ impl Header {
 fn place<'a>(rest: &mut &'a [u8]) -> Option<(&'a str, u64, usize)> {
     let len = u16::from_be_bytes(take(rest)?);
     let name = std::str::from_utf8(rest.split_off(..usize::from(len))?).ok()?;
-    Some((name, u64::from_be_bytes(take(rest)?), u32::from_be_bytes(take(rest)?) as usize))
+    // No segment is that long, and a replay would write there.
+    let position = u32::try_from(u64::from_be_bytes(take(rest)?)).ok()?;
+    Some((name, position.into(), u32::from_be_bytes(take(rest)?) as usize))
 }
 
 /// The lengths of the head, without its checksum, and of the bytes in the entry at the beginning of `bytes`.

@@ -24,10 +24,9 @@ const NAME: &str = "t-0/00000000000000000000.log";
 /// The number of batches. The first two are synced in the segment, and only the journal has the others.
 const BATCHES: Offset = 6;
 
-/// The flags: which checksums are corrected, and whether the log is the only replica.
-const HEADS: u8 = 1;
-const BODIES: u8 = 2;
-const ALONE: u8 = 4;
+/// The flags: whether the checksums of the records are corrected too, and whether the log is the only replica.
+const BODIES: u8 = 1;
+const ALONE: u8 = 2;
 
 fn open(files: &MemoryFiles, is_alone: bool) -> Option<(LogManager, Log)> {
     let logs = LogManager::open(Arc::new(files.clone()), &["/logs".into()], Limits::default());
@@ -59,7 +58,7 @@ static CRASHED: LazyLock<(MemoryFiles, Vec<u8>)> = LazyLock::new(|| {
     }
     let left = files.after_kill();
     let path = Path::new("/logs").join(NAME);
-    let segment = left.read(&path).expect("it is there").to_vec();
+    let segment = left.read(&path).expect("it is there");
     let synced = segment.len() as u64 / BATCHES as u64 * 2;
     left.open(&path).and_then(|file| file.truncate(synced)).expect("it is there");
     (left, segment)
@@ -67,17 +66,17 @@ static CRASHED: LazyLock<(MemoryFiles, Vec<u8>)> = LazyLock::new(|| {
 
 pub(super) fn corpus() -> Vec<Vec<u8>> {
     let (files, segment) = &*CRASHED;
-    let mut second = files.read(Path::new(JOURNAL)).expect("it is there").to_vec();
+    let mut second = files.read(Path::new(JOURNAL)).expect("it is there");
     second.truncate(second.iter().rposition(|byte| *byte != 0).expect("it has entries") + 8);
     let sized = |bytes: &[u8]| (bytes.len() as u32).to_be_bytes();
     let entry =
         [&[0, NAME.len() as u8], NAME.as_bytes(), &[0; 8], &sized(segment), segment].concat();
     let mut first = [&second[..36], &second[24..32], &sized(&entry), &[0; 4], &entry].concat();
     first[15] = 1;
-    seal(&mut first, HEADS | BODIES);
+    seal(&mut first, BODIES);
     let mut corpus = Vec::new();
     for version in [first, second] {
-        for flags in [0, HEADS, HEADS | ALONE, HEADS | BODIES, HEADS | BODIES | ALONE] {
+        for flags in 0..=BODIES | ALONE {
             assert_eq!(replay(&version, flags), Some(BATCHES));
             corpus.push([&[flags], &version[..]].concat());
         }
@@ -94,13 +93,12 @@ pub(super) fn run(input: &[u8]) {
 /// The end of the log, if it opens.
 fn replay(journal: &[u8], flags: u8) -> Option<Offset> {
     let mut journal = journal.to_vec();
-    if flags & HEADS != 0 {
-        seal(&mut journal, flags);
-    }
+    seal(&mut journal, flags);
     let files = CRASHED.0.after_kill();
     files.create(Path::new(JOURNAL)).ok()?.write_at(&journal, 0).ok()?;
     let (logs, log) = open(&files, flags & ALONE != 0)?;
-    logs.dirs()[0].journal()?.renew().expect("the replay ends");
+    // It fails while a damaged journal has entries for a log that is not open.
+    logs.dirs()[0].journal()?.renew_or_warn();
     let mut next = 0;
     for batch in split(&files.read(&Path::new("/logs").join(NAME)).ok()?) {
         let batch = batch.expect("recovery leaves whole batches");
