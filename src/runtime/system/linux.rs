@@ -182,13 +182,16 @@ fn memory_limits(read: &dyn Fn(&Path) -> Option<String>) -> Vec<u64> {
         .and_then(|text| Some(value(&text, "MemTotal:")?.parse::<u64>().ok()? << 10));
     let mut found = Vec::from_iter(machine);
     for line in read(Path::new("/proc/self/cgroup")).unwrap_or_default().lines() {
-        let (root, file, group) = match line.splitn(3, ':').collect::<Vec<_>>()[..] {
-            [_, "", group] => ("/sys/fs/cgroup", "memory.max", group),
-            [_, "memory", group] => ("/sys/fs/cgroup/memory", "memory.limit_in_bytes", group),
+        let (root, files, group): (_, &[&str], _) = match line.splitn(3, ':').collect::<Vec<_>>()[..]
+        {
+            // Above `memory.high` the kernel slows a process until it hardly runs.
+            [_, "", group] => ("/sys/fs/cgroup", &["memory.max", "memory.high"], group),
+            [_, "memory", group] => ("/sys/fs/cgroup/memory", &["memory.limit_in_bytes"], group),
             _ => continue,
         };
         let groups = Path::new(group.trim_start_matches('/')).ancestors();
-        let texts = groups.filter_map(|group| read(&Path::new(root).join(group).join(file)));
+        let paths = groups.flat_map(|group| files.iter().map(move |file| group.join(file)));
+        let texts = paths.filter_map(|path| read(&Path::new(root).join(path)));
         found.extend(texts.filter_map(|text| text.trim().parse::<u64>().ok()));
     }
     found
@@ -226,10 +229,11 @@ mod tests {
             ("/sys/fs/cgroup/memory/memory.limit_in_bytes", "3000\n"),
             ("/sys/fs/cgroup/system.slice/vltava.service/memory.max", "max\n"),
             ("/sys/fs/cgroup/system.slice/memory.max", "2000\n"),
+            ("/sys/fs/cgroup/system.slice/memory.high", "1000\n"),
         ];
         let read = |path: &Path| {
             files.iter().find(|(name, _)| Path::new(name) == path).map(|file| file.1.to_owned())
         };
-        assert_eq!(memory_limits(&read), [4_096, 3_000, 2_000]);
+        assert_eq!(memory_limits(&read), [4_096, 3_000, 2_000, 1_000]);
     }
 }
